@@ -33,7 +33,7 @@ def planned(path):
     return open_study(path, path.parent / "runs", lambda _: None)
 
 
-def carry_out(path, launcher=None, messages=None, *, retry=False):
+def carry_out(path, launcher=None, messages=None, **options):
     """Runs the study of the file in a folder `runs` beside it."""
     launcher = launcher or Here(path.parent / "runs")
-    return run_study(planned(path), launcher, (messages if messages is not None else []).append, retry=retry)
+    return run_study(planned(path), launcher, (messages if messages is not None else []).append, **options)

@@ -90,6 +90,20 @@ def test_each_activation_gets_the_best_value_of_a_grid(study, tmp_path):
     assert [row["validation_loss"]["seeds"] for row in losses] == [2, 2]
 
 
+def test_only_trains_a_part_with_its_baseline_and_reports_all_that_is_finished(study, tmp_path):
+    tuned = {**PROBES, "tasks": ["probe_swap", "probe_shuffle"]}
+    axes, grid = {"model.activation.name": ["gelu", "relu", "silu"]}, {"optimizer.lr": [1e-9, 1e-2]}
+    path = study(experiments=[{"recipe": "gpt.yaml", "axes": axes, "grid": grid}, *one_run(tuned, recipe="bert.yaml")])
+    carry_out(path, launcher := Here(tmp_path / "runs"), only=["relu"])
+    trained = Counter((task.recipe.name, task.recipe.model.activation.name) for task in launcher.tasks)
+    assert trained == {("tiny-gpt", "gelu"): 3, ("tiny-gpt", "relu"): 3}, "two trials and a run"
+    outcome = carry_out(path, only=["probe_swap"])
+    assert [run.summary["task"] for run in list_runs(tmp_path / "runs") if run.kind == "finetune"] == ["probe_swap"]
+    assert outcome.finished == 8 and "Not begun: 3 pre-training runs" in outcome.report.read_text()
+    assert "did you mean 'relu'?" in refusal(carry_out, path, only=["rellu"])
+    assert "no run has silu and tiny-bert together" in refusal(carry_out, path, only=["silu", "tiny-bert"])
+
+
 def test_a_trial_that_was_killed_is_not_the_worst_point(study, tmp_path):
     path = study(experiments=[{**one_run()[0], "grid": {"optimizer.lr": [1e-9, 1e-2]}}])
 

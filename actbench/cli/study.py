@@ -38,6 +38,11 @@ URGENT = ("running", "failed", "interrupted")  # come first where there may not 
 ENDED = ("finished", "failed", "waiting")  # a follow-up that waits while nothing else is to come waits for a failed run
 EVERY_S = 2.0
 
+OnlyOption = Annotated[
+    list[str] | None,
+    typer.Option(metavar="NAME", help="Only this activation, model or task, with its baseline. Can be repeated."),
+]
+
 
 @dataclass(frozen=True)
 class Options:
@@ -68,11 +73,12 @@ class Options:
             raise BadInput([Problem("expected NAME=DIR", f"--data {text}") for text in wrong])
         return Changes(tuple(self.keys or ()), {name: str(Path(folder).expanduser()) for name, _, folder in pairs})
 
-    def open(self) -> Graph:
-        """The study's runs. Raises BadInput for a study that cannot be planned."""
+    def open(self, only: list[str] | None = None) -> Graph:
+        """The study's runs, or some. Raises BadInput for a study that cannot be planned."""
         from actbench.study import open_study
+        from actbench.study.select import select
 
-        return open_study(self.file, self.runs, say, self.changes())
+        return select(open_study(self.file, self.runs, say, self.changes()), only or ())
 
 
 @app.command()
@@ -83,6 +89,7 @@ def run(
     jobs: Annotated[int | None, typer.Option(min=1, help="So many runs at once, the cores divided among them.")] = None,
     launcher_set: LauncherSetOption = None,
     retry: Annotated[bool, typer.Option("--retry", help="Try failed runs again.")] = False,
+    only: OnlyOption = None,
 ) -> None:
     """Train all runs of a study, do their follow-ups, and write the report. What is finished is not done again.
 
@@ -94,7 +101,7 @@ def run(
     options = launcher_options(launcher_set, jobs)
     loaded = load_study(study.file, study.changes())
     opened = open_launcher(launcher, study.runs, study.runs / loaded.study.name, options)
-    outcome = run_study(plan_graph(loaded, study.runs, say), opened, say, retry=retry)
+    outcome = run_study(plan_graph(loaded, study.runs, say), opened, say, retry=retry, only=only or ())
     if study.as_json:
         print_json(outcome.facts())
     else:
@@ -126,14 +133,16 @@ def report(study: Options) -> None:
 
 @app.command()
 @shared_options
-def plan(study: Options, jobs: Annotated[int, typer.Option(min=1, help="So many runs at once.")] = 1) -> None:
+def plan(
+    study: Options, jobs: Annotated[int, typer.Option(min=1, help="So many runs at once.")] = 1, only: OnlyOption = None
+) -> None:
     """Show a study's runs, and how many tokens, hours and bytes they will take on this machine. Trains nothing.
 
     Example: actbench study plan reproduce --jobs 2
     """
     from actbench.study.estimate import estimate
 
-    total = estimate(study.open(), jobs)
+    total = estimate(study.open(only), jobs)
     if study.as_json:
         print_json(total)
         return
@@ -167,6 +176,7 @@ def plan(study: Options, jobs: Annotated[int, typer.Option(min=1, help="So many 
 def status(
     study: Options,
     watch: Annotated[bool, typer.Option("--watch", help="Keep showing it while anything is left to do.")] = False,
+    only: OnlyOption = None,
 ) -> None:
     """Show which runs of a study are finished, running, failed or to do.
 
@@ -176,7 +186,7 @@ def status(
 
     if watch and study.as_json:
         raise BadInput("--watch is for people, --json for programs: give one of them")
-    graph = study.open()
+    graph = study.open(only)
     lines = _watch(graph) if watch else look(graph)
     if study.as_json:
         print_json(

@@ -115,6 +115,7 @@ def write_report(
     write_text(folder / "report.md", _markdown(report))
     items = [report.overview, *(item for section in report.sections for item in section.items)]
     tables = [item for item in items if isinstance(item, Table)]
+    tables.sort(key=lambda table: table.name == "league")  # last: scripts find the others in tables.json by position
     texts = {f"tables/{table.name}.tex": table.to_latex() for table in tables}
     texts |= {f"tables/{table.name}.csv": table.to_csv() for table in tables}
     for name, content in texts.items():

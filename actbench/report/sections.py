@@ -28,6 +28,7 @@ from actbench.report.difference_tables import result_tables
 from actbench.report.figures import colours
 from actbench.report.figures_activations import plot_by_layer, plot_by_model
 from actbench.report.figures_results import loss_chart, plot_curves, plot_differences, plot_profiles
+from actbench.report.league_table import league_table
 from actbench.report.table import Table
 from actbench.store import Run, identity_hash
 
@@ -211,7 +212,9 @@ def report_sections(
     losses = [item for item in results if isinstance(item, Table) and item.name in LOSSES]
     costs = [table for table in (cost_table(family), *speedup_tables(models, family.baseline)) if table.rows]
     with_curves = [cohort for cohort in compared if cohort.is_pretraining or cohort.is_import]
+    league = league_table(family, [key for key in contents.chosen if "." in key])
     sections = [
+        Section("league", "League", [league] if league.rows else []),
         Section("loss", "Losses", [*map(contents.losses, models), *losses, *([tried] if tried.rows else [])]),
         Section("tasks", "Tasks and texts", [item for item in results if item not in losses]),
         Section(

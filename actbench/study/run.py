@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -19,6 +20,7 @@ from actbench.store.atomic import write_json
 from actbench.study.follow_ups import FinetuneFollowUp
 from actbench.study.graph import Graph, Node
 from actbench.study.launchers import Launcher, run_tasks
+from actbench.study.select import select
 from actbench.study.tasks import Task
 from actbench.training.signals import interruptible
 
@@ -48,25 +50,28 @@ class Record(Section):
     statements: Annotated[tuple[Statement, ...], Field(min_length=1)]
 
 
-def run_study(graph: Graph, launcher: Launcher, say: Say, *, retry: bool = False) -> Outcome:
+def run_study(
+    graph: Graph, launcher: Launcher, say: Say, *, retry: bool = False, only: Collection[str] = ()
+) -> Outcome:
     """Does what is left of a study and writes its report. Finished runs are recognised by their content.
 
     A failed run stops no other, and only `retry` tries it again. Raises Interrupted after a signal: what was being
     trained has then saved its state, and calling again goes on. What the study claims and compares is recorded before
-    anything runs; raises BadInput where that record is damaged.
+    anything runs; raises BadInput where that record is damaged. With `only`, a part of the study is trained (see
+    `select`); the report still has all that is finished.
     """
-    finished = len(graph.finished())
+    part, finished = select(graph, only), len(graph.finished())
     _statements(graph, finished, record=True)
-    scheduler = _Scheduler(graph, say, retry)
+    scheduler = _Scheduler(part, say, retry)
     tasks = scheduler.first_tasks()
     say(f"finished runs: {finished}; tasks to do: {scheduler.total}")
     run_tasks(launcher, tasks, scheduler.ended, STOPPED)
     if scheduler.waiting:
         say(f"not begun: {plural(len(scheduler.waiting), 'run')}, since trials of the grid have failed")
     with interruptible(STOPPED):
-        failed = scheduler.unrecorded | _approximate(graph, say)
+        failed = scheduler.unrecorded | _approximate(part, say)
     report, finished = report_study(graph, say)
-    return Outcome(report, finished, {**failed, **graph.failed()})
+    return Outcome(report, finished, {**failed, **part.failed()})
 
 
 def report_study(graph: Graph, say: Say) -> tuple[Path | None, int]:
