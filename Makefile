@@ -7,10 +7,10 @@ INSTALLED := $(VENV)/.installed
 TOOLS := $(VENV)/.installed-tools
 
 .DEFAULT_GOAL := help
-.PHONY: help install reproduce bench docs test lint clean
+.PHONY: help install reproduce bench docs test test-slow lint clean
 
 help:  ## Show this list
-	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 install: $(TOOLS)  ## Create .venv with the pinned versions of actbench's libraries and the tools of development
 
@@ -38,12 +38,15 @@ bench: $(TOOLS)  ## Measure what things cost; tables in benchmarks/tables.md
 	$(BENCH) growth -o benchmarks/tables.md -o benchmarks/growth.json
 	$(BENCH) tricks -o benchmarks/tables.md -o benchmarks/tricks.json
 
-docs: $(INSTALLED)  ## Write docs/activations.md and its figures, and the keys in docs/recipes.md, from the code
+docs: $(INSTALLED)  ## Write the manual's generated parts: activations, keys, commands and tables of results
 	$(BIN)/python -m actbench.report.catalogue docs
-	$(BIN)/python -m actbench.config.reference
+	$(BIN)/python docs/generate.py
 
 test: $(TOOLS)  ## Run the tests
-	$(BIN)/python -m pytest
+	$(BIN)/python -m pytest -m 'not slow'
+
+test-slow: $(TOOLS)  ## Run the other tests: Slurm, Ray, a browser, and every command of the manual
+	$(BIN)/python -m pytest -m slow
 
 lint: $(TOOLS)  ## Check style and types
 	$(BIN)/ruff check .

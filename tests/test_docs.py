@@ -1,10 +1,11 @@
 """The commands in the manual work as they stand, in the order in which they stand; its links and keys are there.
 
-Commands in ```console blocks need a cluster, a GPU or the hub, and say so.
+Those that need a cluster, a GPU or the hub say so: at the head of their ```console block, or in their line of text.
 """
 
 import os
 import re
+import runpy
 import shlex
 import shutil
 import subprocess
@@ -20,7 +21,9 @@ import yaml
 from conftest import COMMAND, ROOT, write_recipe
 from pydantic import BaseModel
 
-from actbench.config import Recipe, load_recipe, reference
+from actbench.cli.main import PARTS
+from actbench.config import Recipe, load_recipe
+from actbench.config.resolve import read_chain
 from actbench.study import load_study
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
@@ -30,12 +33,11 @@ CHEAP = {
     "finetune": ["--set", "epochs=1", "--seeds", "0"],
     "finetune probes": ["--tasks", "probe_swap"],
     "try": ["--seeds", "2", "--steps", "2", "--set", "validation.sequences=8", "--set", "batch.length=8"],
+    "bench": ["--rounds", "1"],
+    "bench activations": ["--sequences", "1"],
 }
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md")), *sorted(ROOT.glob("recipes/**/README.md"))]
-RUN = [
-    "README.md",
-    *(f"docs/{page}.md" for page in ("recipes", "your-own-activation", "runs", "tasks", "statistics", "models")),
-]
+NEEDS = r"(needs|^\|) (a cluster|a GPU|the hub)"
 
 
 def blocks(page, language):
@@ -43,8 +45,20 @@ def blocks(page, language):
 
 
 def commands(page):
-    lines = [line.partition(" #")[0].strip() for block in blocks(page, "bash") for line in block.splitlines()]
+    """Those in ```bash blocks, then those in sentences and tables."""
+    lines = [
+        line.partition(" #")[0].strip()
+        for block in blocks(page, "bash")
+        for line in block.replace("\\\n", "").splitlines()
+    ]
+    prose = re.sub("```.*?```", "", (ROOT / page).read_text(), flags=re.DOTALL)
+    for line in prose.splitlines():
+        spans = [] if re.search(NEEDS, line) else re.findall("`(actbench [^`]*)`", line)
+        lines += [span for span in spans if not re.fullmatch("actbench( [a-z][a-z-]*){1,2}", span)]  # a command's name
     return [line for line in lines if line and not line.startswith(("make", "source", "pip"))]
+
+
+RUN = [str(page.relative_to(ROOT)) for page in PAGES if commands(page) and page.stem not in ("studies", "install")]
 
 
 def cheaply(command, folder):
@@ -74,6 +88,23 @@ def write_readers_files(folder):
     request_files.pairs(request_files.last_words(folder / "eval"))
 
 
+def copy_small_studies(folder):
+    """The recipes, in which studies have one seed, one point of a grid and two short steps."""
+    short = {"budget.steps": [2], "batch.length": [32], "validation.sequences": [8], "seed": [0]}
+    for path in shutil.copytree(ROOT / "recipes", folder / "recipes").glob("studies/*.yaml"):
+        study = {**read_chain(path).data, "claim": None}  # which one seed cannot show
+        for experiment in study["experiments"]:
+            experiment["axes"] |= short
+            experiment["grid"] = {key: values[:1] for key, values in experiment.get("grid", {}).items()}
+            experiment["follow_ups"] = [
+                {**each, "settings": {"train_size": 8, "epochs": 1}}
+                if "finetune" in each
+                else {**each, "corpus": "papers"}
+                for each in experiment.get("follow_ups", ())
+            ]
+        path.write_text(yaml.safe_dump(study))
+
+
 @pytest.fixture(scope="module")
 def trained(tmp_path_factory, corpus_file):
     """Tiny runs under the names that the manual uses."""
@@ -86,22 +117,21 @@ def trained(tmp_path_factory, corpus_file):
     return folder / "runs"
 
 
-@pytest.mark.timeout(600)  # some twenty commands a page
+@pytest.mark.slow
+@pytest.mark.timeout(1800)  # some twenty commands a page
 @pytest.mark.parametrize("page", RUN)
 def test_commands_work_as_they_stand(actbench, trained, tmp_path, page):
     for block in blocks(page, "python"):
         if file := re.match(r"# (\w+\.py)\n", block):
             (tmp_path / file[1]).write_text(block)
-    (tmp_path / "recipes").symlink_to(ROOT / "recipes")
-    if page != "README.md":
+    copy_small_studies(tmp_path)
+    if page.startswith("docs"):
         shutil.copytree(trained, tmp_path / "runs")
     if page == "docs/runs.md":
         actbench(*cheaply("actbench finetune probes --from bert-nano-raf-s0 --train-size 20", tmp_path), check=0)
     write_readers_files(tmp_path)
-    found = commands(page)
-    assert len(found) >= 2
-    for command in found:
-        actbench(*cheaply(command, tmp_path), check=0)
+    for command in commands(page):
+        actbench(*cheaply(command, tmp_path), timeout=900, check=0)
 
 
 def expanded(word, folder):
@@ -112,7 +142,7 @@ def expanded(word, folder):
 def test_the_manuals_python_works(trained, tmp_path):
     (tmp_path / "recipes").symlink_to(ROOT / "recipes")
     shutil.copytree(trained, tmp_path / "runs")
-    text = "".join(blocks("docs/models.md", "python"))
+    text = "".join(blocks("docs/your-own-activation.md", "python")[-2:])
     quick = text.replace('"budget.steps=20"', '"budget.steps=2", "hardware.compile=never", "validation.sequences=32"')
     done = subprocess.run([sys.executable, "-c", quick], cwd=tmp_path, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
@@ -130,7 +160,7 @@ def test_published_models_go_on_learning_by_name(installed, tmp_path, monkeypatc
         "pretrain": ["--set", "batch={sequences: 2, length: 16}"],
         "finetune": ["--tasks", "rte", "--train-size", "4"],
     }
-    (block,) = blocks("docs/models.md", "console")
+    (block,) = blocks("docs/tasks.md", "console")
     for command in block.splitlines()[1:]:
         words = cheaply(command, tmp_path)
         installed(*words, *less.get(words[0], []), timeout=600, check=0)
@@ -149,7 +179,7 @@ print([len(line.get_xdata()) for line in shell.user_ns["plt"].gca().lines])
 """
 
 
-@pytest.mark.timeout(300)
+@pytest.mark.slow
 def test_the_notebook_works_from_its_first_cell_to_its_last(tiny_recipe, tmp_path):
     """With a small model. Where there is no screen, all its lines are drawn into one figure."""
     recipe = tiny_recipe("gpt", name="gpt-nano", budget={"steps": 4}, validation={"every_steps": 2})
@@ -161,6 +191,7 @@ def test_the_notebook_works_from_its_first_cell_to_its_last(tiny_recipe, tmp_pat
     assert "[200, 200, 2, 2]" in done.stdout and "activation.a" in done.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)  # six commands, each with imports of its own
 def test_commands_on_studies_work_as_they_stand(actbench, tiny_recipe, tmp_path):
     """The page's own study, its recipe and its seeds made small."""
@@ -185,10 +216,9 @@ def test_commands_on_studies_work_as_they_stand(actbench, tiny_recipe, tmp_path)
 
 
 def test_commands_that_no_test_runs_say_what_they_need():
-    for page in (str(page.relative_to(ROOT)) for page in PAGES):
-        assert page in (*RUN, "docs/studies.md", "docs/install.md") or not commands(page)
+    for page in PAGES:
         for block in blocks(page, "console"):
-            assert re.search("^# needs (a cluster|a GPU|the hub)", block, re.MULTILINE), f"{page}: {block}"
+            assert re.search(f"^# {NEEDS}", block, re.MULTILINE), f"{page}: {block}"
 
 
 def test_commands_after_installing_work_in_a_shell(tmp_path):
@@ -201,12 +231,16 @@ def test_commands_after_installing_work_in_a_shell(tmp_path):
 def test_links_and_recipes_are_there():
     for page in PAGES:
         text = page.read_text()
-        links = re.findall(r"\]\(([^)#\s]+)(?:#[^)]*)?\)", text)
-        named = [page.parent / link for link in links if not re.match(r"\w+:", link)]
         for path in re.findall(r"\brecipes/[\w./-]+\.yaml", text):
-            sizes = ("nano", "paper") if "/S/" in path else ("",)  # a page's word for either
-            named += [ROOT / path.replace("/S/", f"/{size}/") for size in sizes]
-        assert [str(path) for path in named if not path.exists()] == [], page
+            assert (ROOT / path).exists(), page
+        for file, anchor in re.findall(r"\]\(([^):#\s]*)#?([^):]*)\)", text):
+            target = page.parent / file if file else page
+            assert target.exists() and (not anchor or anchor in anchors(target)), f"{page}: {file}#{anchor}"
+
+
+def anchors(page):
+    headings = re.findall("^#+ (.*)", page.read_text(), re.MULTILINE)
+    return [re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings]
 
 
 def test_the_run_folders_readme_names_every_file(trained):
@@ -215,9 +249,13 @@ def test_the_run_folders_readme_names_every_file(trained):
     assert "manifest.json" in names and [name for name in names if name not in text] == []
 
 
-def test_the_manual_names_every_key_of_a_recipe_as_the_schema_describes_it():
-    text = (ROOT / reference.PAGE).read_text()
-    assert text == reference.with_tables(text), "run `make docs`"
+def test_generated_parts_are_current_and_have_every_command_and_key(monkeypatch):
+    monkeypatch.syspath_prepend(ROOT / "docs")
+    generator = runpy.run_path(str(ROOT / "docs/generate.py"))
+    for page, text in generator["pages"]().items():
+        assert page.read_text() == text, "run `make docs`"
+    assert set().union(*generator["COMMANDS"].values()) == set(PARTS)
+    text = (ROOT / "docs/recipes.md").read_text()
     named = {word for code in re.findall(r"`([^`\n]+)`", text) for word in re.findall(r"\w+", code)}
     assert keys(Recipe) - named == set()
 

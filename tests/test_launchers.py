@@ -169,6 +169,7 @@ def queue(columns):
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.slow
 def test_on_slurm_jobs_are_taken_up_requeued_and_stopped(on_slurm, task, tmp_path):
     """An administrator's requeue sends SIGTERM, as preemption does; the warning before the time is up is SIGUSR2."""
     runs, tasks = tmp_path / "runs", [task(0), task(1), task(2)]
@@ -202,6 +203,7 @@ def test_on_slurm_jobs_are_taken_up_requeued_and_stopped(on_slurm, task, tmp_pat
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.slow
 def test_on_ray_a_task_has_its_gpus_and_a_lost_node_and_ctrl_c_lose_no_work(ray_cluster, task, tmp_path):
     ray = pytest.importorskip("ray")
     one = task(0, "budget.steps=2000", "checkpoint.every_steps=10")

@@ -29,11 +29,17 @@ class Claim(Section):
     """What a study claims: `activation` against the baseline, in pre-training or on one `task`."""
 
     text: Annotated[str, Field(min_length=1)]
-    activation: str  # a label as the report shows it, or the activation's name where only one label has it
-    model: str | None = None  # the recipe's name; None: every model of the study
-    task: str | None = None  # None: the validation loss after pre-training
-    direction: Literal["lower", "higher"] | None = None  # None: lower for a loss, higher for a score
-    margin: NonNegativeFloat = 0.0  # how large the difference must at least be, in nats or points
+    """the claim in your words"""
+    activation: str
+    """its name or, where several variants have that name, a label as the report shows it"""
+    model: str | None = None
+    """a recipe's name; null: every model of the study"""
+    task: str | None = None
+    """null: the validation loss after pre-training"""
+    direction: Literal["lower", "higher"] | None = None
+    """beside the baseline; null: lower for a loss, higher for a score"""
+    margin: NonNegativeFloat = 0.0
+    """how large the difference must at least be, in nats or points"""
 
     @property
     def towards(self) -> Literal["lower", "higher"]:

@@ -59,48 +59,67 @@ def _known_mode(mode: str) -> str:
 
 
 class FinetuneSettings(Section):
-    """How a pre-trained BERT is fine-tuned on one task. Epochs, batch, rates and patience are RAFT's in low data.
+    """How a pre-trained BERT is fine-tuned on one task. Epochs, batch, rates and patience are RAFT's in low data."""
 
-    `length` is an upper bound: a model pre-trained on shorter sequences has no positions beyond those.
-    """
-
-    train_size: Positive | None = None  # None: all of the training set
+    train_size: Positive | None = None
+    """training examples; null: all"""
     tune: Annotated[str, AfterValidator(_known_mode)] = FULL
-    # What chooses the epoch. raft: a part of the training set. official: the development set that is reported on.
+    """[which parameters are trained](#which-parameters)"""
     protocol: Literal["raft", "official"] = "raft"
-    keep_weights: bool = False  # has no influence on the run's result or identity
+    """what chooses the epoch. `raft`: a part of the training set. `official`: the development set that is reported
+    on"""
+    keep_weights: bool = False
+    """keeps the fine-tuned model; no part of the run's identity"""
     epochs: Positive = 20
+    """at most; on all of SQuAD the default is 10"""
     batch_size: Positive = 32
-    accumulate: Positive | None = None  # micro-batches a step; None: one, but on a CPU more for a large batch
+    """examples per step"""
+    accumulate: Positive | None = None
+    """micro-batches per step; null: one on a GPU, on a CPU as many as keep memory low. Another number gives other
+    dropout masks"""
     length: Annotated[Whole, Field(ge=8)] = 128
+    """tokens; at most as many as the model was pre-trained on"""
     lr: PositiveFloat = 5e-5
-    activation_lr: PositiveFloat | None = None  # None: lr times the activation's own multiplier, mostly 1
+    """peak learning rate of the weights"""
+    activation_lr: PositiveFloat | None = None
+    """of the activations' coefficients; null: `lr` times the activation's own multiplier, mostly 1"""
     weight_decay: NonNegativeFloat = 0.1
-    activation_weight_decay: NonNegativeFloat | None = None  # None: the activation's own, mostly 0
+    """of matrices"""
+    activation_weight_decay: NonNegativeFloat | None = None
+    """of the coefficients; null: the activation's own, mostly 0"""
     warmup_fraction: Fraction = 0.0
-    clip_norm: PositiveFloat | None = 1.0  # of gradients, as in BERT's code, RAFT's and Hugging Face's Trainer
-    patience: Positive | None = 10  # epochs without a better score on the selection set; None: never stop early
+    """share of the steps; a linear decay follows"""
+    clip_norm: PositiveFloat | None = 1.0
+    """limit of the gradient's norm, as in BERT's code, RAFT's and Hugging Face's Trainer; null: none"""
+    patience: Positive | None = 10
+    """stops after so many epochs without a better score on the selection set; null: never"""
     precision: Literal["auto", "fp32", "bf16"] = "auto"
-    compile: Literal["auto", "always", "never"] = "auto"  # auto: on a CPU, for long runs of wide models
-    # The last two are no part of the run's record or identity. Trackio takes one run a process.
-    logger: Literal["tensorboard", "wandb", "mlflow"] | None = None  # a journal beside metrics.jsonl
-    checkpoint_activations: bool = False  # as in a recipe's `hardware`: less memory, more time, the same bits
+    """`auto`: bf16 where it is faster"""
+    compile: Literal["auto", "always", "never"] = "auto"
+    """`auto`: on a CPU, for long runs of wide models"""
+    logger: Literal["tensorboard", "wandb", "mlflow"] | None = None
+    """a journal in each run's folder. Trackio is missing because it takes one run per process"""
+    checkpoint_activations: bool = False
+    """computes each block again in the backward pass: less memory, more time, the same bits"""
 
 
 class SquadSettings(FinetuneSettings):
-    """How a pre-trained BERT is fine-tuned on SQuAD: rates and epochs are RAFT's, windows and answers BERT's.
-
-    A text longer than a window of `length` tokens is read in several, each `doc_stride` tokens further on, or half of
-    what a window holds of the text where that is less. Without `epochs` there are 20 in low data, else 10.
-    """
+    """How a pre-trained BERT is fine-tuned on SQuAD: rates and epochs are RAFT's, windows and answers BERT's."""
 
     length: Annotated[Whole, Field(ge=16)] = 384
+    """tokens of a window; a longer text is read in several"""
     lr: PositiveFloat = 1e-4
+    """peak learning rate of the weights"""
     activation_lr: PositiveFloat | None = 5e-4
-    max_query_length: Positive = 64  # tokens of a question, and never more than half of a window
+    """of the activations' coefficients"""
+    max_query_length: Positive = 64
+    """tokens of a question; at most half of a window"""
     doc_stride: Positive = 128
-    n_best_size: Positive = 20  # starts, and ends, of each window that may make an answer
-    max_answer_length: Positive = 30  # tokens
+    """tokens from one window to the next; at most half of the text that a window holds"""
+    n_best_size: Positive = 20
+    """the best starts, and ends, of each window that may make an answer"""
+    max_answer_length: Positive = 30
+    """tokens of an answer"""
 
     @model_validator(mode="before")
     @classmethod

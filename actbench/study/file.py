@@ -31,25 +31,38 @@ ZERO_SHOT = "zero-shot"
 class Experiment(Section):
     """One base recipe, and every combination of the axes' values put into it."""
 
-    recipe: PathText  # relative to the study file; or a published checkpoint, hf:MODEL
-    axes: dict[str, Annotated[list[Any], Field(min_length=1)]]  # dotted recipe key: values
-    # The same for keys of which each combination of the axes, but for the seed, gets its own best values: those with
-    # which a run of another seed ends at the lowest validation loss.
+    recipe: PathText
+    """a recipe's name, a path relative to the study file, or a published model as `hf:MODEL`"""
+    axes: dict[str, Annotated[list[Any], Field(min_length=1)]]
+    """keys of the recipe, or whole sections, each with a list of values. Every combination is a run. The first key
+    varies slowest: with `seed` first, whole pairs are there early"""
     grid: dict[str, Annotated[list[Any], Field(min_length=1)]] = Field(default_factory=dict)
-    follow_ups: Several[FollowUp] = ()  # what to do with each run
+    """keys of which each activation gets its own best values, as in `{optimizer.lr: [2e-3, 4e-3, 8e-3]}`. Runs of
+    another seed try them, and the lowest validation loss wins. Not for text, tokenizer or validation, which change what
+    the loss measures"""
+    follow_ups: Several[FollowUp] = ()
+    """[what is done with each run](#follow-ups)"""
 
 
 class Study(Section):
     """A study file."""
 
     name: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9._-]{0,60}$")]
+    """the report's folder among the runs"""
     title: str
+    """the report's heading"""
     about: str = ""
-    claim: Claim | None = None  # what is to be shown, stated before the runs
-    baseline: str = "gelu"  # the activation the others are compared to, or a label as the report shows it
-    comparisons: Several[Stated] = ()  # besides those to the baseline
-    approximation: ApproximationSection | None = None  # of smooth functions, by networks that the study need not train
+    """its introduction"""
+    claim: Claim | None = None
+    """what is to be shown, stated before the runs; needs six seeds of both sides"""
+    baseline: str = "gelu"
+    """the activation that the others are compared with, or a label as the report shows it"""
+    comparisons: Several[Stated] = ()
+    """further ones, each as `{activation: poly_norm, against: swiglu}`"""
+    approximation: ApproximationSection | None = None
+    """[fits of smooth functions](runs.md#looking-into-models) by small networks"""
     experiments: Annotated[list[Experiment], Field(min_length=1)]
+    """the runs to make"""
 
     @property
     def chosen(self) -> tuple[str, ...]:

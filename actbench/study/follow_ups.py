@@ -52,11 +52,17 @@ class FinetuneFollowUp(Section):
     """Fine-tune each BERT on every task with each of these seeds."""
 
     finetune: str
+    """`squad`, `squad_v2`, `glue` or `probes`; the last two take a list of `tasks`"""
     seeds: Annotated[Several[Seed], Field(min_length=1)]
-    data: PathText | None = None  # the folder of the data, relative to the working folder, or hub (the default)
+    """of fine-tuning"""
+    data: PathText | None = None
+    """the data's folder, relative to the working folder; null or `hub`: download it"""
     settings: FinetuneSettings = FinetuneSettings()
-    grid: FinetuneGrid = FinetuneGrid()  # settings to try several values of: the selection set chooses
-    transfer: Several[TransferTest] = ()  # each run that learned a task of the kind keeps its weights, and is tested
+    """[of fine-tuning](tasks.md#settings)"""
+    grid: FinetuneGrid = FinetuneGrid()
+    """settings, each with a list of values; the selection set chooses"""
+    transfer: Several[TransferTest] = ()
+    """data to test each run on without training, as in `{task: snli, data: FILE}`"""
 
     @model_validator(mode="after")
     def _check(self) -> FinetuneFollowUp:
@@ -138,9 +144,13 @@ class ZeroShotFollowUp(Section):
     """Score each decoder on tasks that it was not trained on, each a run."""
 
     eval: Literal["zero-shot"]
+    """[scores decoders](tasks.md#zero-shot)"""
     tasks: Annotated[Several[str], Field(min_length=1)]
-    data: PathText | None = None  # the folder that holds the tasks' folders, relative to the working folder
-    limit: Positive | None = None  # None: all items; otherwise a subset
+    """their names"""
+    data: PathText | None = None
+    """the folder that holds the tasks' folders, relative to the working folder"""
+    limit: Positive | None = None
+    """items of each task, a subset; null: all"""
 
     @property
     def task_names(self) -> list[str]:

@@ -1,0 +1,147 @@
+"""Writes what the manual takes from the code: its tables of keys, and the commands at the end of a page."""
+
+from __future__ import annotations
+
+import ast
+import json
+import re
+import sys
+from collections.abc import Iterator
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import typer
+from pydantic import BaseModel
+
+from actbench.analysis.claims import Claim
+from actbench.cli.main import app
+from actbench.config import corpus, finetuning, model, schema
+from actbench.config.resolve import read_chain
+from actbench.config.shipped import FOLDER
+from actbench.study import follow_ups
+from actbench.study.file import Experiment, Study
+
+DOCS = Path(__file__).parent
+COMMANDS = {  # by page
+    "recipes": ("init", "pretrain", "recipe", "data"),
+    "your-own-activation": ("activations",),
+    "studies": ("try", "study"),
+    "tasks": ("finetune", "eval", "generate"),
+    "runs": ("runs", "compare", "plot", "analyze"),
+    "scaling-out": ("bench",),
+}
+KEYS: dict[str, type[BaseModel]] = {  # by the heading of a table's first column
+    "key of `model`": model.ModelSection,
+    "with `family: bert`": model.BertSection,
+    "with `family: gpt`": model.GptSection,
+    "key of `model.moe`": model.MoeSection,
+    "with `source: files`": corpus.FilesCorpus,
+    "with `source: hub`": corpus.HubCorpus,
+    "key of `tokenizer`": schema.TokenizerSection,
+    "key of `batch`": schema.BatchSection,
+    "key of `budget`": schema.BudgetSection,
+    "key of `optimizer`": schema.OptimizerSection,
+    "key of `schedule`": schema.ScheduleSection,
+    "key of `optimizer.activation`": schema.ActivationOptimizer,
+    "key of `validation`": schema.ValidationSection,
+    "key of `logging`": schema.LoggingSection,
+    "key of `checkpoint`": schema.CheckpointSection,
+    "key of `hardware`": schema.HardwareSection,
+    "setting": finetuning.FinetuneSettings,
+    "for SQuAD": finetuning.SquadSettings,
+    "key of a study": Study,
+    "key of an experiment": Experiment,
+    "key of `claim`": Claim,
+    "with `finetune`": follow_ups.FinetuneFollowUp,
+    "with `eval: zero-shot`": follow_ups.ZeroShotFollowUp,
+}
+
+
+def pages() -> dict[Path, str]:
+    """The text that each page should have."""
+    tables = {heading: _keys(section) for heading, section in KEYS.items()} | {"study": _studies()}
+    texts = {}
+    for path in DOCS.glob("*.md"):
+        text = path.read_text(encoding="utf-8")
+        for match in re.finditer(r"(?<=\n\n)\| (.*?) \|.*\n(\|.*\n)+", text):
+            if match[1] in tables:
+                text = text.replace(match[0], f"| {match[1]} {tables.pop(match[1])}")
+        if path.stem in COMMANDS:
+            text = text.partition("\n## Commands\n")[0] + "\n".join(_commands(COMMANDS[path.stem]))
+        texts[path] = text
+    assert not tables, f"no page has a table with the heading {list(tables)}"
+    return texts
+
+
+def _studies() -> str:
+    rows = [
+        f"| [`{path.stem}`](../recipes/studies/{path.name}) | {read_chain(path).data['title']} |\n"
+        for path in sorted(FOLDER.glob("studies/*.yaml"), key=lambda path: path.stem)
+    ]
+    return "".join(["| title |\n|---|---|\n", *rows])
+
+
+def _commands(names: tuple[str, ...]) -> Iterator[str]:
+    """A section for each command. An option is explained where it first stands on the page."""
+    yield "\n## Commands\n"
+    root: Any = typer.main.get_command(app)
+    explained = set()
+    for name in names:
+        group = root.commands[name]
+        for word, command in getattr(group, "commands", {"": group}).items():
+            yield f"### {name} {word}".strip() + "\n"
+            yield " ".join(command.help.partition("Example:")[0].split()) + "\n"
+            parameters = {_typed(parameter, typer.Context(command)): parameter for parameter in command.params}
+            rows = {typed: _option(typed, parameter) for typed, parameter in parameters.items()}
+            if new := [row for row in rows.values() if row not in explained]:
+                yield "".join(["| takes | default | meaning |\n|---|---|---|\n", *new])
+            if again := [f"`{typed.split()[0].rstrip(',')}`" for typed, row in rows.items() if row in explained]:
+                yield f"As above: {', '.join(again)}.\n"
+            explained.update(new)
+
+
+def _typed(parameter: Any, context: typer.Context) -> str:
+    """An option or argument as --help has it, without Python's name for its type."""
+    if parameter.param_type_name == "argument":
+        return str(parameter.name.upper() + ("..." if parameter.nargs == -1 else ""))
+    return re.sub(r" <[\w \[\]]+>", "", parameter.get_help_record(context)[0])
+
+
+def _option(typed: str, parameter: Any) -> str:
+    default = "" if parameter.default is None or parameter.default is False else f"`{parameter.default}`"
+    cells = (f"`{typed}`", "needed" if parameter.required else default, parameter.help)
+    return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |\n"
+
+
+def _keys(section: type[BaseModel]) -> str:
+    """A row for each key that the section itself defines; the text under the key in the code is its meaning."""
+    code = ast.parse(Path(sys.modules[section.__module__].__file__ or "").read_text(encoding="utf-8"))
+    (body,) = (node.body for node in code.body if isinstance(node, ast.ClassDef) and node.name == section.__name__)
+    types, rows = section.model_json_schema()["properties"], "| type | default | meaning |\n|---|---|---|---|\n"
+    for key, text in pairwise(body):
+        if isinstance(key, ast.AnnAssign) and isinstance(key.target, ast.Name):
+            name, field = key.target.id, section.model_fields[key.target.id]
+            default = field.get_default(call_default_factory=True)
+            if isinstance(default, BaseModel):
+                default = default.model_dump(exclude_defaults=True)
+            shown = "needed" if field.is_required() else f"`{json.dumps(default)}`".replace('"', "").replace("``", "")
+            meaning = " ".join(ast.literal_eval(text.value).split()) if isinstance(text, ast.Expr) else ""
+            rows += f"| `{name}` | {', '.join(_types(types[name]))} | {shown} | {meaning} |\n"
+    return rows
+
+
+def _types(schema: dict[str, Any]) -> list[str]:
+    """What a JSON schema allows, in words: ["number", "`small`"]."""
+    if "anyOf" in schema:
+        return [word for option in schema["anyOf"] for word in _types(option)]
+    if "enum" in schema or "const" in schema:
+        return [f"`{value}`" for value in schema.get("enum", [schema.get("const")])]
+    words = {"string": "text", "boolean": "`true`, `false`", "array": "list", "object": "section"}
+    kind = schema.get("type", "object")
+    return [words.get(kind, kind)]
+
+
+if __name__ == "__main__":
+    for page, content in pages().items():
+        page.write_text(content, encoding="utf-8")
