@@ -9,7 +9,7 @@ from actbench.activations.check import check
 from actbench.activations.loading import definition_hash
 from actbench.config import load_recipe
 from actbench.errors import BadInput
-from actbench.training.plan import names_by_identity, run_folder
+from actbench.training.plan import names_by_identity, plan, run_folder
 
 PLAIN = """\
 import torch
@@ -143,6 +143,15 @@ def test_an_option_without_a_default_neither_makes_nor_hides_a_gate(file):
 def test_a_function_that_mixes_tokens_is_refused(file):
     with pytest.raises(BadInput, match="centred mixes tokens"):
         create(f"{file}:centred", width=32)
+
+
+@pytest.mark.parametrize(("dim", "warnings"), [(-2, 1), (-1, 0)])
+def test_a_subclass_that_mixes_tokens_trains_with_a_warning(dim, warnings, write, tiny_recipe, tmp_path):
+    code = f"class Centred(Activation):\n    def compute(self, x):\n        return x - x.mean({dim}, keepdim=True)"
+    file = write(f"from actbench.activations import Activation\n{code}", "mine.py").resolve()
+    recipe = load_recipe(tiny_recipe("gpt"), [f"model.activation.name={file}:Centred"])
+    plan(recipe, tmp_path / "runs", (said := []).append)
+    assert sum("Centred mixes tokens" in message for message in said) == warnings
 
 
 def test_random_starts_are_alike_and_change_no_other_random_number(file):

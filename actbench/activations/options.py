@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from actbench.activations.adapter import Plain
     from actbench.activations.base import Activation
 
+MIXES_TOKENS = "mixes tokens, so that a decoder would see what follows: reduce over dim=-1"
 WIDTH = "width"  # a constructor argument of this name is no option: it receives F
 WIDTHS = {  # arguments of these names receive F too, where they have no default
     "c1", "channels", "d_ff", "d_mlp", "d_model", "dim", "features", "hidden_dim", "hidden_size", "in_channels",
@@ -212,15 +213,17 @@ def _try(cls: type[Activation], options: Mapping[str, Any], width: int) -> None:
     for kind, before, after in (("shape", tuple(x.shape), tuple(shape)), ("dtype", x.dtype, y.dtype)):
         if before != after:
             raise ValueError(f"{cls.__name__} turns {kind} {before} into {after}; it must keep it")
-    if _is_plain(cls) and _mixes_rows(activation, x.detach()):
-        raise ValueError(f"{cls.__name__} mixes tokens, so that a decoder would see what follows: reduce over dim=-1")
+    if _is_plain(cls) and mixes_tokens(activation, width):
+        raise ValueError(f"{cls.__name__} {MIXES_TOKENS}")
     if y.requires_grad:
         y.sum().backward()
 
 
-def _mixes_rows(activation: Activation, x: Tensor) -> bool:
-    """Whether the output for the first row of x (2, F) changes with the second."""
-    outputs = []
+def mixes_tokens(activation: Activation, width: int) -> bool:
+    """Whether the output for the first of two rows changes with the second."""
+    import torch
+
+    x, outputs = torch.linspace(-1, 1, 2 * width).view(2, width), []
     for scale in (1, -3):
         with seeded():
             rows = x * x.new_tensor([[1], [scale]])

@@ -7,8 +7,11 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from actbench.activations import create
+from actbench.activations.options import MIXES_TOKENS, mixes_tokens
+from actbench.activations.registry import is_built_in
 from actbench.config import Recipe
-from actbench.config.placement import as_recorded, code_hashes, copies, in_short
+from actbench.config.placement import as_recorded, code_hashes, copies, in_short, placement
 from actbench.data.batches import Batch, Mixed, Sequences, TrainingStream, cut, fixed_batches, sequences_for
 from actbench.data.packing import TokenData, ValidationSet, prepare_recipe
 from actbench.errors import BadInput, Problem, Say
@@ -80,7 +83,7 @@ def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
     """Prepares the tokens and everything else that is known before training. Raises BadInput where it cannot run."""
     hardware = choose(recipe.hardware, recipe.model.d_model)
     check_installed(enabled_loggers(recipe.logging))
-    widths(recipe.model)  # raises for an activation that does not fit, before the tokens take their time
+    _check_activations(recipe, say)  # before the tokens take their time
     tokens, texts = prepare_recipe(recipe, say)
     facts = {name: text.facts for name, text in texts.items()}
     folder = folder_of(recipe, runs, tokens, facts)
@@ -98,6 +101,15 @@ def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
     stream = TrainingStream(sequences.train, batch_size, recipe.seed, sequences.order)
     sets = {name: _set(recipe, tokens, name, text) for name, text in texts.items()}
     return Plan(recipe, tokens, folder, model, hardware, stream, sequences.validation, sets, facts)
+
+
+def _check_activations(recipe: Recipe, say: Say) -> None:
+    """Raises BadInput for an activation that does not fit its slot, and warns of one that mixes tokens."""
+    width_of, placed = widths(recipe.model), placement(recipe.model)
+    for name, slot in {spec.name: slot for slot, spec in placed.items() if not is_built_in(spec.name)}.items():
+        activation = create(name, width=width_of[slot], **placed[slot].options)
+        if mixes_tokens(activation.eval(), width_of[slot]):
+            say(f"warning: {name} {MIXES_TOKENS}")
 
 
 def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any]) -> Path:
