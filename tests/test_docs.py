@@ -33,7 +33,7 @@ CHEAP = {
     "finetune": ["--set", "epochs=1", "--seeds", "0"],
     "finetune probes": ["--tasks", "probe_swap"],
     "try": ["--seeds", "2", "--steps", "2", "--set", "validation.sequences=8", "--set", "batch.length=8"],
-    "bench": ["--rounds", "1"],
+    "bench": ["--rounds", "2"],
     "bench activations": ["--sequences", "1"],
 }
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md")), *sorted(ROOT.glob("recipes/**/README.md"))]

@@ -104,7 +104,7 @@ def test_tasks_that_show_nothing_for_one_reason_share_a_sentence(tmp_path):
     for runs, places in ((tuned, "cola"), ([*pretrained, *tuned], "held-out text, cola")):
         assert findings(compare(runs, "gelu"))["bert-nano"] == [
             f"On {places} (stand-in) and rte (stand-in), no difference to gelu is shown for raf "
-            "(it takes 6 seeds to tell)."
+            "(it takes 6 pre-training seeds to tell)."
         ]
 
 

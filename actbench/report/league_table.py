@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from functools import partial
-from statistics import median
 from typing import Any
 
 from actbench.analysis.cohorts import Variant, grouped
@@ -20,7 +19,8 @@ GROUPS = ("better", "baseline", "not shown", "worse")
 NOTES = (
     "Within a group the names are in alphabetical order: each is tested against the baseline, not against the others.",
     "Tokens, seconds: what it took to reach the baseline's final loss, in percent of what the baseline took; or with "
-    "how many seeds it got there. Speed is the median over runs, with all else the machine did meanwhile.",
+    "how many seeds it got there.",
+    "Speed and seconds go by each activation's fastest run, since other work on the machine only slows a run down.",
 )
 
 
@@ -42,7 +42,7 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
         *(number(key, partial(lambda key, row: row["chosen"][key], key)) for key in keys),
         number(f"speed × {family.baseline}", "speed_ratio", fixed(2)),
         number("tokens", show=_cost),
-        number("seconds", show=_cost),
+        number("seconds", "seconds_percent", "{:.0f} %".format),
     ]
     return Table.of("league", f"League: validation loss and cost beside {family.baseline}", columns, rows, NOTES)
 
@@ -50,19 +50,21 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
 def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str]) -> Iterator[dict[str, Any]]:
     """The rows of one model, whose baseline comes first."""
     try:
-        speedups = of_cohort(comparisons[0].cohort, baseline)
+        speedups = {s.variant.label: s for s in of_cohort(comparisons[0].cohort, baseline) if s.spent == "tokens"}
     except BadInput:  # a damaged log, which the table of speed-ups names
-        speedups = []
+        speedups = {}
     for comparison in comparisons:
         variant, difference = comparison.variant, comparison.difference
+        speed, speedup = _speed(variant) / _speed(comparisons[0].variant), speedups.get(variant.label)
         yield {
             **place(comparison),
             "group": _group(comparison),
             "validation_loss": comparison.value.mean,
             "difference": difference and {key: getattr(difference, key) for key in ("mean", "interval_95", "holm_p")},
             "chosen": {key: value_at(variant.first.info["recipe"], key) for key in keys},
-            "speed_ratio": _speed(variant) / _speed(comparisons[0].variant),
-            **{s.spent: _arrival(s) for s in speedups if s.variant is variant and s.spent != "flops"},
+            "speed_ratio": speed,
+            "tokens": speedup and _arrival(speedup),
+            "seconds_percent": speedup and speedup.ratio and 100 / speedup.ratio / speed,
         }
 
 
@@ -76,7 +78,7 @@ def _group(comparison: Comparison) -> str:
 
 
 def _speed(variant: Variant) -> float:
-    return median(float(run.summary["tokens_per_second"]) for run in variant.runs.values())
+    return max(float(run.summary["tokens_per_second"]) for run in variant.runs.values())
 
 
 def _arrival(speedup: Speedup) -> dict[str, Any]:

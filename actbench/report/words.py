@@ -62,6 +62,7 @@ def _shown(comparisons: Sequence[Comparison]) -> Iterator[str]:
 
 def _not_shown(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str]:
     """A sentence for the activations, tasks and texts that share a reason."""
+    seeds = "pre-training seeds" if any("finetune" in c.variant.first.info for c in comparisons) else "seeds"
     reasons: dict[tuple[str, str, str], list[str]] = {}
     for comparison in comparisons:
         difference = comparison.difference
@@ -70,7 +71,7 @@ def _not_shown(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str
         reason = comparison.cohort.why_none_called(baseline)
         if difference:
             is_few = 0 < difference.pairs < ENOUGH_PAIRS
-            reason = f"it takes {ENOUGH_PAIRS} seeds to tell" if is_few else difference.caution
+            reason = f"it takes {ENOUGH_PAIRS} {seeds} to tell" if is_few else difference.caution
         key = (_where(comparison), comparison.against or baseline, reason)
         reasons.setdefault(key, []).append(comparison.variant.label)
     for (labels, against, reason), keys in grouped(reasons, lambda key: (join(reasons[key]), *key[1:])).items():
