@@ -33,6 +33,7 @@ CHEAP = {
     "finetune": ["--set", "epochs=1", "--seeds", "0"],
     "finetune probes": ["--tasks", "probe_swap"],
     "try": ["--seeds", "2", "--steps", "2", "--set", "validation.sequences=8", "--set", "batch.length=8"],
+    "analyze approximation": ["--sizes", "16,32", "--seeds", "0"],
     "bench": ["--rounds", "2"],
     "bench activations": ["--sequences", "1"],
 }

@@ -69,12 +69,13 @@ def test_what_inlined_figures_refer_to_is_their_own(tmp_path):
 def test_the_league_groups_activations_by_verdict_and_does_not_rank_within_a_group(tmp_path):
     shifts = {"silu": -0.1, "mish": 0.002, "swiglu": -0.002, "relu": 0.2, "tanh": 0.1}
     losses = {name: [5 + shift + noise for noise in fake_runs.NOISE] for name, shift in shifts.items()}
-    runs = fake_runs.over_seeds(tmp_path, {"gelu": [5.0] * 6, **losses})
+    runs = fake_runs.over_seeds(tmp_path, {"gelu": [5.0] * 6, **losses, "geglu": [4.0, 4.001, 4.002]})
     for run in runs[6:12]:  # silu: half as fast, and slower still on a busy machine
         run.summary["tokens_per_second"] /= 2 + run.seed
     write_report(tmp_path, StudyText("t", ""), runs, "gelu", chosen=["optimizer.lr"])
     rows = list(csv.DictReader((tmp_path / "tables/league.csv").read_text().splitlines()))
-    assert [row["activation"] for row in rows] == ["silu", "gelu", "mish", "swiglu", "relu", "tanh"]
+    assert [row["activation"] for row in rows] == ["silu", "gelu", "mish", "swiglu", "relu", "tanh", "geglu"]
+    assert rows.pop()["group"] == "too few seeds"
     assert [row["group"] for row in rows] == ["better", "baseline", "not shown", "not shown", "worse", "worse"]
     assert [row["tokens.reached"] for row in rows] == ["6", "", "3", "3", "0", "0"]
     assert float(rows[0]["tokens.percent"]) == pytest.approx(57, abs=1), "where 3.2 exp(-6 t) is 0.1 above its end"

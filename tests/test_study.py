@@ -15,6 +15,7 @@ from actbench.cli import study as cli
 from actbench.errors import BadInput, Interrupted, RunFailed
 from actbench.store import Run, claim, list_runs
 from actbench.study import open_study, run, tasks
+from actbench.study.select import select
 from actbench.study.status import status
 from actbench.study.tasks import Task, perform
 
@@ -100,8 +101,12 @@ def test_only_trains_a_part_with_its_baseline_and_reports_all_that_is_finished(s
     outcome = carry_out(path, only=["probe_swap"])
     assert [run.summary["task"] for run in list_runs(tmp_path / "runs") if run.kind == "finetune"] == ["probe_swap"]
     assert outcome.finished == 8 and "Not begun: 3 pre-training runs" in outcome.report.read_text()
+    assert "Verdicts are provisional" in outcome.report.read_text()
     assert "did you mean 'relu'?" in refusal(carry_out, path, only=["rellu"])
     assert "no run has silu and tiny-bert together" in refusal(carry_out, path, only=["silu", "tiny-bert"])
+    stated = [{"activation": "relu", "against": "silu"}]
+    graph = planned(study(experiments=[{"recipe": "gpt.yaml", "axes": axes}], comparisons=stated))
+    assert [len(select(graph, [name]).nodes) for name in ("relu", "silu")] == [3, 2]
 
 
 def test_a_trial_that_was_killed_is_not_the_worst_point(study, tmp_path):

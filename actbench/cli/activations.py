@@ -194,9 +194,9 @@ def shapes(models: Models, output: TableOutputOption = None, as_json: JsonOption
 
 @app.command()
 def fit(
-    target: Annotated[str, typer.Option(help="What to be like: an activation's name, or your own as mine.py:MyAct.")],
+    target: Annotated[str, typer.Option(help="Function to fit: an activation's name, or your own as mine.py:MyAct.")],
     degrees: Annotated[str, typer.Option(help="Of the numerator and the denominator.")] = "5,4",
-    range_: Annotated[str, typer.Option("--range", help="Where to be like it.")] = "-3,3",
+    range_: Annotated[str, typer.Option("--range", help="Interval of the fit.")] = "-3,3",
     version: Annotated[Literal["A", "B", "C", "D", "N"], typer.Option(help="Of the denominator.")] = "A",
     minimize: Annotated[Literal["max", "rms"], typer.Option(help="Which error: the largest, or the RMS.")] = "max",
     output: Annotated[Path | None, typer.Option("-o", "--output", help="A .json file that recipes can name.")] = None,

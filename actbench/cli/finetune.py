@@ -35,14 +35,14 @@ class Options:
             "--from",
             metavar="RUN|hf:MODEL",
             help="The pre-trained run: a folder, name, or beginning of a name. "
-            "Or hf: and the folder or hub ID of a BERT or RoBERTa.",
+            "Or hf: and the folder or hub ID of a BERT, RoBERTa or DistilBERT.",
         ),
     ]
     activation: Annotated[
         str | None,
         typer.Option(
             metavar="NAME|{...}",
-            help="With hf: this activation in every layer, as in raf or '{name: raf, degrees: [3, 2]}'.",
+            help="With hf:MODEL, put this in every layer, as in raf or '{name: raf, degrees: [3, 2]}'.",
         ),
     ] = None
     train_size: Annotated[
@@ -53,7 +53,7 @@ class Options:
         str | None,
         typer.Option(
             metavar="MODE",
-            help="What moves: full, fixed-activation, bitfit, activation, bitfit+activation, head, random-bias:K.",
+            help="What to train: full, fixed-activation, bitfit, activation, bitfit+activation, head, random-bias:K.",
         ),
     ] = None
     grid: Annotated[

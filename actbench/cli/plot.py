@@ -58,8 +58,8 @@ def activations(
     """The learned activations, a panel a layer: learned curve, initial curve dotted, inputs beneath.
 
     Runs fine-tuned on several tasks are a line each, with the pre-trained curve dotted. Distances are root mean square
-    differences on [-3, 3]; by layer, they are between models. A coefficient file's model with an odd number of entries
-    has the pooler's last.
+    differences on [-3, 3]; by layer, they are between models. If a model in --coefficients has an odd number of
+    entries, the last is the pooler's.
 
     Example: actbench plot activations bert-nano-raf-s0 bert-nano-raf-s1 -o raf.svg
     """

@@ -173,7 +173,7 @@ def export(
 ) -> None:
     """Write finished runs into one archive, with all that a reader needs to check them.
 
-    With names and --where, all that are named and all that match. With --to-hf, a run's model becomes a folder that
+    Exports the named runs and those that match --where. With --to-hf, a run's model becomes a folder that
     Hugging Face's transformers loads: configuration, weights, tokenizer and a model card.
 
     Example: actbench runs export bert-nano-raf-s0 bert-nano-gelu-s0 -o pair.tar
@@ -324,7 +324,7 @@ def test(
     run: AllRunsArgument = None,
     where: WhereOption = None,
     baseline: Annotated[
-        str | None, typer.Option(help="The activation that the others are compared with.", show_default="gelu")
+        str | None, typer.Option(help="What the others are compared with; default: gelu.", show_default="gelu")
     ] = None,
     difference: Annotated[
         float | None, typer.Option(help="The difference to see: nats of loss, or points of score.")
@@ -332,7 +332,7 @@ def test(
     grid: Annotated[
         str, typer.Option(metavar="KEYS", help="Fine-tuning settings that the selection set chooses, as in lr.")
     ] = "",
-    power: Annotated[float, typer.Option(help="How often it should be found, between 0.05 and 1.")] = 0.8,
+    power: Annotated[float, typer.Option(help="Probability of detecting it, between 0.05 and 1.")] = 0.8,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:

@@ -54,7 +54,9 @@ class Options:
     keys: Annotated[
         list[str] | None,
         typer.Option(
-            "--set", metavar="KEY=VALUE", help="Change a key of every base recipe, or of follow-ups, glue.lr=1e-3."
+            "--set",
+            metavar="KEY=VALUE",
+            help="Change a key in every recipe, or a follow-up's setting, as in glue.lr=1e-3.",
         ),
     ] = None
     data: Annotated[

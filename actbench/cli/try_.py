@@ -39,13 +39,13 @@ def try_(
         str, typer.Option(help="What they are compared with, comma-separated; the first is the baseline.")
     ] = "gelu,swiglu",
     minutes: Annotated[
-        float | None, typer.Option(min=0, help="How long it may take: 10, or with --recipe as long as its budget.")
+        float | None, typer.Option(min=0, help="For all runs together. Default: 10; with --recipe, its budget.")
     ] = None,
     steps: Annotated[
         int | None, typer.Option(min=1, help="Train each model for so many steps, instead of --minutes.")
     ] = None,
     seeds: Annotated[int, typer.Option(min=2, help="Pairs of runs. With fewer than six nothing can be concluded.")] = 6,
-    sizes: Annotated[int, typer.Option(min=1, max=4, help="So many models, each twice as wide as the last.")] = 1,
+    sizes: Annotated[int, typer.Option(min=1, max=4, help="Number of model sizes, doubling in width.")] = 1,
     recipe: Annotated[
         Path | None, typer.Option("--recipe", "-r", help="Train this instead of a small decoder.")
     ] = None,

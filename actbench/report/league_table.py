@@ -9,17 +9,18 @@ from typing import Any
 from actbench.analysis.cohorts import Variant, grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.speedups import Speedup, of_cohort
+from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.errors import BadInput
 from actbench.report.numbers import fixed, p_value
 from actbench.report.table import Table, estimate, number, text, value_at
 from actbench.report.tables import ACTIVATION, MODEL, place
 
 FEWEST = 4  # activations of a model; of fewer, the report's first sentences say it all
-GROUPS = ("better", "baseline", "not shown", "worse")
+GROUPS = ("better", "baseline", "not shown", "worse", "too few seeds")
 NOTES = (
     "Within a group the names are in alphabetical order: each is tested against the baseline, not against the others.",
-    "Tokens, seconds: what it took to reach the baseline's final loss, in percent of what the baseline took; or with "
-    "how many seeds it got there.",
+    "Tokens, seconds: what it took to reach the baseline's final loss, in percent of what the baseline took. Where "
+    "that is not known of every seed: how many seeds reached it.",
     "Speed and seconds go by each activation's fastest run, since other work on the machine only slows a run down.",
 )
 
@@ -40,9 +41,9 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
         estimate("Δ loss [95 %]", "difference", "mean", 3, "+"),
         number("p, Holm", "difference.holm_p", p_value),
         *(number(key, partial(lambda key, row: row["chosen"][key], key)) for key in keys),
-        number(f"speed × {family.baseline}", "speed_ratio", fixed(2)),
+        number(f"best speed × {family.baseline}", "speed_ratio", fixed(2)),
         number("tokens", show=_cost),
-        number("seconds", "seconds_percent", "{:.0f} %".format),
+        number("seconds, estimated", "seconds_percent", "{:.0f} %".format),
     ]
     return Table.of("league", f"League: validation loss and cost beside {family.baseline}", columns, rows, NOTES)
 
@@ -72,6 +73,8 @@ def _group(comparison: Comparison) -> str:
     difference = comparison.difference
     if difference is None:
         return "baseline"
+    if difference.pairs < ENOUGH_PAIRS:
+        return "too few seeds"
     if difference.mean is None or not difference.is_shown:
         return "not shown"
     return "better" if difference.mean < 0 else "worse"
@@ -87,4 +90,4 @@ def _arrival(speedup: Speedup) -> dict[str, Any]:
 
 
 def _cost(arrival: dict[str, Any]) -> str:
-    return f"{arrival['percent']:.0f} %" if arrival["percent"] else f"{arrival['reached']} of {arrival['pairs']}"
+    return f"{arrival['percent']:.0f} %" if arrival["percent"] else f"{arrival['reached']} of {arrival['pairs']} seeds"

@@ -27,7 +27,7 @@ from actbench.report.provenance import FACTS, facts_table, hashes_table, runs_ta
 from actbench.report.sections import Contents, Picture, Section, report_sections
 from actbench.report.table import Table, markdown
 from actbench.report.tables import frequency_notes, tried_table
-from actbench.report.words import ClaimText, claim_text, findings, statement, too_late
+from actbench.report.words import PROVISIONAL, ClaimText, claim_text, findings, statement, too_late
 from actbench.store import Run
 from actbench.store.atomic import write_json, write_text
 
@@ -95,7 +95,7 @@ def write_report(
     family = compare(compared, baseline, chosen, text.comparisons)
     contents = Contents(folder, colour_of, chosen)
     provenance = [runs_table(runs, baseline, chosen), hashes_table(runs), *(facts_table(name, runs) for name in FACTS)]
-    missing = [f"Not begun: {plural(text.not_begun, 'pre-training run')} of the study."] if text.not_begun else []
+    missing = f"Not begun: {plural(text.not_begun, 'pre-training run')} of the study. {PROVISIONAL}"
     report = Report(
         title=text.title,
         claim=claim_text(text.claim, family, text.statements, text.not_begun) if text.claim else None,
@@ -104,7 +104,11 @@ def write_report(
         frequencies=frequency_notes(setups),
         about=[" ".join(paragraph.split()) for paragraph in re.split(r"\n\s*\n", text.about) if paragraph.strip()],
         statement=statement(finished),
-        caveats=[*missing, *too_late(text.statements), *caveats(compared, baseline, chosen)],
+        caveats=[
+            *([missing] if text.not_begun else []),
+            *too_late(text.statements),
+            *caveats(compared, baseline, chosen),
+        ],
         sections=[
             *report_sections(contents, finished, setups, family, fitted, tried_table(tried, of_recipe)),
             Section("runs", "Runs, data and environment", provenance),

@@ -26,6 +26,7 @@ from actbench.report.numbers import (
 from actbench.report.tables import place
 from actbench.store import Run
 
+PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
 MEANING: dict[Verdict, str] = {
     "supported": "The difference goes as claimed, and is too large to be put down to chance.",
     "not supported": "The runs neither confirm the claim nor rule it out.",
@@ -175,7 +176,7 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
     tested = " ".join(filter(None, (tested, in_time(statements))))
     meaning = MEANING[verdict]
     if missing := len(family.unfinished) + not_begun:
-        meaning += f" This leaves out {plural(missing, 'failed or unfinished run')} of the study."
+        meaning += f" This leaves out {plural(missing, 'failed or unfinished run')} of the study. {PROVISIONAL}"
     return ClaimText(claim.text, tested, verdict, meaning, reasons, data)
 
 

@@ -37,7 +37,7 @@ class Experiment(Section):
     """keys of the recipe, or whole sections, each with a list of values. Every combination is a run. The first key
     varies slowest: with `seed` first, whole pairs are there early"""
     grid: dict[str, Annotated[list[Any], Field(min_length=1)]] = Field(default_factory=dict)
-    """keys of which each activation gets its own best values, as in `{optimizer.lr: [2e-3, 4e-3, 8e-3]}`. Runs of
+    """keys that are tuned separately for each activation, as in `{optimizer.lr: [2e-3, 4e-3, 8e-3]}`. Runs of
     another seed try them, and the lowest validation loss wins. Not for text, tokenizer or validation, which change what
     the loss measures"""
     follow_ups: Several[FollowUp] = ()

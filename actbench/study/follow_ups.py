@@ -56,7 +56,7 @@ class FinetuneFollowUp(Section):
     seeds: Annotated[Several[Seed], Field(min_length=1)]
     """of fine-tuning"""
     data: PathText | None = None
-    """the data's folder, relative to the working folder; null or `hub`: download it"""
+    """the data's folder, relative to the working folder; null or `hub`: download it. Not for `probes`"""
     settings: FinetuneSettings = FinetuneSettings()
     """[of fine-tuning](tasks.md#settings)"""
     grid: FinetuneGrid = FinetuneGrid()

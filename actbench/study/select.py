@@ -12,7 +12,7 @@ from actbench.study.graph import Graph, Node
 
 
 def select(graph: Graph, names: Collection[str]) -> Graph:
-    """The runs of the named activations, models and tasks, with their baseline and the trials of their grids.
+    """The runs of the named activations, models and tasks, with those they are compared with and their trials.
 
     Where no activation is named, all are taken; so for models and tasks. Raises BadInput for a name that the study
     lacks, and for names that have no run in common.
@@ -23,7 +23,7 @@ def select(graph: Graph, names: Collection[str]) -> Graph:
     known = (set(map(_activation, nodes)), set(map(_model, nodes)), set().union(*map(_tasks, nodes)))
     wanted, every = set(map(short_name, names)), set().union(*known)
     if unknown := sorted(wanted - every):
-        message = "the study has no such activation, model or task"
+        message = "not the name of an activation, a recipe or a follow-up's task in this study"
         raise BadInput([Problem(message, f"--only {name}", hint=nearest(name, every)) for name in unknown])
     activations, models, tasks = (wanted & of_kind for of_kind in known)
     if models:
@@ -32,13 +32,18 @@ def select(graph: Graph, names: Collection[str]) -> Graph:
         nodes = [replace(node, follow_ups=tuple(_on_tasks(node, tasks))) for node in nodes if _tasks(node) & tasks]
     if activations:
         models = {_model(node) for node in nodes if _activation(node) in activations}
-        activations.add(short_name(named_in(graph.study.baseline)))
+        partners = [pair.against for pair in graph.study.comparisons if _name_in(pair.activation) in activations]
+        activations.update(map(_name_in, (graph.study.baseline, *partners)))
         nodes = [node for node in nodes if _model(node) in models and _activation(node) in activations]
     if not nodes:
         raise BadInput(Problem(f"no run has {' and '.join(names)} together", "--only"))
     folders = {folder for node in nodes for folder in node.trials}
     trials = [node for node in graph.nodes if node.plan.folder in folders]
     return Graph(graph.study.model_copy(update={"approximation": None}), (*trials, *nodes), graph.runs)
+
+
+def _name_in(label: str) -> str:
+    return short_name(named_in(label))
 
 
 def _activation(node: Node) -> str:
