@@ -1,4 +1,4 @@
-"""Writes what the manual takes from the code: its tables of keys, and the commands at the end of a page."""
+"""Writes the manual's tables of keys and of results, and the commands at the end of a page."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
+import result_tables
 import typer
 from pydantic import BaseModel
 
@@ -61,6 +62,7 @@ KEYS: dict[str, type[BaseModel]] = {  # by the heading of a table's first column
 def pages() -> dict[Path, str]:
     """The text that each page should have."""
     tables = {heading: _keys(section) for heading, section in KEYS.items()} | {"study": _studies()}
+    tables |= result_tables.tables()
     texts = {}
     for path in DOCS.glob("*.md"):
         text = path.read_text(encoding="utf-8")
@@ -109,7 +111,7 @@ def _typed(parameter: Any, context: typer.Context) -> str:
 
 
 def _option(typed: str, parameter: Any) -> str:
-    default = "" if parameter.default is None or parameter.default is False else f"`{parameter.default}`"
+    default = "" if parameter.default in (None, "") or parameter.default is False else f"`{parameter.default}`"
     cells = (f"`{typed}`", "needed" if parameter.required else default, parameter.help)
     return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |\n"
 
@@ -143,5 +145,6 @@ def _types(schema: dict[str, Any]) -> list[str]:
 
 
 if __name__ == "__main__":
+    result_tables.draw_league()
     for page, content in pages().items():
         page.write_text(content, encoding="utf-8")

@@ -3,7 +3,7 @@
 # --set budget.tokens=200_000_000 makes them shorter. Without --set corpus the text is Wikipedia, from the hub.
 extends: league.yaml
 name: league-small
-title: Which activation should I use, at 125 M parameters?
+title: Which activation should I use, at GPT-2 small's size?
 about: >-
   Six activations in a decoder of GPT-2 small's size, each at the learning rate that suits it best, six paired seeds.
 
