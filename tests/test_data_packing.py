@@ -152,6 +152,7 @@ def book(number, size):
 
 
 CORPORA = {
+    "too few with a low hash": [min(LINES, key=split_hash), *(line for line in LINES if split_hash(line) > 0.05)],
     "one book": [book(1, 90_000)],
     "a book among notes": [book(1, 90_000), *(f"Note {n}." for n in range(300))],
     "few short texts": [f"The old teacher found {n} apples." for n in range(40)],

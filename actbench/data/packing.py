@@ -32,7 +32,7 @@ from actbench.errors import BadInput, Problem, Say, retold
 from actbench.store.atomic import write_text
 
 FORMAT = 1  # part of a run's identity: raise with every change that alters the tokens of all unchanged corpora
-CACHED = 2  # raise with every change that alters the tokens of some
+CACHED = 3  # raise with every change that alters the tokens of some
 TOKENIZER_FILE = "tokenizer.json"
 TOLERATED_UNKNOWN = 0.01  # share of [UNK] among the tokens, above which the user is warned
 

@@ -126,7 +126,7 @@ class Part:
         """
         self.read(tokenizer)
         ranks = self.index()["rank"]
-        if (ranks < self.fraction).any():
+        if self.max_tokens and (ranks < self.fraction).any():  # they were counted with the fraction as threshold
             self.threshold = min(self.threshold, self.fraction)
         if not (ranks < self.threshold).any():
             message = f"of the documents of the first {self.max_tokens:,} training tokens, none is held out"
