@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pandas as pd
 from matplotlib.figure import Figure
+from matplotlib.lines import Line2D
 
 from actbench.analysis.statistics import paired_difference
 from actbench.report.figures import save, style
@@ -67,7 +68,7 @@ def draw_league() -> None:
         figure.suptitle(f"{len(rows)} activations in a small language model", fontsize=14, fontweight="bold")
         axes = figure.add_subplot()
         axes.axvline(0, color="black", linewidth=0.9)
-        legend = {}
+        legend: dict[str, Line2D] = {}
         for place, row in rows.iterrows():
             (mean, low, high), (label, colour) = row[DIFFERENCE], GROUPS.get(row["group"], ("", "black"))
             axes.plot([low, high], [place, place], color=colour, linewidth=1.6)
@@ -84,5 +85,5 @@ def draw_league() -> None:
         axes.set(xlim=REACH, ylim=(len(rows) - 0.4, -0.8))
         axes.set_xlabel("validation loss minus GELU's, in nats, with 95 % interval; left is better")
         axes.grid(visible=False, axis="y")
-        axes.legend(legend.values(), legend, loc="upper right", fontsize=9.5)
+        axes.legend([*legend.values()], [*legend], loc="upper right", fontsize=9.5)
     save(figure, DOCS / "images" / "league.svg")

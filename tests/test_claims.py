@@ -102,7 +102,10 @@ def test_a_stated_comparison_is_of_its_two_sides_and_counts_in_the_correction(th
     assert row.cells[:3] == ("bert-nano", "pre-training", "raf − swiglu") and len(row.runs) == 6
     assert tuned.cells[1] == "sst2 (stand-in)" and tuned.values["against"] == "raf (tune=fixed-activation)"
     assert family.tested == with_stated(three).tested + 1, "equal scores have no test"
-    assert "No difference to swiglu is shown for raf (it takes 6 seeds to tell)." in findings(family)["bert-nano"]
+    assert (
+        "No difference to swiglu is shown for raf (it takes 6 pre-training seeds to tell)."
+        in findings(family)["bert-nano"]
+    )
 
 
 def test_a_stated_comparison_without_both_sides_is_reported_and_one_with_the_baseline_not_repeated(

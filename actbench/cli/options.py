@@ -21,10 +21,13 @@ RUNS = Path("runs")
 
 
 def shared_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Gives a command, whose first parameter is a dataclass, an option for each field of it, after its own options."""
+    """Gives a command, whose first parameter is a dataclass, an option for each field of it.
+
+    They stand after its own options and before its keyword-only ones, so that a new option moves no other.
+    """
     options, *parameters = inspect.signature(command, eval_str=True).parameters.values()
     fields = inspect.signature(options.annotation, eval_str=True).parameters
-    required_first = sorted([*parameters, *fields.values()], key=lambda option: option.default is not option.empty)
+    required_first = sorted([*parameters, *fields.values()], key=lambda p: (p.kind, p.default is not p.empty))
     signature = inspect.Signature(required_first)
 
     @functools.wraps(command)

@@ -91,6 +91,7 @@ def run(
     jobs: Annotated[int | None, typer.Option(min=1, help="So many runs at once, the cores divided among them.")] = None,
     launcher_set: LauncherSetOption = None,
     retry: Annotated[bool, typer.Option("--retry", help="Try failed runs again.")] = False,
+    *,
     only: OnlyOption = None,
 ) -> None:
     """Train all runs of a study, do their follow-ups, and write the report. What is finished is not done again.
@@ -136,7 +137,10 @@ def report(study: Options) -> None:
 @app.command()
 @shared_options
 def plan(
-    study: Options, jobs: Annotated[int, typer.Option(min=1, help="So many runs at once.")] = 1, only: OnlyOption = None
+    study: Options,
+    jobs: Annotated[int, typer.Option(min=1, help="So many runs at once.")] = 1,
+    *,
+    only: OnlyOption = None,
 ) -> None:
     """Show a study's runs, and how many tokens, hours and bytes they will take on this machine. Trains nothing.
 
@@ -178,6 +182,7 @@ def plan(
 def status(
     study: Options,
     watch: Annotated[bool, typer.Option("--watch", help="Keep showing it while anything is left to do.")] = False,
+    *,
     only: OnlyOption = None,
 ) -> None:
     """Show which runs of a study are finished, running, failed or to do.
