@@ -111,7 +111,8 @@ def _typed(parameter: Any, context: typer.Context) -> str:
 
 
 def _option(typed: str, parameter: Any) -> str:
-    default = "" if parameter.default in (None, "") or parameter.default is False else f"`{parameter.default}`"
+    value = parameter.show_default if isinstance(parameter.show_default, str) else parameter.default
+    default = "" if value in (None, "") or value is False else f"`{value}`"
     cells = (f"`{typed}`", "needed" if parameter.required else default, parameter.help)
     return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |\n"
 

@@ -216,6 +216,11 @@ def test_commands_on_studies_work_as_they_stand(actbench, tiny_recipe, tmp_path)
     assert (tmp_path / "runs" / study["name"] / "report.html").exists()
 
 
+def test_the_pages_commands_are_found():
+    for page in PAGES:
+        assert page.stem in ("activations", "scaling-out") or len(commands(page)) >= 2, page
+
+
 def test_commands_that_no_test_runs_say_what_they_need():
     for page in PAGES:
         for block in blocks(page, "console"):

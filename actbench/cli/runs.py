@@ -324,7 +324,7 @@ def test(
     run: AllRunsArgument = None,
     where: WhereOption = None,
     baseline: Annotated[
-        str | None, typer.Option(help="What the others are compared with; default: gelu.", show_default="gelu")
+        str | None, typer.Option(help="The activation that the others are compared with.", show_default="gelu")
     ] = None,
     difference: Annotated[
         float | None, typer.Option(help="The difference to see: nats of loss, or points of score.")

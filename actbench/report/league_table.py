@@ -9,11 +9,11 @@ from typing import Any
 from actbench.analysis.cohorts import Variant, grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.speedups import Speedup, of_cohort
-from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.errors import BadInput
 from actbench.report.numbers import fixed, p_value
 from actbench.report.table import Table, estimate, number, text, value_at
 from actbench.report.tables import ACTIVATION, MODEL, place
+from actbench.report.words import loss_verdict
 
 FEWEST = 4  # activations of a model; of fewer, the report's first sentences say it all
 GROUPS = ("better", "baseline", "not shown", "worse", "too few seeds")
@@ -59,7 +59,7 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
         speed, speedup = _speed(variant) / _speed(comparisons[0].variant), speedups.get(variant.label)
         yield {
             **place(comparison),
-            "group": _group(comparison),
+            "group": loss_verdict(difference) if difference else "baseline",
             "validation_loss": comparison.value.mean,
             "difference": difference and {key: getattr(difference, key) for key in ("mean", "interval_95", "holm_p")},
             "chosen": {key: value_at(variant.first.info["recipe"], key) for key in keys},
@@ -67,17 +67,6 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
             "tokens": speedup and _arrival(speedup),
             "seconds_percent": speedup and speedup.ratio and 100 / speedup.ratio / speed,
         }
-
-
-def _group(comparison: Comparison) -> str:
-    difference = comparison.difference
-    if difference is None:
-        return "baseline"
-    if difference.pairs < ENOUGH_PAIRS:
-        return "too few seeds"
-    if difference.mean is None or not difference.is_shown:
-        return "not shown"
-    return "better" if difference.mean < 0 else "worse"
 
 
 def _speed(variant: Variant) -> float:

@@ -9,9 +9,10 @@ from typing import Any
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, compare
 from actbench.analysis.speedups import of_cohort
-from actbench.analysis.statistics import ENOUGH_PAIRS, Difference, seeds_needed
+from actbench.analysis.statistics import Difference, seeds_needed
 from actbench.report.numbers import count, fixed, join, plural, with_interval
 from actbench.report.table import Table, number, text
+from actbench.report.words import loss_verdict
 from actbench.store import Run
 
 DIGITS = 3
@@ -48,12 +49,8 @@ def _row(comparison: Comparison, times_fewer_tokens: float | None, tests: int) -
 
 def _verdict(difference: Difference, tests: int) -> str:
     assert difference.mean is not None
-    if difference.is_shown:
-        return "better" if difference.mean < 0 else "worse"
-    if difference.pairs < ENOUGH_PAIRS:
-        return "too few seeds"
-    if not difference.sd:
-        return "not shown"
+    if (verdict := loss_verdict(difference)) != "not shown" or not difference.sd:
+        return verdict
     seeds = seeds_needed(difference.mean, difference.sd, difference.pairs, tests=tests)[0]
     return "not shown" if seeds is None else f"not shown; needs about {seeds} seeds"
 

@@ -10,7 +10,7 @@ from typing import Any
 from actbench.analysis.claims import Change, Claim, Finding, Statement, Verdict, changes, judge
 from actbench.analysis.cohorts import grouped, measure_of
 from actbench.analysis.comparisons import Comparison, Family
-from actbench.analysis.statistics import ENOUGH_PAIRS
+from actbench.analysis.statistics import ENOUGH_PAIRS, Difference
 from actbench.config.placement import short_name
 from actbench.report.numbers import (
     LOSS_DIGITS,
@@ -33,6 +33,15 @@ MEANING: dict[Verdict, str] = {
     "refuted": "The runs show that the claim is wrong.",
     "cannot be judged": "These runs cannot tell.",
 }
+
+
+def loss_verdict(difference: Difference) -> str:
+    """What may be said of a difference of losses."""
+    if difference.pairs < ENOUGH_PAIRS:
+        return "too few seeds"
+    if difference.mean is None or not difference.is_shown:
+        return "not shown"
+    return "better" if difference.mean < 0 else "worse"
 
 
 def findings(family: Family) -> dict[str, list[str]]:
