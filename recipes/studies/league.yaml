@@ -25,10 +25,9 @@ experiments:
       model.activation.name: [
         gelu, swiglu, relu, relu2, silu, geglu, reglu, poly_norm, poly_relu, raf, xielu, swish_beta, mish, leaky_relu,
         leaky_relu2, prelu, srelu, glu, poly_norm_glu, polycom, poly_prelu, poly_relu_norm, rbf, apl, splash, tanh, sigmoid]
-    grid:
+    grid: &rates
       optimizer.lr: [4e-3, 6e-3, 9e-3]
 
-  - recipe: ../nano/bert.yaml
+  - recipe: ../pico/bert-short.yaml
     axes: *all
-    grid:
-      optimizer.lr: [2e-3, 3e-3, 4.5e-3]
+    grid: *rates
