@@ -407,14 +407,20 @@ def test_no_more_is_read_than_max_tokens_needs(loaded, monkeypatch, is_learnt):
     assert is_learnt or np.array_equal(data.train, whole.train[: len(data.train)])
 
 
-def test_no_held_out_document_has_taught_the_tokenizer(loaded):
-    """Before the tokens end, the fraction has held out none: the lowest is, and it may have been learnt from."""
-    texts = sorted(LINES, key=lambda line: split_hash(line) < 0.1)
-    few = write(texts, max_tokens=2_000)
-    with pytest.raises(BadInput, match="max_tokens: of the documents of the first 2,000 training tokens, none"):
-        pack(few)
-    assert len(pack(few, loaded).validation) > 0
-    assert len(pack(write(texts[::-1], max_tokens=2_000)).validation) > 0
+@pytest.mark.parametrize("books", [1, 3, 20])
+def test_with_max_tokens_the_fraction_is_held_out_and_has_not_taught_the_tokenizer(monkeypatch, books):
+    train, learnt = tokenizing.train, []
+    monkeypatch.setattr(tokenizing, "train", lambda section, texts: learnt.append([*texts]) or train(section, texts))
+    data = pack(write([book(number, 200_000 // books) for number in range(books)], max_tokens=2_000))
+    assert FRACTION / 2 <= len(data.validation) / (len(data.train) + len(data.validation)) <= 2 * FRACTION
+    assert len(data.train) > 1_800
+    assert [text for text in splits_of(data)[1] if text in "".join(learnt[-1])] == []
+
+
+def test_a_share_far_from_the_fraction_is_reported_once():
+    messages = []
+    pack(write(["one text", "another"], max_tokens=100), messages=messages)
+    assert sum("is held out, not 10%" in message for message in messages) == 1
 
 
 def test_the_command_packs_what_training_finds(actbench, tiny_recipe):

@@ -32,7 +32,7 @@ from actbench.errors import BadInput, Problem, Say, retold
 from actbench.store.atomic import write_text
 
 FORMAT = 1  # part of a run's identity: raise with every change that alters the tokens of all unchanged corpora
-CACHED = 3  # raise with every change that alters the tokens of some
+CACHED = 4  # raise with every change that alters the tokens of some
 TOKENIZER_FILE = "tokenizer.json"
 TOLERATED_UNKNOWN = 0.01  # share of [UNK] among the tokens, above which the user is warned
 
@@ -116,10 +116,7 @@ def prepare(
                 part.hold_out(tokenizer)
         if tokenizer:
             return _write_splits(parts, tokenizer, folder, say) | {"tokenizer_learnt_from": None}
-        learnt, amounts = _learn(settings, parts, work / TOKENIZER_FILE)
-        for part in parts:
-            with part.problems():
-                part.tokenise(learnt)
+        learnt, amounts = _learn_and_tokenise(settings, parts, work)
         return _write_splits(parts, learnt, folder, say) | {"tokenizer_learnt_from": amounts}
 
     entry = _fetch("tokens", parts, key, build, say, weighted=tokenizer is None and len(parts) > 1)
@@ -194,6 +191,29 @@ class _TrainingText:
             yield from part.training_pieces(step)
 
 
+def _learn_and_tokenise(settings: TokenizerSection, parts: list[Part], work: Path) -> tuple[Tokenizer, str]:
+    """Learns a tokenizer, tokenises the parts with it, and returns what `_learn` does.
+
+    Only a tokenizer can say where `max_tokens` ends a part. If the text up to there is badly split, it is split anew,
+    and a second tokenizer is learnt: the first has seen text that is now held out.
+    """
+    tokenizer, amounts = _learn(settings, parts, work / TOKENIZER_FILE)
+    is_split_anew = False
+    for part in parts:
+        with part.problems():
+            part.tokenise(tokenizer)
+            if part.max_tokens and not part.is_split_well():
+                part.hold_out(tokenizer)
+                is_split_anew = True
+    if is_split_anew:
+        for part in parts:
+            part.read()
+        tokenizer, amounts = _learn(settings, parts, work / f"second-{TOKENIZER_FILE}")
+        for part in parts:
+            part.read(tokenizer)
+    return tokenizer, amounts
+
+
 def _learn(settings: TokenizerSection, parts: list[Part], file: Path) -> tuple[Tokenizer, str]:
     """Returns a tokenizer learnt from each part's training documents by its weight, and how much of them it read."""
     steps, amounts = [], []
@@ -210,6 +230,8 @@ def _learn(settings: TokenizerSection, parts: list[Part], file: Path) -> tuple[T
 
 def _write_splits(parts: list[Part], tokenizer: Tokenizer, folder: Path, say: Say) -> dict[str, Any]:
     """Writes the tokenizer and both splits' tokens, and returns their facts."""
+    for part in parts:
+        part.check_split()
     (folder / TOKENIZER_FILE).write_text(tokenizer.to_str(), encoding="utf-8")
     sizes = {
         split: _write_tokens(parts, tokenizer, folder / f"{split}.bin", held_out=split == "validation")

@@ -87,7 +87,7 @@ class Part:
 
         if not self.stretch:
             return whole_documents()
-        return read_shards(cut_documents(whole_documents, self.stretch), self.folder / "stretches")
+        return read_shards(cut_documents(whole_documents, self.stretch), self.folder / f"stretches-{self.stretch}")
 
     def hold_out(self, tokenizer: Tokenizer | None = None) -> None:
         """Reads the documents and holds out the fraction of their text; cuts long ones where that is impossible.
@@ -102,6 +102,7 @@ class Part:
         adjust = self.max_tokens is None or self.stretch > 0
         self.threshold, share = _threshold(index["bytes"], index["rank"], self.fraction, adjust=adjust)
         stretch = int(np.clip(index["bytes"].sum() * self.fraction / STRETCHES, *STRETCH_BYTES))
+        can_cut = 2 * stretch < min(index["bytes"].max(), self.stretch or math.inf)
         if self.source.held_out:
             if self.threshold > 1 or share == 1:
                 message = "the files named for training, or those named for validation, hold no text"
@@ -109,29 +110,38 @@ class Part:
             files = [self.source.facts["files"][number]["path"] for number in self.source.held_out]
             more = ", ..." * (len(files) > 3)
             self.say(f"{name}: held out are the files named for validation ({', '.join(files[:3])}{more})")
-        elif not (_is_near(share, self.fraction) or self.stretch) and index["bytes"].max() > 2 * stretch:
+        elif can_cut and not _is_near(share, self.fraction):
             self.stretch = stretch
             self.hold_out(tokenizer)
         elif share == 1:
             message = "holds one short text; training and validation need different ones"
             raise BadInput(Problem(message, name, "corpus", "give more text"))
-        elif not _is_near(share, self.fraction):
-            reason = "it has too few documents to choose among"
-            self.say(f"warning: {share:.0%} of {name} is held out, not {self.fraction:.0%}: {reason}")
 
     def tokenise(self, tokenizer: Tokenizer) -> None:
-        """Tokenises the documents with a tokenizer that learnt from them, and may have read fewer or more than needed.
-
-        Raises BadInput when no document is held out that the tokenizer did not learn from.
-        """
+        """Tokenises the documents with a tokenizer that learnt from them. `max_tokens` may need fewer or more."""
         self.read(tokenizer)
-        ranks = self.index()["rank"]
-        if self.max_tokens and (ranks < self.fraction).any():  # they were counted with the fraction as threshold
-            self.threshold = min(self.threshold, self.fraction)
-        if not (ranks < self.threshold).any():
+        if self.max_tokens and (self.index()["rank"] < self.fraction).any():
+            self.threshold = min(self.threshold, self.fraction)  # with which the tokens were counted
+
+    def held_out_share(self) -> float:
+        """The share of the bytes that are held out."""
+        index = self.index()
+        return float(index["bytes"][index["rank"] < self.threshold].sum() / index["bytes"].sum())
+
+    def is_split_well(self) -> bool:
+        """Whether the held-out text is about the fraction, or else is the files that are named for validation."""
+        return bool(self.source.held_out) or _is_near(self.held_out_share(), self.fraction)
+
+    def check_split(self) -> None:
+        """Warns of a held-out share that is far from the fraction. Raises BadInput when nothing is held out."""
+        share, name = self.held_out_share(), self.source.name
+        if not share:
             message = f"of the documents of the first {self.max_tokens:,} training tokens, none is held out"
             hint = "give more tokens, a larger validation.fraction, or a tokenizer.file"
-            raise BadInput(Problem(message, self.source.name, "corpus.max_tokens", hint))
+            raise BadInput(Problem(message, name, f"{self.key}.max_tokens", hint))
+        if not self.is_split_well():
+            reason = "it has too few documents to choose among"
+            self.say(f"warning: {share:.0%} of {name} is held out, not {self.fraction:.0%}: {reason}")
 
     def training_pieces(self, step: int) -> Iterator[str]:
         """Yields every `step`-th piece of the training documents."""

@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain, count, repeat
 from pathlib import Path
@@ -62,6 +62,10 @@ class Shard:
     path: Path
     documents: int
     empty: int
+    tokenizer: str = ""  # a hash, which keeps the files of two tokenizers apart
+
+    def _file(self, kind: str) -> Path:
+        return self.path.with_suffix(f".{self.tokenizer}.{kind}")
 
     def index(self) -> np.ndarray:
         """Sizes and ranks (documents,) of dtype INDEX."""
@@ -69,7 +73,7 @@ class Shard:
 
     def token_counts(self) -> np.ndarray:
         """Tokens of each document (documents,)."""
-        return np.fromfile(self.path.with_suffix(".counts"), np.int64, self.documents)
+        return np.fromfile(self._file("counts"), np.int64, self.documents)
 
     def texts(self, chosen: Iterable[bool] = repeat(True)) -> Iterator[Iterator[str]]:
         """Yields the chosen documents, each as blocks, which must be read before the next document."""
@@ -82,20 +86,20 @@ class Shard:
 
     def tokenise(self, encoder: Encoder) -> Shard:
         """Writes the tokens, unless they are on the disk."""
-        if not self.path.with_suffix(".counts").exists():
+        if not self._file("counts").exists():
             counts = array("q")
-            with self.path.with_suffix(".tokens").open("wb") as file:
+            with self._file("tokens").open("wb") as file:
                 for blocks in self.texts():
                     counts.append(sum(map(file.write, encoder.document(blocks))) // encoder.dtype.itemsize)
-            flush(self.path.with_suffix(".tokens"))
-            write_bytes(self.path.with_suffix(".counts"), counts.tobytes())
+            flush(self._file("tokens"))
+            write_bytes(self._file("counts"), counts.tobytes())
         return self
 
     def copy_tokens(self, file: BinaryIO, chosen: np.ndarray, dtype: np.dtype) -> None:
         """Appends the tokens of the chosen documents to a file."""
         ends = np.concatenate([[0], np.cumsum(self.token_counts())])
         if ends[-1]:
-            tokens = np.memmap(self.path.with_suffix(".tokens"), dtype, "r")
+            tokens = np.memmap(self._file("tokens"), dtype, "r")
             changes = np.flatnonzero(np.diff(chosen.astype(np.int8), prepend=0, append=0))
             for first, last in changes.reshape(-1, 2):  # runs of chosen documents
                 tokens[ends[first] : ends[last]].tofile(file)
@@ -168,6 +172,8 @@ def tokenise(shards: Iterable[Shard], tokenizer: Tokenizer, jobs: int) -> Iterat
 
     Raises RunFailed when a process dies.
     """
+    digest = _new_hash(tokenizer.to_str().encode()).hexdigest()
+    shards = (replace(shard, tokenizer=digest) for shard in shards)
     if jobs == 1:
         yield from map(partial(Shard.tokenise, encoder=Encoder(tokenizer)), shards)
         return
