@@ -135,12 +135,14 @@ def test_the_same_runs_give_the_same_report(tmp_path, reported):
         assert (tmp_path / "again" / file).read_bytes() == (reported / file).read_bytes(), file
 
 
-def test_a_new_report_leaves_nothing_of_the_former(tmp_path, reported, runs):
-    (reported / "tables" / "mine.txt").touch()
+def test_a_new_report_removes_the_files_of_the_former_and_none_of_the_users(tmp_path, reported, runs):
+    mine = {Path("tables/mine.csv"), Path("tables/finetuning-edited.tex"), Path("figures/mine.svg")}
+    for file in mine:
+        (reported / file).touch()
     for folder in (reported, tmp_path / "new"):
         write_report(folder, StudyText("t", ""), runs[:2], "gelu")
     left, new = ({path.relative_to(f) for path in f.rglob("*")} for f in (reported, tmp_path / "new"))
-    assert left - new == {Path("tables/mine.txt")} and new <= left
+    assert left - new == mine and new <= left
 
 
 @pytest.mark.parametrize("file", ["activation_inputs.safetensors", "activations.json"])

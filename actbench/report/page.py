@@ -114,23 +114,32 @@ def write_report(
             Section("runs", "Runs, data and environment", provenance),
         ],
     )
+    earlier_files = _files_of_report(folder)
     (folder / "tables").mkdir(parents=True, exist_ok=True)
     write_text(folder / "report.html", _html(report, folder, colour_of))
     write_text(folder / "report.md", _markdown(report))
-    items = [report.overview, *(item for section in report.sections for item in section.items)]
-    tables = [item for item in items if isinstance(item, Table)]
+    tables = [item for section in report.sections for item in section.items if isinstance(item, Table)]
     tables.sort(key=lambda table: table.name == "league")  # last: scripts find the others in tables.json by position
-    texts = {f"tables/{table.name}.tex": table.to_latex() for table in tables}
-    texts |= {f"tables/{table.name}.csv": table.to_csv() for table in tables}
-    for name, content in texts.items():
-        write_text(folder / name, content)
-    figures = [item.file for item in items if isinstance(item, Picture) and not item.problem]
-    for path in (*folder.glob("tables/*.csv"), *folder.glob("tables/*.tex"), *folder.glob("figures/*.svg")):
-        if str(path.relative_to(folder)) not in {*texts, *figures}:  # an earlier report wrote it
-            path.unlink()
+    for table in tables:
+        write_text(folder / f"tables/{table.name}.tex", table.to_latex())
+        write_text(folder / f"tables/{table.name}.csv", table.to_csv())
+    for file in earlier_files - _files_of_report(folder):
+        (folder / file).unlink(missing_ok=True)
     about = {"title": text.title, "about": text.about, "baseline": baseline, "chosen": list(chosen)}
     claim = report.claim.data if report.claim else None
     write_json(folder / "tables.json", {**about, "claim": claim, "tables": [table.to_json() for table in tables]})
+
+
+def _files_of_report(folder: Path) -> set[str]:
+    """The tables and figures that the report in the folder refers to. Any other file there is the user's."""
+
+    def find(pattern: str, file: Path) -> list[str]:
+        return re.findall(pattern, file.read_text(encoding="utf-8", errors="replace")) if file.exists() else []
+
+    tables = find(r' id="table-([\w-]+)"', folder / "report.html")
+    # Without the bold title before it, the figure is one that the user has added to the Markdown.
+    figures = find(r"\*\*\n\n!\[.*\]\((figures/[\w.-]+\.svg)\)", folder / "report.md")
+    return {*figures, *(f"tables/{name}.{suffix}" for name in tables for suffix in ("csv", "tex"))}
 
 
 def _html(report: Report, folder: Path, colour_of: Mapping[str, str]) -> str:
