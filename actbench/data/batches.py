@@ -2,7 +2,7 @@
 
 So a resumed run seeks its next batch and never replays those before it.
 
-Shapes: B batch, T sequence length, M masked positions a sequence.
+Shapes: B batch, T sequence length, M masked positions per sequence.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from actbench.data.tokenizer import encoder_specials, end_of_text_id, load
 from actbench.errors import BadInput, Problem
 
 Batch = dict[str, Tensor]
-Key = tuple[object, ...]  # decides a sequence's random numbers
-BLOCK = 2048  # sequences of a mixture, among which each part has its share
+Key = tuple[object, ...]  # seeds a sequence's random numbers
+BLOCK = 2048  # sequences per mixture block, divided among the parts by weight
 
 
 @dataclass(frozen=True)
@@ -43,10 +43,10 @@ class Masking:
     def apply(self, tokens: np.ndarray, random: np.random.Generator) -> tuple[np.ndarray, np.ndarray]:
         """Returns the tokens (T,) with masks, and the masked positions (M,), ascending."""
         positions = np.sort(random.permutation(len(tokens))[: self.count(len(tokens))])
-        fate = random.random(len(positions))
-        replaced = np.where(fate < 0.8, self.mask_id, random.integers(0, self.vocab_size, len(positions)))
+        draws = random.random(len(positions))
+        replaced = np.where(draws < 0.8, self.mask_id, random.integers(0, self.vocab_size, len(positions)))
         masked = tokens.copy()
-        masked[positions] = np.where(fate < 0.9, replaced, tokens[positions])
+        masked[positions] = np.where(draws < 0.9, replaced, tokens[positions])
         return masked, positions
 
 
@@ -54,7 +54,7 @@ class Masking:
 class MaskedSequences:
     """[CLS] tokens [SEP], with masks: {"tokens" (B, T), "masked" (B, M) positions, "targets" (B, M)}.
 
-    `places` are the packed tokens at which the sequences begin; None: each follows the one before.
+    `places` are the offsets in the packed tokens at which sequences start; with None, sequences are consecutive.
     """
 
     tokens: np.ndarray
@@ -66,7 +66,7 @@ class MaskedSequences:
 
     @cached_property
     def starts(self) -> np.ndarray:
-        """The packed token at which each sequence begins."""
+        """The start offset of each sequence in the packed tokens."""
         size = self.length - 2
         return np.arange(0, len(self.tokens) - size + 1, size) if self.places is None else self.places
 
@@ -92,8 +92,8 @@ class MaskedSequences:
 class CausalSequences:
     """Each token predicts the next: {"tokens" (B, T), "targets" (B, T)}; `places` as in MaskedSequences.
 
-    With a `separator`, the token between documents, there is "documents" (B, T) too: the number of each token's
-    document within its sequence. A separator counts to the document after it, whose first token it predicts.
+    With a `separator`, the token between documents, a batch also has "documents" (B, T): the index of each token's
+    document within its sequence. A separator belongs to the next document, whose first token it predicts.
     """
 
     tokens: np.ndarray
@@ -103,7 +103,7 @@ class CausalSequences:
 
     @cached_property
     def starts(self) -> np.ndarray:
-        """The packed token at which each sequence begins."""
+        """The start offset of each sequence in the packed tokens."""
         return np.arange(0, len(self.tokens) - self.length, self.length) if self.places is None else self.places
 
     def __len__(self) -> int:
@@ -123,14 +123,14 @@ Sequences = MaskedSequences | CausalSequences
 
 
 class Shuffled:
-    """An endless order of n samples: all of them in each epoch, every epoch in another order."""
+    """An endless order of n samples, reshuffled every epoch."""
 
     def __init__(self, n: int, *key: object):
         self._n, self._key = n, key
         self._epoch, self._order = -1, np.empty(0, dtype=np.int64)
 
     def at(self, place: int) -> tuple[int, int]:
-        """Returns the epoch and the sample at a place."""
+        """Returns the epoch and the sample at a position in the order."""
         epoch, index = divmod(place, self._n)
         if epoch != self._epoch:
             self._epoch, self._order = epoch, keyed_generator("order", *self._key, epoch).permutation(self._n)
@@ -138,40 +138,40 @@ class Shuffled:
 
 
 class Mixed:
-    """An endless order of a mixture's samples, drawn by weight; `lengths` are the samples of each part.
+    """An endless order of a mixture's samples, drawn by weight; `lengths` are the sample counts of the parts.
 
-    Each block of BLOCK samples has every part as often as its weight says, so that how often a part came before any
-    place follows from the place alone (as in Levanter's mixtures). Raises BadInput for a part without a sequence or
-    with next to no weight.
+    Each block of BLOCK samples contains every part in proportion to its weight, so the number of samples drawn from a
+    part so far depends only on the position (as in Levanter's mixtures). Raises BadInput for a part with no sequences
+    or a negligible weight.
     """
 
     def __init__(self, lengths: Sequence[int], weights: Sequence[float], seed: int):
         self.lengths, self.counts, self._seed = list(lengths), block_counts(weights), seed
         for number, (length, n) in enumerate(zip(lengths, self.counts, strict=True)):
             if not length:
-                raise _too_little(number, "its training text is shorter than one sequence")
+                raise _part_too_small(number, "its training text is shorter than one sequence")
             if not n:
-                raise _too_little(number, f"its weight is less than one in {2 * BLOCK:,}")
-        self._firsts = np.cumsum([0, *lengths])
+                raise _part_too_small(number, f"its weight is less than one in {2 * BLOCK:,}")
+        self._part_offsets = np.cumsum([0, *lengths])
         self._parts = [Shuffled(length, seed, "part", number) for number, length in enumerate(lengths)]
-        self._block = lru_cache(maxsize=2)(self._ordered)
+        self._block = lru_cache(maxsize=2)(self._block_order)
 
     def at(self, place: int) -> tuple[int, int]:
-        """Returns the epoch of the part, and the sample, at a place."""
+        """Returns the part's epoch and the sample at a position in the order."""
         block, index = divmod(place, BLOCK)
         parts, ranks = self._block(block)
         part = int(parts[index])
         epoch, sample = self._parts[part].at(block * self.counts[part] + int(ranks[index]))
-        return epoch, int(self._firsts[part]) + sample
+        return epoch, int(self._part_offsets[part]) + sample
 
     def samples_before(self, place: int) -> list[int]:
-        """Returns how many samples of each part come before a place."""
+        """Returns how many samples of each part precede a position."""
         block, index = divmod(place, BLOCK)
         in_block = np.bincount(self._block(block)[0][:index], minlength=len(self.counts))
         return [block * n + int(more) for n, more in zip(self.counts, in_block, strict=True)]
 
-    def _ordered(self, block: int) -> tuple[np.ndarray, np.ndarray]:
-        """Returns the part at each place of a block, and how often it came in the block before."""
+    def _block_order(self, block: int) -> tuple[np.ndarray, np.ndarray]:
+        """Returns the part at each position of a block, and the count of its earlier occurrences in that block."""
         numbers = np.repeat(np.arange(len(self.counts)), self.counts)
         parts = keyed_generator("mixture", self._seed, block).permutation(numbers)
         ranks = np.empty_like(parts)
@@ -191,17 +191,17 @@ def block_counts(weights: Sequence[float]) -> list[int]:
 
 
 def without_repeats(lengths: Sequence[int], weights: Sequence[float]) -> list[int]:
-    """Returns how many samples of each part make the largest mixture by weight in which none comes twice.
+    """Returns the samples per part of the largest weighted mixture that repeats no sample.
 
-    Raises BadInput for a part that has none.
+    Raises BadInput for an empty part.
     """
     if 0 in lengths:
-        raise _too_little(list(lengths).index(0), "its held-out text is shorter than one sequence")
+        raise _part_too_small(list(lengths).index(0), "its held-out text is shorter than one sequence")
     total = min(length / weight for length, weight in zip(lengths, weights, strict=True))
     return [max(1, int(total * weight + 1e-9)) for weight in weights]
 
 
-def _too_little(part: int, message: str) -> BadInput:
+def _part_too_small(part: int, message: str) -> BadInput:
     return BadInput(Problem(message, key=f"corpus.parts.{part}", hint="give more text, or leave the part out"))
 
 
@@ -232,7 +232,7 @@ class TrainingStream:
 
 
 def fixed_batches(sequences: Sequences, batch_size: int, limit: int | None = None) -> Iterator[Batch]:
-    """Yields the same sequences in the same order with the same masks for every run: `limit`, spread over the text.
+    """Yields up to `limit` sequences spread over the text. Selection, order and masks are the same for every run.
 
     No sequence is dropped: the last batch may be smaller.
     """
@@ -252,7 +252,7 @@ class Split:
 
 
 def sequences_for(recipe: Recipe, data: TokenData) -> Split:
-    """Cuts both splits as the recipe says. Of a mixture, the largest one by weight without repeats is held out.
+    """Cuts both splits into sequences. A mixture validates on its largest weighted sample without repeats.
 
     Raises BadInput when the tokenizer does not suit the model, or a split is shorter than one sequence.
     """
@@ -271,7 +271,7 @@ def sequences_for(recipe: Recipe, data: TokenData) -> Split:
 
 
 def _starts_by_part(sequences: Sequences, data: TokenData, split: str) -> list[np.ndarray]:
-    """Returns where the sequences of each part of a mixture begin: none has tokens of two parts."""
+    """Returns the sequence start offsets of each part of a mixture. No sequence spans two parts."""
     ends = np.cumsum([part["splits"][split]["tokens"] for part in data.facts["parts"]])
     parts = zip([0, *ends], ends, strict=False)
     return [first + replace(sequences, tokens=sequences.tokens[first:end]).starts for first, end in parts]

@@ -1,7 +1,7 @@
 """The corpus `builtin`: English technical prose from Python's own documentation and that of the packages below.
 
-Nothing is downloaded. The text is extracted once from the packages that are installed then, and kept in the cache: no
-later version of a package changes it, so that finished runs are found again.
+Nothing is downloaded. The text is extracted from the installed packages on first use and cached. Package upgrades do
+not change it, so finished runs are still found.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from actbench.data import cache, prose
 from actbench.errors import Say
 
 FILTER_VERSION = 1  # raise with every change, here or in prose.py, that alters the text
-MIN_CHARACTERS = 200  # a module with less prose is no document
+MIN_CHARACTERS = 200  # modules with less prose are skipped
 KIND, KEY, FILE = "builtin", "text", "documents.jsonl"
 
 DISTRIBUTIONS = (
@@ -33,12 +33,12 @@ DISTRIBUTIONS = (
 _SKIPPED_FOLDERS = frozenset({"test", "tests", "testing", "_vendor", "_vendored", "vendor", "idle_test"})
 # Written when a wheel is built, and different on every machine that builds one.
 _GENERATED = frozenset({"__config__.py", "version.py", "_version.py", "_version_meson.py"})
-# Parts of the standard library that some systems package apart.
+# Parts of the standard library that some systems package separately.
 _OPTIONAL_MODULES = frozenset({"distutils", "ensurepip", "idlelib", "lib2to3", "tkinter", "turtledemo", "pydoc_data"})
 
 
 def frozen_text(say: Say) -> cache.Entry:
-    """Returns the cached text, with `versions` of the packages that it was extracted from among its facts.
+    """Returns the cached text. Its facts include the `versions` of the packages it was extracted from.
 
     Raises RunFailed when the cache cannot be written.
     """
@@ -59,7 +59,7 @@ def cached_documents(say: Say) -> Iterator[str]:
 def _build(folder: Path, _: Path) -> dict[str, Any]:
     """Extracts the text, or copies what an earlier release of actbench has cached.
 
-    That release kept a text for each set of versions: the one of today's versions is copied, or else the newest.
+    That release cached one text per set of versions. The one matching the installed versions wins, else the newest.
     """
     former = [cache.open_entry(place, verify=True) for place in cache.places() if place.parent.name == KIND]
     if entries := [entry for entry in former if entry]:
@@ -75,7 +75,7 @@ def _build(folder: Path, _: Path) -> dict[str, Any]:
 
 
 def versions() -> dict[str, str | None]:
-    """Returns what decides an extracted text: the versions of the filter, of Python and of each installed package."""
+    """Returns the versions that the extracted text depends on: the filter's, Python's and each installed package's."""
     installed = {name: _distribution(name) for name in DISTRIBUTIONS}
     numbers = {name: item.version if item and item.read_text("RECORD") else None for name, item in installed.items()}
     return {"filter": str(FILTER_VERSION), "python": platform.python_version(), **numbers}

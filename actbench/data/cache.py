@@ -1,8 +1,8 @@
-"""The cache folder: entries that are built once, under a lock, and appear whole or not at all.
+"""The cache folder: each entry is built once, under a lock, and appears atomically.
 
-An entry is a folder named by a hash of everything that decides its content. It is built in a work folder beside it, and
-renamed. Its `meta.json`, written last, holds the size and sha256 of every file; an entry that does not match is built
-again. The work folder stays until the entry is whole, so that a stopped build resumes from what it has finished there.
+An entry is a folder named by a hash of everything its content depends on. It is built in a sibling work folder, then
+renamed. Its `meta.json`, written last, holds the size and sha256 of every file; an entry that does not match is
+rebuilt. The work folder is kept until the entry is complete, so an interrupted build can resume.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ META = "meta.json"
 
 @dataclass(frozen=True)
 class Entry:
-    """A whole entry: its folder, its facts (JSON data), its title in messages, and whether it was built just now."""
+    """A complete entry: its folder, its facts (JSON data), its title in messages, and whether it was just built."""
 
     folder: Path
     facts: dict[str, Any]
@@ -48,7 +48,7 @@ def root() -> Path:
 def fetch(kind: str, key: str, build: Callable[[Path, Path], dict[str, Any]], say: Say, title: str) -> Entry:
     """Returns the entry `kind`/`key`; builds it with `build(folder, work) -> facts` where the cache has none.
 
-    `build` fills the folder. In `work` it may keep what it has finished, each step marked by a JSON file.
+    `build` fills the folder. It may keep intermediate results in `work`, marking each finished step with a JSON file.
     Raises RunFailed when the cache cannot be written; errors of `build` pass through.
     """
     place = root() / kind / key
@@ -112,7 +112,7 @@ def _build(place: Path, build: Callable[[Path, Path], dict[str, Any]], title: st
 
 
 def open_entry(place: Path, *, verify: bool = False) -> Entry | None:
-    """Returns the entry in a folder, if it is whole. `verify` reads files that have changed since it last did."""
+    """Returns the entry in a folder, if it is complete. `verify` rehashes files modified since the last check."""
     try:
         meta = json.loads((place / META).read_text(encoding="utf-8"))
         if meta.get("facts_sha256") not in (None, data_sha256(meta["facts"])):  # older entries have none
@@ -127,12 +127,12 @@ def open_entry(place: Path, *, verify: bool = False) -> Entry | None:
 
 
 def places() -> list[Path]:
-    """Returns the folders of all entries, whole or not, sorted."""
+    """Returns the folders of all entries, complete or not, sorted."""
     return sorted({path.with_suffix("") for path in root().glob("*/*") if path.is_dir()})
 
 
 def unfinished_title(place: Path) -> str | None:
-    """Returns the title of an entry that is not whole."""
+    """Returns the title of an incomplete entry."""
     return _read(place.with_suffix(".work") / "title")
 
 
@@ -142,7 +142,7 @@ def size_bytes(place: Path) -> int:
 
 
 def remove(place: Path) -> int:
-    """Removes an entry, whole or not, and returns its size in bytes. Raises BadInput while it is being built."""
+    """Removes an entry, complete or not, and returns its size in bytes. Raises BadInput while it is being built."""
 
     def refuse() -> None:
         raise BadInput(Problem("is being packed by another process", str(place)))
@@ -169,7 +169,7 @@ def _version(path: Path) -> list[Any]:
 
 
 def remembered(key: Any, compute: Callable[[], str]) -> str:
-    """Returns the text that `compute` gives, computed once for a key (JSON data)."""
+    """Returns the result of `compute`, cached on disk by `key` (JSON data)."""
     if (text := recall(key)) is None:
         remember(key, text := compute())
     return text
@@ -177,18 +177,18 @@ def remembered(key: Any, compute: Callable[[], str]) -> str:
 
 def recall(key: Any, kind: str = "files") -> str | None:
     """Returns the text that was remembered for a key."""
-    return _read(_note(key, kind))
+    return _read(_memo_path(key, kind))
 
 
 def remember(key: Any, text: str, kind: str = "files") -> None:
-    """Stores a short text. It only saves work, so a failure is no error."""
-    note = _note(key, kind)
+    """Caches a short text. This is only an optimisation, so write errors are ignored."""
+    memo = _memo_path(key, kind)
     with contextlib.suppress(OSError):
-        note.parent.mkdir(parents=True, exist_ok=True)
-        note.write_text(text, encoding="utf-8")
+        memo.parent.mkdir(parents=True, exist_ok=True)
+        memo.write_text(text, encoding="utf-8")
 
 
-def _note(key: Any, kind: str) -> Path:
+def _memo_path(key: Any, kind: str) -> Path:
     return root() / kind / hashlib.sha256(json.dumps(key).encode()).hexdigest()[:32]
 
 

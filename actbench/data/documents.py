@@ -1,6 +1,6 @@
 """The documents of a corpus: one `Source` for text files, the built-in text and data sets of the hub.
 
-A source knows what decides its documents before it reads them, so that text which is packed already is not read again.
+A source's cache key is known before its documents are read, so text that is already packed is not read again.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ _SPLIT_NAME = re.compile(
 )
 # What may differ between the names of two splits' files: endings, the hub's hashes, numbers, and sizes such as 10M.
 _NUMBERING = re.compile(r"\..*|[0-9a-f]{16}|-of-|\d+[kmb]?|part|shard|chunk|[-_ ]")
-# What `datasets` keeps beside a data set's Arrow files: its description, and the results of `map` and `filter`.
-_OF_DATASETS = re.compile(r"(dataset_info|dataset_dict|state)\.json|cache-.*\.arrow")
-SPLITS_SHARE = 0.25  # of a folder's entries: where fewer have the names of splits, these are titles of texts
+# Files that `datasets` stores next to a data set's Arrow files: metadata, and cached results of `map` and `filter`.
+_DATASETS_SIDECARS = re.compile(r"(dataset_info|dataset_dict|state)\.json|cache-.*\.arrow")
+SPLITS_SHARE = 0.25  # if a smaller fraction of a folder's entries is named like splits, the names count as titles
 
 
 class Document(NamedTuple):
@@ -55,7 +55,7 @@ class Source:
     key: JSON data; equal keys mean equal documents in equal order.
     facts: JSON data for the manifest.
     documents: yields the documents from the first one (None) or after a document's position; raises BadInput.
-    held_out: of text files, the numbers of those for validation.
+    held_out: for text files, the indices of the validation files.
     """
 
     name: str
@@ -78,7 +78,7 @@ def unix_lines(blocks: Iterable[str]) -> Iterator[str]:
 
 
 def open_source(corpus: PlainCorpus, say: Say) -> Source:
-    """Opens a corpus that is no mixture. Raises BadInput when it cannot be found."""
+    """Opens a corpus that is not a mixture. Raises BadInput when it cannot be found."""
     if isinstance(corpus, FilesCorpus):
         return files_source(corpus.files, corpus.text_field, say, validation_first=bool(corpus.max_tokens))
     if isinstance(corpus, HubCorpus):
@@ -102,7 +102,7 @@ def numbered(read: Callable[[], Iterable[str]]) -> Callable[[Any], Iterator[Docu
 def files_source(
     patterns: list[str], text_field: str = "text", say: Say = silent, *, validation_first: bool = False
 ) -> Source:
-    """Opens text files. With `validation_first`, those for validation come first, for a reader that stops early.
+    """Opens text files. `validation_first` puts the validation files first, for a reader that stops early.
 
     Raises BadInput for all patterns without a file, or the first unreadable file.
     """
@@ -136,10 +136,10 @@ def _sha256(path: Path) -> str:
 
 
 def _without_copies(paths: list[Path], say: Say) -> list[Path]:
-    """Leaves out packed copies beside a file of their name, and warns of other files with the same text."""
+    """Skips compressed copies next to their originals, and warns about other files with identical text."""
     originals: dict[tuple[Path, str], Path] = {}
     for path, sha in zip(paths, _text_hashes(paths), strict=True):
-        original = originals.setdefault((path.with_suffix("") if _is_packed(path) else path, sha), path)
+        original = originals.setdefault((path.with_suffix("") if _is_compressed(path) else path, sha), path)
         if original != path:
             say(f"{path} is a packed copy of {original}: the text is read once")
     commonest, times = Counter(sha for _, sha in originals).most_common(1)[0]
@@ -149,18 +149,18 @@ def _without_copies(paths: list[Path], say: Say) -> list[Path]:
     return list(originals.values())
 
 
-def _is_packed(path: Path) -> bool:
+def _is_compressed(path: Path) -> bool:
     return path.suffix.lower() in PACKED
 
 
 def _text_hashes(paths: list[Path]) -> list[str]:
-    """Returns hashes that are equal for equal texts. Only files that begin alike are unpacked to their end."""
+    """Returns hashes that are equal for equal texts. Only files with identical beginnings are fully decompressed."""
 
     def unpacked(path: Path, *, whole: bool) -> str:
         with open_bytes(path) as file:
             return (hashlib.file_digest(file, "sha256") if whole else hashlib.sha256(file.read(1 << 16))).hexdigest()
 
-    if not any(map(_is_packed, paths)):
+    if not any(map(_is_compressed, paths)):
         return [_sha256(path) for path in paths]
     starts = {path: unpacked(path, whole=False) for path in paths}
     counts = Counter(starts.values())
@@ -168,7 +168,7 @@ def _text_hashes(paths: list[Path]) -> list[str]:
 
 
 def _for_validation(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...]:
-    """Returns the numbers of files named for validation beside others for training, as wiki.valid.tokens is."""
+    """Returns the indices of files named like wiki.valid.tokens: a validation split with a matching training split."""
     entries = {entry for path in paths for entry in (path, *path.parents)}  # files, and the folders above them
     named = [(entry, *split) for entry in entries for split in _splits_in(entry)]
     trained = {rest for _, is_training, rest in named if is_training}
@@ -190,7 +190,7 @@ def _splits_in(path: Path) -> Iterator[tuple[bool, object]]:
 
 
 def read_file(path: Path, text_field: str, skipped: int = 0) -> Iterator[Iterable[str]]:
-    """Yields the documents after the `skipped` first: a plain text is one, and so is every other row with a text.
+    """Yields documents after the first `skipped`: one per plain text file, or one per row with text in other formats.
 
     Raises BadInput naming the file, and the line where there are lines.
     """
@@ -202,7 +202,7 @@ def read_file(path: Path, text_field: str, skipped: int = 0) -> Iterator[Iterabl
 
 def _blocks(path: Path) -> Iterator[str]:
     with open_text(path, newline="") as file:
-        while block := file.read(BLOCK) + file.readline():  # no word is in two blocks
+        while block := file.read(BLOCK) + file.readline():  # no word spans two blocks
             yield block
 
 
@@ -249,11 +249,11 @@ def expand(patterns: list[str], say: Say = silent) -> list[Path]:
 
 
 def _files_in(folder: Path, say: Say) -> list[Path]:
-    """Returns the files anywhere in a folder but hidden ones: those of known kinds, or all where there are none."""
+    """Lists a folder's non-hidden files recursively: only those with known extensions, if there are any."""
     files = [path for path in folder.rglob("[!.]*") if path.is_file()]
     files = [path for path in files if not any(part.startswith(".") for part in path.relative_to(folder).parts)]
     if any(path.name == "dataset_info.json" for path in files):
-        files = [path for path in files if not _OF_DATASETS.fullmatch(path.name)]
+        files = [path for path in files if not _DATASETS_SIDECARS.fullmatch(path.name)]
     endings = tuple(ending + packed for ending in ENDINGS for packed in ("", *PACKED))
     known = [path for path in files if path.name.lower().endswith(endings)] or files
     if others := set(files) - set(known):
@@ -267,5 +267,5 @@ def _no_match(path: Path, pattern: str, *, suggest: bool) -> Problem:
         return Problem("the folder holds no file", pattern, "corpus.files")
     if glob.has_magic(pattern):
         return Problem("matches no file", pattern, "corpus.files", f"looked in {Path.cwd()}")
-    known = [beside.name for beside in path.parent.glob("[!.]*")] if suggest else []
+    known = [sibling.name for sibling in path.parent.glob("[!.]*")] if suggest else []
     return Problem("no such file", pattern, "corpus.files", nearest(path.name, known))

@@ -1,10 +1,10 @@
 """Turns a task's examples into a BERT's inputs: [CLS] a [SEP], or [CLS] a [SEP] b [SEP].
 
-A question about a long text has sliding windows: [CLS] question [SEP] part of the text [SEP]. RoBERTa's inputs are
-<s> a </s>, or <s> a </s></s> b </s>, and all of one type: the tokenizer decides (see Layout).
+A question about a long context uses sliding windows: [CLS] question [SEP] part of the context [SEP]. RoBERTa's inputs
+are <s> a </s>, or <s> a </s></s> b </s>, with a single token type. The tokenizer determines the format (see Layout).
 
 Shapes: N examples, B batch, T time (the longest of a batch, rounded up to a multiple of 8); Q questions, W windows,
-C tokens of a question's text.
+C tokens of a question's context.
 """
 
 from __future__ import annotations
@@ -89,12 +89,12 @@ def encode(tokenizer_file: Path, examples: Sequence[Example], length: int) -> En
 
 @dataclass(frozen=True)
 class Windows(EncodedExamples):
-    """Windows of Q questions as W examples. Those of one question follow one another.
+    """The sliding windows of Q questions as W examples. The windows of one question are consecutive.
 
-    `labels` (W, 2) are the first and the last token of the question's first answer; both 0, [CLS], where the window
-    does not hold all of it. `owners` (W,) are the windows' questions. The text's tokens begin at the position `texts`
-    (W,) of a window, with token number `begins` (W,) of the text; the window's last token is [SEP]. `characters` has
-    for each question (C, 2): where in its text each token begins and ends.
+    `labels` (W, 2) are the first and last token of the question's first answer; both are 0, [CLS], if the window does
+    not contain all of it. `owners` (W,) are the windows' question indices. The context starts at position `texts` (W,)
+    of a window, with context token `begins` (W,); the window's last token is [SEP]. `characters` has one (C, 2) array
+    per question: the start and end character offsets of each context token.
     """
 
     questions: tuple[Question, ...]
@@ -109,9 +109,9 @@ def windows_of(
 ) -> Windows:
     """Cuts the questions' texts into windows of at most `length` tokens. Raises BadInput as `encoder_tokenizer` does.
 
-    Each window begins `doc_stride` tokens after the one before, as BERT's (Devlin et al. 2019), but never more than
-    half of what it holds of the text: an answer at its end then stands whole in the next. Questions are cut to
-    `max_query_length` tokens, and to half of the window.
+    The stride is `doc_stride` tokens, as in BERT (Devlin et al. 2019), capped at half a window's context tokens so that
+    an answer cut off by one window is complete in the next. Questions are truncated to `max_query_length` tokens, and
+    to half the window.
     """
     tokenizer, layout = encoder_tokenizer(tokenizer_file)
     queries = _tokenised(tokenizer, [question.text for question in questions])
@@ -163,7 +163,7 @@ def _encodings(tokenizer: Tokenizer, texts: Sequence[Any], *, special: bool = Fa
 
 
 def _span(answer: Answer, characters: np.ndarray) -> tuple[int, int]:
-    """Returns the first and the last token that have a part of the answer; the last is before the first for none."""
+    """Returns the first and last token that overlap the answer; last < first if none does."""
     begins, ends = characters.T
     first = int(np.searchsorted(ends, answer.start, side="right"))
     return first, int(np.searchsorted(begins, answer.start + len(answer.text), side="left")) - 1
@@ -228,7 +228,7 @@ def encoder_tokenizer(file: Path) -> tuple[Tokenizer, Layout]:
     if names != ROBERTA_SPECIALS:
         tokenizer.post_processor = processors.BertProcessing(*ends)
         return tokenizer, Layout(ids[cls], ids[sep], ids[pad], between=(ids[sep],), second=1)
-    # To the library a word begins with the space before it; trimmed, it begins where an answer does.
+    # The library's offsets include a word's leading space; trimming it aligns them with answer offsets.
     prefix_space = getattr(tokenizer.pre_tokenizer, "add_prefix_space", False)
     tokenizer.post_processor = processors.RobertaProcessing(*ends, trim_offsets=True, add_prefix_space=prefix_space)
     return tokenizer, Layout(ids[cls], ids[sep], ids[pad], between=(ids[sep], ids[sep]), second=0)

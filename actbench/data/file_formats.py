@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class Row(dict[str, Any]):
-    """A row's values by column. `where` is its place in the file, `fault` a message where its columns do not fit."""
+    """A row's values by column. `where` is its location in the file; `fault` reports a wrong number of columns."""
 
     def __init__(self, names: Sequence[str], values: Sequence[Any], where: str):
         super().__init__(zip(names, values, strict=False) if len(values) <= len(names) else ())
@@ -29,7 +29,7 @@ class Row(dict[str, Any]):
 
 
 def kind_of(path: Path) -> str:
-    """Returns the known ending of a file's name, as ".txt.gz", or else one that fits its content.
+    """Returns the file's extension if it is known, such as ".txt.gz", or else one inferred from its content.
 
     Raises BadInput for a file that cannot be read.
     """
@@ -63,7 +63,7 @@ def read_rows(
 def parse_rows(path: Path, parse: Callable[[Row], T], tolerance: float = 0, **options: Any) -> tuple[list[T], int]:
     """Parses every row; returns the results and how many rows `parse` refused.
 
-    Raises BadInput as `read_rows`, and naming the refused rows where their share is above the tolerance.
+    Raises BadInput like `read_rows`, and also, listing the rejected rows, if their fraction exceeds the tolerance.
     """
     parsed, problems = [], []
     for row in read_rows(path, **options):
@@ -91,7 +91,7 @@ def find_columns(row: Row, *choices: Sequence[str]) -> Sequence[str]:
 
 
 def text_of(values: Mapping[str, Any], name: str) -> str:
-    """Returns a text, which a program may have written as a number. Raises ValueError for anything else."""
+    """Returns a field as text, accepting numbers too. Raises ValueError for any other type."""
     value = values[name]
     if isinstance(value, bool) or not isinstance(value, str | int | float):
         raise ValueError(f"no text under {name}")
@@ -99,7 +99,7 @@ def text_of(values: Mapping[str, Any], name: str) -> str:
 
 
 def _json_rows(path: Path) -> Iterator[Row]:
-    """Yields objects that stand in a line each, in a list, or alone over several lines."""
+    """Yields the objects of a JSON Lines file or a JSON array, or a single multi-line object."""
     is_first = True
     with open_text(path) as file:
         for number, line in enumerate(file, start=1):
@@ -144,7 +144,7 @@ def _batches(path: Path, only: str | None) -> Iterator[Any]:
         return
     with pyarrow.memory_map(str(path)) as source:
         try:
-            yield from pyarrow.ipc.open_stream(source)  # as `datasets` keeps its copies
+            yield from pyarrow.ipc.open_stream(source)  # the format that `datasets` caches in
         except pyarrow.ArrowInvalid:
             file = pyarrow.ipc.open_file(source)
             yield from map(file.get_batch, range(file.num_record_batches))
@@ -153,15 +153,15 @@ def _batches(path: Path, only: str | None) -> Iterator[Any]:
 def _table_rows(path: Path, names: Sequence[str], separator: str, doubled: bool) -> Iterator[Row]:
     """Yields the rows of a CSV or TSV file.
 
-    The quotes of a published TSV file are text, and only a newline ends its lines: GLUE's sentences hold quotes, and
-    characters that a csv reader takes for line ends. Quotes that pandas or a spreadsheet put around texts go.
+    In a published TSV file, quotes are literal and only a newline ends a line: GLUE's sentences contain quotes, and
+    characters that a csv reader treats as line ends. Quoting added by pandas or a spreadsheet is removed.
     """
     with open_text(path, "\n") as file:
         has_newlines = file.readline().endswith("\n")  # Excel for Mac ends lines with a carriage return alone
     lines = partial(_lines, path, "\n" if separator == "\t" and has_newlines else None)
     if separator == ",":
         first = next((line for _, line in lines() if line.strip()), "")
-        separator = max(",;\t", key=first.count)  # as spreadsheets write where numbers have a comma
+        separator = max(",;\t", key=first.count)  # spreadsheets use another separator in decimal-comma locales
     split = re.compile(rf'(?:\A|{separator})("(?:[^"]|"")*+"(?={separator}|\Z)|[^{separator}]*)').findall
     is_quoted = separator != "\t" or _is_quoted(_joined(lines()), split, doubled)
     header: list[str] = []
@@ -174,7 +174,7 @@ def _table_rows(path: Path, names: Sequence[str], separator: str, doubled: bool)
             if not names or names[-1] in header:
                 continue
             header = [*[""] * (len(values) - len(names)), *names]  # a first column of numbers is pandas' index
-            if values[-len(names) :] == [*map(str, range(len(names)))]:  # as pandas calls columns without a name
+            if values[-len(names) :] == [*map(str, range(len(names)))]:  # pandas' default column names
                 continue
         yield Row(header, values, f"{path}:{number}")
 
@@ -186,7 +186,7 @@ def _lines(path: Path, newline: str | None) -> Iterator[tuple[int, str]]:
 
 
 def _joined(lines: Iterable[tuple[int, str]]) -> Iterator[tuple[int, str]]:
-    """Joins the lines of a text in quotes, with the number of the first."""
+    """Joins lines that a quoted field spans, and yields each row with the number of its first line."""
     parts: list[str] = []
     quotes = first = 0
     for number, line in lines:
@@ -201,10 +201,10 @@ def _joined(lines: Iterable[tuple[int, str]]) -> Iterator[tuple[int, str]]:
 
 
 def _is_quoted(lines: Iterable[tuple[int, str]], split: Callable[[str], list[str]], doubled: bool) -> bool:
-    """Returns whether a program has put the quotes of a TSV file: around every text, or around those that need them.
+    """Returns whether a TSV file's quotes are CSV-style quoting, either of all fields or of those that need it.
 
-    Texts with quotes and line ends need them, for a spreadsheet also texts with a comma. `doubled` is for a published
-    file whose own texts have doubled quotes: those that a program wrote have them twice.
+    Fields with quotes or line ends need it; spreadsheets also quote fields with a comma. `doubled` is for a published
+    file whose fields already have doubled quotes, so that a re-exported copy is quoted twice.
     """
     texts = (text for _, line in lines for text in (split(line) if '"' in line else [line]))
     has_quotes = has_bare_comma = has_quoted_comma = False

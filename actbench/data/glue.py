@@ -1,7 +1,7 @@
 """The nine tasks of GLUE (Wang et al. 2019), from its TSV files, the hub's Parquet files, or the Hugging Face hub.
 
-The test sets have no labels: fine-tuning evaluates on the official development sets, and a test set is answered in a
-file for the leaderboard, a TSV with the columns `index` and `prediction`.
+The test sets have no labels, so fine-tuning evaluates on the official development sets. Test predictions are written to
+a leaderboard submission file, a TSV with the columns `index` and `prediction`.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ _01 = ("0", "1")
 class Layout:
     """A task and its files. `labels` are its classes in the hub's order, `classes` their names in the files.
 
-    Both are empty for a score. `official` has each split's rows, `tests` the names of the files that the leaderboard
-    wants, with their rows. `texts` and `label` are columns.
+    Both are empty for regression. `official` maps splits to row counts, and `tests` maps the leaderboard's submission
+    files to row counts. `texts` and `label` are column names.
     """
 
     folder: str
@@ -88,7 +88,7 @@ GROUPS = {"all": tuple(TASKS), "raft": tuple(name for name in TASKS if name != "
 """Names for several tasks: RAFT's eight are all but WNLI."""
 
 SUBMITTED = {name: layout.tests for name, layout in LAYOUTS.items()}
-"""By task, the names of the files handed in and how many rows each must have. AX, the diagnostics, is MNLI's too."""
+"""Per task, the submission files and their required row counts. AX, the diagnostic set, is listed under MNLI."""
 
 _TEST_SPLITS = {"MNLI-m": "test_matched", "MNLI-mm": "test_mismatched"}
 _AX_FILES = ("diagnostic/diagnostic.tsv", "AX/AX.tsv", "AX/test.tsv", "AX.tsv")  # as the usual downloads place it
@@ -178,7 +178,7 @@ def classes_of(name: str, *, numbered: bool) -> dict[str, float]:
 def label_of(text: str, classes: Mapping[str, float]) -> float:
     """Returns a class index, or STS-B's score of 0 to 5. Raises ValueError, saying what is accepted."""
     if classes:
-        word = text.strip().lower().removesuffix(".0")  # as pandas writes a number where others are missing
+        word = text.strip().lower().removesuffix(".0")  # pandas writes integers as floats if values are missing
         if word not in classes:
             raise ValueError(f"unknown label '{text}', accepted: {', '.join(classes)}")
         return classes[word]
@@ -217,7 +217,7 @@ def _nli_example(row: Row) -> Example | None:
 
 @dataclass(frozen=True)
 class TestSet:
-    """The rows of one test file. `name` is that of the file handed in; `words` write its classes, none for a score."""
+    """The rows of one test file. `name` names the submission file; `words` are class names, empty for regression."""
 
     __test__ = False  # pytest: no test
 
@@ -228,14 +228,14 @@ class TestSet:
     facts: dict[str, Any]
 
     def written(self, predictions: Sequence[float]) -> str:
-        """Returns the file to hand in, for a class index or a score of each example."""
+        """Returns the submission file's content, given a class index or a score per example."""
         words = [self.words[int(x)] if self.words else f"{min(5.0, max(0.0, x)):.3f}" for x in predictions]
         rows = (f"{index}\t{word}\n" for index, word in zip(self.indices, words, strict=True))
         return "".join(["index\tprediction\n", *rows])
 
 
 def load_tests(task: str, data: Path) -> list[TestSet]:
-    """Reads the test sets that a model of GLUE's `task` answers, from TSV or Parquet files in the folder `data`.
+    """Reads the test sets of GLUE's `task` from TSV or Parquet files in the folder `data`.
 
     Raises BadInput for a missing folder or file and, since every row must be answered, for any broken row. AX may be
     absent.

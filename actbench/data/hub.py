@@ -1,4 +1,4 @@
-"""Data sets of the Hugging Face hub: the corpus `hub`, fixed to the commit its revision names, and tasks' examples."""
+"""Data sets of the Hugging Face hub: the corpus `hub`, pinned to its revision's commit, and task examples."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ from actbench.data.documents import Document, Source, row_text
 from actbench.errors import BadInput, Problem, RunFailed, Say, first_line
 
 TIMEOUT_S = 10.0
-# Errors by name: the client raises its own, its HTTP library's and the system's, by version.
+# Matched by name: depending on its version, the client raises its own errors, its HTTP library's or the system's.
 _NO_CONNECTION = {
     *("OfflineModeIsEnabled", "LocalEntryNotFoundError", "ConnectionError", "ConnectError"),
     *("TimeoutException", "TimeoutError"),
 }
-# Raised midway, after the libraries' own attempts to go on.
+# Raised mid-stream, after the libraries' own retries.
 _LOST = _NO_CONNECTION | {"TransportError", "ClientError", "HfHubHTTPError", "IncompleteRead", "FSTimeoutError"}
 
 
 class Unreachable(BadInput):
-    """The hub cannot be reached, so that no other question to it need be tried."""
+    """The hub cannot be reached, so further requests can be skipped."""
 
 
 def download(dataset: str, pattern: str, hint: str) -> Path:
@@ -38,14 +38,14 @@ def download(dataset: str, pattern: str, hint: str) -> Path:
     try:
         return Path(snapshot_download(dataset, repo_type="dataset", allow_patterns=pattern, etag_timeout=TIMEOUT_S))
     except Exception as error:
-        if _names(error) & _NO_CONNECTION:
+        if _class_names(error) & _NO_CONNECTION:
             message = "the hub cannot be reached, and there is no copy on this machine"
             raise Unreachable(Problem(message, dataset, hint=hint)) from error
         raise unusable(error, dataset, None, "", hint) from error
 
 
 def hub_source(corpus: HubCorpus, say: Say) -> Source:
-    """Opens a data set at the commit that its revision names, without a connection at the commit of an earlier run.
+    """Opens a data set at its revision's commit or, when offline, at the commit that an earlier run resolved.
 
     Raises BadInput when the data set cannot be found or reached.
     """
@@ -55,10 +55,10 @@ def hub_source(corpus: HubCorpus, say: Say) -> Source:
             commit = _commit(corpus.dataset, corpus.revision)
             cache.remember(reference, commit, "hub")
         except Exception as error:
-            known = cache.recall(reference, "hub")
-            if known is None or "HfHubHTTPError" in _names(error):
+            cached_commit = cache.recall(reference, "hub")
+            if cached_commit is None or "HfHubHTTPError" in _class_names(error):
                 raise _unusable(corpus, error) from error
-            commit = known
+            commit = cached_commit
             say(f"{corpus.dataset}: the hub cannot be reached, using commit {commit[:12]} of an earlier run")
     key = corpus.model_dump(mode="json", exclude={"streaming", "max_tokens", "weight"}) | {"revision": commit}
     return Source(corpus.dataset, key, key | {"revision_asked": corpus.revision}, partial(_documents, corpus, commit))
@@ -81,7 +81,7 @@ def _documents(corpus: HubCorpus, commit: str, position: Any) -> Iterator[Docume
         rows, is_streamed = _rows(corpus, commit)
         if n_read and is_streamed == was_streamed:
             rows.load_state_dict(state)
-        elif n_read:  # the states of a stream and of a copy differ
+        elif n_read:  # a stream and a local copy have incompatible states
             rows = rows.skip(n_read)
         for row in islice(rows, None if corpus.max_documents is None else corpus.max_documents - n_read):
             n_read += 1
@@ -91,7 +91,7 @@ def _documents(corpus: HubCorpus, commit: str, position: Any) -> Iterator[Docume
     except BadInput:
         raise
     except Exception as error:  # a data set's own reader may raise anything
-        if n_read and _names(error) & _LOST:
+        if n_read and _class_names(error) & _LOST:
             message = f"the connection was lost after {n_read:,} rows: {first_line(error)}"
             raise RunFailed(f"{corpus.dataset}: {message} (the same command goes on from there)") from error
         raise _unusable(corpus, error) from error
@@ -102,7 +102,7 @@ def _position(n_read: int, rows: Any, is_streamed: bool) -> tuple[int, Any, bool
 
 
 def _rows(corpus: HubCorpus, commit: str) -> tuple[Any, bool]:
-    """Returns the split's rows, an IterableDataset, and whether they are streamed or of a copy on this machine."""
+    """Returns the split's rows, an IterableDataset, and whether they are streamed rather than read locally."""
     import datasets
 
     offline = bool(datasets.config.HF_HUB_OFFLINE)
@@ -125,7 +125,7 @@ def _unusable(corpus: HubCorpus, error: Exception) -> BadInput:
 
 def unusable(error: Exception, where: str, revision: str | None, key: str, hint: str) -> BadInput:
     """Returns the message for any error of the hub's client, an Unreachable where there is no connection."""
-    names = _names(error)
+    names = _class_names(error)
     if names & {"RepositoryNotFoundError", "DatasetNotFoundError"}:
         return BadInput(Problem("not found on the hub, or private", where, key, hint))
     if "RevisionNotFoundError" in names:
@@ -136,5 +136,5 @@ def unusable(error: Exception, where: str, revision: str | None, key: str, hint:
     return BadInput(Problem(f"cannot be read: {first_line(error)}", where, key, hint))
 
 
-def _names(error: Exception) -> set[str]:
+def _class_names(error: Exception) -> set[str]:
     return {cls.__name__ for cls in type(error).__mro__}

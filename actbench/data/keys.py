@@ -1,4 +1,4 @@
-"""Random numbers as functions: a generator for each purpose, keyed by what it is for."""
+"""Reproducible random numbers: one generator per purpose, seeded by a key."""
 
 from __future__ import annotations
 

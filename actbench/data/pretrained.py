@@ -1,4 +1,4 @@
-"""A pretrained checkpoint's files: in a folder, or on the Hugging Face hub, fixed to the commit of its revision.
+"""A pretrained checkpoint's files: in a folder, or on the Hugging Face hub, pinned to its revision's commit.
 
 `transformers` reads the configuration, the weights and the tokenizer. No code that comes with them is run.
 """
@@ -42,7 +42,7 @@ HINT = "give the hub's ID, as in bert-base-uncased or ORG/NAME, or a folder"
 ID = re.compile(r"(?P<name>[\w.-]+(/[\w.-]+)?)(@(?P<revision>[\w./-]+))?")
 LICENCE = re.compile(r"""\A---\n(?:.*\n)*?license:[ \t]*["']?([^\s"']+)["']?[ \t]*\n(?:.*\n)*?---""")
 
-# Encoders are read as BertForPreTraining: patterns of other names, and BERT's names in their place.
+# Encoders load as BertForPreTraining. These patterns map their parameter names to BERT's.
 AS_BERT = {
     "roberta": {
         r"^roberta\.": "bert.",
@@ -73,7 +73,7 @@ NOT_NEEDED = ("bert.pooler.", "cls.")  # parts that a checkpoint may lack
 
 @dataclass(frozen=True)
 class Checkpoint:
-    """`reference` leads to it again: the folder as it was given, or ID@COMMIT; `commit` is None of a folder."""
+    """A checkpoint's files. `reference` is the folder as given, or ID@COMMIT; `commit` is None for a local folder."""
 
     reference: str
     folder: Path
@@ -81,7 +81,7 @@ class Checkpoint:
 
     @property
     def name(self) -> str:
-        """The last word of its name, as a recipe may be called."""
+        """The last component of its path or ID, as a valid recipe name."""
         last = Path(self.reference.partition("@")[0] if self.commit else self.folder.resolve()).name
         return re.sub(r"[^a-z0-9._-]+", "-", last.lower()).strip("._-")[:60] or "model"
 
@@ -92,7 +92,7 @@ class Checkpoint:
 
     @cached_property
     def weights(self) -> list[Path]:
-        """The files with the weights, after the index that names them. Raises BadInput when one is missing."""
+        """The weight files, preceded by their index if they are sharded. Raises BadInput when one is missing."""
         first = self._first(WEIGHTS, "no weights")
         if first.suffix != ".json":
             return [first]
@@ -134,8 +134,8 @@ class Checkpoint:
     def tokenizer(self) -> Tokenizer:
         """The tokenizer as `transformers` reads it, without truncation and padding.
 
-        Raises BadInput when it cannot be read or does not fit the model. Where the files do not say whether texts are
-        lower-cased, those of a BERT are if its vocabulary has no capitals.
+        Raises BadInput when it cannot be read or does not fit the model. If the files do not specify casing, a BERT
+        tokenizer lower-cases text only if its vocabulary has no capitals.
         """
         transformers, path = library(), self.vocabulary
         config = transformers.CONFIG_MAPPING[self.architecture.model_type]()
@@ -145,14 +145,14 @@ class Checkpoint:
                     text = read_text(self.folder / name).rstrip("\n") + "\n"
                     (Path(clean) / name).write_text(text, encoding="utf-8")
             settings = Path(clean) / "tokenizer_config.json"
-            says_case = settings.is_file() and "do_lower_case" in _read_object(settings)
+            specifies_case = settings.is_file() and "do_lower_case" in _read_object(settings)
             try:
                 tokenizer: Tokenizer = transformers.AutoTokenizer.from_pretrained(
                     clean, config=config, local_files_only=True, trust_remote_code=False
                 ).backend_tokenizer
             except Exception as error:  # the library's, and those of packages that a tokenizer would need
                 raise BadInput(Problem(f"cannot be read as a tokenizer: {first_line(error)}", str(path))) from None
-        if not says_case and loses_capitals(tokenizer):
+        if not specifies_case and loses_capitals(tokenizer):
             normalizer = tokenizer.normalizer
             normalizer.lowercase = False
             tokenizer.normalizer = normalizer
@@ -169,15 +169,15 @@ class Checkpoint:
             raise BadInput(Problem(message, str(path)))
         ids, specials = tokenizer.get_vocab(), ROBERTA_SPECIALS if model_type == "roberta" else BERT_SPECIALS
         missing = [token for token in specials if ids.get(token, vocab_size) >= vocab_size]
-        if missing and model_type in ENCODERS:  # the library adds them beyond the end
+        if missing and model_type in ENCODERS:  # the library appends missing ones after the last embedding row
             raise BadInput(Problem(f"has no {', '.join(missing)}", str(path)))
         if (n_tokens := vocabulary_size(tokenizer)) > vocab_size:
             raise BadInput(Problem(f"has {n_tokens:,} tokens, and the model embeds {vocab_size:,}", str(path)))
 
     def tensors(self) -> Weights:
-        """The weights in fp32, by their names in actbench. Parts that an encoder may lack are missing: pooler and head.
+        """The weights in fp32, by their actbench names. An encoder's pooler and head are omitted if it has none.
 
-        Raises BadInput when the files do not load, or are not all that config.json says.
+        Raises BadInput when the files do not load or do not match config.json.
         """
         import torch
 
@@ -201,13 +201,13 @@ class Checkpoint:
                 ignore_mismatched_sizes=True,
                 local_files_only=True,
             )
-        except Exception as error:  # torch's, safetensors' and pickle's, of a damaged file and of one with code in it
+        except Exception as error:  # from torch, safetensors or pickle, for a damaged file or one containing code
             raise BadInput(Problem(f"the weights do not load as tensors alone: {first_line(error)}", path)) from None
         for name, shape, expected in sorted(report["mismatched_keys"]):
             raise BadInput(Problem(f"{name} has shape {tuple(shape)}, config.json makes it {tuple(expected)}", path))
         missing = set(report["missing_keys"])
         weights = {name: tensor for name, tensor in model.state_dict().items() if name not in missing}
-        if kind == "distilbert":  # whose tokens have no types
+        if kind == "distilbert":  # DistilBERT has no token type embeddings
             weights[TYPES] = torch.zeros_like(model.state_dict()[TYPES])
             missing.discard(TYPES)
         if needed := sorted(name for name in missing if not name.startswith(NOT_NEEDED)):
@@ -239,7 +239,7 @@ def open_checkpoint(reference: str) -> Checkpoint:
         return _from_hub(match["name"], match["revision"])
     except BadInput:
         raise
-    except Exception as error:  # the client raises its own errors, its HTTP library's and the system's, by version
+    except Exception as error:  # the client's, its HTTP library's or the system's, depending on the version
         raise unusable(error, reference, match["revision"], "", HINT) from error
 
 
@@ -251,7 +251,7 @@ def _from_hub(name: str, revision: str | None) -> Checkpoint:
         folder = Path(snapshot_download(name, revision=revision, allow_patterns=list(files), local_files_only=OFFLINE))
         return Checkpoint(f"{name}@{folder.name}", folder, folder.name)
 
-    # Fails at once; a download tries again and again.
+    # This call fails fast, whereas a download keeps retrying.
     siblings = [] if OFFLINE else HfApi().model_info(name, revision=revision, timeout=TIMEOUT_S).siblings or []
     checkpoint = download("config.json", "README.md", *TOKENIZER_FILES)
     if OFFLINE or not checkpoint.architecture:  # reading it raises for what is not supported

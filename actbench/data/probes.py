@@ -1,7 +1,7 @@
 """Stand-in tasks for a machine without GLUE, made from held-out text in GLUE's shapes. They are not GLUE.
 
 A passage is a sentence of 6 to 12 words, or one of the equal parts of a longer sentence, as lower-case words
-without punctuation: no capital or full stop tells where a sentence began or ended. Each passage or pair is
+without punctuation, so no capital or full stop reveals a sentence boundary. Each passage or pair is
 used once in a task, with one label only, so training examples can be divided further without a leak.
 """
 
@@ -78,9 +78,9 @@ def built_in_probes(fraction: float) -> dict[str, TaskData]:
 def build_probes(documents: Iterable[str], seed: int = 0) -> dict[str, TaskData]:
     """Returns the tasks, by name, from `documents` that no model was trained on.
 
-    The same documents and seed give the same examples. No document, and no passage that occurs in two, has a
-    part in both `train` and `evaluation["dev"]`. 250,000 characters give 1,500 to 3,000 training
-    examples a task and a quarter of that for dev; after 4,000,000 nothing more is read.
+    The same documents and seed give the same examples. `train` and `evaluation["dev"]` share no document and no
+    passage, even one that occurs in two documents. 250,000 characters give 1,500 to 3,000 training examples per task
+    and a quarter as many for dev; reading stops after 4,000,000.
     Raises BadInput where there is too little text.
     """
     train, dev = _split(documents, seed)
@@ -151,7 +151,7 @@ def _unseen(runs: list[Run], seen: set[Passage]) -> list[Run]:
 
 
 def _runs(text: str) -> Iterator[Run]:
-    """Yields the passages of each paragraph in runs, which end where a sentence is no prose or too short."""
+    """Yields each paragraph's runs of consecutive passages. A sentence that is too short or not prose ends a run."""
     for paragraph in re.split(r"\n\s*\n", text):
         run: Run = []
         for sentence in [*_SENTENCE_END.split(" ".join(paragraph.split())), ""]:
@@ -163,7 +163,7 @@ def _runs(text: str) -> Iterator[Run]:
 
 
 def _passages(sentence: str) -> list[Passage]:
-    """Cuts a sentence into equal parts of 6 to 12 words; returns none for one that is no prose or too short."""
+    """Cuts a sentence into equal parts of 6 to 12 words; returns none if it is too short or not prose."""
     words = [word.lower() for word in _WORD.findall(sentence)]
     is_prose = sentence.endswith((".", "!", "?", '"', ")")) and not _CODE.search(sentence)
     if not is_prose or len(words) < _WORDS.start or sum(word.isalpha() for word in words) < 0.8 * len(words):
@@ -205,7 +205,7 @@ def _swapped(passage: Passage, random: np.random.Generator) -> Sequence[str]:
 
 
 def _shuffled(passage: Passage, random: np.random.Generator) -> Sequence[str]:
-    """Returns the words in random order, but not in their own."""
+    """Returns the words in a random order that differs from the original."""
     words = passage
     while words == passage:
         words = tuple(passage[i] for i in random.permutation(len(passage)))

@@ -17,7 +17,7 @@ from typing import Any
 SHORTEST = 50  # characters of a paragraph
 
 # Comment blocks and docstrings start a line. Other comments and strings are matched so that a quote in a comment and a
-# hash in a string are read rightly. A parser is ten times slower, and misses documentation handed to a function.
+# hash in a string are not misread. A parser is ten times slower, and misses documentation passed to a function.
 _TRIPLE_QUOTED = "|".join(rf"{q * 3}[^{q}\\]*(?:(?:\\.|{q}(?!{q * 2}))[^{q}\\]*)*{q * 3}" for q in "\"'")
 _TOKEN = re.compile(
     r"(?m:^(?P<indent>[ \t]*+))"
@@ -46,7 +46,7 @@ def _last_name(reference: re.Match[str]) -> str:
 
 _MARKUP: list[tuple[re.Pattern[str], Any]] = [
     (re.compile(r":(?:[\w+-]+:)?[\w+-]+:`[^`<]*<([^`>]*)>`"), _last_name),
-    (re.compile(r":math:`[^`]*`"), "\0"),  # no sentence survives without its formula
+    (re.compile(r":math:`[^`]*`"), "\0"),  # drops the paragraph, which is incomplete without its formula
     (re.compile(r":(?:[\w+-]+:)?[\w+-]+:`([^`]*)`"), _last_name),
     (re.compile(r"`([^`<]*?)\s*<[^`>]*>`_{0,2}"), r"\1"),
     (re.compile(r"\s*\[[\w.+-]+\]_"), ""),
@@ -145,7 +145,7 @@ def _without_markup(paragraph: str) -> str:
 def is_prose(paragraph: str) -> bool:
     """Returns whether a line reads as English sentences: long enough, ended, mostly plain words, few symbols."""
     words = paragraph.split()
-    return (  # the cheapest first: most lines end at the function words
+    return (  # cheapest checks first: most lines fail at the function words
         len(paragraph) >= SHORTEST
         and paragraph.isascii()
         and _END.search(paragraph) is not None

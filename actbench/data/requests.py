@@ -1,9 +1,9 @@
 """Zero-shot tasks from files: texts for a decoder to score, and which of them should be the likeliest.
 
-A request file is JSON lines, also compressed, one row a continuation, as OLMES writes them: `doc_id` and `idx`
-number the item and its continuation, `request` holds `context` and `continuation`, `doc.gold`, or else `label`, the
-right continuation's number. BLiMP (Warstadt et al. 2020, arXiv 1912.00582) has pairs of sentences, of which one is
-grammatical.
+A request file is JSON Lines, optionally compressed, with one row per continuation, as OLMES writes it: `doc_id` and
+`idx` index the item and its continuation, `request` holds `context` and `continuation`, and `doc.gold`, or else
+`label`, is the index of the correct continuation. BLiMP (Warstadt et al. 2020, arXiv 1912.00582) has sentence pairs in
+which one sentence is grammatical.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from actbench.files import read_json
 from actbench.store.atomic import sha256
 
 OFFICIAL = {"piqa": 1838, "arc_easy": 570, "sciq": 1000, "boolq": 3270, "lambada": 5153}
-"""Items of the sets that are usually scored: LAMBADA's test set, the others' validation sets."""
+"""Sizes of the splits that are usually scored: LAMBADA's test set, the others' validation sets."""
 
 BLIMP = "blimp"
 PARADIGMS, PAIRS = 67, 1000  # of BLiMP, and of each paradigm
@@ -54,8 +54,8 @@ class RequestTask:
     """A task's items. `headline` is the metric for tables.
 
     "choice": the likeliest of several. "last word": the word that greedy decoding gives. "pairs": the likelier of two
-    sentences. `facts` is JSON data for a run's record: where the items are from, how many `of` how many (None where
-    that is not known), and whether they are a subset.
+    sentences. `facts` is JSON data for a run's record: the items' source and count, the size of the full set (`of`,
+    None if unknown), and whether they are a subset.
     """
 
     name: str
@@ -72,11 +72,11 @@ def load_requests(name: str, data: Path, limit: int | None) -> RequestTask:
     """
     folder = _request_folder(name, data)
     config, settings, files = _config(folder), _settings(folder), _files(folder)
-    items = [item for file_items in dict.fromkeys(map(_items, files)) for item in file_items]  # no copy twice
+    items = [item for file_items in dict.fromkeys(map(_items, files)) for item in file_items]  # skips duplicates
     if not items:
         raise BadInput(Problem("no items", where=str(folder)))
     available, official = max(_count(config, "num_instances", folder), len(items)), OFFICIAL.get(name, 0)
-    cut = settings.get("limit")  # at most so many items, or such a fraction, of a set whose size is not recorded
+    cut = settings.get("limit")  # a maximum item count, or a fraction, of a set whose size is not recorded
     was_cut = isinstance(cut, int | float) and 0 < cut <= available != official
     of = None if was_cut else max(official, available)
     items = items[:limit]
@@ -101,7 +101,7 @@ def load_blimp(data: Path, limit: int | None) -> RequestTask:
     files = _files(folder)
     if not files:
         raise BadInput(Problem("no BLiMP here", str(folder), hint=f"its files end in {' or '.join(SUFFIXES)}"))
-    paradigms = dict.fromkeys(tuple(parse_rows(path, _pair)[0]) for path in files)  # no copy twice
+    paradigms = dict.fromkeys(tuple(parse_rows(path, _pair)[0]) for path in files)  # skips duplicates
     items = [item for paradigm in paradigms for item in paradigm[:limit]]
     sizes = Counter(item.group for item in items)
     facts = {
@@ -180,7 +180,7 @@ def _count(settings: dict[str, Any], name: str, folder: Path) -> int:
 
 
 def _continuation(row: Row) -> tuple[int, int, Request, int | None]:
-    """Returns the numbers of the item and the continuation, the request, and the number of the right one."""
+    """Returns the item index, the continuation index, the request, and the index of the correct continuation."""
     texts, doc, label = row["request"], row.get("doc") or {}, str(row.get("label")).removesuffix(".0")
     request = Request(text_of(texts, "context"), text_of(texts, "continuation"))
     if not request.continuation.strip():
@@ -201,7 +201,7 @@ def _items(path: Path) -> tuple[Item, ...]:
             right.setdefault(doc, gold)
     items = []
     for doc, texts in requests.items():
-        gold = right[doc] if len(texts) > 1 else 0  # of a single one, it numbers something else
+        gold = right[doc] if len(texts) > 1 else 0  # with a single continuation, the label means something else
         if gold is None or not 0 <= gold < len(texts):
             message = f"gold is {gold} of {len(texts)} continuations"
             message = "no doc.gold and no label says which continuation is right" if gold is None else message

@@ -15,7 +15,7 @@ from actbench.data.tasks import Answer, Question, Task, TaskData, sha256_of, spl
 from actbench.errors import BadInput, Problem, bad_file, nearest
 
 TASKS: dict[str, Task] = {name: Task(name, "spans", (), ("f1", "exact_match")) for name in ("squad", "squad_v2")}
-"""The tasks by name; in `squad_v2`, SQuAD 2.0, some texts do not answer their question."""
+"""The tasks by name; in `squad_v2`, SQuAD 2.0, some questions are unanswerable."""
 
 VERSIONS = {"1.1": "squad", "2.0": "squad_v2"}
 OFFICIAL = {"squad": {"train": 87_599, "dev": 10_570}, "squad_v2": {"train": 130_319, "dev": 11_873}}
@@ -56,9 +56,9 @@ def load_squad(name: str, data: Path | None) -> TaskData[Question]:
 def read_questions(file: Path, *, training: bool) -> tuple[list[Question], dict[str, Any]]:
     """Reads a file in SQuAD's format; returns its questions, and its name and sha256.
 
-    Articles, or rows of the hub, may also stand in a list or in a line each. For `training`, answers must stand where
-    the file says; to score predictions their words are enough. Raises BadInput for a file that is missing or not of the
-    format, naming the place.
+    It also accepts articles or hub rows as a JSON array or JSON Lines. For `training`, each answer must occur at its
+    stated offset; scoring needs only the answer text. Raises BadInput, with the location, for a missing or malformed
+    file.
     """
     if not file.is_file():
         raise BadInput(Problem("no such file", where=str(file)))
@@ -85,7 +85,7 @@ def read_questions(file: Path, *, training: bool) -> tuple[list[Question], dict[
 
 
 def _questions(file: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:
-    """Yields the place, the text and the fields of each question."""
+    """Yields the location in the file, the context and the fields of each question."""
     articles: Any = list(read_rows(file))
     if len(articles) == 1 and "data" in articles[0]:
         articles = articles[0]["data"]
@@ -103,7 +103,7 @@ def _questions(file: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:
 
 
 def _question(fields: dict[str, Any], context: str, training: bool) -> Question:
-    """Raises ValueError for fields that contradict each other, KeyError or TypeError for others than SQuAD's."""
+    """Raises ValueError for contradictory fields, KeyError or TypeError for fields not in SQuAD's format."""
     rows = fields["answers"]
     if isinstance(rows, dict):  # the hub's lists
         rows = [dict(zip(rows, values, strict=False)) for values in zip(*rows.values(), strict=False)]

@@ -31,7 +31,7 @@ class Example:
 
 @dataclass(frozen=True)
 class Answer:
-    """A part of a text that answers a question, and the character of the text at which it begins."""
+    """An answer span: its text, and its character offset in the context."""
 
     text: str
     start: int
@@ -39,7 +39,7 @@ class Answer:
 
 @dataclass(frozen=True)
 class Question:
-    """A question about a text. All `answers` are right; there are none where the text does not answer it."""
+    """A question about a context. Any of `answers` is correct; an unanswerable question has none."""
 
     id: str
     text: str
@@ -77,7 +77,7 @@ class Task:
 
     @property
     def headline(self) -> str:
-        """The metric for early stopping and tables; of several, the first of a span task and the mean of others."""
+        """The metric for early stopping and tables. With several, span tasks use the first and other tasks the mean."""
         return self.metrics[0] if len(self.metrics) == 1 or self.kind == "spans" else MEAN
 
 
@@ -98,7 +98,7 @@ class TaskData(Generic[E]):
 def task_data(
     task: Task, splits: dict[str, list[E]], official: Mapping[str, int], facts: dict[str, Any], tolerance: float = 0
 ) -> TaskData[E]:
-    """Returns the task with facts on each split, a subset where more than `tolerance` of the official rows lack."""
+    """Returns the task with facts per split. A split missing over `tolerance` of its official rows is a subset."""
     for split, examples in splits.items():
         rows = {"rows": len(examples), "official_rows": official[split], "examples_sha256": digest(examples)}
         facts["splits"][split] |= rows
@@ -122,7 +122,7 @@ def split_files(folder: Path, split: str, name: str, *, required: bool = True) -
     """
     hub = split.replace("dev", "validation")
     shards = f"{hub}-*-of-*.parquet"
-    # SQuAD's lie in a folder of their own.
+    # SQuAD's shards are in a subfolder.
     patterns = (name, shards, f"{hub}/[!.]*.parquet", f"{hub}.parquet", f"{split}.parquet", f"*/{shards}")
     files = next((files for pattern in patterns if (files := sorted(folder.glob(pattern)))), [])
     if required and not files:
@@ -141,7 +141,7 @@ def sha256_of(files: Iterable[Path]) -> str:
 
 
 def sample(examples: Sequence[T], n: int, seed: int) -> list[T]:
-    """Draws `n` examples whatever their class, the same as RAFT's code does (UKPLab/2022-RAFT).
+    """Draws `n` examples without stratifying, the same ones as RAFT's code (UKPLab/2022-RAFT).
 
     The draw depends on `seed` and the number of examples alone, so that runs with different models or activations see
     the same ones. Raises ValueError when there are fewer than `n`.

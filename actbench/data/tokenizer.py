@@ -19,9 +19,9 @@ from actbench.files import read_json, read_text
 END_OF_TEXT = "<|endoftext|>"
 ENDS_OF_TEXT = (END_OF_TEXT, "<|end_of_text|>", "</s>")  # GPT-2's, Llama 3's and Llama 2's
 BERT_SPECIALS = ("[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]")  # ids 0..4
-ROBERTA_SPECIALS = ("<pad>", "<unk>", "<s>", "</s>", "<mask>")  # which stand for the same, in the same order
+ROBERTA_SPECIALS = ("<pad>", "<unk>", "<s>", "</s>", "<mask>")  # the same roles, in the same order
 FILES = ("tokenizer.json", "encoder.json", "vocab.json", "vocab.txt")  # of which a folder holds one
-MERGES = ("vocab.bpe", "merges.txt")  # the first that lies beside an encoder.json
+MERGES = ("vocab.bpe", "merges.txt")  # the first one found next to encoder.json is used
 FREQUENT = 1000  # characters that a WordPiece vocabulary always holds
 UNKNOWN = 1e-4  # share of a text's characters that may be [UNK], to leave room for words
 _PREFIX = "##"
@@ -50,7 +50,7 @@ def vocabulary_size(tokenizer: Tokenizer) -> int:
 
 
 def loses_capitals(tokenizer: Tokenizer) -> bool:
-    """Returns whether it lower-cases texts though its vocabulary has capitals, [CLS] and its like aside."""
+    """Returns whether it lower-cases text although its vocabulary has capitals, ignoring tokens such as [CLS]."""
     words = (word for word in tokenizer.get_vocab() if not word.startswith("["))
     return getattr(tokenizer.normalizer, "lowercase", False) and any(word != word.lower() for word in words)
 
@@ -79,31 +79,31 @@ def _train_wordpiece(size: int, lowercase: bool, texts: Iterable[str]) -> Tokeni
         raise TypeError("texts is read twice: give an iterable that starts anew, not an iterator")
     learner = _wordpiece(models.WordPiece(unk_token="[UNK]"), lowercase)
     alphabet = _alphabet(learner, texts, size - len(BERT_SPECIALS))
-    # The trainer numbers '##x' pieces in the order of a hash table with random keys, and settles equal counts
-    # by number, so that every training would end differently. Pieces named beforehand have their number
-    # already.
+    # The trainer numbers '##x' pieces in the order of a randomly keyed hash table, and breaks frequency ties
+    # by id, which would make training nondeterministic. Declaring the pieces up front as special tokens fixes
+    # their ids.
     inner = [_PREFIX + character for character in alphabet if _continues_word(learner, character)]
-    named = [*BERT_SPECIALS, *inner]
-    if len(named) + len(alphabet) > size:
+    declared = [*BERT_SPECIALS, *inner]
+    if len(declared) + len(alphabet) > size:
         message = f"{size} tokens have no room for the corpus' {len(alphabet)} characters"
-        hint = f"at least {len(named) + len(alphabet)}, or kind: byte_bpe"
+        hint = f"at least {len(declared) + len(alphabet)}, or kind: byte_bpe"
         raise BadInput(Problem(message, key="tokenizer.vocab_size", hint=hint))
     trainer = trainers.WordPieceTrainer(
         vocab_size=size,
-        special_tokens=named,
+        special_tokens=declared,
         initial_alphabet=alphabet,
         limit_alphabet=len(alphabet),
         show_progress=False,
     )
     learner.train_from_iterator(texts, trainer)
-    # A fresh one, because to `learner` the named pieces are special.
+    # A new tokenizer, because `learner` treats the declared pieces as special tokens.
     return _wordpiece(models.WordPiece(learner.get_vocab(), unk_token="[UNK]"), lowercase)
 
 
 def _alphabet(tokenizer: Tokenizer, texts: Iterable[str], room: int) -> list[str]:
     """Returns the normalised characters for a vocabulary, sorted: the most frequent, and rarer ones as far as needed.
 
-    The rarer ones must fit into `room` tokens: one a character, and another where it can stand within a word.
+    The rarer ones must fit into `room` tokens: one per character, plus one if it can occur inside a word.
     """
     counts: Counter[str] = Counter()
     for text in texts:
@@ -146,9 +146,9 @@ def _wordpiece(model: models.WordPiece, lowercase: bool) -> Tokenizer:
 def load(path: Path, lowercase: bool = True) -> Tokenizer:
     """Loads a tokenizer.json, a BERT vocab.txt, a GPT-2 encoder.json, or the one in a folder.
 
-    Beside encoder.json (or vocab.json) lies vocab.bpe or merges.txt. `lowercase` is for vocab.txt, which does not say.
-    Truncation and padding set in tokenizer.json are switched off. Raises BadInput naming the file that is missing or
-    malformed.
+    encoder.json (or vocab.json) needs vocab.bpe or merges.txt next to it. `lowercase` applies to vocab.txt, which does
+    not record casing. Truncation and padding set in tokenizer.json are switched off. Raises BadInput naming the file
+    that is missing or malformed.
     """
     path = path.expanduser()
     if path.is_dir():
@@ -190,10 +190,10 @@ def _from_json(path: Path) -> Tokenizer:
         return tokenizer
     if not isinstance(content, dict) or not all(type(index) is int for index in content.values()):
         raise _problem(path, "neither a tokenizer.json nor a vocabulary of tokens and ids")
-    beside = next((file for name in MERGES if (file := path.with_name(name)).is_file()), None)
-    if beside is None:
+    merges_file = next((file for name in MERGES if (file := path.with_name(name)).is_file()), None)
+    if merges_file is None:
         raise _problem(path, "a vocabulary without its merges", f"put {' or '.join(MERGES)} beside it")
-    lines = read_text(beside).rstrip("\n").split("\n")
+    lines = read_text(merges_file).rstrip("\n").split("\n")
     pairs = (line.split(" ") for line in lines if not line.startswith("#version"))
     merges = [(first, second) for first, second in pairs]
     tokenizer = _byte_level(models.BPE(content, merges))

@@ -12,9 +12,9 @@ from tokenizers import Tokenizer, models, normalizers, pre_tokenizers
 from actbench.data.tokenizer import end_of_text_id, vocabulary_size
 
 PIECE = 1 << 18  # characters of a long document that are tokenised at a time
-SEARCHED = 1 << 20  # characters in which a usual place to cut is looked for
+SEARCHED = 1 << 20  # characters searched for a `_CUT` match before falling back to `_RARE_CUT`
 
-# A text can be cut before each match without changing its tokens. The rare places are for texts without the usual ones.
+# A text can be split before any match without changing its tokens. `_RARE_CUT` is for texts with no `_CUT` match.
 _CUT = re.compile(r"(?<=\S)[ \n](?=\S)")
 _RARE_CUT = re.compile(
     r"(?<=\S)[ \t\r\n\u3000]|(?<=[\u3001\u3002\uff01\uff0c\uff1f])(?=[\u3041-\u3096\u30a1-\u30fa\u4e00-\u9fff])"
@@ -22,7 +22,7 @@ _RARE_CUT = re.compile(
 
 
 def pieces(blocks: Iterable[str]) -> Iterator[str]:
-    """Yields a document in pieces with the same tokens: a long text at once would need much memory."""
+    """Yields a document in chunks without changing its tokens: encoding a long text at once needs too much memory."""
     text, blocks = "", iter(blocks)
     while True:
         cut = _CUT.search(text, PIECE, PIECE + SEARCHED)
@@ -54,8 +54,8 @@ _BERT_WORD = re.compile(_space_and_word(r"\x0b\x0c\x1c-\x1f\x85")[1])
 # GPT-2's words begin with the white space before them.
 _GPT2_WORD = re.compile(" {2}++(?={3}|[ \\n])|{0}*+{1}|{0}++\\Z".format(*_space_and_word(r"\x1c-\x1f"), _PLAIN, _MARK))
 _LETTERS = re.compile(" ?[A-Za-z]+")
-_LONGEST_WORD = 32  # characters of a word that is remembered; scripts without spaces have long ones
-_MAX_WORDS = 1 << 18  # remembered at a time: some 60 MB
+_LONGEST_WORD = 32  # characters in the longest cached word; scripts without spaces have long ones
+_MAX_WORDS = 1 << 18  # cached at a time: about 60 MB
 
 
 def token_type(tokenizer: Tokenizer) -> np.dtype:
@@ -64,10 +64,10 @@ def token_type(tokenizer: Tokenizer) -> np.dtype:
 
 
 class Encoder(dict[str, bytes]):
-    """Tokens of texts as bytes of an array of `dtype`; remembers those of words where the tokenizer splits at words.
+    """Encodes text to the bytes of a `dtype` token array, caching per word if the tokenizer splits at words.
 
-    That is three times as fast as `datasets.map`. Byte-level BPE has the end-of-text token after each document;
-    WordPiece, and any tokenizer with `ends=False`, nothing between them.
+    That is three times as fast as `datasets.map`. Byte-level BPE appends the end-of-text token to each document;
+    WordPiece, and any tokenizer with `ends=False`, adds no separator.
     """
 
     def __init__(self, tokenizer: Tokenizer, *, ends: bool = True):

@@ -32,7 +32,7 @@ from actbench.store import FINDINGS, Run
 Analysis = Literal["rank", "similarity", "activity"]
 
 SEQUENCES = 256  # of the text, unless the user says otherwise
-BATCH_TOKENS = 8192  # at a time, or one sequence
+BATCH_TOKENS = 8192  # per batch, which has at least one sequence
 REACH, BINS = 8.0, 128  # of the activations' histograms, which go from -REACH to REACH
 WEAK = 0.01  # of the root mean square of a slot's outputs
 
@@ -116,10 +116,10 @@ def cosines(states: Tensor) -> Tensor:
 def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> dict[str, Any]:
     """Returns JSON data: {"slots": {slot: facts}, "gradient_norms": {layer: norms}, "edges": the histograms' edges}.
 
-    A unit is dead where its output is 0 and the loss's gradient by all its inputs is 0 for every token of the text. It
-    is weak where the root mean square of its outputs is at most WEAK of that of the whole slot. Dead units are weak
-    too. Gradient norms are those of the mean loss over the text, by a block's weights. Dropout is off; slots that the
-    text does not reach, as BERT's pooler, are left out.
+    A unit is dead if its output and the loss gradient with respect to all its inputs are 0 for every token. It is weak
+    if the RMS of its outputs is at most WEAK times the RMS of the whole slot. Dead units are weak too. Gradient norms
+    are for the mean loss over the text, with respect to a block's weights. Dropout is off; slots that the text does not
+    reach, such as BERT's pooler, are omitted.
     """
     device = next(model.parameters()).device
     counters = {slot: _Counter(activation) for slot, activation in activation_slots(model).items()}
@@ -148,7 +148,7 @@ def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> dict[str, Any]:
 
 
 def gradient_norms(model: nn.Module, tokens: int) -> dict[str, dict[str, float]]:
-    """Returns for each layer the L2 norm of its gradients over `tokens`: of the block and its two parts."""
+    """Returns each layer's gradient L2 norms divided by `tokens`: for the block, its feed-forward and attention."""
     squares: dict[str, dict[str, float]] = {}
     for name, parameter in model.named_parameters():
         if name.startswith("layers.") and parameter.grad is not None:
@@ -165,7 +165,7 @@ class _Counter:
     def __init__(self, activation: Activation):
         self.rows = 0
         self.inputs = self.outputs = torch.zeros(6 + BINS, dtype=torch.float64)
-        self.squares = torch.tensor(0.0, dtype=torch.float64)  # (F,) from the first rows on, as the next two
+        self.squares = torch.tensor(0.0, dtype=torch.float64)  # broadcasts to (F,) on first use, as do the next two
         self.has_output = self.has_gradient = torch.tensor(False)
         self.hook = activation.register_forward_hook(self._forward)
 
@@ -183,7 +183,7 @@ class _Counter:
 
 
 def _sums(x: Tensor) -> Tensor:
-    """Returns the numbers of values, of zeros, below and above the histogram; sum, sum of squares, histogram."""
+    """Concatenates the counts of all, zero, below-range and above-range values, sum, sum of squares and histogram."""
     exact, inside = x.double(), x[(x >= -REACH) & (x < REACH)]
     sums = [(x == 0).sum(), (x < -REACH).sum(), (x >= REACH).sum(), exact.sum(), exact.square().sum()]
     counts = [torch.tensor([x.numel()]), torch.stack([value.double() for value in sums]).cpu()]

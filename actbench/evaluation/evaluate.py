@@ -1,4 +1,4 @@
-"""Measures finished runs. Each result is stored as a run, which is found again by its content."""
+"""Evaluates finished runs. Each result is stored as a run, identified by a hash of its inputs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from actbench.evaluation.load import TOKENIZER, WEIGHTS, device_of, load_on_devi
 from actbench.store import Run, claim, environment, identity_hash
 from actbench.store.atomic import write_json, write_text
 
-INHERITED = ("recipe", "code", "model", "finetune", "finetune_seed")  # by an evaluation's run.json from its parent's
+INHERITED = ("recipe", "code", "model", "finetune", "finetune_seed")  # copied from the parent's run.json
 
 
 @dataclass(frozen=True)
@@ -32,8 +32,8 @@ class Result:
 class Evaluation:
     """A measurement of a finished run, by a function that takes its model.
 
-    `identity` decides the result, together with the files of the parent that it `reads`; equal ones lead to one run in
-    the folder `runs`. `record` goes into that run's run.json.
+    The result depends only on `identity` and the parent's files in `reads`; evaluations that agree on both share one
+    run in the folder `runs`. `record` goes into that run's run.json.
     """
 
     parent: Run
@@ -60,10 +60,10 @@ class Evaluation:
 def evaluate(evaluations: Iterable[Evaluation], say: Say) -> Iterator[Run]:
     """Measures what has no result yet, and yields the runs that hold the results.
 
-    A failure stops no other evaluation. It is raised at the end: BadInput for a text or weights that cannot be used,
-    RunFailed for a result that is not finite.
+    A failure does not stop the other evaluations. It is raised at the end: BadInput for unusable text or weights,
+    RunFailed for a non-finite result.
     """
-    model_of = lru_cache(maxsize=1)(load_on_device)  # loaded once for its evaluations in a row
+    model_of = lru_cache(maxsize=1)(load_on_device)  # consecutive evaluations of a model load it once
     errors: list[Exception] = []
     for evaluation in evaluations:
         try:
@@ -95,7 +95,7 @@ def _evaluate(evaluation: Evaluation, model_of: Callable[[Run], Any], say: Say) 
         except Interrupted:
             raise
         except Exception as error:
-            if not isinstance(error, BadInput):  # which leaves no run to report on
+            if not isinstance(error, BadInput):  # bad input leaves no run to report on
                 writer.describe(_record(evaluation, {}))
             writer.fail(str(error) if isinstance(error, ActbenchError) else f"{type(error).__name__}: {error}")
             raise

@@ -23,8 +23,8 @@ from actbench.evaluation.scoring import Request, Scorer
 from actbench.evaluation.zero_shot import LOCAL, HarnessTask
 from actbench.store import Run, identity_hash
 
-SHARES = ("acc", "acc_norm", "exact_match", "f1", "mcc", "acc_bytes")  # the first that a task measures heads it
-RESAMPLES = 100  # for standard errors of what is no mean over items
+SHARES = ("acc", "acc_norm", "exact_match", "f1", "mcc", "acc_bytes")  # the first that a task reports is its headline
+RESAMPLES = 100  # bootstrap iterations for metrics that are not a mean over items
 MAX_GENERATED = 256  # tokens, unless the task says
 
 
@@ -32,7 +32,7 @@ MAX_GENERATED = 256  # tokens, unless the task says
 class ActbenchLM(TemplateLM):
     """A finished decoder. Importing this module registers it: model="actbench", model_args="run=runs/NAME".
 
-    The harness encodes texts by its own code; their log-likelihoods are actbench's.
+    The harness encodes requests with its own code; actbench computes the log-likelihoods.
     """
 
     def __init__(
@@ -93,7 +93,7 @@ def manager() -> TaskManager:
 
 
 def check_name(name: str) -> None:
-    """Raises BadInput for a task that the harness does not have, with the nearest."""
+    """Raises BadInput for a task that the harness does not have, suggesting the closest name."""
     known = manager().all_tasks
     if name not in known:
         hint = nearest(name, [*LOCAL, *known])  # where none is near, it names them all: there are thousands
@@ -104,7 +104,7 @@ def check_name(name: str) -> None:
 def measure(task: HarnessTask, scorer: Scorer) -> tuple[dict[str, Any], dict[str, Any], dict[str, Any]]:
     """Returns the results, and the sections `task` and `data` of run.json, as JSON data.
 
-    Raises BadInput for a task whose data set cannot be had, and as `run_loaded`.
+    Raises BadInput if the task's data set cannot be loaded, and whatever `run_loaded` raises.
     """
     try:
         loaded = manager().load([task.name])
@@ -119,10 +119,10 @@ def measure(task: HarnessTask, scorer: Scorer) -> tuple[dict[str, Any], dict[str
 def run_loaded(
     name: str, loaded: Any, scorer: Scorer, limit: int | None
 ) -> tuple[dict[str, Any], dict[str, Any], dict[str, Any]]:
-    """Returns the same for tasks that the harness' TaskManager has loaded under `name`, zero-shot.
+    """Like `measure`, for tasks that the harness' TaskManager has loaded under `name`. Runs them zero-shot.
 
-    Raises BadInput for a group without a mean of its tasks, and for tasks that the harness does not run with a model of
-    texts, or only with a flag that they are safe; RunFailed for a task that measures no share of right answers.
+    Raises BadInput for a group without an aggregate metric, and for tasks that the harness rejects as multimodal or
+    unsafe; RunFailed for a task that reports none of the metrics in SHARES.
     """
     tasks = loaded["tasks"]
     if name not in tasks and not getattr(loaded["groups"].get(name), "has_aggregation", False):
@@ -130,13 +130,13 @@ def run_loaded(
         raise BadInput(Problem(f"a set of {len(tasks)} tasks, of which the harness takes no mean", name, hint=hint))
     for task in tasks.values():
         task.set_config(key="num_fewshot", value=0)
-    os.environ["DISABLE_MULTIPROC"] = "1"  # the harness would fork processes to resample, beside torch's threads
+    os.environ["DISABLE_MULTIPROC"] = "1"  # or the harness forks to bootstrap while torch's threads are running
     try:
         with contextlib.redirect_stdout(sys.stderr):
             output = evaluate(ActbenchLM(scorer=scorer), loaded, limit=limit, bootstrap_iters=RESAMPLES)
     except ValueError as error:
         raise BadInput(Problem(str(error), name)) from error
-    # Keys are "acc,none" and "acc_stderr,none"; in the place of "none" may stand a filter.
+    # Keys are "acc,none" and "acc_stderr,none"; a filter's name may replace "none".
     values = {key.removesuffix(",none"): value for key, value in output["results"].get(name, {}).items()}
     numbers = {key: float(v) for key, v in values.items() if isinstance(v, int | float) and "_stderr" not in key}
     scores = {key: value for key, value in numbers.items() if key.partition(",")[0] in SHARES}

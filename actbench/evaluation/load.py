@@ -31,7 +31,7 @@ WEIGHTS, TOKENIZER = "model.safetensors", "tokenizer.json"
 
 
 def recipe_of(run: Run) -> Recipe:
-    """Returns the run's recipe, in which a user's activation is the path of the copy that the run has."""
+    """Returns the run's recipe, with user-defined activations pointing to the run's own copies of their files."""
     return finding_copies(run.recipe, run.file)
 
 

@@ -14,8 +14,8 @@ from actbench.errors import RunFailed
 
 Scores = dict[str, float]
 
-ROUNDING = 1e-5  # of a value: a hundred times the precision of fp32, since errors add up in a model
-BF16_ROUNDING = 2**-7  # of a value: the most by which neighbours differ in bf16
+ROUNDING = 1e-5  # relative tolerance: 100 times the precision of fp32, since errors accumulate in a model
+BF16_ROUNDING = 2**-7  # relative tolerance: the largest gap between adjacent bf16 values
 ARTICLES = re.compile(r"\b(a|an|the)\b")
 NO_PUNCTUATION = str.maketrans("", "", string.punctuation)
 
@@ -24,8 +24,8 @@ def score(task: Task, predictions: np.ndarray, labels: np.ndarray) -> Scores:
     """Returns all of the task's metrics by name, and its headline.
 
     `predictions` and `labels` are (N,): class indices, or scores where the task is a regression.
-    Matthews, Pearson and Spearman correlation are in [-1, 1], and 0 where either side is constant but for rounding,
-    where GLUE leaves them undefined. Accuracy and F1 (of class 1; 0 where nothing is 1) are in [0, 1].
+    Matthews, Pearson and Spearman correlation are in [-1, 1], and 0 if either side is constant up to rounding (GLUE
+    leaves that undefined). Accuracy and F1 (of class 1; 0 if there are no positives) are in [0, 1].
     Raises ValueError for shapes that disagree or are empty, RunFailed for a prediction that is not finite.
     """
     if predictions.ndim != 1 or predictions.shape != labels.shape or not len(labels):
@@ -62,10 +62,10 @@ def _is_constant(values: np.ndarray) -> bool:
 
 
 def squad_v1(questions: Sequence[Question], answers: Mapping[str, str]) -> Scores:
-    """Returns EM and F1 of evaluate-v1.1.py, in [0, 1]: a question counts with its best right answer.
+    """Returns EM and F1 of evaluate-v1.1.py, in [0, 1]. Each question is scored against its best gold answer.
 
-    A question without a right answer or a prediction counts 0. Two texts of which normalising leaves nothing are an
-    exact match with an F1 of 0; in 2.0 it is 1.
+    A question with no gold answer or no prediction scores 0. Two texts that are empty after normalisation are an exact
+    match with an F1 of 0; in 2.0 their F1 is 1.
     """
     exact, f1 = [], []
     for question in questions:
@@ -77,10 +77,10 @@ def squad_v1(questions: Sequence[Question], answers: Mapping[str, str]) -> Score
 
 
 def squad_v2(questions: Sequence[Question], answers: Mapping[str, str]) -> Scores:
-    """Returns EM and F1 of evaluate-v2.0.py, in [0, 1]: of all questions, of those with an answer, of those without.
+    """Returns EM and F1 of evaluate-v2.0.py, in [0, 1], for all, answerable and unanswerable questions.
 
-    Where there is no answer "" is right, and both scores are 0 or 1. A question without a prediction counts 0, where
-    the official script fails.
+    For an unanswerable question "" is correct, and both scores are 0 or 1. A question without a prediction scores 0,
+    whereas the official script fails.
     """
     pairs = [(question, answers.get(question.id)) for question in questions]
     exact = np.array([text is not None and normalize(text) in map(normalize, _golds(q)) for q, text in pairs])
@@ -109,7 +109,7 @@ def normalize(text: str) -> str:
 
 
 def _golds(question: Question) -> list[str]:
-    """Returns 2.0's right answers: those with a word in them, or "" where there is none."""
+    """Returns SQuAD 2.0's gold answers that are non-empty after normalisation, or "" if there are none."""
     return [answer.text for answer in question.answers if normalize(answer.text)] or [""]
 
 

@@ -34,7 +34,7 @@ EVALUATED = 64  # examples at a time
 
 @dataclass(frozen=True)
 class Verdict:
-    """A model's scores by name; for questions its answers too, and SQuAD 2.0's threshold for giving none."""
+    """A model's scores by name; for question answering, also its predictions and SQuAD 2.0's no-answer threshold."""
 
     scores: dict[str, float]
     predictions: Mapping[str, str] | None = None
@@ -43,7 +43,7 @@ class Verdict:
 
 @dataclass(frozen=True)
 class Labelling:
-    """Texts or pairs of texts to a class or a score: an example's outputs are (K,)."""
+    """Classification or regression on texts or text pairs. An example's outputs are (K,)."""
 
     task: Task
 
@@ -74,7 +74,7 @@ class Labelling:
 
 @dataclass(frozen=True)
 class Answering:
-    """Questions to the spans of their texts that answer them: a window's outputs are (T, 2), start and end logits.
+    """Extractive question answering. A window's outputs are (T, 2): start and end logits.
 
     It has the methods of Labelling.
     """
@@ -107,7 +107,7 @@ class Answering:
         return Verdict((squad_v2 if self.may_be_none else squad_v1)(questions, answers), answers, threshold)
 
 
-Objective = Labelling | Answering  # a kind of task; equal ones make the same inputs of the same examples
+Objective = Labelling | Answering  # a kind of task; equal objectives encode examples identically
 
 
 def objective_of(task: Task, settings: FinetuneSettings) -> Objective:
@@ -120,7 +120,7 @@ def objective_of(task: Task, settings: FinetuneSettings) -> Objective:
 
 
 class Span(NamedTuple):
-    """The best span of a question's text, "" where there is none, and the score of no answer less that span's."""
+    """A question's best answer span ("" if there is none), and the no-answer score minus that span's score."""
 
     text: str
     null_margin: float
@@ -129,9 +129,9 @@ class Span(NamedTuple):
 def best_spans(windows: Windows, logits: Sequence[np.ndarray], n_best: int, max_length: int) -> list[Span]:
     """Returns the model's best span for each of the Q questions.
 
-    `logits` has (T, 2) for each window. A span of the text scores the sum of its two logits; it has at most
-    `max_length` tokens, its ends among the `n_best` best of the window's text. No answer scores the least sum at any
-    window's [CLS] (Devlin et al. 2019). Raises RunFailed for logits that are not finite.
+    `logits` has (T, 2) per window. A span's score is its start logit plus its end logit. It has at most `max_length`
+    tokens, and both ends are among the top `n_best` of the window's context. The no-answer score is the minimum [CLS]
+    score over the windows (Devlin et al. 2019). Raises RunFailed for non-finite logits.
     """
     if not all(np.isfinite(window).all() for window in logits):
         raise RunFailed("a logit is not a number, so the model cannot be scored")
@@ -155,7 +155,7 @@ def best_spans(windows: Windows, logits: Sequence[np.ndarray], n_best: int, max_
 def choose_threshold(questions: Sequence[Question], spans: Sequence[Span]) -> float:
     """Returns the null margin above which to give no answer, so that F1 on these questions is highest.
 
-    It lies halfway between two questions' margins, or 1 beyond the outermost; of several the lowest.
+    It lies halfway between two questions' margins, or 1 beyond the outermost. Ties go to the lowest threshold.
     """
     order = np.argsort([span.null_margin for span in spans], kind="stable")
     margins = np.array([spans[i].null_margin for i in order])
@@ -175,7 +175,7 @@ def predict(
     autocast: AbstractContextManager[None] | None = None,
     batch_size: int = EVALUATED,
 ) -> list[np.ndarray]:
-    """Returns a fine-tuned model's outputs in fp32: (K,) an example, or (T, K) where each token has outputs."""
+    """Returns a fine-tuned model's outputs in fp32: (K,) per example, or (T, K) for a token-level head."""
     device, was_training = next(model.parameters()).device, model.training
     model.eval()
     order = evaluation_order(examples)

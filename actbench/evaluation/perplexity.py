@@ -34,12 +34,12 @@ class Likelihood:
 
     @property
     def loss(self) -> float:
-        """Nats a token."""
+        """Nats per token."""
         return self.nats / self.tokens
 
     @property
     def perplexity(self) -> float:
-        """exp(loss); infinite where that has no float."""
+        """exp(loss), or infinity on overflow."""
         return math.exp(self.loss) if self.loss < 700 else math.inf
 
 
@@ -51,7 +51,7 @@ def likelihood(
     rank: int = 0,
     world_size: int = 1,
 ) -> Likelihood:
-    """Returns the model's negative log-likelihood, dropout off. All tokens have the same weight in any batches.
+    """Returns the model's negative log-likelihood, dropout off. Tokens are weighted equally regardless of batching.
 
     Processes can share the work: their results add up to that of all batches.
     """
@@ -71,8 +71,8 @@ def likelihood(
 def batches_of_rank(batches: Iterable[Batch], rank: int, world_size: int) -> Iterator[tuple[Batch, bool]]:
     """Yields every `world_size`-th batch, and whether it counts.
 
-    All processes get equally many, since a model that is split over them runs in all or in none: where there are too
-    few batches, the last one comes again and does not count.
+    Every rank gets the same number of batches, because a sharded model needs all ranks in each forward pass. A rank
+    that is one short repeats the last batch, which does not count.
     """
     number = -1
     for number, batch in enumerate(batches):
@@ -95,11 +95,11 @@ def plan_perplexity(parent: Run, files: Sequence[str] | None, runs: Path) -> Eva
 
 
 def measure(text: Text, model: Bert | Gpt, say: Say) -> Result:
-    """Measures the loss in nats a scored token, and its exponential, over all of the text.
+    """Measures the loss in nats per scored token, and the perplexity, over the whole text.
 
-    A masked model is scored at the masked positions (15 %, the same for every run), so its perplexity is no
-    causal model's. `bits_per_byte` and, for files, `word_perplexity` (words are separated by spaces) compare causal
-    models across tokenizers; for masked ones they are None.
+    A masked model is scored at the masked positions (15 %, the same for every run), so its perplexity is not comparable
+    with a causal model's. `bits_per_byte` and, for files, `word_perplexity` (words are separated by spaces) compare
+    causal models across tokenizers; for masked ones they are None.
     Computed in fp32, so that it does not depend on the batch size or the machine's low precision.
     """
     sequences, tokens = text.sequences(say)

@@ -1,7 +1,7 @@
-"""The likelihood of texts after others by a decoder, as lm-evaluation-harness 0.4 defines it.
+"""A decoder's log-likelihood of a continuation given its context, as lm-evaluation-harness 0.4 defines it.
 
-Everything is computed in fp32 on rows padded at the right, where a causal model does not look: scores do not depend on
-the batch size but for rounding. Shapes: B rows, T time, S scored tokens of a batch, D model width, V vocabulary.
+Everything is computed in fp32 with right padding, which a causal model ignores, so batch size affects scores only
+through rounding. Shapes: B rows, T time, S scored tokens of a batch, D model width, V vocabulary.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from actbench.evaluation.load import TOKENIZER, recipe_of
 from actbench.nn.gpt import Gpt
 from actbench.store import Run
 
-CHUNK = 4  # logits are computed for so many times D tokens at a time, as in the loss
+CHUNK = 4  # logits are computed for CHUNK * D tokens at a time, as in the loss
 
 
 class Request(NamedTuple):
@@ -53,9 +53,9 @@ class Scorer:
         return list(self.tokenizer.encode(text, add_special_tokens=False).ids)
 
     def encode(self, context: str, continuation: str) -> Request:
-        """Encodes both as one text, split where the context's own tokens end; an empty context is the end of a text.
+        """Encodes both as one text and splits after the context's tokens. An empty context becomes end-of-text.
 
-        Spaces at the end of the context go to the continuation. Raises BadInput where that has no token of its own.
+        The context's trailing spaces move to the continuation. Raises BadInput if the continuation gets no token.
         """
         stripped = context.rstrip()
         context, continuation = stripped, context[len(stripped) :] + continuation
@@ -69,8 +69,8 @@ class Scorer:
     def score(self, requests: Sequence[Request]) -> list[tuple[float, bool]]:
         """Returns each continuation's log-likelihood in nats, and whether greedy decoding gives it token by token.
 
-        Windows with the same inputs, as those of one-token answers, share a row. Raises RunFailed where a
-        log-likelihood is not a number.
+        Windows with identical inputs, such as an item's one-token answers, share a row. Raises RunFailed for a
+        non-finite log-likelihood.
         """
         rows: dict[tuple[int, ...], list[tuple[int, list[int]]]] = defaultdict(list)
         for number, request in enumerate(requests):
@@ -92,7 +92,7 @@ class Scorer:
     def _score_windows(
         self, rows: Sequence[tuple[int, ...]], windows: Sequence[tuple[int, list[int]]]
     ) -> list[tuple[float, bool]]:
-        """A window is the number of its row, and the tokens that should follow the row's last ones."""
+        """Scores windows, each given as a row index and the target tokens for that row's last positions."""
         hidden = self._hidden(rows)
         last = [hidden[row, len(rows[row]) - len(targets) : len(rows[row])] for row, targets in windows]
         expected = torch.tensor([token for _, targets in windows for token in targets], device=self.device)
@@ -116,9 +116,9 @@ class Scorer:
     def generate(
         self, context: str, until: Sequence[str], max_tokens: int, temperature: float = 0.0, seed: int = 0
     ) -> str:
-        """Returns the continuation up to a text of `until`, the end of the text, or `max_tokens`.
+        """Generates until a stop string in `until`, the end-of-text token, or `max_tokens`.
 
-        Decoding is greedy, or with a `temperature` samples by the `seed`.
+        Decoding is greedy unless `temperature` is positive, in which case it samples using `seed`.
         """
         row = self.tokens(context) or [self.end_of_text]
         begun, text, generator = len(row), "", torch.Generator().manual_seed(seed)
@@ -140,8 +140,8 @@ class Scorer:
 def windows_of(request: Request, length: int) -> Iterator[tuple[tuple[int, ...], list[int]]]:
     """Yields the request as inputs of at most `length` tokens, each with the tokens to score after its last inputs.
 
-    One window, where the continuation fits; its context is cut off at the left. Otherwise consecutive ones, the first
-    with one token of context, the last as long as the others (lm-evaluation-harness' rolling windows).
+    If the continuation fits, there is one window with a left-truncated context. Otherwise these are rolling windows, as
+    in lm-evaluation-harness: the first has one token of context, and the last is as long as the others.
     """
     context, continuation = request
     if len(continuation) <= length:

@@ -23,7 +23,7 @@ from actbench.store import Run, identity_hash
 
 
 class Tokens(NamedTuple):
-    """A text's tokens, 1-D and memory-mapped, and its numbers of bytes and, for files, of words."""
+    """A text's tokens (1-D, memory-mapped), its byte count and, for files, its word count."""
 
     ids: np.ndarray
     n_bytes: int
@@ -46,7 +46,7 @@ class Text:
         """A hash of the text. Raises BadInput for files that cannot be read, and where there is no text."""
         if self.files:
             source = self._source(silent)
-            # Such line ends were once measured as they are.
+            # Earlier versions did not normalise these line ends, so their results must not be reused.
             other_lines = {"line_ends": "read as \\n"} if source.has_carriage_returns() else {}
             return {"text": identity_hash({"text": source.key, **other_lines}), "held_out": False}
         if self.parent.imported:
@@ -56,14 +56,14 @@ class Text:
 
     @property
     def record(self) -> dict[str, str]:
-        """The section `data` of a run.json: its hash stands for the parent's training data, too."""
+        """The `data` section of run.json. Its hash also covers the parent's training data."""
         trained_on = self.parent.info["data"]["hash"]
         return {"hash": identity_hash({"parent": trained_on, "text": self.identity["text"]}), "text": self.name}
 
     def sequences(self, say: Say) -> tuple[Sequences, Tokens]:
         """Returns the text as sequences of the model's kind.
 
-        Raises BadInput where it is shorter than one, and for held-out documents that are no longer the run's.
+        Raises BadInput if it is shorter than one sequence, or if the held-out documents changed since training.
         """
         recipe = recipe_of(self.parent)
         tokens = self._from_files(say) if self.files else self._held_out(say)
@@ -76,12 +76,12 @@ class Text:
         return open_source(FilesCorpus(source="files", files=list(self.files)), say)
 
     def _from_files(self, say: Say) -> Tokens:
-        """Writes the tokens into a file without a name, so that a text of any size fits into memory."""
+        """Writes the tokens to an anonymous temporary file, so that the text need not fit in memory."""
         n_bytes = n_words = 0
 
         def counted(blocks: Iterable[str]) -> Iterator[str]:
             nonlocal n_bytes, n_words
-            for block in unix_lines(blocks):  # no word is in two
+            for block in unix_lines(blocks):  # no word spans two blocks
                 n_bytes, n_words = n_bytes + len(block.encode()), n_words + len(block.split())
                 yield block
 

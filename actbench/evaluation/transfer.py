@@ -1,4 +1,4 @@
-"""Fine-tuned models on other data: scores on another data set of their kind, and answers to GLUE's test sets."""
+"""Fine-tuned models on other data: scores on a data set of the same kind, and predictions for GLUE's test sets."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ def read_test(test: str, file: Path) -> tuple[tuple[AnyExample, ...], dict[str, 
         return tuple(pairs), {**facts, **subset}
     if test in QUESTIONS:
         questions, facts = squad.read_questions(file, training=False)
-        without = sum(not question.answers for question in questions)
-        counts = {"rows": len(questions), "without_answer": without, "examples_sha256": digest(questions)}
+        unanswerable = sum(not question.answers for question in questions)
+        counts = {"rows": len(questions), "without_answer": unanswerable, "examples_sha256": digest(questions)}
         return tuple(questions), {**facts, **counts}
     raise BadInput(Problem(f"there is no test '{test}'", "--task", hint=nearest(test, [*INFERENCE, *QUESTIONS])))
 
@@ -48,7 +48,7 @@ def read_test(test: str, file: Path) -> tuple[tuple[AnyExample, ...], dict[str, 
 def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
     """Plans to test a fine-tuned run on the examples in `file`.
 
-    Raises BadInput when the run keeps no weights or learned what cannot be tested so, and when the file cannot be used.
+    Raises BadInput if the run kept no weights, its task does not match the test, or the file is unusable.
     """
     examples, facts = read_test(test, file)
     check_keeps_weights(parent)
@@ -71,7 +71,7 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
 
 
 def suits(learned: Task, test: str) -> bool:
-    """Whether a model of the task can answer the test: it has the same three labels, or questions on texts."""
+    """Whether the fine-tuning task matches the test: both have NLI's three labels, or both are question answering."""
     return learned.kind == "spans" if test in QUESTIONS else set(learned.labels) == set(NLI)
 
 
@@ -100,7 +100,7 @@ def _measure(parent: Run, task: Task, examples: Sequence[AnyExample], model: Fin
 
 
 def relabelled(examples: Sequence[AnyExample], learned: Task) -> list[AnyExample]:
-    """Returns pairs with NLI's labels as the learned task numbers them, and questions unchanged."""
+    """Maps NLI label indices to the fine-tuning task's label order. Questions are returned unchanged."""
     return [
         replace(example, label=float(learned.labels.index(NLI[int(example.label)])))
         if isinstance(example, Example)
@@ -138,10 +138,10 @@ def plan_predictions(runs: Sequence[Run], data: Path, folder: Path) -> list[tupl
 
 
 def write_predictions(planned: Sequence[tuple[Run, list[TestSet]]], folder: Path) -> dict[str, Any]:
-    """Answers every test set, then writes all into the new `folder`, which appears complete or not at all.
+    """Predicts every test set, then creates `folder` atomically with all the predictions.
 
-    Returns JSON data: the folder, its files with the run of each, and the files that a submission has besides. Raises
-    RunFailed for outputs that are not finite.
+    Returns JSON data: the folder, its files with the run behind each, and the files missing from a full submission.
+    Raises RunFailed for non-finite outputs.
     """
     texts: dict[str, str] = {}
     files: list[dict[str, Any]] = []
@@ -155,8 +155,8 @@ def write_predictions(planned: Sequence[tuple[Run, list[TestSet]]], folder: Path
             files.append({"file": f"{test.name}.tsv", "task": task_of(run).name, "run": run.id, "test": test.facts})
     folder = folder.resolve()  # "." has no name
     folder.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=f".{folder.name}.", dir=folder.parent) as beside:
-        complete = Path(beside) / folder.name
+    with tempfile.TemporaryDirectory(prefix=f".{folder.name}.", dir=folder.parent) as staging:
+        complete = Path(staging) / folder.name
         complete.mkdir()
         for name, text in texts.items():
             write_text(complete / name, text)

@@ -1,4 +1,4 @@
-"""How many directions the matrices of the feed-forward blocks use, by their singular values.
+"""Rank measures of the feed-forward weight matrices, computed from their singular values.
 
 Shapes: a matrix is (M, N); of a mixture of E experts it is (E, M, N). K = min(M, N) singular values each.
 """
@@ -40,12 +40,12 @@ def matrix_ranks(weight: Tensor) -> dict[str, float]:
     """Returns the measures of (M, N) or, for (E, M, N), their means over the experts; 0 for a matrix of zeros.
 
     effective_rank: exp of the entropy of the singular values divided by their sum, from 1 to K (Roy & Vetterli 2007,
-    *The effective rank: a measure of effective dimensionality*). share_above_1_percent: of K, those above COUNTED
+    *The effective rank: a measure of effective dimensionality*). share_above_1_percent: the fraction above COUNTED
     times the largest. stable_rank: the sum of their squares over the largest square, from 1 to K (Rudelson & Vershynin
-    2007, *Sampling from large matrices*). full_rank is K. effective_rank_of_random: the effective rank over that of a
-    random matrix of the same shape, since the more oblong a matrix is, the higher is its rank by chance.
+    2007, *Sampling from large matrices*). full_rank is K. effective_rank_of_random: the effective rank relative to a
+    random matrix of the same shape, since the chance level rises with the aspect ratio.
     """
-    if isinstance(weight, DTensor):  # split over processes: all of them put it together
+    if isinstance(weight, DTensor):  # sharded: every process takes part in gathering it
         weight = weight.full_tensor()
     values, tiny = torch.linalg.svdvals(weight.detach().float()).double(), torch.finfo(torch.float64).tiny
     K, largest = values.shape[-1], values[..., :1]
@@ -63,7 +63,7 @@ def matrix_ranks(weight: Tensor) -> dict[str, float]:
 
 @cache
 def random_effective_rank(rows: int, columns: int) -> float:
-    """Returns the effective rank of a large (M, N) matrix of independent numbers of one variance.
+    """Returns the effective rank of a large (M, N) matrix with independent entries of equal variance.
 
     With the density of its squared singular values x by Marchenko and Pastur (1967) on [a, b], it is
     K E[s] exp(-E[s ln s] / E[s]) for s = sqrt(x).
@@ -72,7 +72,7 @@ def random_effective_rank(rows: int, columns: int) -> float:
     low, high = (1 - ratio**0.5) ** 2, (1 + ratio**0.5) ** 2
     angle = (np.arange(10_000) + 0.5) * np.pi / 10_000
     x = (low + high) / 2 - (high - low) / 2 * np.cos(angle)
-    density = np.sin(angle) ** 2 / x  # by the angle, but for a factor
+    density = np.sin(angle) ** 2 / x  # with respect to the angle, up to a constant factor
     s, weights = np.sqrt(x), density / density.sum()
     mean = weights @ s
     return float(K * mean * np.exp(-(weights @ (s * np.log(s))) / mean))

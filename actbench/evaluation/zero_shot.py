@@ -106,7 +106,7 @@ def plan_zero_shot(
 
 
 def _sections(parent: Run, task: dict[str, Any], data: dict[str, Any]) -> dict[str, Any]:
-    """Returns two sections of run.json. The data's hash stands for the parent's training data and the items."""
+    """Returns two sections of run.json. The data hash covers the parent's training data and the items."""
     digest = identity_hash({"parent": parent.info["data"]["hash"], "items": data.get("items_sha256")})
     return {"task": {**task, "stand_in": False}, "data": {"hash": digest, **data}}
 
@@ -137,18 +137,18 @@ def _measure(parent: Run, task: RequestTask | HarnessTask, batch_size: int, mode
 
 
 def results(task: RequestTask, scores: Sequence[Sequence[Score]]) -> dict[str, Any]:
-    """Returns `scores` by metric as fractions, and their `standard_errors` (None of a single item), as JSON data.
+    """Returns `scores` by metric as fractions, and their `standard_errors` (None for a single item), as JSON data.
 
-    acc: the likeliest continuation is the right one; for a last word, greedy decoding gives it. acc_norm: likelihoods
-    are divided by the continuations' characters first, acc_bytes: by their UTF-8 bytes. Pairs have the mean over
-    paradigms, and `paradigms`. Last words also have the `perplexity` of the word as a whole; None beyond all floats.
+    acc: the likeliest continuation is correct; for a last word, greedy decoding produces it. acc_norm divides
+    log-likelihoods by the continuation's length in characters, acc_bytes in UTF-8 bytes. Pair tasks report the mean
+    over paradigms, and `paradigms`. Last-word tasks also report whole-word `perplexity`, None on overflow.
     """
     lengths: dict[str, Callable[[str], int]] = {"acc": lambda _: 1}
     if task.kind == "choice":
         lengths |= {"acc_norm": len, "acc_bytes": lambda text: len(text.encode())}
     summary: dict[str, Any] = {"scores": {}, "standard_errors": {}}
     for metric, length in lengths.items():
-        groups: dict[str, list[float]] = {}  # a single one, but for paradigms
+        groups: dict[str, list[float]] = {}  # one group, or one per BLiMP paradigm
         for item, likelihoods in zip(task.items, scores, strict=True):
             greedy = likelihoods[0][1]
             right = greedy if task.kind == "last word" else _likeliest(item, likelihoods, length) == item.gold
@@ -169,12 +169,12 @@ def results(task: RequestTask, scores: Sequence[Sequence[Score]]) -> dict[str, A
 
 
 def _likeliest(item: Item, scores: Sequence[Score], length: Callable[[str], int]) -> int:
-    """Returns the index of the likeliest continuation, the first of several. The space before it has no length."""
+    """Returns the index of the likeliest continuation, the first on ties. Lengths exclude the leading space."""
     answers = (request.continuation.removeprefix(" ") for request in item.requests)
     values = [nats / length(answer) for (nats, _), answer in zip(scores, answers, strict=True)]
     return values.index(max(values))
 
 
 def standard_error(values: Sequence[float]) -> float | None:
-    """Returns the sample standard deviation over the square root of n; None of a single value."""
+    """Returns the sample standard deviation over the square root of n; None for a single value."""
     return stdev(values) / math.sqrt(len(values)) if len(values) > 1 else None

@@ -1,7 +1,7 @@
-"""The state that an interrupted run resumes from: saved whole or not at all, and checked before it is used.
+"""The state that an interrupted run resumes from: saved atomically, and verified before use.
 
-A checkpoint also holds the hashes of the files beside it, its `seal`: no run resumes with a changed tokenizer or lost
-metrics.
+A checkpoint also holds hashes of the run's other files, its `seal`, so a run cannot resume with a changed tokenizer or
+lost metrics.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def save(
 
 
 def write(state: State, writer: RunWriter) -> None:
-    """Writes a state beside the run's other files, which it seals."""
+    """Writes the checkpoint, sealed with the hashes of the run's other files."""
     writer.checkpoint.parent.mkdir(exist_ok=True)
     # An open file, not a path: torch then says why it could not write.
     with replacing(writer.checkpoint) as temporary, temporary.open("wb") as file:
@@ -83,7 +83,7 @@ def _from_trainer(state: State) -> State:
     rows = [loss.reshape(processes, 1) for loss in losses]
     if router_losses:
         pairs = zip(rows, router_losses, strict=True)
-        rows = [torch.cat([row, of_routers.reshape(processes, -1)], 1) for row, of_routers in pairs]
+        rows = [torch.cat([row, router_loss.reshape(processes, -1)], 1) for row, router_loss in pairs]
     return {
         "model": {name.removeprefix("model."): weight for name, weight in state["state_dict"].items()},
         "optimizer": state["optimizer_states"][0],
@@ -95,7 +95,7 @@ def _from_trainer(state: State) -> State:
 
 
 def check(writer: RunWriter, hardware: Hardware) -> None:
-    """Raises BadInput if the run cannot go on from its checkpoint here to the same bits.
+    """Raises BadInput if the run cannot resume bit-identically from its checkpoint on this hardware.
 
     The checkpoint and the files that a run resumes with must be as they were saved, and the hardware of the same kind.
     The first checkpoints of run format 1 have no seal, only their own checksums.

@@ -99,7 +99,7 @@ def launched() -> bool:
     variables["GROUP_RANK"], variables["LOCAL_RANK"] = variables["SLURM_NODEID"], variables["SLURM_LOCALID"]
     if "MASTER_ADDR" not in variables:
         first = SLURMEnvironment.resolve_root_node_address(variables["SLURM_STEP_NODELIST"])
-        is_single = variables["SLURM_STEP_NUM_NODES"] == "1"  # Slurm's name for the node may be no address
+        is_single = variables["SLURM_STEP_NUM_NODES"] == "1"  # Slurm's node name may not resolve
         port = 15000 + (int(variables["SLURM_JOB_ID"]) + 1000 * int(variables["SLURM_STEP_ID"])) % 10000
         variables |= {"MASTER_ADDR": "127.0.0.1" if is_single else first, "MASTER_PORT": str(port)}
     return True
@@ -135,25 +135,25 @@ def connected(recipe: Recipe, hardware: Hardware) -> Iterator[tuple[Fabric, Worl
 def fabric_on(hardware: Hardware, strategy: Strategy | None = None) -> Fabric:
     """Lightning Fabric on this hardware: in this process alone, or in several with a strategy.
 
-    Its environment is given: Fabric itself would take any process of a Slurm job for one of several.
+    The cluster environment is explicit, because Fabric would treat any process in a Slurm job as distributed.
     """
     for name in ("lightning.fabric", "lightning.pytorch"):
         logging.getLogger(name).setLevel(logging.ERROR)
     warnings.filterwarnings("ignore", module="lightning")
-    spread = {"devices": 1} if strategy is None else {"devices": hardware.devices, "num_nodes": hardware.nodes}
+    topology = {"devices": 1} if strategy is None else {"devices": hardware.devices, "num_nodes": hardware.nodes}
     return Fabric(
         accelerator=hardware.device,
         precision="bf16-mixed" if hardware.precision == "bf16" else "32-true",
         strategy=strategy or "auto",
         plugins=[LightningEnvironment()],
-        **spread,
+        **topology,
     )
 
 
 def _strategy(recipe: Recipe, hardware: Hardware) -> Strategy:
     if hardware.strategy == "fsdp":
         return ModelParallelStrategy(_shard, data_parallel_size=hardware.processes, tensor_parallel_size=1)
-    # Some parameters have no part in some step's loss: BERT's pooler, and frozen coefficients.
+    # Some parameters get no gradient in some steps: BERT's pooler, and frozen coefficients.
     settings = learning(recipe.optimizer, slot_names(recipe.model.family, recipe.model.n_layers)).values()
     unused = recipe.model.family == "bert" or any(slot.frozen or slot.unfreeze_after for slot in settings)
     return DDPStrategy(find_unused_parameters=unused, broadcast_buffers=False)
@@ -187,7 +187,7 @@ def clip_gradients(model: nn.Module, limit: float, world: World) -> Tensor:
 
 
 def gather(value: Any, keep: bool) -> Any:
-    """Nested dicts and lists with every sharded tensor put together, on the CPU. Every process must call it.
+    """Gathers every sharded tensor in nested dicts and lists onto the CPU. Every process must call it.
 
     A process that does not `keep` the tensors gets None for each, which saves its memory.
     """
@@ -211,5 +211,5 @@ def shard_like(tensor: Tensor, target: Any) -> Tensor:
 
 
 def local(tensor: Tensor) -> Tensor:
-    """The part of a tensor that lies in this process."""
+    """This process's shard of a tensor."""
     return tensor.to_local() if isinstance(tensor, DTensor) else tensor

@@ -1,6 +1,6 @@
-"""A finished run becomes a folder that `transformers` loads: configuration, weights, tokenizer and a model card.
+"""Exports a finished run as a folder that `transformers` loads: configuration, weights, tokenizer and model card.
 
-An activation that `transformers` does not have goes with them as a small file of code.
+An activation that `transformers` lacks is included as a small Python file.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from actbench.nn.hugging_face import (
 from actbench.nn.width import widths
 from actbench.store import Run
 
-# What a recipe's model may say that `transformers` has a model for.
+# The values of model settings that `transformers` can represent.
 SUPPORTED: dict[str, tuple[Any, ...]] = {
     "norm_placement": ("post", "deepnet"),
     "embedding_norm": (True,),
@@ -117,8 +117,8 @@ $facts""")
 def export_model(run: Run, folder: Path) -> dict[str, Any]:
     """Writes a pre-trained run's model into a new folder, and returns facts as JSON data.
 
-    Raises BadInput for a run that is not a finished pre-training, for a model that `transformers` has none like, and
-    for a folder that holds something.
+    Raises BadInput for a run that is not a finished pre-training, for a model with no `transformers` equivalent, and
+    for a non-empty folder.
     """
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
         raise BadInput(Problem("exists already", str(folder), hint="give a new folder"))
@@ -148,7 +148,7 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     tensors = {name: tensor for name, tensor in tensors.items() if not name.startswith(unused)}
 
     known = {library_activation(spec) for spec in specs}
-    if section.family == "bert":  # whose head has the same activation, by config.json
+    if section.family == "bert":  # config.json sets one activation for both the blocks and the head
         head = "gelu_new" if section.head_gelu == "tanh" else "gelu"
         config.hidden_act = head
         known |= {head}
@@ -177,7 +177,7 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
 
 
 def model_type(model: BertSection | GptSection) -> str:
-    """The type of model in `transformers` that is like a recipe's. Raises BadInput where there is none."""
+    """The `transformers` model type that matches a recipe's model. Raises BadInput if there is none."""
     problems = [
         Problem(f"transformers has no such model with {getattr(model, key)}", key=f"model.{key}")
         for key, values in SUPPORTED.items()
@@ -216,24 +216,24 @@ class _Compute(nn.Module):
         return self.activation.compute(*inputs)
 
 
-@torch.no_grad()  # else a `with torch.no_grad()` in the activation becomes a graph apart
+@torch.no_grad()  # otherwise a `with torch.no_grad()` in the activation becomes a subgraph
 def _graph(activation: Activation, width: int) -> torch.export.ExportedProgram:
-    """The activation as one graph of inputs (N, F). Raises BadInput where it is none."""
+    """Exports the activation as a single graph with inputs (N, F). Raises BadInput if that fails."""
     inputs = [torch.ones(3, width) for _ in range(1 + activation.gated)]
     rows = [{0: torch.export.Dim.DYNAMIC} for _ in inputs]
     try:
-        with redirect_stderr(StringIO()):  # where it prints as much of the graph as it has
+        with redirect_stderr(StringIO()):  # torch prints the partial graph there
             program = torch.export.export(_Compute(activation), (inputs,), dynamic_shapes=(rows,))
         if list(program.graph_module.children()):
             raise ValueError("it is several graphs")
-    except Exception as error:  # torch's, of a user's code
+    except Exception as error:  # torch may raise anything while tracing user code
         hint = "torch.export must make one graph of it: use torch.where in the place of `if`, and no autocast"
         raise BadInput(Problem(f"cannot be exported: {error_text(error)}", key="model.activation", hint=hint)) from None
     return program
 
 
 def _code(model: Bert | Gpt, base: str, layout: str, width: int) -> tuple[str, dict[str, Tensor]]:
-    """The code of a model of the class `base` with the activations of `model`, and their coefficients by its names."""
+    """Returns source for a subclass of `base` with the activations of `model`, and their coefficients by its keys."""
     names, functions, layers, coefficients = NAMES[layout], dict[str, str](), list[str](), dict[str, Tensor]()
     activations = (activation for slot, activation in activation_slots(model).items() if slot != POOLER)
     for number, activation in enumerate(activations):
@@ -254,14 +254,14 @@ def _code(model: Bert | Gpt, base: str, layout: str, width: int) -> tuple[str, d
 
 
 def _interleaved(qkv: Tensor, n_heads: int) -> Tensor:
-    """Queries, keys and values (3 D, ...) in a RoFormer's order, which rotates neighbours and not halves of a head."""
+    """Reorders queries, keys and values (3 D, ...) for RoFormer, which rotates adjacent pairs, not half-heads."""
     q_and_k, v = qkv.split([2 * len(qkv) // 3, len(qkv) // 3])
     pairs = q_and_k.unflatten(0, (2 * n_heads, 2, -1)).transpose(1, 2)
     return torch.cat((pairs.flatten(0, 2), v))
 
 
 def _card(run: Run, auto: str, *, trust: bool) -> str:
-    """The model card. All that a user wrote stands in an indented block, where it is text."""
+    """The model card. User-written content goes in an indented code block, so it is not rendered as Markdown."""
     recipe, origin = recipe_of(run), run.info.get("origin", {})
     header = {"library_name": "transformers", "license": origin.get("licence") or "unknown", "tags": ["actbench"]}
     facts = {"run": run.id, "results": run.summary, "origin": origin, "recipe": run.info["recipe"]}

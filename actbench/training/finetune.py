@@ -41,17 +41,17 @@ from actbench.training.signals import Stop
 from actbench.training.trainable import tune
 from actbench.training.warm_start import warn_of_raf_rate
 
-CACHED_SETS = 8  # of encoded examples: two of a run, and those that all runs of a task are tested on
-# From so many steps of a model so wide compiling takes less time than it saves.
+CACHED_SETS = 8  # encoded example sets: two per run, plus the evaluation sets shared by a task's runs
+# The minimum steps and model width at which compiling pays off.
 COMPILED_STEPS, COMPILED_WIDTH = 500, 256
 MICRO_BATCH = 2_000_000  # tokens x layers x width on a CPU, of which the backward pass keeps some 200 MB
 
 
 def finetune(plans: Iterable[FinetunePlan], say: Say) -> Iterator[Run]:
-    """Trains the planned runs in order and yields each; finished ones are not repeated, interrupted ones go on.
+    """Trains the planned runs in order and yields each; finished ones are skipped, interrupted ones resume.
 
-    A run whose loss stops being finite is yielded unfinished, with its reason recorded, and stops no other. Nor does
-    one that another process trains. Raises Interrupted after a signal, with the state of the current run saved.
+    A run whose loss becomes non-finite is yielded unfinished, with the reason recorded. Neither that nor a run locked
+    by another process stops the rest. Raises Interrupted after a signal, with the current run's state saved.
     """
     parent, warn = None, lru_cache(say)  # each warning once
     for plan in plans:
@@ -112,7 +112,7 @@ class Finetuning(Loop):
         self.trained = tune(model, plan.settings.tune, plan.seed)
         loss = partial(_loss, regression=plan.data.task.kind == "regression")
         recipe = _recipe(plan, self.examples, hardware)
-        encoder.tokens.sparse = recipe.batch.accumulate > 1  # or each micro-batch has a gradient for every word
+        encoder.tokens.sparse = recipe.batch.accumulate > 1  # avoids a dense embedding gradient per micro-batch
         super().__init__(TrainingModule(model, recipe, loss), fabric_on(hardware), writer)
         self.epochs = self.best_epoch = 0
         self.best_score, self.best_verdict = -math.inf, Verdict({})
@@ -142,7 +142,7 @@ class Finetuning(Loop):
         )
 
     def micro_batches(self, step: int) -> list[Batch]:
-        """They have about equally many tokens, and a `weight` by which each example of the step counts alike."""
+        """Splits a step into micro-batches of similar token counts; `weight` makes all examples count equally."""
         size = self.recipe.batch.sequences
         epoch, place = divmod(step, self.recipe.validation.every_steps)
         examples = longest_first(self.examples, size, self.order(epoch)[place * size : (place + 1) * size])
@@ -157,7 +157,7 @@ class Finetuning(Loop):
 
     @property
     def progress(self) -> float:
-        """The fraction of the epochs that are over; 1 once the last `patience` ones brought no better score."""
+        """The fraction of epochs completed, or 1 after `patience` epochs without improvement."""
         patience = self.plan.settings.patience
         if patience is not None and self.epochs - self.best_epoch >= patience:
             return 1.0
@@ -180,17 +180,17 @@ class Finetuning(Loop):
         score = float(verdict.scores[metric])
         if score > self.best_score:
             self.best_score, self.best_epoch, self.best_verdict = score, self.epochs, verdict
-            # Not those of the unused language-model head, which shares its largest tensor with the embeddings.
+            # Skips the unused language-model head, which shares its largest tensor with the embeddings.
             weights = self.model.state_dict().items()
             self.best_weights = {name: x for name, x in weights if not name.startswith("encoder.head.")}
         remaining = (time.perf_counter() - self.began) / self.epochs * (epochs - self.epochs)
-        name = self.plan.run.id.removeprefix(f"{self.plan.parent.id}-")  # lines of several --jobs mix
+        name = self.plan.run.id.removeprefix(f"{self.plan.parent.id}-")  # output of parallel --jobs interleaves
         progress = f"epoch {self.epochs:>2} of {epochs}  loss {loss:.4f}  {metric} {score:.4f}"
         self.say(f"  {name}  {progress}  about {remaining:.0f} s left")
 
     @property
     def best_weights(self) -> dict[str, Tensor]:
-        """The weights after the best epoch. They wait in a file: in memory they would add a quarter to the state."""
+        """The best epoch's weights. They are kept on disk: in memory they would add a quarter to the state."""
         self.best_file.seek(0)
         return {name: torch.from_numpy(x) for name, x in np.load(self.best_file).items()} if self.best_epoch else {}
 
@@ -288,7 +288,7 @@ def _loss(model: Finetuned, batch: Batch, *, regression: bool) -> Tensor:
 
 
 def _recipe(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -> Recipe:
-    """The pre-trained run's recipe, but trained as the settings say: a validation ends each epoch."""
+    """The pre-trained run's recipe with the fine-tuning settings applied, validating after each epoch."""
     settings = plan.settings
     steps_per_epoch = math.ceil(len(examples) / settings.batch_size)
     activation = schema.ActivationOptimizer(lr=settings.activation_lr, weight_decay=settings.activation_weight_decay)
@@ -314,7 +314,7 @@ def _recipe(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -
 
 
 def _accumulate(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -> int:
-    """The micro-batches of a step. Both runs of a pair have as many: the activation has no say."""
+    """The number of micro-batches per step. It does not depend on the activation, so paired runs match."""
     settings, model = plan.settings, plan.parent.recipe.model
     size = settings.batch_size * examples.lengths.mean() * model.n_layers * model.d_model
     needed = max(1, int(size / MICRO_BATCH)) if hardware.device == "cpu" else 1
@@ -322,19 +322,19 @@ def _accumulate(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardwar
 
 
 def _hardware(plan: FinetunePlan) -> Hardware:
-    """What to train with; alike for all seeds and rates, whatever else there is to do."""
+    """Chooses the hardware settings, independently of the seed, the learning rate and the other planned runs."""
     settings, recipe = plan.settings, recipe_of(plan.parent)
     compile_, width = settings.compile, recipe.model.d_model
     steps = settings.epochs * plan.train_examples / settings.batch_size
     if compile_ == "auto" and (steps < COMPILED_STEPS or width < COMPILED_WIDTH):
         compile_ = "never"
     section = schema.HardwareSection(
-        device="cpu" if recipe.hardware.device == "cpu" else "auto",  # the GPU that was used then may be elsewhere
+        device="cpu" if recipe.hardware.device == "cpu" else "auto",  # the pre-training GPU may not be available
         precision=settings.precision,
         compile=compile_,
     )
     hardware = choose(section, width, compile_key="compile")
-    if compile_ == "auto" and hardware.device != "cpu":  # what it saves there has not been measured
+    if compile_ == "auto" and hardware.device != "cpu":  # the speed-up is only measured on CPUs
         return replace(hardware, compiled=False)
     return hardware
 

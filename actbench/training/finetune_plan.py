@@ -20,9 +20,9 @@ from actbench.store import Run, identity_hash
 from actbench.training.loggers import check_installed
 from actbench.training.trainable import tunable
 
-SPLIT_SEED, LEARNT_SHARE = 96, 0.75  # RAFT's code: the order in which a training set is cut, and where
-DRAWING = "2022-RAFT"  # whose way to split and draw it is: runs that drew 2 N from one order are others
-MIN_EXAMPLES = 4  # of which one chooses the epoch
+SPLIT_SEED, LEARNT_SHARE = 96, 0.75  # the shuffle seed and training fraction of RAFT's code
+DRAWING = "2022-RAFT"  # the sampling scheme, hashed to distinguish runs that drew 2 N examples from one order
+MIN_EXAMPLES = 4  # leaves one example for epoch selection
 HOW_TO_RESUME = "the same command goes on from there, and finished runs stand"
 
 
@@ -48,16 +48,16 @@ class FinetunePlan:
 
     @property
     def train_examples(self) -> int:
-        """The number of examples to learn from."""
+        """The number of training examples."""
         return self.settings.train_size or max_train_size(self.data, self.settings)
 
     def train_and_selection(self) -> tuple[list[Any], list[Any]]:
-        """The examples to learn from, and those that choose the epoch.
+        """The training examples, and the selection set that picks the best epoch.
 
-        RAFT's protocol takes both from the official training set, which is shuffled by a fixed seed and cut 75 : 25;
-        with a train_size of N, the run's seed draws N of either part, or all of the second where it has fewer. The
-        official evaluation set is only ever tested on. The official protocol learns from all of the training set, or
-        from N of it, and chooses by the evaluation set, the first where there are several.
+        RAFT's protocol takes both from the official training set, shuffled with a fixed seed and split 75 : 25. With a
+        train_size of N, the run's seed draws N from each part, or all of the second if it is smaller. The official
+        evaluation set is used only for testing. The official protocol trains on the whole training set, or N examples
+        of it, and selects on the evaluation set (the first, if there are several).
         """
         N = self.settings.train_size
         if self.settings.protocol == "official":
@@ -71,7 +71,7 @@ class FinetunePlan:
 
 
 def max_train_size(data: TaskData[Any], settings: FinetuneSettings) -> int:
-    """How many examples of a task can be learnt from, by the settings' protocol."""
+    """The number of a task's examples available for training under the settings' protocol."""
     return len(data.train) if settings.protocol == "official" else int(LEARNT_SHARE * len(data.train))
 
 
@@ -85,8 +85,8 @@ def plan_finetuning(
 ) -> list[FinetunePlan]:
     """One plan for each task, point of the grid and seed.
 
-    Raises BadInput when the parent or a task cannot be used, and where weights are to be kept of runs that were
-    finished without: a finished run is never written again.
+    Raises BadInput if the parent or a task is unusable, or if `keep_weights` is set for runs that already finished
+    without saving weights: a finished run is never rewritten.
     """
     check_pretrained(parent)
     model = recipe_of(parent).model
@@ -107,11 +107,11 @@ def plan_finetuning(
     return plans
 
 
-@cache  # a study asks for each of its runs
+@cache  # a study calls this once per run
 def predates_clipping(runs: Path) -> bool:
     """Whether the folder has fine-tunings of a version that did not clip by default.
 
-    The default stays so for the whole folder: those runs are found, and new ones can be paired with them.
+    Such a folder keeps the old default, so that its runs are still found and new ones can be paired with them.
     """
     for record in runs.glob("*-s*-s*/run.json"):
         with suppress(BadInput, KeyError):  # damaged, or of another kind
@@ -129,7 +129,7 @@ def _plan(parent: Run, data: TaskData, settings: FinetuneSettings, seed: int, ru
 def points(
     settings: FinetuneSettings, grid: FinetuneGrid | None, model: BertSection, *, spans: bool
 ) -> list[FinetuneSettings]:
-    """The settings that a grid tries with a model on tasks of a kind; without a grid, `settings` alone."""
+    """The settings at each grid point for this model and task kind; without a grid, just `settings`."""
     if grid is None or not grid.axes:
         return [settings]
     learn = "activation" in moves(settings.tune) and tunable(model, pools=not spans)["activation"] > 0
@@ -185,7 +185,7 @@ def check_size(data: TaskData, settings: FinetuneSettings) -> None:
 
 
 def check_mode(settings: FinetuneSettings, model: BertSection, *, spans: bool) -> None:
-    """Raises BadInput when the model does not have what the settings' mode names."""
+    """Raises BadInput if the model lacks the parameters that the tuning mode refers to."""
     mode, count = settings.tune, random_biases(settings.tune)
     if not has_coefficients_for(mode, model, spans=spans):
         message = f"'{mode}' is about the coefficients of activations, and {in_short(model)} has none"
@@ -201,6 +201,6 @@ def has_coefficients_for(mode: str, model: BertSection, *, spans: bool) -> bool:
 
 
 def _example_hashes(data: TaskData[Any]) -> dict[str, str]:
-    """Identifies the examples that runs see: all that a task has, and how those of a run are drawn."""
+    """Identifies the examples that runs see: the hash of each split, and the sampling scheme."""
     splits = {split: str(facts["examples_sha256"]) for split, facts in data.facts["splits"].items()}
     return {"drawing": DRAWING, **splits}

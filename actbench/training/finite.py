@@ -1,4 +1,4 @@
-"""Finds the place in a model where numbers stop being finite."""
+"""Locates the first NaN or infinity in a model."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from actbench.training.distributed import local
 
 @contextlib.contextmanager
 def watch_finite(model: nn.Module) -> Iterator[list[str]]:
-    """Collects the names of values that are not finite, in the order in which the passes in the body compute them."""
+    """Collects the names of non-finite values, in the order they are computed inside the `with` block."""
     places: list[str] = []
     hooks: list[RemovableHandle] = []
     activations = {activation: f"the activation of {slot}" for slot, activation in activation_slots(model).items()}

@@ -1,4 +1,4 @@
-"""Device, precision and compiler: what this machine computes best with, and how models are compiled."""
+"""Chooses the best device, precision and compiler for this machine, and compiles models."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from actbench.nn.block import Block
 from actbench.nn.gpt import Gpt
 from actbench.nn.loss import CrossEntropyPart
 
-# No sum's order is left to a race between kernels: another process would choose another, and a resumed run would end
-# with other bits.
+# Reduction order must not depend on kernel autotuning: another process could pick a different kernel, and a resumed
+# run would not be bit-identical.
 COMPILER: dict[str, Any] = {"deterministic": True}
 
 SINGLE: dict[str, Any] = {"strategy": "single", "devices": 1, "nodes": 1}  # the default, which records leave out
 GRAPHS_PER_LAYER = 4  # training and validating, before and after its coefficients are unfrozen
-FIRST_BATCH = (64, 32)  # sequences and tokens, for which compiled pieces are compiled first
+FIRST_BATCH = (64, 32)  # sequences and tokens of the warm-up batch that triggers compilation
 BF16_WIDTH = 128  # d_model from which bf16 is mostly faster than fp32 on a CPU without a compiler
 
 
@@ -40,7 +40,7 @@ class Hardware:
     compiled: bool
     threads: int  # of each process
     strategy: str = "single"
-    devices: int = 1  # processes a node
+    devices: int = 1  # processes per node
     nodes: int = 1
 
     @property
@@ -59,7 +59,7 @@ class Hardware:
 
 
 def choose(section: HardwareSection, width: int | None = None, *, compile_key: str = "hardware.compile") -> Hardware:
-    """Resolves every `auto` for a model of that `width`; without one, for wide ones.
+    """Resolves every `auto` for a model of that `width`; None assumes a wide model.
 
     Raises BadInput for a device or compiler that is required and missing; `compile_key` names the compiler's setting.
     """
@@ -75,8 +75,8 @@ def choose(section: HardwareSection, width: int | None = None, *, compile_key: s
     if precision == "auto":
         narrow = device == "cpu" and not compiled and width is not None and width < BF16_WIDTH
         precision = "bf16" if bf16_is_faster(device) and not narrow else "fp32"
-    spread = (section.strategy, section.devices, section.nodes)
-    return Hardware(device, precision, compiled, torch.get_num_threads(), *spread)
+    topology = (section.strategy, section.devices, section.nodes)
+    return Hardware(device, precision, compiled, torch.get_num_threads(), *topology)
 
 
 def bf16_is_faster(device: str) -> bool:
@@ -97,7 +97,7 @@ def has_compiler(device: str) -> bool:
 
 
 def compile_blocks(model: Bert | Gpt) -> None:
-    """Compiles the embeddings' end, each block and the loss in place: alike layers share graphs; names stay."""
+    """Compiles `embedded`, each block and the loss in place, keeping parameter names. Equal layers share graphs."""
     forget_graphs(len(model.layers))
     _compile_piece(model, "embedded", dynamic=False)
     for module in (*model.layers, *(part for part in model.modules() if isinstance(part, CrossEntropyPart))):
@@ -105,7 +105,7 @@ def compile_blocks(model: Bert | Gpt) -> None:
 
 
 def compile_module(module: nn.Module) -> None:
-    """Compiles a module in place, for inputs of one shape; training and benchmarks compile by this alone."""
+    """Compiles a module in place for static shapes. Training and benchmarks both compile through this function."""
     module.compile(dynamic=False, options=COMPILER)
 
 
@@ -122,10 +122,10 @@ def compile_pieces(encoder: Bert) -> None:
 
 
 def meet_first_shapes(model: Finetuned, batch_sizes: Collection[int]) -> None:
-    """Compiles the pieces of a new model for a batch that is always the same.
+    """Triggers compilation of a new model with a fixed warm-up batch.
 
-    The compiler lays out its loops by the sizes of its first inputs. Without this, a run's last bits would depend on
-    what this process, or another that left its graphs in the cache, has trained before.
+    The compiler lays out loops for the sizes of its first inputs. Without this, a run's rounding would depend on what
+    was trained earlier, in this process or in another that left its graphs in the cache.
     """
     device, length = next(model.parameters()).device, min(FIRST_BATCH[1], model.encoder.length)
     # The compiler treats a batch of one sequence as a special case.
@@ -138,7 +138,7 @@ def meet_first_shapes(model: Finetuned, batch_sizes: Collection[int]) -> None:
 
 
 def forget_graphs(n_layers: int) -> None:
-    """Makes room for the graphs of a model: those of a former one would count against its limit."""
+    """Clears compiled graphs, which would otherwise count against the next model's recompile limit."""
     torch.compiler.reset()
     config = torch.compiler.config
     config.recompile_limit = max(config.recompile_limit, GRAPHS_PER_LAYER * n_layers)
@@ -149,7 +149,7 @@ def _compile_piece(module: nn.Module, method: str, *, dynamic: bool) -> None:
 
 
 def now(device: str) -> float:
-    """time.perf_counter() once the device has done all that was asked of it."""
+    """time.perf_counter() after synchronising the device."""
     if device == "cuda":
         torch.cuda.synchronize()
     elif device == "mps":
@@ -158,7 +158,7 @@ def now(device: str) -> float:
 
 
 def use_threads(n: int) -> None:
-    """Has this process compute with `n` threads: torch, what it compiles and compiles with, and the tokenizer."""
+    """Sets this process's thread count to `n` for torch, compiled kernels, the compiler and the tokenizer."""
     for variable in ("OMP_NUM_THREADS", "RAYON_NUM_THREADS", "TORCHINDUCTOR_COMPILE_THREADS"):
         os.environ[variable] = str(n)
     torch.set_num_threads(n)

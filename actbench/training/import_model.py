@@ -1,6 +1,6 @@
-"""A pretrained checkpoint becomes a finished run, with its own activation or with another one in its place.
+"""Imports a pretrained checkpoint as a finished run, optionally replacing its activation.
 
-The run's recipe says what is known of it, its model and tokenizer; it has no text and no budget.
+The run's recipe records what is known, the model and tokenizer; it has no training text and no budget.
 """
 
 from __future__ import annotations
@@ -40,11 +40,11 @@ from actbench.training.activation_record import coefficients, save_activations
 from actbench.training.hardware import Hardware, choose
 from actbench.training.plan import names_by_identity, run_folder, write_description
 
-PREFIX = "hf:"  # before a folder or a hub's ID, where a run could be named too
-LONGEST = 2048  # tokens of a sequence, where a recipe does not say more and no table of positions ends before
+PREFIX = "hf:"  # marks a folder or hub ID in arguments that also accept a run
+LONGEST = 2048  # default sequence length, unless the model has fewer positions
 
-# Where a RAF starts: within 0.0035 of the GELU whose place it takes on [-8, 8]. BERT's inputs reach 60, where a
-# rational function without a straight end would be far away. In the gate of a GLU it takes SiLU's place.
+# A RAF's initialisation: within 0.0035 of the GELU it replaces on [-8, 8]. BERT's inputs reach 60, where a rational
+# function without linear tails would be far off. In the gate of a GLU it replaces SiLU.
 LIKE_GELU = {"init": "gelu", "range": [-8.0, 8.0], "outside": "linear"}
 LIKE_SILU = {**LIKE_GELU, "init": "silu"}
 LIKE_TANH = {"init": "tanh", "range": [-8.0, 8.0]}  # in the pooler: within 0.0003 of it there, 0.008 up to 10
@@ -57,13 +57,13 @@ UNCASED = {  # how the texts of an uncased BERT are normalised
     "lowercase": True,
 }
 
-# What a recipe may change of the sections that its checkpoint decides, and the sections that only training reads.
+# The keys that a recipe may override, the sections that the checkpoint fixes, and those that only training reads.
 CHANGEABLE = {"model": {"activation", "activation_overrides", "dropout", "mask_fraction"}, "batch": {"length"}}
 OF_CHECKPOINT = ("model", "corpus", "tokenizer", "batch", "budget")
 OF_TRAINING = ("optimizer", "schedule", "validation", "checkpoint")
 
 DOCUMENTS, SEQUENCES, LENGTH = 40, 4, 128  # of Python's language reference, on which a swap is measured
-TOLERANCE = 0.05  # of the logits' own spread: what a fitted RAF may change, RMS
+TOLERANCE = 0.05  # the RMS logit change allowed for a fitted RAF, relative to the logits' standard deviation
 
 
 @dataclass(frozen=True)
@@ -77,7 +77,7 @@ class ImportPlan:
     folder: Path
     vocab_size: int
     model: dict[str, Any]
-    hardware: Hardware  # of what follows
+    hardware: Hardware  # for follow-up runs
 
     @property
     def run(self) -> Run:
@@ -103,9 +103,9 @@ def checkpoint_source(checkpoint: Checkpoint) -> Source:
 
 
 def checkpoint_recipe(source: Source) -> Recipe:
-    """The recipe of a checkpoint's source, changed or not. A RAF starts as the function whose place it takes.
+    """Builds the recipe from a checkpoint's source and any overrides. A RAF starts as the function it replaces.
 
-    Raises BadInput, also for a text to train on.
+    Raises BadInput for an invalid recipe, including one with a training corpus.
     """
     corpus, model = source.data.get("corpus"), source.data.get("model")
     if isinstance(corpus, dict) and corpus.get("source") != "checkpoint":
@@ -118,23 +118,23 @@ def checkpoint_recipe(source: Source) -> Recipe:
 
 
 def with_starts(model: Mapping[str, Any]) -> dict[str, Any]:
-    """A raw model section in which each RAF without a start has one: near GELU, tanh in the pooler, SiLU in a gate."""
+    """Adds default RAF initialisations to a raw model section: GELU, or tanh in the pooler and SiLU in a gate."""
 
-    def started(spec: Any) -> Any:
+    def initialised(spec: Any) -> Any:
         if not isinstance(spec, dict):
             return spec
         if spec.get("name") == "glu" and spec.get("inner") == "raf":
-            return {**spec, "inner_options": _started(spec.get("inner_options") or {}, LIKE_SILU)}
+            return {**spec, "inner_options": _with_default_init(spec.get("inner_options") or {}, LIKE_SILU)}
         like = LIKE_TANH if spec.get("slot") == POOLER else LIKE_GELU
-        return _started(spec, like) if spec.get("name") == "raf" else spec
+        return _with_default_init(spec, like) if spec.get("name") == "raf" else spec
 
-    changed = {**model, "activation": started(model.get("activation"))}
+    changed = {**model, "activation": initialised(model.get("activation"))}
     if isinstance(overrides := model.get("activation_overrides"), list):
-        changed["activation_overrides"] = [started(spec) for spec in overrides]
+        changed["activation_overrides"] = [initialised(spec) for spec in overrides]
     return changed
 
 
-def _started(options: dict[str, Any], like: dict[str, Any]) -> dict[str, Any]:
+def _with_default_init(options: dict[str, Any], like: dict[str, Any]) -> dict[str, Any]:
     return options if options.keys() & {"init", "numerator", "denominator"} else {**like, **options}
 
 
@@ -150,8 +150,8 @@ def plan_checkpoint(reference: str, changes: Sequence[str], runs: Path) -> Impor
 def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
     """Plans to import the checkpoint that a recipe names.
 
-    Raises BadInput where the recipe contradicts it, and for what would change nothing but the run's identity: one
-    checkpoint is one model, whatever the seed.
+    Raises BadInput if the recipe contradicts the checkpoint, or has settings that would change only the run's identity:
+    a checkpoint is the same model for every seed.
     """
     assert isinstance(recipe.corpus, CheckpointCorpus)
     checkpoint = open_checkpoint(recipe.corpus.checkpoint)
@@ -160,7 +160,7 @@ def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
         raise BadInput(problems)
     vocab_size, origin = checkpoint.architecture.vocab_size, checkpoint.facts()
     identity = {"kind": "import", "recipe": recipe.identity(), "data": origin["sha256"]}
-    # The hashes do not say how texts are normalised, where that is neither as tokenizer.json says nor as BERT's are.
+    # The file hashes do not cover a normaliser that differs from tokenizer.json's or from BERT's default.
     path, normalizer = checkpoint.vocabulary, json.loads(checkpoint.tokenizer().to_str())["normalizer"]
     usual = read_json(path).get("normalizer") if path.name == "tokenizer.json" else None
     if normalizer != (UNCASED if path.name == "vocab.txt" else usual):
@@ -172,7 +172,7 @@ def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
 
 
 def gate_problems(recipe: Recipe, original: Recipe) -> Iterator[Problem]:
-    """Activations that need weights of a gate which the `original` model does not have, or leave them unused."""
+    """Yields a problem for each slot that is gated in only one of `recipe` and `original`."""
     before = placement(original.model)
     for slot, spec in placement(recipe.model).items():
         if get(spec.name).gated != get(before[slot].name).gated:
@@ -183,7 +183,7 @@ def gate_problems(recipe: Recipe, original: Recipe) -> Iterator[Problem]:
 
 
 def _contradictions(recipe: Recipe, original: Recipe, length: int) -> Iterator[Problem]:
-    """What a recipe says that its checkpoint's own recipe does not, and what it says of training."""
+    """Yields a problem for each setting that conflicts with the checkpoint or applies only to training."""
     if recipe.model.family != original.model.family:
         yield Problem(f"the checkpoint is a {original.model.family}, not a {recipe.model.family}", key="model.family")
         return
@@ -226,7 +226,7 @@ def import_model(plan: ImportPlan, say: Say) -> Run:
         if placement(recipe.model) != placement(plan.original.model):
             original, _ = _model(recipe.model_copy(update={"model": plan.original.model}), plan.vocab_size, weights)
             swap = change(original, model, batch["tokens"])
-            say(f"{plan.folder.name}: {_in_words(swap)}")
+            say(f"{plan.folder.name}: {_describe_swap(swap)}")
         with replacing(writer.folder / "model.safetensors") as temporary:
             save_model(model, str(temporary))
         save_activations(writer.folder, model, as_recorded(recipe).model, coefficients(model), batch, nullcontext())
@@ -241,14 +241,14 @@ def change(original: Bert | Gpt, swapped: Bert | Gpt, tokens: Tensor) -> dict[st
     `same_top`, the fraction of positions whose likeliest token stays.
     """
     before, after = (model.eval().logits(tokens) for model in (original, swapped))  # (B, T, V)
-    moved = after - before
-    rms, spread = moved.square().mean().sqrt(), before.var(-1).mean().sqrt()
+    difference = after - before
+    rms, spread = difference.square().mean().sqrt(), before.var(-1).mean().sqrt()
     same = (before.argmax(-1) == after.argmax(-1)).float().mean()
-    values = {"rms": rms, "max": moved.abs().max(), "relative": rms / spread, "same_top": same}
+    values = {"rms": rms, "max": difference.abs().max(), "relative": rms / spread, "same_top": same}
     return {name: value.item() for name, value in values.items()}
 
 
-def _in_words(swap: dict[str, float]) -> str:
+def _describe_swap(swap: dict[str, float]) -> str:
     words = f"the swap changes the logits by {swap['relative']:.2%} of their spread"
     words += f"; the likeliest token stays at {swap['same_top']:.1%} of the places"
     if swap["relative"] > TOLERANCE:
@@ -257,7 +257,7 @@ def _in_words(swap: dict[str, float]) -> str:
 
 
 def _weights(plan: ImportPlan) -> Weights:
-    """The checkpoint's weights, with as many positions as the recipe's sequences have tokens."""
+    """The checkpoint's weights, with position embeddings truncated to the recipe's sequence length."""
     weights, architecture = plan.checkpoint.tensors(), plan.checkpoint.architecture
     head = weights.get("head.decoder.weight", torch.empty(0))
     if getattr(plan.original.model, "tie_embeddings", True) and not torch.equal(head, weights["tokens.weight"]):
@@ -266,13 +266,13 @@ def _weights(plan: ImportPlan) -> Weights:
     if "positions.weight" in weights:
         positions = weights["positions.weight"][architecture.first_position :]
         weights["positions.weight"] = positions[: plan.recipe.batch.length]
-    if "segments.weight" in weights and len(weights["segments.weight"]) == 1:  # then both types are that one
+    if "segments.weight" in weights and len(weights["segments.weight"]) == 1:  # use it for both token types
         weights["segments.weight"] = weights["segments.weight"].repeat(2, 1)
     return weights
 
 
 def _model(recipe: Recipe, vocab_size: int, weights: Weights) -> tuple[Bert | Gpt, list[str]]:
-    """The recipe's model with the weights, and which of its parts these lack: the seed initialises them."""
+    """Returns the model with the weights loaded, and the parts they lack, which are initialised from the seed."""
     model = build(recipe.model, vocab_size, recipe.batch.length, recipe.seed)
     missing = model.load_state_dict(weights, strict=False).missing_keys
     return model, sorted({name.partition(".")[0] for name in missing if ".activation." not in name})

@@ -1,4 +1,4 @@
-"""`--resume` with a larger budget: continues a run of the same recipe with a smaller one, where that is right."""
+"""`--resume` with a larger budget: continues a shorter run of the same recipe, when that is valid."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from actbench.training.results import describe_run
 
 
 def resume_shorter_run(planned: Plan, say: Say) -> None:
-    """Gives a run without a checkpoint the state of the longest run that is its beginning.
+    """Initialises a run that has no checkpoint from the longest shorter run that is a prefix of it.
 
-    Says from where the run goes on, or why it trains from the start.
+    Reports where the run resumes, or why it trains from the start.
     """
     if Run(planned.folder).manifest is not None or RunWriter(planned.folder).checkpoint.exists():
         return
@@ -40,8 +40,8 @@ def resume_shorter_run(planned: Plan, say: Say) -> None:
     with claim(planned.folder) as writer:
         describe_run(planned, writer)
         _copy(run, state, planned, writer)
-    is_alike = run.info["hardware"]["compiled"] == planned.hardware.compiled
-    rounding = "" if is_alike else " (only one of the two is compiled, which changes the rounding)"
+    same_compilation = run.info["hardware"]["compiled"] == planned.hardware.compiled
+    rounding = "" if same_compilation else " (only one of the two is compiled, which changes the rounding)"
     say(f"going on from step {state['step']} of {run.id}, which differs in its budget alone{rounding}")
 
 

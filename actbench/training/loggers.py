@@ -1,7 +1,7 @@
-"""Other tools' journals of a run, beside its own metrics.jsonl.
+"""Experiment trackers that mirror a run's metrics.jsonl.
 
-A journal lies in the run's folder under the tool's name and holds what metrics.jsonl does, no more. So a resumed run
-does not ask the tool where it was: the journal is written anew from the rows up to the checkpoint, under the same name.
+Each tracker's log is stored in the run's folder under the tracker's name, and holds only what metrics.jsonl does. On
+resume, the tracker is not queried: its log is rebuilt, under the same name, from the rows up to the checkpoint.
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ SCALARS = (
 
 
 class Logger(Protocol):
-    """One tool: it logs a run of a project into a folder. It imports its library when it is made."""
+    """A tracker that logs one run of a project into a folder. It imports its library on construction."""
 
     libraries: tuple[str, ...]
 
     def __init__(self, folder: Path, project: str, config: dict[str, Any]): ...
 
     def log(self, step: int, values: Mapping[str, float]) -> None:
-        """Takes the numbers of a step, as in {"train/loss": 3.2}. Steps never go back."""
+        """Logs a step's metrics, such as {"train/loss": 3.2}. Steps never decrease."""
 
     def close(self) -> None:
-        """Writes what is not written yet."""
+        """Flushes pending writes."""
 
 
 class TensorBoard(Logger):
@@ -71,7 +71,7 @@ class Trackio(Logger):
             hint = "train each run in a process of its own"
             raise BadInput(Problem("trackio keeps one folder a process", key="logging.trackio", hint=hint))
         os.environ["TRACKIO_DIR"] = place  # read once, when it is imported
-        for name in ("SERVER_URL", "SPACE_ID", "BUCKET_ID", "DATASET_ID"):  # by which it would write elsewhere
+        for name in ("SERVER_URL", "SPACE_ID", "BUCKET_ID", "DATASET_ID"):  # these would send the log elsewhere
             os.environ.pop(f"TRACKIO_{name}", None)
         with contextlib.redirect_stdout(sys.stderr):  # it says where its dashboard is
             import trackio
@@ -99,7 +99,7 @@ class Wandb(Logger):
         self.run = wandb.init(
             dir=str(folder.parent),  # it adds wandb/ itself
             project=project,
-            id=run.rpartition("-")[2],  # the hash of all that decides the run's result
+            id=run.rpartition("-")[2],  # the run's identity hash
             name=run,
             config=config,
             mode="online" if online else "offline",
@@ -130,8 +130,8 @@ class MLflow(Logger):
         artifacts = (folder / "artifacts").resolve().as_uri()
         experiment = self.client.create_experiment(project, artifact_location=artifacts)
         self.id = self.client.create_run(experiment, run_name=folder.parent.name).info.run_id
-        params = [Param(key, str(value)[:500]) for key, value in flat(config)]  # its longest for older databases
-        for first in range(0, len(params), 100):  # its most in a call
+        params = [Param(key, str(value)[:500]) for key, value in flat(config)]  # the length limit of older databases
+        for first in range(0, len(params), 100):  # MLflow's limit per call
             self.client.log_batch(self.id, params=params[first : first + 100])
 
     def log(self, step: int, values: Mapping[str, float]) -> None:
@@ -146,7 +146,7 @@ LOGGERS: dict[str, type[Logger]] = {"tensorboard": TensorBoard, "trackio": Track
 
 
 def log_row(loggers: Iterable[Logger], row: Mapping[str, Any]) -> None:
-    """Passes the numbers of a row of metrics.jsonl on."""
+    """Forwards the scalars in a row of metrics.jsonl to the loggers."""
     kind = f"validation/{row['set']}" if row["kind"] == "validation_set" else row["kind"]
     values = {f"{kind}/{key}": float(row[key]) for key in SCALARS if row.get(key) is not None}
     values |= {f"selection/{metric}": float(score) for metric, score in row.get("selection", {}).items()}
@@ -185,4 +185,4 @@ def open_loggers(names: Sequence[str], folder: Path, step: int) -> list[Logger]:
 
 def _is_installed(library: str) -> bool:
     spec = find_spec(library)
-    return spec is not None and spec.origin is not None  # a folder that happens to be called so has no origin
+    return spec is not None and spec.origin is not None  # a plain folder with the same name has no origin

@@ -29,7 +29,7 @@ from actbench.training.signals import Stop, stoppable
 
 
 class TrainingModule(pl.LightningModule):
-    """A model that learns by a recipe, here or in Lightning's Trainer; `loss` is the model's own, or a function of it.
+    """Wraps a model and its recipe for this loop or Lightning's Trainer; `loss` defaults to the model's own.
 
     `losses` has a tensor for each micro-batch since the last log: the loss, then the routers' losses, if there are any.
     """
@@ -58,7 +58,7 @@ class TrainingModule(pl.LightningModule):
         return total
 
     def seed_forward(self, number: int) -> None:
-        """Has the randomness of a forward pass follow from the seed and its number: dropout, and torch's generator."""
+        """Seeds dropout and torch's generator from the run's seed and the index of the forward pass."""
         set_keys(self.model, self.recipe.seed, number)
         torch.manual_seed(self.recipe.seed * 1_000_003 + number)
 
@@ -73,14 +73,14 @@ class TrainingModule(pl.LightningModule):
             self.seed_forward(number)
             self.compute_loss(self.model, batch)
             loads.append([decision.load for _, decision in take_decisions(self.model)])
-        self.expert_loads = [torch.stack(of_router).mean(0) for of_router in zip(*loads, strict=True)]
+        self.expert_loads = [torch.stack(router_loads).mean(0) for router_loads in zip(*loads, strict=True)]
         self.world.average(self.expert_loads)
 
 
 class Loop(ABC):
     """Trains a model by a recipe. Pre-training and fine-tuning define their batches, and what they log and validate.
 
-    Batches and all randomness follow from the seed and the step, so a resumed run ends with the same bits.
+    Batches and all randomness depend only on the seed and the step, so a resumed run is bit-identical.
     """
 
     saves_regularly = True  # and not only after a signal
@@ -95,11 +95,11 @@ class Loop(ABC):
         self.wrapped = fabric.setup_module(module)
         self.optimizer = module.configure_optimizers()
         self.step, self.seconds = 0, 0.0  # of training, without validation
-        self.unvalidated: Gradients | None = None  # while the last step is to be validated: the coefficients' gradients
+        self.unvalidated: Gradients | None = None  # the coefficients' gradients, while a validation is pending
 
     @abstractmethod
     def describe(self) -> None:
-        """Writes what the run is into its folder, before it starts."""
+        """Writes the run's description into its folder before training starts."""
 
     @abstractmethod
     def finish(self, stop: Stop) -> None:
@@ -118,7 +118,7 @@ class Loop(ABC):
         """Measures the model and records the result. A signal may interrupt it before it has recorded anything."""
 
     def write(self, row: dict[str, Any]) -> None:
-        """Adds a row to metrics.jsonl and to the loggers' journals."""
+        """Adds a row to metrics.jsonl and sends it to the loggers."""
         self.writer.log(row)
         log_row(self.loggers, row)
 
@@ -163,7 +163,7 @@ class Loop(ABC):
         while self.progress < 1:
             began = time.perf_counter()
             grad_norm, coefficient_gradients = self._take_step()
-            # All processes agree: clocks differ, and a signal may reach one of them only.
+            # Synchronise the processes: their clocks differ, and a signal may reach only one of them.
             signals, seconds = zip(*self.world.all((stop.number or 0, time.perf_counter() - began)), strict=True)
             self.seconds += seconds[0]
             if self._due(recipe.logging.every_steps):
@@ -221,7 +221,7 @@ class Loop(ABC):
 
     @contextlib.contextmanager
     def interruptible(self, stop: Stop) -> Iterator[None]:
-        """Has a signal interrupt an evaluation of the model before its next batch, with the state saved."""
+        """Lets a signal interrupt an evaluation before its next batch, saving the state first."""
 
         def check(*_: Any) -> None:
             if signal := max(self.world.all(stop.number or 0)):
@@ -238,7 +238,7 @@ class Loop(ABC):
         raise Interrupted(signal, f"stopped at step {self.step}; {self.how_to_resume}")
 
     def _fail(self, batches: Sequence[Batch], first: int) -> NoReturn:
-        """Passes the batches of a step that was not taken once more, to find where numbers stop being finite."""
+        """Replays the batches of the failed step to locate the first non-finite value."""
         del self.module.losses[-len(batches) :]
         saved = ""
         if self.saves_regularly and self.step:
@@ -254,7 +254,7 @@ class Loop(ABC):
         raise RunFailed(f"the loss or its gradient is no longer finite at step {self.step + 1}{place}{saved}")
 
     def state(self) -> checkpoint.State:
-        """All that the training goes on from, besides the weights, the optimiser and the losses not logged yet."""
+        """The state needed to resume, apart from the weights, the optimiser and the unlogged losses."""
         return {"step": self.step, "seconds": self.seconds, "unvalidated": self.unvalidated}
 
     def save(self) -> None:
@@ -262,7 +262,7 @@ class Loop(ABC):
         checkpoint.save(self.writer, self.module, self.optimizer, self.world, self.state())
 
     def restore(self, state: checkpoint.State) -> None:
-        """Goes on from a saved state."""
+        """Restores a saved state."""
         self.step, self.seconds, self.unvalidated = state["step"], state["seconds"], state.get("unvalidated")
         checkpoint.restore(state, self.module, self.optimizer, self.world)
 

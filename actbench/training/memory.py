@@ -1,4 +1,4 @@
-"""How a process that trains on a CPU keeps memory and waits, and how much memory it has held. Imports no torch."""
+"""Allocator and thread wait settings for CPU training, and peak memory use. Does not import torch."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from pathlib import Path
 
 STATUS = Path("/proc/self/status")  # Linux's; some sandboxes leave out a part of it
 _TRIM_THRESHOLD, _MMAP_THRESHOLD = -1, -3  # glibc's malloc.h
-_WAITING = ("OMP_WAIT_POLICY", "GOMP_SPINCOUNT", "KMP_BLOCKTIME")  # by any of them a user says how threads wait
+_WAITING = ("OMP_WAIT_POLICY", "GOMP_SPINCOUNT", "KMP_BLOCKTIME")  # each lets the user set the wait policy
 
 
 def let_threads_sleep() -> None:
-    """Has OpenMP's threads sleep while they wait for each other, unless the user has said how they wait.
+    """Makes waiting OpenMP threads sleep, unless the user has set a wait policy.
 
     They spin by default. Where another program keeps one of two cores busy, a training step then took two to eight
     times as long as with sleeping threads. On an idle machine, sleeping cost a fifth of the speed at most.
@@ -45,7 +45,7 @@ def return_freed_memory() -> None:
 
 
 def peak_memory_bytes(device: str) -> int:
-    """The most memory held so far: on a GPU by torch's tensors, else by this process."""
+    """Peak memory so far: allocated by torch's tensors on a GPU, otherwise used by this process."""
     if device == "cuda":
         import torch
 

@@ -37,7 +37,7 @@ def parameter_groups(model: nn.Module, section: OptimizerSection) -> list[dict[s
 
 
 def unfreeze(optimizer: torch.optim.Optimizer, step: int) -> None:
-    """Lets each group with "unfreeze_after" learn once that many steps are over, and not before.
+    """Keeps each group with "unfreeze_after" frozen for that many steps, then unfreezes it.
 
     AdamW creates a parameter's moments at its first gradient, so theirs start fresh.
     """

@@ -1,4 +1,4 @@
-"""The machine's speed at matrix products, with which a model's FLOPs are compared."""
+"""The machine's peak matmul throughput, the denominator of model FLOPs utilisation (MFU)."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from actbench.training.hardware import now
 
 DTYPES = {"fp32": torch.float32, "bf16": torch.bfloat16}
 MIN_SIZE, MAX_SIZE = 256, 16384
-MAX_SECONDS = 0.5  # of one product: no larger size is tried
-SECONDS_PER_SIZE = 0.4  # of products of one size, of which the fastest counts
+MAX_SECONDS = 0.5  # sizes whose matmul would take longer are not tried
+SECONDS_PER_SIZE = 0.4  # time spent on each size; the fastest matmul counts
 
 
 @dataclass(frozen=True)
@@ -54,7 +54,7 @@ def _fastest(size: int, dtype: torch.dtype, device: str) -> float:
     """Seconds of the fastest product of this size."""
     a, b = (torch.randn(size, size, device=device, dtype=dtype) for _ in range(2))
     out = torch.empty_like(a)
-    torch.mm(a, b, out=out)  # the first call prepares
+    torch.mm(a, b, out=out)  # warm-up
     fastest, end = float("inf"), now(device) + SECONDS_PER_SIZE
     while (began := now(device)) < end:
         torch.mm(a, b, out=out)

@@ -1,4 +1,4 @@
-"""A pre-training run as it is known before it starts; importing this does not import Lightning."""
+"""Plans a pre-training run. Importing this does not import Lightning."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from actbench.store.outdated import has_other_weights
 from actbench.training.hardware import Hardware, choose
 from actbench.training.loggers import check_installed, enabled_loggers
 
-COMPILING_S = 90.0  # a run that trains faster without a compiler is not worth compiling, which takes about a minute
-STEP_S, FLOPS = 0.01, {"cpu": 2.5e10, "cuda": 1e14}  # a step's least time and its speed, uncompiled: rough estimates
+COMPILING_S = 90.0  # runs shorter than this in eager mode are not worth compiling, which takes about a minute
+STEP_S, FLOPS = 0.01, {"cpu": 2.5e10, "cuda": 1e14}  # rough overhead per step and FLOP/s in eager mode
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,7 @@ class Plan:
         return fixed_batches(sequences, self.stream.batch_size, limit or self.recipe.validation.sequences)
 
     def mixture(self, steps: int) -> dict[str, Any] | None:
-        """How often each part of a mixture, by its number, is read in so many steps; None without a mixture."""
+        """How much of each mixture part, by index, is read in `steps` steps; None without a mixture."""
         order = self.stream.order
         if not isinstance(order, Mixed):
             return None
@@ -83,7 +83,7 @@ def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
     """Prepares the tokens and everything else that is known before training. Raises BadInput where it cannot run."""
     hardware = choose(recipe.hardware, recipe.model.d_model)
     check_installed(enabled_loggers(recipe.logging))
-    _check_activations(recipe, say)  # before the tokens take their time
+    _check_activations(recipe, say)  # fail before the slow tokenisation
     tokens, texts = prepare_recipe(recipe, say)
     facts = {name: text.facts for name, text in texts.items()}
     folder = folder_of(recipe, runs, tokens, facts)
@@ -92,14 +92,14 @@ def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
         say(f"warning: {name} was trained with the mixture weights of another recipe; {folder.name} takes its place")
     if folder.name not in names:
         say(f"{folder.name} is this run on the built-in text of other package versions")
-    is_free = hardware.compiled and recipe.hardware.compile == "auto"
-    if is_free and not _is_worth_compiling(recipe, hardware.device, folder):
+    auto_compiled = hardware.compiled and recipe.hardware.compile == "auto"
+    if auto_compiled and not _is_worth_compiling(recipe, hardware.device, folder):
         hardware = choose(recipe.hardware.model_copy(update={"compile": "never"}), recipe.model.d_model)
     model = size(recipe.model, int(tokens.facts["vocabulary_size"]), recipe.batch.length)
     sequences = sequences_for(recipe, tokens)
     batch_size = recipe.batch.sequences // recipe.batch.accumulate
     stream = TrainingStream(sequences.train, batch_size, recipe.seed, sequences.order)
-    sets = {name: _set(recipe, tokens, name, text) for name, text in texts.items()}
+    sets = {name: _validation_sequences(recipe, tokens, name, text) for name, text in texts.items()}
     return Plan(recipe, tokens, folder, model, hardware, stream, sequences.validation, sets, facts)
 
 
@@ -115,8 +115,8 @@ def _check_activations(recipe: Recipe, say: Say) -> None:
 def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any]) -> Path:
     """Returns the folder of the recipe's run on these tokens.
 
-    The built-in text depends on the packages that a machine had when it was first used there. So where there is no such
-    run, a finished one counts that differs in that text alone.
+    The built-in text depends on the packages installed when a machine first used it. So if there is no exact match, a
+    finished run that differs only in that text is accepted.
     """
     names = run_names(recipe, tokens, set_facts)
     wrong = _with_other_weights(runs, names, tokens)
@@ -139,19 +139,19 @@ def _with_other_weights(runs: Path, names: Sequence[str], tokens: TokenData) -> 
 def run_names(recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, Any]) -> list[str]:
     """The name of the recipe's run on these tokens, and the one that earlier versions gave it.
 
-    A mixture has further ones, for where a run with wrong weights has taken its name.
+    A mixture also has fallback names, in case a run with the wrong weights has taken its name.
     """
     identity: dict[str, Any] = {"kind": "pretrain", "recipe": recipe.identity(), "data": tokens.hash}
     if set_facts:  # what is recorded depends on them, though training does not
         identity["validation_sets"] = {name: facts["hash"] for name, facts in set_facts.items()}
-    further = names_by_identity(recipe, identity | {"weights": "its own"}) if "parts" in tokens.facts else []
-    return [*names_by_identity(recipe, identity), *further]
+    fallbacks = names_by_identity(recipe, identity | {"weights": "its own"}) if "parts" in tokens.facts else []
+    return [*names_by_identity(recipe, identity), *fallbacks]
 
 
 def names_by_identity(recipe: Recipe, identity: dict[str, Any]) -> list[str]:
-    """Names that end with a hash of all that decides the result: the `identity`, and the code of users' activations.
+    """Run names ending in a hash of all that the result depends on: `identity` and the code of user activations.
 
-    Earlier versions took the hash of the whole file with that code: their name comes second.
+    Earlier versions hashed the whole source file; that name comes second.
     """
     start = f"{recipe.name}-{in_short(recipe.model)}-s{recipe.seed}"
     codes = (code_hashes(recipe, whole_file) for whole_file in (False, True))
@@ -174,7 +174,7 @@ def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: 
 
 
 def _is_worth_compiling(recipe: Recipe, device: str, folder: Path) -> bool:
-    """Whether compiling saves more time than it takes. A run that was begun resumes as it began.
+    """Whether compiling saves more time than it takes. A resumed run keeps its original choice.
 
     The estimate is the same for both runs of a pair: it leaves the activation out.
     """
@@ -186,7 +186,7 @@ def _is_worth_compiling(recipe: Recipe, device: str, folder: Path) -> bool:
     return recipe.total_steps * (STEP_S + flops * recipe.tokens_per_step / FLOPS[device]) >= COMPILING_S
 
 
-def _set(recipe: Recipe, tokens: TokenData, name: str, text: ValidationSet) -> Sequences:
+def _validation_sequences(recipe: Recipe, tokens: TokenData, name: str, text: ValidationSet) -> Sequences:
     sequences = cut(recipe, tokens.tokenizer_file, text.tokens)
     if len(sequences) == 0:
         raise BadInput(Problem("the text is shorter than one sequence", key=f"validation.sets.{name}"))

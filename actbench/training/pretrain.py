@@ -32,7 +32,7 @@ from actbench.training.results import describe_run, save_results, summary
 from actbench.training.signals import Stop
 from actbench.training.warm_start import load_initial_weights
 
-MAX_EXPONENT = 700  # exp of more has no float
+MAX_EXPONENT = 700  # exp overflows a little above this
 
 
 def pretrain(planned: Plan, *, resume: bool, say: Say) -> Run:
@@ -42,10 +42,10 @@ def pretrain(planned: Plan, *, resume: bool, say: Say) -> Run:
     a signal, with the state saved.
     """
     run, hardware = Run(planned.folder), planned.hardware
-    is_one_of_several = hardware.processes > 1 and launched()
-    if run.manifest is not None and not is_one_of_several:
+    is_worker = hardware.processes > 1 and launched()
+    if run.manifest is not None and not is_worker:
         return _finished(run, say)
-    if hardware.processes > 1 and not is_one_of_several:
+    if hardware.processes > 1 and not is_worker:
         train_apart(planned, resume)
         return Run(planned.folder)
     with connected(planned.recipe, hardware) as (fabric, world), ExitStack() as lock:
@@ -76,7 +76,7 @@ def _finished(run: Run, say: Say) -> Run:
 
 
 class Pretraining(Loop):
-    """Learns to predict tokens. Every process trains, validates and agrees; the first one writes."""
+    """The language-model training loop. All ranks train, validate and synchronise; only rank 0 writes."""
 
     display: Display | None = None
 
@@ -97,13 +97,13 @@ class Pretraining(Loop):
         describe_run(self.planned, self.writer)
 
     def run(self, stop: Stop) -> None:
-        with ExitStack() as shown:
+        with ExitStack() as stack:
             if self.world.first:
                 size = self.planned.model
                 active = f", {size['active_parameters']:,} active per token" if "active_parameters" in size else ""
                 progress = f": going on from {self.progress:.0%}" if self.step else ""
                 say(f"{self.writer.folder.name}: {size['parameters']:,} parameters{active}{progress}")
-                self.display = shown.enter_context(Display(self.progress))
+                self.display = stack.enter_context(Display(self.progress))
             if self.step == 0:
                 self._record_ranks()
             super().run(stop)
@@ -124,7 +124,7 @@ class Pretraining(Loop):
     def log(self, grad_norm: Tensor) -> None:
         """Records the mean loss since the last call. Raises RunFailed if it is not finite."""
         losses = torch.stack(self.module.losses).cpu()
-        means = torch.stack([of_rank.double().mean(0) for of_rank in self.world.all(losses)]).mean(0).tolist()
+        means = torch.stack([rank_losses.double().mean(0) for rank_losses in self.world.all(losses)]).mean(0).tolist()
         if not math.isfinite(means[0]):
             raise RunFailed(f"the loss is no longer finite at step {self.step}")
         speed = round(self.tokens_per_second(), 1)
@@ -132,7 +132,7 @@ class Pretraining(Loop):
         lr = self.optimizer.param_groups[0]["lr"]
         values = dict(zip(("loss", *Losses._fields), means, strict=False))
         self._record("train", {**values, "grad_norm": float(grad_norm), "lr": lr, "tokens_per_second": speed})
-        if self.step % self.recipe.logging.every_steps == 0:  # else a larger budget logs it once more
+        if self.step % self.recipe.logging.every_steps == 0:  # otherwise kept for a resume with a larger budget
             self.module.losses.clear()
 
     def validate(self, coefficient_gradients: Gradients) -> None:

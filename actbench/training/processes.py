@@ -1,7 +1,6 @@
-"""Starts a run's processes on this machine, one a device, and watches them: all finish, or all end.
+"""Starts and monitors a run's local processes, one per device. If one fails, all are stopped.
 
-They are forked from a server that has imported all they need. The process that starts them trains nothing: it passes
-signals on.
+They are forked from a server that has preloaded their imports. The parent process does not train; it forwards signals.
 """
 
 from __future__ import annotations
@@ -48,9 +47,9 @@ def train_apart(planned: Plan, resume: bool) -> None:
     port, n_threads = _free_port(), max(1, hardware.threads // hardware.devices)
 
     def process(rank: int) -> BaseProcess:
-        place = {"LOCAL_RANK": rank, "LOCAL_WORLD_SIZE": hardware.devices, "GROUP_RANK": 0}
-        place |= {"WORLD_SIZE": hardware.devices, "MASTER_PORT": port}
-        variables = {**os.environ, "MASTER_ADDR": "127.0.0.1", **{name: str(value) for name, value in place.items()}}
+        rank_env = {"LOCAL_RANK": rank, "LOCAL_WORLD_SIZE": hardware.devices, "GROUP_RANK": 0}
+        rank_env |= {"WORLD_SIZE": hardware.devices, "MASTER_PORT": port}
+        variables = {**os.environ, "MASTER_ADDR": "127.0.0.1", **{name: str(value) for name, value in rank_env.items()}}
         streams = [Connection(os.dup(number), readable=False) for number in (1, 2)]
         arguments = (reports, streams, variables, n_threads, planned.recipe, planned.folder.parent, resume)
         return context.Process(target=_train_rank, args=arguments, name=f"process {rank} of {hardware.devices}")
@@ -59,29 +58,29 @@ def train_apart(planned: Plan, resume: bool) -> None:
     try:
         with stoppable("stopped; --resume goes on") as stop:
             _start_server()
-            for each in processes:
-                each.start()
+            for worker in processes:
+                worker.start()
             failed = _watch(processes, lambda: stop.number is not None)
             if failed and stop.number is None:
                 raise _error(failed, [reports.get() for _ in iter(reports.empty, True)])
     finally:
-        for each in processes:
-            if each.is_alive():
-                each.kill()
-                each.join()
+        for worker in processes:
+            if worker.is_alive():
+                worker.kill()
+                worker.join()
 
 
 def _start_server() -> None:
-    """Starts it with signals blocked: a cluster or terminal sends them to all, and the server must outlive the rest."""
+    """Starts the fork server with signals blocked: it must survive those a cluster or terminal sends to the group."""
     signal.pthread_sigmask(signal.SIG_BLOCK, STOPPING)
     forkserver.ensure_running()
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPPING)
 
 
 def _watch(processes: Sequence[BaseProcess], is_stopped: Callable[[], bool]) -> list[BaseProcess]:
-    """Waits for all to end, and returns those that failed by themselves, in their order.
+    """Waits for all processes to exit, and returns those that failed on their own, in order.
 
-    Once one has failed, or `is_stopped`, the others are asked to end, and after a failure killed if they do not.
+    After a failure or `is_stopped`, the rest get SIGTERM. After a failure, any that do not exit are killed.
     """
     failed: list[BaseProcess] = []
     is_terminated, deadline = False, float("inf")

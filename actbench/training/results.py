@@ -37,7 +37,7 @@ def describe_run(planned: Plan, writer: RunWriter) -> None:
 
 def save_results(writer: RunWriter, model: Bert | Gpt, initial: dict[str, Any], planned: Plan) -> None:
     """Writes the weights, and each activation's coefficients and a sample of its inputs."""
-    # Here a model that is sharded has only this process's part.
+    # A sharded model holds only this process's shard, so the full weights come from the checkpoint.
     if planned.hardware.strategy == "fsdp" and (state := checkpoint.read(writer)) is not None:
         device = next(model.parameters()).device
         model = skeleton(planned.recipe.model, planned.vocab_size, planned.recipe.batch.length)
@@ -66,7 +66,7 @@ def summary(planned: Plan, writer: RunWriter, tokens_per_second: float, peak_mem
         "validation_perplexity": validation["perplexity"],
         "unigram_loss": unigram_loss(planned),
         "tokens_per_second": round(tokens_per_second, 1),  # of all devices together
-        "peak_memory_bytes": peak_memory,  # of the process that held most
+        "peak_memory_bytes": peak_memory,  # the maximum over processes
         **{key: planned.model[key] for key in ("parameters", "active_parameters") if key in planned.model},
     }
     if ROUTER_STATISTICS[0] in validation:
@@ -85,10 +85,9 @@ def summary(planned: Plan, writer: RunWriter, tokens_per_second: float, peak_mem
 
 
 def unigram_loss(planned: Plan) -> float:
-    """The validation loss of predicting every token by its frequency in the training tokens, in nats a token.
+    """The validation loss of a unigram model of the training tokens, in nats per token.
 
-    A model above it has not learnt anything from context. Every token counts one more than it occurs, so that none has
-    probability 0.
+    A model above it has not learnt anything from context. Add-one smoothing keeps every probability above 0.
     """
     tokens, vocabulary = planned.tokens.train, planned.vocab_size
     counts = np.ones(vocabulary)

@@ -1,4 +1,4 @@
-"""Signals that stop a training: noted, obeyed at the end of a step or between two batches of an evaluation."""
+"""Signals that stop training. They are recorded, then handled after a step or between evaluation batches."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from typing import Any, ClassVar
 
 from actbench.errors import Interrupted
 
-# Ctrl-C, a cluster that takes the machine away, a closed terminal, and Slurm's warning where it is asked for one.
+# Ctrl-C, cluster preemption, a closed terminal, and Slurm's optional advance warning.
 STOPPING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1)
 SAME_S = 0.3  # nobody presses Ctrl-C twice so quickly
 
 
 class Stop:
-    """Notes the first signal as `number`. A second Ctrl-C ends the process at once: the last checkpoint stands.
+    """Records the first signal as `number`. A second Ctrl-C exits immediately, leaving the last checkpoint intact.
 
-    One that comes right after the first is the same: a parent passes on what the terminal has sent already. A second
-    SIGTERM changes nothing: Slurm sends several when it preempts a job, and a parent may repeat one. With `repeats`,
-    nor does a second Ctrl-C: Ray cancels a task by one after another until it has ended.
+    A Ctrl-C right after the first is a duplicate: a parent forwards what the terminal already sent. Repeated SIGTERMs
+    are ignored: Slurm sends several when it preempts a job, and a parent may resend one. With `repeats`, so are
+    repeated Ctrl-Cs: Ray cancels a task by sending them until it exits.
     """
 
     repeats: ClassVar[bool] = False
@@ -43,7 +43,7 @@ class Stop:
 
 @contextlib.contextmanager
 def _handled_by(handler: Callable[[int, Any], None]) -> Iterator[None]:
-    """Has the body's signals handled so, but for one that is ignored, as SIGHUP is under nohup."""
+    """Installs `handler` for the stop signals within the block, except ignored ones such as SIGHUP under nohup."""
     former = {number: signal.getsignal(number) for number in STOPPING}
     for number, previous in former.items():
         if previous is not signal.SIG_IGN:
@@ -57,7 +57,7 @@ def _handled_by(handler: Callable[[int, Any], None]) -> Iterator[None]:
 
 @contextlib.contextmanager
 def stoppable(message: str) -> Iterator[Stop]:
-    """Notes signals while the body trains. Raises Interrupted with `message` at its end if one came."""
+    """Records signals within the block. On exit, raises Interrupted with `message` if one arrived."""
     stop = Stop()
     with _handled_by(stop.note):
         yield stop
@@ -66,7 +66,7 @@ def stoppable(message: str) -> Iterator[Stop]:
 
 
 class Signalled(BaseException):
-    """A signal came. Code that catches every Exception lets it through."""
+    """Raised on a signal. `except Exception` does not catch it."""
 
     def __init__(self, number: int):
         super().__init__(number)
@@ -75,7 +75,7 @@ class Signalled(BaseException):
 
 @contextlib.contextmanager
 def interruptible(message: str) -> Iterator[None]:
-    """Has a signal raise Signalled in the body; a second one ends the process. Raises Interrupted with `message`."""
+    """Aborts the block with Signalled on a signal, then raises Interrupted with `message`. A second signal exits."""
 
     def interrupt(number: int, frame: Any) -> None:
         signal.signal(number, signal.SIG_DFL)

@@ -1,4 +1,4 @@
-"""Which parameters a fine-tuning trains; the others stay as pre-training left them, to the last bit.
+"""Selects the parameters that fine-tuning trains; the others stay bit-identical to their pre-trained values.
 
 The modes are RAFT's (Fang et al. 2023), their biases BitFit's (Ben Zaken et al. 2022, arXiv 2106.10199).
 """
@@ -20,7 +20,7 @@ from actbench.nn.build import activation_parameters, skeleton
 def tune(model: Finetuned, mode: str, seed: int) -> int:
     """Freezes all parameters of a new fine-tuning model but its head and those that the mode trains.
 
-    Returns how many numbers it trains besides the head's.
+    Returns the number of trained parameters, excluding the head.
     Random biases are entries drawn by the seed from all biases. The gradients of other entries are set to zero: AdamW
     then leaves them alone, because biases have no weight decay.
     """
@@ -52,7 +52,7 @@ def encoder_parts(encoder: Bert, *, pools: bool) -> dict[str, list[nn.Parameter]
     return parts
 
 
-@functools.lru_cache  # a study asks for each of its many fine-tunings
+@functools.lru_cache  # a study calls this for each of its many fine-tunings
 def tunable(model: BertSection, *, pools: bool) -> dict[str, int]:
     """The size of each part of an encoder without its embeddings, counted without allocating them."""
     with torch.device("meta"):

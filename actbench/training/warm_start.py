@@ -1,4 +1,4 @@
-"""Training goes on with the model of a finished run or of a pretrained checkpoint, on another text."""
+"""Continued pre-training of a finished run or a pretrained checkpoint on another corpus."""
 
 from __future__ import annotations
 
@@ -48,8 +48,8 @@ def find_parent(reference: str, runs: Path) -> Run:
 def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Callable[[str], None]) -> Recipe:
     """The recipe in `path` with the parent's model and tokenizer in the place of its own.
 
-    Says where these differ. `changes` ("key=value") may put in another activation, dropout or mask fraction. Raises
-    BadInput where they contradict the parent, or the recipe's sequences are longer than it has positions for.
+    Reports any differences. `changes` ("key=value") may override the activation, dropout or mask fraction. Raises
+    BadInput if they contradict the parent, or if the recipe's sequences exceed the parent's positions.
     """
     if parent.kind != "pretrain" or parent.manifest is None:
         raise BadInput(Problem(f"{parent.id} is no finished pre-training", "--from", hint="finish it with --resume"))
@@ -73,12 +73,12 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Call
     ]
     if source.data["tokenizer"] != sections["tokenizer"]:
         problems.append(Problem(f"{parent.id} keeps its own", source.place("tokenizer"), "tokenizer"))
-    has_raf = any(map(_is_raf, placement(before.model).values()))  # with a new start it would lose what it has learned
+    has_raf = any(map(_is_raf, placement(before.model).values()))  # reinitialising would discard what it learned
     fitted = before.model.activation.name in ("gelu", "swiglu") and not has_raf
     if changed != model:
         changed = with_starts(changed) if fitted else changed
         width = set(widths(before.model).values())
-        if len(width) == 1 and model.get("moe") is None:  # the matrices keep their size, whatever is put between them
+        if len(width) == 1 and model.get("moe") is None:  # the matrices keep their size with any activation
             changed = {**changed, "d_ff": width.pop(), "ffn_width": "fixed"}
         source = Source({**source.data, "model": changed}, source.places)
     recipe = recipe_from(source)
@@ -115,17 +115,17 @@ def _is_raf(spec: ActivationSpec) -> bool:
 
 
 def _swapped(recipe: Recipe, before: Recipe) -> dict[str, ActivationSpec]:
-    """The slots that get another activation; the path of its file and defaults that are spelled out do not count."""
+    """The slots whose activation changes, ignoring differences in file paths and explicitly written defaults."""
     new, old = (placement(as_recorded(each).model) for each in (recipe, before))
     return {slot: spec for slot, spec in new.items() if spec != old.get(slot)}
 
 
 @torch.no_grad()
 def load_initial_weights(model: Bert | Gpt, recipe: Recipe) -> None:
-    """Gives a new model the weights that its recipe starts from, if it does.
+    """Loads the weights of `recipe.start` into a new model, if that is set.
 
-    An activation that takes another's place keeps its own coefficients. Raises BadInput where the run is not there, or
-    its weights are others or do not fit.
+    A replacement activation keeps its own initial coefficients. Raises BadInput if the parent run is missing, or its
+    weights have changed or do not fit.
     """
     if recipe.start is None:
         return
@@ -152,7 +152,7 @@ def load_initial_weights(model: Bert | Gpt, recipe: Recipe) -> None:
 
 
 def _differences(section: Any, parent: dict[str, Any]) -> Iterator[str]:
-    """Where a recipe's section says something else than the parent's: "key value, not other value"."""
+    """Yields the differences between a recipe's section and the parent's, as "key value, not other value"."""
     for key, value in section.items() if isinstance(section, dict) else ():
         actual = parent.get(key)
         if key == "vocab_size" or value == actual:
