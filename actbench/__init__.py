@@ -22,7 +22,7 @@ __all__ = ["Run", "activations", "load", "runs"]
 
 
 class Run:
-    """A run, named by its folder, its name or the beginning of that. `info` is its record: recipe, data, machine."""
+    """A run, given by its folder, its name or a prefix of its name. `info` is its record: recipe, data, machine."""
 
     def __init__(self, name: str | Path, folder: str | Path = "runs"):
         from actbench.store import find_run
@@ -31,7 +31,7 @@ class Run:
         self.info = self.stored.info
 
     def metrics(self) -> pd.DataFrame:
-        """Returns what was measured while it trained: a row for each step and kind of measurement."""
+        """Returns the training metrics, one row per step and kind of measurement."""
         import pandas as pd
 
         return pd.DataFrame(self.stored.metrics())
@@ -53,7 +53,7 @@ def runs(where: str | None = None, folder: str | Path = "runs") -> pd.DataFrame:
 def load(run: str | Path | Run, folder: str | Path = "runs") -> tuple[Bert | Gpt | Finetuned, PreTrainedTokenizerFast]:
     """Returns a run's model and tokenizer. The model is on the CPU and in evaluation mode.
 
-    `model(ids)` turns token ids (B, T) into logits: (B, T, V) of a pre-trained model, its task's of a fine-tuned one.
+    `model(ids)` maps token ids (B, T) to logits: (B, T, V) for a pre-trained model, task logits for a fine-tuned one.
     """
     from actbench.evaluation import load as loading
 

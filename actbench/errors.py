@@ -1,4 +1,4 @@
-"""The errors a user meets. Every room raises these; only the command line turns them into text and exit codes."""
+"""User-facing errors. Every package raises these; only the command line turns them into text and exit codes."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
-MAX_FILE_PROBLEMS = 5  # shown of one file
-MAX_PROBLEMS = 100  # of a message
-MAX_CHARACTERS = 1000  # of a part of a message, which may repeat what a user gave
-MAX_NAMES = 40  # of a hint that lists them all
+MAX_FILE_PROBLEMS = 5  # shown per file
+MAX_PROBLEMS = 100  # shown per message
+MAX_CHARACTERS = 1000  # per part of a message, which may quote user input
+MAX_NAMES = 40  # in a hint that lists all known names
 # The time to find the nearest name grows with the length of the word and the number of names.
 MAX_WORD, MAX_COMPARED = 200, 200_000
-# Characters that a terminal obeys instead of showing them, and halves of characters, which no file can hold.
+# Terminal control characters, and lone surrogates, which cannot be written to a file.
 _CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
@@ -32,11 +32,11 @@ def say(message: str) -> None:
 
 
 def redraws() -> bool:
-    """Whether stderr is a terminal, where lines can be drawn anew. A notebook's shell is none, though it says so."""
+    """Whether stderr is a terminal that can redraw lines. A notebook's shell cannot, although it claims to be a TTY."""
     return sys.stderr.isatty() and "JPY_PARENT_PID" not in os.environ
 
 
-Say = Callable[[str], None]  # what takes a message for the user: `say`, or a test's own
+Say = Callable[[str], None]  # receives messages for the user: `say`, or a test double
 
 
 def silent(message: str) -> None:
@@ -88,14 +88,14 @@ class BadInput(ActbenchError):
 
 
 def bad_file(problems: Sequence[Problem], file: object) -> BadInput:
-    """The error of a file in which many lines may be wrong in one way: the first problems, and how many more."""
+    """An error for a file that may have many similar problems: lists the first few and counts the rest."""
     more = len(problems) - MAX_FILE_PROBLEMS
     rest = [Problem(f"and {more} more problems", where=str(file))] if more > 0 else []
     return BadInput([*problems[:MAX_FILE_PROBLEMS], *rest])
 
 
 class RunFailed(ActbenchError):
-    """A run started and could not finish, for instance because its loss stopped being a number (exit code 1)."""
+    """A run started and could not finish, for instance because its loss became NaN (exit code 1)."""
 
 
 class Interrupted(ActbenchError):
@@ -122,7 +122,7 @@ def first_line(error: BaseException) -> str:
 
 
 def closest(word: str, known: Iterable[str]) -> str | None:
-    """The name that the user may have meant: the same in other letters' case, or else much like it."""
+    """The known name most similar to `word`, ignoring case; None if none is close."""
     if len(word) > MAX_WORD:
         return None
     by_folded = {name.casefold(): name for name in islice(known, MAX_COMPARED // max(1, len(word)))}

@@ -1,6 +1,6 @@
 """Reads users' text files, also compressed ones, in UTF-8 or the encoding that a byte-order mark names.
 
-Every room reads a user's text through this file, so that one file means the same everywhere.
+Every package reads user text through this module, so that a file is decoded the same way everywhere.
 """
 
 from __future__ import annotations
@@ -17,23 +17,23 @@ from typing import IO, Any, TextIO, cast
 
 from actbench.errors import BadInput, Problem
 
-PACKED = {".gz": b"\x1f\x8b", ".zst": b"\x28\xb5\x2f\xfd"}  # endings, and the first bytes of such files
+PACKED = {".gz": b"\x1f\x8b", ".zst": b"\x28\xb5\x2f\xfd"}  # suffixes and their magic bytes
 
 _MARKS = {
     codecs.BOM_UTF8: "utf-8-sig",
-    codecs.BOM_UTF32_LE: "utf-32",  # before UTF-16's, with which it begins
+    codecs.BOM_UTF32_LE: "utf-32",  # must precede UTF-16's mark, which is a prefix of it
     codecs.BOM_UTF32_BE: "utf-32",
     codecs.BOM_UTF16_LE: "utf-16",
     codecs.BOM_UTF16_BE: "utf-16",
 }
-_NO_TEXT = {  # by bytes and their place
+_NO_TEXT = {  # keyed by (offset, magic bytes)
     (0, b"PK\x03\x04"): "a zip archive or an office document",
     (0, b"%PDF"): "a PDF",
     (0, b"BZh"): "packed with bzip2",
     (0, b"\xfd7zXZ"): "packed with xz",
     (257, b"ustar"): "a tar archive",
 }
-_START = 4096  # bytes by which a file's kind is known
+_START = 4096  # bytes inspected to detect a file's type
 
 
 def read_text(path: Path) -> str:
@@ -48,26 +48,26 @@ def read_json(path: Path) -> Any:
 
 
 def parse_json(text: str, path: object, first_line: int = 1) -> Any:
-    """Returns the data of JSON text that begins in a line of a file. Raises BadInput, naming the line at fault."""
+    """Parses JSON text that starts at `first_line` of a file. Raises BadInput, naming the line at fault."""
     try:
         return json.loads(text)
     except json.JSONDecodeError as error:
         where = f"{path}:{first_line + error.lineno - 1}"
         raise BadInput(Problem(f"not JSON: {error.msg} at character {error.colno}", where)) from None
-    except (ValueError, RecursionError) as error:  # a number of thousands of digits, and lists without end
+    except (ValueError, RecursionError) as error:  # a number with thousands of digits, or too deep nesting
         raise BadInput(Problem(f"JSON that cannot be read: {error}", f"{path}:{first_line}")) from None
 
 
 @contextlib.contextmanager
 def open_text(path: Path, newline: str | None = None) -> Iterator[TextIO]:
-    """Opens a file's text, unpacked; `newline` as in `open`.
+    """Opens a file as text, decompressing it if needed; `newline` as in `open`.
 
-    Raises BadInput for a missing or damaged file and one that holds no text, also while it is read.
+    Raises BadInput, on opening or while reading, for a missing, damaged or non-text file.
     """
     with open_bytes(path) as file:
         start = file.peek(_START)[:_START]
         encoding = next((encoding for mark, encoding in _MARKS.items() if start.startswith(mark)), "utf-8")
-        if start and not any(start):  # as a power cut leaves a file
+        if start and not any(start):  # typical after a power cut
             raise BadInput(Problem("damaged: it begins with nothing but zero bytes", str(path)))
         if encoding == "utf-8" and start.count(0) * 50 > len(start):  # more than a stray one
             kind = "UTF-16BE" if start[::2].count(0) > start[1::2].count(0) else "UTF-16LE"
@@ -81,7 +81,7 @@ def open_text(path: Path, newline: str | None = None) -> Iterator[TextIO]:
 
 @contextlib.contextmanager
 def open_bytes(path: Path) -> Iterator[io.BufferedReader]:
-    """Opens a file's bytes, unpacked. Raises BadInput as `open_text`."""
+    """Opens a file as bytes, decompressing it if needed. Raises BadInput as `open_text` does."""
     try:
         with contextlib.ExitStack() as stack:
             file = stack.enter_context(path.open("rb"))
@@ -108,18 +108,18 @@ def open_bytes(path: Path) -> Iterator[io.BufferedReader]:
         if "too much memory" in str(error):
             hint = f"pack it anew: zstd -dc --long=31 {path.name} | zstd -o new-{path.name}"
             raise BadInput(Problem("packed with a longer zstd window than is read", str(path), hint=hint)) from None
-        if error.errno is None:  # not the system's but the unpacker's
+        if error.errno is None:  # raised by the decompressor, not the OS
             raise BadInput(Problem(f"not a whole zstd file: {error}", str(path))) from None
         raise unreadable(path, error) from None
 
 
 def unreadable(path: Path, error: OSError) -> BadInput:
-    """Returns the message for a system's error."""
+    """Converts an OSError to a BadInput."""
     return BadInput(Problem(f"cannot be read: {error.strerror or error}", str(path)))
 
 
 def _undecodable(path: Path, error: UnicodeDecodeError) -> BadInput:
-    """Returns the message with the first line that is not in the file's encoding."""
+    """Returns an error that names the first line that cannot be decoded."""
     if error.encoding.lower() != "utf-8":
         return BadInput(Problem(f"not the text that its byte-order mark says: {error}", str(path)))
     with open_bytes(path) as file:

@@ -1,6 +1,6 @@
-"""A plain nn.Module or function, as people publish them, as an activation: without a change to what they wrote.
+"""Wraps a plain nn.Module or function as an activation, so that published code works unchanged.
 
-How it takes its inputs, and whether it is gated, shows when an example is called with numbers.
+Its input layout, and whether it is gated, are detected by calling it on example inputs.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ ONE_INPUT: tuple[Arguments, ...] = (  # from x (N, F) to the arguments of the fu
     lambda x: (x[..., None],),  # (B, C, T), as for audio
     lambda x: (x[..., None, None],),  # (B, C, H, W), as for images
 )
-GATE_AND_VALUE: tuple[Arguments, ...] = (  # from gate and value, each (N, F): apart, as halves, or interleaved
+GATE_AND_VALUE: tuple[Arguments, ...] = (  # from gate and value, each (N, F): separate, concatenated or interleaved
     lambda gate, value: (gate, value),
     lambda gate, value: (value, gate),
     lambda gate, value: (torch.cat((gate, value), -1),),
@@ -35,13 +35,13 @@ GATE_AND_VALUE: tuple[Arguments, ...] = (  # from gate and value, each (N, F): a
     lambda gate, value: (torch.stack((gate, value), -1).flatten(-2),),
     lambda gate, value: (torch.stack((value, gate), -1).flatten(-2),),
 )
-WIDTH, WIDE = 12, 448  # of the example; the second for what takes the 100 largest, say, or makes 32 groups
+WIDTH, WIDE = 12, 448  # example widths; the second suits functions that take the top 100, say, or use 32 groups
 NUMBERS = (float, int, "float", "int")  # as annotations
 DECLARED = ("formula", "source", "symbols", "surrogate_gradient", "weight_decay", "lr_multiplier")
 
 
 class Plain(Activation):
-    """The base of activations that are made of a plain module or function."""
+    """The base class of activations that wrap a plain module or function."""
 
     call: ClassVar[Callable[..., Tensor]]  # the user's function, as a method
     arguments: ClassVar[Arguments] = staticmethod(ONE_INPUT[0])
@@ -62,7 +62,7 @@ class Plain(Activation):
 
     @classmethod
     def working_width(cls, options: Mapping[str, Any], preferred: int) -> int:
-        """An F at which it works; the preferred one also where there is none."""
+        """An F at which it works; falls back to `preferred` if none is found."""
         with torch.device("cpu"), torch.no_grad(), contextlib.suppress(Exception):
             return _first_fit(cls, options, [cls.arguments], preferred)[1]
         return preferred
@@ -74,22 +74,22 @@ class Plain(Activation):
 
 
 def as_activation(written: Any, name: str) -> type[Activation] | None:
-    """The activation that a class of modules, a module or a function is; None for any other value."""
+    """Returns the Activation class for a module class, a module or a function; None for any other value."""
     if isinstance(written, type) and issubclass(written, Activation):
         return None if written in (Activation, ElementwiseActivation) else written
     is_plain = issubclass(written, nn.Module | Function) if isinstance(written, type) else callable(written)
-    return _of_plain(written, name) if is_plain else None
+    return _wrap_plain(written, name) if is_plain else None
 
 
 @functools.cache
-def _of_plain(written: Any, name: str) -> type[Activation]:
+def _wrap_plain(written: Any, name: str) -> type[Activation]:
     body = {key: getattr(written, key) for key in DECLARED if hasattr(written, key)}
     body |= {"name": name, "__module__": written.__module__, "__doc__": written.__doc__}
     if isinstance(written, type) and issubclass(written, Function):
         written = written.apply
     if isinstance(written, type):
         body["call"] = written.forward  # type: ignore[attr-defined]
-        return _with_arguments(type(name, (Plain, written), body))
+        return _detect_layout(type(name, (Plain, written), body))
 
     def call(self: Any, *inputs: Tensor) -> Tensor:
         output: Tensor = getattr(self, "module", written)(*inputs, **self.options)
@@ -99,10 +99,10 @@ def _of_plain(written: Any, name: str) -> type[Activation]:
     options = parameters_of(written)[1:]
     # A second argument without a default is a gate's other input, or an option.
     if options and options[0].default is inspect.Parameter.empty and options[0].annotation not in NUMBERS:
-        cls = _with_arguments(type(name, (Plain,), {**body, "__init__": _constructor(written, options[1:])}))
+        cls = _detect_layout(type(name, (Plain,), {**body, "__init__": _constructor(written, options[1:])}))
         if cls.gated:
             return cls
-    return _with_arguments(type(name, (Plain,), {**body, "__init__": _constructor(written, options)}))
+    return _detect_layout(type(name, (Plain,), {**body, "__init__": _constructor(written, options)}))
 
 
 def _constructor(function: Callable[..., Any], options: list[inspect.Parameter]) -> Callable[..., None]:
@@ -115,16 +115,16 @@ def _constructor(function: Callable[..., Any], options: list[inspect.Parameter])
             self.module = copy.deepcopy(function)
 
     functools.update_wrapper(__init__, function, assigned=(), updated=())  # types may be names in the user's file
-    itself = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
+    self_parameter = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
     keywords = [option.replace(kind=inspect.Parameter.KEYWORD_ONLY) for option in options]
-    __init__.__signature__ = inspect.Signature([itself, *keywords])  # type: ignore[attr-defined]
+    __init__.__signature__ = inspect.Signature([self_parameter, *keywords])  # type: ignore[attr-defined]
     __init__.__annotations__ = {p.name: p.annotation for p in options if p.annotation is not p.empty}
     return __init__
 
 
-def _with_arguments(cls: type[Any]) -> type[Any]:
-    """The class, with the way noted in which an example took its inputs; unchanged where none fits."""
-    with torch.device("cpu"), torch.no_grad(), seeded(), contextlib.suppress(Exception):  # whoever makes one is told
+def _detect_layout(cls: type[Any]) -> type[Any]:
+    """Detects the input layout and behaviour on an example and sets them on the class, unless no layout fits."""
+    with torch.device("cpu"), torch.no_grad(), seeded(), contextlib.suppress(Exception):  # `create` reports the error
         required = {key: 2 for key, field in options_model(cls).model_fields.items() if field.is_required()}
         module, width, way = _first_fit(cls, required, (*ONE_INPUT, *GATE_AND_VALUE))
         cls.arguments, cls.gated = staticmethod(way), way in GATE_AND_VALUE
@@ -142,9 +142,9 @@ def _with_arguments(cls: type[Any]) -> type[Any]:
 def _first_fit(
     cls: type[Plain], options: Mapping[str, Any], ways: Sequence[Arguments], preferred: int = WIDTH
 ) -> tuple[Activation, int, Arguments]:
-    """A module, a width at which it works, and how it takes its inputs. Raises ValueError where nothing fits.
+    """Returns a module, a width at which it works, and its input layout. Raises ValueError if nothing fits.
 
-    A module that is made for one width has that among the sizes of its parameters and buffers.
+    The sizes of the module's parameters and buffers are tried too, to find the width of a fixed-width module.
     """
     for width in (preferred, WIDE):
         with contextlib.suppress(Exception):
@@ -161,7 +161,7 @@ def _example(*shape: int) -> list[Tensor]:
 
 
 def _fits(function: Callable[..., Tensor], way: Arguments, width: int) -> bool:
-    """Whether the function takes its inputs this way; a gated one is linear in the value."""
+    """Whether the function accepts this input layout; a gated function must be linear in the value."""
     x, value = _example(3, width)
     with contextlib.suppress(Exception):
         if way in ONE_INPUT:

@@ -15,21 +15,21 @@ from torch.utils.checkpoint import checkpoint
 
 Sharing = Literal["layer", "channel"] | Annotated[int, Field(ge=1, le=65536)]
 LOW_PRECISION = (torch.bfloat16, torch.float16)
-PROBES = 8  # elements whose response is averaged for the graph of a function of whole rows
+PROBES = 8  # number of elements averaged to plot a row-wise function
 
 
 class Activation(nn.Module):
     """An element-wise or row-wise function with, possibly, learnable coefficients.
 
-    A subclass writes `compute` in plain PyTorch; it always receives at least fp32, also inside bf16 autocast.
-    Constructor keyword arguments are the activation's options in a recipe; one named `width` is no option but receives
-    F, or None where that is not known.
+    A subclass writes `compute` in plain PyTorch; it always receives at least fp32, even under bf16 autocast.
+    Constructor keyword arguments are the activation's options in a recipe, except `width`, which receives F, or None if
+    F is unknown.
     """
 
     name: ClassVar[str] = ""
     formula: ClassVar[str] = ""  # LaTeX, of compute
     source: ClassVar[str] = ""  # who proposed it: authors, year, where
-    symbols: ClassVar[Mapping[str, str]] = {}  # a parameter's name -> what the formula calls it, in LaTeX
+    symbols: ClassVar[Mapping[str, str]] = {}  # parameter name -> its LaTeX symbol in the formula
     gated: ClassVar[bool] = False  # a gated activation's compute takes (gate, value), each (..., F)
     whole_row: ClassVar[bool] = False  # an element's value depends on its whole row, as in a normalisation
     surrogate_gradient: ClassVar[bool] = False  # the backward pass is meant to differ from the derivative
@@ -42,8 +42,8 @@ class Activation(nn.Module):
     def forward(self, *inputs: Tensor) -> Tensor:
         """(..., F) -> (..., F) in the inputs' dtype; computed in fp32, or wider if the inputs are."""
         if torch.compiler.is_compiling() and torch.is_grad_enabled() and not self.draws:
-            # The backward pass works all out anew from the inputs. Left to itself, the compiler keeps where x > 0 as
-            # booleans, which a CPU writes so slowly that relu takes five times as long as gelu.
+            # Recompute from the inputs in the backward pass. Otherwise the compiler saves x > 0 as a boolean mask,
+            # which a CPU writes so slowly that relu takes five times as long as gelu.
             output: Tensor = checkpoint(self._in_fp32, *(x.clone() for x in inputs), use_reentrant=False)
             return output
         return self._in_fp32(*inputs)
@@ -64,16 +64,15 @@ class Activation(nn.Module):
 
     @property
     def differs_by_channel(self) -> bool:
-        """Whether there are several sets of coefficients, for groups of channels or for each."""
+        """Whether the coefficients are per channel or per group of channels."""
         by_group = any(getattr(part, "sets", None) is not None for part in self.modules())
         return by_group or any(self.block_width in parameter.shape for parameter in self.parameters())
 
     def curve(self, x: Tensor, inputs: Tensor) -> Tensor:
-        """The function's graph at the points `x` (N,), for plotting: the mean over channels that differ.
+        """Evaluates the function at `x` (N,) for plotting, averaged over channels if they differ.
 
-        A gated function is drawn by its gate, for a value of 1. Of a function of whole rows, this is how an element's
-        output follows the element while the others of its row stay; the rows are from `inputs` (R, F), which the
-        activation received.
+        A gated function is plotted against its gate, with a value of 1. For a row-wise function, one element varies
+        while the rest of its row is held fixed; the rows come from `inputs` (R, F), which the activation received.
         """
         if not self.whole_row:
             width = self.block_width if self.differs_by_channel else None
@@ -93,9 +92,9 @@ class Activation(nn.Module):
 
     @classmethod
     def expand(cls, options: Mapping[str, Any]) -> list[dict[str, Any]]:
-        """The options with what they refer to (a file) put in its place: one set for all slots, or one a slot.
+        """Resolves references (to a file) in the options. Returns one set for all slots, or one per slot.
 
-        Several are in the order of the model's layers, then, optionally, BERT's pooler. Raises ValueError.
+        Per-slot sets are in layer order, optionally followed by BERT's pooler. Raises ValueError.
         """
         return [dict(options)]
 
@@ -104,8 +103,8 @@ class Activation(nn.Module):
         """The only F at which the activation works; None where any will do."""
         return None
 
-    # Activations written for earlier versions may define `gradients`, a backward pass, by means of the other two.
-    # Autograd's is used, since a compiler makes it as fast.
+    # Activations written for earlier versions may define a manual backward pass, `gradients`, using the two methods
+    # below. It is ignored: autograd is as fast once compiled.
     gradients: Callable[..., Sequence[Tensor]] | None = None
 
     def has_gradients(self) -> bool:
@@ -113,12 +112,12 @@ class Activation(nn.Module):
         return self.gradients is not None
 
     def not_frozen(self, **by: Tensor) -> list[Tensor]:
-        """Of the gradients by each parameter, by name, those of parameters that learn."""
+        """Takes gradients by parameter name and returns the ones whose parameter is trainable."""
         return [by[name] for name, parameter in self.named_parameters(recurse=False) if parameter.requires_grad]
 
 
 class ElementwiseActivation(Activation):
-    """An element-wise function with coefficients: one set a layer, or one for each group of channels or each channel.
+    """An element-wise function with coefficients per layer, per group of channels or per channel.
 
     `sharing` is "layer", "channel", or a number of groups of neighbouring channels, which must divide F.
     """
@@ -136,18 +135,18 @@ class ElementwiseActivation(Activation):
             raise ValueError(f"{self.sets} groups do not divide a width of {width}")
 
     def coefficient(self, start: float | Sequence[float]) -> nn.Parameter:
-        """A new parameter, each set of it at `start`: () or (k,) for a layer, (G,) or (G, k) for G sets."""
+        """A new parameter with every set initialised to `start`: () or (k,) per layer, (G,) or (G, k) for G sets."""
         value = torch.tensor(start, dtype=torch.float32)
         return nn.Parameter(value if self.sets is None else value.repeat(self.sets, *(1 for _ in value.shape)))
 
     def spread(self, parameter: Tensor) -> Tensor:
-        """The parameter so that it lines up with (..., F): as it is for a layer, else (F,) or (F, k)."""
+        """Expands a parameter to broadcast with (..., F): unchanged if it is per layer, else (F,) or (F, k)."""
         if self.sets is None or self.width is None:
             return parameter
         return parameter.repeat_interleave(self.width // self.sets, dim=0)
 
     def terms(self, parameter: Tensor) -> tuple[Tensor, ...]:
-        """The k coefficients of a parameter with a last axis of k, each () or (F,), ready to meet an x of (..., F)."""
+        """Splits a parameter's last axis into k coefficients, each () or (F,), which broadcast with (..., F)."""
         return self.spread(parameter).unbind(-1)
 
 

@@ -1,7 +1,7 @@
-"""Whether an activation does what actbench relies on: a verdict for each check of `activations check`.
+"""The checks of `activations check`, which verify the properties that actbench relies on.
 
-All numbers are fixed ones: the same activation gets the same verdict each time. A check returns a few words with the
-measured number, or raises a Finding.
+All inputs are deterministic, so an activation always gets the same verdict. A check returns a short message with the
+measured value, or raises a Finding.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ Status = Literal["pass", "fail", "note"]
 
 WIDTH = 8
 LEADING = ((), (5,), (2, 3))  # the axes before F
-SAME = 1e-8  # between two ways to the same gradient in fp64, relative to 1 + |gradient|
-COMPILED = 1e-4  # between compiled and eager in fp32
-ROUNDINGS = 1.5  # of the narrow type, relative to the value: 1 is that of the result itself
-SMALL = 0.1  # values below are measured as if they were so large
-USUAL, FAR = 50.0, 1e4  # inputs that every training may bring, and inputs that few do
+SAME = 1e-8  # tolerance between two computations of a gradient in fp64, relative to 1 + |gradient|
+COMPILED = 1e-4  # tolerance between compiled and eager in fp32
+ROUNDINGS = 1.5  # relative tolerance in unit roundoffs of the low-precision dtype; rounding the result costs 1
+SMALL = 0.1  # floor on the denominator of a relative error
+USUAL, FAR = 50.0, 1e4  # input magnitudes: possible in any training run, and rare
 
 
 @dataclass(frozen=True)
@@ -42,7 +42,7 @@ class Verdict:
 
 
 class Finding(Exception):
-    """Something is not as actbench relies on, or worth a note; the text says how."""
+    """A failed check or a note, with a message that explains it."""
 
     def __init__(self, words: str, status: Status = "fail"):
         super().__init__(words)
@@ -66,7 +66,7 @@ class Subject:
         return construct(self.cls, {**self.options, **more}, self.width).eval()
 
     def make_fp64(self, **more: Any) -> Activation:
-        """A new module in fp64 whose coefficients are moved a little, so that none stays at a kink or at its start."""
+        """A new fp64 module whose coefficients are perturbed away from kinks and from their initial values."""
         module = self.make(**more).double()
         with torch.no_grad():
             for parameter in module.parameters():
@@ -75,17 +75,17 @@ class Subject:
         return module
 
     def inputs(self, *shape: int, reach: float = 2.0, dtype: torch.dtype = torch.float32) -> list[Tensor]:
-        """A tensor for each of its inputs, in [-reach, reach], at no round numbers: a kink is hardly ever met."""
+        """One tensor per input, in [-reach, reach]. Avoids round numbers, so it rarely hits a kink."""
         places = torch.arange(torch.Size(shape).numel(), dtype=torch.float64)
         waves = (reach * torch.sin(1.7 * places + start) for start in (0.3, 1.1))
         return [wave.view(shape).to(dtype) for wave in waves][: 2 if self.cls.gated else 1]
 
     def sharings(self) -> dict[str, dict[str, Any]]:
-        """The ways its coefficients can be shared, in words and as options; the chosen way comes first."""
-        ways: dict[str, dict[str, Any]] = {"": {}}
+        """The sharing modes to test, as {message prefix: options}; the chosen mode comes first."""
+        modes: dict[str, dict[str, Any]] = {"": {}}
         if issubclass(self.cls, ElementwiseActivation) and "sharing" not in self.options:
-            ways |= {"by channel, ": {"sharing": "channel"}, "in 2 groups, ": {"sharing": 2}}
-        return ways
+            modes |= {"by channel, ": {"sharing": "channel"}, "in 2 groups, ": {"sharing": 2}}
+        return modes
 
 
 def check(name: str, chosen: Mapping[str, Any] | None = None, only: Collection[str] | None = None) -> list[Verdict]:
@@ -102,9 +102,9 @@ def check(name: str, chosen: Mapping[str, Any] | None = None, only: Collection[s
             raise BadInput(Problem(f"it cannot be made with these options: {start.words}", key=name))
         return [start]
     verdicts = [start, *(_verdict(key, subject) for key in CHECKS if key != "made" and (only is None or key in only))]
-    lacking = [attribute for attribute in ("formula", "source") if not getattr(cls, attribute)]
-    if lacking and only is None:
-        verdicts.append(Verdict("description", "note", f"no {' and no '.join(lacking)}"))
+    missing = [attribute for attribute in ("formula", "source") if not getattr(cls, attribute)]
+    if missing and only is None:
+        verdicts.append(Verdict("description", "note", f"no {' and no '.join(missing)}"))
     return verdicts
 
 
@@ -118,14 +118,14 @@ def _verdict(key: str, subject: Subject) -> Verdict:
 
 
 def _start(subject: Subject) -> str:
-    """It starts alike each time, and no tensor that a model should save, move or train is hidden from it."""
-    module, again = subject.make(), subject.make().state_dict()
+    """Initialisation is deterministic, and every tensor to save, move or train is a parameter or a buffer."""
+    module, second_state = subject.make(), subject.make().state_dict()
     for key, value in vars(module).items():
         if isinstance(value, Tensor) and (value.requires_grad or value.dim()):
             hint = f"nn.Parameter({key})" if value.requires_grad else f'self.register_buffer("{key}", ...)'
             raise Finding(f"self.{key} is a tensor, but neither an nn.Parameter nor a buffer: make it {hint}")
     for key, value in module.state_dict().items():
-        if not torch.equal(value, again[key]):
+        if not torch.equal(value, second_state[key]):
             raise Finding(f"self.{key} starts from other random numbers each time: draw them by torch, without a seed")
     count = sum(parameter.numel() for parameter in module.parameters())
     return f"{count} coefficient{'s' * (count != 1)}, the same start each time"
@@ -133,14 +133,14 @@ def _start(subject: Subject) -> str:
 
 def _shape(subject: Subject) -> str:
     """The output has the input's shape and dtype."""
-    for way, sharing in subject.sharings().items():
+    for prefix, sharing in subject.sharings().items():
         module = subject.make(**sharing)
         for sizes in ((*leading, subject.width) for leading in LEADING):
             for dtype in (torch.float32, torch.bfloat16):
                 output = module(*subject.inputs(*sizes, dtype=dtype))
                 if output.shape != sizes or output.dtype != dtype:
                     change = f"{tuple(sizes)} {dtype} into {tuple(output.shape)} {output.dtype}".replace("torch.", "")
-                    raise Finding(f"{way}turns {change}")
+                    raise Finding(f"{prefix}turns {change}")
     return "takes a gate and a value, " * subject.cls.gated + "keeps (F,), (B, F) and (B, T, F)"
 
 
@@ -159,12 +159,12 @@ def _rows(subject: Subject) -> str:
 
 
 def _repeatable(subject: Subject) -> str:
-    """In evaluation mode the same input gives the same output, whatever came between."""
+    """In evaluation mode the same input gives the same output, regardless of calls in between."""
     module, inputs = subject.make(), subject.inputs(5, subject.width)
     first = module(*inputs)
     module(*subject.inputs(3, subject.width, reach=9.0))
-    if away := _distance(module(*inputs), first):
-        raise Finding(f"the same input gives another output, {away:.1e} away, in evaluation mode")
+    if distance := _distance(module(*inputs), first):
+        raise Finding(f"the same input gives another output, {distance:.1e} away, in evaluation mode")
     module.train()
     before = {name: value.clone() for name, value in module.state_dict().items()}
     outputs = []
@@ -183,19 +183,19 @@ def _repeatable(subject: Subject) -> str:
 
 
 def _state(subject: Subject) -> str:
-    """A new module that loads the state dict of a changed, trained one equals it."""
+    """Loading the state dict of a perturbed, trained module into a new one reproduces its output."""
     module, copy = subject.make_fp64(), subject.make().double()
     module.train()(*subject.inputs(3, subject.width, reach=5.0, dtype=torch.float64))
     module.eval()
     copy.load_state_dict(module.state_dict())
     inputs = subject.inputs(5, subject.width, dtype=torch.float64)
-    if away := _distance(module(*inputs), copy(*inputs)):
-        raise Finding(f"a copy made from the state dict is {away:.1e} away: some state is outside it")
+    if distance := _distance(module(*inputs), copy(*inputs)):
+        raise Finding(f"a copy made from the state dict is {distance:.1e} away: some state is outside it")
     return "a copy made from the state dict is equal"
 
 
 def _curve(subject: Subject) -> str:
-    """`curve` gives a number for each point, as the figures need it."""
+    """`curve` returns one finite value per point, as the figures require."""
     x = torch.linspace(-4, 4, 81)
     with torch.no_grad():
         y = subject.make().curve(x, subject.inputs(8, subject.width)[0])
@@ -206,11 +206,11 @@ def _curve(subject: Subject) -> str:
 
 
 def _gradient(subject: Subject) -> str:
-    """Autograd of `compute` against finite differences in fp64, by each input and each coefficient."""
-    for way, sharing in subject.sharings().items():
+    """Autograd of `compute` matches finite differences in fp64, for every input and coefficient."""
+    for prefix, sharing in subject.sharings().items():
         module, inputs = subject.make_fp64(**sharing), subject.inputs(3, subject.width, dtype=torch.float64)
         output = module.compute(*inputs)
-        steps: dict[str, Any] = {}  # finer ones would measure the rounding of a function that computes in fp32 inside
+        steps: dict[str, Any] = {}  # a function that uses fp32 internally needs coarse steps, or rounding dominates
         if torch.equal(output, output.float().double()):
             steps = {"eps": 1e-2, "atol": 1e-2, "rtol": 1e-2}
         for name, leaf in _leaves(module, inputs).items():
@@ -218,14 +218,14 @@ def _gradient(subject: Subject) -> str:
             if gradcheck(function, leaf.requires_grad_(), raise_exception=False, **steps):
                 continue
             if module.surrogate_gradient:
-                raise Finding(f"{way}the gradient by {name} is a surrogate, as declared", "note")
+                raise Finding(f"{prefix}the gradient by {name} is a surrogate, as declared", "note")
             hint = f"if a surrogate is the idea, declare it: {subject.cls.__name__}.surrogate_gradient = True"
-            raise Finding(f"{way}the gradient by {name} is not that of finite differences; {hint}")
+            raise Finding(f"{prefix}the gradient by {name} is not that of finite differences; {hint}")
     return "that of finite differences in fp64"
 
 
 def _backward(subject: Subject) -> str:
-    """Gradients of the module are those of `compute`, and stay what they are when a coefficient is frozen."""
+    """The module's gradients match autograd of `compute`, and freezing a coefficient does not change the others."""
     module, inputs = subject.make_fp64(), subject.inputs(3, subject.width, dtype=torch.float64)
     expected = _gradients(module.compute, module, inputs)
     worst = _within(SAME, _gradients(module, module, inputs), expected, "autograd of compute")
@@ -239,17 +239,17 @@ def _backward(subject: Subject) -> str:
 
 
 def _low_precision(subject: Subject, dtype: torch.dtype) -> str:
-    """Narrow inputs give the fp64 result rounded, near zero and far from it, wherever fp32 gives a number."""
+    """Low-precision inputs, small and large, give the rounded fp64 result wherever the fp32 result is finite."""
     module, exact = subject.make(), subject.make().double()
     worst, unit = 0.0, torch.finfo(dtype).eps / 2
     for reach in (8.0, 200.0):
         inputs = subject.inputs(40, subject.width, reach=reach, dtype=dtype)
         with torch.no_grad():
             narrow, expected = module(*inputs).double(), exact(*(x.double() for x in inputs))
-            is_number = module(*(x.float() for x in inputs)).isfinite()
-        fits = is_number & (expected.abs() < 0.99 * torch.finfo(dtype).max)
-        off = (narrow - expected).abs() / expected.abs().clamp(min=SMALL) / unit
-        worst = max(worst, off[fits].nan_to_num(nan=torch.inf).max().item())
+            is_finite = module(*(x.float() for x in inputs)).isfinite()
+        fits = is_finite & (expected.abs() < 0.99 * torch.finfo(dtype).max)
+        roundoffs = (narrow - expected).abs() / expected.abs().clamp(min=SMALL) / unit
+        worst = max(worst, roundoffs[fits].nan_to_num(nan=torch.inf).max().item())
     words = f"{worst:.2f} roundings from fp64 ({worst * unit:.1e} relative)"
     if worst > ROUNDINGS:
         raise Finding(f"{words}: more than {ROUNDINGS}")
@@ -288,21 +288,21 @@ def _nan(subject: Subject) -> str:
 
 
 def _compiled(subject: Subject) -> str:
-    """One graph, forward and backward, in training and in evaluation, whose numbers are those without a compiler."""
+    """It compiles to one graph in training and in evaluation mode, and outputs and gradients match eager mode."""
     module, inputs = subject.make(), subject.inputs(6, subject.width)
-    torch.compiler.reset()  # the limit of recompiles is that of all activations together
-    fast, broken = torch.compile(module, fullgraph=True, backend="aot_eager"), ""
+    torch.compiler.reset()  # all activations share one recompile limit
+    compiled, broken = torch.compile(module, fullgraph=True, backend="aot_eager"), ""
     try:
         module.train()
-        fast(*inputs)
+        compiled(*inputs)
         module.eval()
-        fast(*inputs)
+        compiled(*inputs)
     except Exception as error:
         broken = f"not one graph, so a little slower: {error_text(error)}"
-        fast = torch.compile(module, backend="aot_eager")
+        compiled = torch.compile(module, backend="aot_eager")
     with torch.no_grad():
-        worst = _within(COMPILED, {"the output": fast(*inputs)}, {"the output": module(*inputs)}, "eager")
-    gradients, expected = (_gradients(function, module, inputs) for function in (fast, module))
+        worst = _within(COMPILED, {"the output": compiled(*inputs)}, {"the output": module(*inputs)}, "eager")
+    gradients, expected = (_gradients(function, module, inputs) for function in (compiled, module))
     worst = max(worst, _within(COMPILED, gradients, expected, "eager"))
     if broken:
         raise Finding(broken, "note")
@@ -342,7 +342,7 @@ def _distance(a: Tensor, b: Tensor) -> float:
 
 
 def _loss(output: Tensor) -> Tensor:
-    """A sum in which no two elements weigh the same."""
+    """A weighted sum with a different weight for every element."""
     weights = torch.cos(torch.arange(output.numel(), dtype=torch.float64)).to(output.dtype)
     return (output * weights.view_as(output)).sum()
 
@@ -354,7 +354,7 @@ def _leaves(module: nn.Module, inputs: Sequence[Tensor]) -> dict[str, Tensor]:
 
 
 def _gradients(function: Callable[..., Tensor], module: nn.Module, inputs: Sequence[Tensor]) -> dict[str, Tensor]:
-    """By each input and each coefficient that is not frozen, by name."""
+    """The gradients with respect to every input and trainable coefficient, by name."""
     inputs = [x.detach().requires_grad_() for x in inputs]
     leaves = _leaves(module, inputs)
     gradients = torch.autograd.grad(_loss(function(*inputs)), list(leaves.values()), materialize_grads=True)
@@ -363,8 +363,8 @@ def _gradients(function: Callable[..., Tensor], module: nn.Module, inputs: Seque
 
 def _within(limit: float, values: dict[str, Tensor], expected: dict[str, Tensor], reference: str) -> float:
     """The largest distance, relative to 1 + |expected|. Raises a Finding when it is over the limit."""
-    apart = {name: ((values[name] - expected[name]).abs() / (1 + expected[name].abs())) for name in expected}
-    worst = {name: value.nan_to_num(nan=torch.inf).max().item() for name, value in apart.items()}
+    errors = {name: ((values[name] - expected[name]).abs() / (1 + expected[name].abs())) for name in expected}
+    worst = {name: value.nan_to_num(nan=torch.inf).max().item() for name, value in errors.items()}
     name = max(worst, key=lambda key: worst[key])
     if worst[name] > limit:
         by = name if name.startswith("the ") else f"the gradient by {name}"

@@ -1,8 +1,8 @@
 """Files of rational coefficients, and how a recipe names one: FILE or FILE:MODEL.
 
 A file is JSON: {"about": text, "version": "A", "models": {MODEL: [{"num": [a_0..a_m], "den": [b_1..b_n]}, ...]}}. The
-version is A where the file has none; C's "den" begins with b_0. One entry serves all slots; several are a model's
-layers in order and then, optionally, its pooler.
+version defaults to A; in C, "den" begins with b_0. A single entry applies to all slots; otherwise there is one per
+layer, in order, optionally followed by one for the pooler.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from actbench.errors import BadInput, nearest
 from actbench.files import read_json
 
 REFERENCE = re.compile(r"(?P<file>.*\.json)(?::(?P<model>.+))?")
-PUBLISHED = Path(__file__).with_name("published.json")  # starts of version A, degrees (5, 4), by the function's name
+PUBLISHED = Path(__file__).with_name("published.json")  # initial values for version A, degrees (5, 4), by function name
 
 
 @dataclass(frozen=True)
@@ -61,7 +61,7 @@ def read(reference: str) -> tuple[str, list[Entry]]:
 
 
 def matching(reference: str) -> list[str]:
-    """The references to the models that FILE.json:PATTERN means, in the file's order; one without a * as it is.
+    """Expands FILE.json:PATTERN to one reference per matching model, in file order; without a * it is unchanged.
 
     Raises ValueError for a missing or damaged file, and where no model matches.
     """
@@ -92,10 +92,10 @@ def _load(path: Path) -> tuple[dict[str, Any], Version]:
 
 def _entry(where: str, entry: Any, version: Version) -> Entry:
     numbers = []
-    for key, least in (("num", 1), ("den", 1 + (version == "C"))):
+    for key, min_length in (("num", 1), ("den", 1 + (version == "C"))):
         values = entry.get(key) if isinstance(entry, dict) else None
-        if not isinstance(values, list) or len(values) < least or not all(map(_is_number, values)):
-            raise ValueError(f'{where}: "{key}" must be a list of finite numbers, at least {least}')
+        if not isinstance(values, list) or len(values) < min_length or not all(map(_is_number, values)):
+            raise ValueError(f'{where}: "{key}" must be a list of finite numbers, at least {min_length}')
         numbers.append([float(value) for value in values])
     return Entry(version, *numbers)
 

@@ -1,10 +1,10 @@
-"""What an activation costs: arithmetic operations for each element, counted while it computes.
+"""Counts an activation's arithmetic operations per element by tracing a forward pass.
 
-The convention: an addition, multiplication, division, comparison, choice, maximum, absolute value, exponential,
-logarithm, error function, hyperbolic tangent or root counts one for each element it gives; a sum or mean, one for each
-element it takes; a whole power, the multiplications of repeated squaring; a matrix product, two for each
-multiply-and-add. Fused functions count as what they are made of, see FUSED. Moving, converting and reshaping count
-nothing, nor does anything that does not depend on the input, such as work on the few coefficients.
+The convention: an addition, multiplication, division, comparison, selection, maximum, absolute value, exponential,
+logarithm, error function, hyperbolic tangent or root counts one per output element; a sum or mean, one per input
+element; an integer power, the multiplications of repeated squaring; a matrix product, two per multiply-add. Fused
+functions count as the sum of their parts, see FUSED. Copies, casts and reshapes are free, and so is anything that does
+not depend on the input, such as work on the few coefficients.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from torch import Tensor
 
 from actbench.activations.base import Activation
 
-ROWS, WIDTH = 2, 256  # enough that what counts once a row hardly shows
+ROWS, WIDTH = 2, 256  # wide enough that per-row operations are negligible
 
-FUSED = {  # operations an element
+FUSED = {  # operations per element
     2: "addcdiv addcmul lerp norm tanhshrink",
     3: "celu elu layer_norm leaky_relu normalize rms_norm softsign",
     4: "hardsigmoid logsumexp sigmoid softplus",
@@ -36,21 +36,21 @@ setitem split squeeze stack t tensor_split to transpose type unbind unflatten un
 MAKES = "empty_like full_like new_empty new_full new_ones new_tensor new_zeros ones_like zeros_like"
 COSTS = {name: count for count, names in FUSED.items() for name in names.split()} | dict.fromkeys(MOVES.split(), 0)
 
-# These formulas are shorter than they once were. They count as they did, for stored models are as wide as that said.
+# These formulas were simplified but keep their former counts, from which the widths of stored models were derived.
 SHORTENED = {"raf": 2, "apl": 2, "xielu": 9}
 
 
 def flops_per_element(activation: Activation, width: int | None = None) -> float:
-    """Arithmetic operations of one forward `compute`, for each element of its output.
+    """Arithmetic operations of one forward `compute`, per output element.
 
-    `width` is F; without it, the width the activation was made for, else 256. Only functions of a whole row depend on
-    it, and hardly.
+    `width` is F; it defaults to the width the activation was built for, else 256. It affects only row-wise functions,
+    and only slightly.
     """
     columns = width or activation.block_width or WIDTH
     total = 0
 
     class Counted(Tensor):
-        """Depends on the activation's inputs, as does all that PyTorch makes of it."""
+        """Marks tensors that depend on the activation's inputs; PyTorch propagates the subclass to results."""
 
         @classmethod
         def __torch_function__(

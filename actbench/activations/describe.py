@@ -1,4 +1,4 @@
-"""An activation in facts, for `activations show`, `activations list` and the catalogue in the docs."""
+"""Describes an activation for `activations show`, `activations list` and the catalogue in the docs."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from actbench.activations.cost import WIDTH, flops_per_element
 from actbench.activations.options import curve, example, options_model
 
 REACH, POINTS = 4.0, 401  # of a graph: [-4, 4]
-STAND_IN = 4096  # how many even standard normal numbers stand for the inputs of a function of whole rows
+STAND_IN = 4096  # number of standard normal quantiles that stand in for the inputs of a row-wise function
 
 
 @dataclass(frozen=True)
@@ -44,7 +44,7 @@ class Option:
 
 @dataclass(frozen=True)
 class Description:
-    """The facts of an activation, made with certain options at a width of 256 where that matters."""
+    """The properties of an activation with given options, at a width of 256 where that matters."""
 
     name: str
     about: str
@@ -62,7 +62,7 @@ class Description:
 
     @property
     def count(self) -> int:
-        """How many numbers it learns."""
+        """The number of learnable scalars."""
         return sum(len(parameter.start) for parameter in self.coefficients)
 
     @property
@@ -73,7 +73,7 @@ class Description:
 
 
 def describe(name: str, chosen: Mapping[str, Any] | None = None) -> Description:
-    """The facts of the activation `name` with the options `chosen`. Raises BadInput as `create` does."""
+    """Describes the activation `name` with the options `chosen`. Raises BadInput as `create` does."""
     module = example(name, chosen or {}, WIDTH)
     cls = type(module)
     return Description(
@@ -98,18 +98,18 @@ def describe(name: str, chosen: Mapping[str, Any] | None = None) -> Description:
 
 @torch.no_grad()
 def graph(name: str, chosen: Mapping[str, Any] | None = None) -> tuple[Tensor, Tensor]:
-    """The function's graph on [-4, 4], x and y (401,); of a function of whole rows, for rows of normal numbers."""
+    """The function's graph on [-4, 4], x and y (401,). A row-wise function is given standard normal rows."""
     x = torch.linspace(-REACH, REACH, POINTS)
     return x, curve(example(name, chosen or {}, WIDTH), x, stand_in_inputs())
 
 
 def stand_in_inputs() -> Tensor:
-    """A row (1, STAND_IN) of an even standard normal, for `curve` where nobody knows what an activation received."""
+    """A row (1, STAND_IN) of standard normal quantiles, for `curve` when the real inputs are unknown."""
     return torch.special.ndtri((torch.arange(STAND_IN) + 0.5) / STAND_IN)[None]
 
 
 class _Schema(GenerateJsonSchema):
-    """Has a type that JSON does not know as one without limits."""
+    """Gives a placeholder schema, instead of an error, for a type that JSON cannot represent."""
 
     def handle_invalid_for_json_schema(self, schema: Any, error_info: str) -> dict[str, Any]:
         return {"type": "only its default"}
@@ -117,7 +117,7 @@ class _Schema(GenerateJsonSchema):
 
 def _options(cls: type[Activation]) -> list[Option]:
     model = options_model(cls)
-    with warnings.catch_warnings(action="ignore"):  # of a default that JSON does not know
+    with warnings.catch_warnings(action="ignore"):  # pydantic warns of defaults that are not JSON-serialisable
         schemas = model.model_json_schema(schema_generator=_Schema).get("properties", {})
     defaults = {
         key: "required" if field.is_required() else json.dumps(field.default, default=str)

@@ -1,9 +1,8 @@
 """The rational function of given version and degrees that comes closest to a function on an interval.
 
-The largest error becomes the smallest possible by the differential correction algorithm (Barrodale, Powell & Roberts
-1972, SIAM J. Numer. Anal. 9): where the denominator is linear in its coefficients and positive, each step is a linear
-programme, and the steps lead to the best of all fits. Non-linear least squares start from there. No random numbers: the
-same arguments give the same fit.
+The differential correction algorithm (Barrodale, Powell & Roberts 1972, SIAM J. Numer. Anal. 9) minimises the maximum
+error: if the denominator is positive and linear in its coefficients, each step is a linear programme, and the steps
+converge to the global optimum. A non-linear least-squares fit starts from that result. Both are deterministic.
 """
 
 from __future__ import annotations
@@ -25,14 +24,14 @@ Function = Callable[[Array], Array]  # (N,) -> (N,)
 Version = Literal["A", "B", "C", "D", "N"]
 Form = Literal["terms", "sum", "odd sum", "positive"]
 
-ALIASES = {"swish": "silu"}  # of activations to start like
+ALIASES = {"swish": "silu"}  # alternative names of target activations
 MOST = 16  # the highest degree
 C_OFFSET = 0.1  # version C's denominator never falls below it
-POINTS = 12001  # errors are measured at as many, evenly spaced
-SAMPLES = 801  # least squares look at as many
-OUTSIDE = np.geomspace(1, 1e5, 401)  # where a denominator is watched on either side, in units of the interval
-DIP = 0.01  # by how much a denominator may fall there, where it should grow
-CLEARANCE, GROWTH = 5e-4, 1e-6  # of a denominator from zero, and its least slope outside; its largest coefficient is 1
+POINTS = 12001  # evenly spaced points at which errors are measured
+SAMPLES = 801  # points used by the least-squares fit
+OUTSIDE = np.geomspace(1, 1e5, 401)  # where the denominator is checked on either side, in units of the interval
+DIP = 0.01  # the relative drop tolerated there; the denominator should grow
+CLEARANCE, GROWTH = 5e-4, 1e-6  # the denominator's minimum value, and minimum slope outside; largest coefficient = 1
 
 
 @dataclass(frozen=True)
@@ -47,9 +46,9 @@ class Fit:
 
 
 def function_of(name: str) -> Function:
-    """The function of an activation in fp64, with its default options and the coefficients it starts at.
+    """An activation as an fp64 NumPy function, with its default options and initial coefficients.
 
-    Raises ValueError when there is none of that name, or it is no function of one number.
+    Raises ValueError if the name is unknown or the activation is not a scalar function.
     """
     try:
         with torch.device("cpu"):  # whatever the device of the model that is being built
@@ -75,11 +74,11 @@ def fit(
     interval: tuple[float, float] = (-3.0, 3.0),
     minimize: Literal["max", "rms"] = "max",
 ) -> Fit:
-    """The rational function nearest to `target` by its largest or its RMS error.
+    """Fits a rational function to `target`, minimising the maximum or the RMS error.
 
-    It has no pole, nor does its denominator fall on the way out from |x| = max(|low|, |high|), where it would make a
-    bump; so in version N an odd n's last coefficient is zero. Raises ValueError for degrees outside of (0, 1) to
-    (16, 16), an empty or infinite interval, and a target that is not finite in it.
+    The fit has no pole, and its denominator does not decrease beyond |x| = max(|low|, |high|), which would cause a
+    bump; so in version N the last coefficient is zero if n is odd. Raises ValueError for degrees outside (0, 1) to (16,
+    16), an empty or infinite interval, or a target that is not finite on it.
     """
     (m, n), (low, high) = degrees, interval
     if not (0 <= m <= MOST and 1 <= n <= MOST):
@@ -145,7 +144,7 @@ def _forms(version: Version, n: int) -> list[tuple[Form, int]]:
 
 
 def _as_version(version: Version, form: Form, n: int, x: Array, a: Array, b: Array) -> tuple[Array, Array]:
-    """From P and Q with Q(0) = 1 to the version's coefficients of the same function at x."""
+    """Converts P and Q with Q(0) = 1 to the version's coefficients, keeping the function's values at x."""
     b = np.r_[b, np.zeros(n - len(b))]
     if version != "C":
         return a, b
@@ -164,7 +163,7 @@ def _powers(form: Form, n: int, x: Array) -> Array:
 
 
 def _guards(form: Form, n: int, x: Array) -> tuple[Array, Array]:
-    """A matrix (K, 1 + n) and floors (K,): Q is as it must be where matrix @ (1, b) >= floors."""
+    """The linear constraints on Q: a matrix (K, 1 + n) and floors (K,), with matrix @ (1, b) >= floors."""
     if form == "terms":
         return np.zeros((0, 1 + n)), np.zeros(0)
     positive = float(form == "positive")
@@ -178,7 +177,7 @@ def _guards(form: Form, n: int, x: Array) -> tuple[Array, Array]:
 
 
 def _best_fit(form: Form, m: int, n: int, target: Function, dense: Array) -> tuple[Array, Array]:
-    """The a_0..a_m and b_1..b_n with the smallest largest error at the points `dense` (N,), sorted.
+    """The a_0..a_m and b_1..b_n that minimise the maximum error at the sorted points `dense` (N,).
 
     It starts with 301 points; some are added where the error between them is larger.
     """
@@ -188,7 +187,7 @@ def _best_fit(form: Form, m: int, n: int, target: Function, dense: Array) -> tup
     b: Array = np.zeros(n)
     values = target(dense)
     for _ in range(8):
-        a, b, largest = _corrected(form, x, target(x), a, b)
+        a, b, largest = _minimax_fit(form, x, target(x), a, b)
         error = np.abs(values - _powers("sum", m, dense) @ a / (_powers(form, n, dense) @ np.r_[1.0, b]))
         if error.max() <= 1.0001 * largest + 1e-12:
             break
@@ -197,35 +196,35 @@ def _best_fit(form: Form, m: int, n: int, target: Function, dense: Array) -> tup
     return a, b
 
 
-def _corrected(form: Form, x: Array, y: Array, a: Array, b: Array) -> tuple[Array, Array, float]:
-    """The best fit at the points x, from a first one, and its largest error.
+def _minimax_fit(form: Form, x: Array, y: Array, a: Array, b: Array) -> tuple[Array, Array, float]:
+    """Refines (a, b) to the minimax fit at the points x. Also returns its maximum error.
 
     Each step looks for the P and Q with the largest reduction w of |y Q - P| - (error so far) Q, relative to the Q so
     far; Q is scaled so that its largest coefficient is at most one.
     """
     from scipy.optimize import linprog
 
-    above, below = _powers("sum", len(a) - 1, x), _powers(form, len(b), x)
+    p_basis, q_basis = _powers("sum", len(a) - 1, x), _powers(form, len(b), x)
     guards, floors = _guards(form, len(b), x)
     unit = 1 / max(1.0, np.abs(b).max(initial=0.0))
-    q = below @ np.r_[1.0, b] * unit
-    largest = np.abs(y - unit * above @ a / q).max()
+    q = q_basis @ np.r_[1.0, b] * unit
+    largest = np.abs(y - unit * p_basis @ a / q).max()
     objective = np.r_[np.zeros(len(a) + 1 + len(b)), 1.0]
     lowest = 0.0 if form == "terms" else -1.0
     bounds = [(None, None)] * len(a) + [(1e-4, 1.0)] + [(lowest, 1.0)] * len(b) + [(None, None)]
-    fence = np.hstack([np.zeros((len(guards), len(a))), -guards, np.zeros((len(guards), 1))])
+    guard_rows = np.hstack([np.zeros((len(guards), len(a))), -guards, np.zeros((len(guards), 1))])
     limits = np.r_[np.zeros(2 * len(x)), -floors]
     for _ in range(60):
-        too_low = np.hstack([-above, (y - largest)[:, None] * below, -q[:, None]])
-        too_high = np.hstack([above, (-y - largest)[:, None] * below, -q[:, None]])
-        result = linprog(objective, A_ub=np.vstack([too_low, too_high, fence]), b_ub=limits, bounds=bounds)
+        too_low = np.hstack([-p_basis, (y - largest)[:, None] * q_basis, -q[:, None]])
+        too_high = np.hstack([p_basis, (-y - largest)[:, None] * q_basis, -q[:, None]])
+        result = linprog(objective, A_ub=np.vstack([too_low, too_high, guard_rows]), b_ub=limits, bounds=bounds)
         if result.status != 0:
             break
         p, z = result.x[: len(a)], result.x[len(a) : -1]
-        error = np.abs(y - above @ p / (below @ z)).max()
+        error = np.abs(y - p_basis @ p / (q_basis @ z)).max()
         gain = largest - error
         if gain > 0:
-            a, b, q, largest = p / z[0], z[1:] / z[0], below @ z, error
+            a, b, q, largest = p / z[0], z[1:] / z[0], q_basis @ z, error
         if gain <= 1e-5 * largest:
             break
     return a, b, float(largest)
@@ -234,7 +233,7 @@ def _corrected(form: Form, x: Array, y: Array, a: Array, b: Array) -> tuple[Arra
 def _least_squares(
     version: Version, form: Form, n: int, target: Function, points: Array, a: Array, b: Array
 ) -> tuple[Array, Array]:
-    """The least-squares fit of the version's own formula that is reached from (a, b)."""
+    """The least-squares fit of the version's own formula, starting from (a, b)."""
     from scipy.optimize import least_squares
 
     x = np.linspace(points[0], points[-1], SAMPLES)

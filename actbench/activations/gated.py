@@ -16,7 +16,7 @@ SHAZEER = "Shazeer 2020, GLU Variants Improve Transformer, arXiv 2002.05202"
 
 
 class _Gated(Activation):
-    """gate(g) * v: a subclass says what happens to the gate."""
+    """gate(g) * v, where a subclass defines `gate`."""
 
     gated = True
 

@@ -1,4 +1,4 @@
-"""Activations made of another one: its module, and what the outer one takes over from it."""
+"""Helpers for activations that wrap another activation."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from actbench.errors import BadInput
 def inner_activation(
     name: str, options: Mapping[str, Any] | None = None, width: int | None = None, key: str = "inner"
 ) -> Activation:
-    """The activation that the option `key` names, for inputs (..., width), if it takes one input. Raises ValueError."""
+    """Builds the single-input activation named by the option `key`, for inputs (..., width). Raises ValueError."""
     try:
         inner = create(name, width=width, **(options or {}))
     except BadInput as error:
@@ -30,7 +30,7 @@ def inner_activation(
 
 
 def adopt(outer: Activation, inner: Activation) -> None:
-    """Makes `inner` a part of `outer`: its parameters with their symbols, and whether it looks at whole rows."""
+    """Makes `inner` a submodule of `outer`, which inherits its parameters' symbols and `whole_row`."""
     outer.inner = inner
     outer.whole_row = inner.whole_row  # type: ignore[misc]  # here it depends on an option
     symbols = {f"inner.{parameter}": symbol for parameter, symbol in inner.symbols.items()}

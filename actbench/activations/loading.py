@@ -1,4 +1,4 @@
-"""Activations in a user's own file: how one is loaded, and the hash by which its runs are known."""
+"""Loads an activation from a user's file, and hashes its code for the identity of its runs."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def from_file(path: Path, name: str) -> type[Activation]:
         if (folder / NOT_ALLOWED).exists():
             hint = f"read it, then allow it with: actbench runs trust {folder}"
             raise BadInput(Problem("came with an imported run and is not allowed to run", str(path), hint=hint))
-    values = _executed(path)
+    values = _file_globals(path)
     defined = {key: value for key, value in values.items() if getattr(value, "__module__", "") == values["__name__"]}
     classes = [value for value in defined.values() if isinstance(value, type) and issubclass(value, Activation)]
     registered = {vars(cls)["name"]: cls for cls in classes if "name" in vars(cls)}
@@ -55,8 +55,8 @@ def from_file(path: Path, name: str) -> type[Activation]:
     return cls
 
 
-def _executed(path: Path) -> dict[str, Any]:
-    """What the file defines, by name. A file is executed once for each state of its contents."""
+def _file_globals(path: Path) -> dict[str, Any]:
+    """The file's globals. Each version of its contents is executed once."""
     code = path.read_bytes()
     module_name = f"{USER_MODULE}{hashlib.sha256(code).hexdigest()[:16]}"
     if module_name not in sys.modules:
@@ -64,7 +64,7 @@ def _executed(path: Path) -> dict[str, Any]:
         assert spec is not None
         module = sys.modules[module_name] = importlib.util.module_from_spec(spec)
         try:
-            exec(compile(code, str(path), "exec"), vars(module))  # a loader might take what it compiled a second ago
+            exec(compile(code, str(path), "exec"), vars(module))  # an import loader might use stale bytecode
         except (Exception, SystemExit) as error:
             del sys.modules[module_name]
             hint = "the file must stand alone" if isinstance(error, ModuleNotFoundError) else ""
@@ -73,7 +73,7 @@ def _executed(path: Path) -> dict[str, Any]:
 
 
 def error_text(error: BaseException, where: str = "") -> str:
-    """An error's kind, the first line of its message, and the last line of a user's file that it came through."""
+    """Formats an error: its type, the first line of its message, and its innermost location in a user's file."""
     lines = [
         f"{frame.f_code.co_filename}:{line}"
         for frame, line in traceback.walk_tb(error.__traceback__)
@@ -84,20 +84,20 @@ def error_text(error: BaseException, where: str = "") -> str:
 
 
 def definition_hash(code: bytes, name: str) -> str:
-    """A sha256 of what the code defines as `name` and of all that this uses of the file; nothing is executed.
+    """A sha256 of the definition of `name` and everything in the file that it depends on; nothing is executed.
 
-    Comments, docstrings, layout, DESCRIBING attributes, definitions that it does not use and `if __name__ ==
-    "__main__":` do not count. A statement that is no import, definition or assignment may change anything: it counts.
+    Ignores comments, docstrings, layout, DESCRIBING attributes, unused definitions and `if __name__ == "__main__":`.
+    Statements other than imports, definitions and assignments may have side effects, so they are always hashed.
     """
     try:
-        statements = [node for node in ast.parse(code).body if not _is_for_scripts(node)]
-    except (SyntaxError, ValueError):  # damaged since, or of a later version of Python
+        statements = [node for node in ast.parse(code).body if not _is_main_guard(node)]
+    except (SyntaxError, ValueError):  # corrupted, or written for a later version of Python
         return hashlib.sha256(code).hexdigest()
     nodes = [node for statement in statements for node in ast.walk(statement)]
     unread = DESCRIBING - {n.attr for n in nodes if isinstance(n, ast.Attribute) and isinstance(n.ctx, ast.Load)}
     statements = [node for node in statements if not _sets(node, unread, ast.Attribute)]
     binds = [_bound_names(statement) for statement in statements]
-    if not any(name in names for names in binds):  # the name that it is registered as, or it is made some other way
+    if not any(name in names for names in binds):  # `name` is a registered name, or is defined dynamically
         classes = (node for node in statements if isinstance(node, ast.ClassDef))
         registered = [node.name for node in classes if any(repr(name) in ast.dump(d) for d in node.decorator_list)]
         name = registered[0] if registered else ""
@@ -111,20 +111,20 @@ def definition_hash(code: bytes, name: str) -> str:
     return hashlib.sha256(repr([_plain(statements[i]) for i in sorted(used)]).encode()).hexdigest()
 
 
-def _is_for_scripts(node: ast.stmt) -> bool:
+def _is_main_guard(node: ast.stmt) -> bool:
     return isinstance(node, ast.If) and ast.unparse(node.test).startswith("__name__ ==") and not node.orelse
 
 
 def _is_indirect(nodes: list[ast.AST]) -> bool:
-    """Whether the code may use a definition without naming it: by a text, or as its own decorator has stored it."""
+    """Whether the code may use a definition without naming it: via eval, globals or a decorator from the same file."""
     definitions = [node for node in nodes if isinstance(node, ast.ClassDef | ast.FunctionDef)]
     decorators = {name for node in definitions for decorator in node.decorator_list for name in _names(decorator)}
-    by_text = any(isinstance(node, ast.Name) and node.id in ("eval", "globals") for node in nodes)
-    return by_text or any(node.name in decorators for node in definitions)
+    is_dynamic = any(isinstance(node, ast.Name) and node.id in ("eval", "globals") for node in nodes)
+    return is_dynamic or any(node.name in decorators for node in definitions)
 
 
 def _sets(statement: ast.stmt, attributes: set[str], target_type: type[ast.expr]) -> bool:
-    """Whether it sets some of these attributes alone: each a Name in the body of a class, an Attribute below it."""
+    """Whether it assigns only to these attributes. Targets are Names in a class body and Attributes outside it."""
     targets = _targets(statement)
     return bool(targets) and all(
         isinstance(target, target_type) and ast.unparse(target).rpartition(".")[2] in attributes for target in targets
@@ -138,7 +138,7 @@ def _targets(statement: ast.stmt) -> list[ast.expr]:
 
 
 def _bound_names(statement: ast.stmt) -> set[str]:
-    """The names that an import, a definition or an assignment binds or changes; of other statements none."""
+    """The names that an import, a definition or an assignment binds or changes; empty for other statements."""
     if isinstance(statement, ast.ClassDef | ast.FunctionDef):
         return {statement.name}
     if isinstance(statement, ast.Import | ast.ImportFrom):
@@ -151,7 +151,7 @@ def _names(node: ast.AST) -> set[str]:
 
 
 def _plain(node: Any) -> Any:
-    """A syntax tree as lists and texts, the same in every version of Python; without docstrings."""
+    """A syntax tree as lists and strings, without docstrings and independent of the Python version."""
     if isinstance(node, list):
         return [
             _plain(part) for part in node if not (isinstance(part, ast.Expr) and isinstance(part.value, ast.Constant))

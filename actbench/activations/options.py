@@ -1,4 +1,4 @@
-"""Options as a recipe gives them, checked against the constructor's signature, and activations made with them."""
+"""Validates a recipe's activation options against the constructor's signature, and builds activations."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from actbench.activations.base import Activation
 
 MIXES_TOKENS = "mixes tokens, so that a decoder would see what follows: reduce over dim=-1"
-WIDTH = "width"  # a constructor argument of this name is no option: it receives F
+WIDTH = "width"  # a constructor argument of this name is not an option: it receives F
 WIDTHS = {  # arguments of these names receive F too, where they have no default
     "c1", "channels", "d_ff", "d_mlp", "d_model", "dim", "features", "hidden_dim", "hidden_size", "in_channels",
     "in_features", "intermediate_size", "n_channels", "normalized_shape", "num_channels", "num_features", "size",
@@ -48,7 +48,7 @@ def _create(name: str, options: Mapping[str, Any], width: int | None) -> Activat
 
     options = one_set(name, options)
     device = torch.get_default_device()
-    with torch.device("cpu"):  # its constructor may look at numbers, also where a model is made without any
+    with torch.device("cpu"):  # the constructor may read tensor values, even if the model is on the meta device
         if problems := option_problems(name, options, width):
             keys = [name if key == "name" else f"{name}.{key}" for key, _, _ in problems]
             raise BadInput([Problem(m, key=key, hint=h) for key, (_, m, h) in zip(keys, problems, strict=True)])
@@ -60,9 +60,9 @@ def _create(name: str, options: Mapping[str, Any], width: int | None) -> Activat
 
 
 def typed(cls: type[Activation], options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options in the types that the constructor names. Raises BadInput with a problem for each wrong key.
+    """Converts options to the constructor's annotated types. Raises BadInput with one problem per wrong key.
 
-    As strict as recipes are: "3" is no integer and `true` no number; but 3 is a float and a list a tuple.
+    As strict as recipes: "3" is not an integer and `true` is not a number, but 3 is a float and a list is a tuple.
     """
     model = options_model(cls)
     try:
@@ -80,7 +80,7 @@ def typed(cls: type[Activation], options: Mapping[str, Any]) -> dict[str, Any]:
 def options_model(cls: type[Activation]) -> type[BaseModel]:
     """The constructor's arguments, without `width`, as a model whose field defaults are the constructor's.
 
-    Raises BadInput for types that cannot be made out.
+    Raises BadInput for annotations that cannot be resolved.
     """
     try:
         return _options_model(cls)  # type: ignore[arg-type]  # mypy takes the instances' __hash__ for the class's
@@ -98,12 +98,12 @@ def _options_model(cls: type[Activation]) -> type[BaseModel]:
         default = ... if parameter.default is parameter.empty else parameter.default
         if parameter.name != WIDTH:
             fields[parameter.name] = (hints.get(parameter.name, Any), None if _is_width(cls, parameter) else default)
-    config = ConfigDict(extra="forbid", strict=True, arbitrary_types_allowed=True)  # such a one is left at its default
+    config = ConfigDict(extra="forbid", strict=True, arbitrary_types_allowed=True)  # arbitrary types keep the default
     return create_model(f"{cls.__name__}Options", __config__=config, **fields)
 
 
 def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
-    """The arguments of a class or function, if it tells them, without *args and **kwargs."""
+    """The arguments of a class or function, without *args and **kwargs; empty if it has no signature."""
     variable = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
     with contextlib.suppress(ValueError):
         return [p for p in inspect.signature(function).parameters.values() if p.kind not in variable]
@@ -111,7 +111,7 @@ def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
 
 
 def _is_width(cls: Any, parameter: inspect.Parameter) -> bool:
-    """Whether the argument receives F. A default stays: `width=2` in published code may be that of a bump."""
+    """Whether the argument receives F. Defaults are kept: `width=2` in published code may be a bump's width."""
     if parameter.name == WIDTH and not isinstance(parameter.default, float):
         return parameter.default in (None, parameter.empty) or not _is_plain(cls)
     return parameter.name in WIDTHS and parameter.default is parameter.empty
@@ -124,7 +124,7 @@ def _is_plain(cls: Any) -> TypeGuard[type[Plain]]:
 
 
 def _problem(key: str, items: list[Any], model: type[BaseModel]) -> Problem:
-    """Several messages about one key are those of a type with alternatives."""
+    """Merges pydantic's errors for one key; a union type gives one per alternative."""
     first = items[0]
     if first["type"] == "extra_forbidden":
         hint = nearest(key, list(model.model_fields)) or "this activation has no options"
@@ -140,9 +140,9 @@ def _problem(key: str, items: list[Any], model: type[BaseModel]) -> Problem:
 
 
 def construct(cls: Callable[..., Activation], options: Mapping[str, Any], width: int | None) -> Activation:
-    """The activation, told its width if its constructor asks for one. Raises ValueError where that is not known.
+    """Builds the activation, passing the width if it takes one. Raises ValueError if a required width is unknown.
 
-    Random numbers that it starts from are the same in each run, and no others change because of them.
+    Random initialisation is the same in every run and leaves the global RNG state unchanged.
     """
     arguments = dict(options)
     for parameter in parameters_of(cls):
@@ -159,7 +159,7 @@ def construct(cls: Callable[..., Activation], options: Mapping[str, Any], width:
 
 @contextlib.contextmanager
 def seeded() -> Iterator[None]:
-    """The global generators of random numbers start anew in the body; afterwards they go on as if nothing was drawn."""
+    """Seeds the global RNGs for the body, and restores their state afterwards."""
     import numpy as np
     import torch
 
@@ -183,8 +183,8 @@ def option_problems(name: str, options: Mapping[str, Any], width: int | None = N
         for expanded in cls.expand(options):
             checked = typed(cls, expanded)
             attempt = (cls, repr(sorted(checked.items())), width or suitable_width(cls, checked, 4))
-            if attempt not in _WORKING:  # a study asks the same for each of its runs
-                _try(cls, checked, attempt[-1])
+            if attempt not in _WORKING:  # a study repeats this check for every run
+                _smoke_test(cls, checked, attempt[-1])
                 _WORKING.add(attempt)
     except BadInput as error:
         return [(p.key or "name", ": ".join(filter(None, (p.where, p.message))), p.hint) for p in error.problems]
@@ -193,20 +193,20 @@ def option_problems(name: str, options: Mapping[str, Any], width: int | None = N
         key = next((word for word in re.findall(r"\w+", message) if word in options), "name")
         return [(key, message.removeprefix(f"{key}: "), "")]
     except (Exception, SystemExit) as error:  # a user's own code may raise anything
-        only = cls.fixed_width(checked)
-        hint = f"it works at a width of {only} alone: set model.d_ff={only}, or take `width` in __init__"
-        return [("name", f"{cls.__name__} does not work: {error_text(error)}", hint if only else "")]
+        fixed = cls.fixed_width(checked)
+        hint = f"it works at a width of {fixed} alone: set model.d_ff={fixed}, or take `width` in __init__"
+        return [("name", f"{cls.__name__} does not work: {error_text(error)}", hint if fixed else "")]
     return []
 
 
-def _try(cls: type[Activation], options: Mapping[str, Any], width: int) -> None:
+def _smoke_test(cls: type[Activation], options: Mapping[str, Any], width: int) -> None:
     """Builds the activation and runs it once, on two rows, forward and backward. Raises whatever is wrong with it."""
     import torch
 
     if not hasattr(cls, "compute"):
         raise ValueError(f"{cls.__name__} has no compute(self, x)")
     x = torch.linspace(-1, 1, 2 * width, requires_grad=True).view(2, width)
-    inputs = [1 * x for _ in range(2 if cls.gated else 1)]  # made by another function, as in a model
+    inputs = [1 * x for _ in range(2 if cls.gated else 1)]  # non-leaf tensors, as in a model
     activation = construct(cls, options, width).eval()
     shape = activation.compute(*map(torch.clone, inputs)).shape
     y = activation(*inputs)
@@ -232,14 +232,14 @@ def mixes_tokens(activation: Activation, width: int) -> bool:
 
 
 def suitable_width(cls: type[Activation], options: Mapping[str, Any], near: int) -> int:
-    """A width at which the activation works: if it can be, `near` or the next that groups divide."""
+    """A width at which the activation works: preferably `near`, rounded up to a multiple of its groups."""
     shared = groups(options)
     near = -(-near // shared) * shared
     return cls.working_width(options, near) if _is_plain(cls) else cls.fixed_width(options) or near
 
 
 def expand(name: str, options: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """What `Activation.expand` makes of the options. Raises BadInput."""
+    """Calls the activation's `expand` on the options. Raises BadInput."""
     try:
         return get(name).expand(options)
     except ValueError as error:
@@ -247,7 +247,7 @@ def expand(name: str, options: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 
 def one_set(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options, expanded. Raises BadInput when they are those of several slots."""
+    """The expanded options. Raises BadInput if they expand to one set per slot."""
     first, *others = expand(name, options)
     if others:
         raise BadInput(Problem(f"these options are for {1 + len(others)} slots, one set each", key=name))
@@ -255,7 +255,7 @@ def one_set(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def canonical(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options without those that say what the activation's defaults are. Raises BadInput as `get` does."""
+    """The options that differ from the activation's defaults. Raises BadInput as `get` does."""
     cls = get(name)
     try:
         checked = typed(cls, options)
@@ -276,7 +276,7 @@ def example(name: str, options: Mapping[str, Any], near: int) -> Activation:
 
 
 def groups(options: Mapping[str, Any]) -> int:
-    """A number that the width must be a multiple of, so that the channels fall into the groups that `sharing` names."""
+    """The number that must divide the width for the channels to split into the groups that `sharing` asks for."""
     inner = options.get("inner_options")
     shared = (options.get("sharing"), inner.get("sharing") if isinstance(inner, Mapping) else None)
     return math.lcm(*(number for number in shared if isinstance(number, int) and number > 0))

@@ -34,9 +34,9 @@ class PReLU(ElementwiseActivation):
 class SReLU(ElementwiseActivation):
     """The identity between two thresholds t_l < t_r, lines of the slopes a_l and a_r beyond them.
 
-    It starts as a leaky ReLU, t_l = 0, a_l = 0.2, t_r = 1, a_r = 1, as the paper's does, which is held there for some
-    epochs; the numbers are ours. Some inputs are above 1, so that a_r moves from the first step and t_r, whose gradient
-    is proportional to 1 - a_r, from the second. Should the thresholds cross, both bends hold between them.
+    It starts as a leaky ReLU, t_l = 0, a_l = 0.2, t_r = 1, a_r = 1, as in the paper, which freezes it for some epochs;
+    the values are ours. Some inputs exceed 1, so a_r learns from the first step and t_r, whose gradient is proportional
+    to 1 - a_r, from the second. If the thresholds cross, both terms apply between them.
     """
 
     formula = r"x + (a_r - 1) \max(0, x - t_r) + (1 - a_l) \max(0, t_l - x)"
@@ -58,9 +58,9 @@ class SReLU(ElementwiseActivation):
 class APL(ElementwiseActivation):
     """ReLU and a sum of hinges below b_s with slopes a_s, all learned.
 
-    The slopes start at 0, so that it starts as ReLU; the hinges evenly on [-1, 1], our choice, so that no two are
-    alike. A hinge's gradient is proportional to its slope: it moves from the second step. The paper puts an L2 penalty
-    of 0.001 on the coefficients; here that is the default of their weight decay.
+    The slopes start at 0, which gives ReLU; we space the hinges evenly on [-1, 1] to break symmetry. A hinge's gradient
+    is proportional to its slope, so it learns from the second step. The paper puts an L2 penalty of 0.001 on the
+    coefficients; here that is their default weight decay.
     """
 
     formula = r"\max(0, x) + \sum_{s=1}^{S} a_s \max(0, b_s - x)"
@@ -87,9 +87,9 @@ Networks, ICLR workshop, arXiv 1412.6830"
 class Splash(ElementwiseActivation):
     """Hinges at fixed places, symmetric about zero, with a learned change of slope at each; it starts as ReLU.
 
-    `hinges` are the places b_s >= 0, ascending from 0; 0, 1, 2 and 2.5 with their mirror images make the paper's S = 7
-    (their places are not checked against its text). They suit inputs of a variance of one; `hinges_from` places them by
-    data. Raises ValueError for hinges that do not ascend from 0.
+    `hinges` are the positions b_s >= 0, ascending from 0; 0, 1, 2 and 2.5, mirrored, give the paper's S = 7 (the
+    positions are not checked against its text). They suit unit-variance inputs; `hinges_from` derives them from data.
+    Raises ValueError for hinges that do not ascend from 0.
     """
 
     formula = r"\sum_{s} a^{+}_s \max(0, x - b_s) + \sum_{s} a^{-}_s \max(0, -x - b_s)"
@@ -118,7 +118,7 @@ Adversarial Robustness, Neural Networks 140, arXiv 2006.08947"
 
 
 def hinges_from(inputs: Tensor, count: int) -> list[float]:
-    """Places for `count` of Splash's hinges: 0, and so that between any two neighbours lie as many |inputs|.
+    """Positions for `count` Splash hinges: 0, then evenly spaced quantiles of |inputs|.
 
     `inputs` (R, F) are what an activation receives. Returns ascending floats, the first 0.0. Raises ValueError when
     an input is not finite or there are too few different ones.

@@ -62,8 +62,8 @@ class RowNorm(Activation):
             )
         if order <= SAFE_ORDER and self.eps >= SAFE_EPS:
             return x, self._scales(x, [self.eps] * order)
-        # n(x^i) does not change when x is divided by any number and eps by its 2i-th power. No power of u overflows,
-        # nor does the norm of a row with an element of 1 vanish.
+        # n(x^i) is invariant to dividing x by a constant and eps by its 2i-th power. Scaling the row's largest element
+        # to 1 keeps the powers of u from overflowing and the norm from underflowing.
         smallest = max(self.eps**0.5, self.eps ** (0.5 / order), torch.finfo(x.dtype).tiny)
         shrink = x.detach().abs().amax(-1, keepdim=True).clamp(min=smallest).reciprocal()
         u = x * shrink
@@ -86,13 +86,13 @@ class RowNorm(Activation):
         return [scale.mean() for scale in self._scales(inputs.double(), [self.eps] * order)]
 
     def curve(self, x: Tensor, inputs: Tensor) -> Tensor:
-        """The graph at `x` (N,) when the norm is the mean one of `inputs` (R, F), rows that the layer received."""
+        """The graph at `x` (N,), with the norm averaged over the layer's `inputs` (R, F)."""
         return (x * self.mean_scales(inputs, 1)[0]).to(x.dtype)
 
 
 @register("poly_norm")
 class PolyNorm(RowNorm):
-    """A polynomial whose every power is normalised by its own row, with r + 1 scalars a layer."""
+    """A polynomial with each power normalised over its row; r + 1 scalars per layer."""
 
     formula = r"a_0 + \sum_{i=1}^{r} a_i\, n(x^i), \quad n(u) = \frac{u}{\sqrt{\overline{u^2} + \epsilon}}"
     symbols = SYMBOLS
@@ -107,7 +107,7 @@ class PolyNorm(RowNorm):
         return self.polynomial(x, (self.bias, *self.weight.unbind()))
 
     def curve(self, x: Tensor, inputs: Tensor) -> Tensor:
-        """The graph at `x` (N,) when the norms are the mean ones of `inputs` (R, F), rows that the layer received."""
+        """The graph at `x` (N,), with the norms averaged over the layer's `inputs` (R, F)."""
         scales = self.mean_scales(inputs, len(self.weight))
         return horner([self.bias, *(a * s for a, s in zip(self.weight, scales, strict=True))], x.double()).to(x.dtype)
 
@@ -125,5 +125,5 @@ class PolyReLUNorm(PolyNorm):
         return super().compute(x.relu())
 
     def curve(self, x: Tensor, inputs: Tensor) -> Tensor:
-        """As poly_norm's, of the positive parts."""
+        """PolyNorm's graph for relu(x)."""
         return super().curve(x.relu(), inputs.relu())

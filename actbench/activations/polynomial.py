@@ -109,7 +109,7 @@ class PolyCom(_Polynomial):
         return total
 
     def curve(self, x: Tensor, inputs: Tensor) -> Tensor:
-        """The graph at `x` (N,), the mean over the channels; norms are the mean ones of `inputs` (R, F)."""
+        """The graph at `x` (N,), averaged over channels, with the norms averaged over `inputs` (R, F)."""
         if not self.whole_row:
             return super().curve(x, inputs)
         total, *weights = (a.mean() for a in self.coefficients())

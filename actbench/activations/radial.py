@@ -17,7 +17,7 @@ from actbench.activations.registry import register
 Finite = Annotated[float, Field(ge=-1e6, le=1e6)]
 GROUP = 15  # Gaussians that share two exponentials; more, and their powers would leave fp32's range
 REACH = {torch.float32: 14.5, torch.float64: 38.7}  # spacings from a centre to where exp(-v^2 / 2) is exactly 0
-MARGIN = 1.5  # spacings at each end of the grid where the start is not fitted, as nothing lies beyond to help
+MARGIN = 1.5  # spacings at each end of the grid that the initial fit skips, as no Gaussians lie beyond them
 POINTS = 2001
 
 
@@ -25,10 +25,10 @@ POINTS = 2001
 class RBF(ElementwiseActivation):
     """Gaussians at `count` evenly spaced centres from one end of `range` to the other, as wide as their spacing h.
 
-    Only the weights are learned; number, places and width of the Gaussians are this package's choice. The weights start
-    as the least-squares fit to `init`, a fixed activation of one input, on all of `range` but 1.5 spacings at each end.
-    Beyond the centres the function falls to 0, whatever `init` does.
-    Raises ValueError for a range without an inside, or an `init` that does not suit.
+    Only the weights are learned; the Gaussians' number, centres and width are this package's choice. The weights start
+    as the least-squares fit to `init`, a fixed activation of one input, on `range` less 1.5 spacings at each end.
+    Beyond the centres the function decays to 0, regardless of `init`. Raises ValueError for an empty range or an
+    unsuitable `init`.
     """
 
     formula = r"\sum_{k=1}^{K} w_k \exp\left(-\frac{(x - c_k)^2}{2 h^2}\right)"
@@ -78,7 +78,7 @@ class RBF(ElementwiseActivation):
             raise ValueError(f"init: '{init}' has coefficients of its own; it must be a fixed function")
         steps = torch.linspace(MARGIN, count - 1 - MARGIN, POINTS, dtype=torch.float64, device="cpu")
         centres = torch.arange(count, dtype=torch.float64, device="cpu")
-        bells = torch.exp(-0.5 * (steps[:, None] - centres) ** 2)
+        basis = torch.exp(-0.5 * (steps[:, None] - centres) ** 2)
         values = target.compute(self.low + self.spacing * steps)
-        weights: list[float] = torch.linalg.lstsq(bells, values[:, None]).solution.flatten().tolist()
+        weights: list[float] = torch.linalg.lstsq(basis, values[:, None]).solution.flatten().tolist()
         return weights

@@ -21,7 +21,7 @@ Finite = Annotated[float, Field(allow_inf_nan=False)]
 
 DEFAULT_INIT = "gelu"
 NOISE = 0.1  # version D's coefficients are multiplied by a number from [1 - NOISE, 1 + NOISE]
-SAFE_DEGREE = 7  # to which powers of fp16's numbers are far from fp32's largest
+SAFE_DEGREE = 7  # up to this degree, powers of any fp16 value stay far below fp32's maximum
 FORMULA = r"\frac{\sum_{i=0}^{m} a_i x^i}{%s}"
 DENOMINATORS: dict[Version, str] = {
     "A": r"1 + \sum_{j=1}^{n} |b_j x^j|",
@@ -34,16 +34,15 @@ DENOMINATORS: dict[Version, str] = {
 
 @register("raf")
 class RAF(ElementwiseActivation):
-    """RAFT's rational function, ten scalars a layer at degrees (5, 4).
-    Its denominator by `version`, with S = b_1 x + ... + b_n x^n. A: 1 + |b_1 x| + ... + |b_n x^n|. B: 1 + |S|. C: 0.1 +
-    |b_0 + S|. D: B, and in training each coefficient is multiplied by a random number from [0.9, 1.1], one for all of
-    the input (the CUDA kernel of k4ntz/activation-functions draws one for each element). N: 1 + S, which may become
-    zero.
+    """RAFT's rational function, ten scalars per layer at degrees (5, 4). Its denominator by `version`, with S = b_1 x +
+    ... + b_n x^n. A: 1 + |b_1 x| + ... + |b_n x^n|. B: 1 + |S|. C: 0.1 + |b_0 + S|. D: B, and in training each
+    coefficient is multiplied by a random number from [0.9, 1.1], one for the whole input (the CUDA kernel of
+    k4ntz/activation-functions draws one per element). N: 1 + S, which may become zero.
 
     It starts like the activation `init`: as published for version A and degrees (5, 4) on [-3, 3], else by a fit on
     `range`. Or it starts at `numerator` (a_0..a_m) and `denominator` (b_1..b_n, C: b_0..b_n). Or, in recipes, `init` is
-    a coefficient file, FILE.json or FILE.json:MODEL. Outside of `range` the formula goes on, or, with `outside`
-    "linear", the tangents at its ends do.
+    a coefficient file, FILE.json or FILE.json:MODEL. Beyond `range` it follows the formula or, with `outside` "linear",
+    the tangents at the ends.
 
     In fp32 it is finite for |x| <= 65504, in degrees (5, 4) up to 1e7. Above degree 7 it is constant far out, where
     powers would overflow. Raises ValueError for options that do not fit together.
@@ -139,7 +138,7 @@ class RAF(ElementwiseActivation):
 
     @classmethod
     def expand(cls, options: Mapping[str, Any]) -> list[dict[str, Any]]:
-        """With coefficients in the place of an `init` that does not ship with actbench: a file's, or those of a fit."""
+        """Replaces an `init` that is not built in with explicit coefficients, read from a file or fitted."""
         init = options.get("init")
         others = {key: value for key, value in options.items() if key != "init"}
         if names_file(init):
@@ -153,7 +152,7 @@ class RAF(ElementwiseActivation):
                 return [dict(options)]
             with torch.device("cpu"):
                 module = cls(**{**typed(cls, options), "sharing": "layer"})
-        except BadInput:  # whoever checks the options is told
+        except BadInput:  # reported when the options are validated
             return [dict(options)]
         return [{**others, "numerator": module.numerator.tolist(), "denominator": module.denominator.tolist()}]
 
@@ -163,7 +162,7 @@ def start(
 ) -> tuple[Sequence[float], Sequence[float]]:
     """a_0..a_m and b_1..b_n (version C: b_0..b_n) of a rational function like the activation `init`, or "swish".
 
-    Published for version A, degrees (5, 4) and [-3, 3]; else the fit with the smallest largest error in the interval.
+    Uses the published values for version A, degrees (5, 4) and [-3, 3], and otherwise the minimax fit on the interval.
     Raises ValueError when there is no such function, or it cannot be fitted.
     """
     init = ALIASES.get(init, init)
@@ -177,7 +176,7 @@ def start(
 def _start(
     init: str, cls: type[Activation], version: Version, degrees: tuple[int, int], interval: tuple[float, float]
 ) -> tuple[Sequence[float], Sequence[float]]:
-    """`cls` tells two states of a user's file apart."""
+    """`cls` is only a cache key, which distinguishes versions of a user's file."""
     if (version, degrees, interval) == ("A", (5, 4), (-3.0, 3.0)) and f"{PUBLISHED}:{init}" in matching(
         f"{PUBLISHED}:*"
     ):

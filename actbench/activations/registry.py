@@ -33,7 +33,7 @@ def register(name: str) -> Callable[[C], C]:
         if other is not None and inspect.getsourcefile(other) != inspect.getsourcefile(cls):
             raise ValueError(f"an activation named '{name}' is already registered by {other.__module__}")
         cls.name = name
-        if not cls.__module__.startswith(loading.USER_MODULE):  # known by its file: a process may see two versions
+        if not cls.__module__.startswith(loading.USER_MODULE):  # looked up by file: a process may load two versions
             _registered[name] = cls
         return cls
 
@@ -64,10 +64,10 @@ def get(name: str) -> type[Activation]:
 
 
 def code_hash(name: str, whole_file: bool = False) -> str | None:
-    """A hash of what a user's or a plug-in's activation does; None for a built-in one, or one of no file.
+    """A hash of a user's or a plug-in's activation code; None if it is built in or has no source file.
 
     It stays the same when comments, docstrings or other parts of the file change. With `whole_file` it is the sha256 of
-    the file, by which earlier versions knew a run. Raises BadInput as `get` does.
+    the file, which earlier versions used in a run's identity. Raises BadInput as `get` does.
     """
     if is_built_in(name):
         return None
@@ -93,7 +93,7 @@ def distribution(name: str) -> str | None:
 
 
 def clashes() -> dict[str, str]:
-    """Names that a plug-in offers although a built-in activation has them, which wins: {name: distribution}."""
+    """Plug-in activations that a built-in one of the same name shadows: {name: distribution}."""
     _load_built_in()
     return {name: _distributions(name) for name in plugins() if _has_built_in(name)}
 
@@ -105,7 +105,7 @@ def plugins() -> dict[str, list[EntryPoint]]:
     for installed in distributions():
         try:
             points = installed.entry_points.select(group=PACKAGE)
-        except Exception:  # metadata that cannot be read is nothing to us
+        except Exception:  # skip distributions with unreadable metadata
             continue
         for point in points:
             others = offers.setdefault(point.name, [])

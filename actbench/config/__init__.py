@@ -1,4 +1,4 @@
-"""Recipes: the schema, and the way from YAML files and `--set` to one frozen, checked `Recipe`."""
+"""Recipes: the schema, and the resolution of YAML files and `--set` into one frozen, validated `Recipe`."""
 
 from actbench.config.finetuning import FinetuneSettings, SquadSettings
 from actbench.config.resolve import dump, load, load_recipe

@@ -1,4 +1,4 @@
-"""Which smooth functions networks of which activations are fitted to."""
+"""Settings of the approximation experiment, which fits networks with each activation to smooth functions."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pydantic import Field, field_validator
 
 from actbench.config.section import Positive, Section, Seed, Several
 
-MOST_PARAMETERS = 2000  # of a network: time grows with the cube
+MOST_PARAMETERS = 2000  # per network: fitting time is cubic in it
 
 
 class ApproximationSection(Section):
@@ -26,7 +26,7 @@ class ApproximationSection(Section):
 
     @property
     def combinations(self) -> list[tuple[str, str, int]]:
-        """(target, activation, size), each once; a fit has all seeds."""
+        """The distinct (target, activation, size) triples; one fit covers all seeds."""
         return [
             (target, activation, size)
             for target in dict.fromkeys(self.targets)

@@ -16,16 +16,16 @@ class BuiltinCorpus(Section):
 
 
 class FilesCorpus(Section):
-    """Text files (one document each), JSON lines or lists (one an object), tables (one a row), also packed."""
+    """Text files, JSON lines or lists, or tables, also compressed: a document per file, object or row."""
 
     source: Literal["files"]
-    """text files (one document each), JSON lines or lists (one an object), tables (one a row)"""
+    """text files, JSON lines or lists, or tables: one document per file, object or row"""
     files: Annotated[list[str], Field(min_length=1), BeforeValidator(lambda x: [x] if isinstance(x, str) else x)]
     """files, folders and globs, relative to the working folder"""
     text_field: str = "text"
     """the key or column that holds a document's text"""
     max_tokens: Positive | None = None
-    """training tokens, after whose last document reading stops"""
+    """training tokens to read, rounded up to a whole document"""
 
 
 class HubCorpus(Section):
@@ -48,7 +48,7 @@ class HubCorpus(Section):
     max_documents: Positive | None = None
     """rows to read"""
     max_tokens: Positive | None = None
-    """training tokens, after whose last document reading stops"""
+    """training tokens to read, rounded up to a whole document"""
 
 
 PlainCorpus = Annotated[BuiltinCorpus | FilesCorpus | HubCorpus, Field(discriminator="source")]
@@ -72,7 +72,7 @@ class HubPart(_Weighted, HubCorpus):
 
 
 class MixtureCorpus(Section):
-    """Several corpora, each with the share of the training tokens that its weight has of all weights."""
+    """Several corpora, which contribute training tokens in proportion to their weights."""
 
     source: Literal["mixture"]
     parts: Annotated[

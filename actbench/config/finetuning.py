@@ -1,4 +1,4 @@
-"""How a pre-trained BERT is fine-tuned: the settings, the modes (which parameters move), and grids of settings."""
+"""Fine-tuning of a pre-trained BERT: the settings, the modes (which parameters train), and grids of settings."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ G = TypeVar("G", bound="FinetuneGrid")
 V = TypeVar("V")
 
 FULL = "full"
-# What each mode moves besides the head: biases, the activations' coefficients, and all other weights.
+# What each mode trains besides the head: biases, the activations' coefficients, and all other weights.
 MOVES: Mapping[str, frozenset[str]] = {
     FULL: frozenset({"bias", "activation", "weight"}),
     "fixed-activation": frozenset({"bias", "weight"}),
@@ -28,7 +28,7 @@ MOVES: Mapping[str, frozenset[str]] = {
     "bitfit+activation": frozenset({"bias", "activation"}),
     "head": frozenset(),
 }
-# Modes that name coefficients, and the same mode for a model that has none.
+# Modes that involve coefficients, and their equivalents for a model that has none.
 WITHOUT_COEFFICIENTS: Mapping[str, str] = {
     "fixed-activation": FULL,
     "activation": "head",
@@ -36,16 +36,16 @@ WITHOUT_COEFFICIENTS: Mapping[str, str] = {
 }
 RANDOM_BIAS, EXAMPLE = re.compile(r"random-bias:([1-9][0-9]{0,17})"), "random-bias:117"  # as in RAFT's code
 OF_COEFFICIENTS = ("activation_lr", "activation_weight_decay")  # settings that matter where coefficients learn
-UNCLIPPED = {"clip_norm": None}  # how a run was trained whose record lacks this setting
+UNCLIPPED = {"clip_norm": None}  # the value for runs whose record lacks this setting
 
 
 def moves(mode: str) -> frozenset[str]:
-    """What a mode moves besides the head, of "bias", "activation" and "weight"; of random biases some."""
+    """Which of "bias", "activation" and "weight" a mode trains besides the head; random-bias trains some biases."""
     return MOVES[mode] if mode in MOVES else frozenset({"bias"})
 
 
 def random_biases(mode: str) -> int | None:
-    """How many single biases a mode draws; None for one that draws none."""
+    """The number of bias elements that a random-bias mode samples; None for other modes."""
     match = RANDOM_BIAS.fullmatch(mode)
     return None if match is None else int(match[1])
 
@@ -59,17 +59,16 @@ def _known_mode(mode: str) -> str:
 
 
 class FinetuneSettings(Section):
-    """How a pre-trained BERT is fine-tuned on one task. Epochs, batch, rates and patience are RAFT's in low data."""
+    """Settings to fine-tune a BERT on one task. Epochs, batch, rates and patience follow RAFT's low-data setup."""
 
     train_size: Positive | None = None
     """training examples; null: all"""
     tune: Annotated[str, AfterValidator(_known_mode)] = FULL
     """[which parameters are trained](#which-parameters)"""
     protocol: Literal["raft", "official"] = "raft"
-    """what chooses the epoch. `raft`: a part of the training set. `official`: the development set that is reported
-    on"""
+    """the data that selects the epoch. `raft`: part of the training set. `official`: the reported development set"""
     keep_weights: bool = False
-    """keeps the fine-tuned model; no part of the run's identity"""
+    """keeps the fine-tuned model; not in the run's identity"""
     epochs: Positive = 20
     """at most; on all of SQuAD the default is 10"""
     batch_size: Positive = 32
@@ -92,15 +91,15 @@ class FinetuneSettings(Section):
     clip_norm: PositiveFloat | None = 1.0
     """limit of the gradient's norm, as in BERT's code, RAFT's and Hugging Face's Trainer; null: none"""
     patience: Positive | None = 10
-    """stops after so many epochs without a better score on the selection set; null: never"""
+    """stops after this many epochs with no better score on the selection set; null: never"""
     precision: Literal["auto", "fp32", "bf16"] = "auto"
     """`auto`: bf16 where it is faster"""
     compile: Literal["auto", "always", "never"] = "auto"
     """`auto`: on a CPU, for long runs of wide models"""
     logger: Literal["tensorboard", "wandb", "mlflow"] | None = None
-    """a journal in each run's folder. Trackio is missing because it takes one run per process"""
+    """logs into each run's folder. Trackio is unsupported: it allows one run per process"""
     checkpoint_activations: bool = False
-    """computes each block again in the backward pass: less memory, more time, the same bits"""
+    """recomputes each block in the backward pass: less memory, more time, identical results"""
 
 
 class SquadSettings(FinetuneSettings):
@@ -117,7 +116,7 @@ class SquadSettings(FinetuneSettings):
     doc_stride: Positive = 128
     """tokens from one window to the next; at most half of the text that a window holds"""
     n_best_size: Positive = 20
-    """the best starts, and ends, of each window that may make an answer"""
+    """top start and end positions per window considered for an answer"""
     max_answer_length: Positive = 30
     """tokens of an answer"""
 
@@ -139,7 +138,7 @@ Values = Annotated[Several[V], AfterValidator(_not_empty)] | None  # None: no ax
 
 
 class FinetuneGrid(Section):
-    """The values to try, by setting. Every combination is tried, and the selection set alone chooses."""
+    """Values to try per setting. Every combination runs; the selection set alone picks the best."""
 
     epochs: Values[Positive] = None
     batch_size: Values[Positive] = None
@@ -160,7 +159,7 @@ class FinetuneGrid(Section):
     def points(self, settings: S, *, coefficients_learn: bool) -> list[S]:
         """The settings with every combination of the grid's values, each once.
 
-        Where no coefficients learn, their settings make no difference and do not vary.
+        Settings of the coefficients are not varied if no coefficients are trained.
         """
         axes = [name for name in self.axes if coefficients_learn or name not in OF_COEFFICIENTS]
         combinations = itertools.product(*(getattr(self, name) for name in axes))
@@ -179,7 +178,7 @@ class SquadGrid(FinetuneGrid):
 
 
 def read_grid(axes: Iterable[str], section: type[G]) -> G:
-    """The grid of "key=value,value" texts. Raises BadInput that names each as it was typed after --grid."""
+    """Parses "key=value,value" strings into a grid. Raises BadInput that quotes the offending --grid argument."""
     source = Source({})
     for axis in axes:
         key, equals, values = axis.partition("=")

@@ -32,7 +32,7 @@ def layers_text(numbers: Iterable[int]) -> str:
 
 
 def _shortest(value: object) -> str | None:
-    """One spelling of layers that may be written as "8-11", "0,4-6", 3 or [0, 4]."""
+    """Normalises a layer selection, which may be written as "8-11", "0,4-6", 3 or [0, 4]."""
     if value is None:
         return None
     return layers_text(numbers_in(",".join(map(str, value)) if isinstance(value, list) else str(value), "layer"))
@@ -92,10 +92,10 @@ class MoeSection(Section):
     d_expert: Positive
     """width of an expert with GELU, in place of `d_ff`; matched for other activations"""
     load_balance: NonNegativeFloat = 0.01
-    """weight of the loss that evens out the load, E Σ f p"""
+    """weight of the load-balancing loss, E Σ f p"""
     load_balance_over: Literal["step", "micro_batch"] = "step"
-    """the tokens over which f and p are taken. `step`: all of a step; with `batch.accumulate` this costs another
-    forward pass. `micro_batch`: those in work at once, as in megablocks"""
+    """the tokens over which f and p are taken. `step`: the whole step; with `batch.accumulate` this costs another
+    forward pass. `micro_batch`: one micro-batch, as in megablocks"""
     router_z: NonNegativeFloat = 0.001
     """weight of the mean squared logsumexp of the router's logits, divided by `top_k`"""
     normalize_top_k: bool = False
@@ -124,7 +124,7 @@ class ModelSection(Section):
     dropout: Annotated[float, Field(ge=0, lt=1)] = 0.1
     """probability, everywhere"""
     activation: ActivationSpec = ActivationSpec(name="gelu")
-    """of every feed-forward block; the options of each stand in [Activations](activations.md)"""
+    """of every feed-forward block; [Activations](activations.md) lists the options"""
     activation_overrides: Several[ActivationOverride] = ()
     """[where it differs](#which-activation-goes-where)"""
     ffn_width: Literal["matched", "matched_flops", "fixed"] = "matched"
@@ -180,7 +180,7 @@ class GptSection(ModelSection):
     layout: Literal["gpt2", "llama"] = "llama"
     """`llama`: rotary positions, RMSNorm, no biases; `gpt2`: learned positions, LayerNorm, biases"""
     n_kv_heads: Positive | None = None
-    """`llama` only. Heads of keys and values, each of which serves several heads of queries; null: `n_heads`"""
+    """`llama` only. Key/value heads for grouped-query attention; null: `n_heads`"""
     qk_norm: bool = False
     """`llama` only. RMSNorm of all queries and of all keys before they are split into heads, as in OLMoE"""
     moe: MoeSection | None = None
@@ -192,8 +192,8 @@ class GptSection(ModelSection):
     tie_embeddings: bool = True
     """embeddings and logits share a matrix"""
     init_outputs: Literal["scaled", "same"] = "scaled"
-    """attention's and the block's last matrices start smaller by sqrt(2 `n_layers`), as in GPT-2; `same`: as all
-    others, as in OLMoE"""
+    """divides the initial residual output projections by sqrt(2 `n_layers`), as in GPT-2; `same`: no scaling, as in
+    OLMoE"""
 
     @property
     def rotary(self) -> bool:
@@ -214,8 +214,8 @@ class GptSection(ModelSection):
     def _layout_allows_it(self) -> GptSection:
         if self.n_heads % (self.n_kv_heads or 1):
             raise ValueError(f"n_heads ({self.n_heads}) must be a multiple of n_kv_heads ({self.n_kv_heads})")
-        of_llama = ("n_kv_heads", "qk_norm", "moe", "rope_theta")
-        changed = [key for key in of_llama if getattr(self, key) != type(self).model_fields[key].default]
+        llama_only = ("n_kv_heads", "qk_norm", "moe", "rope_theta")
+        changed = [key for key in llama_only if getattr(self, key) != type(self).model_fields[key].default]
         if self.layout == "gpt2" and changed:
             raise ValueError(f"{' and '.join(changed)}: only with layout llama")
         return self

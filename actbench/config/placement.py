@@ -1,4 +1,4 @@
-"""Which slot of a model holds which activation, how its coefficients learn there, and which user's file it is from."""
+"""Resolves each slot's activation, the optimiser settings of its coefficients, and the user's file it comes from."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from actbench.config.schema import ActivationOptimizer, OptimizerSection, Recipe
 
 LAYER = "layers."
-EXPERT = ".expert."  # a layer's slot, where each of its experts has coefficients of its own
+EXPERT = ".expert."  # in slot names, where each expert of a layer has its own coefficients
 POOLER = "pooler"
 POOLER_DEFAULT = ActivationSpec(name="tanh")  # BERT's
 
@@ -46,7 +46,7 @@ def placement(model: BertSection | GptSection) -> dict[str, ActivationSpec]:
 
 
 def learning(section: OptimizerSection, slots: Sequence[str]) -> dict[str, ActivationOptimizer]:
-    """How the coefficients of every slot learn. Raises BadInput when an override names no slot."""
+    """The optimiser settings of every slot's coefficients. Raises BadInput when an override names no slot."""
     by_slot = dict.fromkeys(slots, section.activation)
     for override in section.activation_overrides:
         by_slot.update({slot: override.over(by_slot[slot]) for slot in selected_slots(override, slots)})
@@ -77,7 +77,7 @@ def expert_slot(slot: str, expert: int) -> str:
 
 
 def recipe_slot(slot: str) -> str:
-    """The slot as a recipe names it: an expert's is its layer's."""
+    """The slot as a recipe names it: an expert's slot maps to its layer."""
     return slot.partition(EXPERT)[0]
 
 
@@ -100,13 +100,13 @@ def named_in(label: str) -> str:
 
 
 def in_short(model: BertSection | GptSection) -> str:
-    """The layers' activations in a word, for a run's name: "gelu", "gelu+raf", or "mixed" from four on."""
+    """The layers' activations for a run's name: "gelu", "gelu+raf", or "mixed" for four or more."""
     names = dict.fromkeys(short_name(spec.name) for slot, spec in placement(model).items() if slot != POOLER)
     return "+".join(names).lower().replace("/", "-") if len(names) <= 3 else "mixed"  # a run is one folder
 
 
 def copies(recipe: Recipe) -> dict[str, Path]:
-    """The users' files that the recipe names, by the name of the run's copy of each."""
+    """The user files that the recipe refers to, keyed by the name of their copy in the run's folder."""
     names = [recipe.model.activation.name, *(override.name for override in recipe.model.activation_overrides)]
     files = {name: source_file(name) for name in names}
     return {_copy_name(name): file for name, file in files.items() if file is not None}
@@ -119,7 +119,7 @@ def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
 
 
 def recorded_code(recipe: Recipe, code: Mapping[str, str], folder: Path) -> dict[str, str]:
-    """The code hashes that a run recorded; where its folder has a copy of the code, they are taken anew from that.
+    """A run's recorded code hashes, recomputed from the copy of the code in its folder if there is one.
 
     Earlier versions recorded the hash of the whole file. The code is not executed.
     """
@@ -132,7 +132,7 @@ def recorded_code(recipe: Recipe, code: Mapping[str, str], folder: Path) -> dict
 
 
 def as_recorded(recipe: Recipe) -> Recipe:
-    """The recipe as the run records it, so that runs of one identity read alike.
+    """Normalises a recipe for recording, so that runs with the same identity record it the same way.
 
     "path/to/mine.py:MyAct" becomes "activation-1f2e3d4c.py:MyAct"; options at their defaults are left out.
     """
@@ -146,7 +146,7 @@ def as_recorded(recipe: Recipe) -> Recipe:
 
 
 def finding_copies(recipe: Recipe, copy: Callable[[str], Path]) -> Recipe:
-    """The recipe that a run recorded, in which `copy` gives the paths of the run's copies of users' files."""
+    """Points a recorded recipe at the run's copies of user files; `copy` maps a file name to its path."""
     return _with_specs(recipe, lambda spec: spec.model_copy(update={"name": find_copy(spec.name, copy)}))
 
 

@@ -14,9 +14,9 @@ from actbench.config.placement import POOLER, selected_slots, slot_names
 from actbench.config.yaml_source import Source
 from actbench.errors import MAX_PROBLEMS, BadInput, Problem, closest
 
-TAGS = ("family", "source", "finetune", "eval", "analyze")  # the keys that say which of a union's sections it is
+TAGS = ("family", "source", "finetune", "eval", "analyze")  # the discriminator keys of unions
 
-# Keys of former versions, and what says the same now.
+# Keys of earlier versions, and their replacements.
 FORMER = {"model.pooler_activation": "say it as model.activation_overrides: [{slot: pooler, name: ...}]"}
 
 Key = tuple[str, ...]
@@ -24,9 +24,9 @@ Flaw = tuple[str, str, str]  # key, message, hint
 
 
 def explain(error: ValidationError, source: Source, section: type[BaseModel]) -> list[Problem]:
-    """One problem for each of pydantic's errors, in the order in which the keys stand in the schema."""
+    """One problem per pydantic error, in the schema's key order."""
     known = list(_known_keys(section, source.data))
-    # The nearest key takes a while to find, so problems that no message shows have no hint.
+    # Finding the nearest key is slow, so problems beyond the display limit get no hint.
     return [
         _problem(item, source, known if number < MAX_PROBLEMS else [])
         for number, item in enumerate(error.errors(include_url=False))
@@ -85,7 +85,7 @@ def _data_path(loc: tuple[int | str, ...], data: Any, *, ends_in_key: bool) -> K
 
 
 def _nearest_key(path: Key, known: list[Key]) -> str:
-    """A hint for an unknown key: the nearest beside it, or else anywhere, or else all beside it."""
+    """A hint for an unknown key: the closest sibling, else the closest key anywhere, else all siblings."""
     siblings = [key[-1] for key in known if key[:-1] == path[:-1]]
     if close := closest(path[-1], siblings):
         return f"did you mean '{'.'.join([*path[:-1], close])}'?"
@@ -103,7 +103,7 @@ def key_named(name: str, section: type[BaseModel]) -> str:
 
 
 def _known_keys(section: type[BaseModel], data: Any, path: Key = ()) -> Iterator[Key]:
-    """Every key that may stand in a file with this data, which decide between the sections of a union."""
+    """Every valid key for a file with this data; the data selects the member of each union."""
     for name, field in section.model_fields.items():
         yield (*path, name)
         value = data.get(name) if isinstance(data, dict) else None
@@ -132,9 +132,9 @@ def _sections(annotation: Any) -> Iterator[type[BaseModel]]:
 
 
 def activation_problems(source: Source) -> Iterator[Problem]:
-    """Activations that do not exist, do not take their options, or go where no slot is.
+    """Reports unknown activations, invalid options, and overrides of slots that do not exist.
 
-    Looks at the raw data, so that these problems are listed beside those of the schema.
+    Works on the raw data, so that these problems are reported together with schema errors.
     """
     model, optimizer = (
         section if isinstance(section := source.data.get(name), dict) else {} for name in ("model", "optimizer")
@@ -149,8 +149,8 @@ def activation_problems(source: Source) -> Iterator[Problem]:
         for i, override in enumerate(overrides if isinstance(overrides, list) else []):
             if isinstance(override, dict):
                 flaws[f"{name}.activation_overrides.{i}"] = _override_flaws(override, slots, name == "model")
-    for prefix, of_section in flaws.items():
-        for key, message, hint in of_section:
+    for prefix, section_flaws in flaws.items():
+        for key, message, hint in section_flaws:
             yield Problem(message, source.place(f"{prefix}.{key}"), f"{prefix}.{key}", hint)
 
 
@@ -161,20 +161,20 @@ def _override_flaws(override: dict[str, Any], slots: list[str], has_activation: 
         selector = Selector.model_validate({key: override[key] for key in Selector.model_fields if key in override})
         selected = selected_slots(selector, slots) if slots else []
     except ValidationError:
-        pass  # the schema's problem
+        pass  # schema validation reports it
     except BadInput as error:
         flaws = [(problem.key, problem.message, problem.hint) for problem in error.problems]
     if not has_activation:
         return flaws
-    name, of_activation = override.get("name"), _activation_flaws(override, ActivationOverride)
-    if not of_activation and POOLER in selected and isinstance(name, str) and get(name).gated:
-        of_activation = [("name", f"'{name}' is gated, the pooler has no gate", "")]
-    return flaws + of_activation
+    name, activation_flaws = override.get("name"), _activation_flaws(override, ActivationOverride)
+    if not activation_flaws and POOLER in selected and isinstance(name, str) and get(name).gated:
+        activation_flaws = [("name", f"'{name}' is gated, the pooler has no gate", "")]
+    return flaws + activation_flaws
 
 
 def _activation_flaws(spec: Any, section: type[BaseModel]) -> list[Flaw]:
     """The problems of an activation's name and options, which are all keys but the section's fields."""
     if not (isinstance(spec, dict) and isinstance(spec.get("name"), str)):
-        return []  # the schema's problem
+        return []  # schema validation reports it
     options = {key: value for key, value in spec.items() if key not in section.model_fields}
     return option_problems(spec["name"], options)

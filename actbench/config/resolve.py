@@ -40,9 +40,9 @@ def load_recipe(path: Path, overrides: Sequence[str] = ()) -> Recipe:
 
 
 def recipe_from(source: Source) -> Recipe:
-    """Validates a merged source as a recipe, its activations included, and puts in what their options refer to."""
+    """Validates a merged source as a recipe, including its activations, and inlines their coefficient files."""
     problems = list(activation_problems(source))
-    # A number is no activation's name: as a text it would pass unchecked.
+    # Numbers are not coerced to strings here: the resulting activation name would skip validation.
     numbers = {key: text for key, text in source.numbers.items() if not key.startswith("model.activation")}
     try:
         recipe = validate(Source(source.data, source.places, numbers), Recipe)
@@ -54,7 +54,7 @@ def recipe_from(source: Source) -> Recipe:
 
 
 def _with_file_contents(model: BertSection | GptSection, source: Source) -> BertSection | GptSection:
-    """The model with the numbers of the coefficient files that its activations' options name. Raises BadInput.
+    """Inlines the coefficient files that the model's activation options refer to. Raises BadInput.
 
     A file with a set of options for each slot becomes overrides.
     """
@@ -89,7 +89,7 @@ def _option_sets(spec: ActivationSpec, slots: list[str], source: Source, key: st
 
 
 def read_recorded(data: dict[str, Any], where: str) -> Recipe:
-    """The recipe of a run's record, whatever its name is. Raises BadInput for one that this version cannot read."""
+    """Reads a run's recorded recipe without validating its name. Raises BadInput if this version cannot read it."""
     recipe = _recorded(TypeAdapter(Recipe), {**data, "name": "recorded"}, where)
     return recipe.model_copy(update={"name": data["name"]})
 
@@ -131,9 +131,9 @@ def read_chain(path: Path, seen: tuple[Path, ...] = ()) -> Source:
 
 
 def apply_overrides(source: Source, overrides: Sequence[str], option: str = "--set") -> Source:
-    """Merges "a.b=c" overrides, in order, over `source`; their place is what the user typed, with the `option`."""
+    """Merges "a.b=c" overrides, in order, over `source`. Errors quote each as it was typed, after `option`."""
     problems = []
-    changes = Source({})  # merged first: an option may stand before the name it belongs to
+    changes = Source({})  # merged first, since an option may precede the name it belongs to
     for override in overrides:
         key, equals, text = override.partition("=")
         key, place = key.strip(), f"{option} {override}"
@@ -193,7 +193,7 @@ def _merge(base: Any, over: Any, path: str, places: dict[str, str]) -> Any:
 
 
 def validate(source: Source, model: type[S]) -> S:
-    """The source as a `model`; a number where a text belongs is that text. Raises BadInput listing every problem."""
+    """Validates the source as `model`, accepting numbers for strings. Raises BadInput listing every problem."""
     try:
         return model.model_validate(source.data)
     except ValidationError as error:
@@ -205,7 +205,7 @@ def validate(source: Source, model: type[S]) -> S:
 
 
 def _with_texts(data: Any, texts: dict[str, str], prefix: str = "") -> Any:
-    """The data with these texts at their dotted keys."""
+    """Replaces the values at the given dotted keys with these strings."""
     if isinstance(data, dict):
         return {key: _with_texts(value, texts, f"{prefix}{key}.") for key, value in data.items()}
     if isinstance(data, list):

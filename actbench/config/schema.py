@@ -1,7 +1,7 @@
-"""The keys of a recipe, one class a section; `model` is in model.py, `corpus` in corpus.py.
+"""The keys of a recipe, one class per section; `model` is in model.py, `corpus` in corpus.py.
 
-The text under a key is its description in docs/recipes.md, which `make docs` writes. Units stand in the key where they
-are not obvious.
+A key's docstring is its description in docs/recipes.md, which `make docs` writes. A key's name includes the unit unless
+it is obvious.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class BatchSection(Section):
     length: Annotated[Whole, Field(ge=8)] = 128
     """tokens per sequence"""
     accumulate: Positive = 1
-    """cuts a step into so many parts of equal size, to save memory"""
+    """equal-sized micro-batches per step, to save memory"""
     separate_documents: bool = False
     """a GPT's token attends to its own document only; needs a `byte_bpe` tokenizer"""
 
@@ -95,9 +95,9 @@ class ActivationOptimizer(Section):
     schedule: Literal["same", "constant"] = "same"
     """`constant`: flat after the warm-up, as in RAFT"""
     frozen: bool = False
-    """the coefficients stay as they start"""
+    """the coefficients are not trained"""
     unfreeze_after: Positive | None = None
-    """steps for which they stay as they start"""
+    """steps for which they stay frozen"""
 
     @model_validator(mode="after")
     def _no_contradiction(self) -> ActivationOptimizer:
@@ -120,7 +120,7 @@ class ActivationOptimizerOverride(Selector, ActivationOptimizer):
         return self
 
     def over(self, base: ActivationOptimizer) -> ActivationOptimizer:
-        """Returns `base` with this override's keys; each resets the alternative to it."""
+        """Returns `base` updated with this override; setting a key resets its partner in ALTERNATIVES."""
         fields = ActivationOptimizer.model_fields
         changes = {key: getattr(self, key) for key in fields if key in self.model_fields_set}
         replaced = {key for pair in ALTERNATIVES if changes.keys() & set(pair) for key in pair}
@@ -153,7 +153,7 @@ class ScheduleSection(Section):
     """The learning rate over training."""
 
     kind: Literal["linear", "cosine", "constant"] = "linear"
-    """its course after a linear warm-up"""
+    """its shape after a linear warm-up"""
     warmup_fraction: Fraction = 0.01
     """share of the budget"""
     final_fraction: Fraction = 0.0
@@ -182,7 +182,7 @@ class ValidationSection(Section):
 
 
 class CheckpointSection(Section):
-    """What `--resume` goes on from."""
+    """Checkpoints for `--resume`."""
 
     every_steps: Positive = 500
     """how often the training state is saved"""
@@ -200,7 +200,7 @@ class HardwareSection(Section):
     strategy: Literal["single", "ddp", "fsdp"] = "single"
     """[several devices for one run](scaling-out.md#one-run-on-several-devices)"""
     devices: Positive = 1
-    """processes a node, each with a GPU or its share of the cores"""
+    """processes per node, each with a GPU or a share of the cores"""
     nodes: Positive = 1
     """machines"""
     checkpoint_activations: bool = False
@@ -216,7 +216,7 @@ class HardwareSection(Section):
 
     @property
     def processes(self) -> int:
-        """How many train the run together."""
+        """The total number of training processes (the world size)."""
         return self.devices * self.nodes
 
 
@@ -246,14 +246,14 @@ class LoggingSection(Section):
     """for MLflow"""
 
 
-# Keys that say where data is. In a run's identity, hashes of the data stand for them.
+# Keys that locate data. A run's identity uses hashes of the data instead.
 WHERE_DATA_IS: dict[str, Any] = {
     "corpus": {"files": True, "checkpoint": True, "parts": {"__all__": {"files"}}},
     "tokenizer": {"file"},
     "validation": {"sets"},
     "start": {"run"},
 }
-# Keys of `hardware` that change how a run is computed, and its result by no more than the rounding of sums.
+# Keys of `hardware` that change how a run is computed but affect its result only through rounding in sums.
 SPREAD = ("strategy", "devices", "nodes", "checkpoint_activations", "peak_tflops")
 
 
@@ -293,9 +293,9 @@ class Recipe(Section):
             if section.unfreeze_after and self.total_steps and section.unfreeze_after >= self.total_steps:
                 rest = f"leaves none of {self.total_steps} steps to learn"
                 raise ValueError(f"optimizer: unfreeze_after {section.unfreeze_after} {rest}")
-        at_once, processes = self.batch.sequences // self.batch.accumulate, self.hardware.processes
-        if at_once % processes:
-            shared = f"{at_once} sequences (batch.sequences / accumulate)"
+        micro_batch, processes = self.batch.sequences // self.batch.accumulate, self.hardware.processes
+        if micro_batch % processes:
+            shared = f"{micro_batch} sequences (batch.sequences / accumulate)"
             raise ValueError(f"hardware: {processes} processes cannot share {shared} equally")
         if self.batch.separate_documents and self.model.family != "gpt":
             raise ValueError("batch.separate_documents needs a GPT: between a BERT's documents stands no token")
@@ -315,16 +315,16 @@ class Recipe(Section):
 
     @property
     def looks_ahead(self) -> bool:
-        """Whether a micro-batch's loss depends on the others of its step, which then take another forward pass."""
+        """Whether a micro-batch's loss depends on the rest of its step, which costs an extra forward pass."""
         moe = self.model.moe if isinstance(self.model, GptSection) else None
         return bool(moe and moe.load_balance and moe.load_balance_over == "step" and self.batch.accumulate > 1)
 
     def identity(self) -> dict[str, Any]:
         """Returns everything that decides the run's result, as JSON data.
 
-        Defaults are left out, so that a key which a later version adds changes no identity. So are paths, for which
-        hashes of the text, the tokenizer and the activation's code stand. Activations and how they learn are listed
-        by slot, however the recipe writes them.
+        Defaults are left out, so that keys added by later versions do not change identities. So are paths: hashes of
+        the text, the tokenizer and the activation's code replace them. Activations and their optimiser settings are
+        listed per slot, however the recipe writes them.
         """
         without = {"name": True, "logging": True, "hardware": set(SPREAD), **WHERE_DATA_IS}
         data = self.model_dump(mode="json", exclude_defaults=True, exclude=without)
@@ -347,7 +347,7 @@ class Recipe(Section):
 
 
 def _keep_identities(model: dict[str, Any], recipe: Recipe, has_coefficients: bool) -> None:
-    """Changes the data of `model` to what earlier versions hashed, where results are the same, and only there."""
+    """Edits `model` so that its hash matches earlier versions if and only if the results do."""
     moe = recipe.model.moe if isinstance(recipe.model, GptSection) else None
     if moe:
         model["moe"].pop("load_balance_over", None)  # "micro_batch" was the default once
@@ -358,6 +358,6 @@ def _keep_identities(model: dict[str, Any], recipe: Recipe, has_coefficients: bo
         if not has_coefficients:
             model["moe"].pop("activation_sharing", None)
     if model.get("ffn_in_std") == "as_released":
-        model["ffn_in_std"] = "all as released"  # "as_released" changed ffn_in alone once
+        model["ffn_in_std"] = "all as released"  # "as_released" used to change only ffn_in
     if model.get("n_kv_heads") == recipe.model.n_heads:
         del model["n_kv_heads"]

@@ -10,7 +10,7 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Fie
 
 T = TypeVar("T")
 
-MAX_RANGE = 10_000  # numbers: a slip of the finger fills no memory
+MAX_RANGE = 10_000  # numbers per range, so that a typo cannot exhaust memory
 
 
 def _integer(value: Any) -> Any:
@@ -29,13 +29,13 @@ Several = Annotated[tuple[T, ...], Strict(False)]  # a YAML list
 
 
 class Section(BaseModel):
-    """A frozen section that refuses unknown keys and converts nothing: "3" is no integer, and `true` no number."""
+    """A frozen, strict section that rejects unknown keys: "3" is not an integer, and `true` is not a number."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
 
 def numbers_in(text: str, kind: str) -> list[int]:
-    """The whole numbers that a text such as "0,4-6" names, each once. Raises ValueError, which calls one a `kind`."""
+    """Parses "0,4-6" into distinct integers. Raises ValueError, whose message calls each a `kind`."""
     numbers: dict[int, None] = {}
     for part in map(str.strip, text.split(",")):
         match = re.fullmatch(r"([0-9]{1,18})(?:-([0-9]{1,18}))?", part)

@@ -14,7 +14,7 @@ def shipped() -> dict[str, Path]:
 
 
 def find_file(name: str | Path, folder: Path = Path()) -> Path:
-    """The file of that path, seen from `folder`; where there is none, the shipped one of that name, if there is."""
+    """Resolves `name` relative to `folder`, falling back to the shipped file of that name if there is one."""
     path = folder / Path(name).expanduser()
     if path.exists() and not path.is_dir():
         return path

@@ -17,7 +17,7 @@ from actbench.config.shipped import shipped
 from actbench.errors import BadInput, Problem, closest
 from actbench.files import read_text
 
-MAX_REPEATS = 100_000  # nodes that aliases repeat: no recipe comes near; a file of nested aliases would
+MAX_REPEATS = 100_000  # limit on nodes repeated by aliases: far above any recipe, but stops nested-alias blow-up
 MAX_DEPTH = 50
 
 
@@ -53,21 +53,21 @@ _Loader.add_constructor("tag:yaml.org,2002:float", _number)
 
 @dataclass
 class Source:
-    """A parsed YAML text: plain data, and by dotted key the place ("file:line") and how each number is spelled."""
+    """Parsed YAML: the data and, per dotted key, its location ("file:line") and a number's original spelling."""
 
     data: dict[str, Any]
     places: dict[str, str] = field(default_factory=dict)
     numbers: dict[str, str] = field(default_factory=dict)
 
     def place(self, key: str) -> str:
-        """Where `key` is, or, when it is not in the text, where the nearest mapping around it is."""
+        """The location of `key` or, if it is absent, of the nearest enclosing mapping."""
         while key and key not in self.places:
             key = key.rpartition(".")[0]
         return self.places.get(key, "")
 
 
 def parse(text: str, name: str) -> Source:
-    """Reads one YAML mapping. `name` is how problems call the text. Raises BadInput listing every duplicate key."""
+    """Reads one YAML mapping, called `name` in messages. Raises BadInput listing every duplicate key."""
     try:
         loader = _Loader(text)
         node = loader.get_single_node()
@@ -104,13 +104,13 @@ def read(path: Path) -> Source:
 def parse_value(text: str) -> Any:
     """The value of a `--set key=value`: a YAML list, mapping or quoted text, or a number, true, false, null, or text.
 
-    Text without quotes is taken as it is, also where it would mean something else in a file: `my #1.json`, `a: b`.
+    Unquoted text is taken literally, even if it would mean something else in a file: `my #1.json`, `a: b`.
     """
     return parse_override(text).data["value"]
 
 
 def parse_override(text: str) -> Source:
-    """The same as a source with the one key `value`."""
+    """Like `parse_value`, but returns a Source with the single key `value`."""
     text = text.strip()
     is_text = _Loader("").resolve(yaml.ScalarNode, text, (True, False)).endswith(":str")
     if is_text and not text.startswith(("[", "{", "'", '"')) and "\n" not in text:

@@ -17,9 +17,9 @@ from actbench.nn.padding import Padding
 class Attention(nn.Module):
     """Self-attention over (B, T, D), causal or not, with rotary positions when `rotary` is given.
 
-    With fewer `n_kv_heads`, each head of keys and values serves as many heads of queries (Ainslie et al. 2023, arXiv
-    2305.13245). With `qk_norm_eps`, queries and keys are normalised, each over its whole width, before they are split
-    into heads, as in OLMoE (Muennighoff et al. 2024, arXiv 2409.02060).
+    With fewer `n_kv_heads`, it is grouped-query attention (Ainslie et al. 2023, arXiv 2305.13245). With `qk_norm_eps`,
+    queries and keys are normalised, each over its whole width, before they are split into heads, as in OLMoE
+    (Muennighoff et al. 2024, arXiv 2409.02060).
     """
 
     def __init__(
@@ -51,8 +51,8 @@ class Attention(nn.Module):
     ) -> Tensor:
         """(B, T, D) -> (B, T, D), or (B, M, D) when only the positions `at` (B, M) attend, not causally.
 
-        With `padding`, x is (N, D), its rows alone, and so is the result without `at`. With `allowed` (B, T, T), token
-        i attends to j where allowed[:, i, j].
+        With `padding`, x is unpadded, (N, D), and so is the result unless `at` is given. With `allowed` (B, T, T),
+        token i attends to j where allowed[:, i, j].
         """
         qkv = self.qkv(x)
         if padding is None:
@@ -72,8 +72,8 @@ class Attention(nn.Module):
     ) -> Tensor:
         """Queries, keys and values (B, T, D + 2 K) -> softmax(q k' / sqrt(C)) v, (B, T, D) or (B, M, D).
 
-        Of attention weights as rows (B H M, T), `last` (B H M,) is the last key that a row may attend to, and `first`
-        the number of its first weight, by which weights are dropped.
+        Attention weights are flattened to rows (B H M, T). Per row, `last` (B H M,) is the last key it may attend to,
+        and `first` is the index of its first weight, which determines the dropout mask.
         """
         q, k, v = qkv.split(self.widths, dim=-1)
         if self.query_norm is not None and self.key_norm is not None:
@@ -91,13 +91,13 @@ class Attention(nn.Module):
             if last is not None:
                 mask = torch.arange(k.shape[2], device=k.device) <= last.view(*q.shape[:3], 1)
             y = F.scaled_dot_product_attention(q, k, v, attn_mask=mask, is_causal=causal)
-        else:  # the dropout is ours, and on a CPU the backward pass of torch's function is slower than that of this
+        else:  # the fused kernel cannot use our dropout, and its backward pass is slower on a CPU
             weights = self._weights(q @ k.transpose(-1, -2), causal, allowed, last)
             y = self.dropout(weights.to(v.dtype), first).view(*q.shape[:3], -1) @ v
         return y.transpose(1, 2).flatten(2)
 
     def _weights(self, product: Tensor, causal: bool, allowed: Tensor | None, last: Tensor | None) -> Tensor:
-        """q k' (B, H, M, T) -> attention weights as rows (B H M, T), which compiled code takes half as long for."""
+        """q k' (B, H, M, T) -> attention weights flattened to (B H M, T), which is twice as fast when compiled."""
         if allowed is not None:
             product = product.masked_fill(~allowed[:, None], float("-inf"))
         scores = product.flatten(0, 2).float() * (self.widths[0] // self.n_heads) ** -0.5

@@ -1,6 +1,6 @@
 """BERT (Devlin et al. 2019, arXiv 1810.04805): a bidirectional encoder trained to fill in masked tokens.
 
-Shapes: B batch, T time, D model width, V vocabulary, M masked tokens a sequence.
+Shapes: B batch, T time, D model width, V vocabulary, M masked tokens per sequence.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ class Bert(nn.Module):
     def __init__(self, config: BertSection, vocab_size: int, length: int):
         super().__init__()
         D = config.d_model
-        self.recompute = False  # whether the backward pass computes a block's activations again, to save memory
+        self.recompute = False  # activation checkpointing: recompute each block in the backward pass to save memory
         self.tokens = nn.Embedding(vocab_size, D)
         self.length = length  # the maximum
         self.positions = None if config.rotary else nn.Embedding(length, D)
         self.segments = nn.Embedding(2, D)
         self.norm = nn.LayerNorm(D, eps=config.norm_eps) if config.embedding_norm else nn.Identity()
         self.dropout = Dropout(config.dropout)
-        placed, wide = placement(config), widths(config)
+        placed, slot_widths = placement(config), widths(config)
         self.layers = nn.ModuleList(
-            _block(config, length, wide[slot], placed[slot]) for slot in placed if slot != POOLER
+            _block(config, length, slot_widths[slot], placed[slot]) for slot in placed if slot != POOLER
         )
         self.final_norm = nn.LayerNorm(D, eps=config.norm_eps) if config.norm_placement == "pre" else None
         self.pooler = Pooler(D, placed[POOLER])
@@ -111,7 +111,7 @@ class BertClassifier(nn.Module):
 
 
 class BertSpans(nn.Module):
-    """A pre-trained encoder that looks for the part of a text that answers a question."""
+    """A pre-trained encoder with a span head for extractive question answering."""
 
     def __init__(self, encoder: Bert, spans: Spans):
         super().__init__()

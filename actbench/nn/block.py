@@ -69,8 +69,8 @@ class Block(nn.Module):
     ) -> Tensor:
         """(B, T, D) -> (B, T, D), or (B, M, D) of the positions `at` (B, M) alone.
 
-        With `padding`, x is (N, D), its rows alone, and so is the result without `at`. With `allowed` (B, T, T), token
-        i attends to j where allowed[:, i, j].
+        With `padding`, x is unpadded, (N, D), and so is the result unless `at` is given. With `allowed` (B, T, T),
+        token i attends to j where allowed[:, i, j].
         """
         attended = self.attention(self.attention_norm(x) if self.pre else x, padding, at, allowed)
         if at is not None:
@@ -90,7 +90,7 @@ class Block(nn.Module):
 def run(block: nn.Module, x: Tensor, *others: Any, recompute: bool) -> Tensor:
     """block(x, *others). With `recompute`, the backward pass computes the block's activations again, bit for bit.
 
-    Its randomness follows from a key, or from torch's generator, whose state is restored.
+    That is exact because randomness comes from a key, or from torch's generator, whose state is restored.
     """
     if recompute and torch.is_grad_enabled():
         return checkpoint(block, x, *others, use_reentrant=False)

@@ -18,14 +18,14 @@ from actbench.nn.init import initialize
 
 
 def build(config: BertSection | GptSection, vocab_size: int, length: int, seed: int) -> Bert | Gpt:
-    """A new model with the initial weights that (config, seed) decide."""
+    """A new model whose initial weights depend only on (config, seed)."""
     model = skeleton(config, vocab_size, length)
     initialize(model, config, seed)
     return model
 
 
 def skeleton(config: BertSection | GptSection, vocab_size: int, length: int) -> Bert | Gpt:
-    """The same model with arbitrary weights, to load others into."""
+    """The same model with arbitrary weights, for loading a state dict."""
     if isinstance(config, BertSection):
         return Bert(config, vocab_size, length)
     return Gpt(config, vocab_size, length)

@@ -24,7 +24,7 @@ class Dropout(nn.Module):
     def __init__(self, p: float):
         super().__init__()
         self.p = p
-        self.part = 0  # the process's part of the batch, of equal size: elements are numbered as in the whole batch
+        self.part = 0  # which equal slice of the batch this process has; indices refer to the global batch
         self.register_buffer("key", torch.zeros((), dtype=torch.int32), persistent=False)
 
     @property
@@ -33,7 +33,7 @@ class Dropout(nn.Module):
         return self.training and self.p > 0
 
     def forward(self, x: Tensor, first: Tensor | None = None) -> Tensor:
-        """(...) -> (...). Elements are numbered in order, or each row of the last axis from `first` (R,) on."""
+        """(...) -> (...). Elements are indexed consecutively, or from `first` (R,) in each row of the last axis."""
         if not self.active:
             return x
         if first is None:
@@ -55,7 +55,7 @@ def set_keys(model: nn.Module, seed: int, step: int) -> None:
 
 
 def set_part(model: nn.Module, part: int) -> None:
-    """Has every Dropout in `model` drop the elements of part number `part` of a batch."""
+    """Makes every Dropout in `model` use the mask for slice number `part` of the global batch."""
     for module in model.modules():
         if isinstance(module, Dropout):
             module.part = part

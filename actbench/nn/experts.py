@@ -2,7 +2,7 @@
 
 Every token goes to K of E experts. Rows are sorted by expert, so that none has to be dropped or padded.
 
-Shapes: N tokens, D model width, F an expert's width, E experts, K experts a token, R = N K rows.
+Shapes: N tokens, D model width, F an expert's width, E experts, K experts per token, R = N K rows.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from actbench.nn.router import Router
 class MixtureOfExperts(nn.Module):
     """sum_k w_k down_k(act(up_k(x))) over a token's experts; gated as in FeedForward.
 
-    The activation has one set of coefficients, or one an expert if it has any. A function of the whole row, as a
-    normalisation, sees the F columns of one token in one expert.
+    The activation's coefficients, if any, are shared or per expert. A row-wise function, such as a normalisation, sees
+    the F columns of one token in one expert.
     """
 
     def __init__(self, d_model: int, width: int, spec: ActivationSpec, moe: MoeSection):
@@ -64,7 +64,7 @@ class ExpertActivations(nn.Module):
 
     @torch.compiler.disable  # the number of an expert's rows changes with every batch
     def forward(self, ends: Tensor, *inputs: Tensor) -> Tensor:
-        """Rows (R, F), those of expert e ending before `ends[e]`, -> (R, F)."""
+        """(R, F) -> (R, F); expert e's rows end before `ends[e]`."""
         sizes = ends.diff(prepend=ends.new_zeros(1)).tolist()
         parts = zip(*(x.split(sizes) for x in inputs), strict=True)
         return torch.cat([expert(*part) for expert, part in zip(self.experts, parts, strict=True)])
@@ -81,7 +81,7 @@ def _sorted(experts: Tensor, n_experts: int) -> tuple[Tensor, Tensor, Tensor]:
     return order, places, ends
 
 
-# On a GPU torch 2.11 gives a block that is compiled whole, sorting and all, wrong gradients.
+# On a GPU, torch 2.11 computes wrong gradients if the sort is compiled with the rest of the block.
 _sorted_eagerly = torch.compiler.disable(_sorted)
 
 

@@ -25,14 +25,14 @@ class Gpt(nn.Module):
     def __init__(self, config: GptSection, vocab_size: int, length: int):
         super().__init__()
         D, gpt2 = config.d_model, config.layout == "gpt2"
-        self.recompute = False  # whether the backward pass computes a block's activations again, to save memory
+        self.recompute = False  # activation checkpointing: recompute each block in the backward pass to save memory
         self.tokens = nn.Embedding(vocab_size, D)
         self.positions = nn.Embedding(length, D) if gpt2 else None
         self.dropout = Dropout(config.dropout)
         rotary = None if gpt2 else Rotary(D // config.n_heads, length, config.rope_theta)
-        wide = widths(config)
+        slot_widths = widths(config)
         self.layers = nn.ModuleList(
-            _block(config, rotary, wide[slot], spec) for slot, spec in placement(config).items()
+            _block(config, rotary, slot_widths[slot], spec) for slot, spec in placement(config).items()
         )
         self.final_norm = _norm(config)
         self.head = LanguageModelHead(D, vocab_size, bias=False)
@@ -42,8 +42,8 @@ class Gpt(nn.Module):
     def encode(self, tokens: Tensor, documents: Tensor | None = None) -> Tensor:
         """Token ids (B, T) -> hidden states (B, T, D).
 
-        With `documents` (B, T), the number of each token's document, tokens attend only within it (as in Llama 3,
-        Grattafiori et al. 2024, arXiv 2407.21783, section 3.2). Positions count on from document to document.
+        With `documents` (B, T), each token's document index, tokens attend only within their document (as in Llama 3,
+        Grattafiori et al. 2024, arXiv 2407.21783, section 3.2). Positions are not reset between documents.
         """
         positions = None
         if self.positions is not None:

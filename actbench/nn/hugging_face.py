@@ -1,6 +1,6 @@
-"""Models of Hugging Face's `transformers` as models of actbench, and back: configurations, and names of weights.
+"""Converts configurations and weight names between Hugging Face's `transformers` and actbench.
 
-A RoBERTa is a BERT whose positions begin later and whose tokens have one type; a DistilBERT is one without types.
+RoBERTa is treated as a BERT with offset positions and one token type, DistilBERT as a BERT without token types.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ Weights = dict[str, Tensor]
 
 @dataclass(frozen=True)
 class Keys:
-    """What a type of model calls the settings that `transformers` has no common name for, in its config.json."""
+    """A model type's config.json keys for the settings that have no common name in `transformers`."""
 
     d_ff: str
     activation: str
@@ -27,7 +27,7 @@ class Keys:
     dropout: tuple[str, ...]
 
 
-# A recipe's keys, and the names that all configurations have for them.
+# Recipe keys, and their names in every `transformers` configuration.
 COMMON = {"n_layers": "num_hidden_layers", "d_model": "hidden_size", "n_heads": "num_attention_heads"}
 _BERT_DROPOUT = ("hidden_dropout_prob", "attention_probs_dropout_prob")
 _BERT = Keys("intermediate_size", "hidden_act", "layer_norm_eps", _BERT_DROPOUT)
@@ -44,7 +44,7 @@ KEYS = {  # by model_type
 ENCODERS = ("bert", "roberta", "distilbert")
 GATED = ("llama", "mistral")
 
-# What our models are, where a config.json may say something else; null stands for the same.
+# config.json keys for which our models support only one value; null counts as that value.
 REQUIRED = {
     "position_embedding_type": "absolute",
     "is_encoder_decoder": False,
@@ -59,7 +59,7 @@ REQUIRED = {
     "auto_map": None,  # it comes with code of its own
 }
 REQUIRED_OF_ENCODERS = {"is_decoder": False, "tie_word_embeddings": True}
-REQUIRED_OF_LLAMAS = {"attention_dropout": 0.0}  # ours drops elsewhere, too
+REQUIRED_OF_LLAMAS = {"attention_dropout": 0.0}  # our dropout rate would also apply outside attention
 
 GELU, TANH_GELU = {"name": "gelu"}, {"name": "gelu", "approximate": "tanh"}
 ACTIVATIONS: dict[str, dict[str, Any]] = {  # by hidden_act
@@ -70,14 +70,14 @@ ACTIVATIONS: dict[str, dict[str, Any]] = {  # by hidden_act
     "relu2": {"name": "relu2"},
     "silu": {"name": "silu"},
 }
-GLUS = {"gelu": "geglu", "relu": "reglu", "silu": "swiglu"}  # what a gated block makes of them
+GLUS = {"gelu": "geglu", "relu": "reglu", "silu": "swiglu"}  # their gated counterparts
 
 
 @dataclass(frozen=True)
 class Architecture:
-    """A config.json as actbench reads it: `model` is a recipe's section, `length` the most tokens of a sequence.
+    """A parsed config.json: `model` is a recipe's model section, `length` the maximum sequence length.
 
-    The first token's position has the row `first_position` in the table of positions.
+    `first_position` is the first token's row in the position embedding.
     """
 
     model_type: str
@@ -88,7 +88,7 @@ class Architecture:
 
 
 def library() -> Any:
-    """`transformers`, without its progress bars and advice."""
+    """Imports `transformers`, with progress bars and warnings turned off."""
     import transformers
 
     transformers.logging.set_verbosity_error()
@@ -97,9 +97,9 @@ def library() -> Any:
 
 
 def read_config(settings: Mapping[str, Any], where: str) -> Architecture:
-    """Reads a config.json. Raises BadInput, naming the key, for a model that actbench's cannot be.
+    """Reads a config.json. Raises BadInput, naming the key, for an unsupported model.
 
-    The oldest do not say their `model_type`: then it is a RoBERTa where `architectures` names one, else a BERT.
+    The oldest configs lack `model_type`; it defaults to RoBERTa if `architectures` names one, else to BERT.
     """
     kind = settings.get("model_type") or ("roberta" if "Roberta" in str(settings.get("architectures")) else "bert")
     if kind not in KEYS:  # and its other keys may mean something else
@@ -136,7 +136,7 @@ def read_config(settings: Mapping[str, Any], where: str) -> Architecture:
 
 
 def _unsupported(settings: Mapping[str, Any], config: Any, kind: str) -> Iterator[tuple[str, str]]:
-    """The keys of a config.json that say what actbench's model cannot be, each with the reason."""
+    """Yields each config.json key that has an unsupported value, with the reason."""
     keys = KEYS[kind]
     more = REQUIRED_OF_ENCODERS if kind in ENCODERS else REQUIRED_OF_LLAMAS if keys is _LLAMA else {}
     for key, value in {**REQUIRED, **more}.items():
@@ -164,7 +164,7 @@ def _unsupported(settings: Mapping[str, Any], config: Any, kind: str) -> Iterato
 
 
 def write_config(model: Mapping[str, Any], kind: str, vocab_size: int, length: int) -> Any:
-    """The configuration, of the type `kind`, of a recipe's model section; its activation is the library's default.
+    """Converts a recipe's model section to a config of type `kind`, with the library's default activation.
 
     A "roformer" is a BERT with rotary positions.
     """
@@ -187,9 +187,9 @@ def write_config(model: Mapping[str, Any], kind: str, vocab_size: int, length: i
 
 @dataclass(frozen=True)
 class Names:
-    """Modules of a model in `transformers` by their names in actbench; several there may be one here.
+    """Maps actbench module names to `transformers` names; one actbench module may fuse several.
 
-    `in_layer` are those of a layer, below `layer` and its number; so is `activation`.
+    The names in `in_layer` and `activation` are relative to `layer` followed by the layer's index.
     """
 
     model: dict[str, str]
@@ -273,12 +273,12 @@ NAMES["roformer"] = replace(
 
 
 def layout_of(model: Mapping[str, Any]) -> str:
-    """The names, of those in NAMES, that the weights of a recipe's model section have in `transformers`."""
+    """The key in NAMES for the `transformers` weight names of a recipe's model section."""
     return str(model.get("layout", "roformer" if model.get("positions") == "rotary" else "bert"))
 
 
 def from_transformers(weights: Weights, layout: str, n_layers: int) -> Weights:
-    """The weights by their names in actbench. What `transformers` has none of stays missing."""
+    """Renames weights to actbench's names. Weights that the `transformers` model lacks stay missing."""
     renamed = {}
     for module, names in NAMES[layout].modules(n_layers):
         for part in ("weight", "bias"):
@@ -297,7 +297,7 @@ def to_transformers(weights: Weights, layout: str, n_layers: int) -> Weights:
             if (tensor := weights.get(f"{module}.{part}")) is None:
                 continue
             tensor = tensor.T if _is_transposed(names[0], part) else tensor
-            n_keys = (len(tensor) - d_model) // 2  # of queries, keys and values, which may be fewer than queries
+            n_keys = (len(tensor) - d_model) // 2  # in a fused qkv, keys and values may be narrower than queries
             tensors = tensor.split([d_model, n_keys, n_keys]) if len(names) == 3 else [tensor]
             renamed |= {f"{name}.{part}": tensor for name, tensor in zip(names, tensors, strict=True)}
     if layout in ("bert", "roformer"):
@@ -306,5 +306,5 @@ def to_transformers(weights: Weights, layout: str, n_layers: int) -> Weights:
 
 
 def _is_transposed(name: str, part: str) -> bool:
-    """Whether it is a matrix of GPT-2's, which has them as (inputs, outputs)."""
+    """Whether it is a GPT-2 matrix, which is stored as (inputs, outputs)."""
     return part == "weight" and ".c_" in name

@@ -18,7 +18,7 @@ from actbench.nn.grouped import ExpertLinear
 
 FFN_IN = (".feed_forward.up", ".feed_forward.gate")
 FUSED = (*FFN_IN, "pooler.dense", "head.transform")  # layers that RAFT's code fuses with their activation
-RAFT_LAYERS = 12  # for which it computes DeepNet's gain, whatever the model's depth
+RAFT_LAYERS = 12  # RAFT's code computes DeepNet's gain for this depth, whatever the model's
 RESIDUAL_OUTPUTS = (".attention.output", ".feed_forward.down")
 
 

@@ -42,7 +42,7 @@ class CrossEntropy(nn.Module):
 
 
 class Gradients(NamedTuple):
-    """Of the loss by the rows' hidden states (R, D), the weight (V, D) and, if any, the bias (V,)."""
+    """Gradients of the loss with respect to the hidden states (R, D), the weight (V, D) and any bias (V,)."""
 
     hidden: Tensor
     weight: Tensor
@@ -55,7 +55,7 @@ class CrossEntropyPart(nn.Module):
     def forward(
         self, hidden: Tensor, targets: Tensor, weight: Tensor, bias: Tensor | None, scale: float, into: Gradients
     ) -> Tensor:
-        """`hidden` (R, D), `targets` (R,) -> the loss. Writes the gradient by `hidden` to `into`, and adds the others.
+        """`hidden` (R, D), `targets` (R,) -> the loss. Overwrites `into.hidden` and accumulates the other gradients.
 
         Each exponential is computed once, for the normaliser and the gradient. Adding up the weight's gradient in here
         saves a pass through memory.
@@ -67,8 +67,8 @@ class CrossEntropyPart(nn.Module):
         del product, logits  # frees their memory where this is not compiled
         normaliser = exponentials.sum(-1, keepdim=True)
         nats = (normaliser.log() + largest - target_logits).sum()
-        # A logit's gradient is its scaled probability; the target's is less by `scale`. Scattering these few is faster
-        # than a comparison of each logit's index with the target, which takes a third of the time between products.
+        # A logit's gradient is its scaled probability, minus `scale` for the target. Scattering the targets is faster
+        # than comparing every logit's index with the target, which takes a third of the time between matmuls.
         probabilities = exponentials.mul_(scale / normaliser)
         if into.bias is not None:
             into.bias.add_(probabilities.sum(0)).index_add_(0, targets, torch.full_like(target_logits[:, 0], -scale))
@@ -104,10 +104,10 @@ class _WithGradient(torch.autograd.Function):
 
 
 def _parts(hidden: Tensor, weight: Tensor, *others: Tensor) -> Iterator[tuple[Tensor, ...]]:
-    """Cuts `hidden` (N, D) and the others into parts of some rows; `weight` is (V, D).
+    """Splits `hidden` (N, D) and the other tensors into chunks of rows; `weight` is (V, D).
 
-    4 D rows: with fewer, summing the gradients of the weights would cost as much as the logits. But no more than have
-    MAX_LOGITS logits.
+    A chunk has 4 D rows, capped at MAX_LOGITS logits. With fewer rows, accumulating the weight gradient would cost as
+    much as the logits.
     """
     rows = min(4 * hidden.shape[-1], max(1, MAX_LOGITS // len(weight)))
     return zip(*(x.split(rows) for x in (hidden, *others)), strict=True)

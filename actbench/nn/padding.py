@@ -1,4 +1,4 @@
-"""Sequences of different lengths without their padding: layers that work token by token see the real tokens alone.
+"""Unpads a batch of variable-length sequences, so that token-wise layers process only real tokens.
 
 Shapes: B batch, T time, N rows (the real tokens of a batch, then some unused ones), H heads, M positions that attend.
 """
@@ -11,20 +11,20 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-# A CPU's matrix product in bf16 is compiled for each shape that it meets, which takes longer than a small product
-# itself, and no two batches have as many tokens. So the number of rows is a multiple of ROWS, and T one of WIDTH.
+# On a CPU, a bf16 matmul is compiled for each new shape, which takes longer than a small matmul itself, and token
+# counts vary between batches. So the number of rows is rounded up to a multiple of ROWS, and T to a multiple of WIDTH.
 ROWS, WIDTH = 64, 8
 
 
 class Padding:
-    """The places of the real tokens of a batch; in each sequence they come first.
+    """The indices of the real tokens in a right-padded batch.
 
     real: (B, T), True at real tokens, with T rounded up. sequences, positions: (N,), the place of each row's token.
     starts: (B,), the first row of each sequence.
     """
 
     def __init__(self, real: Tensor, length: int):
-        """`real` (B, T) is True at real tokens; `length` is the most that a sequence may have."""
+        """`real` (B, T) is True at real tokens; `length` is the maximum sequence length."""
         lengths = real.sum(1)
         self.starts, self._length = lengths.cumsum(0) - lengths, length
         self.real = F.pad(real, (0, -real.shape[1] % WIDTH))
@@ -45,7 +45,7 @@ class Padding:
         return padded.index_copy(0, places, x[: self._n_tokens]).unflatten(0, self.real.shape)
 
     def attention_rows(self, heads: int, queries: int) -> tuple[Tensor, Tensor]:
-        """For each row of attention weights (B H M, T): its last real key, and the number of its first weight.
+        """For each row of attention weights (B H M, T): its last real key, and the index of its first weight.
 
         Weights are numbered as if T were the maximal length, so dropout does not depend on the padding.
         """

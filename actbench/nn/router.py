@@ -1,6 +1,6 @@
 """Which experts each token goes to, and the losses that keep the experts evenly loaded.
 
-Shapes: N tokens, D model width, E experts, K experts a token.
+Shapes: N tokens, D model width, E experts, K experts per token.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class Routing(NamedTuple):
 
 
 class Decision(NamedTuple):
-    """A router's decision on a batch: what its losses are computed from.
+    """A router's statistics on a batch, from which its losses are computed.
 
     load (E,): the fraction of the choices that fell on each expert, without gradient. probability (E,): each expert's
     mean probability. router_z (): the mean squared logsumexp of the logits.
@@ -44,7 +44,7 @@ class Losses(NamedTuple):
 
 
 class Router(nn.Linear):
-    """Sends each token to the K experts of highest probability, in fp32; every token is served."""
+    """Sends each token to the K experts of highest probability, in fp32; no token is dropped."""
 
     decision: Decision | None = None  # of the last forward pass in training
 
@@ -53,7 +53,7 @@ class Router(nn.Linear):
         self.top_k, self.normalize = moe.top_k, moe.normalize_top_k
         self.loss_weights = (moe.load_balance, moe.router_z / moe.top_k)  # a mean over choices, as in megablocks
 
-    def forward(self, x: Tensor) -> Routing:  # type: ignore[override]  # a linear layer in its weights alone
+    def forward(self, x: Tensor) -> Routing:  # type: ignore[override]  # only the weights are nn.Linear's
         """(N, D) -> the routing."""
         with torch.autocast(x.device.type, enabled=False):
             logits = F.linear(x.float(), self.weight)
@@ -67,7 +67,7 @@ class Router(nn.Linear):
 
 
 def decide(logits: Tensor, probabilities: Tensor, experts: Tensor) -> Decision:
-    """The decision that a routing makes: logits and probabilities (N, E), experts (N, K)."""
+    """Computes routing statistics from logits and probabilities (N, E) and experts (N, K)."""
     E = logits.shape[-1]
     load = (experts.flatten()[:, None] == torch.arange(E, device=experts.device)).float().mean(0)
     return Decision(load, probabilities.mean(0), logits.logsumexp(-1).square().mean())
@@ -91,9 +91,9 @@ def with_router_losses(
 ) -> tuple[Tensor, Losses | None]:
     """Adds the weighted losses of a model's routers to the loss of its last forward pass.
 
-    Also returns the routers' mean losses without weights or gradient, or None if there are no routers. A load-balancing
-    loss needs the load of the whole batch: `average` takes means over the processes that share it, or `loads` has it
-    for each router, where the batch is cut into micro-batches.
+    Also returns the routers' mean losses, unweighted and detached, or None if there are no routers. The load-balancing
+    loss needs the load of the whole batch: `average` averages it across processes or, with micro-batches, `loads`
+    supplies it per router.
     """
     taken = take_decisions(model)
     if not taken:
@@ -120,7 +120,7 @@ def take_decisions(model: nn.Module) -> list[tuple[Router, Decision]]:
 
 
 class RouterWatch:
-    """Sums up the routings of all routers of a model while it is open. Not for compiled code."""
+    """A context manager that accumulates the routing statistics of a model's routers. Not for compiled code."""
 
     def __init__(self, model: nn.Module):
         self._routers = {
@@ -156,11 +156,11 @@ class RouterWatch:
         self._sums[name] += torch.cat([numbers, load, probabilities.sum(0)]).cpu()
 
     def join(self, gather: Callable[[Tensor], Tensor]) -> None:
-        """Adds the sums of the other processes; `gather` turns a tensor (...) into that of each process (P, ...)."""
+        """Adds the sums of the other processes; `gather` is an all-gather, (...) -> (P, ...)."""
         self._sums = {name: gather(sums).sum(0) for name, sums in self._sums.items()}
 
     def by_layer(self) -> dict[str, dict[str, Any]]:
-        """JSON data, by layer: the load of each expert, entropy in nats, losses, and choices that were not served."""
+        """JSON data per layer: each expert's load, entropy in nats, losses, and dropped assignments."""
         layers = {}
         for name, sums in self._sums.items():
             tokens, entropy, router_z = sums[:3].tolist()
@@ -176,8 +176,8 @@ class RouterWatch:
         return layers
 
     def overall(self) -> dict[str, Any]:
-        """JSON data of all layers: means, the busiest expert's load over the fair one, experts that served no token,
-        and choices that were not served. Empty without routers.
+        """JSON data over all layers: means, the busiest expert's load relative to uniform, and the numbers of idle
+        experts and dropped assignments. Empty without routers.
         """
         layers = list(self.by_layer().values())
         if not layers:

@@ -22,7 +22,7 @@ from actbench.nn.experts import ExpertActivations, MixtureOfExperts
 from actbench.nn.gpt import Gpt
 from actbench.nn.width import GELU, flops, matrices
 
-GROWING = ("tokens.", "positions.", "head.decoder.")  # with the vocabulary or the length
+GROWING = ("tokens.", "positions.", "head.decoder.")  # parameters that grow with the vocabulary or the length
 
 
 def size(config: BertSection | GptSection, vocab_size: int, length: int) -> dict[str, Any]:
@@ -42,21 +42,21 @@ def with_gelu(config: BertSection | GptSection) -> BertSection | GptSection:
     return config.model_copy(update={"activation": GELU, "activation_overrides": ()})
 
 
-@functools.lru_cache  # a study asks for each of its runs
+@functools.lru_cache  # a study calls this for every run
 def _counted(config: BertSection | GptSection, vocab_size: int, length: int, classes: Any) -> dict[str, Any]:
     gelu = with_gelu(config)
     with torch.device("meta"):
         model, gelu_model = (skeleton(section, vocab_size, length) for section in (config, gelu))
     parameters = _count(model)
     growing = sum(p.numel() for name, p in model.named_parameters() if name.startswith(GROWING))
-    wide = _widths(model)
+    ffn_widths = _widths(model)
     experts = [module for module in model.modules() if isinstance(module, MixtureOfExperts)]
     return {
         "parameters": parameters,
-        **({"active_parameters": parameters - sum(map(_idle, experts))} if experts else {}),
+        **({"active_parameters": parameters - sum(map(_inactive, experts))} if experts else {}),
         "non_embedding_parameters": parameters - growing,
         "activation_parameters": sum(p.numel() for p in activation_parameters(model)),
-        "d_ff": wide[0] if len(set(wide)) == 1 else wide,
+        "d_ff": ffn_widths[0] if len(set(ffn_widths)) == 1 else ffn_widths,
         "parameters_ratio_to_gelu": parameters / _count(gelu_model),
         "flops_per_token": _flops_per_token(config, model, length),
         "ffn_flops_ratio_to_gelu": _ffn_flops(config, model) / _ffn_flops(gelu, gelu_model),
@@ -67,12 +67,12 @@ def _count(model: nn.Module) -> int:
     return sum(parameter.numel() for parameter in model.parameters())
 
 
-def _idle(mixture: MixtureOfExperts) -> int:
+def _inactive(mixture: MixtureOfExperts) -> int:
     """The number of parameters of the experts that a token does not use."""
     E, K = mixture.router.out_features, mixture.router.top_k
     separate = mixture.activation if isinstance(mixture.activation, ExpertActivations) else None
-    of_experts = (mixture.up, mixture.gate, mixture.down, separate)
-    return sum(_count(module) for module in of_experts if module is not None) // E * (E - K)
+    expert_modules = (mixture.up, mixture.gate, mixture.down, separate)
+    return sum(_count(module) for module in expert_modules if module is not None) // E * (E - K)
 
 
 def _widths(model: Bert | Gpt) -> list[int]:
@@ -81,10 +81,10 @@ def _widths(model: Bert | Gpt) -> list[int]:
 
 
 def _flops_per_token(config: BertSection | GptSection, model: Bert | Gpt, length: int) -> float:
-    """Forward and backward: 6 a matrix weight and 12 T D a layer for attention (Chowdhery et al. 2022, appendix B).
+    """Forward and backward: 6 per weight, 12 T D per layer for attention (Chowdhery et al. 2022, appendix B).
 
-    Only the experts that one token uses count. BERT's head, and all of its last block but queries, keys and values,
-    work at masked positions only; its pooler has no part in pre-training.
+    Only matrices count, and only a token's active experts. BERT's head, and its last block except for the qkv
+    projection, run at masked positions only; its pooler is unused in pre-training.
     """
     attention, weights = 12.0 * length * config.d_model, dict(matrices(model))
     if not isinstance(config, BertSection):

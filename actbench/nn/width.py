@@ -1,4 +1,4 @@
-"""How wide a feed-forward block is, so that blocks with different activations are equally large or cost the same.
+"""Chooses feed-forward widths so that blocks with different activations match in parameters or FLOPs.
 
 D is the model's width, F a block's: D -> F -> D in two matrices, and a third D -> F where the activation is gated.
 """
@@ -22,7 +22,7 @@ from actbench.nn.experts import MixtureOfExperts
 from actbench.nn.grouped import ExpertLinear
 
 GELU = ActivationSpec(name="gelu")
-WIDE = 3200  # from here on a multiple of 64 misses by 1 % at most
+WIDE = 3200  # from this width up, rounding to a multiple of 64 is off by at most 1 %
 
 
 def widths(config: BertSection | GptSection) -> dict[str, int]:
@@ -46,25 +46,25 @@ def widths(config: BertSection | GptSection) -> dict[str, int]:
 
 
 def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
-    """F, by which the block has the parameters, or the FLOPs, of one with GELU and d_ff, as nearly as it can.
+    """The F at which the block best matches the parameters, or the FLOPs, of a GELU block of width d_ff.
 
-    F is d_ff, or else a multiple of 64, of 8 where that could miss by more than 1 %, and of the groups of channels that
-    share coefficients. Raises BadInput when the activation cannot be made.
+    F is d_ff, or else a multiple of 64 (of 8 if 64 could be off by more than 1 %) and of the number of channel groups
+    that share coefficients. Raises BadInput when the activation cannot be built.
     """
     if config.ffn_width == "fixed":
         return config.d_ff
     cost = parameters if config.ffn_width == "matched" else flops
     target = cost(config, GELU, config.d_ff)
-    if (only := activations.get(spec.name).fixed_width(spec.options)) is not None:
-        if abs(cost(config, spec, only) / target - 1) <= max(0.01, 4 / only):  # as near as a multiple of 8
-            return only
-        d_ff = 3 * only // 2 if activations.get(spec.name).gated else only
+    if (fixed := activations.get(spec.name).fixed_width(spec.options)) is not None:
+        if abs(cost(config, spec, fixed) / target - 1) <= max(0.01, 4 / fixed):  # as near as a multiple of 8
+            return fixed
+        d_ff = 3 * fixed // 2 if activations.get(spec.name).gated else fixed
         hint = f"set model.d_ff={d_ff}, or take `width` in __init__"
         raise BadInput(
-            Problem(f"works at a width of {only} alone, and the block needs another", key=spec.name, hint=hint)
+            Problem(f"works at a width of {fixed} alone, and the block needs another", key=spec.name, hint=hint)
         )
     groups = activations.groups(spec.options)
-    low = groups * config.d_ff  # both costs grow in proportion to F, but for a constant
+    low = groups * config.d_ff  # both costs are affine in F
     at_low, at_high = cost(config, spec, low), cost(config, spec, 2 * low)
     ideal = low + (target - at_low) / ((at_high - at_low) / low)
     step = math.lcm(64 if ideal >= WIDE else 8, groups)
@@ -75,7 +75,7 @@ def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
 
 
 def feed_forward(config: BertSection | GptSection, spec: ActivationSpec, width: int) -> FeedForward | MixtureOfExperts:
-    """A new block of that width; a mixture of experts where the model is one."""
+    """A new feed-forward block of that width, or a mixture of experts if the model uses them."""
     if isinstance(config, GptSection) and config.moe is not None:
         return MixtureOfExperts(config.d_model, width, spec, config.moe)
     return FeedForward(config.d_model, width, spec, bias=has_biases(config))
@@ -93,17 +93,17 @@ def parameters(config: BertSection | GptSection, spec: ActivationSpec, width: in
 
 
 def flops(config: BertSection | GptSection, spec: ActivationSpec, width: int) -> float:
-    """The forward FLOPs of one block for a token: two for each weight of a matrix, and the activation's."""
+    """The forward FLOPs of one block per token: two per matrix weight, plus the activation's."""
     with torch.device("meta"):
         block = feed_forward(config, spec, width)
     with torch.device("cpu"):  # the activation runs
-        an_element = flops_per_element(activations.create(spec.name, width=width, **spec.options), width)
+        per_element = flops_per_element(activations.create(spec.name, width=width, **spec.options), width)
     elements = width * (block.router.top_k if isinstance(block, MixtureOfExperts) else 1)
-    return 2 * sum(weights for _, weights in matrices(block)) + an_element * elements
+    return 2 * sum(weights for _, weights in matrices(block)) + per_element * elements
 
 
 def matrices(model: nn.Module) -> Iterator[tuple[str, int]]:
-    """The name and number of weights of every matrix; of experts, as many as one token uses."""
+    """The name and weight count of every matrix; for experts, only the weights active per token."""
     top_k = {
         f"{name}.{part}".lstrip("."): module.router.top_k
         for name, module in model.named_modules()

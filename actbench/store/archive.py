@@ -1,8 +1,8 @@
-"""Finished runs as one file for a reader elsewhere, and back.
+"""Exports finished runs to a single archive, and imports them from one.
 
-An archive is a plain tar. SHA256SUMS comes first and names every other file, so that `sha256sum -c SHA256SUMS` checks
-it without actbench; then come the runs' folders. The same runs make the same bytes. An archive may come from a
-stranger: nothing of it appears among the runs before all of it has been verified.
+An archive is a plain tar. SHA256SUMS comes first and lists every other file, so that `sha256sum -c SHA256SUMS` checks
+it without actbench; the runs' folders follow. The same runs give identical bytes. Archives are untrusted: no run is
+imported until the whole archive has been verified.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ NOT_IN_NAMES = re.compile(r"[\\\x00-\x1f\x7f\ud800-\udfff]")
 
 
 def export(runs: Iterable[Run], output: Path, *, weights: bool = True, checkpoints: bool = False) -> dict[str, Any]:
-    """Writes finished runs into one archive, whole or not at all, after comparing every file with its manifest.
+    """Writes finished runs to one archive atomically, after verifying every file against its manifest.
 
-    Without `weights` they are left out, and the archive says so; their hashes stay in the manifests. Returns, as JSON
-    data, what went into it; `orphans` are runs whose parent did not. Raises BadInput for a run that is not finished,
-    RunFailed for one whose files are not what its manifest says.
+    With `weights=False` the archive omits the weights and records that; their hashes stay in the manifests. Returns a
+    JSON summary of the contents; `orphans` are runs whose parent is not included. Raises BadInput for an unfinished
+    run, RunFailed for one whose files do not match its manifest.
     """
     if output.suffix != ".tar" or not output.parent.is_dir():
         message = "no such folder" if output.suffix == ".tar" else "an archive is called .tar"
@@ -66,7 +66,7 @@ def export(runs: Iterable[Run], output: Path, *, weights: bool = True, checkpoin
 
 
 def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | bytes]:
-    """A run's files by their name in the archive: what is recorded, the manifest, and figures put beside them."""
+    """A run's files by their name in the archive: recorded files, the manifest, and figures added later."""
     names = {*_recorded(run), "manifest.json"}  # a recorded file may be a link to another disk
     excluded = set(UNRECORDED) - {"checkpoints"} if checkpoints else set(UNRECORDED)
     for path in run.folder.rglob("*"):
@@ -78,19 +78,19 @@ def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | 
     if damaged := set(run.damaged_files()) & names:
         raise RunFailed(f"{run.id}: damaged, not exported: {', '.join(sorted(damaged))}")
     files: dict[str, Path | bytes] = {f"{run.id}/{name}": run.folder / name for name in sorted(names)}
-    if odd := [name for name in files if not _is_plain(name)]:
-        raise BadInput(Problem("its name cannot stand in an archive", where=repr(odd[0])))
+    if invalid := [name for name in files if not _is_plain(name)]:
+        raise BadInput(Problem("its name cannot stand in an archive", where=repr(invalid[0])))
     if without:
         files[f"{run.id}/{LEFT_OUT}"] = (json.dumps({"left_out": without}) + "\n").encode()
     return files
 
 
 def import_archive(archive: Path, root: Path) -> dict[str, Any]:
-    """Takes an archive's runs into `root`. Raises BadInput, with `root` as it was, for anything that is not in order.
+    """Imports an archive's runs into `root`. On any problem, raises BadInput and leaves `root` unchanged.
 
-    Returns, as JSON data, the runs that are new, and those that were here already with the files that these lack. Of
-    the new ones: recorded files that they came without, and those that bring Python code, which does not run before
-    the user allows it.
+    Returns JSON data: the new runs, and the runs already present with the files they lack. It also lists the recorded
+    files that new runs came without, and the new runs that contain Python code, which is not executed until the user
+    allows it.
     """
     if not archive.is_file():
         raise BadInput(Problem("no such file", where=str(archive)))
@@ -100,7 +100,7 @@ def import_archive(archive: Path, root: Path) -> dict[str, Any]:
     folder = root / f"{ARRIVING}{secrets.token_hex(4)}"
     folder.mkdir()
     try:
-        with lock_of(folder):  # tells others that the folder is in use
+        with lock_of(folder):  # marks the folder as in use
             sums = _unpack(archive, folder)
             names = sorted({name.partition("/")[0] for name in sums})
             for name in names:
@@ -117,7 +117,7 @@ def import_archive(archive: Path, root: Path) -> dict[str, Any]:
         shutil.rmtree(folder, ignore_errors=True)
         if not existed:
             with contextlib.suppress(OSError):
-                root.rmdir()  # which removes an empty folder alone
+                root.rmdir()  # succeeds only if it is empty
     already_here = [Run(root / name) for name in names if name not in new]
     lacking = {run.id: [name for name in _recorded(run) if not (run.folder / name).exists()] for run in already_here}
     return {"imported": new, "already_here": lacking, "left_out": left_out, "with_code": with_code}
@@ -135,7 +135,7 @@ def _unpack(archive: Path, folder: Path) -> dict[str, str]:
                     continue
                 if not member.isreg() or member.sparse is not None:
                     raise _bad(archive, f"{member.name!r} is no plain file")
-                if member.name in seen or member.name not in sums:  # nor is any name that leads elsewhere
+                if member.name in seen or member.name not in sums:  # `sums` has no path that escapes the folder
                     where = "is in it twice" if member.name in seen else f"is not in its {SUMS}"
                     raise _bad(archive, f"{member.name!r} {where}")
                 seen.add(member.name)
@@ -188,7 +188,7 @@ def _check_run(run: Run, sums: dict[str, str], archive: Path) -> None:
 
 
 def _exists(existing: Path, arrived: Path, archive: Path) -> bool:
-    """Whether the same run is in place already. Raises BadInput when something else is."""
+    """Whether the same run is already present. Raises BadInput if something else has its name."""
     if not existing.exists() and not existing.is_symlink():
         return False
     manifests = [folder / "manifest.json" for folder in (existing, arrived)]
@@ -198,10 +198,10 @@ def _exists(existing: Path, arrived: Path, archive: Path) -> bool:
 
 
 def _is_plain(name: str) -> bool:
-    """Whether it is `<run>/<file>`, leads nowhere else, and fits on a line of SHA256SUMS."""
+    """Whether the name is `<run>/<file>`, cannot escape the folder, and fits on a line of SHA256SUMS."""
     parts = name.split("/")
-    leads_elsewhere = name.startswith(".") or {"", ".", ".."} & set(parts)
-    return len(parts) > 1 and not leads_elsewhere and not NOT_IN_NAMES.search(name)
+    escapes = name.startswith(".") or {"", ".", ".."} & set(parts)
+    return len(parts) > 1 and not escapes and not NOT_IN_NAMES.search(name)
 
 
 def _recorded(run: Run) -> dict[str, str]:

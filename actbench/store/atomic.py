@@ -1,4 +1,4 @@
-"""Files that appear whole or not at all: written beside their place, flushed to disk, then renamed."""
+"""Atomic file writes: write a temporary file in the same folder, flush it to disk, then rename it."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ def replacing(path: Path) -> Iterator[Path]:
         flush(path.parent)
     except BaseException as error:
         temporary.unlink(missing_ok=True)
-        refusal = _system_error(error)
-        if refusal is None:
+        os_error = _system_error(error)
+        if os_error is None:
             raise
-        refusal.filename = refusal.filename or str(path)  # a full disk does not say whose file it has no room for
-        raise refusal from None
+        os_error.filename = os_error.filename or str(path)  # a disk-full error carries no file name
+        raise os_error from None
 
 
 def _system_error(error: BaseException) -> OSError | None:
-    """The system's error, which torch keeps as the context of its own, and safetensors as a number in its message."""
+    """The underlying OSError: torch chains it as the context, and safetensors puts the errno in its message."""
     from safetensors import SafetensorError
 
     if isinstance(error, SafetensorError) and (number := re.search(r"os error (\d+)", str(error))):
@@ -77,7 +77,7 @@ def sha256(path: Path) -> str:
 
 
 def flush(path: Path) -> None:
-    """Waits until a file, or the names in a folder, are on the disk."""
+    """Calls fsync on a file or a folder."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)

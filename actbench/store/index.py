@@ -1,7 +1,7 @@
-"""The table of runs: one row a run, with the columns that lists show and every key of its recipe and its results.
+"""The table of runs: one row per run, with the listed columns and every key of its recipe and its results.
 
-`.index` beside the runs caches the rows, so that thousands are listed at once. The times and sizes of every run's files
-are looked at each time, and an index that is missing, damaged or of another version is made anew.
+`.index` in the runs folder caches the rows, so that thousands are listed quickly. Every run's file times and sizes are
+checked on each read, and an index that is missing, damaged or from another version is rebuilt.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from actbench.store.run import Run, subfolders
 
 INDEX = ".index"
 VERSION = "actbench index 2"
-# They hide a recipe's section or key of the same name.
+# Columns shadow a recipe's section or key of the same name.
 COLUMNS = (
     "run", "kind", "status", "activation", "model", "seed", "task", "loss", "metric", "score", "created", "parent",
 )  # fmt: skip
@@ -33,7 +33,7 @@ READING = (BadInput, KeyError, TypeError, ValueError, AttributeError)  # what a 
 
 @dataclass(frozen=True)
 class Record:
-    """One row: the columns but the status, the results with the settings of a fine-tuning, and the recipe.
+    """One row: all columns except the status, the results including any fine-tuning settings, and the recipe.
 
     `stamp` changes when the run's files do.
     """
@@ -51,7 +51,7 @@ class Record:
 
     @cached_property
     def status(self) -> str:
-        """The run's state now: that of an unfinished run changes while no file of it does."""
+        """The run's current status, which for an unfinished run can change without any file changing."""
         return Run(self.folder).status if self.stamp.endswith("/-") else "finished"
 
     def value(self, key: str, default: Any = None) -> Any:
@@ -66,7 +66,7 @@ class Record:
 
 
 def records(root: Path) -> tuple[list[Record], dict[str, str]]:
-    """Every run under `root` by name, and for those that cannot be read, why."""
+    """Returns the runs under `root`, sorted by name, and an error message per unreadable run."""
     known = _load(root / INDEX)
     table: list[Record] = []
     damaged: dict[str, str] = {}
@@ -125,14 +125,14 @@ def _dotted(section: Any, key: str) -> Any:
 
 
 def _stamps(root: Path) -> Iterator[tuple[str, str]]:
-    """Each run's name, and what changes when its record does: times, sizes and places of its two files."""
+    """Each run's name and change stamp: the mtime, size and inode of run.json and manifest.json."""
     for name in subfolders(root):
         if (run := _stamp(f"{root}/{name}/run.json")) is not None:
             yield name, f"{run}/{_stamp(f'{root}/{name}/manifest.json') or '-'}"
 
 
 def _stamp(path: str) -> str | None:
-    """None where there is no file; a word where it cannot be looked at, as its reader will say."""
+    """None if the file is missing; "unreadable" if stat fails, so that reading the file reports the error."""
     try:
         state = os.stat(path)  # noqa: PTH116 -- twice as fast as a Path's, and there are thousands
     except (FileNotFoundError, NotADirectoryError):

@@ -1,4 +1,4 @@
-"""Recognises runs that an earlier version trained otherwise than their recipes say."""
+"""Detects runs that an earlier version trained differently from what their recipes say."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from actbench.store.run import Run
 
 
 def corrected_faults(run: Run) -> list[str]:
-    """Returns in words what was wrong with the pre-training that a run is or stems from."""
+    """Describes the since-fixed bugs that affected this run's pre-training."""
     recipe = run.info["recipe"]
     experts = recipe["model"].get("moe") or {}
-    is_old = "start" not in recipe  # all versions that record this key have the first two corrected
+    is_old = "start" not in recipe  # the first two are fixed in every version that records this key
     faults = {
         "a z-loss not divided by top_k": is_old and experts.get("top_k", 1) > 1 and experts.get("router_z"),
         "only some weights drawn as released": is_old and recipe["model"].get("ffn_in_std") == "as_released",

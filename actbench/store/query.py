@@ -1,4 +1,4 @@
-"""Choosing among runs with `--where 'activation=raf and (val_loss<4 or not model.n_layers>=12)'`, and ordering them.
+"""Filters runs with `--where 'activation=raf and (val_loss<4 or not model.n_layers>=12)'`, and sorts them.
 
 Python's parser reads how `and`, `or`, `not` and parentheses join the comparisons; nothing is evaluated as Python. A
 value is a number, a word or text in quotes; a run without the key has `null`.
@@ -26,7 +26,7 @@ WORD = r"[^\s()'\"=<>~!]+"
 COMPARISON = re.compile(rf"""({WORD})\s*(!=|<=|>=|==|[=<>~])\s*('[^']*'|"[^"]*"|{WORD})""")
 HINT = f"as in 'activation=raf and loss<4'; operators: {' '.join(OPERATORS)} ~"
 
-LOGIC = (ast.BoolOp, ast.UnaryOp, ast.Name, ast.boolop, ast.unaryop, ast.expr_context)  # all that Python may have read
+LOGIC = (ast.BoolOp, ast.UnaryOp, ast.Name, ast.boolop, ast.unaryop, ast.expr_context)  # the allowed AST nodes
 TOO_DEEP = Problem("nested too deeply", "--where")
 
 
@@ -49,7 +49,7 @@ class Comparison:
         return float(self.typed) if NUMBER.fullmatch(self.typed) else None
 
     def matches(self, value: Any) -> bool:
-        """Whether a run's value is as the comparison says. A missing value equals null alone, and nothing orders it."""
+        """Whether a run's value satisfies the comparison. A missing value equals only null and is unordered."""
         if value is None or self.text is None:
             return self.sign in ("=", "==", "!=") and (value is self.text) != (self.sign == "!=")
         if self.sign == "~":
@@ -61,13 +61,13 @@ class Comparison:
 
 
 def parse(expression: str) -> tuple[Callable[[Callable[[str], Any]], bool], list[Comparison]]:
-    """The expression as a function of a run's values by key, and its comparisons. Raises BadInput."""
+    """Returns a predicate, which takes a run's key lookup, and the expression's comparisons. Raises BadInput."""
     parts = COMPARISON.split(expression)  # text, key, operator, value, text, ...
     comparisons = [Comparison(*parts[i : i + 3]) for i in range(1, len(parts), 4)]
     between = [text.lower() for text in parts[::4]]
     for word in re.findall(r"[^\s()]+", " ".join(between)):
         if word not in ("and", "or", "not"):
-            hint = _meant(closest(word, ["and", "or", "not"])) or HINT
+            hint = _did_you_mean(closest(word, ["and", "or", "not"])) or HINT
             raise BadInput(Problem(f"'{word}' is no comparison", "--where", hint=hint))
     logic = between[0] + "".join(f" c{i} {text}" for i, text in enumerate(between[1:]))
     try:
@@ -101,7 +101,7 @@ def parse(expression: str) -> tuple[Callable[[Callable[[str], Any]], bool], list
 def matching(table: Sequence[Record], expression: str) -> list[Record]:
     """The runs that match, in their order.
 
-    Raises BadInput for an expression that cannot be read, a key that none has, and a word where all have numbers.
+    Raises BadInput for a malformed expression, a key that no run has, or a numeric key compared with text.
     """
     condition, comparisons = parse(expression)
     check_keys([(comparison.key, "--where") for comparison in comparisons], table)
@@ -117,17 +117,17 @@ def matching(table: Sequence[Record], expression: str) -> list[Record]:
 
 
 def suggestion(table: Sequence[Record], expression: str) -> str:
-    """A hint for an expression that no run matches: the word nearest to one that no run has, or nothing."""
+    """A hint for an expression that matches no run: the existing value closest to an unknown one, or ""."""
     for comparison in parse(expression)[1]:
         words = {in_file(value) for record in table if isinstance(value := record.value(comparison.key), str)}
         wrong = comparison.text if comparison.sign in ("=", "==") and comparison.text not in words else None
         if wrong and (close := closest(in_file(wrong), sorted(words))):
-            return _meant(close)
+            return _did_you_mean(close)
     return ""
 
 
 def ordered(table: Sequence[Record], key: str, *, descending: bool = False) -> list[Record]:
-    """The runs by a key's value, numbers before words, equals as they stood; those without it come last either way."""
+    """Stable sort by a key's value, numbers before text; runs without the key come last in either direction."""
     check_keys([(key, "--sort")], table)
     values = [(record.value(key), record) for record in table]
     present = [(value if is_number(value) else as_text(value), record) for value, record in values if value is not None]
@@ -136,9 +136,9 @@ def ordered(table: Sequence[Record], key: str, *, descending: bool = False) -> l
 
 
 def check_keys(keys: Iterable[tuple[str, str]], table: Sequence[Record]) -> None:
-    """Raises BadInput for each (key, where it was given) that is no column and that no run mentions, with the nearest.
+    """Raises BadInput, with a suggestion, for each (key, option) whose key is neither a column nor in any run.
 
-    Where there are no runs, nothing is known of keys, and none is refused.
+    If there are no runs, every key is accepted.
     """
     names, problems = (*COLUMNS, *ALIASES), []
     for key, where in keys:
@@ -148,22 +148,22 @@ def check_keys(keys: Iterable[tuple[str, str]], table: Sequence[Record]) -> None
                 key, dict.fromkeys([*names, *(known for section in sections for known, _ in flat(section))])
             )
             columns = f"columns: {', '.join(COLUMNS)}; or a key of the recipe or the results"
-            problems.append(Problem(f"no run has a key '{key}'", where, hint=_meant(close) or columns))
+            problems.append(Problem(f"no run has a key '{key}'", where, hint=_did_you_mean(close) or columns))
     if problems:
         raise BadInput(problems)
 
 
-def _meant(word: str | None) -> str:
+def _did_you_mean(word: str | None) -> str:
     return f"did you mean '{word}'?" if word else ""
 
 
 def in_file(value: str) -> str:
-    """`mine` of a user's activation `activation-1f2e3d4c.py:mine`; any other word as it is."""
+    """Shortens a user's activation `activation-1f2e3d4c.py:mine` to `mine`; other values are unchanged."""
     return value.rpartition(".py:")[2]
 
 
 def is_number(value: Any) -> bool:
-    """Whether it is one; true and false are words."""
+    """Whether the value is a number; booleans count as text."""
     return isinstance(value, float | int) and not isinstance(value, bool)
 
 

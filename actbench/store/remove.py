@@ -1,6 +1,6 @@
 """Removing runs so that a kill at any moment leaves each run whole or gone.
 
-A run is first renamed to a hidden name, in one step, and deleted under that. What a kill leaves under such a name is
+A run is atomically renamed to a hidden name and then deleted. Whatever a killed process leaves under such a name is
 deleted the next time.
 """
 
@@ -18,15 +18,15 @@ from actbench.errors import BadInput, Problem
 from actbench.store.index import INDEX, records
 from actbench.store.run import Run, is_locked, lock_of
 
-REMOVED = ".removed-"  # a run on its way out
-ARRIVING = ".arriving-"  # runs on their way in, from an archive
-ABANDONED_S = 3600.0  # no index takes as long to write
+REMOVED = ".removed-"  # prefix of a run being deleted
+ARRIVING = ".arriving-"  # prefix of an archive being imported
+ABANDONED_S = 3600.0  # a temporary index file older than this is abandoned
 
 
 def children(ids: Collection[str], root: Path) -> dict[str, str]:
-    """The runs in `root` that were made directly from those of `ids`, and from which.
+    """The direct children in `root` of the runs `ids`, as {child: parent}.
 
-    A damaged run's parent is known by its name alone, which begins with the parent's.
+    A damaged run's parent is inferred from its name, which begins with the parent's.
     """
     table, damaged = records(root)
     parents = {record.id: str(record.columns["parent"]) for record in table if record.columns["parent"] in ids}
@@ -34,7 +34,7 @@ def children(ids: Collection[str], root: Path) -> dict[str, str]:
 
 
 def with_children(runs: Iterable[Run], root: Path) -> list[Run]:
-    """The runs, and every run that was made from one of them, and so on."""
+    """The runs and all their descendants."""
     by_id = {run.id: run for run in runs}
     while new := children(by_id, root).keys() - by_id.keys():
         by_id |= {name: Run(root / name) for name in sorted(new)}
@@ -58,7 +58,7 @@ def check_removable(runs: Sequence[Run], root: Path) -> None:
 
 
 def remove(run: Run) -> None:
-    """Removes a run's folder; of a link to a folder, the link. Raises BadInput when a process has begun to train it."""
+    """Removes a run's folder, or only the link if it is a symlink. Raises BadInput if it is being trained."""
     from filelock import Timeout
 
     if run.folder.is_symlink():
@@ -94,7 +94,7 @@ def size_bytes(run: Run) -> int:
 def _delete(folder: Path) -> None:
     shutil.rmtree(folder, ignore_errors=True)  # removes links, not their targets; another process may clean too
     if folder.exists():
-        shutil.rmtree(folder)  # raises the reason why it cannot
+        shutil.rmtree(folder)  # raises the underlying error
 
 
 def _running(run: Run) -> Problem:

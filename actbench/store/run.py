@@ -1,9 +1,9 @@
-"""A run's folder, `runs/<name>-<short hash>/`, as everything but training sees it: to be read.
+"""Read-only access to a run's folder, `runs/<name>-<short hash>/`, for everything except training.
 
 run.json         what the run is: kind, recipe, data, model size, hardware, environment
-metrics.jsonl    one row an event, appended
+metrics.jsonl    one row per event, appended
 checkpoints/     last.ckpt, the training state to resume from
-manifest.json    the commit mark, written last: the summary, and the sha256 of every other file and of what it says
+manifest.json    the commit marker, written last: the summary, and the sha256 of every other file and of its own data
 """
 
 from __future__ import annotations
@@ -36,19 +36,19 @@ Status = Literal["finished", "running", "failed", "interrupted"]
 
 
 def identity_hash(identity: dict[str, Any]) -> str:
-    """Eight hex digits that stand for everything that decides a run's result."""
+    """An eight-digit hex hash of everything that determines a run's result."""
     canonical = json.dumps({"format": FORMAT, **identity}, sort_keys=True, allow_nan=False)
     return hashlib.sha256(canonical.encode()).hexdigest()[:8]
 
 
 def data_sha256(data: dict[str, Any]) -> str:
-    """The hash of JSON data, in whatever order its keys are."""
+    """The hash of JSON data, independent of key order."""
     return hashlib.sha256(json.dumps(data, sort_keys=True).encode()).hexdigest()
 
 
 @dataclass(frozen=True)
 class Run:
-    """One run's folder, read-only. Whatever reads a damaged file raises BadInput that names it."""
+    """One run's folder, read-only. Reading a damaged file raises BadInput that names it."""
 
     folder: Path
 
@@ -78,7 +78,7 @@ class Run:
         return manifest
 
     def file(self, name: str) -> Path:
-        """The path of one of the run's files, which is what a finished run recorded."""
+        """The path of one of the run's files, verified against the manifest if the run is finished."""
         path = self.folder / name
         digest = self.manifest["files"].get(name) if self.manifest else None
         if digest is None:
@@ -119,7 +119,7 @@ class Run:
 
     @cached_property
     def recipe(self) -> Recipe:
-        """The recipe, in which a user's activation is the name of the run's copy.
+        """The recipe; a user's activation refers to the run's copy of its file.
 
         Raises BadInput for one that another version of actbench recorded.
         """
@@ -139,15 +139,15 @@ class Run:
 
     @property
     def seed(self) -> int:
-        """The seed of the pre-training run this is or stems from."""
+        """The pre-training seed."""
         return int(self.info["recipe"]["seed"])
 
     @cached_property
     def pretraining(self) -> Run:
-        """The pre-training run this is or stems from; where that cannot be read, the nearest to it that can."""
+        """The pre-training run at the root of this run's lineage, or else the earliest readable ancestor."""
         try:
             parent = Run(self.folder.parent / self.info.get("parent", self.id))
-            return parent.pretraining if len(parent.id) < len(self.id) and parent.info else self  # its name begins this
+            return parent.pretraining if len(parent.id) < len(self.id) and parent.info else self  # its ID prefixes ours
         except BadInput:
             return self
 
@@ -162,13 +162,13 @@ class Run:
 
     @property
     def failure(self) -> str:
-        """Why the last try failed; empty when it did not."""
+        """Why the last attempt failed; empty if it did not."""
         exists = (self.folder / "failure.json").exists()
         return str(self.read("failure.json", schema.Failure)["reason"]) if exists else ""
 
     @property
     def diverged(self) -> bool:
-        """Whether it failed by numbers that are not finite, as it would again, and not by a fault of the machine."""
+        """Whether it failed on non-finite values, which a retry would repeat, rather than on a machine fault."""
         return "no longer finite" in self.failure
 
     def metrics(self) -> list[dict[str, Any]]:
@@ -179,7 +179,7 @@ class Run:
 
     @property
     def left_out(self) -> list[str]:
-        """Names of recorded files that an archive came without, by its maker's choice, and that are not here."""
+        """Names of recorded files that were deliberately omitted from the run's archive and are still missing."""
         exists = (self.folder / LEFT_OUT).exists()
         chosen = self.read(LEFT_OUT, schema.LeftOut)["left_out"] if exists else []
         recorded = self.manifest["files"] if self.manifest else {}
@@ -210,7 +210,7 @@ def read_rows(path: Path) -> Iterator[dict[str, Any]]:
 
 
 def subfolders(root: Path) -> list[str]:
-    """Names of the folders in which a run may lie, in order. Hidden ones hold what is on its way in or out."""
+    """Sorted names of possible run folders. Skips hidden ones, which hold runs being imported or deleted."""
     try:
         with os.scandir(root) as entries:
             return sorted(entry.name for entry in entries if entry.name[0] != "." and _has(entry, "is_dir"))
@@ -221,7 +221,7 @@ def subfolders(root: Path) -> list[str]:
 def _has(path: os.DirEntry[str] | Path, test: Literal["is_dir", "is_file"]) -> bool:
     try:
         return bool(getattr(path, test)())
-    except OSError:  # a link that leads in a circle, or another user's folder
+    except OSError:  # a symlink loop, or another user's folder
         return False
 
 
@@ -231,19 +231,19 @@ def list_runs(root: Path) -> list[Run]:
 
 
 def find_run(reference: str, root: Path) -> Run:
-    """The run that `reference` means: a folder, a run's name, or a beginning that only one run has.
+    """Finds a run by its folder, its name, or a unique prefix of its name.
 
-    What was fine-tuned from a run begins with that run's name and does not make it ambiguous.
-    Raises BadInput, naming the nearest, when there is none or more than one.
+    Runs fine-tuned from a run share its name as a prefix but do not make it ambiguous. Raises BadInput, with
+    suggestions, if no run or more than one matches.
     """
     folder = Path(reference)
     if (folder / "run.json").is_file():
-        return Run(folder if folder.name not in ("", "..") else folder.resolve())  # its name is the run's
+        return Run(folder if folder.name not in ("", "..") else folder.resolve())  # the folder's name is the run's ID
     if folder.name == reference and (root / reference / "run.json").is_file():
         return Run(root / reference)
     ids = [run.id for run in list_runs(root)]
     matches = [id_ for id_ in ids if id_.startswith(reference)]
-    if matches and all(id_.startswith(matches[0]) for id_ in matches):  # sorted: a parent stands before its own
+    if matches and all(id_.startswith(matches[0]) for id_ in matches):  # sorted: a parent precedes its children
         return Run(root / matches[0])
     if matches:
         raise BadInput(Problem(f"'{reference}' could be any of {len(matches)} runs", hint=", ".join(matches[:6])))
@@ -253,13 +253,13 @@ def find_run(reference: str, root: Path) -> Run:
 
 def lock_of(folder: Path) -> FileLock:
     """The lock that a process training into `folder` holds."""
-    from filelock import FileLock  # here, because it takes a while and most lists need no lock
+    from filelock import FileLock  # slow to import, and most listings need no lock
 
     return FileLock(folder / ".lock")
 
 
 def is_locked(folder: Path) -> bool:
-    """Whether some process is training into `folder` now, also on a read-only disk and of another user's run.
+    """Whether a process is training into `folder`. Also works on a read-only disk and for another user's run.
 
     A lock that cannot be opened counts as held.
     """
@@ -282,5 +282,5 @@ def is_locked(folder: Path) -> bool:
 
 @lru_cache(maxsize=4096)
 def _sha256(path: Path, *state: int) -> str:
-    """The hash of a file in a `state`: a process reads each file once for it."""
+    """The file's hash, cached by `state` so that a process reads an unchanged file only once."""
     return sha256(path)

@@ -1,4 +1,4 @@
-"""What the JSON files of a run's folder must hold for the code that reads them. They may hold more."""
+"""The keys that a run's JSON files must have for the code that reads them. Extra keys are allowed."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Shape = Any  # a TypedDict, or another type that pydantic checks
 
 def shape(**keys: Any) -> Shape:
     """A JSON object with these keys, and perhaps others."""
-    typed_dict: Any = TypedDict  # of keys that no type checker can read
+    typed_dict: Any = TypedDict  # type checkers cannot follow dynamic keys
     return typed_dict("shape", keys)
 
 
@@ -108,7 +108,7 @@ LeftOut = shape(left_out=list[str])
 
 
 def check(data: Any, expected: Shape, where: str) -> dict[str, Any]:
-    """The data. Raises BadInput naming the first key that is missing or has another type."""
+    """Validates and returns the data. Raises BadInput naming the first key that is missing or has the wrong type."""
     try:
         _adapter(expected).validate_python(data, strict=True)
     except ValidationError as error:
@@ -119,7 +119,7 @@ def check(data: Any, expected: Shape, where: str) -> dict[str, Any]:
 
 
 def check_by_kind(data: Any, shapes: Mapping[str, Shape], where: str) -> dict[str, Any]:
-    """The same with the shape for the data's "kind", or the first shape where there is none for it."""
+    """Like `check`, with the shape for the data's "kind", or the first shape if the kind is unknown."""
     kind = str(data.get("kind")) if isinstance(data, dict) else ""
     return check(data, shapes.get(kind, next(iter(shapes.values()))), where)
 

@@ -18,7 +18,7 @@ from actbench.store.atomic import append, flush, sha256, write_json, write_text
 from actbench.store.run import FORMAT, LEFT_OUT, Run, data_sha256, lock_of, read_rows
 
 JOURNALS = ("tensorboard", "trackio", "wandb", "mlflow")  # other tools' folders, which they may change later
-LOOK_S = 1.0  # whoever asks for a run's state holds its lock for a moment
+LOOK_S = 1.0  # lock timeout: a status check holds the run's lock briefly
 UNRECORDED = ("checkpoints", *JOURNALS, ".lock", "manifest.json", "failure.json", LEFT_OUT)
 SEALED = ("run.json", "recipe.yaml", "tokenizer.json", "metrics.jsonl", "activation-*.py")
 START_OVER = "remove the run's folder to start over"
@@ -61,13 +61,13 @@ class RunWriter:
         append(self.metrics_path, json.dumps(row, allow_nan=False) + "\n")
 
     def seal(self) -> dict[str, tuple[int, str]]:
-        """Size and sha256 of each file that a run goes on with, for the checkpoint that is saved beside them."""
+        """The size and sha256 of each file needed to resume, to be stored with the checkpoint."""
         self._flush_metrics()
         files = [path for name in SEALED for path in self.folder.glob(name)]
         return {path.name: _size_and_hash(path.read_bytes()) for path in files}
 
     def check_seal(self, seal: Mapping[str, tuple[int, str]]) -> None:
-        """Raises BadInput naming the files that changed since `seal` was made; to metrics.jsonl rows may be added."""
+        """Raises BadInput naming the files that changed since `seal` was made; metrics.jsonl may have grown."""
         problems = []
         for name, (size, digest) in seal.items():
             path = self.folder / name
@@ -81,7 +81,7 @@ class RunWriter:
     def keep_metrics_until(self, step: int, seal: Mapping[str, tuple[int, str]] | None = None) -> None:
         """Drops the rows a resumed run will write again: those past `step`, and a torn last line.
 
-        With the seal of that step's checkpoint all that was added after it goes, whatever a power cut made of it.
+        Given that checkpoint's seal, truncates to the sealed size, which also drops anything a power cut corrupted.
         """
         if seal is not None:
             os.truncate(self.metrics_path, seal[self.metrics_path.name][0])
@@ -90,7 +90,7 @@ class RunWriter:
             write_text(self.metrics_path, "".join(rows))
 
     def begin(self) -> None:
-        """Begins a new try: the reason why a former one failed is no longer the run's state."""
+        """Starts a new attempt by clearing the recorded failure of the previous one."""
         (self.folder / "failure.json").unlink(missing_ok=True)
 
     def fail(self, reason: str) -> None:
@@ -116,8 +116,8 @@ class RunWriter:
 
 
 def environment() -> dict[str, Any]:
-    """The machine, Python and the versions of the libraries that compute, for a run's record."""
-    from importlib import metadata  # both take a while, and only new runs need them
+    """The machine, Python and the versions of the numerical libraries, for a run's record."""
+    from importlib import metadata  # both imports are slow, and only new runs need them
 
     import torch
 
