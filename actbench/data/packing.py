@@ -181,7 +181,7 @@ def _fetch(
 
 @dataclass(frozen=True)
 class _TrainingText:
-    """Every so many pieces of each part's training documents; a tokenizer iterates over them several times."""
+    """Every n-th piece of each part's training documents; a tokenizer iterates over them several times."""
 
     parts: list[Part]
     steps: list[int]

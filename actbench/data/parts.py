@@ -23,7 +23,7 @@ from actbench.errors import BadInput, Problem, Say, retold
 
 LEARNT_BYTES = 64 << 20  # about as much text as a tokenizer is learnt from
 TOLERANCE = 2  # the held-out share of the text is half to twice the fraction
-STRETCHES = 8  # the held-out text has at least so many stretches of long documents that are cut
+STRETCHES = 8  # the held-out text has at least this many stretches, where long documents are cut
 STRETCH_BYTES = (1 << 8, 1 << 20)  # the shortest and the longest stretch
 PROGRESS_S = 10.0  # seconds between two messages
 
@@ -49,7 +49,7 @@ class Part:
     threshold: float = -math.inf
 
     def problems(self) -> AbstractContextManager[None]:
-        """Has problems of the `corpus` section named by the part's own key."""
+        """Reports problems of the `corpus` section under the part's own key."""
         return _renamed(self.key)
 
     def index(self) -> np.ndarray:

@@ -60,9 +60,9 @@ TITLES = {
 NOTES = {
     "rank": "Effective rank: exp of the entropy of the singular values (Roy & Vetterli 2007). Above 1 %: the share of "
     "singular values larger than a hundredth of the largest. Stable rank: the sum of squared singular values over "
-    "the largest square. A random matrix has the higher a rank, the more oblong it is: where shapes differ, "
-    "compare with that.",
-    "similarity": "Cosine between what a block receives and what it gives on, averaged over all tokens.",
+    "the largest square. Less square matrices have higher ranks by chance alone: where shapes differ, "
+    "use the share of a random matrix's.",
+    "similarity": "Cosine between a block's input and output, averaged over all tokens.",
     "activity": "Dead: output 0 and gradient 0 for every token. Weak: a root mean square output of at most 1 % of the "
     "layer's. Gradient norms are L2, of the mean loss over the text.",
 }
@@ -155,7 +155,7 @@ def shapes_table(models: Sequence[ModelCurves], slots: Sequence[str] | None = No
     monotone = sum(row["turns"] == 0 for row in rows)
     notes = [
         f"{monotone} of {len(rows)} curves are monotone, without a turn from rising to falling or back.",
-        "rises: the share of the interval on which the curve rises. lowest: its least value, first met at.",
+        "rises: the share of the interval on which the curve rises. lowest, at: its minimum, and the input there.",
         f"to: the root mean square difference, in brackets the largest. Where a curve began: {starts(models)}.",
         *whole_row_notes(models),
     ]
@@ -163,7 +163,7 @@ def shapes_table(models: Sequence[ModelCurves], slots: Sequence[str] | None = No
 
 
 def plot_by_depth(variants: Sequence[Findings], path: Path, colour_of: Colours = None) -> None:
-    """Draws an analysis' quantities against the layer: a line a variant, a band from the lowest seed to the highest."""
+    """Draws an analysis' quantities by layer: one line per variant, with the range of its seeds as a band."""
     colour_of = colour_of or colours((variant.name, variant.activation) for variant in variants)
     seeds_of = {variant.name: variant.each_seed() for variant in variants}
     matrices = _matrices(p for seeds in seeds_of.values() for p in seeds[0] if p[0].startswith(LAYER))
@@ -183,7 +183,7 @@ def plot_by_depth(variants: Sequence[Findings], path: Path, colour_of: Colours =
 
 
 def plot_rank_history(history: Sequence[Mapping[str, Any]], runs: Sequence[Run], path: Path) -> None:
-    """Draws how ranks, averaged over layers, went over training: a line a run. `history` has a row for each rank."""
+    """Draws each run's ranks during training, averaged over layers. `history` has a row for each rank."""
     label_of = dict(zip([run.id for run in runs], labels(runs), strict=True))
     colour_of = colours((label_of[run.id], run.activation) for run in runs)
     ranks = pd.DataFrame(history)
@@ -201,18 +201,18 @@ def plot_rank_history(history: Sequence[Mapping[str, Any]], runs: Sequence[Run],
 
 
 def plot_similarity(variants: Sequence[Findings], path: Path, colour_of: Colours = None) -> None:
-    """Draws the cosines of all pairs of depths, a map a variant, means over seeds. 0 is the embeddings."""
+    """Draws the cosines of all pairs of depths, one map per variant, means over seeds. 0 is the embeddings."""
     maps = []
     for variant in variants[:MAX_MAPS]:
         cosines = np.mean([result["cosines"] for result in variant.results], axis=0)
         depths = [str(depth) for depth in range(len(cosines))]
         maps.append(HeatMap(variant.name, depths, depths, cosines))
-    note = "0: what the first block receives; then what each block gives on. Mean cosine over all tokens."
+    note = "0 is the first block's input; the others are the blocks' outputs. Mean cosine over all tokens."
     save(heat_figure(maps, "cosine", 1.0, [note]), path)
 
 
 def plot_histograms(variants: Sequence[Findings], path: Path, colour_of: Colours = None) -> None:
-    """Draws how often inputs and outputs of each size occur: a panel a layer for either, a line a variant."""
+    """Draws histograms of each layer's inputs and outputs, with one line per variant."""
     colour_of = colour_of or colours((variant.name, variant.activation) for variant in variants)
     slots = list(dict.fromkeys(slot for variant in variants for result in variant.results for slot in result["slots"]))
     chosen = np.unique(np.linspace(0, len(slots) - 1, MAX_HISTOGRAMS).round().astype(int))
@@ -238,5 +238,5 @@ def _place_name(slot: str) -> str:
 
 
 def _matrices(places: Iterable[Place]) -> list[Place]:
-    """Each of a block's matrices once, in order; () where an analysis knows none."""
+    """Each of a block's matrices once, in order; () for an analysis that is not about matrices."""
     return sorted({place[1:] for place in places}, key=lambda matrix: [ORDER.index(name) for name in matrix])

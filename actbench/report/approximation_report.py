@@ -1,4 +1,4 @@
-"""How fast networks come near smooth functions: error against parameters, and the fitted slopes."""
+"""How fast networks approximate smooth functions: error against parameters, and the fitted slopes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TARGET, ACTIVATION = text("target"), text("activation", show=short_name)
 
 
 def plot_approximation(fits: Sequence[Fit], path: Path) -> None:
-    """Draws a panel a target: the median over seeds of the largest error, seeds in a band, both axes logarithmic."""
+    """Draws for each target the median over seeds of the largest error, seeds in a band, both axes logarithmic."""
     colour_of = colours((short_name(fit.activation), fit.activation) for fit in fits)
     panels = []
     for target, of_target in grouped(fits, lambda fit: fit.target).items():
@@ -36,7 +36,7 @@ def plot_approximation(fits: Sequence[Fit], path: Path) -> None:
 
 
 def rates_table(rates: Sequence[Rate]) -> Table:
-    """A row a target and activation: the slope, and from how many parameters on the target is represented exactly."""
+    """One row per target and activation: the slope, and the smallest size that represents the target exactly."""
     rows = [
         {
             "target": rate.target,
@@ -54,15 +54,15 @@ def rates_table(rates: Sequence[Rate]) -> Table:
     columns = [TARGET, ACTIVATION, number("seeds"), slope, number("least exact (parameters)", "exact_from")]
     notes = (
         "Slope: largest error ~ parameters^slope, fitted for each seed over the sizes; mean and t-interval over seeds.",
-        f"Exact: the median largest error is at most {EXACT:g}. What is left is the optimiser's, so errors that small "
-        "have no part in a slope.",
+        f"Exact: the median largest error is at most {EXACT:g}. Smaller errors come from the optimiser and "
+        "are left out of slopes.",
     )
     title = "Fits of smooth functions: how fast the error falls with the parameters"
     return Table.of("approximation-rates", title, columns, rows, notes)
 
 
 def errors_table(fits: Sequence[Fit]) -> Table:
-    """A row a target, activation and size: medians over seeds of both errors."""
+    """One row per target, activation and size: medians over seeds of both errors."""
     rows = [
         {
             "target": fit.target,

@@ -1,4 +1,4 @@
-"""What to bear in mind when reading a report's numbers: a sentence a fact, from what the runs recorded."""
+"""What to bear in mind when reading a report's numbers: one sentence per fact, from what the runs recorded."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def _unfinished(runs: Sequence[Run]) -> Iterator[str]:
         how = join(f"{number} {status}" for status, number in sorted(statuses.items()))
         yield (
             f"{plural(statuses.total(), 'run')} not finished and left out of every number ({how}). Where an activation "
-            "fails often, its finished runs are a selection."
+            "fails often, its finished runs are a biased sample."
         )
 
 
@@ -95,20 +95,20 @@ def _of_runs(by_measure: dict[str, list[Run]]) -> Iterator[str]:
     for names, sentence in (
         (
             tasks(tuned, lambda run: run.info["task"]["stand_in"]),
-            "The data of {} is a stand-in: the scores show that fine-tuning runs, and cannot be set beside published "
+            "The data of {} is a stand-in: the scores show that fine-tuning runs, and do not compare with published "
             "ones. Chance is an accuracy of 50 % and a correlation of 0.",
         ),
         (
             tasks([*tuned, *transfers], lambda run: run.info["data"].get("subset")),
-            "The data of {} is a part of the published set: scores cannot be set beside published ones.",
+            "The data of {} is a part of the published set: scores cannot be compared with published ones.",
         ),
         (
             sorted({_part(run) for run in scored if run.info["data"]["subset"]}),
-            "Zero-shot scores of a part of the published items cannot be set beside published ones: {}.",
+            "Zero-shot scores of a part of the published items cannot be compared with published ones: {}.",
         ),
         (
             tasks(scored, lambda run: run.summary.get("cut_contexts")),
-            "Some contexts of {} are longer than a model looks back, and were cut off at the left.",
+            "Some contexts of {} are longer than the model's window, and were cut off at the left.",
         ),
         (
             tasks(tuned, lambda run: run.info["finetune"].get("protocol") == "official"),
@@ -202,6 +202,6 @@ def _searches(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
     for (fewer, more), places in uneven.items():
         yield (
             f"The selection set chose the settings of {baseline} among {fewer} of a grid, and those of {more}, on "
-            f"{join(places)}. Who tries more points finds a better one by chance, too: a part of the difference may be "
-            "that of the search."
+            f"{join(places)}. A larger search finds better points by chance alone, so part of the difference may be "
+            "due to the search."
         )

@@ -56,7 +56,7 @@ def trajectories(runs: Sequence[Run]) -> list[Trajectory]:
 
 
 def plot_coefficients(paths: Sequence[Trajectory], file: Path) -> None:
-    """Draws a panel a variant and slot, a colour a coefficient, a line a seed."""
+    """Draws one panel per variant and slot, with one colour per coefficient and one line per seed."""
     panels = []
     for variant, of_variant in grouped(paths, lambda path: path.activation).items():
         names = list(dict.fromkeys(path.coefficient for path in of_variant))
@@ -71,7 +71,7 @@ def plot_coefficients(paths: Sequence[Trajectory], file: Path) -> None:
 
 
 def coefficients_table(paths: Sequence[Trajectory]) -> Table:
-    """A row a variant, slot and coefficient: its value before and after training, and how far it moved, over seeds."""
+    """One row per variant, slot and coefficient: its value before and after training, and the change, over seeds."""
     rows = []
     for (variant, slot, name), seeds in grouped(
         paths, lambda path: (path.activation, path.slot, path.coefficient)

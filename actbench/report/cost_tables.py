@@ -17,17 +17,17 @@ from actbench.report.tables import ACTIVATION, MODEL, place
 
 UNITS = {"tokens": "tokens", "seconds": "seconds", "flops": "FLOPs"}
 COST = (
-    "As the runs came, with all else the machine did meanwhile: actbench bench measures what an activation costs, side "
+    "Measured during the runs, so other load on the machine affects them; actbench bench measures activations side "
     "by side. Memory is the process's peak on a CPU, what torch held on a GPU. FLOPs count matrix products alone."
 )
 BOUNDS = {  # the meaning of words in cells, for the notes of tables that have them
-    "no loss so early": "No loss so early: at equal cost one run of the pair had logged none yet; the pair has no "
-    "part in that difference.",
-    "at most": "At most: some runs never reach that loss, or the baseline was there when its own was first logged; the "
-    "ratio if they had right after their end, and it just then.",
-    "at least": "At least: some runs were there when their loss was first logged; the ratio had they just come.",
-    "unbounded": "Unbounded: some runs never reach that loss, or the baseline was there at first; others were there "
-    "when theirs was first logged.",
+    "no loss so early": "No loss so early: at equal cost one run of the pair had logged none yet, so the pair is "
+    "left out of that difference.",
+    "at most": "At most: some runs never reach that loss, or the baseline had reached it by its first log. The "
+    "ratio is an upper bound.",
+    "at least": "At least: some runs had reached that loss by their first log. The ratio is a lower bound.",
+    "unbounded": "Unbounded: some pairs give only an upper bound of the ratio, and others, which had reached that loss "
+    "by their first log, only a lower one.",
 }
 
 
@@ -86,7 +86,7 @@ def speedup_tables(models: Sequence[Cohort], baseline: str) -> list[Table]:
 
 
 def speedup_table(speedups: Sequence[Speedup], kind: Kind = "validation") -> Table:
-    """A row for each variant and kind of cost. The notes say what the numbers are worth."""
+    """A row for each variant and kind of cost. The notes give the numbers' limits."""
     baseline = join(dict.fromkeys(speedup.baseline.label for speedup in speedups))
     loss = "validation loss" if kind == "validation" else "smoothed training loss"
     columns = [
@@ -100,9 +100,9 @@ def speedup_table(speedups: Sequence[Speedup], kind: Kind = "validation") -> Tab
     ]
     notes = [
         f"By {loss}, paired by seed. Equal cost: the most that both runs of a pair spent. × fewer: what {baseline} "
-        "took to fall to its final loss for good, all unless it rises at last, over what the other took; above 1 is "
+        "took to reach its final loss and stay there, divided by what the other took; above 1 is "
         "sooner; geometric mean over seeds.",
-        "FLOPs count matrix products alone; seconds are as the runs came, with all else the machine did meanwhile.",
+        "FLOPs count matrix products alone; seconds are affected by other load on the machine.",
     ]
     table = Table.of("speedups", f"Speed-ups beside {baseline}", columns, map(_speedup, speedups), notes)
     cells = " ".join(cell for row in table.rows for cell in row.cells[4:])

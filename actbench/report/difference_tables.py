@@ -30,16 +30,16 @@ from actbench.report.tables import (
 FEWEST_TO_PLAN = 3  # pairs: the true spread may be 32 times that of two
 D_Z = (
     "d_z: the mean difference in standard deviations of the paired differences, after Hedges. p: paired t-test; "
-    "permutation p: sign-flip test of the mean, in brackets the least it could have given with so many pairs."
+    "permutation p: sign-flip test of the mean, in brackets the smallest p that this number of pairs allows."
 )
-BOOTSTRAP = "Δ has the t-interval; beside it stands that of the studentised bootstrap, from 6 pairs on."
+BOOTSTRAP = "Δ has a t-interval. With 6 pairs or more, a studentised bootstrap interval is given too."
 ONE_PRETRAINING = (
     "Of these pre-trained models alone: another pre-training may reverse a difference, so none of them is tested. "
     "Intervals are of the mean over fine-tuning seeds, paired t, and not corrected: of twenty, one misses by chance."
 )
 OVER_TASKS = (
     "IQM: the mean of the middle half of all scores. P: how often a run beats one of the baseline of another seed, on "
-    "a task drawn at random. Only the last column's interval, paired t, can be had of few seeds."
+    "a task drawn at random. Only the last column's interval, paired t, is valid with few seeds."
 )
 
 
@@ -81,7 +81,7 @@ def differences_table(family: Family, comparisons: Sequence[Comparison], name: s
 
 
 def stated_differences(family: Family) -> Table:
-    """A row for each model, task and text of the comparisons that a study states; one that says so where none is."""
+    """A row for each model, task and text of the comparisons that a study states, or a row saying why not."""
     rows = []
     for stated, comparisons in family.stated:
         for comparison in comparisons:
@@ -113,7 +113,7 @@ def one_pretraining_table(family: Family) -> Table:
         against = baselines.get(mean.model) if mean.mean_difference else None
         values = {"activation": mean.label, "runs": mean.runs, "against": against}
         rows.append({**where, **values, "_of": (mean.mean, mean.mean_difference)})
-    for row in rows:  # these differences are in no test
+    for row in rows:  # these differences are not tested
         value, difference = row["_of"]
         row["score_percent"] = {"mean": value.mean, "sd": value.sd, "finetuning_seeds": value.seeds}
         keys = ("mean", "sd", "interval_95", "pairs", "dropped")
@@ -170,7 +170,7 @@ def tasks_table(family: Family, *, zero_shot: bool = False) -> Table:
         name, title = "over-tasks", "Fine-tuning over all tasks: one number a task, in percent; higher is better"
         notes = [f"{note} Mean ± sd over pre-training seeds." for note in _counted(comparisons, variants)] + notes
     if any(len(variant.seeds) < ENOUGH_PAIRS for variant in variants):
-        notes.append(f"Bootstrap intervals over fewer than {ENOUGH_PAIRS} seeds hold too little, and are not given.")
+        notes.append(f"Bootstrap intervals over fewer than {ENOUGH_PAIRS} seeds are too narrow, and are not given.")
     return Table.of(name, title, columns, rows, [*notes, *_missing(comparisons, variants)], detail=True)
 
 
@@ -222,13 +222,13 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
         ),
     ]
     notes = [
-        f"Visible: the smallest true difference that so many seeds find in {100 * power:g} % of studies. It and the "
+        f"Visible: the smallest true difference that these seeds detect in {100 * power:g} % of studies. It and the "
         "number of seeds are for the paired t-test at 5 %, before correction for many comparisons. In brackets: what "
         f"the measured spread allows (95 %). Fewer than {ENOUGH_PAIRS} seeds show nothing, and are never enough; the "
-        f"spread of fewer than {FEWEST_TO_PLAN} is no ground to count seeds by."
+        f"spread of fewer than {FEWEST_TO_PLAN} is too uncertain to plan with."
     ]
     if difference is None:
-        notes.append("The measured difference is itself uncertain: rather name one that would matter.")
+        notes.append("The measured difference is itself uncertain: it is better to name one that would matter.")
     title = f"How many seeds it takes to see a difference, in {'points' if on_task else 'nats'}"
     name = f"{comparisons[0].cohort.measure}-seeds" if comparisons else ""
     return Table.of(name, title, columns, rows, notes, detail=True)
@@ -296,7 +296,7 @@ def _differences(
             where = ", ".join(row[key] for key in ("model", "_task", "text", "activation") if key in row)
             against = f" against {row['against']}" if "against" in row else ""
             notes.append(
-                f"{where}{against}: skewed? The studentised bootstrap, {bootstrap(row)}, says otherwise of zero."
+                f"{where}{against}: skewed? The studentised bootstrap, {bootstrap(row)}, disagrees on including zero."
             )
     if dropped := sum(difference["dropped"] for _, difference in compared):
         notes.append(f"{plural(dropped, 'run')} without a partner of the same seed left out of a difference.")
@@ -304,7 +304,7 @@ def _differences(
 
 
 def _counted(comparisons: Sequence[Comparison], variants: Sequence[OverTasks]) -> list[str]:
-    """For every model, its tasks and the number that each of them counts with."""
+    """For every model, its tasks and the score that represents each task."""
     notes = []
     for model in dict.fromkeys(variant.model for variant in variants):
         tasks = {

@@ -56,7 +56,7 @@ MUTED = "#6b6b6b"
 STYLE = Path(__file__).with_name("figures.mplstyle")
 
 PANEL, LEGEND_ROW = (2.6, 2.1), 0.2  # inches
-LARGER = {1: 1.8, 2: 1.45}  # times as wide and high, where a figure has few panels
+LARGER = {1: 1.8, 2: 1.45}  # scale factors for figures with few panels
 MAX_MARKED = 12  # points: a line of more has no markers
 STRIP = 0.22  # of a panel's height, for a histogram
 CELL, LETTER = 0.3, 0.075  # inches, of heat maps
@@ -112,7 +112,7 @@ def shades(colour: str, count: int) -> list[str]:
 
 
 def progress_colours(count: int) -> list[str]:
-    """Colours from light to dark, for what has an order: layers, or steps of training."""
+    """Colours from light to dark, for ordered things: layers, or steps of training."""
     # Without viridis's yellow, which is lost on white.
     return [to_hex(colormaps["viridis_r"](share)) for share in np.linspace(0.14, 1.0, count)]
 

@@ -56,7 +56,7 @@ def plot_by_layer(models: Sequence[ModelCurves], path: Path, slots: Sequence[str
 
 
 def plot_by_model(models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None) -> None:
-    """Draws a panel a model with a line a slot, from the first layer, light, to the last, dark. Raises as above."""
+    """Draws one panel per model and one line per slot, darker for later layers. Raises as above."""
     save(_by_model(models, chosen_slots(models, slots)), path)
 
 
@@ -65,8 +65,8 @@ def plot_over_training(
 ) -> None:
     """Draws how the curves moved, from the coefficients that the run logged at its validations or epochs.
 
-    By layer: a panel a slot, its curve after each of them from light (early) to dark (late). By step: a strip, a
-    panel a step with the layers overlaid. A .gif shows one step after another, a panel a slot. Raises BadInput
+    By layer: one panel per slot, with its curves from light (early) to dark (late). By step: a strip with one
+    panel per step and the layers overlaid. A .gif has one frame per step and one panel per slot. Raises BadInput
     for another suffix than svg, png, pdf and gif, for a run that logged no coefficients, and for an unknown slot.
     """
     moving = figure_format(path, moving=True) == "gif"
@@ -92,7 +92,7 @@ def plot_over_training(
 def plot_distances(
     models: Sequence[ModelCurves], path: Path, by: Literal["layer", "model"], slots: Sequence[str] | None = None
 ) -> list[DistanceMap]:
-    """Draws the distances between a model's layers, a map a model, or between models, a map a layer; returns them.
+    """Draws and returns the distances between each model's layers, or between the models at each layer.
 
     Raises BadInput for an unknown slot, and for models that cannot be compared.
     """
@@ -106,7 +106,7 @@ def plot_distances(
 
 
 def plot_drift(models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None) -> DistanceMap:
-    """Draws how far each layer, a column, of each model, a row, is from its start; returns it. Raises as above."""
+    """Draws and returns how far each model's (row) layers (columns) are from their start. Raises as above."""
     distances = drift(models, chosen_slots(models, slots))
     _plot_maps([distances], f"RMS difference on [−3, 3] to: {starts(models)}", models, path)
     return distances
@@ -197,7 +197,7 @@ def _plot_maps(maps: Sequence[DistanceMap], measure: str, models: Sequence[Model
 
 
 def _animate(figures: Sequence[Figure], path: Path) -> None:
-    """Writes a frame a figure; the last stays a while."""
+    """Writes one frame per figure; the last is shown longer."""
     frames = []
     for figure in figures:
         picture = io.BytesIO()

@@ -24,8 +24,8 @@ from actbench.report.figures import MUTED, Line, LinePanel, colours, line_figure
 from actbench.report.numbers import digits_for, fixed
 from actbench.store import Run
 
-WIDEST = 3.0  # an interval may make an axis so many times as long as the usual one does
-LEAST_LOSS, LEAST_SCORE = 0.002, 0.2  # nats and points that an axis spans at least: less looks like nothing
+WIDEST = 3.0  # an axis reaches at most this many times as far as the median interval
+LEAST_LOSS, LEAST_SCORE = 0.002, 0.2  # the shortest axes, in nats and points, so that tiny differences look tiny
 SETTLED = 0.2  # the share of the training that is left out: its first fall would flatten all differences
 MAX_POINTS = 300  # of a line on the page: more than a chart has room for
 SMOOTHED, RAW = TRAINING = ("training, smoothed", "training, as logged")
@@ -146,7 +146,7 @@ def plot_curves(runs: Sequence[Run], path: Path) -> None:
 
 
 def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: Kind = "validation") -> None:
-    """Draws a row a model: the mean loss of every variant, seeds in a band, and the baseline's final loss, dashed."""
+    """Draws one row per model: each variant's mean loss, seeds in a band, and the baseline's final loss, dashed."""
     panels = []
     for of_model in grouped(speedups, lambda speedup: id(speedup.cohort)).values():
         variants = [of_model[0].baseline, *{speedup.variant.label: speedup.variant for speedup in of_model}.values()]
@@ -169,7 +169,7 @@ def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, Any]:
     """The data of the page's interactive chart of a model's losses.
 
     `lines` are the activations' means over seeds, then the seeds of each; `of` is the number of the activation. For
-    either kind of loss there are the steps, then a column a line. Training losses are averaged over neighbouring steps
+    either kind of loss there are the steps, then one column per line. Training losses are averaged over nearby steps
     where there are many; of the validation losses, every few are taken.
     """
     means, seeds = [], []
@@ -223,7 +223,7 @@ def _curve(rows: Rows, kind: str, spent: str) -> Curve:
 
 
 def mean_curve(label: str, colour: str, curves: Sequence[Curve], width: float = 1.5) -> Line:
-    """The mean of a variant's seeds, from where the last of them begins, after the first fall, to where one ends."""
+    """The mean of a variant's seeds, over the range that all of them cover, without the initial drop."""
     if not curves:
         return Line(label, colour, np.empty(0), np.empty(0))
     start, end = max(curve.spent[0] for curve in curves), min(curve.spent[-1] for curve in curves)

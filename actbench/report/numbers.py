@@ -24,7 +24,7 @@ def digits_for(values: Iterable[float], usual: int) -> int:
 
 
 def fixed(digits: int, sign: str = "") -> Callable[[float], str]:
-    """Formats a number with so many digits: 0.021 or −0.021; with the sign "+", +0.021."""
+    """Formats a number with `digits` decimals: 0.021 or −0.021; with the sign "+", +0.021."""
     return lambda value: f"{value:{sign},.{digits}f}".replace("-", MINUS)
 
 

@@ -26,7 +26,7 @@ from actbench.report.numbers import plural
 from actbench.report.provenance import FACTS, facts_table, hashes_table, runs_table
 from actbench.report.sections import Contents, Picture, Section, report_sections
 from actbench.report.table import Table, markdown
-from actbench.report.tables import frequency_notes, tried_table
+from actbench.report.tables import frequency_notes
 from actbench.report.words import PROVISIONAL, ClaimText, claim_text, findings, statement, too_late
 from actbench.store import Run
 from actbench.store.atomic import write_json, write_text
@@ -85,7 +85,6 @@ def write_report(
     bytes. Raises BadInput when none of the runs is finished.
     """
     runs = sorted(runs, key=_order)
-    of_recipe = [key for key in chosen if "." in key]
     finished = [run for run in runs if run.status == "finished"]
     if not finished:
         raise BadInput("nothing to report: none of the runs is finished")
@@ -110,7 +109,7 @@ def write_report(
             *caveats(compared, baseline, chosen),
         ],
         sections=[
-            *report_sections(contents, finished, setups, family, fitted, tried_table(tried, of_recipe)),
+            *report_sections(contents, finished, setups, family, fitted, tried),
             Section("runs", "Runs, data and environment", provenance),
         ],
     )

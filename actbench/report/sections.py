@@ -30,6 +30,7 @@ from actbench.report.figures_activations import plot_by_layer, plot_by_model
 from actbench.report.figures_results import loss_chart, plot_curves, plot_differences, plot_profiles
 from actbench.report.league_table import league_table
 from actbench.report.table import Table
+from actbench.report.tables import tried_table
 from actbench.store import Run, identity_hash
 
 if TYPE_CHECKING:
@@ -47,8 +48,8 @@ BAND = "Several seeds: their mean, in a band from the lowest to the highest."
 FIGURES: dict[str, list[tuple[str, str, Callable[..., None]]]] = {
     "rank": [("", BAND, plot_by_depth)],
     "similarity": [
-        ("", "Cosine of a token's states at two depths; 0 is what the first block receives.", plot_similarity),
-        ("-adjacent", f"Of what each block receives and gives on. {BAND}", plot_by_depth),
+        ("", "Cosine of a token's states at two depths; 0 is the first block's input.", plot_similarity),
+        ("-adjacent", f"Of each block's input and output. {BAND}", plot_by_depth),
     ],
     "activity": [
         ("", BAND, plot_by_depth),
@@ -148,7 +149,7 @@ class Contents:
         if not runs:
             return
         name, title = f"{slug(cohort.name)}-activations", f"{cohort.name}: learned activations"
-        caption = "A line a layer, after training; dotted: before. Runs of the lowest seed."
+        caption = "One line per layer, after training; dotted: before. Runs of the lowest seed."
         yield self.draw(name, title, caption, lambda path: plot_by_model(curves_of_runs([*runs.values()]), path))
         for label, run in runs.items():
             caption = (
@@ -185,7 +186,7 @@ class Contents:
 
         slopes = rates_table(rates(fitted.fits))
         if len(fitted.fits) < fitted.requested:
-            missing = f"{len(fitted.fits)} of {fitted.requested} fits are there: with the others, slopes may be others."
+            missing = f"{len(fitted.fits)} of {fitted.requested} fits are there: the rest may change the slopes."
             slopes = replace(slopes, notes=(*slopes.notes, missing))
         caption = (
             "Networks of one hidden layer: the largest error by their parameters. Medians over seeds, and their range."
@@ -201,18 +202,19 @@ def report_sections(
     compared: Sequence[Cohort],
     family: Family,
     fitted: StoredFits | None,
-    tried: Table,
+    trials: Sequence[Sequence[Run]],
 ) -> list[Section]:
     """The sections from losses to analyses that have something to show.
 
-    `compared` are the cohorts of finished runs, `tried` is the table of a recipe's values that were tried before.
+    `compared` are the cohorts of finished runs, `trials` the runs that tried each grid's points.
     """
     models = [cohort for cohort in compared if cohort.is_pretraining]
     results = list(contents.results(family))
     losses = [item for item in results if isinstance(item, Table) and item.name in LOSSES]
     costs = [table for table in (cost_table(family), *speedup_tables(models, family.baseline)) if table.rows]
     with_curves = [cohort for cohort in compared if cohort.is_pretraining or cohort.is_import]
-    league = league_table(family, [key for key in contents.chosen if "." in key])
+    recipe_keys = [key for key in contents.chosen if "." in key]  # fine-tuning settings have no section
+    league, tried = league_table(family, recipe_keys), tried_table(trials, recipe_keys)
     sections = [
         Section("league", "League", [league] if league.rows else []),
         Section("loss", "Losses", [*map(contents.losses, models), *losses, *([tried] if tried.rows else [])]),

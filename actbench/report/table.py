@@ -141,7 +141,7 @@ class Table:
         )
 
     def to_json(self) -> dict[str, Any]:
-        """JSON data: unrounded values a row, with the runs they come from."""
+        """JSON data: each row's unrounded values, with the runs they come from."""
         rows = [{**row.values, "runs": list(row.runs)} for row in self.rows]
         return {"title": self.title, "rows": rows, "notes": list(self.notes)}
 
@@ -175,7 +175,7 @@ class Table:
         return "\n".join(lines) + "\n"
 
     def to_csv(self) -> str:
-        """A line a row, unrounded: nested values under dotted names, the runs they come from in the last column."""
+        """The rows, unrounded. Nested values have dotted names, and a row's runs are in the last column."""
         rows = [{**dict(_flat(row.values)), "runs": " ".join(row.runs)} for row in self.rows]
         keys = dict.fromkeys(key for row in rows for key in row if key != "runs")
         # A key is None in some rows where others have nested values: those have columns of their own.

@@ -42,7 +42,7 @@ def place(comparison: Comparison) -> dict[str, Any]:
 
 
 def frequency_notes(compared: Iterable[Cohort]) -> list[str]:
-    """What losses are to be measured by: a sentence for each pre-trained model whose runs recorded it."""
+    """The unigram loss as a yardstick: a sentence for each pre-trained model whose runs recorded it."""
     notes = []
     for cohort in compared:
         losses = [run.summary.get("unigram_loss") for variant in cohort.variants for run in variant.runs.values()]
@@ -115,9 +115,7 @@ def tried_table(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> Table:
                     edges.append(variant.label)
     notes = ["The first was taken. These runs have a seed of their own, and no part in any comparison."]
     if edges:
-        notes.append(
-            f"The best of {join(dict.fromkeys(edges))} is at the end of the grid: a wider one may have better."
-        )
+        notes.append(f"The best of {join(dict.fromkeys(edges))} is at the end of the grid: a wider grid may do better.")
     columns = [MODEL, ACTIVATION, text(f"{' '.join(keys)}: validation loss", "_tried")]
     title = f"Values of {', '.join(keys)} tried for each activation, and the loss on held-out text"
     return Table.of("tried", title, columns, rows, notes, detail=True)
@@ -197,7 +195,7 @@ def grid_table(family: Family) -> Table:
         notes = [
             f"Chosen: {', '.join(family.chosen)}. For each pre-trained model and task the point with the best mean "
             "score over seeds on the selection set, a part of the training set. A single point was given, not chosen.",
-            "Test scores had no say in it; all other tables of results have those of the chosen points alone.",
+            "Test scores were not used to choose. All other tables show only the chosen points.",
         ]
     columns = [MODEL, TASK, ACTIVATION, number("points", "_points"), text("settings (models)", "_settings")]
     columns.append(number("selection score", "selection_percent", fixed(SCORE_DIGITS)))
@@ -321,7 +319,7 @@ def _validation_sets(comparison: Comparison) -> dict[str, list[dict[str, Any]]]:
 
 
 def _omissions(family: Family, measure: str, comparisons: Sequence[Comparison]) -> Iterator[str]:
-    """Tells of a baseline that is missing, of runs that newer ones replace, and of unfinished runs."""
+    """Notes on a missing baseline, on runs that newer ones replace, and on unfinished runs."""
     for cohort in {id(comparison.cohort): comparison.cohort for comparison in comparisons}.values():
         where = ", ".join(part for part in (cohort.name, cohort.task, cohort.text) if part)
         if cohort.called(family.baseline) is None:

@@ -1,4 +1,4 @@
-"""What a report says in sentences: what differs, what becomes of the study's claim, and what the runs are."""
+"""What a report says in sentences: what differs, the verdict on the study's claim, and what the runs are."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ MEANING: dict[Verdict, str] = {
 
 
 def loss_verdict(difference: Difference) -> str:
-    """What may be said of a difference of losses."""
+    """The verdict on a difference of losses."""
     if difference.pairs < ENOUGH_PAIRS:
         return "too few seeds"
     if difference.mean is None or not difference.is_shown:
