@@ -1,7 +1,7 @@
-"""How fast networks of one hidden layer come near smooth functions as they grow, by activation.
+"""Approximation rates: how the error of one-hidden-layer networks on smooth functions falls with size, per activation.
 
-The functions live on [-1, 1]^D. Networks of all activations have the same number of parameters, as nearly as whole
-units allow. Errors are measured between the points that were fitted.
+The functions are defined on [-1, 1]^D. Parameter counts are matched across activations, as closely as integer
+widths allow. Errors are measured between the training points.
 
 Shapes: S seeds, P parameters of one network, W its width, D dimensions of the input, N points.
 """
@@ -30,12 +30,12 @@ from actbench.errors import BadInput, Problem, nearest
 from actbench.store import identity_hash
 from actbench.store.atomic import write_json
 
-FORMAT = 1  # of a stored fit; goes up when fits change
+FORMAT = 1  # version of stored fits; increment it when fitting changes
 FITTED, MEASURED = {1: 256, 2: 24}, {1: 2003, 2: 101}  # points along each dimension, by the number of dimensions
-EXACT = 1e-6  # at most this largest error counts as exact: the rest is the optimiser's, and says nothing of size
+EXACT = 1e-6  # a maximum error up to this counts as exact: the residual reflects the optimiser, not the size
 
 STEPS = 200
-PATIENCE, GAIN = 40, 1e-4  # a fit ends where no seed's loss has fallen by this share within so many steps
+PATIENCE, GAIN = 40, 1e-4  # a fit stops when no seed's loss has fallen by the fraction GAIN in PATIENCE steps
 DAMPING, EASED, RAISED, RIDGE = 1e-2, 1 / 3, 4.0, 1e-12
 
 
@@ -58,7 +58,7 @@ TARGETS = {
 
 @dataclass(frozen=True)
 class Fit:
-    """Networks of one activation and size at one target; errors by seed: root mean square, and the largest."""
+    """Networks of one activation and size fitted to one target, with the RMS and maximum error per seed."""
 
     target: str
     activation: str
@@ -71,7 +71,7 @@ class Fit:
 
 @dataclass(frozen=True)
 class Rate:
-    """How the largest error falls with the parameters: error ~ parameters^slope, a slope a seed.
+    """How the maximum error scales with the parameter count: error ~ parameters^slope, with one slope per seed.
 
     `slope` has their mean and its t-interval over seeds; its mean is None where fewer than two sizes are above EXACT.
     """
@@ -84,7 +84,7 @@ class Rate:
 
 
 class StoredFits(NamedTuple):
-    """The fits that are stored, of so many `requested`."""
+    """The stored fits, and how many were `requested`."""
 
     fits: tuple[Fit, ...]
     requested: int
@@ -121,7 +121,7 @@ def fit_once(
     target: str, activation: str, size: int, seeds: Sequence[int], runs: Path, say: Callable[[str], None]
 ) -> Fit:
     """Returns the fit that is stored under `runs`, or fits and stores it. Raises BadInput for a damaged file."""
-    path, identity = _place(target, activation, size, seeds, runs)
+    path, identity = _locate(target, activation, size, seeds, runs)
     if not path.exists():
         say(f"fitting {activation} to {target}, {size} parameters")
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -138,7 +138,7 @@ def stored_fits(request: ApproximationSection, runs: Path) -> StoredFits:
     """Returns the fits that are stored and can be read, and fits nothing."""
     fits = []
     for target, activation, size in request.combinations:
-        path, _ = _place(target, activation, size, request.seeds, runs)
+        path, _ = _locate(target, activation, size, request.seeds, runs)
         with contextlib.suppress(BadInput):
             fits += [_read(path, target, activation, size, request.seeds)] if path.exists() else []
     return StoredFits(tuple(fits), len(request.combinations))
@@ -158,7 +158,7 @@ def rates(fits: Sequence[Fit]) -> list[Rate]:
 
 
 def slope_of(parameters: Sequence[float], errors: Sequence[float]) -> float | None:
-    """Returns the slope of log error against log parameters, of sizes with an error above EXACT; None below two."""
+    """Returns the log-log slope of error against parameters, over errors above EXACT; None with under two sizes."""
     points = [(math.log(p), math.log(e)) for p, e in zip(parameters, errors, strict=True) if e > EXACT]
     if len({x for x, _ in points}) < 2:
         return None
@@ -166,17 +166,17 @@ def slope_of(parameters: Sequence[float], errors: Sequence[float]) -> float | No
 
 
 def piecewise_bound(pieces: int) -> float:
-    """Returns the largest error of the best piecewise linear function with so many pieces for x^2 on [-1, 1]."""
+    """Returns the maximum error of the best piecewise linear fit to x^2 on [-1, 1] with `pieces` segments."""
     return 1 / (2 * pieces**2)  # on a piece of length h = 2 / pieces the best line misses x^2 by h^2 / 8
 
 
-def _place(target: str, activation: str, size: int, seeds: Sequence[int], runs: Path) -> tuple[Path, dict[str, Any]]:
-    """Returns the file of a fit, and the identity by which it differs from every other."""
+def _locate(target: str, activation: str, size: int, seeds: Sequence[int], runs: Path) -> tuple[Path, dict[str, Any]]:
+    """Returns the path of a fit's file, and the identity that is hashed into its name."""
     identity = {
         "kind": "approximation", "version": FORMAT, "target": target, "activation": activation,
         "code": code_hash(activation), "size": size, "seeds": list(seeds), "steps": STEPS,
     }  # fmt: skip
-    earlier = {**identity, "code": code_hash(activation, whole_file=True)}  # as earlier versions had it
+    earlier = {**identity, "code": code_hash(activation, whole_file=True)}  # the hash used by earlier versions
     path, other = (runs / "approximation" / f"{identity_hash(facts)}.json" for facts in (identity, earlier))
     return other if other.exists() and not path.exists() else path, identity
 
@@ -229,9 +229,9 @@ class Network(nn.Module):
         return value
 
     def start(self, seed: int) -> Tensor:
-        """Returns the initial (P,): each unit's line or plane of zero input goes through a random point of [-1, 1]^D.
+        """Returns initial parameters (P,): each unit's pre-activation is zero at a random point of [-1, 1]^D.
 
-        The seed decides it, whatever the activation; its coefficients start as they do in a model.
+        They depend on the seed, not on the activation, whose coefficients are initialised as in a model.
         """
         random = np.random.default_rng(seed)
         weights = random.normal(size=self.weights.shape)
@@ -256,7 +256,7 @@ class Network(nn.Module):
 
 
 def fit(network: Network, starts: Tensor, x: Tensor, y: Tensor, steps: int = STEPS) -> Tensor:
-    """(S, P) starts -> (S, P) parameters with a least mean square error at the points x (N, D), y (N,).
+    """(S, P) initial values -> (S, P) parameters that minimise the mean squared error on x (N, D), y (N,).
 
     Levenberg and Marquardt's method, each seed with its own damping (Marquardt 1963, *An algorithm for least-squares
     estimation of nonlinear parameters*): a step that does not lower the error is discarded, and the next one damped
@@ -274,7 +274,7 @@ def fit(network: Network, starts: Tensor, x: Tensor, y: Tensor, steps: int = STE
     parameters = solve_outputs(starts)
     damping = torch.full((len(starts),), DAMPING, dtype=starts.dtype)
     error = network.predict(parameters, x) - y
-    best, since = error.square().mean(1), 0
+    best, stalled_steps = error.square().mean(1), 0
     for _ in range(steps):
         proposed = solve_outputs(parameters - _least_squares(gradients(parameters, x), error, damping))
         proposed_error = network.predict(proposed, x) - y
@@ -282,10 +282,10 @@ def fit(network: Network, starts: Tensor, x: Tensor, y: Tensor, steps: int = STE
         parameters = torch.where(lower[:, None], proposed, parameters)
         error = torch.where(lower[:, None], proposed_error, error)
         damping = (damping * torch.where(lower, EASED, RAISED)).clamp(1e-15, 1e12)
-        since += 1
+        stalled_steps += 1
         if bool((error.square().mean(1) < (1 - GAIN) * best).any()):
-            best, since = error.square().mean(1), 0
-        if since >= PATIENCE:
+            best, stalled_steps = error.square().mean(1), 0
+        if stalled_steps >= PATIENCE:
             break
     return parameters
 

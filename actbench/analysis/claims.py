@@ -1,7 +1,7 @@
-"""The claim that a study states before its runs: the verdict on it, and when it was stated.
+"""A study's pre-registered claim: its verdict, and when it was stated.
 
 A claim is one-sided: in every model it is about, the activation's result is lower (or higher) than the baseline's by
-more than a margin. Its paired t-test takes the place of the comparison's own in Holm's correction.
+more than a margin. Its paired t-test replaces that comparison's usual test in Holm's correction.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ class Claim(Section):
     task: str | None = None
     """null: the validation loss after pre-training"""
     direction: Literal["lower", "higher"] | None = None
-    """beside the baseline; null: lower for a loss, higher for a score"""
+    """than the baseline; null: lower for a loss, higher for a score"""
     margin: NonNegativeFloat = 0.0
-    """how large the difference must at least be, in nats or points"""
+    """the minimum difference, in nats or points"""
 
     @property
     def towards(self) -> Literal["lower", "higher"]:
@@ -57,14 +57,14 @@ class Statement(Section):
     comparisons: Several[Stated] = ()
 
     def parts(self) -> dict[Part, Any]:
-        """Returns its parts, None for one it lacks; equal ones are equal however they were written."""
+        """Returns its parts, normalised so that equivalent spellings compare equal; None for a missing part."""
         claim = self.claim and self.claim.model_copy(update={"direction": self.claim.towards})
         pairs = sorted((pair.activation, pair.against) for pair in self.comparisons)
         return {"claim": claim, "comparisons": pairs or None, "baseline": self.baseline}
 
 
 class Change(NamedTuple):
-    """The parts in which a statement differs from the one before it, in one of three ways."""
+    """The parts that were stated, changed or withdrawn since the previous statement."""
 
     how: Way
     parts: tuple[Part, ...]
@@ -99,11 +99,11 @@ def changes(statements: Sequence[Statement]) -> Iterator[Change]:
 
 
 def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
-    """Returns the gravest verdict over all models that the claim is about, and each model's finding."""
+    """Returns the worst verdict over all models that the claim covers, and each model's finding."""
     kind = family.pretraining if claim.task is None else family.on_tasks
-    comparisons = [c for c in kind if c.cohort.task == claim.task and _is_of(claim.model, c.cohort)]
+    comparisons = [c for c in kind if c.cohort.task == claim.task and _matches_model(claim.model, c.cohort)]
     if not comparisons:
-        finding = Finding(claim.model or "no model", "cannot be judged", why=_why_none(claim, kind))
+        finding = Finding(claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, kind))
         return finding.verdict, (finding,)
     claimed = {id(c) for c in comparisons if c.cohort.called(claim.activation) is c.variant}
     p_values = [
@@ -120,19 +120,19 @@ def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
         else:
             findings.append(_finding(claim, comparison, family.baseline, adjusted[id(comparison)]))
     for cohort in family.without_results:
-        if cohort.task == claim.task and _is_of(claim.model, cohort):
+        if cohort.task == claim.task and _matches_model(claim.model, cohort):
             findings.append(Finding(cohort.name, "cannot be judged", why="none of its runs is finished"))
     verdicts = {finding.verdict for finding in findings}
     return next(verdict for verdict in GRAVEST if verdict in verdicts), tuple(findings)
 
 
-def _is_of(model: str | None, cohort: Cohort) -> bool:
+def _matches_model(model: str | None, cohort: Cohort) -> bool:
     """Whether the cohort is of this model, by its name in the report or in a recipe."""
     runs = (run for variant in cohort.variants for run in variant.runs.values())
     return model in (None, cohort.name, *(run.info["recipe"]["name"] for run in runs))
 
 
-def _why_none(claim: Claim, kind: Sequence[Comparison]) -> str:
+def _why_no_comparison(claim: Claim, kind: Sequence[Comparison]) -> str:
     """Returns the reason that there is no comparison of the claim's model and task."""
     if not kind:
         return f"no finished run {'of pre-training' if claim.task is None else 'on any task'}"
@@ -157,7 +157,7 @@ def _finding(claim: Claim, comparison: Comparison, baseline: str, p: float | Non
 
 
 def _excess(claim: Claim, difference: Difference) -> float:
-    """Returns by how much the mean difference goes beyond the margin, in the claimed direction."""
+    """Returns by how much the mean difference exceeds the margin, in the claimed direction."""
     mean = difference.mean or 0.0
     return (mean if claim.towards == "higher" else -mean) - claim.margin
 

@@ -1,8 +1,8 @@
-"""Runs grouped for comparison: cohorts, in them variants, in these one run a seed.
+"""Groups runs for comparison: a cohort contains variants, and a variant has one run per seed.
 
-The runs of a cohort differ in the activation and in seeds, and in nothing else. The recipes' content decides, not their
-names. What belongs to the activation's treatment may differ too, and is part of a variant's label: options, what single
-layers hold, how coefficients learn, and which parameters fine-tuning moves.
+The runs of a cohort differ only in activation and seeds. Grouping depends on the recipes' content, not their
+names. The activation's treatment may differ too, and is part of a variant's label: its options, per-layer
+overrides, the optimiser settings of its coefficients, and which parameters are fine-tuned.
 """
 
 from __future__ import annotations
@@ -31,18 +31,18 @@ SeedKey = tuple[int, int]  # (pre-training seed, fine-tuning seed); a pre-traini
 
 TUNE = "tune"  # the fine-tuning setting that is part of labels
 TREATMENT = {*OF_COEFFICIENTS, "compile", "keep_weights", TUNE}  # settings of fine-tuning that may differ in a cohort
-ANALYSIS = "analyze"  # the kind of runs that measure a model's inside, and have no result to compare
-MOST_KEYS = 3  # of a recipe, in a cohort's name
+ANALYSIS = "analyze"  # the kind of run that inspects a model's internals and has no result to compare
+MOST_KEYS = 3  # maximum number of recipe keys in a cohort's name
 
 
 @dataclass(frozen=True)
 class Variant:
-    """A cohort's runs with one activation, one a seed."""
+    """A cohort's runs with one activation, one per seed."""
 
     label: str
     runs: Mapping[SeedKey, Run]
     repeats: tuple[Run, ...] = ()  # runs that a newer one replaces
-    choices: Mapping[int, Choice] = field(default_factory=dict)  # by pre-training seed: the grid its runs stem from
+    choices: Mapping[int, Choice] = field(default_factory=dict)  # the grid search of each pre-training seed
 
     @property
     def ids(self) -> tuple[str, ...]:
@@ -62,10 +62,10 @@ class Variant:
 class Cohort:
     """Runs that may be compared with each other."""
 
-    name: str  # the recipes', with the values in which cohorts of one name differ
+    name: str  # the recipe name, plus the values that distinguish cohorts with the same name
     task: str | None  # of fine-tuning, of a transfer or of a zero-shot evaluation
     variants: tuple[Variant, ...]
-    text: str | None = None  # that trained models were evaluated on
+    text: str | None = None  # the evaluation corpus
 
     @property
     def measure(self) -> str:
@@ -124,17 +124,17 @@ def seed_key(run: Run) -> SeedKey:
 def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
     """Groups runs of any kinds into cohorts, in the order of their names, tasks and texts.
 
-    `chosen` are fine-tuning settings of a grid: of runs that differ in them, only those of the best point on the
-    selection set count (see analysis/grids.py), and their transfers. With a dot they are keys of the recipe, as in
+    `chosen` names grid-searched fine-tuning settings: only the runs at the best point on the selection set (see
+    analysis/grids.py) and their transfer tests are kept. Dotted names are recipe keys, such as
     optimizer.lr, in which the runs of a cohort may differ.
     """
-    of_recipe = [key for key in chosen if "." in key]
+    recipe_keys = [key for key in chosen if "." in key]
     chosen = [key for key in chosen if "." not in key]
     runs = sorted(runs, key=lambda run: (run.info["created"], run.id))
     choices = _choices(runs, chosen)
     not_chosen = {run.id for choice in choices.values() if choice for run in choice.not_chosen}
     runs = [run for run in runs if _finetuning_id(run) not in not_chosen]
-    setups = {run.id: setup(run, [*of_recipe, *(chosen if _finetuning_id(run) in choices else ())]) for run in runs}
+    setups = {run.id: setup(run, [*recipe_keys, *(chosen if _finetuning_id(run) in choices else ())]) for run in runs}
     groups = grouped(runs, lambda run: identity_hash(setups[run.id]))
     names = _names(groups, setups)
     unordered = [
@@ -145,7 +145,7 @@ def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
 
 
 def setup(run: Run, chosen: Sequence[str] = ()) -> dict[str, Any]:
-    """Returns all that the runs of a cohort share. Data count by their hash, and hardware as it was in use."""
+    """Returns everything that the runs of a cohort share, including the data hash and the hardware actually used."""
     excluded = dict.fromkeys(("name", "seed", "hardware", "logging", "checkpoint"), True)
     recipe = run.recipe.model_dump(mode="json", exclude={**excluded, **WHERE_DATA_IS})
     for section in (recipe["model"], recipe["optimizer"]):
@@ -161,7 +161,7 @@ def setup(run: Run, chosen: Sequence[str] = ()) -> dict[str, Any]:
             reduce(lambda outer, inner: outer.get(inner) or {}, sections, recipe).pop(name, None)
     if faults := corrected_faults(run):
         recipe["outdated"] = "; ".join(faults)
-    trained = run if run.kind == "finetune" else run.pretraining  # whatever that was in, measurements are in fp32
+    trained = run if run.kind == "finetune" else run.pretraining  # evaluation itself is always in fp32
     return {
         "kind": run.kind,
         "recipe": recipe,
@@ -174,7 +174,7 @@ def setup(run: Run, chosen: Sequence[str] = ()) -> dict[str, Any]:
 
 
 def finetune_settings(run: Run) -> dict[str, Any]:
-    """Returns how a run, or the run that it tests, was fine-tuned. It fills in what an older record lacks."""
+    """Returns the fine-tuning settings of a run, or of the run it tests, with defaults for keys older records lack."""
     if "finetune" not in run.info:
         return {}
     section = SquadSettings if run.info.get("task", {}).get("kind") == "spans" else FinetuneSettings
@@ -217,12 +217,12 @@ def _code(run: Run) -> str:
     code = run.info.get("code")
     if not code:
         return ""
-    parent = run.folder.parent / str(run.info.get("parent"))  # which has the code of a run that only measures
+    parent = run.folder.parent / str(run.info.get("parent"))  # an evaluation's code is stored with its parent
     return identity_hash(recorded_code(run.recipe, recorded_code(run.recipe, code, parent), run.folder))
 
 
 def _finetuning_id(run: Run) -> str:
-    """Returns the run whose place in a grid decides whether this one counts: for a transfer, the run that it tests."""
+    """Returns the id that grid selection applies to: the run's own or, for a transfer test, its parent's."""
     return str(run.info["parent"]) if measure_of(run) == "transfer" else run.id
 
 
@@ -246,7 +246,7 @@ def _choices(runs: Sequence[Run], chosen: Sequence[str]) -> dict[str, Choice | N
 def _names(groups: Mapping[str, Sequence[Run]], setups: Mapping[str, Mapping[str, Any]]) -> dict[str, str]:
     """Names each group by its recipes, with the values in which groups of one name differ.
 
-    Where these are many or long, the beginning of the group's hash stands for them.
+    If these are too many or too long, a prefix of the group's hash replaces them.
     """
     models, places, values = {}, {}, {}
     for key, runs in groups.items():
@@ -262,7 +262,7 @@ def _names(groups: Mapping[str, Sequence[Run]], setups: Mapping[str, Mapping[str
         if len(keys) > MOST_KEYS or any(len(text) > LONG for text in texts):
             keys = []
         keys = [name for name in keys if facts.get(name) is not None] or [n for n in keys if n != "recipe.outdated"]
-        words = [f"{name.removeprefix('recipe.')}={_spelled(facts.get(name))}" for name in keys]
+        words = [f"{name.removeprefix('recipe.')}={_formatted(facts.get(name))}" for name in keys]
         for name in _differing(same_place, "finetune."):
             if name in facts:
                 unset = "all" if name == "finetune.train_size" else "none"
@@ -278,5 +278,5 @@ def _differing(groups: Sequence[Mapping[str, Any]], section: str) -> list[str]:
     return [key for key in keys if len({json.dumps(values.get(key, "")) for values in groups}) > 1]
 
 
-def _spelled(value: Any) -> str:
+def _formatted(value: Any) -> str:
     return f"{value:g}" if isinstance(value, float) else value if isinstance(value, str) else json.dumps(value)

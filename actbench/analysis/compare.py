@@ -12,9 +12,9 @@ from actbench.store.index import flat
 
 
 def compare(a: Run, b: Run) -> dict[str, Any]:
-    """Compares two runs, finished or not, as JSON data; `why` says in words why they are a pair or are none.
+    """Compares two runs, finished or not, as JSON data; `why` explains why they are or are not a pair.
 
-    Raises BadInput for a run and itself, or when a record is damaged.
+    Raises BadInput if both are the same run, or a record is damaged.
     """
     if a.folder.resolve() == b.folder.resolve():
         raise BadInput(Problem(f"{a.id} is the same run twice"))
@@ -37,9 +37,9 @@ def compare(a: Run, b: Run) -> dict[str, Any]:
 
 
 def settings_of_run(run: Run) -> dict[str, Any]:
-    """Returns the recipe, and for a fine-tuned run its task, seed and settings, with the defaults of their time.
+    """Returns the recipe, plus a fine-tuned run's task, seed and settings, with the defaults in effect when it ran.
 
-    Raises BadInput for what another version of actbench recorded.
+    Raises BadInput for a record from another version of actbench.
     """
     recipe = run.recipe.model_dump(mode="json")
     tuned: dict[str, Any] = {key: run.info[key] for key in ("task", "finetune", "finetune_seed") if key in run.info}

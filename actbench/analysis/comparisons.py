@@ -1,4 +1,4 @@
-"""Every finished run beside its cohort's baseline, and the other pairs that a study compares."""
+"""Compares every finished run with its cohort's baseline, and any additional pairs that a study lists."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from actbench.store import Run
 
 
 class Stated(Section):
-    """Two activations that a study compares besides those with the baseline, each by its label or its name."""
+    """An additional pair of activations that a study compares, each given by its label or name."""
 
     activation: str
     against: str
@@ -21,9 +21,9 @@ class Stated(Section):
 
 @dataclass(frozen=True)
 class Comparison:
-    """A cohort's variant beside `partner`, which is the cohort's baseline unless `against` names another variant.
+    """A variant compared with `partner`, which is the cohort's baseline unless `against` names another variant.
 
-    Results are losses in nats, or on a task headline scores in percent. `difference` is None without a partner.
+    Results are losses in nats, or a task's headline scores in percent. `difference` is None without a partner.
     """
 
     cohort: Cohort
@@ -36,13 +36,13 @@ class Comparison:
 
     @property
     def runs(self) -> tuple[str, ...]:
-        """The ids of the runs compared; those of the partner too, unless it is the baseline."""
+        """The variant's run ids, plus the partner's unless it is the baseline."""
         return (*self.variant.ids, *(self.partner.ids if self.against and self.partner else ()))
 
 
 @dataclass(frozen=True)
 class Family:
-    """All comparisons with the variants called `baseline`, and those `stated`; their p-values are adjusted together."""
+    """All comparisons with `baseline`, plus the `stated` pairs; their p-values are adjusted together."""
 
     baseline: str
     pretraining: tuple[Comparison, ...]
@@ -51,13 +51,13 @@ class Family:
     evaluation: tuple[Comparison, ...]  # on texts
     zero_shot: tuple[Comparison, ...]
     unfinished: tuple[Run, ...]
-    chosen: tuple[str, ...] = ()  # settings of a grid, which the selection set decided
+    chosen: tuple[str, ...] = ()  # settings chosen by grid search on the selection set
     stated: tuple[tuple[Stated, tuple[Comparison, ...]], ...] = ()  # with a comparison for each cohort that has both
-    without_results: tuple[Cohort, ...] = ()  # trainings of which no run is finished
+    without_results: tuple[Cohort, ...] = ()  # training cohorts with no finished run
 
     @property
     def all(self) -> tuple[Comparison, ...]:
-        """Those with the baseline, then those stated."""
+        """The comparisons with the baseline, followed by the stated pairs."""
         to_baseline = self.pretraining + self.finetuning + self.transfer + self.evaluation + self.zero_shot
         return to_baseline + tuple(comparison for _, comparisons in self.stated for comparison in comparisons)
 
@@ -67,7 +67,7 @@ class Family:
 
     @property
     def searched(self) -> bool:
-        """Whether the selection set chose among several points of a grid anywhere."""
+        """Whether any fine-tuning grid search had more than one point."""
         return any(choice.points > 1 for c in self.finetuning for choice in c.variant.choices.values())
 
     @property
@@ -79,7 +79,7 @@ class Family:
 def compare(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), stated: Sequence[Stated] = ()) -> Family:
     """Compares the finished runs within their cohorts, the baseline first.
 
-    Analyses have no result, nor has a run whose score is beyond all numbers: they are left out.
+    Analyses and runs with a non-finite score have no result and are skipped.
     `chosen` are the fine-tuning settings of a grid, see `cohorts`.
     """
     runs = [run for run in runs if run.kind != ANALYSIS]
@@ -91,22 +91,22 @@ def compare(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), stat
         variants = sorted(cohort.variants, key=lambda variant: (variant is not partner, variant.label))
         to_baseline += [_compare(cohort, variant, partner) for variant in variants]
     others = [[c for cohort in comparable if (c := _stated(cohort, pair, baseline))] for pair in stated]
-    every = [*to_baseline, *(comparison for comparisons in others for comparison in comparisons)]
-    p_values = holm([c.difference.p_value if c.difference else None for c in every])
+    unadjusted = [*to_baseline, *(comparison for comparisons in others for comparison in comparisons)]
+    p_values = holm([c.difference.p_value if c.difference else None for c in unadjusted])
     adjusted = iter(
         replace(c, difference=replace(c.difference, holm_p=p)) if c.difference else c
-        for c, p in zip(every, p_values, strict=True)
+        for c, p in zip(unadjusted, p_values, strict=True)
     )
-    of = grouped([next(adjusted) for _ in to_baseline], lambda comparison: comparison.cohort.measure)
+    by_measure = grouped([next(adjusted) for _ in to_baseline], lambda comparison: comparison.cohort.measure)
     trainings = [run for run in runs if run.kind in ("pretrain", "finetune")]
     begun = cohorts(trainings, chosen) if any(run.manifest is None for run in trainings) else []
     return Family(
         baseline,
-        pretraining=tuple(of.get("pretrain", ())),
-        finetuning=tuple(of.get("finetune", ())),
-        transfer=tuple(of.get("transfer", ())),
-        evaluation=tuple(of.get("evaluate", ())),
-        zero_shot=tuple(of.get("zero-shot", ())),
+        pretraining=tuple(by_measure.get("pretrain", ())),
+        finetuning=tuple(by_measure.get("finetune", ())),
+        transfer=tuple(by_measure.get("transfer", ())),
+        evaluation=tuple(by_measure.get("evaluate", ())),
+        zero_shot=tuple(by_measure.get("zero-shot", ())),
         unfinished=tuple(run for run in runs if run.status != "finished"),
         chosen=tuple(key for key in chosen if "." not in key),
         stated=tuple((pair, tuple(next(adjusted) for _ in group)) for pair, group in zip(stated, others, strict=True)),
@@ -124,7 +124,7 @@ def results(variant: Variant) -> dict[SeedKey, float]:
 
 
 def has_result(run: Run) -> bool:
-    """Whether a finished run's result is a number, and not beyond all of them."""
+    """Whether a finished run's result is finite."""
     return "task" not in run.info or run.summary["headline"]["value"] is not None
 
 
@@ -138,8 +138,8 @@ def result_of(run: Run) -> float:
 def of_one_pretraining(family: Family) -> list[Comparison]:
     """Returns comparisons over fine-tuning seeds, for models that were all tuned from one pre-training seed.
 
-    As in RAFT (Fang et al. 2023): they hold for these very weights and say nothing of another pre-training, so they
-    have no part in a test.
+    As in RAFT (Fang et al. 2023). They hold only for these weights and do not generalise to other pre-training seeds,
+    so they are excluded from significance tests.
     """
     stated = (comparison for _, comparisons in family.stated for comparison in comparisons)
     tuned = [c for c in (*family.finetuning, *family.transfer, *stated) if "finetune" in c.variant.first.info]
@@ -156,7 +156,7 @@ def _measured(
     partner: Variant | None,
     unit: Callable[[Mapping[Any, float]], Mapping[Any, float]] = mean_by_pretraining,
 ) -> dict[str, Any]:
-    """Returns the `value` and `difference` of a comparison, over the independent numbers that `unit` makes of runs'."""
+    """Returns a comparison's `value` and `difference`; `unit` aggregates per-run results into independent samples."""
     treatment = results(variant)
     difference = paired_difference(treatment, results(partner), unit) if partner else None
     return {"value": spread(unit(treatment).values()), "difference": difference}
@@ -170,7 +170,7 @@ def _compare(cohort: Cohort, variant: Variant, baseline: Variant | None) -> Comp
 def _stated(cohort: Cohort, pair: Stated, baseline: str) -> Comparison | None:
     """Compares the two, if the cohort has both and neither is the baseline, which has its own comparisons.
 
-    A label with a tuning mode means the tuned model alone here.
+    Here a label with a tuning mode matches only the fine-tuned model.
     """
     variant, partner = (
         named if (named := cohort.called(name)) and (f"{TUNE}=" not in name or named.label == name) else None

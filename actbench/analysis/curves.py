@@ -47,7 +47,7 @@ class SlotCurve:
     initial: Array
     final: Array
     inputs: Histogram | None = None  # None: the run has no sample of this slot's inputs
-    whole_row: bool = False  # drawn for the rows of that sample, or for normal numbers where there is none
+    whole_row: bool = False  # evaluated with that sample's rows, or with Gaussian inputs if there is none
 
     def __post_init__(self) -> None:
         if not (np.isfinite(self.initial).all() and np.isfinite(self.final).all()):
@@ -72,13 +72,13 @@ def slot_curves(run: Run) -> list[SlotCurve]:
 def curves_over_training(run: Run, max_steps: int) -> dict[int, list[SlotCurve]]:
     """Returns the curves of all slots at step 0 and after every validation or epoch; `final` is that step's.
 
-    Of more than `max_steps` steps, so many are returned, evenly spread, the first and the last among them. Raises
-    BadInput as `slot_curves` does, and when the run logged no coefficients, or not one by one.
+    Returns at most `max_steps` evenly spaced steps, including the first and the last. Raises BadInput as
+    `slot_curves` does, and when the run logged no coefficients or only their summary statistics.
     """
     slots, samples = recorded_slots(run), input_samples(run)
     rows = {row["step"]: row["values"] for row in run.metrics() if row.get("kind") == "coefficients"}
     if not rows:
-        raise BadInput(Problem(f"run {run.id} logged no coefficients", hint=_why_none(run, slots)))
+        raise BadInput(Problem(f"run {run.id} logged no coefficients", hint=_why_not_logged(run, slots)))
     rows = {0: {}, **rows}
     steps = [list(rows)[i] for i in np.linspace(0, len(rows) - 1, min(max_steps, len(rows))).round().astype(int)]
     return {
@@ -110,7 +110,7 @@ def input_samples(run: Run) -> dict[str, NDArray[np.float32]]:
         raise BadInput(Problem(f"damaged: {error}", where=str(path))) from None
 
 
-def _why_none(run: Run, slots: list[dict[str, Any]]) -> str:
+def _why_not_logged(run: Run, slots: list[dict[str, Any]]) -> str:
     if not any(slot["final"] for slot in slots):
         return "its activations have none"
     mode = run.info.get("finetune", {}).get("tune", FULL)

@@ -1,4 +1,4 @@
-"""The results of analyses side by side: runs by variant, quantities by layer, over seeds."""
+"""Aggregates analysis results over seeds, per variant and layer."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ Numbers = dict[str, float]
 
 @dataclass(frozen=True)
 class Findings:
-    """One variant's analyses of one kind, one a seed.
+    """One variant's analyses of one kind, one per seed.
 
-    `name` distinguishes the variant from all those beside it, `label` from those of the same `model`.
+    `name` is unique among all variants shown, `label` among the variants of the same `model`.
     """
 
     name: str
@@ -34,16 +34,16 @@ class Findings:
     runs: tuple[str, ...]
 
     def each_seed(self) -> list[dict[Place, Numbers]]:
-        """Returns every quantity by layer, and for the rank by matrix, of each seed's run."""
+        """Returns each seed's quantities per layer (for the rank, per layer and matrix)."""
         by_place = {"rank": ranks, "similarity": _similarities, "activity": _activities}[self.analysis]
         return [by_place(result) for result in self.results]
 
     def by_place(self) -> dict[Place, dict[str, Spread]]:
-        """Returns the same over seeds."""
+        """Returns the quantities of `each_seed`, aggregated over seeds."""
         return _over_seeds(self.each_seed())
 
     def over_layers(self) -> dict[Place, dict[str, Spread]]:
-        """Returns means over layers, over seeds: by matrix for the rank, else under ()."""
+        """Returns means over layers, aggregated over seeds: keyed by matrix for the rank, otherwise by ()."""
         return _over_seeds([_mean_over_layers(numbers) for numbers in self.each_seed()])
 
 

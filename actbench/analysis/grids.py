@@ -1,7 +1,7 @@
-"""Grids of fine-tuning settings: for each pre-trained run, task and tuning mode, the best point stands for all.
+"""Grid search over fine-tuning settings: selects the best point per pre-trained run, task and tuning mode.
 
-The points with the most fine-tuning seeds are compared by their mean score on the selection set; of equal ones the
-smaller values win. Test scores have no say.
+The points with the most fine-tuning seeds are compared by their mean score on the selection set; ties go to the
+smaller values. Test scores are never used.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any
 from actbench.config.finetuning import FULL, OF_COEFFICIENTS, moves
 from actbench.store import Run
 
-GRID_SEED = 10**6  # of the runs that try the points of a grid: none of the seeds that are compared
+GRID_SEED = 10**6  # seed of grid-search runs, distinct from the seeds used in comparisons
 
 
 @dataclass(frozen=True)
@@ -67,7 +67,7 @@ class Choice:
 def choose(runs: Sequence[Run], axes: Sequence[str]) -> Choice:
     """Chooses among finished fine-tunings of one pre-trained run on one task in one mode, which differ in `axes`.
 
-    Rates of coefficients are no axis where no coefficients learn.
+    The coefficients' learning rates are ignored if no coefficients are trained.
     """
     axes = [axis for axis in axes if coefficients_learn(runs[0]) or axis not in OF_COEFFICIENTS]
     groups: dict[tuple[float | None, ...], list[Run]] = {}
@@ -81,13 +81,13 @@ def choose(runs: Sequence[Run], axes: Sequence[str]) -> Choice:
 
 
 def coefficients_learn(run: Run) -> bool:
-    """Whether a fine-tuned run moved coefficients of its activations."""
+    """Whether fine-tuning updated the run's activation coefficients."""
     mode = run.info.get("finetune", {}).get("tune", FULL)
     return run.info["model"].get("activation_parameters") != 0 and "activation" in moves(mode)
 
 
 def _selection(runs: Sequence[Run]) -> float:
-    """Returns the mean score over seeds, of the newest run of each."""
+    """Returns the mean score over seeds, using the newest run per seed."""
     newest = {run.info["finetune_seed"]: run.summary.get("selection") for run in runs}
     return fmean(-math.inf if score is None else score for score in newest.values())
 

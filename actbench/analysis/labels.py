@@ -1,4 +1,4 @@
-"""Labels of runs: the activation, and what of its treatment differs from the default."""
+"""Run labels: the activation's name and its non-default settings."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from actbench.config.placement import POOLER, POOLER_DEFAULT, placement, short_n
 from actbench.config.schema import ActivationOptimizer, ActivationSpec, BertSection, GptSection, Selector
 from actbench.store import Run, identity_hash
 
-LONG = 16  # characters of JSON above which a hash stands for a value
+LONG = 16  # a value whose JSON has more characters than this is replaced by a hash
 
 
 def label(run: Run, chosen: Collection[str] = (), *, learning: bool = True) -> str:
     """Returns the activation with its treatment, as in "raf (init=relu, lr=0.01)".
 
-    Fine-tuning settings that were `chosen` from a grid are left out; without `learning`, so is how coefficients learn.
+    Omits fine-tuning settings `chosen` by a grid and, unless `learning` is set, the coefficients' optimiser settings.
     """
     mode = run.info.get("finetune", {}).get("tune", FULL)
     words = [] if mode == FULL else [f"tune={mode}"]
-    return activation_label(run.recipe.model, words + (_learning(run, chosen) if learning else []))
+    return activation_label(run.recipe.model, words + (_optimizer_words(run, chosen) if learning else []))
 
 
 def activation_label(model: BertSection | GptSection, more: Sequence[str] = ()) -> str:
@@ -32,7 +32,7 @@ def activation_label(model: BertSection | GptSection, more: Sequence[str] = ()) 
 
 
 def labels(runs: Sequence[Run], chosen: Collection[str] = ()) -> list[str]:
-    """Returns a label for each run; how coefficients learn is part of it only where labels would be equal without."""
+    """Returns a label per run, with the coefficients' optimiser settings only where needed to disambiguate."""
     pairs = [(label(run, learning=False), label(run, chosen)) for run in runs]
     variants: dict[str, set[str]] = {}
     for short, full in pairs:
@@ -41,7 +41,7 @@ def labels(runs: Sequence[Run], chosen: Collection[str] = ()) -> list[str]:
 
 
 def treatment(model: BertSection | GptSection) -> list[str]:
-    """Returns the activation's options, then the layers that hold another one, and a hash of all long options."""
+    """Returns the activation's options, its per-layer overrides, and a hash of all long options."""
     placed = placement(model)
     slots_of: dict[str, list[str]] = {}
     for slot, spec in placed.items():
@@ -66,8 +66,8 @@ def _options(spec: ActivationSpec, *, long: bool) -> dict[str, Any]:
     return {key: value for key, value in sorted(spec.options.items()) if (len(json.dumps(value)) > LONG) == long}
 
 
-def _learning(run: Run, chosen: Collection[str]) -> list[str]:
-    """Returns the settings by which a run's activation coefficients learn, where they are not the default."""
+def _optimizer_words(run: Run, chosen: Collection[str]) -> list[str]:
+    """Returns the non-default optimiser settings of a run's activation coefficients."""
     if run.info["model"].get("activation_parameters") == 0:
         return []
     section, default = run.info["recipe"].get("optimizer", {}), ActivationOptimizer().model_dump()

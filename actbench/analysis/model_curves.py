@@ -1,4 +1,4 @@
-"""The curves of several models beside each other: of runs, or of files of coefficients."""
+"""Collects the activation curves of several models for comparison, from runs or coefficient files."""
 
 from __future__ import annotations
 
@@ -26,15 +26,15 @@ class ModelCurves:
     """The curves of a run, or of a coefficient file's model, by slot."""
 
     slots: dict[str, SlotCurve]
-    label: str  # distinguishes it from the models beside it
+    label: str  # unique among the models shown
     kind: str  # an activation or a task; models of one kind have one colour
-    activation: str  # the one that the colour belongs to, empty for a task
-    start: str  # what its curves' `initial` is
+    activation: str  # determines the colour; empty when colouring by task
+    start: str  # describes the `initial` curves
     run: str = ""  # empty for a file's model
 
 
 def curves_of_runs(runs: Sequence[Run]) -> list[ModelCurves]:
-    """Returns the runs' curves. Tasks distinguish runs that were fine-tuned with one activation on several of them.
+    """Returns the runs' curves. Runs of one activation fine-tuned on different tasks are labelled by task.
 
     Raises BadInput without runs, and for a run that recorded no activations.
     """
@@ -67,7 +67,7 @@ def curves_of_runs(runs: Sequence[Run]) -> list[ModelCurves]:
 def curves_of_files(references: Sequence[str], pretrained: str | None = None) -> list[ModelCurves]:
     """Returns the curves of coefficient files' models, each FILE.json, FILE.json:MODEL or FILE.json:PATTERN with a *.
 
-    They start at the function that is like GELU, or at that of `pretrained`, FILE.json:MODEL. Raises BadInput for a
+    The initial curve is the GELU approximation, or comes from `pretrained`, FILE.json:MODEL. Raises BadInput for a
     file that cannot be read or does not have the model.
     """
     try:
@@ -91,9 +91,9 @@ def curves_of_files(references: Sequence[str], pretrained: str | None = None) ->
 
 
 def coefficient_curves(entries: Sequence[Entry]) -> list[SlotCurve]:
-    """Returns each entry's function, starting at the function of its version and degrees that is like GELU.
+    """Returns each entry's curve; its initial curve is the GELU approximation with the same version and degrees.
 
-    One entry serves every layer. Several are the layers' in order; where their number is odd, the last is the pooler's.
+    A single entry applies to every layer. Several map to the layers in order; with an odd count the last is the pooler.
     """
     slots = [f"{LAYER}{i}" for i in range(len(entries))] if len(entries) > 1 else ["every layer"]
     if len(entries) > 1 and len(entries) % 2:
@@ -107,9 +107,9 @@ def coefficient_curves(entries: Sequence[Entry]) -> list[SlotCurve]:
 
 
 def chosen_slots(models: Sequence[ModelCurves], names: Sequence[str] | None = None) -> list[str]:
-    """Returns the slots with these names, or every layer and all else that is learnable.
+    """Returns the named slots; by default every layer and any other learnable slot.
 
-    Raises BadInput, naming the nearest, for a name that no model has.
+    Raises BadInput, suggesting the closest match, for a name that no model has.
     """
     curves = [curve for model in models for curve in model.slots.values()]
     slots = list(dict.fromkeys(curve.slot for curve in curves))
@@ -121,7 +121,7 @@ def chosen_slots(models: Sequence[ModelCurves], names: Sequence[str] | None = No
 
 
 def whole_row_notes(models: Sequence[ModelCurves]) -> list[str]:
-    """Returns a note on curves that are drawn for certain rows of inputs; nothing where there are none."""
+    """Returns notes on the inputs used to draw activations that depend on the whole row, if there are any."""
     drawn = [curve for model in models for curve in model.slots.values() if curve.whole_row]
     notes = []
     for sampled, rows in (

@@ -19,7 +19,7 @@ from actbench.errors import BadInput
 
 REACH = 3.0  # curves are compared on [-3, 3]
 COMPARED = np.abs(X) <= REACH + 1e-9
-FLAT = 1e-6  # of a curve's largest value: a smaller step is rounding and neither rises nor falls
+FLAT = 1e-6  # relative to a curve's largest value: smaller steps are rounding noise and count as flat
 REFERENCES: dict[str, Callable[[Array], Array]] = {
     "gelu": lambda x: x * ndtr(x),
     "relu": lambda x: np.maximum(x, 0.0),
@@ -35,15 +35,15 @@ class DistanceMap:
     rows: tuple[str, ...]
     columns: tuple[str, ...]
     values: Array
-    of_layers: float  # the largest of layers alone, which a pooler's may exceed by far; 0 where there are none
+    of_layers: float  # maximum over layers only, as the pooler's can be far larger; 0 without layers
 
 
 def shape(y: Array) -> dict[str, Any]:
     """Returns the shape of a curve's values at the points X, as JSON data.
 
-    `rises` and `falls` are shares of the interval; the rest is flat. `turns` counts where the curve changes from rising
-    to falling or back. `lowest` is its least value, first reached at `lowest_at`; `nearest` the closest of REFERENCES,
-    to each of which `distance` has the root mean square and the largest difference.
+    `rises` and `falls` are fractions of the interval; the rest is flat. `turns` counts the changes of direction.
+    `lowest` is the minimum, first reached at `lowest_at`. `nearest` is the closest of REFERENCES, and
+    `distance` holds the RMS and maximum difference from each of them.
     """
     x, y = X[COMPARED], y[COMPARED]
     steps = np.diff(y)
@@ -67,7 +67,7 @@ def drift_of(curve: SlotCurve) -> float:
 
 
 def between_slots(model: ModelCurves, slots: Sequence[str]) -> DistanceMap:
-    """Returns the distances between those of `slots` that the model has."""
+    """Returns the pairwise distances between `slots`, skipping any that the model lacks."""
     slots = tuple(slot for slot in slots if slot in model.slots)
     values = _distances([_values(model, [slot]) for slot in slots])
     layers = [slot.startswith(LAYER) for slot in slots]
@@ -75,7 +75,7 @@ def between_slots(model: ModelCurves, slots: Sequence[str]) -> DistanceMap:
 
 
 def between_models(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[DistanceMap]:
-    """Returns a map of the models' distances for each slot and, before them, one for several layers together.
+    """Returns the pairwise distances between models: first over all layers, if there are several, then per slot.
 
     Raises BadInput for fewer than two models, and where they do not have the same layers.
     """
@@ -95,7 +95,7 @@ def between_models(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[
 
 
 def drift(models: Sequence[ModelCurves], slots: Sequence[str]) -> DistanceMap:
-    """Returns how far each slot of each model is from where it began."""
+    """Returns the distance from the initial curve, per model and slot."""
     values = np.array(
         [[drift_of(model.slots[slot]) if slot in model.slots else np.nan for slot in slots] for model in models]
     )

@@ -1,6 +1,6 @@
 """How much sooner a variant reaches its baseline's final loss: in tokens, seconds and FLOPs, paired by seed.
 
-A run reaches a loss where its smoothed curve falls to it for good. A speed-up is the baseline's cost of reaching its
+A run reaches a loss once its smoothed curve stays at or below it. A speed-up is the baseline's cost of reaching its
 own final loss over the variant's cost of reaching the same; over seeds it is the geometric mean. Before its first
 logged loss a curve is unknown.
 """
@@ -26,13 +26,13 @@ Spent = Literal["tokens", "seconds", "flops"]
 Kind = Literal["validation", "train"]
 
 SPENT: tuple[Spent, ...] = ("tokens", "seconds", "flops")
-LARGEST = 700.0  # the logarithm of a ratio that is still a number
-SMOOTHED = 1 / 20  # the share of its rows that a training loss is averaged over; a validation loss stays as it is
+LARGEST = 700.0  # upper limit on a log ratio, to keep exp() from overflowing
+SMOOTHED = 1 / 20  # smoothing window as a fraction of the logged training losses; validation is not smoothed
 
 
 @dataclass(frozen=True)
 class Arrival:
-    """The cost at which a run fell to a loss; an upper bound where not `exact`, as its first logged loss was lower."""
+    """The cost of reaching a loss; only an upper bound (not `exact`) if the first logged loss was already lower."""
 
     spent: float
     exact: bool = True
@@ -40,13 +40,13 @@ class Arrival:
 
 @dataclass(frozen=True)
 class Curve:
-    """A run's smoothed loss by its cost so far; both (N,), N at least 1."""
+    """A run's smoothed loss against its cumulative cost; both (N,), N at least 1."""
 
     spent: Array
     loss: Array
 
     def arrival(self, loss: float) -> Arrival | None:
-        """Returns where the curve falls to `loss` for good; None where it ends above it."""
+        """Returns the point from which the curve stays at or below `loss`; None if it ends above it."""
         above = np.flatnonzero(self.loss > loss)
         if not len(above):
             return Arrival(float(self.spent[0]), exact=False)
@@ -57,7 +57,7 @@ class Curve:
         return Arrival(float(np.interp(-loss, -self.loss[around], self.spent[around])))
 
     def end(self) -> Arrival:
-        """Returns where the curve falls to its own last loss for good: at its end, unless it rises there."""
+        """Returns where the curve reaches its own final loss: at its end, unless it is rising there."""
         arrival = self.arrival(float(self.loss[-1]))
         assert arrival is not None
         return Arrival(arrival.spent, arrival.exact or arrival.spent == self.spent[-1])
@@ -65,12 +65,12 @@ class Curve:
 
 @dataclass(frozen=True)
 class Speedup:
-    """A variant beside its baseline, by one kind of cost, over the seeds that both have.
+    """A variant compared with its baseline on one cost measure, over their shared seeds.
 
-    `difference` is that of the losses at equal cost. `arrivals` are by seed; None where a run did not arrive. `ratio`
-    is the speed-up where every arrival is exact. `at_most` is the largest possible one where some runs never arrived or
-    the baseline's loss only rose; `at_least` the smallest where some arrived before their first logged loss. Where both
-    happened there is neither.
+    `difference` is the loss difference at equal cost. `arrivals` are per seed; None if a run never reached the loss.
+    `ratio` is the speed-up if every arrival is exact. `at_most` is an upper bound if some runs never reached the loss
+    or the baseline's loss only rose; `at_least` is a lower bound if some reached it before their first logged loss. If
+    both happened, neither is set.
     """
 
     cohort: Cohort
@@ -81,14 +81,14 @@ class Speedup:
     arrivals: Mapping[int, Arrival | None]
     ratio: float | None = None
     interval: Interval | None = None  # the t-interval, 95 %
-    bootstrap: Interval | None = None  # the studentised one, from 6 pairs on
+    bootstrap: Interval | None = None  # the studentised interval; needs 6 pairs
     at_most: float | None = None
     at_least: float | None = None
     caution: str = ""
 
 
 def speedups(runs: Sequence[Run], baseline: str, kind: Kind = "validation") -> list[Speedup]:
-    """Returns every variant beside its cohort's baseline, by tokens, seconds and FLOPs.
+    """Compares every variant with its cohort's baseline, in tokens, seconds and FLOPs.
 
     Raises BadInput where no finished pre-training run has the baseline's activation, or nothing to compare with it.
     """
@@ -106,7 +106,7 @@ def speedups(runs: Sequence[Run], baseline: str, kind: Kind = "validation") -> l
 
 
 def of_cohort(cohort: Cohort, baseline: str, kind: Kind = "validation") -> list[Speedup]:
-    """Returns the same of one cohort; nothing without the baseline, or for variants that share no seed with it."""
+    """Returns one cohort's speed-ups; none without the baseline, or for variants that share no seed with it."""
     partner = cohort.called(baseline)
     if partner is None:
         return []
@@ -158,7 +158,7 @@ def _speedup(
 
 
 def _at_equal_cost(pairs: Mapping[int, tuple[Curve, Curve]]) -> Difference:
-    """Compares the losses at the largest cost that both runs of a pair reached, of pairs with a loss logged by then."""
+    """Compares losses at the largest cost that both runs of a pair reached; skips pairs with none logged by then."""
     losses: tuple[dict[int, float], dict[int, float]] = ({}, {})
     for seed, pair in pairs.items():
         spent = min(curve.spent[-1] for curve in pair)
@@ -169,5 +169,5 @@ def _at_equal_cost(pairs: Mapping[int, tuple[Curve, Curve]]) -> Difference:
 
 
 def _exp(interval: Interval | None) -> Interval | None:
-    """Turns an interval of logarithms into one of ratios; None where an end is beyond all numbers."""
+    """Converts an interval of log ratios to ratios; None if a bound would overflow."""
     return (math.exp(interval[0]), math.exp(interval[1])) if interval and max(interval) < LARGEST else None

@@ -1,10 +1,10 @@
 """Paired statistics over seeds, as pure functions of numbers.
 
-Two runs of one seed differ in the activation alone, so what the seed does to both cancels in their difference. The
+Two runs with the same seed differ only in the activation, so the seed's shared effect cancels in their difference. The
 independent unit is the pre-training seed: differences of fine-tuned runs are averaged within each pre-training seed
 before they are tested.
 
-Intervals are t-intervals, which hold what they promise with few seeds: benchmarks/coverage.py measures them beside
+Intervals are t-intervals, which keep their nominal coverage with few seeds: benchmarks/coverage.py compares them with
 bootstrap intervals, docs/statistics.md shows the numbers.
 """
 
@@ -23,18 +23,18 @@ from scipy import optimize, special, stats
 
 Interval = tuple[float, float]
 
-ENOUGH_PAIRS = 6  # the fewest of which a permutation test can show anything at 5 %: 2 / 2**6 = 0.031
+ENOUGH_PAIRS = 6  # the minimum for a permutation test to reach significance at 5 %: 2 / 2**6 = 0.031
 CONFIDENCE = 0.95
 TAIL = (1 - CONFIDENCE) / 2
-RESAMPLES = 9_999  # a permutation test is exact up to 13 pairs, 2**13 = 8192; above, it draws so many signs
+RESAMPLES = 9_999  # a permutation test is exact up to 13 pairs, 2**13 = 8192; above, it samples this many sign flips
 RANDOM_SEED = 0  # the same runs give the same numbers
 LARGEST_T = 1e4  # scipy's noncentral t fails for larger ones
-MOST_SEEDS = 10_000  # the largest number of seeds considered when a difference needs more
+MOST_SEEDS = 10_000  # upper limit of the search in `seeds_needed`
 
 
 @dataclass(frozen=True)
 class Spread:
-    """A mean over independent seeds; `sd` is the sample standard deviation (n - 1), None of one value."""
+    """A mean over independent seeds; `sd` is the sample standard deviation (n - 1), None for a single value."""
 
     mean: float
     sd: float | None
@@ -45,8 +45,8 @@ class Spread:
 class Difference:
     """Treatment minus baseline over pairs of runs, with its uncertainty.
 
-    What cannot be estimated is None: `mean` without a pair; the t-interval and the p of the paired t-test below two;
-    `d_z` below three; the studentised bootstrap interval below ENOUGH_PAIRS.
+    A field is None if there are too few pairs: `mean` needs one, the t-interval and the paired t-test's p two,
+    `d_z` three, and the studentised bootstrap interval ENOUGH_PAIRS.
     """
 
     mean: float | None = None
@@ -61,7 +61,7 @@ class Difference:
     d_z_interval_95: Interval | None = None
     pairs: int
     dropped: int  # runs without a partner
-    caution: str  # the reason not to conclude, or empty
+    caution: str  # why the result is inconclusive, or empty
 
     @property
     def excludes_zero(self) -> bool:
@@ -70,7 +70,7 @@ class Difference:
 
     @property
     def is_shown(self) -> bool:
-        """Whether the difference may be called real: enough pairs, and an adjusted p of at most 5 %."""
+        """Whether the difference is significant: enough pairs, and an adjusted p of at most 5 %."""
         p = self.p_value if self.holm_p is None else self.holm_p
         return self.pairs >= ENOUGH_PAIRS and p is not None and p <= 1 - CONFIDENCE
 
@@ -135,11 +135,11 @@ def _finite(values: Iterable[float]) -> list[float]:
 
 
 def permutation_p(differences: Sequence[float]) -> float:
-    """Returns the two-sided p of the sign-flip test: how extreme the mean is among those of all 2**n signs."""
+    """Returns the two-sided p of the sign-flip test: how extreme the mean is over all 2**n sign assignments."""
     values = np.asarray(differences)
     result = stats.permutation_test(
         (values / (np.abs(values).max() or 1.0),),
-        lambda signed, axis: np.mean(signed, axis=axis).round(12),  # sums that are equal but for rounding are equal
+        lambda signed, axis: np.mean(signed, axis=axis).round(12),  # rounding errors must not break ties
         permutation_type="samples",
         vectorized=True,
         n_resamples=RESAMPLES,
@@ -154,7 +154,7 @@ def studentised_interval(differences: Sequence[float]) -> Interval:
     n = len(values)
     resampled = values[np.random.default_rng(RANDOM_SEED).integers(0, n, (RESAMPLES, n))]
     error, errors = (x.std(axis=-1, ddof=1) / math.sqrt(n) for x in (values, resampled))
-    varied = errors > 0  # a resample of one value many times has no t
+    varied = errors > 0  # t is undefined for a constant resample
     t = (resampled.mean(1) - values.mean())[varied] / errors[varied]
     low, high = np.quantile(t, [TAIL, 1 - TAIL])
     return float(values.mean() - high * error), float(values.mean() - low * error)
@@ -172,7 +172,7 @@ def effect_size(mean: float, sd: float, n: int) -> tuple[float, Interval] | tupl
         return None, None
 
     def noncentrality(probability: float) -> float:
-        def excess(center: float) -> float:  # scipy gives NaN in places where the probability is next to 0
+        def excess(center: float) -> float:  # scipy can return NaN for probabilities near 0
             return float(np.nan_to_num(stats.nct.cdf(abs(t), n - 1, center))) - probability
 
         return float(optimize.brentq(excess, float(stats.norm.ppf(TAIL)) - 1, 10 + 3 * abs(t)))
@@ -182,14 +182,14 @@ def effect_size(mean: float, sd: float, n: int) -> tuple[float, Interval] | tupl
 
 
 def hedges_factor(degrees: int) -> float:
-    """Returns J(degrees of freedom), which makes the ratio of mean and sd right on average."""
+    """Returns J(degrees of freedom), the factor that makes mean / sd unbiased."""
     return math.exp(special.gammaln(degrees / 2) - special.gammaln((degrees - 1) / 2)) / math.sqrt(degrees / 2)
 
 
 def holm(p_values: Sequence[float | None]) -> list[float | None]:
     """Adjusts the p-values of tests that are reported together by Holm's method (1979); None is no test.
 
-    Whoever calls real what has an adjusted p of 5 % or less is wrong about any of the tests in at most 5 % of reports.
+    Rejecting at an adjusted p of 5 % or less keeps the family-wise error rate at or below 5 %.
     """
     tested = sorted((p, index) for index, p in enumerate(p_values) if p is not None)
     adjusted: list[float | None] = [None] * len(p_values)
@@ -209,7 +209,7 @@ def power(difference: float, sd: float, n: int, tests: int = 1) -> float:
         raise ValueError("power needs two seeds and a positive standard deviation")
     critical = float(stats.t.isf(TAIL / tests, n - 1))
     center = abs(difference) / sd * math.sqrt(n)
-    other_tail = np.nan_to_num(stats.nct.cdf(-critical, n - 1, center))  # scipy gives NaN in places next to 0
+    other_tail = np.nan_to_num(stats.nct.cdf(-critical, n - 1, center))  # scipy can return NaN near 0
     return float(stats.nct.sf(critical, n - 1, center) + other_tail)
 
 
@@ -225,14 +225,14 @@ def seeds_needed(difference: float, sd: float, n: int, target: float = 0.8, test
     """Returns how many seeds detect `difference` with the power `target`, when `sd` was measured over `n` pairs.
 
     Three numbers: for `sd` and for the ends of its interval. Each is at least ENOUGH_PAIRS; None stands for more than
-    MOST_SEEDS. The test is one of so many `tests`, whose p-values are corrected together.
+    MOST_SEEDS. `tests` is the number of tests whose p-values are corrected together.
     """
     numbers = range(ENOUGH_PAIRS, MOST_SEEDS + 1)
-    places = (
+    indices = (
         bisect_left(numbers, target, key=partial(power, difference, value, tests=tests))
         for value in (sd, *sd_interval(sd, n))
     )
-    return tuple(numbers[place] if place < len(numbers) else None for place in places)
+    return tuple(numbers[index] if index < len(numbers) else None for index in indices)
 
 
 def smallest_visible(sd: float, n: int, target: float = 0.8) -> tuple[float, ...]:

@@ -1,9 +1,9 @@
-"""One number over several tasks, after Agarwal et al. 2021, *Deep Reinforcement Learning at the Edge of the
+"""Aggregate metrics over tasks, following Agarwal et al. 2021, *Deep Reinforcement Learning at the Edge of the
 Statistical Precipice* (arXiv:2108.13264): interquartile mean, probability of improvement, performance profile.
 
-S seeds, T tasks: scores are (S, T), a row a pre-training seed, fine-tunings of one seed and task averaged before.
+S seeds, T tasks: scores are (S, T), with one row per pre-training seed, already averaged over fine-tuning seeds.
 
-Intervals are bootstrap intervals over seeds. One draw of seeds serves all tasks and both sides, since their scores stem
+Intervals are bootstrapped over seeds. Each resample is shared by all tasks and both sides, since their scores come
 from the same pre-trained models. They are expanded percentile intervals (Hesterberg 2015, *What Teachers Should Know
 About the Bootstrap*), as the plain ones are too narrow; fewer than ENOUGH_PAIRS seeds have none.
 """
@@ -49,7 +49,7 @@ class Estimate(NamedTuple):
 
 
 class Profile(NamedTuple):
-    """The share of scores above each threshold, and its 95 % band; None below ENOUGH_PAIRS seeds."""
+    """The fraction of scores above each threshold, and its 95 % band, which is None below ENOUGH_PAIRS seeds."""
 
     share: Array
     band: tuple[Array, Array] | None
@@ -59,8 +59,8 @@ class Profile(NamedTuple):
 class OverTasks:
     """One variant over all tasks of its model, at the seeds that it and the baseline have on every task.
 
-    `gains` are its numbers less the baseline's of the same seed, (S, T), in points. They and the comparisons are None
-    for the baseline itself and without one.
+    `gains` are its scores minus the baseline's at the same seed, (S, T), in points. They and the comparisons are None
+    for the baseline itself, or if there is no baseline.
     """
 
     model: str
@@ -81,9 +81,9 @@ def over_tasks(
     comparisons: Sequence[Comparison],
     unit: Callable[[Mapping[tuple[int, int], float]], Mapping[Any, float]] = mean_by_pretraining,
 ) -> list[OverTasks]:
-    """Returns every variant of every model with two tasks or more; without those that lack a seed with all tasks.
+    """Aggregates each variant of every model with at least two tasks; skips it if no seed covers all tasks.
 
-    `unit` turns the runs' numbers into independent ones: by default, the means over each pre-training seed.
+    `unit` aggregates per-run scores into independent samples: by default, the mean per pre-training seed.
     """
     results = []
     for model, group in grouped(comparisons, lambda comparison: comparison.cohort.name).items():
@@ -126,18 +126,18 @@ def over_tasks(
 
 
 def _table(numbers: Mapping[str, Mapping[Any, float]], tasks: Collection[str]) -> pd.DataFrame:
-    """Returns a row for each seed that has a number for every one of `tasks`, the columns."""
+    """Returns a table with one column per task and one row per seed that has a score on all `tasks`."""
     table = pd.DataFrame({task: pd.Series(numbers.get(task, {}), dtype=float) for task in tasks})
     return table.dropna().sort_index()
 
 
 def _task_numbers(comparison: Comparison) -> dict[tuple[int, int], float]:
-    """Returns the number that each run of a comparison's variant adds to a mean over tasks, in percent."""
+    """Returns the score that each run of the variant contributes to the mean over tasks, in percent."""
     return {seeds: 100 * task_number(run.summary) for seeds, run in comparison.variant.runs.items()}
 
 
 def task_number(summary: Mapping[str, Any]) -> float:
-    """Returns the number that stands for a run's task: its headline score, or the mean of both sets of MNLI."""
+    """Returns a run's task score: its headline score, or for MNLI the mean over both evaluation sets."""
     metric, value = summary["headline"]["metric"], summary["headline"]["value"]
     sets = [scores for scores in summary["scores"].values() if isinstance(scores, Mapping)]
     return fmean(scores[metric] for scores in sets) if len(sets) > 1 else float(value)
@@ -154,7 +154,7 @@ def mean_over_tasks(results: Sequence[Mapping[str, Any]], tasks: Collection[str]
 
 
 def how_counted(sets: Mapping[str, Collection[str]]) -> str:
-    """Returns a sentence on the number of each task; `sets` are the evaluation sets that were scored, by task."""
+    """Returns a sentence on which score represents each task; `sets` are the scored evaluation sets per task."""
     several = [f"{task} with the mean of {' and '.join(names)}" for task, names in sets.items() if len(names) > 1]
     if "mnli" in sets and len(sets["mnli"]) == 1:
         several = [f"mnli with {next(iter(sets['mnli']))} alone, for dev_mismatched is absent"]
@@ -172,9 +172,9 @@ def interquartile_difference(treatment: Array, baseline: Array) -> Estimate:
 
 
 def probability_of_improvement(treatment: Array, baseline: Array) -> Estimate:
-    """Returns how often a run of the treatment beats one of the baseline, on a task drawn at random; (S, T) each.
+    """Returns the probability that a treatment run beats a baseline run on a random task; (S, T) each.
 
-    Runs of different seeds are compared, as runs of one seed share its luck; a single seed's two runs are compared
+    Compares runs of different seeds, as runs of one seed are correlated; with only one seed, its two runs are compared
     with each other. A tie counts half.
     """
     wins = (0.5 + 0.5 * np.sign(treatment[:, None] - baseline[None])).mean(2)  # (S, S)
@@ -188,13 +188,13 @@ def probability_of_improvement(treatment: Array, baseline: Array) -> Estimate:
 
 
 def performance_profile(scores: Array, thresholds: Array) -> Profile:
-    """Returns for every threshold the share of (S, T) scores above it: the higher of two curves is better there."""
+    """Returns the fraction of (S, T) scores above each threshold; a higher curve is better."""
     above = (scores[:, :, None] > thresholds).mean(1)  # (S, thresholds)
     return Profile(above.mean(0), None if len(scores) < ENOUGH_PAIRS else _bootstrap(above, np.mean))
 
 
 def expanded_confidence(n: int) -> float:
-    """Returns the confidence at which a percentile interval over n seeds is as wide as one of Student's t."""
+    """Returns the confidence level at which a percentile interval over n seeds is as wide as a t-interval."""
     quantile = math.sqrt(n / (n - 1)) * float(stats.t.ppf((1 + CONFIDENCE) / 2, n - 1))
     return 1 - 2 * float(stats.norm.sf(quantile))
 

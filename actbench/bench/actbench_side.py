@@ -1,4 +1,4 @@
-"""actbench's side of `bench peers`: what its commands do, in a process of its own. Imports torch where needed alone."""
+"""actbench's side of `bench peers`: runs its commands' code in a separate process. Imports torch lazily."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def finetune(
 
 
 def pack(gate: Gate, *, folder: Path, text: Path, tokenizer: Path | int, times: int = 1, **_: Any) -> dict[str, Any]:
-    """Packs a text, each time with an empty cache, as every command does that needs tokens.
+    """Packs a text the same way as the commands do, starting from an empty cache each time.
 
     `tokenizer` is a file, or the size of the vocabulary to learn from the text.
     """

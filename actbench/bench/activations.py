@@ -1,4 +1,4 @@
-"""`actbench bench activations`: the time and memory of an activation, forward and backward, beside GELU's."""
+"""`actbench bench activations`: an activation's forward and backward time and memory, relative to GELU."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from actbench.errors import BadInput, Problem, nearest
 from actbench.training.hardware import Hardware, compile_module
 
 DTYPES = {"fp32": torch.float32, "bf16": torch.bfloat16}
-Target = dict[str, float | None]  # the most time and memory that an activation may take, divided by GELU's
+Target = dict[str, float | None]  # an activation's maximum time and memory, relative to GELU
 TARGETS: dict[str, Target] = {"compiled": {"time": 1.15, "memory": 1.05}, "eager": {"time": 4.0, "memory": None}}
 STEP_TARGETS: dict[str, Target | None] = {"compiled": {"time": 1.1, "memory": 1.05}, "eager": None}
 IN_STEPS = ("raf", "poly_relu", "poly_norm")  # measured in whole steps where no activation is named
@@ -53,7 +53,7 @@ def compare(
 ) -> Comparison:
     """Compares forward and backward passes with the baseline's, by default torch's own nn.GELU.
 
-    The inputs (rows, width) and the gradient from above are standard normal. The backward pass gives the gradients of
+    The inputs (rows, width) and the upstream gradient are standard normal. The backward pass gives the gradients of
     the inputs and the coefficients. A copy of the activation is measured.
     """
     sides = [copy.deepcopy(module).to(device) for module in (baseline or nn.GELU(), activation)]
@@ -99,7 +99,7 @@ class RationalActivations(nn.Module):
         return self.rational(x).to(x.dtype)
 
 
-# The same function as others write it, by actbench's name for it.
+# Third-party implementations, keyed by actbench's name for the activation.
 PEERS: dict[str, tuple[str, Callable[[], nn.Module]]] = {
     "raf": ("rational-activations", RationalActivations),
     "poly_norm": ("Liger's formula in plain torch", LigerFormula),
@@ -118,9 +118,9 @@ def run(
     sequences: int = 16,
     output: Sequence[Path] = (),
 ) -> Results:
-    """Measures each activation in each dtype, mode and shape; by default GELU and all that learn.
+    """Measures each activation in each dtype, mode and shape; by default GELU and all learnable ones.
 
-    Lists are as in "fp32,bf16" and "2048x3072,8192x1024". Raises BadInput with all that is wrong in them.
+    Lists are comma-separated, as in "fp32,bf16" and "2048x3072,8192x1024". Raises BadInput listing every problem.
     """
     machine = hardware()
     problems: list[Problem] = []
@@ -189,7 +189,7 @@ def run(
 def _alone(
     kind: str, name: str, shape: tuple[int, int], dtype: str, mode: str, device: str, rounds: int
 ) -> dict[str, Any]:
-    """Measures the activation beside GELU, or beside its peer."""
+    """Compares the activation in isolation with GELU, or with its peer."""
     activation = activations.create(name, width=shape[1])
     label, make_peer = PEERS[name] if kind == "peer" else (name, None)
     sides = (activation, None) if make_peer is None else (make_peer(), activation)
@@ -201,7 +201,7 @@ def _alone(
 
 
 def _in_step(family: str, name: str, sequences: int, machine: Hardware, mode: str, rounds: int) -> dict[str, Any]:
-    """Measures a training step of a small model with the activation in every block, beside a step with GELU."""
+    """Compares a small model's training step with the activation in every block against the same step with GELU."""
     model = {"n_heads": 8, **({"layout": "llama"} if family == "gpt" else {})}
     recipes = [
         small_recipe(family, {**model, "activation": {"name": activation}}, sequences=sequences)
@@ -218,7 +218,7 @@ def _in_step(family: str, name: str, sequences: int, machine: Hardware, mode: st
 def _cell(
     about: dict[str, Any], comparison: Comparison, activation: Activation, target: Target | None
 ) -> dict[str, Any]:
-    """A measured combination as JSON data. Only an activation that learns, and is not gated, has a target."""
+    """A measured combination as JSON data. Only learnable, non-gated activations have a target."""
     met = None
     if activation.gated or not _learns(activation):
         target = None
@@ -234,7 +234,7 @@ def _summary(cell: dict[str, Any]) -> str:
 
 
 def _add_tables(results: Results, cells: Sequence[dict[str, Any]], mode: str) -> None:
-    """Adds a table each for activations alone, peers and steps: a row an activation, a column a dtype and shape."""
+    """Adds tables for isolated activations, peers and steps: a row per activation, a column per dtype and shape."""
     section = f"activations {mode}"
     for kind, title in TITLES.items():
         rows: dict[str, dict[str, str]] = {}

@@ -1,4 +1,4 @@
-"""Two ways of doing the same work that took turns, and how their time and memory compare. Imports no torch."""
+"""Compares the time and memory of two implementations measured in alternation. Imports no torch."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Measured:
-    """The seconds of one side's work in every round, and its peak of memory."""
+    """One side's seconds per round, and its peak memory."""
 
     seconds: Sequence[float]
     memory_bytes: int
@@ -18,14 +18,14 @@ class Measured:
 
 @dataclass(frozen=True)
 class Comparison:
-    """A baseline and a candidate that took turns. A ratio is the candidate's value divided by the baseline's."""
+    """A baseline and a candidate measured in alternation. Ratios are candidate / baseline."""
 
     baseline: Measured
     candidate: Measured
 
     @property
     def time_ratios(self) -> list[float]:
-        """One ratio a round."""
+        """One ratio per round."""
         pairs = zip(self.baseline.seconds, self.candidate.seconds, strict=True)
         return [candidate / baseline for baseline, candidate in pairs]
 

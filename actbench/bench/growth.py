@@ -28,7 +28,7 @@ from actbench.store.atomic import write_json
 from actbench.training.hardware import Hardware
 from actbench.training.signals import interruptible
 
-BASE = {"width": 128, "depth": 4, "length": 128, "batch": 8, "vocabulary": 4096}  # one size grows, the others stay
+BASE = {"width": 128, "depth": 4, "length": 128, "batch": 8, "vocabulary": 4096}  # one varies, the others are fixed
 AXES: dict[str, tuple[int, ...]] = {
     "width": (64, 128, 256, 512),
     "depth": (1, 2, 4, 8, 16),
@@ -37,17 +37,17 @@ AXES: dict[str, tuple[int, ...]] = {
 }
 PARTS = (*AXES, "text", "studies")
 LISTED = (1, 10, 100, 1000)  # runs in the folder that `runs list` is timed in
-ROOM = 4  # times a text's size that packing it takes on the disk
+ROOM = 4  # disk space needed for packing, as a multiple of the text's size
 
 
 def run(parts: Sequence[str] = (), *, rounds: int, text_mb: str, runs: str, output: Sequence[Path] = ()) -> Results:
-    """Measures the parts called so, by default all. `text_mb` and `runs` are lists such as "1,4,16".
+    """Measures the named parts, by default all. `text_mb` and `runs` are lists such as "1,4,16".
 
-    Raises BadInput with all that is wrong. A part that fails is noted, and the others go on.
+    Raises BadInput listing every problem. A part that fails is recorded, and the others continue.
     """
     problems = [Problem("unknown part", part, hint=nearest(part, PARTS)) for part in parts if part not in PARTS]
 
-    def rising(text: str, option: str, low: float, high: float, kind: type) -> list[Any]:
+    def parse_list(text: str, option: str, low: float, high: float, kind: type) -> list[Any]:
         try:
             numbers = sorted({kind(word) for word in text.split(",")})
         except ValueError:
@@ -57,7 +57,7 @@ def run(parts: Sequence[str] = (), *, rounds: int, text_mb: str, runs: str, outp
             problems.append(Problem(f"'{text}' is no list of different numbers", option, hint=hint))
         return numbers
 
-    megabytes, counts = rising(text_mb, "--text-mb", 0.1, 1e6, float), rising(runs, "--runs", 1, 10_000, int)
+    megabytes, counts = parse_list(text_mb, "--text-mb", 0.1, 1e6, float), parse_list(runs, "--runs", 1, 10_000, int)
     chosen = [part for part in PARTS if part in parts or not parts]
     if not problems and "text" in chosen:
         needed, folder = ROOM * 1e6 * megabytes[-1], tempfile.gettempdir()
@@ -84,7 +84,7 @@ def run(parts: Sequence[str] = (), *, rounds: int, text_mb: str, runs: str, outp
 
 
 def powers(sizes: Sequence[float], values: Sequence[float]) -> dict[str, Any]:
-    """The power p by which positive values grow as size^p: over all sizes, and from each size to the next."""
+    """The exponent p with which positive values grow as size^p: over all sizes, and between consecutive sizes."""
     x, y = np.log(sizes), np.log(values)
     return {"whole": linear_regression(x, y).slope, "steps": (np.diff(y) / np.diff(x)).tolist()}
 
@@ -97,7 +97,7 @@ def line(sizes: Sequence[float], values: Sequence[float]) -> dict[str, float]:
 
 
 def step_growth(results: Results, axis: str, rounds: int, machine: Hardware) -> None:
-    """Training steps of a GPT, of which one size grows, take turns: smallest, ..., largest, smallest, ..."""
+    """Times a GPT's training step at each size along `axis`, interleaved: smallest, ..., largest, smallest, ..."""
     steps = []
     points: list[dict[str, Any]] = []
     for value in AXES[axis]:
@@ -119,10 +119,10 @@ def step_growth(results: Results, axis: str, rounds: int, machine: Hardware) -> 
         point |= {"seconds": median(side.seconds), "quartiles": quartiles(side.seconds)}
         point |= {"held_bytes": step.held_bytes(), "peak_bytes": step.held_bytes() + side.memory_bytes}
     keys = {"time": "seconds", "flops": "flops", "memory": "peak_bytes"}
-    grows = {name: powers(AXES[axis], [point[key] for point in points]) for name, key in keys.items()}
+    exponents = {name: powers(AXES[axis], [point[key] for point in points]) for name, key in keys.items()}
     rows = []
     for i, point in enumerate(points):
-        by = {name: f"{grows[name]['steps'][i - 1]:.2f}" if i else None for name in keys}
+        by = {name: f"{exponents[name]['steps'][i - 1]:.2f}" if i else None for name in keys}
         rows.append(
             {
                 axis: str(point["value"]),
@@ -136,11 +136,11 @@ def step_growth(results: Results, axis: str, rounds: int, machine: Hardware) -> 
         )
     results.table(f"A training step against its {axis}", rows)
     nearest_line = line(AXES[axis], [point["seconds"] for point in points])
-    results.data["axes"].append({"axis": axis, "points": points, "exponents": grows, "line": nearest_line})
+    results.data["axes"].append({"axis": axis, "points": points, "exponents": exponents, "line": nearest_line})
 
 
 def text_growth(results: Results, sizes: Sequence[int]) -> None:
-    """Packs texts, each in processes of its own: with a tokenizer learnt from it, and with that one ready-made."""
+    """Packs each text twice, in separate processes: first training a tokenizer on it, then reusing that tokenizer."""
     points, rows = [], []
     for size in sizes:
         with tempfile.TemporaryDirectory(prefix="actbench-growth-") as name:
@@ -162,17 +162,17 @@ def text_growth(results: Results, sizes: Sequence[int]) -> None:
                 "packing with a ready one": costs[1],
             }
         )
-    grows = {
+    exponents = {
         f"{how}_{name}": powers([point["bytes"] for point in points], [point[how][key] for point in points])
         for how in ("learnt", "given")
         for name, key in (("time", "seconds"), ("memory", "peak_bytes"))
     }
     results.table("Packing against the text's size: seconds, and the process's peak memory", rows)
-    results.data["text"] = {"points": points, "exponents": grows}
+    results.data["text"] = {"points": points, "exponents": exponents}
 
 
 def study_growth(results: Results, counts: Sequence[int]) -> None:
-    """Times `actbench study run` of more and more runs, and `actbench runs list` in fuller folders."""
+    """Times `actbench study run` and `actbench runs list` with increasing numbers of runs."""
     with tempfile.TemporaryDirectory(prefix="actbench-growth-") as name:
         folder = Path(name)
         write_text(folder / "text.jsonl", 300_000)
@@ -199,7 +199,7 @@ def study_growth(results: Results, counts: Sequence[int]) -> None:
 
 
 def write_study(folder: Path, runs: int) -> Path:
-    """Writes a study whose runs differ in their seeds, with its recipe beside it: a GPT of two layers, 20 steps."""
+    """Writes a study whose runs differ in their seeds, and its recipe: a two-layer GPT, 20 steps."""
     recipe = {
         "name": "tiny",
         "model": {"family": "gpt", "n_layers": 2, "d_model": 64, "n_heads": 2, "d_ff": 256, "dropout": 0.0},

@@ -1,4 +1,4 @@
-"""Measures ways of doing the same work in turn, so that whatever slows the machine down slows all of them."""
+"""Interleaves the measurements of several implementations, so that machine load affects all of them alike."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from actbench.training.hardware import now
 
 Work = Callable[[], object]
 
-WARM_UP = 3  # calls of each work before any is measured; the first one compiles
+WARM_UP = 3  # untimed calls per workload; the first one compiles
 SHORTEST = 0.005  # seconds; shorter work is called several times for one measurement
 
 
 def take_turns(*works: Work, rounds: int, device: str) -> list[Measured]:
-    """Calls the first work, the second, ..., the first again, and so on for two rounds or more."""
+    """Times the workloads round-robin, for two rounds or more."""
     for _ in range(WARM_UP):
         for work in works:
             work()
@@ -48,7 +48,7 @@ def peak_memory(work: Work, device: str) -> int:
 
 def profiler(*activities: ProfilerActivity, **options: Any) -> profile:
     """A quiet profiler of the CPU and its memory, and of other `activities`."""
-    os.environ.setdefault("KINETO_LOG_LEVEL", "99")  # read when the profiler is first used, which else prints lines
+    os.environ.setdefault("KINETO_LOG_LEVEL", "99")  # silences the profiler, which reads it on first use
     return profile(activities=[ProfilerActivity.CPU, *activities], profile_memory=True, **options)
 
 
@@ -61,7 +61,7 @@ def profiled_peak(profiled: profile) -> int:
 
 
 def _seconds(work: Work, calls: int, device: str) -> float:
-    """The mean time of so many calls."""
+    """The mean time per call."""
     began = now(device)
     for _ in range(calls):
         work()

@@ -1,6 +1,6 @@
 """Hugging Face's side of `bench peers`: its Trainer as documented, on the same data in the same order.
 
-Shapes: B batch, T sequence length, M masked positions a sequence.
+Shapes: B batch, T sequence length, M masked positions per sequence.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ def language_model(model: Bert | Gpt, recipe: Recipe) -> Any:
 
 
 def _with_weights(peer: Any, model: Bert | Gpt, recipe: Recipe, **settings: Any) -> Any:
-    """A model of the class `peer` with the same size and weights; only a classifier may start with its own."""
+    """A model of the class `peer` with the same size and weights; only a classifier head may be newly initialised."""
     kind = "bert" if isinstance(model, Bert) else "gpt2"
     config = write_config(vars(recipe.model), kind, len(model.tokens.weight), recipe.batch.length)
     config.update({KEYS[kind].activation: "gelu", **settings})
@@ -140,7 +140,7 @@ def _with_weights(peer: Any, model: Bert | Gpt, recipe: Recipe, **settings: Any)
 
 
 def _trainer(folder: Path, model: Any, rows: list[dict[str, Any]], collator: Any = None, **arguments: Any) -> Trainer:
-    """A Trainer with the defaults, but for the order of its rows and what it writes while it trains."""
+    """A Trainer with default settings, except for data order, logging and checkpointing."""
     settings = TrainingArguments(
         output_dir=str(folder / "trainer"),
         use_cpu=not torch.cuda.is_available(),
@@ -166,7 +166,7 @@ def _rows(batch: Batch) -> list[dict[str, Any]]:
     tokens = batch["tokens"]
     if "masked" in batch:
         labels = torch.full_like(tokens, UNSCORED).scatter(1, batch["masked"], batch["targets"])
-    else:  # the model shifts them, and the Trainer divides by how many there are: the first has nothing before it
+    else:  # the model shifts labels and the Trainer divides by their count; the first token has no context
         labels = torch.cat((torch.full_like(tokens[:, :1], UNSCORED), tokens[:, 1:]), dim=1)
     return [{"input_ids": ids, "labels": label} for ids, label in zip(tokens, labels, strict=True)]
 

@@ -1,4 +1,4 @@
-"""`actbench bench tricks`: what each optimisation of the training step buys, measured by the same step without it."""
+"""`actbench bench tricks`: ablates each optimisation of the training step to measure its benefit."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ READING = (
 )
 
 
-# The plain forms. Each takes the place of the class that it extends, with the same parameters.
+# Unoptimised implementations. Each replaces its base class and has the same parameters.
 
 
 class WholeLogits(CrossEntropy):
@@ -47,7 +47,7 @@ class WholeLogits(CrossEntropy):
 
 
 class WholeLogitsPart(CrossEntropyPart):
-    """The formula of WholeLogits, where training compiles it."""
+    """The computation of WholeLogits, in the module that training compiles."""
 
     def forward(
         self, hidden: Tensor, targets: Tensor, weight: Tensor, bias: Tensor | None, scale: float, *_: Any
@@ -78,7 +78,7 @@ class TorchAttention(Attention):
 
 
 class WholeLastBlock(Bert):
-    """Runs the last block at all positions, as the others."""
+    """Runs the last block at all positions, like the other blocks."""
 
     def encode(self, tokens: Tensor, segments: Any = None, real: Any = None, at: Tensor | None = None) -> Tensor:
         """Token ids (B, T) -> hidden states (B, T, D), or (B, M, D) of the positions `at` (B, M)."""
@@ -87,7 +87,7 @@ class WholeLastBlock(Bert):
 
 
 class LoopOverExperts(MixtureOfExperts):
-    """Takes an expert at a time: gathers its tokens and adds up what it makes of them."""
+    """Loops over the experts: gathers each one's tokens and accumulates its outputs."""
 
     @torch.compiler.disable  # the number of an expert's tokens changes with every batch
     def forward(self, x: Tensor) -> Tensor:
@@ -105,13 +105,13 @@ class LoopOverExperts(MixtureOfExperts):
 
 @dataclass(frozen=True)
 class Optimisation:
-    """An optimisation of the training step, and how a step differs that goes without it.
+    """An optimisation of the training step, and how to disable it.
 
-    modules: which classes plain forms replace. groups: settings of the optimiser's groups. hardware: fields of
-    Hardware. Without any of these, two processes differ, one of which gives freed memory back.
+    modules: unoptimised replacement classes. groups: overrides of the optimiser's groups. hardware: overrides of
+    Hardware. With none of these, two processes are compared, one of which returns freed memory to the OS.
     tolerance: the largest relative difference between losses with and without it.
     model: settings of the model that it is measured in.
-    needs: "compiler"; "cpu", where other devices do nothing of the kind; "bf16", where that is the faster precision.
+    needs: "compiler"; "cpu", if it does not apply to other devices; "bf16", if that must be the faster precision.
     """
 
     name: str
@@ -183,9 +183,9 @@ def run(
     rounds: int = 5,
     output: Sequence[Path] = (),
 ) -> Results:
-    """Measures the optimisations called so, by default all, in models such as "bert,gpt" of that size.
+    """Measures the named optimisations, by default all, in `models` (such as "bert,gpt") of the given size.
 
-    Raises BadInput with all that is wrong.
+    Raises BadInput listing every problem.
     """
     known = [optimisation.name for optimisation in OPTIMISATIONS]
     families = list(dict.fromkeys(word.strip() for word in models.split(",")))
@@ -205,7 +205,7 @@ def run(
     settings = {"tricks": [each.name for each in chosen], "models": families, "rounds": rounds, **sizes}
     how = f"{rounds} rounds, with and without in turn"
     results = Results(["tricks"], {**settings, "hardware": machine.facts()}, how, output)
-    lacking = {
+    skip_reasons = {
         "compiler": "" if machine.compiled else "no compiler found",
         "cpu": "" if machine.device == "cpu" else f"nothing of the kind is done on {machine.device}",
         "bf16": "" if machine.precision == "bf16" else "fp32 is faster on this processor",
@@ -213,7 +213,7 @@ def run(
     size = {"n_layers": layers, "d_model": width, "d_ff": 4 * width}
     jobs = {}
     for optimisation in chosen:
-        if reason := lacking.get(optimisation.needs):
+        if reason := skip_reasons.get(optimisation.needs):
             results.skip(f"{optimisation.name}: {reason}")
             continue
         for family in families:
@@ -246,12 +246,12 @@ def run(
 
 
 def measure(optimisation: Optimisation, recipe: Recipe, machine: Hardware, rounds: int) -> dict[str, Any]:
-    """Measures the step with the optimisation beside the step without it, from the same weights. Returns JSON data."""
+    """Measures the step with and without the optimisation, from the same weights. Returns JSON data."""
     difference: float | None = 0.0
     if optimisation.in_process:
         losses: tuple[list[float], list[float]] = ([], [])
         steps = TrainingStep(recipe, machine), step_without(optimisation, recipe, machine)
-        works = [partial(_note_loss, step, noted) for step, noted in zip(steps, losses, strict=True)]
+        works = [partial(_record_loss, step, recorded) for step, recorded in zip(steps, losses, strict=True)]
         comparison = Comparison(*harness.take_turns(*works, rounds=rounds, device=machine.device))
         difference = max(abs(a - b) / abs(a) for a, b in zip(*losses, strict=False))
         if optimisation.changes_masks and recipe.model.dropout:
@@ -286,7 +286,7 @@ def step_without(optimisation: Optimisation, recipe: Recipe, machine: Hardware) 
 
 
 def take_steps(gate: processes.Gate, *, recipe: Recipe, keep: bool, steps: int) -> None:
-    """Takes so many steps in a process that keeps the memory that it frees, or gives it back."""
+    """Runs `steps` training steps in a process that either keeps freed memory or returns it to the OS."""
     if keep:
         keep_freed_memory()
     step = TrainingStep(recipe, hardware())
@@ -295,7 +295,7 @@ def take_steps(gate: processes.Gate, *, recipe: Recipe, keep: bool, steps: int) 
         gate.step_done()
 
 
-def _note_loss(step: TrainingStep, losses: list[float]) -> None:
+def _record_loss(step: TrainingStep, losses: list[float]) -> None:
     losses.append(step().item())
 
 

@@ -1,4 +1,4 @@
-"""`actbench bench peers`: how many times faster actbench is than what its users could take instead."""
+"""`actbench bench peers`: actbench's speed-up over alternative tools."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ from actbench.training.signals import interruptible
 ACTBENCH, TRAINER, LOOP = (f"actbench.bench.{module}" for module in ("actbench_side", "hugging_face", "plain_loop"))
 TEXT_BYTES = 8_000_000  # of the text to tokenise
 BATCH = 32  # examples in a batch of fine-tuning
-GPU_STEPS = 20  # in a turn on a GPU, where one step is too short to time
-FINETUNING_STEPS = 5  # in a turn on a CPU, since batches differ in length
+GPU_STEPS = 20  # per turn on a GPU, where one step is too short to time
+FINETUNING_STEPS = 5  # per turn on a CPU, since batches differ in length
 NEW_WORD_EVERY = 100  # words; a text that only repeats itself would be tokenised from a cache
 READING = (
     "Times faster: the median over rounds of the peer's time by actbench's in the same round [its quartiles]; ✗ marks "
@@ -43,7 +43,7 @@ READING = (
 
 @dataclass(frozen=True)
 class Peer:
-    """What does the same work as actbench's function `work`. `subject` is a model's family or one of GLUE's tasks."""
+    """An alternative implementation of actbench's function `work`. `subject` is a model family or a GLUE task."""
 
     name: str
     title: str
@@ -56,7 +56,7 @@ class Peer:
 
     @property
     def unit(self) -> str:
-        """What a speed counts."""
+        """The unit of throughput."""
         return {"pretrain": "tokens", "finetune": "examples", "pack": "MB"}[self.work]
 
 
@@ -76,17 +76,17 @@ PEERS = (
 
 @dataclass
 class SharedData:
-    """The data that both sides work on, in `folder`. What several peers need is made once, for the first of them."""
+    """The data that both sides use, in `folder`. Data shared by several peers is created once, on first use."""
 
     folder: Path
     glue: Path | None = None
-    model: dict[str, Any] = field(default_factory=dict)  # what `small_recipe` takes
+    model: dict[str, Any] = field(default_factory=dict)  # passed to `small_recipe`
     sizes: dict[str, Any] = field(default_factory=dict)
 
     def arguments(self, peer: Peer, steps: int) -> tuple[dict[str, Any], float]:
-        """What both sides are called with for so many steps, and how much a step is in the peer's unit."""
+        """Returns both sides' arguments for `steps` steps, and the size of one step in the peer's unit."""
         if peer.work == "pretrain":
-            self._tokens(peer.subject)  # packed here, and not in the time of one side
+            self._tokens(peer.subject)  # pack now, so that neither side is timed for it
             recipe = small_recipe(peer.subject, self.model, steps=steps, **self.sizes)
             return {"recipe": recipe, "bf16_and_compile": peer.compiles}, recipe.tokens_per_step
         if peer.work == "pack":
@@ -113,7 +113,7 @@ class SharedData:
 
     @cached_property
     def _pretrained(self) -> Path:
-        """A BERT to fine-tune, trained for a moment: its speed counts, and that both sides start from it."""
+        """A briefly pre-trained BERT that both sides fine-tune; only speed matters, not its quality."""
         say("pre-training a BERT to fine-tune, 20 steps")
         arguments, _ = self.arguments(PEERS[0], 20)
         run: Path = run_side(f"{ACTBENCH}:pretrain", folder=Path(tempfile.mkdtemp(dir=self.folder)), **arguments)["run"]
@@ -126,9 +126,9 @@ class SharedData:
 
 
 def write_text(path: Path, size: int) -> int:
-    """Fills a .jsonl file with about `size` bytes of the built-in corpus, over and over; returns how many it is.
+    """Fills a .jsonl file with about `size` bytes by repeating the built-in corpus; returns the text's actual size.
 
-    Every hundredth word is a made-up one, always the same.
+    Every hundredth word is replaced by a random one, with a fixed seed.
     """
     letters, words, written = random.Random(0), 0, 0
     documents = itertools.chain.from_iterable(builtin.cached_documents(say) for _ in itertools.count())
@@ -147,7 +147,7 @@ def write_text(path: Path, size: int) -> int:
 
 
 def run(names: Sequence[str], *, rounds: int, glue: Path | None = None, output: Sequence[Path] = ()) -> Results:
-    """Measures the peers called so, by default all, but for those that lack something here.
+    """Measures the named peers, by default all, skipping any whose requirements are missing.
 
     Raises BadInput, before anything is measured, for an unknown name and for GLUE data that cannot be read.
     """
@@ -204,13 +204,13 @@ def _missing(peer: Peer, glue: Path | None) -> str | None:
 
 
 def use_equal_threads() -> None:
-    """Has the processes that this one starts use as many threads as it does, and no network."""
+    """Makes child processes use the same number of threads as this one, and stay offline."""
     threads = str(torch.get_num_threads())
     os.environ.update(OMP_NUM_THREADS=threads, RAYON_NUM_THREADS=threads, HF_HUB_OFFLINE="1")
 
 
 def _measure(peer: Peer, data: SharedData, rounds: int) -> dict[str, Any]:
-    """Both sides as JSON data. actbench is the baseline: the peer's time by it is how many times faster it is."""
+    """Measures both sides as JSON data. The ratio is the peer's time divided by actbench's, i.e. the speed-up."""
     steps = FINETUNING_STEPS if peer.work == "finetune" else 1
     if hardware().device == "cuda" and peer.work != "pack":
         steps = GPU_STEPS

@@ -1,6 +1,6 @@
 """A GPT and its training on one page, in the manner of nanoGPT (github.com/karpathy/nanoGPT), written to be fast.
 
-Shapes: B batch, T time, D model width, H heads, V vocabulary. Modules are named as actbench's, to take its weights.
+Shapes: B batch, T time, D model width, H heads, V vocabulary. Module names match actbench's, so its weights load.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from actbench.training.plan import plan
 
 
 class Block(nn.Module):
-    """Causal self-attention and a feed-forward block, each after a norm and beside a residual path."""
+    """Causal self-attention and a feed-forward block, each pre-norm with a residual connection."""
 
     def __init__(self, section: GptSection):
         super().__init__()
@@ -63,7 +63,7 @@ class PlainGpt(nn.Module):
 
 
 def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, **_: Any) -> dict[str, Any]:
-    """Compiles the whole model, uses autocast where the machine gains by it, and fused AdamW."""
+    """Trains with the whole model compiled, fused AdamW, and autocast where it is faster."""
     planned = plan(recipe, folder, silent)
     assert isinstance(recipe.model, GptSection) and recipe.budget.steps is not None
     hardware, settings = planned.hardware, recipe.optimizer

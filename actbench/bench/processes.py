@@ -1,4 +1,4 @@
-"""Two sides of a comparison that take turns, each in a process of its own."""
+"""Runs the two sides of a comparison in alternation, each in a separate process."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class SideFailed(Exception):
 
 
 class Turn(NamedTuple):
-    """The seconds that a side's steps took, and the most memory that its process has held until then."""
+    """The seconds that a side's steps took, and its process's peak memory so far."""
 
     seconds: float
     peak_bytes: int
@@ -42,7 +42,7 @@ class Gate:
         self._began = time.perf_counter()
 
     def follow_optimizers(self) -> None:
-        """Counts a step whenever an optimiser of this process steps, which every way to train does."""
+        """Counts every optimiser step in this process, which works with any training loop."""
         from torch.optim.optimizer import register_optimizer_step_post_hook
 
         register_optimizer_step_post_hook(lambda *_: self.step_done())
@@ -72,16 +72,16 @@ class Side:
         pipe.close()
 
     def turn(self, steps: int | None = None) -> Turn:
-        """Has it do so many steps; without a number, waits for its first one. Raises SideFailed."""
+        """Runs `steps` steps; with None, waits for the first step. Raises SideFailed."""
         answer = self._answer(steps)
         if not isinstance(answer, Turn):
             raise SideFailed("the side finished without doing the steps that it was told to do")
         return answer
 
     def finish(self) -> Any:
-        """Has it do all its other steps, and returns what the function returned. Raises SideFailed."""
+        """Runs the remaining steps and returns the function's result. Raises SideFailed."""
         report = self._answer(math.inf)
-        self._process.join(timeout=10)  # gives back what its libraries hold
+        self._process.join(timeout=10)  # lets its libraries release their resources
         return report
 
     def _answer(self, steps: float | None) -> Any:
@@ -97,7 +97,7 @@ class Side:
         return answer
 
     def close(self) -> None:
-        """Ends the process and all that it has started."""
+        """Kills the process and its children."""
         with suppress(ProcessLookupError, TypeError):
             os.killpg(self._process.pid, signal.SIGKILL)  # type: ignore[arg-type]
         self._process.kill()
@@ -105,21 +105,21 @@ class Side:
 
 
 def _work(pipe: Connection, function: str, arguments: dict[str, Any]) -> None:
-    os.setsid()  # Ctrl-C reaches the command alone, which then ends this process and all that it has started
-    nowhere = os.open(os.devnull, os.O_WRONLY)  # libraries print, and the terminal is the command's
-    os.dup2(nowhere, 1)
-    os.dup2(nowhere, 2)
+    os.setsid()  # Ctrl-C reaches only the parent, which then kills this process group
+    null_fd = os.open(os.devnull, os.O_WRONLY)  # keep library output off the parent's terminal
+    os.dup2(null_fd, 1)
+    os.dup2(null_fd, 2)
     module, _, name = function.partition(":")
     try:
         answer = getattr(import_module(module), name)(Gate(pipe), **arguments)
     except Exception as error:
-        place = traceback.extract_tb(error.__traceback__)[-1]
-        answer = SideFailed(f"{type(error).__name__}: {first_line(error)} ({place.name}, line {place.lineno})")
+        frame = traceback.extract_tb(error.__traceback__)[-1]
+        answer = SideFailed(f"{type(error).__name__}: {first_line(error)} ({frame.name}, line {frame.lineno})")
     pipe.send(answer)
 
 
 def run_side(function: str, **arguments: Any) -> Any:
-    """Calls a function that counts steps in a process of its own, and returns what it returns. Raises SideFailed."""
+    """Calls a step-counting function in a separate process and returns its result. Raises SideFailed."""
     with closing(Side(function, arguments)) as side:
         side.turn()
         return side.finish()
@@ -127,14 +127,14 @@ def run_side(function: str, **arguments: Any) -> Any:
 
 @dataclass(frozen=True)
 class MeasuredSide(Measured):
-    """Also the seconds until the first step was done, starting the process included, and what the function returned."""
+    """Adds the seconds to the end of the first step, including process start-up, and the function's result."""
 
     first_step_seconds: float
     report: Any
 
 
 def take_turns(*functions: tuple[str, dict[str, Any]], rounds: int, steps: int) -> list[MeasuredSide]:
-    """Starts the functions with their arguments, one after the other. In each round, each does so many steps.
+    """Starts the functions with their arguments, one after the other. Each then runs `steps` steps per round.
 
     Raises SideFailed.
     """
@@ -150,6 +150,6 @@ def take_turns(*functions: tuple[str, dict[str, Any]], rounds: int, steps: int) 
         turns = [[side.turn(steps) for side in sides] for _ in range(rounds)]
         reports = [side.finish() for side in sides]
     return [
-        MeasuredSide([turn.seconds for turn in of_side], of_side[-1].peak_bytes, first_step, report)
-        for of_side, first_step, report in zip(zip(*turns, strict=True), first_steps, reports, strict=True)
+        MeasuredSide([turn.seconds for turn in side_turns], side_turns[-1].peak_bytes, first_step, report)
+        for side_turns, first_step, report in zip(zip(*turns, strict=True), first_steps, reports, strict=True)
     ]

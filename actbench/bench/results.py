@@ -20,14 +20,14 @@ from actbench.store import environment
 from actbench.store.atomic import write_json, write_text
 
 FORMATS = (".md", ".json")
-IDLE = 0.5  # a load average below this is that of an idle machine
+IDLE = 0.5  # below this load average the machine counts as idle
 
 
 @dataclass
 class Results:
-    """Tables by the section of a page that they fill, and the same as JSON data.
+    """A benchmark's results, as tables per page section and as JSON data.
 
-    A section is named as the words after `actbench bench`. `how` tells a page's reader how often it was measured.
+    A section is named after the words that follow `actbench bench`. `how` describes the repetitions for the reader.
     Raises BadInput, before anything is measured, where one of the `output` files cannot be written.
     """
 
@@ -42,7 +42,7 @@ class Results:
     warnings: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        """Checks the files and notes the machine. Warns where other programs keep it busy."""
+        """Checks the output files and records the machine's details. Warns if the machine is under load."""
         if problems := [problem for path in self.output for problem in _unwritable(path, self.sections)]:
             raise BadInput(problems)
         load = os.getloadavg()[0]
@@ -59,7 +59,7 @@ class Results:
             self.warn(f"other programs kept the machine busy in the minute before (load average {load:.2f})")
 
     def warn(self, reason: str) -> None:
-        """Notes what makes the numbers less certain."""
+        """Records a warning about the reliability of the measurements."""
         self.warnings.append(reason)
         say(f"warning: {reason}")
 
@@ -69,7 +69,7 @@ class Results:
         say(f"left out: {reason}")
 
     def measure(self, jobs: Mapping[str, Callable[[], Any]], summary: Callable[[Any], str]) -> list[Any]:
-        """Does the jobs, and says the summary of each result. One that fails is noted, and the others go on."""
+        """Runs the jobs and prints a summary of each result. A failure is recorded, and the other jobs continue."""
         results = []
         for n, (name, job) in enumerate(jobs.items(), start=1):
             try:
@@ -90,7 +90,7 @@ class Results:
         texts: int = 1,
         section: str = "",
     ) -> None:
-        """Adds a table of cells by heading, the first `texts` of them words, to a section, by default the first."""
+        """Adds rows of {heading: cell} as a table to `section` (or the first). The first `texts` columns are text."""
         tables = self.tables.setdefault(section or self.sections[0], [])
         if not rows:
             return
@@ -101,7 +101,7 @@ class Results:
 
     @property
     def notes(self) -> list[str]:
-        """What was left out or failed, and what makes the numbers less certain."""
+        """Skipped measurements, failures and warnings."""
         return [
             *(f"Left out: {reason}." for reason in self.skipped),
             *(f"Failed: {reason}" for reason in self.failed),
@@ -129,7 +129,7 @@ class Results:
         return "\n".join([f"{head}\n\n```bash\n{m['command']}\n```\n", *tables, *notes])
 
     def write(self) -> None:
-        """Writes the output files: .json, or the sections of a .md page, which is made where there is none."""
+        """Writes the output files: .json, or the sections of a .md page, which is created if missing."""
         for path in self.output:
             if path.suffix == ".json":
                 write_json(path, self.to_json())
@@ -137,19 +137,19 @@ class Results:
                 page = path.read_text(encoding="utf-8") if path.exists() else ""
                 for section in self.tables:
                     begin, end = marks(section)
-                    page += "" if _place(section).search(page) else f"{begin}\n{end}\n"
+                    page += "" if _pattern(section).search(page) else f"{begin}\n{end}\n"
                     filled = f"{begin}\n\n{self.to_markdown(section)}{end}"
-                    page = _place(section).sub(lambda _, filled=filled: filled, page, count=1)  # type: ignore[misc]
+                    page = _pattern(section).sub(lambda _, filled=filled: filled, page, count=1)  # type: ignore[misc]
                 write_text(path, page)
             say(f"wrote {path}")
 
 
 def marks(section: str) -> tuple[str, str]:
-    """The lines of a page between which the results of `actbench bench <section>` are."""
+    """The marker lines that enclose the results of `actbench bench <section>` in a page."""
     return f"<!-- actbench bench {section} -->", f"<!-- end of actbench bench {section} -->"
 
 
-def _place(section: str) -> re.Pattern[str]:
+def _pattern(section: str) -> re.Pattern[str]:
     begin, end = map(re.escape, marks(section))
     return re.compile(f"{begin}\n.*?{end}", re.DOTALL)
 
@@ -163,6 +163,6 @@ def _unwritable(path: Path, sections: Iterable[str]) -> Iterable[Problem]:
     elif path.suffix == ".md" and path.exists():
         page = path.read_text(encoding="utf-8")
         for section in sections:
-            if not _place(section).search(page):
+            if not _pattern(section).search(page):
                 hint = "put the lines {} and {} where the tables belong".format(*marks(section))
                 yield Problem("has no place for the results", str(path), hint=hint)

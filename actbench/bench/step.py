@@ -1,4 +1,4 @@
-"""`actbench bench step`: where the time of a recipe's training step goes, beside the machine's peak."""
+"""`actbench bench step`: profiles a recipe's training step and compares its FLOP/s with the machine's peak."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from actbench.training.peak import Peak, measured_peak
 from actbench.training.plan import plan
 from actbench.training.signals import interruptible
 
-WARM_UP, PROFILED = 3, 3  # steps before any is measured, of which the first compiles; steps under the profiler
+WARM_UP, PROFILED = 3, 3  # untimed steps (the first one compiles); profiled steps
 PARTS = ("data", "forward", "backward", "optimiser")
 PREFIX = "part of a step: "
 # The class of a kernel is the first whose pattern fits its name in the profile.
@@ -44,14 +44,14 @@ CLASSES = {
 
 
 class TimedStep(TrainingStep):
-    """Notes the seconds of each part of each step. On a GPU, a part lasts until its work is done."""
+    """Times each part of each step. On a GPU, it synchronises at the end of each part."""
 
     def __init__(self, *arguments: Any):
         super().__init__(*arguments)
         self.seconds: list[dict[str, float]] = []
 
     def take(self, steps: int) -> list[dict[str, float]]:
-        """Trains by so many steps and returns their seconds: of each part, of the `step`, and of the `rest` of it."""
+        """Runs `steps` steps and returns their seconds: per part, for the whole `step`, and for the `rest`."""
         for _ in range(steps):
             self.seconds.append(dict.fromkeys(PARTS, 0.0))
             began = now(self.hardware.device)
@@ -72,9 +72,9 @@ class TimedStep(TrainingStep):
 def run(
     recipe: Recipe, *, steps: int = 20, tflops: float | None = None, began: float, output: Sequence[Path] = ()
 ) -> Results:
-    """Measures so many steps of the recipe beside the peak `tflops`, which is measured too where it is None.
+    """Times `steps` steps of the recipe and compares them with the peak `tflops`, which is measured if None.
 
-    `began` is when the command did, on time.perf_counter's scale. Only the token cache is written.
+    `began` is the command's start time, from time.perf_counter. Only the token cache is written.
     """
     batch = f"{recipe.batch.sequences} x {recipe.batch.length}"
     settings = {"steps": steps, "warm_up": WARM_UP, "profiled": PROFILED, "batch": batch}
@@ -128,7 +128,7 @@ def run(
 
 
 def _profile(training: TimedStep) -> tuple[dict[str, float], list[dict[str, Any]], int]:
-    """Returns shares of time by class and by kernel, and the peak of tensors' bytes above what a model holds."""
+    """Returns time fractions per class and per kernel, and peak tensor bytes beyond the model's persistent state."""
     on_gpu = training.hardware.device == "cuda"
     if on_gpu:
         torch.cuda.reset_peak_memory_stats()

@@ -1,4 +1,4 @@
-"""Whole training steps with nothing around them, and the small models that benchmarks train."""
+"""Standalone training steps, and the small models that benchmarks train."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def small_recipe(
 ) -> Recipe:
     """A recipe for a "bert" or "gpt" of 4 layers of width 256, unless its section `model` says otherwise.
 
-    Its rate is constant, and validation and checkpoints come after the last step alone.
+    The learning rate is constant; validation and checkpointing happen only after the last step.
     """
     machine = hardware()
     size = {"n_layers": 4, "d_model": 256, "n_heads": 4, "d_ff": 1024, "dropout": 0.1}
@@ -64,10 +64,10 @@ def small_recipe(
 
 
 class TrainingStep:
-    """A new model by a recipe. Each call trains it by one more step, as `actbench pretrain` does.
+    """A new model built from a recipe. Each call runs one training step, as `actbench pretrain` does.
 
-    Trains on the same random batch again and again where no `batches` are given. `modules` says which classes of
-    modules others replace, and `groups` which settings of the optimiser's groups.
+    Without `batches`, repeats one random batch. `modules` maps module classes to their replacements, and
+    `groups` overrides settings of the optimiser's parameter groups.
     """
 
     def __init__(
@@ -96,7 +96,7 @@ class TrainingStep:
             compile_blocks(self.model)
 
     def __call__(self) -> Tensor:
-        """Trains by one more step and returns the loss of its last micro-batch. No gradient is held afterwards."""
+        """Runs one step and returns the loss of its last micro-batch. Gradients are freed afterwards."""
         accumulate = self.recipe.batch.accumulate
         for micro_batch in range(accumulate):
             set_keys(self.model, self.recipe.seed, self.steps * accumulate + micro_batch)
@@ -115,7 +115,7 @@ class TrainingStep:
         return loss.detach()
 
     def part(self, name: str) -> AbstractContextManager[object]:
-        """Surrounds a part of each step; for those who look into steps."""
+        """Wraps one part of a step; a hook for profiling subclasses."""
         return nullcontext()
 
     def held_bytes(self) -> int:

@@ -13,12 +13,12 @@ if TYPE_CHECKING:
     from actbench.activations.describe import Description
 
 ROWS, WIDEST, INDENT = 12, 72, 14
-SHOWN = 6  # starting values of one parameter
+SHOWN = 6  # initial values shown per parameter
 DOTS = ((0x01, 0x02, 0x04, 0x40), (0x08, 0x10, 0x20, 0x80))  # of a Braille character, by column, then by row
 
 
 def page(facts: Description, x: list[float], y: list[float]) -> str:
-    """The facts, the curve through the points, and what a recipe can set: plain text, without colours."""
+    """Formats an activation's properties, curve and recipe options as plain text, without colours."""
     columns = min(WIDEST, shutil.get_terminal_size().columns)
     finite = [(a, b) for a, b in zip(x, y, strict=True) if math.isfinite(b)]
     lines = [facts.name + (f", from {facts.distribution}" if facts.distribution else "")]
@@ -49,7 +49,7 @@ def _facts(facts: Description) -> Iterator[tuple[str, str]]:
 def draw(points: Sequence[tuple[float, float]], columns: int, rows: int) -> list[str]:
     """The curve through the points (x, y) in Braille characters, both axes dotted, with the ends of both ranges.
 
-    These are `rows` + 1 lines, none longer than `columns`. The x ascend; every number is finite.
+    Returns `rows` + 1 lines, none longer than `columns`. The x values must ascend, and all values must be finite.
     """
     first, last = points[0][0], points[-1][0]
     low, high = min(0.0, *(y for _, y in points)), max(0.0, *(y for _, y in points))
@@ -67,7 +67,7 @@ def draw(points: Sequence[tuple[float, float]], columns: int, rows: int) -> list
         dots |= {(round(i + (k - i) * s / steps), round(j + (m - j) * s / steps)) for s in range(steps + 1)}
     cells = [[0x2800] * (width // 2) for _ in range(rows)]
     for i, j in dots:
-        if 0 <= i < width:  # where 0 lies off the range, so does the axis
+        if 0 <= i < width:  # the axis is off the plot if 0 is out of range
             cells[j // 4][i // 2] |= DOTS[i % 2][j % 4]
     lines = [f"{label:>{margin - 1}} {''.join(map(chr, line))}" for label, line in zip(labels, cells, strict=True)]
     return [*lines, " " * margin + f"{first:g}" + f"{last:g}".rjust(width // 2 - len(f"{first:g}"))]

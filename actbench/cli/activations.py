@@ -1,4 +1,4 @@
-"""`actbench activations`: what there is to choose from, whether your own fits in, and what became of learned ones."""
+"""`actbench activations`: list activations, check custom ones, and inspect learned ones."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ OptionsOption = Annotated[
 
 @app.command("list")
 def list_(as_json: JsonOption = False) -> None:
-    """List all activations: those of actbench, and those that installed plug-ins offer.
+    """List all activations, built in or from installed plug-ins.
 
     Example: actbench activations list
     """
@@ -88,7 +88,7 @@ def check(
     set_: OptionsOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Test what actbench relies on, a verdict a line: shapes, gradients, low precision, the compiler, and more.
+    """Check an activation, one verdict per line: shapes, gradients, low precision, compilation, and more.
 
     Example: actbench activations check ./mine.py:MyAct
     """
@@ -102,7 +102,7 @@ def check(
         except BadInput as error:
             if name:
                 raise
-            verdicts = [Verdict("loads", "fail", str(error))]  # a plug-in that nobody named
+            verdicts = [Verdict("loads", "fail", str(error))]  # a broken plug-in, not requested by name
         if any(verdict.status == "fail" for verdict in verdicts):
             failed.append(activation)
         else:
@@ -120,7 +120,7 @@ def check(
 
 
 def _speed(name: str, options: dict[str, Any]) -> Verdict:
-    """Time and memory beside GELU's: a first impression; `actbench bench` measures."""
+    """A rough estimate of time and memory relative to GELU; `actbench bench` measures them properly."""
     from actbench.activations.check import Verdict
     from actbench.activations.options import example
     from actbench.bench.activations import compare
@@ -139,7 +139,7 @@ def hinges(
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Place SPLASH's hinges where a run's activations received their inputs; prints what to put into a recipe.
+    """Place SPLASH's hinges from the distribution of a run's activation inputs; prints a recipe snippet.
 
     Example: actbench activations hinges bert-nano-gelu-s0 --count 4
     """
@@ -158,7 +158,7 @@ def hinges(
         problem = f"run {source.id} kept no sample of its activations' inputs"
         raise BadInput(Problem(problem, hint=f"it is {source.status}"))
     overrides = []
-    for slot, parts in grouped(samples, recipe_slot).items():  # an expert has a sample of its own, but no place there
+    for slot, parts in grouped(samples, recipe_slot).items():  # experts are sampled separately but share a slot
         try:
             placed = hinges_from(torch.cat([torch.from_numpy(samples[part]) for part in parts]), count)
         except ValueError as error:
@@ -176,9 +176,9 @@ def hinges(
 @app.command()
 @shared_options
 def shapes(models: Models, output: TableOutputOption = None, as_json: JsonOption = False) -> None:
-    """How monotone learned activations are, how far from GELU, ReLU and SiLU, and from where they began.
+    """Show learned activations' monotonicity and distance from GELU, ReLU, SiLU and their initial curve.
 
-    A row a model and layer, on [-3, 3].
+    Per model and layer, on [-3, 3].
 
     Example: actbench activations shapes bert-nano-raf-s0 -o shapes.csv
     """
@@ -195,10 +195,10 @@ def shapes(models: Models, output: TableOutputOption = None, as_json: JsonOption
 @app.command()
 def fit(
     target: Annotated[str, typer.Option(help="Function to fit: an activation's name, or your own as mine.py:MyAct.")],
-    degrees: Annotated[str, typer.Option(help="Of the numerator and the denominator.")] = "5,4",
+    degrees: Annotated[str, typer.Option(help="Numerator and denominator degrees.")] = "5,4",
     range_: Annotated[str, typer.Option("--range", help="Interval of the fit.")] = "-3,3",
-    version: Annotated[Literal["A", "B", "C", "D", "N"], typer.Option(help="Of the denominator.")] = "A",
-    minimize: Annotated[Literal["max", "rms"], typer.Option(help="Which error: the largest, or the RMS.")] = "max",
+    version: Annotated[Literal["A", "B", "C", "D", "N"], typer.Option(help="Denominator form.")] = "A",
+    minimize: Annotated[Literal["max", "rms"], typer.Option(help="Error to minimise: maximum or RMS.")] = "max",
     output: Annotated[Path | None, typer.Option("-o", "--output", help="A .json file that recipes can name.")] = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -234,7 +234,7 @@ def fit(
         for key, values in (("numerator", fitted.numerator), ("denominator", fitted.denominator))
     ]
     options = [f"init: {output}"] if output else [f"version: {version}", f"degrees: {list(m_n)}", *coefficients]
-    if interval[0] < 0 < interval[1] and interval != (-3, 3):  # raf's own, where `outside` begins
+    if interval[0] < 0 < interval[1] and interval != (-3, 3):  # raf's default range, where `outside` begins
         options.append(f"range: {list(interval)}")
     recipe = ["model:", "  activation:", "    name: raf", *(f"    {option}" for option in options)]
     print("\n".join([title, errors, *coefficients, "", "in a recipe:", *recipe]))

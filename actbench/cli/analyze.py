@@ -1,4 +1,4 @@
-"""`actbench analyze`: look into finished runs' models."""
+"""`actbench analyze`: inspect the models of finished runs."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from actbench.evaluation.analyses import Analysis
     from actbench.store import Run
 
-app = typer.Typer(no_args_is_help=True, help="Look into finished runs' models.")
+app = typer.Typer(no_args_is_help=True, help="Inspect trained models.")
 
-SequencesOption = Annotated[int, typer.Option(min=1, help="So many of the text's sequences, spread over it.")]
+SequencesOption = Annotated[int, typer.Option(min=1, help="Number of sequences, spread over the text.")]
 
 
 @dataclass(frozen=True)
@@ -49,7 +49,7 @@ class Options:
 def rank(options: Options) -> None:
     """Rank of the feed-forward matrices by layer: effective rank, share of singular values above 1 %, stable rank.
 
-    Of runs trained with logging.ranks, a second figure, FILE-training, shows how ranks went over training, and with
+    For runs trained with logging.ranks, a second figure, FILE-training, shows the ranks over training, and with
     --table so does a second table.
 
     Example: actbench analyze rank bert-nano-gelu-s0 bert-nano-raf-s0 -o rank.svg
@@ -107,7 +107,7 @@ def approximation(
     ] = "square,sine,ripple",
     activations: Annotated[str, typer.Option(help="Comma-separated.")] = "relu,gelu,poly_relu,poly_norm,raf",
     sizes: Annotated[str, typer.Option(help="Parameters of the networks, comma-separated.")] = "16,32,64,128",
-    seeds: Annotated[str, typer.Option(help="Of the networks' starts, as in 0-4 or 0,1,7.")] = "0-4",
+    seeds: Annotated[str, typer.Option(help="Initialisation seeds, as in 0-4 or 0,1,7.")] = "0-4",
     output: Annotated[Path, typer.Option("-o", "--output", metavar="FILE", help="An .svg, .png or .pdf file.")] = Path(
         "approximation.svg"
     ),
@@ -117,7 +117,7 @@ def approximation(
 ) -> None:
     """Fit smooth functions with small networks of each activation, and fit how the error falls with the parameters.
 
-    Networks have one hidden layer and, whatever the activation, as many parameters. Fits are stored, and not repeated.
+    Networks have one hidden layer and equal parameter counts across activations. Fits are stored and reused.
     --table FILE writes the slopes, and FILE-errors each size's errors.
 
     Example: actbench analyze approximation --targets square --activations relu,poly_relu --sizes 16,32,64 --seeds 0-4
@@ -156,7 +156,7 @@ def _analyze(
     corpus: list[str] | None = None,
     sequences: int = 1,
 ) -> None:
-    """Analyses the runs, draws the figures, each beside the first by its name, and prints the tables."""
+    """Analyses the runs, draws the figures (additional ones as FILE-name), and prints the tables."""
     from actbench.analysis.findings import findings
     from actbench.evaluation.analyses import plan_analysis
     from actbench.evaluation.evaluate import evaluate

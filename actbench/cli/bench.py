@@ -27,17 +27,17 @@ app = typer.Typer(no_args_is_help=True, help="Measure what things cost on this m
 @app.command()
 def activations(
     name: Annotated[
-        list[str] | None, typer.Argument(help="Activations, registered or mine.py:MyAct. Default: all that learn.")
+        list[str] | None, typer.Argument(help="Activations, registered or mine.py:MyAct. Default: all learnable.")
     ] = None,
-    dtypes: Annotated[str, typer.Option(help="Of the inputs: fp32, bf16.")] = "fp32,bf16",
-    modes: Annotated[str, typer.Option(help="With the compiler, as training has it, or without.")] = "eager,compiled",
+    dtypes: Annotated[str, typer.Option(help="Input dtypes: fp32, bf16.")] = "fp32,bf16",
+    modes: Annotated[str, typer.Option(help="Execution modes: eager, compiled (as in training).")] = "eager,compiled",
     shapes: Annotated[str, typer.Option(help="Rows and width of the inputs.")] = "2048x3072,8192x1024",
-    rounds: Annotated[int, typer.Option(min=2, help="How often GELU and the candidate take turns.")] = 30,
-    peers: Annotated[bool, typer.Option("--peers", help="Also others' ways of writing raf and poly_norm.")] = False,
+    rounds: Annotated[int, typer.Option(min=2, help="Rounds, alternating GELU and the candidate.")] = 30,
+    peers: Annotated[bool, typer.Option("--peers", help="Also time third-party raf and poly_norm code.")] = False,
     in_model: Annotated[
         bool, typer.Option("--in-model", help="Also whole training steps of a BERT and a GPT.")
     ] = False,
-    sequences: Annotated[int, typer.Option(min=1, help="Sequences in such a step, of 128 tokens each.")] = 16,
+    sequences: Annotated[int, typer.Option(min=1, help="128-token sequences per --in-model step.")] = 16,
     output: OutputOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -64,16 +64,16 @@ def activations(
 @app.command()
 def peers(
     name: Annotated[list[str] | None, typer.Argument(help="Comparisons, as in bert-hf-fp32. Default: all.")] = None,
-    rounds: Annotated[int, typer.Option(min=2, help="How often both sides take turns.")] = 8,
+    rounds: Annotated[int, typer.Option(min=2, help="Rounds, alternating both sides.")] = 8,
     glue: Annotated[
         Path | None, typer.Option(help="A folder with GLUE's TSV files, for glue-cola and glue-rte.")
     ] = None,
     output: OutputOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """How many times faster actbench is than what could be used instead: Hugging Face's Trainer, a plain loop.
+    """Measure actbench's speed-up over alternatives: Hugging Face's Trainer and a plain training loop.
 
-    Installs nothing: peers that are not there are left out. Everything takes about a quarter of an hour.
+    Installs nothing: missing peers are skipped. The full benchmark takes about 15 minutes.
 
     Example: actbench bench peers gpt-loop tokenising --rounds 5
     """
@@ -87,20 +87,18 @@ def step(
     recipe: RecipeOption,
     overrides: SetOption = None,
     steps: Annotated[int, typer.Option(min=2, help="Steps to measure, after three to warm up.")] = 20,
-    peak: Annotated[
-        float | None, typer.Option(help="TFLOP/s that the hardware reaches at best. Default: measured.")
-    ] = None,
+    peak: Annotated[float | None, typer.Option(help="The hardware's peak TFLOP/s. Default: measured.")] = None,
     output: OutputOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Where the time of a recipe's training step goes: by its parts, by kernels, and beside the machine's peak.
+    """Profile a recipe's training step: time per phase and per kernel, and utilisation of the machine's peak.
 
     Trains on the recipe's own data and leaves no run behind.
 
     Example: actbench bench step --recipe recipes/nano/bert.yaml --set model.activation.name=raf --steps 30
     """
     began = time.perf_counter()
-    os.environ.setdefault("TORCH_CPP_LOG_LEVEL", "ERROR")  # or the profiler warns of memory that it did not see taken
+    os.environ.setdefault("TORCH_CPP_LOG_LEVEL", "ERROR")  # or the profiler warns about untracked allocations
     from actbench.config import load_recipe
 
     if peak is not None and not 0 < peak < math.inf:
@@ -116,7 +114,7 @@ def growth(
     part: Annotated[
         list[str] | None, typer.Argument(help="width, depth, length, batch, text, studies. Default: all.")
     ] = None,
-    rounds: Annotated[int, typer.Option(min=2, help="How often the sizes of a step take turns.")] = 7,
+    rounds: Annotated[int, typer.Option(min=2, help="Rounds, alternating between the sizes.")] = 7,
     text_mb: Annotated[str, typer.Option(help="Sizes of the texts to pack, in MB.")] = "1,4,16,64",
     runs: Annotated[str, typer.Option(help="Numbers of runs in the studies.")] = "1,2,4,8",
     output: OutputOption = None,
@@ -136,18 +134,18 @@ def growth(
 @app.command()
 def tricks(
     name: Annotated[list[str] | None, typer.Argument(help="Tricks, as in loss-by-parts. Default: all.")] = None,
-    models: Annotated[str, typer.Option(help="In which models: bert, gpt.")] = "bert,gpt",
-    layers: Annotated[int, typer.Option(min=1, help="Of either model.")] = 4,
-    width: Annotated[int, typer.Option(min=8, help="Of either model, a multiple of 8.")] = 256,
-    vocabulary: Annotated[int, typer.Option(min=300, help="How many tokens there are.")] = 8192,
+    models: Annotated[str, typer.Option(help="Model families: bert, gpt.")] = "bert,gpt",
+    layers: Annotated[int, typer.Option(min=1, help="Model depth.")] = 4,
+    width: Annotated[int, typer.Option(min=8, help="Model width, a multiple of 8.")] = 256,
+    vocabulary: Annotated[int, typer.Option(min=300, help="Vocabulary size.")] = 8192,
     sequences: Annotated[int, typer.Option(min=1, help="Sequences in a step, of 128 tokens each.")] = 16,
-    rounds: Annotated[int, typer.Option(min=2, help="How often a step with and one without take turns.")] = 5,
+    rounds: Annotated[int, typer.Option(min=2, help="Rounds, alternating steps with and without it.")] = 5,
     output: OutputOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """What each optimisation of the training step buys: the same step with and without it, in turn.
+    """Ablate each optimisation of the training step: time the same step with and without it.
 
-    Everything takes several minutes on two cores, most of them the compiler's.
+    A full run takes several minutes on two cores, mostly for compilation.
 
     Example: actbench bench tricks loss-by-parts fused-adamw --models gpt --sequences 64 --rounds 10
     """

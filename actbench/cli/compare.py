@@ -1,4 +1,4 @@
-"""`actbench compare`: speed-ups and loss differences beside a baseline."""
+"""`actbench compare`: speed-ups and loss differences relative to a baseline."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ from actbench.cli.output import TableOption, print_tables, write_table
 
 def compare(
     run: AllRunsArgument = None,
-    baseline: Annotated[str, typer.Option(help="The activation that the others are set beside.")] = "gelu",
+    baseline: Annotated[str, typer.Option(help="The activation to compare the others with.")] = "gelu",
     curve: Annotated[
-        Literal["validation", "train"], typer.Option(help="The loss to go by; the training loss is smoothed.")
+        Literal["validation", "train"], typer.Option(help="The loss to use; the training loss is smoothed.")
     ] = "validation",
     output: FigureOption = Path("speedups.svg"),
     table: TableOption = None,
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Speed-ups beside a baseline: the loss at equal tokens, seconds and FLOPs, and what it takes to reach its loss.
+    """Speed-ups over a baseline: the loss at equal tokens, seconds and FLOPs, and the cost of reaching its loss.
 
-    Runs of one recipe with several seeds are paired by seed, with intervals over them. For what two runs' recipes and
-    results differ in, see actbench runs compare; for tests of final results, actbench runs test.
+    Runs of one recipe are paired by seed, with intervals over seeds. For the differences between two runs' recipes and
+    results, see actbench runs compare; for tests of final results, actbench runs test.
 
     Example: actbench compare runs/gpt-nano-* --baseline gelu -o speedups.svg
     """

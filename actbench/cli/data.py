@@ -1,4 +1,4 @@
-"""`actbench data`: tokens before training, and what the cache holds."""
+"""`actbench data`: tokenise ahead of training, and manage the cache."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ def prepare(
     recipe: RecipeOption,
     overrides: SetOption = None,
     jobs: Annotated[
-        int | None, typer.Option(min=1, help="Processes that tokenise; default: one a core. They change no token.")
+        int | None, typer.Option(min=1, help="Tokeniser processes; default: one per core. Tokens are unaffected.")
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
     """Tokenise and pack a recipe's texts into the cache, where training finds them.
 
-    Stopped, it goes on from what was finished.
+    If interrupted, run it again to resume.
 
     Example: actbench data prepare --recipe nano/bert --jobs 2
     """
@@ -93,10 +93,10 @@ def _entry(place: Path) -> dict[str, Any]:
 
 @app.command("rm")
 def remove(
-    entry: Annotated[list[str], typer.Argument(help="Entries, as `data list` names them, or beginnings of names.")],
+    entry: Annotated[list[str], typer.Argument(help="Entry names from `data list`, or name prefixes.")],
     as_json: JsonOption = False,
 ) -> None:
-    """Remove entries of the cache: what needs them packs them again. One that is being packed stays.
+    """Remove cache entries; they are rebuilt when needed. An entry that is being packed is kept.
 
     Example: actbench data rm tokens/3f9a
     """

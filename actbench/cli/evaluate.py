@@ -22,14 +22,14 @@ PERPLEXITY = ("run", "text", "loss", "perplexity", "scored_tokens", "text_tokens
 @app.command()
 def transfer(
     run: Annotated[list[str], typer.Argument(help="Runs fine-tuned with --keep-weights: folders or names.")],
-    task: Annotated[str, typer.Option(help="What it is tested on: snli, nli, squad or triviaqa.")],
+    task: Annotated[str, typer.Option(help="The test task: snli, nli, squad or triviaqa.")],
     data: Annotated[Path, typer.Option(help="The test file, as in snli_1.0_test.txt or .jsonl, or SQuAD's JSON.")],
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
     """Zero-shot transfer: a run fine-tuned on MNLI tested on SNLI, one fine-tuned on SQuAD tested on TriviaQA.
 
-    The result is stored as a run, and the same test is not made twice.
+    The result is stored as a run and reused.
 
     Example: actbench eval transfer bert-nano-raf-s0-1a2b3c4d-mnli --task snli --data snli_1.0_test.txt
     """
@@ -52,13 +52,13 @@ def transfer(
 
 @app.command()
 def predictions(
-    run: Annotated[list[str], typer.Argument(help="Runs fine-tuned with --keep-weights, one a task.")],
+    run: Annotated[list[str], typer.Argument(help="One run per task, tuned with --keep-weights.")],
     data: Annotated[Path, typer.Option(help="The folder with GLUE's TSV files, the test sets among them.")],
     out: Annotated[Path, typer.Option("--out", "-o", help="A new folder for the files.")] = Path("submission"),
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Answer GLUE's unlabelled test sets with fine-tuned runs, in the files that its leaderboard takes.
+    """Predict GLUE's unlabelled test sets with fine-tuned runs, in the leaderboard's file format.
 
     Example: actbench eval predictions bert-nano-raf-s0-1a2b3c4d-cola --data GLUE -o submission
     """
@@ -80,13 +80,13 @@ def predictions(
 
 @app.command("zero-shot")
 def zero_shot(
-    run: Annotated[list[str], typer.Argument(help="Decoders: folders, names, or beginnings of names.")],
+    run: Annotated[list[str], typer.Argument(help="Decoders: folders, names, or name prefixes.")],
     tasks: Annotated[
         str, typer.Option(help="Comma-separated: piqa,arc_easy,sciq,boolq,lambada,blimp, or lm-evaluation-harness'.")
     ],
     data: Annotated[Path | None, typer.Option(help="The folder that holds the tasks' folders.")] = None,
     limit: Annotated[
-        int | None, typer.Option(min=1, help="Only so many items of a task (of each BLiMP paradigm): a subset.")
+        int | None, typer.Option(min=1, help="Score a subset: this many items per task or BLiMP paradigm.")
     ] = None,
     batch_size: Annotated[int, typer.Option(min=1, help="Sequences at once; scores do not depend on it.")] = 32,
     runs: RunsOption = RUNS,
@@ -94,7 +94,7 @@ def zero_shot(
 ) -> None:
     """Score decoders on tasks without training on them, by the likelihood of continuations, in fp32.
 
-    Each task's result is stored as a run, and the same is not measured twice.
+    Each task's result is stored as a run and reused.
 
     Example: actbench eval zero-shot gpt-nano-raf-s0 --tasks piqa,arc_easy,lambada,blimp --data eval
     """
@@ -107,7 +107,7 @@ def zero_shot(
     try:
         for _ in evaluate(plans, say):
             pass
-    finally:  # a task that fails stops no other
+    finally:  # a failed task does not stop the others
         finished = [plan.run for plan in plans if plan.run.manifest]
         results = [{**_facts(done), **{key: done.info["data"][key] for key in ("subset", "of")}} for done in finished]
         columns = ("run", "task", "metric", "value", "standard error", "items")
@@ -118,9 +118,9 @@ def zero_shot(
 def perplexity(
     run: RunsArgument, corpus: CorpusOption = None, runs: RunsOption = RUNS, as_json: JsonOption = False
 ) -> None:
-    """Perplexity on a run's held-out documents, or on any text: on whole sequences, BERT's at fixed masked tokens.
+    """Perplexity on a run's held-out documents or any text, over whole sequences; for BERT at fixed masked tokens.
 
-    The result is stored as a run, and the same is not measured twice.
+    The result is stored as a run and reused.
 
     Example: actbench eval perplexity bert-nano-raf-s0 --corpus 'texts/*.txt'
     """

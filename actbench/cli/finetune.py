@@ -46,7 +46,7 @@ class Options:
         ),
     ] = None
     train_size: Annotated[
-        str, typer.Option("--train-size", metavar="N|all", help="Train on so many examples, drawn by the seed.")
+        str, typer.Option("--train-size", metavar="N|all", help="Number of training examples, drawn per seed.")
     ] = "all"
     seeds: Annotated[str, typer.Option("--seeds", help="Fine-tuning seeds, as in 0-4 or 0,1,7.")] = "0"
     tune: Annotated[
@@ -58,9 +58,7 @@ class Options:
     ] = None
     grid: Annotated[
         list[str] | None,
-        typer.Option(
-            metavar="KEY=V,V", help="Values of a setting to try: the selection set chooses, as in lr=5e-5,1e-4."
-        ),
+        typer.Option(metavar="KEY=V,V", help="Grid-search a setting on the selection set, as in lr=5e-5,1e-4."),
     ] = None
     protocol: Annotated[
         str,
@@ -76,7 +74,7 @@ class Options:
         list[str] | None,
         typer.Option("--set", metavar="KEY=VALUE", help="Change a setting, as in lr=1e-4 or epochs=10."),
     ] = None
-    jobs: Annotated[int, typer.Option(min=1, help="So many runs at once, the cores divided among them.")] = 1
+    jobs: Annotated[int, typer.Option(min=1, help="Number of parallel runs; they share the cores.")] = 1
     runs: RunsOption = RUNS
     as_json: JsonOption = False
     epochs: Annotated[int | None, typer.Option(help="Epochs at most; short for --set epochs=N.")] = None
@@ -143,16 +141,16 @@ def squad(
 def _choose(text: str, known: list[str], groups: Mapping[str, Sequence[str]]) -> list[str]:
     """The tasks that --tasks names, by themselves or in groups."""
     names = [name.strip() for name in text.split(",")]
-    every = [*known, *groups]
-    if unknown := [name for name in names if name not in every]:
-        raise BadInput([Problem(f"unknown task '{name}'", "--tasks", hint=nearest(name, every)) for name in unknown])
+    valid = [*known, *groups]
+    if unknown := [name for name in names if name not in valid]:
+        raise BadInput([Problem(f"unknown task '{name}'", "--tasks", hint=nearest(name, valid)) for name in unknown])
     return list(dict.fromkeys(task for name in names for task in groups.get(name, [name])))
 
 
 def _finetune(options: Options, learned: dict[str, Any]) -> None:
     """Checks the options before it loads the tasks' data, fine-tunes, and prints the scores.
 
-    `learned` says what is learned from which data, by the keys of a study's follow-up.
+    `learned` specifies the tasks and their data, with the keys of a study's follow-up.
     """
     from actbench.analysis.cohorts import grouped
     from actbench.analysis.grids import choose
@@ -194,7 +192,7 @@ def _finetune(options: Options, learned: dict[str, Any]) -> None:
 
 
 def _follow_up(options: Options, learned: dict[str, Any]) -> LabelsFollowUp | SquadFollowUp:
-    """The options as a study's follow-up. --set stands over those settings that have an option."""
+    """Converts the options to a study's follow-up. --set overrides the dedicated options."""
     from actbench.config import FinetuneSettings, SquadSettings
     from actbench.config.finetuning import FinetuneGrid, SquadGrid, read_grid
     from actbench.config.resolve import apply_overrides, validate
@@ -225,7 +223,7 @@ def _follow_up(options: Options, learned: dict[str, Any]) -> LabelsFollowUp | Sq
 def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: LabelsFollowUp | SquadFollowUp, options: Options) -> None:
     """Trains the unfinished runs in several processes, each with a share of the cores. Their folders have the results.
 
-    Raises Interrupted after a signal: finished runs stand.
+    Raises Interrupted after a signal; finished runs are kept.
     """
     from actbench.study.launchers import run_tasks
     from actbench.study.launchers.local import LocalLauncher
@@ -267,7 +265,7 @@ def _parent(options: Options) -> Run | ImportPlan:
 
 
 def _over_tasks(tasks: Sequence[TaskData], average: Spread) -> dict[str, Any]:
-    """The mean over tasks, and which of them are stand-ins or parts of data sets."""
+    """The mean over tasks, and which of them are stand-ins or subsets."""
     return {
         "tasks": [data.task.name for data in tasks],
         **asdict(average),
@@ -285,7 +283,7 @@ def _print_scores(
 ) -> None:
     """Prints a row for each task, metric and evaluation set; then, if there is one, the mean over tasks and its parts.
 
-    With `choices` by task also how many points of a grid were tried, and which was chosen.
+    Given `choices` per task, also prints how many grid points were tried and which was chosen.
     """
     from actbench.analysis.tasks import how_counted
 

@@ -14,11 +14,9 @@ from actbench.errors import BadInput, Problem
 def generate(
     run: RunArgument,
     prompt: Annotated[str, typer.Argument(help="The text to continue.")],
-    max_tokens: Annotated[int, typer.Option(min=1, help="The most tokens to add.")] = 100,
-    temperature: Annotated[
-        float, typer.Option(min=0, help="Draw from the probabilities at this temperature; 0: take the likeliest token.")
-    ] = 0.0,
-    seed: Annotated[int, typer.Option(min=0, help="Decides what is drawn.")] = 0,
+    max_tokens: Annotated[int, typer.Option(min=1, help="Maximum new tokens.")] = 100,
+    temperature: Annotated[float, typer.Option(min=0, help="Sampling temperature; 0: greedy decoding.")] = 0.0,
+    seed: Annotated[int, typer.Option(min=0, help="Sampling seed.")] = 0,
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:

@@ -1,4 +1,4 @@
-"""The `actbench` command. Each subcommand lives in a file of its own and imports what is heavy when it is called."""
+"""The `actbench` command. Each subcommand has its own file and imports heavy dependencies lazily."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ PARTS: dict[str, Callable[..., None] | typer.Typer] = {
     "bench": bench.app,
     "try": try_.try_,
 }
-# Options of other tools, and what says the same to commands that pre-train and to those that fine-tune.
+# Other tools' options, and their equivalents here: (for pre-training, for fine-tuning).
 OTHER_TOOLS = {
     "config": ("--recipe {}", ""),
     "model": ("--recipe {}", "--from {}"),
@@ -73,7 +73,7 @@ OTHER_TOOLS = {
 
 
 class Command(TyperCommand):
-    """A command in whose arguments ~ is the home folder, and that says what other tools' options are called here."""
+    """A command that expands ~ in its arguments and suggests equivalents for other tools' options."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Reads the arguments. Raises BadInput for an option that has another name here, or is a key of --set."""
@@ -90,13 +90,13 @@ class Command(TyperCommand):
 
 
 def _with_home(word: str) -> str:
-    """The word with the home folder for a ~ that begins it, or a value as in --runs=~/runs, which no shell expands."""
+    """Expands a leading ~ in an argument, or in a value as in --runs=~/runs, which no shell expands."""
     option, equals, value = word.partition("=") if word.startswith("--") else ("", "", word)
     return f"{option}{equals}{os.path.expanduser(value)}"  # noqa: PTH111 (a URL stays as it is)
 
 
 def _translation(name: str, command: list[str]) -> str:
-    """What to type for another tool's option, as in "--set optimizer.lr={}" for lr; "" where nothing says the same."""
+    """The equivalent of another tool's option, as in "--set optimizer.lr={}" for lr; "" if there is none."""
     from actbench.config import FinetuneSettings, Recipe
     from actbench.config.problems import key_named
 
@@ -125,16 +125,16 @@ def _root(
 
 
 def command(groups: Collection[str]) -> typer.Typer:
-    """The command, with the subcommands of these groups alone; of the others it has the help.
+    """Builds the CLI with subcommands for `groups` only; the other groups get just their help text.
 
-    To make every option of every subcommand takes as long as all else that a call does before its work.
+    Building every subcommand's options would double the start-up time.
     """
     app = typer.Typer(
         name="actbench",
         help="What does the activation function do to a Transformer, and is the difference real?",
         no_args_is_help=True,
         pretty_exceptions_enable=False,
-        rich_markup_mode=None,  # plain help: to import rich takes as long as all the rest
+        rich_markup_mode=None,  # plain help: importing rich would double the start-up time
         context_settings={"max_content_width": 120},
     )
     app.callback()(_root)

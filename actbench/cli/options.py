@@ -23,7 +23,7 @@ RUNS = Path("runs")
 def shared_options(command: Callable[..., None]) -> Callable[..., None]:
     """Gives a command, whose first parameter is a dataclass, an option for each field of it.
 
-    They stand after its own options and before its keyword-only ones, so that a new option moves no other.
+    They come after its own options and before its keyword-only ones, so adding an option does not shift the others.
     """
     options, *parameters = inspect.signature(command, eval_str=True).parameters.values()
     fields = inspect.signature(options.annotation, eval_str=True).parameters
@@ -51,14 +51,14 @@ def _existing(context: typer.Context, parameter: typer.CallbackParam, folder: Pa
 
 
 RunsOption = Annotated[Path, typer.Option("--runs", envvar="ACTBENCH_RUNS", help="Folder that holds the runs.")]
-# Of commands that only read runs: a folder that was named must exist.
+# For commands that only read runs: an explicitly given folder must exist.
 LookInOption = Annotated[
     Path, typer.Option("--runs", envvar="ACTBENCH_RUNS", help="Folder that holds the runs.", callback=_existing)
 ]
-RunArgument = Annotated[str, typer.Argument(help="A run's folder, name, or a beginning of its name.")]
-RunsArgument = Annotated[list[str], typer.Argument(help="Runs: folders, names, or beginnings of names.")]
-OptionalRunsArgument = Annotated[list[str] | None, typer.Argument(help="Runs: folders, names, or beginnings of names.")]
-AllRunsArgument = Annotated[list[str] | None, typer.Argument(help="Runs by folder or name; none: all there are.")]
+RunArgument = Annotated[str, typer.Argument(help="A run's folder, name, or name prefix.")]
+RunsArgument = Annotated[list[str], typer.Argument(help="Runs: folders, names, or name prefixes.")]
+OptionalRunsArgument = Annotated[list[str] | None, typer.Argument(help="Runs: folders, names, or name prefixes.")]
+AllRunsArgument = Annotated[list[str] | None, typer.Argument(help="Runs by folder or name. Default: all.")]
 WhereOption = Annotated[
     str | None,
     typer.Option(
@@ -77,14 +77,14 @@ CorpusOption = Annotated[
 ]
 FigureOption = Annotated[Path, typer.Option("-o", "--output", help="An .svg, .png or .pdf file.")]
 JsonOption = Annotated[bool, typer.Option("--json", help="Print one JSON object for machines.")]
-LauncherOption = Annotated[str, typer.Option(help="Where the runs are made: local, slurm or ray.")]
+LauncherOption = Annotated[str, typer.Option(help="Where to run: local, slurm or ray.")]
 LauncherSetOption = Annotated[
     list[str] | None, typer.Option(metavar="KEY=VALUE", help="An option of the launcher, as in partition=gpu.")
 ]
 
 
 def launcher_options(texts: list[str] | None, jobs: int | None) -> dict[str, str]:
-    """What --launcher-set and --jobs say. Raises BadInput for what is not key=value."""
+    """Parses --launcher-set and --jobs. Raises BadInput for an item that is not key=value."""
     pairs = [text.partition("=") for text in texts or []]
     if wrong := ["".join(pair) for pair in pairs if not all(pair[:2])]:
         raise BadInput([Problem("expected key=value", where=f"--launcher-set {text}") for text in wrong])
@@ -99,7 +99,7 @@ def find_runs(references: list[str], folder: Path) -> list[Run]:
 
 
 def matching_runs(folder: Path, where: str | None = None) -> list[Run]:
-    """The runs in the folder that match an expression; all without one. Says which cannot be read."""
+    """The runs in the folder that match `where`, by default all. Reports unreadable runs."""
     from actbench.store import Run
     from actbench.store.query import matching
 
@@ -108,7 +108,7 @@ def matching_runs(folder: Path, where: str | None = None) -> list[Run]:
 
 
 def runs_to_compare(references: list[str] | None, folder: Path, where: str | None = None) -> list[Run]:
-    """The runs that are named, or else that match. Those that tried a grid's points are no seed beside the others."""
+    """The named runs, or else the matching ones. Grid-search runs do not count as an additional seed."""
     from actbench.analysis.grids import GRID_SEED
 
     runs = find_runs(references, folder) if references else matching_runs(folder, where)
@@ -119,7 +119,7 @@ def runs_to_compare(references: list[str] | None, folder: Path, where: str | Non
 
 
 def readable_runs(folder: Path) -> list[Any]:
-    """The table of runs in the folder. Says which cannot be read, each with its reason."""
+    """The table of runs in the folder. Reports each unreadable run with the reason."""
     from actbench.store.index import records
 
     table, damaged = records(folder)
@@ -140,7 +140,7 @@ def parse_seeds(text: str) -> list[int]:
 
 @dataclass(frozen=True)
 class Models:
-    """Which models, and which of their slots."""
+    """The options that select models and their slots."""
 
     run: OptionalRunsArgument = None
     where: WhereOption = None
@@ -148,14 +148,12 @@ class Models:
         list[str] | None,
         typer.Option(
             metavar="FILE[:MODEL]",
-            help="Instead of runs: a .json file of rational coefficients. A * in MODEL stands for any letters.",
+            help="Instead of runs: a .json file of rational coefficients. A * in MODEL is a wildcard.",
         ),
     ] = None
     pretrained: Annotated[
         str | None,
-        typer.Option(
-            metavar="FILE[:MODEL]", help="The coefficients from which those of --coefficients were fine-tuned."
-        ),
+        typer.Option(metavar="FILE[:MODEL]", help="The pre-trained coefficients that --coefficients started from."),
     ] = None
     slot: Annotated[
         list[str] | None,
@@ -164,14 +162,14 @@ class Models:
     runs: LookInOption = RUNS
 
     def curves(self) -> list[ModelCurves]:
-        """The curves of all models. Raises BadInput where none are named, or in two ways."""
+        """The curves of all models. Raises BadInput unless they are selected in exactly one way."""
         from actbench.analysis.model_curves import curves_of_files, curves_of_runs
 
         runs = self._runs()
         return curves_of_files(self.coefficients, self.pretrained) if self.coefficients else curves_of_runs(runs)
 
     def only_run(self, purpose: str) -> Run:
-        """The one run that is meant. Raises BadInput, naming the purpose, for none, several, or coefficients."""
+        """The single selected run. Raises BadInput, naming the purpose, for none, several, or coefficients."""
         runs = self._runs()
         if len(runs) != 1:
             raise BadInput(f"{purpose} draws one run" + (f", not {len(runs)}" if runs else ""))

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def _writable(path: Path | None) -> Path | None:
-    """The path. Raises BadInput for a suffix that names no format of tables."""
+    """Returns the path. Raises BadInput if its suffix is not a table format."""
     if path is not None:
         from actbench.report.table import table_text
 
@@ -64,7 +64,7 @@ def write_table(table: Table, path: Path | None) -> None:
 def print_tables(
     tables: Sequence[Table], figures: Sequence[Path], as_json: bool, more: Mapping[str, Any] | None = None
 ) -> None:
-    """Says which figures were written, and prints the tables, or all as JSON."""
+    """Reports which figures were written, and prints the tables, or everything as JSON."""
     for figure in figures:
         say(f"wrote {figure}")
     if as_json:
@@ -74,12 +74,12 @@ def print_tables(
 
 
 def terminal_width() -> int:
-    """The terminal's width; on a pipe nothing is cut or folded."""
+    """The terminal's width; unlimited on a pipe, so nothing is truncated or wrapped."""
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else sys.maxsize
 
 
 def print_facts(facts: Mapping[str, Any], title: str = "", *, as_json: bool = False) -> None:
-    """Prints a name and a value a line, or all as JSON."""
+    """Prints one name and value per line, or everything as JSON."""
     if as_json:
         print_json(facts)
         return
@@ -98,9 +98,9 @@ def print_rows(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
 
 
 def readable(name: str, value: Any) -> str:
-    """A value as a person writes it: bytes in MiB, counts with separators, others to four decimals or three digits.
+    """Formats a value for display: bytes in MiB, counts with separators, others to four decimals or three digits.
 
-    An activation of a user's file goes by its own name.
+    A custom activation is shown without its file's path.
     """
     if isinstance(value, str):
         return value.rpartition(":")[2] if name == "activation" else value

@@ -43,21 +43,21 @@ def activations(
     form: Annotated[
         Form,
         typer.Option(
-            help="The curves; how they moved over training; how far they are apart; how far from where they began."
+            help="The curves, their change over training, their pairwise distances, or drift from initialisation."
         ),
     ] = "curves",
     by: Annotated[
         By | None,
-        typer.Option(help="What has a panel: a layer, a model (with its layers overlaid) or a step of training."),
+        typer.Option(help="One panel per layer, model (with its layers overlaid) or training step."),
     ] = None,
     output: Annotated[
-        Path, typer.Option("-o", "--output", help="An .svg, .png or .pdf file; of --form training also a .gif.")
+        Path, typer.Option("-o", "--output", help="An .svg, .png or .pdf file, or .gif with --form training.")
     ] = Path("activations.svg"),
     as_json: JsonOption = False,
 ) -> None:
-    """The learned activations, a panel a layer: learned curve, initial curve dotted, inputs beneath.
+    """Learned activations, one panel per layer: learned curve, initial curve dotted, inputs beneath.
 
-    Runs fine-tuned on several tasks are a line each, with the pre-trained curve dotted. Distances are root mean square
+    Fine-tuned runs get one line per task, with the pre-trained curve dotted. Distances are root mean square
     differences on [-3, 3]; by layer, they are between models. If a model in --coefficients has an odd number of
     entries, the last is the pooler's.
 
@@ -85,7 +85,7 @@ def activations(
         maps = plot_distances(curves, output, "layer" if between_models else "model", models.slot)
     else:
         (plot_by_model if by == "model" else plot_by_layer)(models.curves(), output, models.slot)
-    _answer(output, as_json, {"maps": list(map(_map_json, maps))} if maps else {})
+    _report_output(output, as_json, {"maps": list(map(_map_json, maps))} if maps else {})
 
 
 @app.command()
@@ -99,10 +99,10 @@ def curves(
     from actbench.report.figures_results import plot_curves
 
     plot_curves(find_runs(run, runs), output)
-    _answer(output, as_json, {})
+    _report_output(output, as_json, {})
 
 
-def _answer(output: Path, as_json: bool, more: dict[str, Any]) -> None:
+def _report_output(output: Path, as_json: bool, more: dict[str, Any]) -> None:
     if as_json:
         print_json({"output": str(output), **more})
     else:

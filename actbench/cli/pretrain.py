@@ -16,17 +16,17 @@ def pretrain(
     from_run: Annotated[
         str | None,
         typer.Option(
-            "--from", help="Go on with this model: a run, or hf:MODEL, a pretrained checkpoint (folder or hub's ID)."
+            "--from", help="Start from this model: a run, or hf:MODEL, a pretrained checkpoint (folder or hub ID)."
         ),
     ] = None,
     overrides: SetOption = None,
     seed: Annotated[int | None, typer.Option(help="The run's seed; short for --set seed=N.")] = None,
-    resume: Annotated[bool, typer.Option("--resume", help="Go on from the last checkpoint, if there is one.")] = False,
+    resume: Annotated[bool, typer.Option("--resume", help="Resume from the last checkpoint, if any.")] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Prepare the data, show the plan, train nothing.")] = False,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Pre-train a model as a recipe says.
+    """Pre-train a model from a recipe.
 
     Example: actbench pretrain --recipe nano/bert --set model.activation.name=raf --seed 1
     """

@@ -47,7 +47,7 @@ def show(
 ) -> None:
     """Print a recipe with every default written out, as a run will see it, and the size of its model.
 
-    The size is counted without building the model. It stands in comments, so that what is printed is a recipe.
+    The size is computed without building the model and printed as comments, so the output is a valid recipe.
 
     Example: actbench recipe show nano/bert --set model.activation.name=raf
     """
@@ -66,7 +66,7 @@ def show(
 
 
 def _size(recipe: Recipe) -> dict[str, Any] | None:
-    """Counts the model; None where its vocabulary is that of a file which is not here."""
+    """Computes the model's size; None if the tokenizer file that defines its vocabulary is missing."""
     from actbench.data import tokenizer as tokenizing
     from actbench.nn.size import size
 

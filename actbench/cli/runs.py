@@ -1,4 +1,4 @@
-"""`actbench runs`: what has been trained, to list, compare, share and remove."""
+"""`actbench runs`: list, compare, share and remove runs."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ from actbench.cli.options import (
 from actbench.cli.output import print_facts, print_json, print_rows, readable, terminal_width
 from actbench.errors import BadInput, Problem, RunFailed, nearest, say
 
-app = typer.Typer(no_args_is_help=True, help="What has been trained.")
+app = typer.Typer(no_args_is_help=True, help="List and manage runs.")
 
 SHOWN = "run,kind,status,activation,loss,metric,score"
-MAX_STEPS = 10  # of the validation losses that two runs have, so many are printed
+MAX_STEPS = 10  # maximum number of validation losses printed when comparing two runs
 WHICH = Problem("which runs?", hint="give names, or --where with an expression, and not both")
 
 
@@ -40,7 +40,7 @@ def list_(
         str, typer.Option(metavar="KEY", help="Order by a column, or a key of the recipe or results.")
     ] = "run",
     descending: Annotated[bool, typer.Option("--descending", help="The greatest first.")] = False,
-    limit: Annotated[int | None, typer.Option(min=1, help="So many runs at most.")] = None,
+    limit: Annotated[int | None, typer.Option(min=1, help="Maximum runs to list.")] = None,
     columns: Annotated[
         str | None, typer.Option(help="Comma-separated: columns, keys of the recipe or results.")
     ] = None,
@@ -118,7 +118,7 @@ def remove(
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Remove runs for good. Asks first; runs in training and parents of fine-tuned runs stay.
+    """Delete runs permanently. Asks first; keeps active runs and parents of fine-tuned runs.
 
     Example: actbench runs rm --where 'status=failed' --dry-run
     """
@@ -166,7 +166,7 @@ def export(
     parents: Annotated[bool, typer.Option("--with-parents", help="Add the runs that these were made from.")] = False,
     no_weights: Annotated[bool, typer.Option("--no-weights", help="Leave the model's weights out.")] = False,
     with_checkpoints: Annotated[
-        bool, typer.Option("--with-checkpoints", help="Add the training state, to go on from.")
+        bool, typer.Option("--with-checkpoints", help="Add the training state, for resuming.")
     ] = False,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
@@ -219,7 +219,7 @@ def import_(
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Take an archive's runs in, all of them or none, after verifying every file's hash.
+    """Import an archive's runs, all or none, after verifying every file's hash.
 
     Example: actbench runs import pair.tar
     """
@@ -241,10 +241,10 @@ def import_(
 
 @app.command()
 def trust(
-    run: Annotated[list[str], typer.Argument(help="Imported runs: folders, names, or beginnings of names.")],
+    run: Annotated[list[str], typer.Argument(help="Imported runs: folders, names, or name prefixes.")],
     runs: LookInOption = RUNS,
 ) -> None:
-    """Allow the Python code that imported runs brought, so that their models can be loaded. Read it first.
+    """Allow the Python code in imported runs to run, so that their models can be loaded. Read it first.
 
     Example: actbench runs trust bert-nano-softcube-s0
     """
@@ -262,7 +262,7 @@ def import_hf(
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Take in a BERT, RoBERTa, DistilBERT, GPT-2 or Llama of the Hugging Face hub or a folder, as a finished run.
+    """Import a BERT, RoBERTa, DistilBERT, GPT-2 or Llama from the Hugging Face hub or a folder as a finished run.
 
     Its activations can be swapped; the command prints how much that changes its logits.
 
@@ -277,7 +277,7 @@ def import_hf(
 @app.command()
 def compare(
     a: RunArgument,
-    b: Annotated[str, typer.Argument(help="Another.")],
+    b: Annotated[str, typer.Argument(help="Run B.")],
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
@@ -327,16 +327,16 @@ def test(
         str | None, typer.Option(help="The activation that the others are compared with.", show_default="gelu")
     ] = None,
     difference: Annotated[
-        float | None, typer.Option(help="The difference to see: nats of loss, or points of score.")
+        float | None, typer.Option(help="Difference to detect: nats of loss, or score points.")
     ] = None,
     grid: Annotated[
-        str, typer.Option(metavar="KEYS", help="Fine-tuning settings that the selection set chooses, as in lr.")
+        str, typer.Option(metavar="KEYS", help="Fine-tuning settings chosen on the selection set, as in lr.")
     ] = "",
-    power: Annotated[float, typer.Option(help="Probability of detecting it, between 0.05 and 1.")] = 0.8,
+    power: Annotated[float, typer.Option(help="Statistical power, between 0.05 and 1.")] = 0.8,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Compare finished runs with a baseline, paired by seed: intervals, tests, and the seeds that it would take.
+    """Compare finished runs with a baseline, paired by seed: intervals, tests, and the number of seeds needed.
 
     Example: actbench runs test runs/gpt-nano-* --baseline gelu --difference 0.01
     """

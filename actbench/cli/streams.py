@@ -1,4 +1,4 @@
-"""Standard output and error as text that every terminal and file can take."""
+"""Makes standard output and error safe for any terminal or file."""
 
 from __future__ import annotations
 
@@ -10,45 +10,45 @@ from collections.abc import Iterator
 
 from actbench.errors import plain
 
-# Of what actbench prints and older encodings lack.
+# ASCII fallbacks for characters that actbench prints and legacy encodings lack.
 LIKENESSES = dict(zip("−–—─━…×→Δ", "-----.x>d", strict=True)) | {"±": "+-"}
 
 
 class PlainOutput(io.TextIOWrapper):
-    """A stream that shows control characters instead of passing them on, so that no name can steer a terminal."""
+    """A stream that escapes control characters, so that a name cannot inject terminal sequences."""
 
     def write(self, text: str) -> int:
         """Writes the text."""
         return super().write(plain(text))
 
 
-def _likeness(error: UnicodeError) -> tuple[str, int]:
+def _ascii_fallback(error: UnicodeError) -> tuple[str, int]:
     assert isinstance(error, UnicodeEncodeError)
     return "".join(LIKENESSES.get(character, "?") for character in error.object[error.start : error.end]), error.end
 
 
-codecs.register_error("likeness", _likeness)
+codecs.register_error("likeness", _ascii_fallback)
 
 
 @contextlib.contextmanager
 def plain_output() -> Iterator[None]:
-    """Within it, stdout shows text alone, and what the encoding of stdout or stderr lacks is replaced.
+    """Escapes control characters on stdout, and replaces characters that stdout or stderr cannot encode.
 
-    Live displays, which do steer the terminal, write to `sys.__stdout__`.
+    Live displays need control sequences, so they write to `sys.__stdout__`.
     """
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):  # None where it is closed
             stream.reconfigure(errors="likeness")
-    former = sys.stdout
-    if not isinstance(former, io.TextIOWrapper):
+    original = sys.stdout
+    if not isinstance(original, io.TextIOWrapper):
         yield
         return
-    former.flush()
-    output = PlainOutput(former.buffer, former.encoding, "likeness", line_buffering=former.line_buffering)
-    output.reconfigure(write_through=former.write_through)
+    original.flush()
+    output = PlainOutput(original.buffer, original.encoding, "likeness", line_buffering=original.line_buffering)
+    output.reconfigure(write_through=original.write_through)
     sys.stdout = output
     try:
         yield
     finally:
-        sys.stdout = former
+        sys.stdout = original
         output.detach()  # writes what is left, and leaves the stream open

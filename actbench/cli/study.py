@@ -34,8 +34,8 @@ app = typer.Typer(no_args_is_help=True, help="Many runs as one experiment.")
 
 COLUMNS = ("run", "state", "done", "loss", "tokens/s", "left")
 STYLES = {"finished": "green", "running": "cyan", "failed": "red", "interrupted": "yellow"}
-URGENT = ("running", "failed", "interrupted")  # come first where there may not be room for all
-ENDED = ("finished", "failed", "waiting")  # a follow-up that waits while nothing else is to come waits for a failed run
+URGENT = ("running", "failed", "interrupted")  # listed first, in case not all rows fit
+ENDED = ("finished", "failed", "waiting")  # once nothing else is pending, a waiting follow-up has a failed parent
 EVERY_S = 2.0
 
 OnlyOption = Annotated[
@@ -46,7 +46,7 @@ OnlyOption = Annotated[
 
 @dataclass(frozen=True)
 class Options:
-    """A study, what to change of it, and where its runs and data are."""
+    """A study file, its overrides, and the locations of its runs and data."""
 
     file: Annotated[Path, typer.Argument(help="A study file, or one that comes with actbench, as in reproduce.")]
     runs: RunsOption = RUNS
@@ -62,12 +62,12 @@ class Options:
     data: Annotated[
         list[str] | None,
         typer.Option(
-            "--data", metavar="NAME=DIR", help="Where data of follow-ups is, as in glue=GLUE or zero-shot=eval."
+            "--data", metavar="NAME=DIR", help="Path to a follow-up's data, as in glue=GLUE or zero-shot=eval."
         ),
     ] = None
 
     def changes(self) -> Changes:
-        """What --set and --data say. Raises BadInput for what is not NAME=DIR."""
+        """Parses --set and --data. Raises BadInput for an item that is not NAME=DIR."""
         from actbench.study import Changes
 
         pairs = [text.partition("=") for text in self.data or []]
@@ -76,7 +76,7 @@ class Options:
         return Changes(tuple(self.keys or ()), {name: str(Path(folder).expanduser()) for name, _, folder in pairs})
 
     def open(self, only: list[str] | None = None) -> Graph:
-        """The study's runs, or some. Raises BadInput for a study that cannot be planned."""
+        """Plans the study's runs, or the subset `only`. Raises BadInput for a study that cannot be planned."""
         from actbench.study import open_study
         from actbench.study.select import select
 
@@ -88,13 +88,13 @@ class Options:
 def run(
     study: Options,
     launcher: LauncherOption = "local",
-    jobs: Annotated[int | None, typer.Option(min=1, help="So many runs at once, the cores divided among them.")] = None,
+    jobs: Annotated[int | None, typer.Option(min=1, help="Number of parallel runs; they share the cores.")] = None,
     launcher_set: LauncherSetOption = None,
     retry: Annotated[bool, typer.Option("--retry", help="Try failed runs again.")] = False,
     *,
     only: OnlyOption = None,
 ) -> None:
-    """Train all runs of a study, do their follow-ups, and write the report. What is finished is not done again.
+    """Train all runs of a study, run their follow-ups, and write the report. Finished runs are skipped.
 
     Example: actbench study run reproduce --jobs 2
     """
@@ -118,7 +118,7 @@ def run(
 @app.command()
 @shared_options
 def report(study: Options) -> None:
-    """Write the report of what is finished.
+    """Write a report of the finished runs.
 
     Example: actbench study report reproduce
     """
@@ -138,7 +138,7 @@ def report(study: Options) -> None:
 @shared_options
 def plan(
     study: Options,
-    jobs: Annotated[int, typer.Option(min=1, help="So many runs at once.")] = 1,
+    jobs: Annotated[int, typer.Option(min=1, help="Runs in parallel.")] = 1,
     *,
     only: OnlyOption = None,
 ) -> None:
@@ -189,12 +189,12 @@ def status(
 
     Example: actbench study status reproduce --watch
     """
-    from actbench.study.status import status as look
+    from actbench.study.status import status as read_status
 
     if watch and study.as_json:
         raise BadInput("--watch is for people, --json for programs: give one of them")
     graph = study.open(only)
-    lines = _watch(graph) if watch else look(graph)
+    lines = _watch(graph) if watch else read_status(graph)
     if study.as_json:
         print_json(
             {
@@ -206,24 +206,24 @@ def status(
         return
     if not watch:
         print_rows(COLUMNS, map(_row, lines))
-        print(f"\n{_sum(lines)}")
+        print(f"\n{_state_counts(lines)}")
     for line in lines:
         for name, reason in (line.failed or {}).items():
             print(f"\n{name}: {reason}", end="")
 
 
 def _watch(graph: Graph) -> list[Progress]:
-    """Shows the table anew until nothing is left to do, and returns what it showed last."""
+    """Refreshes the table until nothing is left to do, and returns the final status."""
     from rich.console import Console
     from rich.live import Live
 
-    from actbench.study.status import status as look
+    from actbench.study.status import status as read_status
 
-    lines = look(graph)
+    lines = read_status(graph)
     with Live(_table(lines), console=Console(file=sys.__stdout__), auto_refresh=False) as live:
         while not all(line.state in ENDED for line in lines):
             sleep(EVERY_S)
-            lines = look(graph)
+            lines = read_status(graph)
             live.update(_table(lines), refresh=True)
     return lines
 
@@ -232,7 +232,7 @@ def _table(lines: list[Progress]) -> Table:
     from rich.table import Table
     from rich.text import Text
 
-    table = Table(box=None, title=_sum(lines), title_justify="left", title_style="", pad_edge=False)
+    table = Table(box=None, title=_state_counts(lines), title_justify="left", title_style="", pad_edge=False)
     for column in COLUMNS:
         table.add_column(column, justify="left" if column in ("run", "state") else "right", no_wrap=True)
     for line in _urgent_first(lines):
@@ -242,7 +242,7 @@ def _table(lines: list[Progress]) -> Table:
 
 
 def _urgent_first(lines: list[Progress]) -> list[Progress]:
-    """The lines by model, those first of which something runs or has failed."""
+    """Groups the lines by model, putting models with running or failed runs first."""
     models: list[list[Progress]] = []
     for line in lines:
         if line.is_follow_up:
@@ -266,5 +266,5 @@ def _row(line: Progress) -> list[str]:
     ]
 
 
-def _sum(lines: list[Progress]) -> str:
+def _state_counts(lines: list[Progress]) -> str:
     return ", ".join(f"{n} {state}" for state, n in Counter(line.state for line in lines).items())

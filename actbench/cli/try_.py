@@ -36,21 +36,19 @@ def try_(
         list[str], typer.Argument(help="Names, as in relu2 or 'raf(degrees=[3, 2])', or your own as mine.py:MyAct.")
     ],
     against: Annotated[
-        str, typer.Option(help="What they are compared with, comma-separated; the first is the baseline.")
+        str, typer.Option(help="Activations to compare with, comma-separated; the first is the baseline.")
     ] = "gelu,swiglu",
     minutes: Annotated[
-        float | None, typer.Option(min=0, help="For all runs together. Default: 10; with --recipe, its budget.")
+        float | None, typer.Option(min=0, help="Total time budget. Default: 10; with --recipe, its budget.")
     ] = None,
-    steps: Annotated[
-        int | None, typer.Option(min=1, help="Train each model for so many steps, instead of --minutes.")
-    ] = None,
+    steps: Annotated[int | None, typer.Option(min=1, help="Training steps per model, instead of --minutes.")] = None,
     seeds: Annotated[int, typer.Option(min=2, help="Pairs of runs. With fewer than six nothing can be concluded.")] = 6,
     sizes: Annotated[int, typer.Option(min=1, max=4, help="Number of model sizes, doubling in width.")] = 1,
     recipe: Annotated[
         Path | None, typer.Option("--recipe", "-r", help="Train this instead of a small decoder.")
     ] = None,
     changes: SetOption = None,
-    jobs: Annotated[int | None, typer.Option(min=1, help="So many runs at once.")] = None,
+    jobs: Annotated[int | None, typer.Option(min=1, help="Runs in parallel.")] = None,
     launcher: LauncherOption = "local",
     launcher_set: LauncherSetOption = None,
     markdown: Annotated[bool, typer.Option("--markdown", help="Print a table for a pull request.")] = False,
@@ -69,27 +67,27 @@ def try_(
 
     if launcher == "local":
         jobs = jobs or usual_jobs()
-    opening = partial(open_launcher, launcher, options=launcher_options(launcher_set, jobs))
+    make_launcher = partial(open_launcher, launcher, options=launcher_options(launcher_set, jobs))
     keys = tuple(changes or ())
     trial = Trial(tuple(activations), split_activations(against), recipe or RECIPE, keys, minutes, steps, seeds, sizes)
     if (minutes, steps, recipe) == (None, None, None) and not trial.sets_budget:
         trial = replace(trial, minutes=10.0)
-    trial, file = plan_trial(trial, runs, opening, jobs or 1, say)
+    trial, file = plan_trial(trial, runs, make_launcher, jobs or 1, say)
     graph = open_study(file, runs, say)
     say(f"training {len(graph.nodes)} models: {join(trial.specs)}, with {seeds} seeds each")
     for sized in trial.recipes:
         tokens = f", {count(sized.total_steps * sized.tokens_per_step)} tokens" if sized.total_steps else ""
         say(f"{sized.name}: {sized.model.n_layers} layers of width {sized.model.d_model}{tokens}")
-    with _live_table(graph) if redraws() else nullcontext(say) as tell:
-        outcome = run_study(graph, opening(runs, graph.folder), tell, retry=True)
+    with _live_table(graph) if redraws() else nullcontext(say) as notify:
+        outcome = run_study(graph, make_launcher(runs, graph.folder), notify, retry=True)
     rows = results(graph.finished(), graph.study.baseline)
-    made = tables(rows, graph.study.baseline, list(outcome.failed))
+    summaries = tables(rows, graph.study.baseline, list(outcome.failed))
     if as_json:
         print_json({"results": rows, "command": trial.command, **outcome.facts()})
     elif markdown:
-        print(*(table.to_markdown() for table in made), f"`{trial.command}`", sep="\n")
+        print(*(table.to_markdown() for table in summaries), f"`{trial.command}`", sep="\n")
     else:
-        print(*(table.to_text(terminal_width()) for table in made), sep="\n")
+        print(*(table.to_text(terminal_width()) for table in summaries), sep="\n")
         print(f"To repeat it, or to add seeds: {trial.command}\nReport: {outcome.report}")
     if outcome.failed:
         raise RunFailed("\n".join(f"{name}: {reason}" for name, reason in outcome.failed.items()))
@@ -97,7 +95,7 @@ def try_(
 
 @contextmanager
 def _live_table(graph: Graph) -> Iterator[Callable[[str], None]]:
-    """Shows the result of the pairs that are finished, anew whenever a run ends. Yields what takes a message."""
+    """Shows the results of finished pairs, refreshed whenever a run ends. Yields a callback for messages."""
     from rich.console import Console
     from rich.live import Live
 
@@ -107,7 +105,7 @@ def _live_table(graph: Graph) -> Iterator[Callable[[str], None]]:
 
 
 class _Screen:
-    """The table so far under a line that says how far the runs are."""
+    """A progress line above the table of results so far."""
 
     def __init__(self, graph: Graph):
         self.graph, self.began, self.done, self.text = graph, time.monotonic(), 0, ""
@@ -118,8 +116,8 @@ class _Screen:
 
         finished = self.graph.finished()
         self.done = len(finished)
-        made = tables(results(finished, self.graph.study.baseline), self.graph.study.baseline) if finished else []
-        self.text = "\n".join(table.to_text(terminal_width()) for table in made)
+        summaries = tables(results(finished, self.graph.study.baseline), self.graph.study.baseline) if finished else []
+        self.text = "\n".join(table.to_text(terminal_width()) for table in summaries)
         if "failed: " in message:
             self.text += f"\n{message}"
 

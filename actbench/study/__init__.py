@@ -1,4 +1,4 @@
-"""Studies: a file that names many runs, their follow-ups and a baseline, and what runs it."""
+"""Loads and runs studies. A study file specifies many runs, their follow-ups and a baseline."""
 
 from actbench.study.file import Changes, LoadedStudy, Study, load_study
 from actbench.study.graph import Graph, open_study, plan_graph

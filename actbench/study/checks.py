@@ -1,4 +1,4 @@
-"""Checks what a study file asks of its runs, before any of them starts."""
+"""Validates a study file against its runs, before any of them starts."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ Seeds = Mapping[str, set[int]]  # of one model's runs, by activation
 
 
 def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problems:
-    """Yields all problems but those of the recipes themselves, which come by experiment."""
+    """Yields all problems except errors within the recipes. `recipes` holds one sequence per experiment."""
     models: dict[str, dict[str, set[int]]] = defaultdict(lambda: defaultdict(set))
     for recipe in itertools.chain(*recipes):
         models[recipe.name][short_name(recipe.model.activation.name)].add(recipe.seed)
@@ -51,7 +51,7 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
         if experiment.grid and experiment.recipe.startswith(PREFIX):
             yield f"{key}.grid", "a published model is not trained, so nothing can be chosen", "leave it out"
         for j, follow_up in enumerate(experiment.follow_ups):
-            yield from _of_follow_up(follow_up, f"{key}.follow_ups.{j}", recipes[i])
+            yield from _follow_up_problems(follow_up, f"{key}.follow_ups.{j}", recipes[i])
         here = {recipe.name: models[recipe.name] for recipe in recipes[i]}  # the baseline may be in another experiment
         if here and not any(_seeds_of(study.baseline, model) for model in here.values()):
             message = f"no run of experiment {i + 1} has the baseline's activation, '{study.baseline}'"
@@ -65,12 +65,12 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
             for problem in error.problems:
                 yield f"approximation.{problem.where.removeprefix('--')}", problem.message, problem.hint
     if models:
-        yield from _of_comparisons(study, models)
-        yield from _of_claim(study, models, recipes)
+        yield from _comparison_problems(study, models)
+        yield from _claim_problems(study, models, recipes)
 
 
 def _seeds_of(label: str, model: Seeds) -> set[int]:
-    """The seeds of the model's runs with an activation, named by itself or by a label that begins with it."""
+    """The seeds of the model's runs with an activation, given by name or by label."""
     return set().union(*(model.get(name, set()) for name in (short_name(label), named_in(label))))
 
 
@@ -78,7 +78,7 @@ def _nearest_activation(label: str, models: Mapping[str, Seeds]) -> str:
     return nearest(named_in(label), sorted(set().union(*models.values())))
 
 
-def _of_follow_up(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]) -> Problems:
+def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]) -> Problems:
     families = {recipe.model.family for recipe in recipes}
     if isinstance(follow_up, ZeroShotFollowUp) and families - {"gpt"}:
         yield key, "zero-shot evaluation needs a decoder, a model of family gpt", ""
@@ -101,8 +101,8 @@ def _of_follow_up(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]) -> P
         yield f"{key}.data", f"no such folder: {follow_up.data}", ""
 
 
-def _of_comparisons(study: Study, models: Mapping[str, Seeds]) -> Problems:
-    """Finds comparisons of activations that no run has, and those that are made anyway."""
+def _comparison_problems(study: Study, models: Mapping[str, Seeds]) -> Problems:
+    """Finds comparisons that are redundant, or name an activation that no run has."""
     pairs = [(stated.activation, stated.against) for stated in study.comparisons]
     for i, pair in enumerate(pairs):
         key = f"comparisons.{i}"
@@ -122,8 +122,8 @@ def _of_comparisons(study: Study, models: Mapping[str, Seeds]) -> Problems:
             yield key, "the same two are compared already", "leave one of them out"
 
 
-def _of_claim(study: Study, models: Mapping[str, Seeds], recipes: Sequence[Sequence[Recipe]]) -> Problems:
-    """Finds what the claim is about and no run has, and models with too few pairs to judge it."""
+def _claim_problems(study: Study, models: Mapping[str, Seeds], recipes: Sequence[Sequence[Recipe]]) -> Problems:
+    """Finds activations, models and tasks in the claim that no run has, and models with too few pairs to judge it."""
     claim = study.claim
     if claim is None:
         return
@@ -150,9 +150,9 @@ def _of_claim(study: Study, models: Mapping[str, Seeds], recipes: Sequence[Seque
         yield "claim", f"{message}, with the baseline's among them", "leave the claim out or add seeds"
     tasks = {
         task
-        for experiment, of_experiment in zip(study.experiments, recipes, strict=True)
+        for experiment, experiment_recipes in zip(study.experiments, recipes, strict=True)
         for follow_up in experiment.follow_ups
-        for _, task, _ in (expected_runs(follow_up, of_experiment[0]) if of_experiment else ())
+        for _, task, _ in (expected_runs(follow_up, experiment_recipes[0]) if experiment_recipes else ())
         if task is not None
     }
     if claim.task is not None and claim.task not in tasks:

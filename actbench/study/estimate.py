@@ -1,4 +1,4 @@
-"""Estimates the tokens, hours and disk that a study still needs, by the time that finished runs took."""
+"""Estimates the tokens, hours and disk space that a study still needs, from the timings of finished runs."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ BYTES_A_PARAMETER = 16  # the weights, and the checkpoint's weights and two mome
 BYTES_A_WEIGHT = 4
 SMALL_RUN_BYTES = 400_000  # a fine-tuning's or an evaluation's files
 MACHINE = ("processor", "cores", "gpu")
-ALIKE = 0.05  # how much the FLOPs a token of models of one size differ at most
-# Where the seconds of a part come from, from the best to the worst.
+ALIKE = 0.05  # models count as the same size if their FLOPs per token differ by less than this fraction
+# The sources of a time estimate, from most to least reliable.
 BASES = {
     "measured": "as long as finished runs of a model of this size and activation took on this machine.",
     "measured with another activation": "as long as finished runs of a model of this size took on this machine.",
@@ -30,7 +30,7 @@ BASES = {
 
 
 class Timing(NamedTuple):
-    """The time that a run of this machine took: pre-training's is a token's, and a CPU's is that of one thread."""
+    """A run's time on this machine: per token for pre-training, and in thread-seconds on a CPU."""
 
     work: tuple[Any, ...]
     flops_per_token: float
@@ -41,8 +41,8 @@ class Timing(NamedTuple):
 def estimate(graph: Graph, jobs: int = 1) -> dict[str, Any]:
     """Returns JSON data: sums, and `parts`, each a pre-training run or a follow-up of one. Trains nothing.
 
-    `seconds` and `hours` are None where no finished run tells. `once_seconds` are those of a budget in minutes, which
-    pass however many jobs run at once. `basis` says where the times come from.
+    `seconds` and `hours` are None without a comparable finished run. `once_seconds` is time budgeted in minutes, which
+    does not depend on the number of parallel jobs. `basis` gives the sources of the estimates.
     """
     timings = _timings(graph.runs)
     lines = iter(status(graph))
@@ -67,7 +67,7 @@ def estimate(graph: Graph, jobs: int = 1) -> dict[str, Any]:
 
 
 def _part(line: Progress, runs: int, finished: int, **costs: Any) -> dict[str, Any]:
-    """A part of the estimate. It costs nothing but the `costs`."""
+    """One part of the estimate. Costs not given in `costs` are zero."""
     facts = {"title": line.title, "label": line.label, "state": line.state, "runs": runs, "finished": finished}
     return {**facts, "tokens": 0, "seconds": 0.0, "once_seconds": 0.0, "disk_bytes": 0, "basis": "finished", **costs}
 
@@ -105,7 +105,7 @@ def _follow_up(node: Node, follow_up: FollowUp, line: Progress, timings: Sequenc
 
 
 def _timings(runs: Path) -> list[Timing]:
-    """Those of the finished runs under `runs` that this machine made."""
+    """The timings of the runs under `runs` that finished on this machine."""
     finished = [Run(record.folder) for record in records(runs)[0] if record.status == "finished"]
     here, timings = environment() if finished else {}, []
     for run in finished:
@@ -137,5 +137,5 @@ def _seconds(
 
 
 def _work(device: str, kind: str, task: str | None, settings: dict[str, Any]) -> tuple[Any, ...]:
-    """What decides the time of a run, beside its model."""
+    """The factors other than the model that determine a run's time."""
     return device, kind, task, settings.get("train_size"), settings.get("epochs")

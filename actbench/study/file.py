@@ -29,13 +29,13 @@ ZERO_SHOT = "zero-shot"
 
 
 class Experiment(Section):
-    """One base recipe, and every combination of the axes' values put into it."""
+    """A base recipe, run with every combination of the axes' values."""
 
     recipe: PathText
     """a recipe's name, a path relative to the study file, or a published model as `hf:MODEL`"""
     axes: dict[str, Annotated[list[Any], Field(min_length=1)]]
     """keys of the recipe, or whole sections, each with a list of values. Every combination is a run. The first key
-    varies slowest: with `seed` first, whole pairs are there early"""
+    varies slowest: with `seed` first, whole pairs finish early"""
     grid: dict[str, Annotated[list[Any], Field(min_length=1)]] = Field(default_factory=dict)
     """keys that are tuned separately for each activation, as in `{optimizer.lr: [2e-3, 4e-3, 8e-3]}`. Runs of
     another seed try them, and the lowest validation loss wins. Not for text, tokenizer or validation, which change what
@@ -54,11 +54,11 @@ class Study(Section):
     about: str = ""
     """its introduction"""
     claim: Claim | None = None
-    """what is to be shown, stated before the runs; needs six seeds of both sides"""
+    """the hypothesis, stated before the runs; needs six seeds per side"""
     baseline: str = "gelu"
     """the activation that the others are compared with, or a label as the report shows it"""
     comparisons: Several[Stated] = ()
-    """further ones, each as `{activation: poly_norm, against: swiglu}`"""
+    """extra pairs, each as `{activation: poly_norm, against: swiglu}`"""
     approximation: ApproximationSection | None = None
     """[fits of smooth functions](runs.md#looking-into-models) by small networks"""
     experiments: Annotated[list[Experiment], Field(min_length=1)]
@@ -66,7 +66,7 @@ class Study(Section):
 
     @property
     def chosen(self) -> tuple[str, ...]:
-        """The keys of recipes, and the fine-tuning settings, that some experiment or follow-up has a grid of."""
+        """The recipe keys and fine-tuning settings that any experiment or follow-up grid-searches."""
         follow_ups = (follow_up for experiment in self.experiments for follow_up in experiment.follow_ups)
         grids = [follow_up.grid for follow_up in follow_ups if isinstance(follow_up, FinetuneFollowUp)]
         keys = [key for experiment in self.experiments for key in experiment.grid]
@@ -75,12 +75,12 @@ class Study(Section):
 
 @dataclass(frozen=True)
 class Changes:
-    """What a call changes of a study file.
+    """Overrides of a study file.
 
-    `keys` are as "key=value". They change every base recipe, under the axes. A key that begins with a follow-up's name,
-    as in "glue.train_size=300", changes a setting of all such follow-ups, and no grid varies it then. `data` names the
+    `keys` ("key=value") apply to every base recipe, before the axes. A key that begins with a follow-up's name, as in
+    "glue.train_size=300", fixes that setting in all such follow-ups and removes it from their grids. `data` names the
     data of follow-ups and of transfer tests, as in {"glue": "GLUE", "snli": "snli_1.0_test.jsonl"}. Where a follow-up
-    and a test have the same name, a folder is the follow-up's and a file the test's.
+    and a test have the same name, a folder goes to the follow-up and a file to the test.
     """
 
     keys: tuple[str, ...] = ()
@@ -89,7 +89,7 @@ class Changes:
 
 @dataclass(frozen=True)
 class Job:
-    """One pre-training run of a study, and its follow-ups; `places` are theirs in the file, (place, key) each.
+    """One pre-training run of a study and its follow-ups; `places` has each follow-up's (location, key) in the file.
 
     `points` are its recipes at the other points of the experiment's grid.
     """
@@ -154,7 +154,7 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
 
 
 def _ambiguous(jobs: list[list[Job]], keys: list[str]) -> Iterator[str]:
-    """Yields the experiments with runs that a report would pool with others, as it overlooks the `keys` of grids."""
+    """Yields experiments whose runs the report would pool with others, because it ignores the grid `keys`."""
     prefixes = tuple(f"{key}." for key in keys if ".activation" not in key)  # the others are part of labels
     tried: dict[str, set[str]] = {}  # the points of a grid, by the rest of the recipe
 

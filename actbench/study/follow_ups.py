@@ -1,4 +1,4 @@
-"""What a study does with each pre-trained run: fine-tune it, measure it on a text or on tasks, or look into it."""
+"""A study's follow-ups to each pre-trained run: fine-tuning, evaluation on a text or on tasks, and analysis."""
 
 from __future__ import annotations
 
@@ -38,13 +38,13 @@ HUB = "hub"
 
 
 class TransferTest(Section):
-    """Data to test a fine-tuned run on, without learning anything from it."""
+    """Data to test a fine-tuned run on, without further training."""
 
     task: TestName
     data: PathText  # a file, relative to the working folder
 
     def follows(self, task: str) -> bool:
-        """Whether runs that learned `task` can be tested so."""
+        """Whether this test applies to runs fine-tuned on `task`."""
         return task in squad.TASKS if self.task in QUESTIONS else task == "mnli"
 
 
@@ -60,7 +60,7 @@ class FinetuneFollowUp(Section):
     settings: FinetuneSettings = FinetuneSettings()
     """[of fine-tuning](tasks.md#settings)"""
     grid: FinetuneGrid = FinetuneGrid()
-    """settings, each with a list of values; the selection set chooses"""
+    """settings with lists of values, chosen on the selection set"""
     transfer: Several[TransferTest] = ()
     """data to test each run on without training, as in `{task: snli, data: FILE}`"""
 
@@ -85,7 +85,7 @@ class FinetuneFollowUp(Section):
 
     @property
     def keeps_weights(self) -> bool:
-        """Whether its runs keep their weights, which tests need."""
+        """Whether its runs keep their weights, which transfer tests need."""
         return self.settings.keep_weights or bool(self.transfer)
 
 
@@ -110,7 +110,7 @@ class SquadFollowUp(FinetuneFollowUp):
 
 
 class TextFollowUp(Section):
-    """One run of each model, on a text or on the model's own held-out documents."""
+    """One run per model, on a text or on the model's own held-out documents."""
 
     # Text files or globs, relative to the working folder.
     corpus: str | Annotated[Several[str], Field(min_length=1)] | None = None
@@ -128,7 +128,7 @@ class EvaluateFollowUp(TextFollowUp):
 
 
 class AnalyzeFollowUp(TextFollowUp):
-    """Look into each model: the rank of its weights, or on a text its hidden states or what its activations do."""
+    """Analyse each model: the rank of its weights, or its hidden states or activation statistics on a text."""
 
     analyze: Analysis
     sequences: Positive = SEQUENCES  # of the text; the rank reads none
@@ -141,7 +141,7 @@ class AnalyzeFollowUp(TextFollowUp):
 
 
 class ZeroShotFollowUp(Section):
-    """Score each decoder on tasks that it was not trained on, each a run."""
+    """Score each decoder zero-shot, with one run per task."""
 
     eval: Literal["zero-shot"]
     """[scores decoders](tasks.md#zero-shot)"""
@@ -150,7 +150,7 @@ class ZeroShotFollowUp(Section):
     data: PathText | None = None
     """the folder that holds the tasks' folders, relative to the working folder"""
     limit: Positive | None = None
-    """items of each task, a subset; null: all"""
+    """maximum items per task; null: all"""
 
     @property
     def task_names(self) -> list[str]:
@@ -184,7 +184,7 @@ FollowUp = Annotated[
 
 
 def plan_follow_up(parent: Run, follow_up: FollowUp, runs: Path) -> Sequence[FinetunePlan | Evaluation]:
-    """Plans a follow-up's runs of a finished run. Raises BadInput when its data cannot be read.
+    """Plans a follow-up's runs for a finished parent. Raises BadInput when its data cannot be read.
 
     Tests of a fine-tuned run are planned once that run is finished.
     """
@@ -212,9 +212,9 @@ def plan_tuned_runs(parent: Run, follow_up: FinetuneFollowUp, runs: Path) -> lis
 
 
 def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[tuple[str, str | None, FinetuneSettings | None]]:
-    """Returns kind, task and settings of every run that a follow-up makes of one model pre-trained by `recipe`.
+    """Returns the kind, task and settings of every run that a follow-up creates for a model pre-trained by `recipe`.
 
-    It makes none where it needs a BERT, or an activation with coefficients to tune, and the model has none.
+    Empty if it needs a BERT, or an activation with coefficients to tune, and the model does not qualify.
     """
     if isinstance(follow_up, EvaluateFollowUp):
         return [("evaluate", None, None)]

@@ -1,6 +1,6 @@
 """Plans a study: its pre-training runs, the follow-ups of each, and what is left to do. Read from the store.
 
-Where an experiment has a grid, the runs that try its points come first. The others wait: their recipes hang on it.
+If an experiment has a grid, its grid-search runs come first. The others wait, as their recipes depend on the result.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from actbench.training.plan import Plan, folder_of
 class Node:
     """One pre-training run, or a published checkpoint, and its follow-ups.
 
-    With a grid the run has a plan for each point, and `trials`, which are runs of another seed, decide between them.
+    With a grid there is one plan per point; `trials`, which are runs with a separate seed, select the best.
     """
 
     plans: tuple[Plan | ImportPlan, ...]
@@ -47,7 +47,7 @@ class Node:
 
     @property
     def plan(self) -> Plan | ImportPlan:
-        """The run's plan, or while it waits for its trials, that of the first point."""
+        """The run's plan; the first point's plan while trials are pending."""
         return self.plans[self.best or 0]
 
     @property
@@ -58,7 +58,7 @@ class Node:
 
 @dataclass(frozen=True)
 class Graph:
-    """A study's runs in the folder `runs`. A run that several experiments share stands here once."""
+    """A study's runs in the folder `runs`. A run shared by several experiments appears once."""
 
     study: Study
     nodes: tuple[Node, ...]
@@ -66,7 +66,7 @@ class Graph:
 
     @cached_property
     def trials(self) -> set[str]:
-        """The runs that try the points of grids. They are no part of any comparison."""
+        """The ids of the grid-search runs, which are excluded from all comparisons."""
         return {folder.name for node in self.nodes for folder in node.trials}
 
     @property
@@ -76,7 +76,7 @@ class Graph:
 
     @cached_property
     def titles(self) -> dict[FollowUp, str]:
-        """A short title for each follow-up, no two alike."""
+        """A short, unique title for each follow-up."""
         return follow_up_titles(follow_up for node in self.nodes for follow_up in node.follow_ups)
 
     def follow_up_runs(self, node: Node, follow_up: FollowUp) -> list[Run]:
@@ -84,8 +84,8 @@ class Graph:
         return [plan.run for plan in plan_follow_up(node.run, follow_up, self.runs)]
 
     def known(self) -> list[Run]:
-        """All runs whose names are known: those of a follow-up only once its parent is finished."""
-        runs: dict[str, Run] = {}  # two follow-ups may have runs in common, and two nodes that have had a choice
+        """All runs whose names are known; a follow-up's runs are known only once its parent is finished."""
+        runs: dict[str, Run] = {}  # follow-ups may share runs, and so may nodes after grid selection
         for node in self.nodes:
             if node.best is None:
                 continue
@@ -101,17 +101,17 @@ class Graph:
         return [run for run in self.known() if run.manifest is not None]
 
     def failed(self) -> dict[str, str]:
-        """The reason of each failed run. That a trial diverged is its result, where another point was chosen."""
+        """The failure reason per run. A diverged trial is not a failure if another grid point was chosen."""
         decided = {folder for node in self.nodes if node.best is not None for folder in node.trials}
         return {run.id: run.failure for run in self.known() if run.status == "failed" and run.folder not in decided}
 
     def next_tasks(self, node: Node, *, retry: bool) -> list[Task]:
         """The tasks of a node that can start now: to train it or, once it is finished, its follow-ups.
 
-        Failed runs are among them only with `retry`, and never trials that diverged: a choice stands.
+        Failed runs are included only with `retry`. Diverged trials never are, so a grid's choice is final.
         """
 
-        def is_open(run: Run) -> bool:
+        def is_pending(run: Run) -> bool:
             return run.manifest is None and (retry or run.status != "failed")
 
         def keeps_weights(follow_up: FollowUp) -> bool:
@@ -122,12 +122,12 @@ class Graph:
             return []
         if run.manifest is None:
             verb = "import" if isinstance(node.plan, ImportPlan) else "pretrain"
-            return [Task(f"{verb} {run.id}", (run.id,), recipe=node.plan.recipe)] if is_open(run) else []
+            return [Task(f"{verb} {run.id}", (run.id,), recipe=node.plan.recipe)] if is_pending(run) else []
         tasks: list[Task] = []
         submitted: set[str] = set()
         for follow_up in sorted(node.follow_ups, key=keeps_weights, reverse=True):  # these first: runs may be shared
-            open_runs = [each.id for each in self.follow_up_runs(node, follow_up) if is_open(each)]
-            if run_ids := tuple(run_id for run_id in open_runs if run_id not in submitted):
+            pending = [each.id for each in self.follow_up_runs(node, follow_up) if is_pending(each)]
+            if run_ids := tuple(run_id for run_id in pending if run_id not in submitted):
                 submitted.update(run_ids)
                 title = f"{self.titles[follow_up]} {run.id}"
                 tasks.append(Task(title, run_ids, parent=run.id, follow_up=follow_up))
@@ -135,30 +135,30 @@ class Graph:
 
 
 def open_study(path: Path, runs: Path, say: Say, changes: Changes | None = None) -> Graph:
-    """Reads a study file and plans its runs. Raises BadInput with all that is wrong or cannot run here."""
+    """Reads a study file and plans its runs. Raises BadInput listing everything that is invalid or cannot run here."""
     return plan_graph(load_study(path, changes), runs, say)
 
 
 def plan_graph(loaded: LoadedStudy, runs: Path, say: Say) -> Graph:
-    """Prepares every run's tokens and every follow-up's data. Raises BadInput with all that cannot run here.
+    """Prepares every run's tokens and every follow-up's data. Raises BadInput listing everything that cannot run here.
 
-    What runs have in common is prepared once. Once the hub could not be reached, nothing more is asked of it.
+    Shared data is prepared once. If the hub is unreachable, no further requests are made.
     """
     nodes: dict[tuple[Path, ...], Node] = {}  # by the folders of its plans
     problems: list[Problem] = []
     prepared: dict[str, Plan | ImportPlan] = {}
     checked: set[str] = set()
-    say = cache(say)  # a warning that many runs share is said once
+    say = cache(say)  # print each distinct warning once
 
     def prepare(recipe: Recipe) -> Plan | ImportPlan:
-        key = _preparation(recipe)
+        key = _preparation_key(recipe)
         if key not in prepared:
             prepared[key] = plan_run(recipe, runs, say)
         return _replanned(prepared[key], recipe, runs)
 
     for job in loaded.jobs:
         recipe, points = job.recipe, (job.recipe, *job.points)
-        if (data_key := f"{_preparation(recipe)} {job.places}") not in checked:
+        if (data_key := f"{_preparation_key(recipe)} {job.places}") not in checked:
             checked.add(data_key)
             problems += _missing_data(job)
         try:
@@ -184,8 +184,8 @@ def plan_graph(loaded: LoadedStudy, runs: Path, say: Say) -> Graph:
     return Graph(loaded.study, tuple(nodes.values()), runs)
 
 
-def _preparation(recipe: Recipe) -> str:
-    """All that decides a run's data and its model's size. Recipes of which it is equal are prepared once.
+def _preparation_key(recipe: Recipe) -> str:
+    """A key of everything that determines a run's data and model size. Recipes with equal keys are prepared once.
 
     The seed decides the order of a mixture, and a checkpoint is imported for a whole recipe.
     """
@@ -194,7 +194,7 @@ def _preparation(recipe: Recipe) -> str:
 
 
 def _replanned(plan: Plan | ImportPlan, recipe: Recipe, runs: Path) -> Plan | ImportPlan:
-    """The plan of another recipe that has the same preparation."""
+    """Adapts a plan to another recipe with the same preparation key."""
     if isinstance(plan, ImportPlan):
         return plan
     stream = TrainingStream(plan.stream.sequences, plan.stream.batch_size, recipe.seed)
@@ -203,7 +203,7 @@ def _replanned(plan: Plan | ImportPlan, recipe: Recipe, runs: Path) -> Plan | Im
 
 
 def _missing_data(job: Job) -> Iterator[Problem]:
-    """Finds data that the job's follow-ups lack, each by its place in the study file. Raises Unreachable at once."""
+    """Yields the follow-ups' missing data, with locations in the study file. Raises Unreachable immediately."""
     for follow_up, (place, key) in zip(job.follow_ups, job.places, strict=True):
         try:
             if expected_runs(follow_up, job.recipe):

@@ -1,4 +1,4 @@
-"""Short labels that distinguish runs of one model, and follow-ups of one kind, that would else be named alike."""
+"""Short labels that distinguish runs of one model, or follow-ups of one kind, whose names would otherwise collide."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from actbench.store.index import flat
 from actbench.study.follow_ups import FinetuneFollowUp, FollowUp, LabelsFollowUp, TextFollowUp, ZeroShotFollowUp
 
 MOST_WORDS = 3
-MOST_NAMED = 4  # tasks of a title
+MOST_NAMED = 4  # maximum number of tasks listed in a title
 LONGEST = 24  # characters of a value
 
 
 def distinguish(settings: Sequence[Mapping[str, str]]) -> list[str]:
-    """Returns a label for each mapping of keys to words: the fewest words by which most labels differ.
+    """Returns a label per mapping of keys to words, using the fewest keys that give the most distinct labels.
 
     Earlier keys are preferred. A mapping that lacks a key has no word for it.
     """
@@ -30,11 +30,11 @@ def distinguish(settings: Sequence[Mapping[str, str]]) -> list[str]:
     sizes = range(min(MOST_WORDS, len(differing)) + 1)
     choices = (chosen for size in sizes for chosen in itertools.combinations(differing, size))
     labels = ([" ".join(words[key] for key in chosen if key in words) for words in settings] for chosen in choices)
-    return max(labels, key=lambda labels: len(set(labels)))  # of equals the first, which is the shortest
+    return max(labels, key=lambda labels: len(set(labels)))  # ties go to the first, which is the shortest
 
 
 def run_labels(recipes: Mapping[str, Recipe]) -> dict[str, str]:
-    """For each run's recipe what distinguishes it from those whose names are alike but for the hash; mostly nothing."""
+    """Labels that distinguish runs whose names differ only in the hash; usually empty."""
     labels: dict[str, str] = {}
     for names in grouped(recipes, lambda name: name.rpartition("-")[0]).values():
         words = [_recipe_words(recipes[name]) for name in names] if len(names) > 1 else [{}]
@@ -43,7 +43,7 @@ def run_labels(recipes: Mapping[str, Recipe]) -> dict[str, str]:
 
 
 def follow_up_titles(follow_ups: Iterable[FollowUp]) -> dict[FollowUp, str]:
-    """A title of a few words for each of a study's follow-ups, no two alike."""
+    """A short, unique title for each of a study's follow-ups."""
 
     def kind(follow_up: FollowUp) -> str:
         tune = follow_up.settings.tune if isinstance(follow_up, FinetuneFollowUp) else FULL
@@ -59,7 +59,7 @@ def follow_up_titles(follow_ups: Iterable[FollowUp]) -> dict[FollowUp, str]:
 
 
 def _recipe_words(recipe: Recipe) -> dict[str, str]:
-    """The activations as the report has them, then all else that the recipe sets."""
+    """Label words for the activations, as in the report, then for the recipe's other explicit settings."""
     without: Any = {"name": True, "seed": True, "model": {"activation", "activation_overrides"}}
     activations = " ".join(treatment(recipe.model))
     words = _words(recipe.model_dump(mode="json", exclude_unset=True, exclude=without))
@@ -67,7 +67,7 @@ def _recipe_words(recipe: Recipe) -> dict[str, str]:
 
 
 def _follow_up_words(follow_up: FollowUp) -> dict[str, str]:
-    """The tasks, then the settings, then all else; of files and folders the name alone."""
+    """Label words for the tasks, the settings, then everything else; paths are reduced to their base names."""
     words = {}
     if isinstance(follow_up, LabelsFollowUp | ZeroShotFollowUp):
         names = follow_up.task_names
@@ -84,7 +84,7 @@ def _follow_up_words(follow_up: FollowUp) -> dict[str, str]:
 
 
 def _words(section: Mapping[str, Any]) -> dict[str, str]:
-    """ "key=value" by dotted key, without the section's name, of all values that are short and not empty."""
+    """Maps dotted keys to "key=value" without the section name, for all short, non-empty values."""
     texts = {key: _text(value) for key, value in flat(dict(section))}
     return {key: f"{key.partition('.')[2] or key}={text}" for key, text in texts.items() if 0 < len(text) <= LONGEST}
 

@@ -1,4 +1,4 @@
-"""Runs a study: a launcher does what is left, follow-ups once their run is finished; then comes the report."""
+"""Runs a study: launches unfinished runs, then their follow-ups as each one finishes, and writes the report."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ STOPPED = "study stopped; the same command goes on from here"
 
 @dataclass
 class Outcome:
-    """What became of a study's runs. `report` is None while no run is finished."""
+    """The outcome of a study's runs. `report` is None while no run is finished."""
 
     report: Path | None
     finished: int = 0
@@ -45,7 +45,7 @@ class Outcome:
 
 
 class Record(Section):
-    """`stated.json` in a study's folder: what its file claimed and compared whenever its runs began, oldest first."""
+    """`stated.json` in a study's folder: its claim and comparisons at each launch, oldest first."""
 
     statements: Annotated[tuple[Statement, ...], Field(min_length=1)]
 
@@ -53,12 +53,12 @@ class Record(Section):
 def run_study(
     graph: Graph, launcher: Launcher, say: Say, *, retry: bool = False, only: Collection[str] = ()
 ) -> Outcome:
-    """Does what is left of a study and writes its report. Finished runs are recognised by their content.
+    """Runs the unfinished part of a study and writes its report. Finished runs are recognised by their content.
 
-    A failed run stops no other, and only `retry` tries it again. Raises Interrupted after a signal: what was being
-    trained has then saved its state, and calling again goes on. What the study claims and compares is recorded before
+    A failed run does not stop the others, and is rerun only with `retry`. Raises Interrupted after a signal, once
+    active runs have saved their state; calling again resumes. The claim and comparisons are recorded before
     anything runs; raises BadInput where that record is damaged. With `only`, a part of the study is trained (see
-    `select`); the report still has all that is finished.
+    `select`); the report still covers all finished runs.
     """
     part, finished = select(graph, only), len(graph.finished())
     _statements(graph, finished, record=True)
@@ -101,9 +101,9 @@ def report_study(graph: Graph, say: Say) -> tuple[Path | None, int]:
 
 
 def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[Statement, ...]:
-    """What the study stated at each of its beginnings, then what it states now, if that differs.
+    """Returns the statements recorded at earlier launches, followed by the current one if it differs.
 
-    Without a record there are none. `record` adds the new statement to it, and begins one where the study claims or
+    Empty if there is no record. `record` appends the current statement, creating the record if the study claims or
     compares anything. Raises BadInput where the record is damaged.
     """
     study, path = graph.study, graph.folder / "stated.json"
@@ -133,7 +133,7 @@ def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[S
 
 
 def _approximate(graph: Graph, say: Say) -> dict[str, str]:
-    """Makes the missing fits of smooth functions, which need no launcher. Returns the reasons of those that fail."""
+    """Runs the missing fits of smooth functions, which need no launcher. Returns the reason for each failure."""
     request, failed = graph.study.approximation, {}
     if request is None:
         return {}
@@ -149,19 +149,19 @@ def _approximate(graph: Graph, say: Say) -> dict[str, str]:
 
 
 class _Scheduler:
-    """Finds the tasks that can be done, at first and whenever one has ended, and says how each went."""
+    """Finds runnable tasks, at the start and whenever one ends, and reports each task's result."""
 
     def __init__(self, graph: Graph, say: Say, retry: bool):
         self.graph, self.say, self.retry = graph, say, retry
         self.nodes: dict[str, Node] = {}  # by the id of its run, once that is submitted or finished
         self.waiting = list(graph.nodes)
-        self.unrecorded: dict[str, str] = {}  # reasons that stand in no run's folder, by run
+        self.unrecorded: dict[str, str] = {}  # failure reasons not stored in a run's folder, by run id
         self.submitted: set[str] = set()  # runs
         self.trying: set[str] = set()  # trials that were submitted and have not ended
         self.total = self.done = 0  # tasks
 
     def first_tasks(self) -> list[Task]:
-        """All that can be done at the start."""
+        """The tasks that are runnable at the start."""
         tasks = self._ready_tasks(without_grid=True)
         self.trying = self.submitted & self.graph.trials
         tasks += [] if self.trying else self._ready_tasks()
@@ -171,7 +171,7 @@ class _Scheduler:
         return tasks
 
     def ended(self, task: Task, reason: str) -> list[Task]:
-        """Says how a task went, which failed for the `reason` or "", and returns what can be done now."""
+        """Reports a task's result (`reason` is "" on success) and returns the newly runnable tasks."""
         self.done += 1
         self.say(f"[{self.done}/{self.total}] {task.title}: {self._result(task, reason)}")
         node = self.nodes[task.parent or task.run_ids[0]]
@@ -187,7 +187,7 @@ class _Scheduler:
         return tests
 
     def _ready_tasks(self, *, without_grid: bool = False) -> list[Task]:
-        """What can be done for the nodes that need not wait for trials any longer."""
+        """The tasks of the nodes that are no longer waiting for trials."""
         nodes, self.waiting, tasks = self.waiting, [], []
         for node in nodes:
             if (without_grid and node.trials) or node.best is None:
@@ -198,7 +198,7 @@ class _Scheduler:
         return tasks
 
     def _new_tasks(self, node: Node, retry: bool) -> list[Task]:
-        """What can be done for a node now, without the runs that were submitted before."""
+        """A node's runnable tasks, excluding runs that were already submitted."""
         tasks = []
         for task in self.graph.next_tasks(node, retry=retry):
             if run_ids := tuple(run_id for run_id in task.run_ids if run_id not in self.submitted):
@@ -207,7 +207,7 @@ class _Scheduler:
         return tasks
 
     def _result(self, task: Task, reason: str) -> str:
-        """Records in their folders why runs of a task failed, and returns its result in words."""
+        """Records the failure reason in each failed run's folder, and returns a summary of the task's result."""
         runs = [Run(self.graph.runs / run_id) for run_id in task.run_ids]
         failed = [run for run in runs if run.manifest is None]
         if not failed:

@@ -1,4 +1,4 @@
-"""A part of a study, as `--only` names it: some of its activations, models or tasks."""
+"""Selects the subset of a study that `--only` names: some of its activations, models or tasks."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from actbench.study.graph import Graph, Node
 def select(graph: Graph, names: Collection[str]) -> Graph:
     """The runs of the named activations, models and tasks, with those they are compared with and their trials.
 
-    Where no activation is named, all are taken; so for models and tasks. Raises BadInput for a name that the study
+    If no activation is named, all are kept; likewise for models and tasks. Raises BadInput for a name that the study
     lacks, and for names that have no run in common.
     """
     if not names:
         return graph
     nodes = [node for node in graph.nodes if node.run.id not in graph.trials]
     known = (set(map(_activation, nodes)), set(map(_model, nodes)), set().union(*map(_tasks, nodes)))
-    wanted, every = set(map(short_name, names)), set().union(*known)
-    if unknown := sorted(wanted - every):
+    wanted, all_names = set(map(short_name, names)), set().union(*known)
+    if unknown := sorted(wanted - all_names):
         message = "not the name of an activation, a recipe or a follow-up's task in this study"
-        raise BadInput([Problem(message, f"--only {name}", hint=nearest(name, every)) for name in unknown])
+        raise BadInput([Problem(message, f"--only {name}", hint=nearest(name, all_names)) for name in unknown])
     activations, models, tasks = (wanted & of_kind for of_kind in known)
     if models:
         nodes = [node for node in nodes if _model(node) in models]

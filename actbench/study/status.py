@@ -1,4 +1,4 @@
-"""How far a study is: a line for each pre-training run and each follow-up, as the store has them now."""
+"""A study's progress, read from the store: one line per pre-training run and per follow-up."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ INDENT = "  "  # before a follow-up's title
 
 @dataclass(frozen=True)
 class Progress:
-    """A pre-training run, counted in steps, a follow-up of one, counted in runs, or the fits of smooth functions.
+    """The progress of a pre-training run (in steps), of a follow-up (in runs), or of the fits of smooth functions.
 
-    `label` distinguishes a run from those whose names are alike but for the hash. `total` is None for a budget in
+    `label` distinguishes runs whose names differ only in the hash. `total` is None for a budget in
     minutes. `loss` is the validation loss, or while it trains the last training loss. `failed` has reasons by run.
     """
 
@@ -90,11 +90,11 @@ def _follow_up(graph: Graph, node: Node, follow_up: FollowUp, parent_finished: b
     states = {run: _state(run) for run in graph.follow_up_runs(node, follow_up)}
     failed = {run.id: run.failure for run, state in states.items() if state == "failed"}
     done = list(states.values()).count("finished")
-    return Progress(title, _together(list(states.values())), done, max(len(states), total), failed=failed or None)
+    return Progress(title, _combined_state(list(states.values())), done, max(len(states), total), failed=failed or None)
 
 
-def _together(states: Sequence[State]) -> State:
-    """The state of several runs as one."""
+def _combined_state(states: Sequence[State]) -> State:
+    """The combined state of several runs."""
     if "running" in states:
         return "running"
     if "interrupted" in states or {"finished", "to do"} <= set(states):

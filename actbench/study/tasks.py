@@ -20,7 +20,7 @@ from actbench.training.memory import keep_freed_memory
 from actbench.training.plan import Plan, plan
 
 LONGEST_REASON = 2000  # characters
-LOOK_S = 1.0  # from one look at another process's run to the next
+LOOK_S = 1.0  # polling interval while another process holds a run
 
 
 @dataclass(frozen=True)
@@ -38,17 +38,17 @@ class Task:
 
 
 def plan_run(recipe: Recipe, runs: Path, say: Say) -> Plan | ImportPlan:
-    """Plans to train a recipe, or to import its checkpoint. Says only warnings, and what takes time."""
+    """Plans to train a recipe, or to import its checkpoint. Reports only warnings and slow steps."""
     if recipe.corpus.source == "checkpoint":
         return plan_import(recipe, runs)
     return plan(recipe, runs, lambda message: say(message) if re.search("^warning|packing|held out", message) else None)
 
 
 def perform(task: Task, runs: Path) -> str:
-    """Does the task in this process and returns why it failed, or "". Finished runs are not made again.
+    """Runs the task in this process and returns why it failed, or "". Finished runs are skipped.
 
-    Waits for runs that another process is making, and then does what is left of them. Raises Interrupted after a
-    signal, with the state saved. Whether a run succeeded stands in its manifest.
+    Waits for runs that another process holds, then resumes any left unfinished. Raises Interrupted after a
+    signal, with the state saved. A run's manifest records whether it succeeded.
     """
     keep_freed_memory()
     while True:
@@ -92,7 +92,7 @@ def _pretrain(recipe: Recipe, run_ids: Sequence[str], runs: Path) -> None:
 
 
 def _follow_up(follow_up: FollowUp, parent: Run, run_ids: Sequence[str], runs: Path) -> None:
-    """Makes the follow-up's runs. One that fails stops no other, and its folder says why."""
+    """Executes the follow-up's runs. A failure is recorded in the run's folder and does not stop the others."""
     from actbench.training.finetune import finetune
 
     plans = [planned for planned in plan_follow_up(parent, follow_up, runs) if planned.run.id in run_ids]

@@ -1,4 +1,4 @@
-"""`actbench try`: whether an activation is better than others, by a study that fits into so many minutes."""
+"""`actbench try`: tests whether an activation beats others, with a study sized to fit a time budget."""
 
 from __future__ import annotations
 
@@ -36,18 +36,18 @@ RECIPE = Path("nano/gpt")
 SPOILING = ("made", "shape", "repeatable", "state", "rows", "gradient", "nan")  # checks that a comparison needs
 TIMED_STEPS, FEWEST_STEPS, VALIDATIONS = 40, 100, 12
 START_S, REPORT_S = 3.0, 20.0  # to start and save a run; to write the report
-COMPILED_FROM = 60  # minutes: in fewer, compiling each activation takes a share that timed steps do not show
-PLANNED = 0.9  # of the time: a machine is not always as fast as it was measured
+COMPILED_FROM = 60  # minutes: below this, compiling takes a large share of the budget that the timed steps miss
+PLANNED = 0.9  # fraction of the budget to plan for: a machine is not always as fast as measured
 
-OpenLauncher = Callable[[Path, Path], Launcher]  # for the folder of the runs, and that of their study
+OpenLauncher = Callable[[Path, Path], Launcher]  # takes the runs folder and the study folder
 
 
 @dataclass(frozen=True)
 class Trial:
-    """Activations to compare with those of `against`, of which the first is the baseline.
+    """Activations to compare with `against`, whose first entry is the baseline.
 
     Each model trains for `steps`, or for as many as fit into `minutes`, or else by the recipe's own budget. Each of the
-    `sizes` is twice as wide as the last. `changes` are of the recipe, as "key=value".
+    `sizes` is twice as wide as the last. `changes` are recipe overrides, as "key=value".
     """
 
     activations: tuple[str, ...]
@@ -61,7 +61,7 @@ class Trial:
 
     @cached_property
     def specs(self) -> dict[str, dict[str, Any]]:
-        """Each activation once, the baseline first, by the text that names it."""
+        """The spec of each distinct activation, baseline first, keyed by its command-line text."""
         return {text: activation_spec(text) for text in (*self.against[:1], *self.activations, *self.against[1:])}
 
     @cached_property
@@ -89,14 +89,14 @@ class Trial:
 
     @property
     def name(self) -> str:
-        """The name of its study, by which the same request finds it again."""
+        """The study's name, which is deterministic so that the same request resumes it."""
         names = "-".join(short_name(self.specs[text]["name"]) for text in self.activations)
         digest = identity_hash({**asdict(self), "recipe": dump(self.recipes[0])})
         return f"try-{re.sub(r'[^a-z0-9_-]', '_', names.lower())[:46]}-{digest}"
 
     @property
     def command(self) -> str:
-        """The command that makes the runs of a planned trial, on any machine."""
+        """The command that reproduces the runs of a planned trial on any machine."""
         words = ["actbench", "try", *self.activations, "--against", ",".join(self.against)]
         words += [] if self.recipe == RECIPE else ["--recipe", str(self.recipe)]
         words += [word for change in self.changes for word in ("--set", change)]
@@ -106,7 +106,7 @@ class Trial:
 
 
 def split_activations(text: str) -> tuple[str, ...]:
-    """Splits "gelu,raf(degrees=[3, 2])" at the commas that stand in no brackets."""
+    """Splits "gelu,raf(degrees=[3, 2])" at the commas outside parentheses."""
     names = [""]
     for character in text:
         if character == "," and names[-1].count("(") == names[-1].count(")"):
@@ -117,7 +117,7 @@ def split_activations(text: str) -> tuple[str, ...]:
 
 
 def activation_spec(text: str) -> dict[str, Any]:
-    """ "raf(degrees=[3, 2])" or "mine.py:MyAct" as a recipe's `model.activation`. Raises BadInput."""
+    """Parses "raf(degrees=[3, 2])" or "mine.py:MyAct" into a recipe's `model.activation`. Raises BadInput."""
     name, bracket, _ = text.partition("(")
     options: dict[str, Any] = {}
     if bracket:
@@ -136,8 +136,8 @@ def activation_spec(text: str) -> dict[str, Any]:
 def plan_trial(trial: Trial, runs: Path, launcher: OpenLauncher, jobs: int, say: Say) -> tuple[Trial, Path]:
     """Returns the trial with the steps that fit into its minutes, `jobs` runs at a time, and its study file.
 
-    The steps are measured once, so the same command goes on, and finds the baseline's runs after a change to an
-    activation. Raises BadInput for an activation with a fault that spoils comparisons, and for too few minutes.
+    The step count is calibrated once, so the same command resumes, and reuses the baseline's runs after a change to an
+    activation. Raises BadInput for an activation with a fault that invalidates comparisons, and for too few minutes.
     """
     began = time.perf_counter()
     _check(trial)
@@ -193,15 +193,15 @@ def _write_study(trial: Trial, folder: Path) -> Path:
 
 
 def _train_briefly(trial: Trial, runs: Path, launcher: OpenLauncher, say: Say) -> list[tuple[Recipe, float]]:
-    """Returns the seconds of a step of each size and activation, trained by the trial's launcher."""
+    """Returns the seconds per step for each size and activation, measured with the trial's launcher."""
 
     def ended(task: Task, reason: str) -> list[Task]:
         if reason:
-            raise RunFailed(f"{task.title}: {reason.partition(' (see ')[0]}")  # its log goes with the folder
+            raise RunFailed(f"{task.title}: {reason.partition(' (see ')[0]}")  # its log is deleted with the folder
         return []
 
     runs.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=".timing-", dir=runs) as name:  # where a cluster's nodes find it too
+    with tempfile.TemporaryDirectory(prefix=".timing-", dir=runs) as name:  # also visible to cluster nodes
         brief = replace(trial, steps=TIMED_STEPS, seeds=1)
         graph = open_study(_write_study(brief, Path(name) / "study"), Path(name), say)
         say("timing a few steps with each activation")

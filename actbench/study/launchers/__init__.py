@@ -1,4 +1,4 @@
-"""Launchers do a study's tasks: on this machine, on Slurm or on Ray. Each is one file here, with `open_launcher`.
+"""Launchers run a study's tasks: on this machine, on Slurm or on Ray. Each is one file here, with `open_launcher`.
 
 A launcher submits tasks, knows which have ended, and stops them. `run_tasks` waits for them, whatever the launcher.
 """
@@ -23,13 +23,13 @@ AGAIN = "again"  # the outcome of a job that was lost through no fault of its ow
 
 
 class Launcher(Protocol):
-    """Does tasks, several at once, each as a job. What became of a task's runs is read from the store."""
+    """Runs tasks in parallel, one job each. The status of a task's runs is read from the store."""
 
     def submit(self, tasks: Sequence[Task]) -> Sequence[Any]:
         """Starts the tasks, or queues them, and returns a job for each at once."""
 
     def outcome(self, job: Any) -> str | None:
-        """None while the job has not ended. Then the reason of its failure, or "", or AGAIN."""
+        """None until the job ends; then its failure reason, "" on success, or AGAIN."""
 
     def stop(self, signal_number: int) -> None:
         """Stops all jobs and returns when each has saved its state and ended; those queued never start."""
@@ -38,7 +38,7 @@ class Launcher(Protocol):
 def run_tasks(
     launcher: Launcher, tasks: Sequence[Task], ended: Callable[[Task, str], Sequence[Task]], stopped: str
 ) -> None:
-    """Has the launcher do the tasks, and those that `ended` returns for each task that has ended, with its outcome.
+    """Runs the tasks. As each one ends, calls `ended(task, outcome)` and submits the tasks that it returns.
 
     Raises Interrupted with the message `stopped` after a signal, when all jobs have saved their state and ended.
     """
@@ -52,7 +52,7 @@ def run_tasks(
                         task = jobs.pop(job)
                         following = [task] if outcome == AGAIN else ended(task, outcome)
                         jobs |= zip(launcher.submit(following), following, strict=True) if following else ()
-                time.sleep(0.05 + len(jobs) / 2000)  # a cluster's jobs are files on a shared disk
+                time.sleep(0.05 + len(jobs) / 2000)  # polling cluster jobs reads files on a shared disk
         except BaseException as error:
             launcher.stop(error.number if isinstance(error, Signalled) else signal.SIGTERM)
             raise
@@ -66,7 +66,7 @@ def launcher_names() -> list[str]:
 def open_launcher(name: str, runs: Path, folder: Path, options: Mapping[str, str]) -> Launcher:
     """Opens the launcher `name` for the runs' folder `runs`. Its own files go to the study's `folder`.
 
-    Raises BadInput for an unknown name or option, and where what the launcher needs is missing.
+    Raises BadInput for an unknown name or option, or if the launcher's requirements are missing.
     """
     if name not in launcher_names():
         raise BadInput(Problem(f"unknown launcher '{name}'", "--launcher", hint=nearest(name, launcher_names())))

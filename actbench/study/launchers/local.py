@@ -1,4 +1,4 @@
-"""This machine: several processes at once, each with its share of the cores and, while they last, GPUs of its own."""
+"""The local launcher: parallel processes that split the cores and get dedicated GPUs if there are enough."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from actbench.study.tasks import Task, perform
 from actbench.training.hardware import use_threads
 from actbench.training.signals import leave_to_parent
 
-# A server process imports these once and forks a clean process for each task, which pays for no imports and sees no
-# other's memory, threads or compiled code.
+# A fork server imports these once and forks a clean process per task, which has no import cost and inherits no other
+# task's memory, threads or compiled code.
 PRELOADED = ["actbench.training.pretrain", "actbench.training.finetune", "actbench.study.tasks"]
 
 
@@ -35,13 +35,13 @@ class Options(Section):
 
 
 def open_launcher(runs: Path, folder: Path, options: Options) -> LocalLauncher:
-    """Opens a launcher; it needs nothing."""
+    """Opens the local launcher, which has no requirements."""
     return LocalLauncher(runs, folder, options.jobs)
 
 
 @dataclass(eq=False)
 class Job:
-    """A task, and once it has started, its process, the reason that this sends at its end, and its GPUs."""
+    """A task and, once started, its process, the pipe for its failure reason, and its GPUs."""
 
     task: Task
     process: Any = None
@@ -63,7 +63,7 @@ class LocalLauncher:
         return [Job(task) for task in tasks]
 
     def outcome(self, job: Job) -> str | None:
-        """A job starts here as soon as there is room."""
+        """Also starts a queued job as soon as a slot is free."""
         if job.process is None and len(self.running) < self.jobs:
             self._start(job)
         if job.process is None or job.process.is_alive():
@@ -100,7 +100,7 @@ class LocalLauncher:
         job.reason, sender = self._context.Pipe(duplex=False)
         threads = max(1, torch.get_num_threads() // self.jobs)
         job.process = self._context.Process(target=_work, args=(sender, job.task, self.runs, log, threads, job.gpus))
-        self.running.append(job)  # before it starts, so that a signal here leaves none behind
+        self.running.append(job)  # before starting it, so that a signal here leaves no orphan
         job.process.start()
         sender.close()
 
@@ -108,7 +108,7 @@ class LocalLauncher:
 def log_name(task: Task) -> str:
     """The name of a task's log: its title without characters that a shell would need quotes for.
 
-    Where that changes more than spaces and brackets, a hash keeps names apart.
+    If that changes more than spaces and brackets, a hash keeps the name unique.
     """
     words = re.sub(r"[()]|,(?= )", "", task.title).replace(" ", "-")
     name = re.sub(r"[^\w.,+=#:-]", "_", words)

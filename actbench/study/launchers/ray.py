@@ -1,4 +1,4 @@
-"""A Ray cluster that is there already: each task is a Ray task in a fresh process, retried when its node is lost."""
+"""Launches on an existing Ray cluster: each task is a Ray task in a fresh process, retried when its node is lost."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ Number = int | float
 
 
 class Options(Section):
-    """The options of --launcher-set, named as Ray's. A task waits until a node has this much free."""
+    """The options of --launcher-set, with Ray's names. A task waits until a node has these resources free."""
 
     address: str = "auto"
     num_cpus: Number = 1
@@ -42,7 +42,7 @@ def open_launcher(runs: Path, folder: Path, options: Options) -> RayLauncher:
     host, colon, port = address.rpartition(":")
     try:
         work = ray.remote(**needs, max_calls=1)(do)
-        if colon and port.isdecimal() and "://" not in address:  # Ray itself takes a minute to find nobody there
+        if colon and port.isdecimal() and "://" not in address:  # Ray itself takes a minute to time out
             socket.create_connection((host, int(port)), timeout=10).close()
         ray.init(address, log_to_driver=False, logging_level=logging.ERROR)
     except (OSError, RuntimeError, TypeError, ValueError) as error:
@@ -53,16 +53,16 @@ def open_launcher(runs: Path, folder: Path, options: Options) -> RayLauncher:
 
 
 def do(task: Task, runs: Path, folder: Path, working: Path, settings: dict[str, str], threads: int) -> str:
-    """Does the task in a Ray worker, in the study's working folder and on the GPUs that Ray chose for it.
+    """Runs the task in a Ray worker, in the study's working folder and on the GPUs that Ray assigned to it.
 
-    Returns why it failed, or "". SIGTERM means that the node goes: the process dies, its state saved, so that Ray does
+    Returns why it failed, or "". On SIGTERM (node shutdown) the process saves its state and exits, so that Ray retries
     the task elsewhere.
     """
     Stop.repeats = True
     for path in (folder, working):
         if not path.is_dir():
             return f"{path} is not there on {socket.gethostname()}: all nodes must share it"
-    gpus = ray.get_runtime_context().get_accelerator_ids()["GPU"]  # Ray itself hides none from a task without
+    gpus = ray.get_runtime_context().get_accelerator_ids()["GPU"]  # Ray leaves GPUs visible to CPU-only tasks
     os.environ.update(settings, CUDA_VISIBLE_DEVICES=",".join(gpus))
     os.chdir(working)
     use_threads(threads)
@@ -97,9 +97,9 @@ class RayLauncher:
             return str(error).strip().splitlines()[-1]
 
     def stop(self, signal_number: int) -> None:
-        """Ray's cancelling reaches a worker as a Ctrl-C."""
+        """Cancels all jobs; a worker receives this as a Ctrl-C."""
         for job in self.living:
             ray.cancel(job, recursive=False)
         while self.living and len(ray.wait(list(self.living), num_returns=len(self.living), timeout=0)[1]):
-            time.sleep(0.1)  # in Python: Ray's own waiting chokes on a signal
+            time.sleep(0.1)  # poll in Python: Ray's blocking wait mishandles signals
         self.living.clear()

@@ -1,7 +1,7 @@
 """A Slurm cluster, through submitit: the pre-trainings as one job array, each follow-up as a job of its own.
 
 submitit writes `slurm/<job id>_...` in the study's folder: task, log and result of each of the study's jobs. The queue
-says which of them live. So a study that is started again finds its jobs.
+shows which of them are active, so a restarted study reattaches to its jobs.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from actbench.study.launchers import AGAIN
 from actbench.study.tasks import Task, perform
 from actbench.training.hardware import use_threads
 
-PASSED_ON = (  # submitit's options, which are called as sbatch's
+PASSED_ON = (  # submitit's options, with the same names as in sbatch
     "account", "comment", "constraint", "cpus_per_gpu", "cpus_per_task", "exclude", "exclusive", "gpus_per_node",
     "gpus_per_task", "gres", "mail_type", "mail_user", "mem", "mem_per_cpu", "mem_per_gpu", "nodelist", "partition",
     "qos", "wckey",
@@ -37,8 +37,8 @@ ENDED = {
     "TIMEOUT",
 }  # fmt: skip
 LARGEST_ARRAY = 1000  # Slurm's own limit is 1001 unless the cluster's says otherwise
-QUEUE_S = 10.0  # from one look at the queue to the next
-OPENING_S, SILENT_S, AGAIN_S = 20.0, 900.0, 3.0  # how long it may not answer at the start and later, asked so often
+QUEUE_S = 10.0  # queue polling interval
+OPENING_S, SILENT_S, AGAIN_S = 20.0, 900.0, 3.0  # squeue timeout at start-up, timeout later, retry interval
 
 
 def _minutes(value: Any) -> int:
@@ -91,7 +91,7 @@ def open_launcher(runs: Path, folder: Path, options: CheckedOptions) -> SlurmLau
 
 
 class Work(Checkpointable):
-    """The work of a job. submitit requeues one that is Checkpointable, which then goes on from the saved state."""
+    """A job's callable. submitit requeues a Checkpointable job, which then resumes from the saved state."""
 
     def __init__(self, task: Task, runs: Path):
         self.task, self.runs = task, runs
@@ -99,18 +99,18 @@ class Work(Checkpointable):
     def __call__(self) -> str:
         """Performs the task; returns why it failed, or "". A signal first saves its state, then ends the process.
 
-        Slurm sends SIGTERM before it takes the node away, and submitit has it send SIGUSR2 before the time is up. In
+        Slurm sends SIGTERM before it reclaims the node and, at submitit's request, SIGUSR2 before the time limit. In
         either case the job goes back into the queue, unless Slurm is ending or requeuing it already.
         """
         requeue: Any = signal.getsignal(signal.SIGUSR2)  # submitit's handler
 
         def leave(number: int, frame: Any = None) -> NoReturn:
-            signal.signal(signal.SIGTERM, signal.SIG_IGN)  # Slurm repeats itself
+            signal.signal(signal.SIGTERM, signal.SIG_IGN)  # Slurm sends it more than once
             if number == signal.SIGTERM and _is_running(JobEnvironment().job_id):
                 requeue(signal.SIGUSR2)
             raise SystemExit(128 + number)
 
-        signal.signal(signal.SIGTERM, leave)  # until training listens
+        signal.signal(signal.SIGTERM, leave)  # until training installs its own handler
         signal.signal(signal.SIGUSR2, lambda number, frame: signal.raise_signal(signal.SIGTERM))
         use_threads(int(os.environ.get("SLURM_CPUS_PER_TASK", 0)) or len(os.sched_getaffinity(0)))
         try:
@@ -120,7 +120,7 @@ class Work(Checkpointable):
 
 
 def _is_running(job: str) -> bool:
-    """Asks by the number in its array, as in "12_3": one job has the array's own number, which stands for all."""
+    """Queries by array task id, as in "12_3": one job's plain id is also the array's, and would match all its jobs."""
     command = ["squeue", "--noheader", f"--job={job}", "--format=%T"]
     return subprocess.run(command, capture_output=True, text=True).stdout.strip() == "RUNNING"
 
@@ -131,9 +131,9 @@ class SlurmLauncher:
     def __init__(self, runs: Path, executor: SlurmExecutor, keep_jobs: bool):
         self.runs, self.executor, self.keep_jobs = runs, executor, keep_jobs
         self.living: set[str] = set()  # ids of jobs whose outcome is not known
-        self.ended_looks: Counter[str] = Counter()  # how many looks in a row found a job ended
+        self.ended_looks: Counter[str] = Counter()  # consecutive polls that found a job ended
         self.states = self._queue(OPENING_S)
-        self._looked = time.monotonic()
+        self._polled_at = time.monotonic()
         self.former: dict[tuple[str, ...], str] = {}  # jobs of this study that another process submitted, by run ids
         for job, state in self.states.items():
             pickle = self._paths(job).submitted_pickle
@@ -145,8 +145,8 @@ class SlurmLauncher:
                     raise BadInput(Problem(problem, hint=f"scancel {job}, or wait for it")) from None
 
     def submit(self, tasks: Sequence[Task]) -> list[str]:
-        """A task whose runs a living job makes, if only some of them, gets that job."""
-        jobs: dict[int, str] = {}  # by the task's place
+        """Reuses an active job for a task if that job covers any of the task's runs."""
+        jobs: dict[int, str] = {}  # by task index
         for i, task in enumerate(tasks):
             former = next((ids for ids in self.former if not set(ids).isdisjoint(task.run_ids)), None)
             if former is not None:
@@ -163,7 +163,7 @@ class SlurmLauncher:
         return [jobs[i] for i in range(len(tasks))]
 
     def outcome(self, job: str) -> str | None:
-        """Two looks at the queue must agree: a shared folder may show a job's result late."""
+        """A job without a result has ended only if two polls agree: a shared file system may show the result late."""
         paths = self._paths(job)
         where = f"(job {job}, log: {paths.stderr})"
         if paths.result_pickle.exists():
@@ -171,8 +171,8 @@ class SlurmLauncher:
             message = result if outcome == "success" else result.strip().splitlines()[-1]
             reason = f"{message} {where}" if message else ""
         else:
-            if time.monotonic() > self._looked + QUEUE_S:
-                self._look()
+            if time.monotonic() > self._polled_at + QUEUE_S:
+                self._poll()
             if self.ended_looks[job] < 2:
                 return None
             state = self.states.get(job, "long ago")
@@ -183,35 +183,35 @@ class SlurmLauncher:
         return reason
 
     def stop(self, signal_number: int) -> None:
-        """After Ctrl-C and without `keep_jobs`, has all jobs save their state and end. Else they go on."""
+        """After Ctrl-C and without `keep_jobs`, makes all jobs save their state and exit. Otherwise they continue."""
         if signal_number != signal.SIGINT or self.keep_jobs or not self.living:
             return
         self._cancel("--state=PENDING")  # first: else the end of one job starts the next
         self._cancel("--state=RUNNING", "--signal=INT")
         end = time.monotonic() + self.executor.parameters["signal_delay_s"]
         while time.monotonic() < end:
-            self._cancel("--state=PENDING")  # those that were on their way back into the queue
-            self._look()
+            self._cancel("--state=PENDING")  # jobs that were being requeued
+            self._poll()
             if all(self.states.get(job, "COMPLETED") in ENDED for job in self.living):
                 break
             time.sleep(0.5)
         self._cancel()
         self.living.clear()
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         try:
             self.states = self._queue(SILENT_S)
         except BadInput as error:
             raise RunFailed(f"{error}; the same command takes its jobs up again") from None
-        self._looked = time.monotonic()
+        self._polled_at = time.monotonic()
         for job in self.living:
             ended = self.states.get(job, "COMPLETED") in ENDED
             self.ended_looks[job] = self.ended_looks[job] + 1 if ended else 0
 
     def _queue(self, patience: float) -> dict[str, str]:
-        """The state of each of this study's jobs, also of those that ended minutes ago.
+        """The state of each of this study's jobs, including jobs that ended in the last few minutes.
 
-        Raises BadInput when Slurm does not answer for so many seconds: it may be busy or restarting.
+        Raises BadInput if Slurm does not respond within `patience` seconds: it may be busy or restarting.
         """
         which = [f"--user={os.getuid()}", f"--name={self.executor.parameters['job_name']}", "--array", "--states=all"]
         end = time.monotonic() + patience
