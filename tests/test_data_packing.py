@@ -431,6 +431,9 @@ def test_the_command_packs_what_training_finds(actbench, tiny_recipe):
     dry = actbench("pretrain", "-r", path, "--dry-run", "--json", check=0)
     assert "found in the cache" in dry.stderr
     assert json.loads(dry.stdout)["training_tokens_available"] == facts["tokens"]["train"]
+    for mine in ("thesis/chapters", "texts/books"):  # a cache may be in a folder that has other uses
+        (cache.root() / mine).mkdir(parents=True)
+    assert "no such entry" in actbench("data", "rm", "", check=2).stderr
     (entry,) = json.loads(actbench("data", "list", "--json", check=0).stdout)["entries"]
     assert entry["state"] == "whole" and entry["tokens"] == sum(facts["tokens"].values())
     assert "no such entry" in actbench("data", "rm", "tokens/zz", check=2).stderr

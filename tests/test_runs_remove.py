@@ -55,6 +55,11 @@ def test_without_a_terminal_it_needs_a_yes_and_a_terminal_is_asked(actbench, roo
         os.close(ours)
 
 
+def test_an_unset_variable_names_no_run(actbench, root):
+    run = pretrain(root, "gelu")
+    assert "no run ''" in actbench("runs", "rm", "", "--yes", check=2).stderr and ids(root) == {run.id}
+
+
 def test_a_run_in_training_stays(root):
     run = pretrain(root, "gelu", finished=False)
     with claim(run.folder):

@@ -103,7 +103,7 @@ def remove(
     from actbench.data import cache
 
     places = {"/".join(place.parts[-2:]): place for place in cache.places()}
-    if unknown := [word for word in entry if not any(name.startswith(word) for name in places)]:
+    if unknown := [word for word in entry if not word or not any(name.startswith(word) for name in places)]:
         raise BadInput(Problem("no such entry", word, hint=nearest(word, [*places])) for word in unknown)
     removed = [name for name in places if name.startswith(tuple(entry))]
     freed = sum(cache.remove(places[name]) for name in removed)

@@ -11,6 +11,7 @@ import contextlib
 import hashlib
 import json
 import os
+import re
 import shutil
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -25,6 +26,7 @@ from actbench.store.run import data_sha256
 
 FORMAT = 1
 META = "meta.json"
+ENTRY = re.compile(r"(builtin|texts|tokens)/[0-9a-f]{16,}|builtin/text")
 
 
 @dataclass(frozen=True)
@@ -127,8 +129,9 @@ def open_entry(place: Path, *, verify: bool = False) -> Entry | None:
 
 
 def places() -> list[Path]:
-    """Returns the folders of all entries, complete or not, sorted."""
-    return sorted({path.with_suffix("") for path in root().glob("*/*") if path.is_dir()})
+    """Returns the folders of all entries, complete or not, sorted. Folders of other names are the user's."""
+    folders = {path.with_suffix("") for path in root().glob("*/*") if path.is_dir()}
+    return sorted(folder for folder in folders if ENTRY.fullmatch(f"{folder.parent.name}/{folder.name}"))
 
 
 def unfinished_title(place: Path) -> str | None:

@@ -237,12 +237,12 @@ def find_run(reference: str, root: Path) -> Run:
     suggestions, if no run or more than one matches.
     """
     folder = Path(reference)
-    if (folder / "run.json").is_file():
+    if reference and (folder / "run.json").is_file():  # an unset shell variable names no run
         return Run(folder if folder.name not in ("", "..") else folder.resolve())  # the folder's name is the run's ID
     if folder.name == reference and (root / reference / "run.json").is_file():
         return Run(root / reference)
     ids = [run.id for run in list_runs(root)]
-    matches = [id_ for id_ in ids if id_.startswith(reference)]
+    matches = [id_ for id_ in ids if reference and id_.startswith(reference)]
     if matches and all(id_.startswith(matches[0]) for id_ in matches):  # sorted: a parent precedes its children
         return Run(root / matches[0])
     if matches:
