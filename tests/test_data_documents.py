@@ -105,6 +105,11 @@ def test_a_row_of_a_table_is_one_document():
     assert "a.csv:3: 1 columns instead of 2" in problem("a.csv")
 
 
+def test_a_quote_inside_a_csv_field_joins_no_rows():
+    write("a.csv", 'id,text\n1,A 5" disk\n2",two\n3","of ""three""\n\n"",lines\n"\n4,four\n')
+    assert read("a.csv") == ['A 5" disk', "two", 'of "three"\n\n",lines\n', "four"]
+
+
 def test_patterns_name_each_file_once_and_a_folder_the_texts_in_it():
     for name in ("b.txt", "a.txt", "deep/er/c.txt", "deep/d.txt", "deep/skip.md", "plain/1"):
         write(name, name)

@@ -97,3 +97,13 @@ def test_evaluations_of_models_with_the_same_corpus_are_paired_by_seed(tmp_path)
     for run in runs[2:]:
         run.info["data"]["hash"] = "another corpus"
     assert not any(comparison.difference for comparison in compare(runs, "gelu").evaluation)
+
+
+def test_a_text_may_have_the_field_that_the_run_was_trained_on(tmp_path):
+    corpus = {"source": "files", "files": ["a.jsonl"], "text_field": "story"}
+    run, texts = fake_runs.pretrain(tmp_path), []
+    run.info["recipe"]["corpus"] = corpus
+    for number, row in enumerate([{"story": "one"}, {"text": "two"}, {"story": "one", "text": "three"}]):
+        (file := tmp_path / f"{number}.jsonl").write_text(json.dumps(row))
+        texts += next(Text(run, (str(file),))._source(print).documents(None)).blocks
+    assert texts == ["one", "two", "three"]

@@ -63,6 +63,8 @@ def test_hub_and_files_give_the_same_questions(tmp_path, monkeypatch):
     monkeypatch.setattr("huggingface_hub.snapshot_download", lambda *_, **__: str(tmp_path))
     hub = load_squad("squad", None)
     assert (hub.train, hub.evaluation) == (files.train, files.evaluation) and hub.facts["source"] == "rajpurkar/squad"
+    with pytest.raises(BadInput, match=r"no train-v2\.0\.json here"):  # the shards of 1.1 are not taken for them
+        load_squad("squad_v2", tmp_path)
 
 
 def test_version_two_has_questions_without_an_answer(tmp_path):

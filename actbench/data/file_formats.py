@@ -120,7 +120,6 @@ def _json_rows(path: Path) -> Iterator[Row]:
 
 def _arrow_rows(path: Path, only: str | None) -> Iterator[Row]:
     import pyarrow
-    import pyarrow.parquet
 
     number = 0
     try:
@@ -163,9 +162,9 @@ def _table_rows(path: Path, names: Sequence[str], separator: str, doubled: bool)
         first = next((line for _, line in lines() if line.strip()), "")
         separator = max(",;\t", key=first.count)  # spreadsheets use another separator in decimal-comma locales
     split = re.compile(rf'(?:\A|{separator})("(?:[^"]|"")*+"(?={separator}|\Z)|[^{separator}]*)').findall
-    is_quoted = separator != "\t" or _is_quoted(_joined(lines()), split, doubled)
+    is_quoted = separator != "\t" or _is_quoted(_joined(lines(), separator), split, doubled)
     header: list[str] = []
-    for number, line in _joined(lines()) if is_quoted else lines():
+    for number, line in _joined(lines(), separator) if is_quoted else lines():
         if not line.strip():
             continue
         values = [_unquoted(text) for text in split(line)] if is_quoted else line.split(separator)
@@ -185,15 +184,17 @@ def _lines(path: Path, newline: str | None) -> Iterator[tuple[int, str]]:
         yield from ((number, line.rstrip("\r\n")) for number, line in enumerate(file, start=1))
 
 
-def _joined(lines: Iterable[tuple[int, str]]) -> Iterator[tuple[int, str]]:
+def _joined(lines: Iterable[tuple[int, str]], separator: str) -> Iterator[tuple[int, str]]:
     """Joins lines that a quoted field spans, and yields each row with the number of its first line."""
+    opened = '"(?:[^"]|"")*+'  # only at the start of a field; elsewhere a quote is text, as in: a 5" disk
+    field = f'(?:{opened}"|(?!"))[^{separator}]*+'
+    ends_in_quotes = re.compile(f"(?:{field}{separator})*+{opened}").fullmatch
     parts: list[str] = []
-    quotes = first = 0
+    first = 0
     for number, line in lines:
         first = first if parts else number
         parts.append(line)
-        quotes += line.count('"')
-        if quotes % 2 == 0:
+        if not ends_in_quotes(line if number == first else f'"{line}'):
             yield first, "\n".join(parts)
             parts = []
     if parts:

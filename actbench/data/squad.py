@@ -19,6 +19,7 @@ TASKS: dict[str, Task] = {name: Task(name, "spans", (), ("f1", "exact_match")) f
 
 VERSIONS = {"1.1": "squad", "2.0": "squad_v2"}
 OFFICIAL = {"squad": {"train": 87_599, "dev": 10_570}, "squad_v2": {"train": 130_319, "dev": 11_873}}
+OTHER_VERSION = {"squad": "squad_v2", "squad_v2": "plain_text"}  # the subfolder of its shards on the hub
 FORMAT = 'SQuAD\'s format is {"data": [{"paragraphs": [{"context": ..., "qas": [...]}]}]}'
 
 
@@ -42,7 +43,7 @@ def load_squad(name: str, data: Path | None) -> TaskData[Question]:
     splits: dict[str, list[Question]] = {}
     split_facts: dict[str, dict[str, Any]] = {}
     for split, published in files.items():
-        paths = split_files(data, split, published)
+        paths = split_files(data, split, published, skip=OTHER_VERSION[name])
         splits[split] = [q for path in paths for q in read_questions(path, training=split == "train")[0]]
         split_facts[split] = {"file": ", ".join(path.name for path in paths), "sha256": sha256_of(paths)}
     if name == "squad":

@@ -115,16 +115,16 @@ def digest(examples: Iterable[AnyExample]) -> str:
     return total.hexdigest()
 
 
-def split_files(folder: Path, split: str, name: str, *, required: bool = True) -> list[Path]:
+def split_files(folder: Path, split: str, name: str, *, required: bool = True, skip: str = "") -> list[Path]:
     """Returns the file `name` with a split's rows or, where there is none, its Parquet files, named as on the hub.
 
-    Raises BadInput for a folder without them.
+    Shards may be in any subfolder except `skip`. Raises BadInput for a folder without them.
     """
     hub = split.replace("dev", "validation")
     shards = f"{hub}-*-of-*.parquet"
-    # SQuAD's shards are in a subfolder.
-    patterns = (name, shards, f"{hub}/[!.]*.parquet", f"{hub}.parquet", f"{split}.parquet", f"*/{shards}")
-    files = next((files for pattern in patterns if (files := sorted(folder.glob(pattern)))), [])
+    patterns = (name, shards, f"{hub}/[!.]*.parquet", f"{hub}.parquet", f"{split}.parquet")
+    nested = sorted(file for file in folder.glob(f"*/{shards}") if file.parent.name != skip)
+    files = next((files for pattern in patterns if (files := sorted(folder.glob(pattern)))), nested)
     if required and not files:
         present = ", ".join(sorted(path.name for path in folder.glob("[!.]*")))
         raise BadInput(Problem(f"no {name} here", where=str(folder), hint=f"found: {present or 'no file'}"))

@@ -10,10 +10,9 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from actbench.config.corpus import FilesCorpus
 from actbench.data import cache
 from actbench.data.batches import Sequences, cut
-from actbench.data.documents import Source, open_source, unix_lines
+from actbench.data.documents import Source, files_source, unix_lines
 from actbench.data.packing import TOLERATED_UNKNOWN, prepare, unknown_share
 from actbench.data.tokenizer import load
 from actbench.data.words import Encoder
@@ -73,7 +72,16 @@ class Text:
         return sequences, tokens
 
     def _source(self, say: Say) -> Source:
-        return open_source(FilesCorpus(source="files", files=list(self.files)), say)
+        return files_source(list(self.files), self._field, say)
+
+    @cached_property
+    def _field(self) -> str:
+        """The field `text` or, for files without it, the field that the run was trained on."""
+        try:
+            next(files_source(list(self.files)).documents(None), None)
+        except BadInput:
+            return str(self.parent.info["recipe"]["corpus"].get("text_field", "text"))
+        return "text"
 
     def _from_files(self, say: Say) -> Tokens:
         """Writes the tokens to an anonymous temporary file, so that the text need not fit in memory."""
