@@ -31,6 +31,7 @@ def test_operations_count_by_the_convention() -> None:
         (lambda x: torch.addcmul(x, x, x), 2),
         (lambda x: x.square() + x**3 + x**4 + x**7, 1 + 2 + 2 + 4 + 3),  # powers by repeated squaring
         (lambda x: x**2.5, 1),
+        (lambda x: torch.pow(x, exponent=3).mul(other=x), 3),
         (lambda x: x + x.sum(-1, keepdim=True), 2),
         (lambda x: x @ torch.ones(256, 256), 512),
         (lambda x: (x[..., None] * torch.ones(5)).sum(-1), 10),

@@ -154,6 +154,14 @@ def test_a_subclass_that_mixes_tokens_trains_with_a_warning(dim, warnings, write
     assert sum("Centred mixes tokens" in message for message in said) == warnings
 
 
+@pytest.mark.parametrize(("layer", "warnings"), [("BatchNorm1d(width)", 1), ("Dropout()", 0)])
+def test_mixing_tokens_only_in_training_is_warned_of(layer, warnings, write, tiny_recipe, tmp_path):
+    code = f"class Mine(nn.Sequential):\n    def __init__(self, width):\n        super().__init__(nn.{layer})"
+    file = write(f"from torch import nn\n{code}", "mine.py").resolve()
+    plan(load_recipe(tiny_recipe("gpt"), [f"model.activation.name={file}:Mine"]), tmp_path, (said := []).append)
+    assert sum("Mine mixes tokens" in message for message in said) == warnings
+
+
 def test_random_starts_are_alike_and_change_no_other_random_number(file):
     torch.manual_seed(1)
     first, number = create(f"{file}:ForImages", width=6), torch.rand(())

@@ -64,7 +64,7 @@ def flops_per_element(activation: Activation, width: int | None = None) -> float
             if name in MAKES.split():
                 return result.as_subclass(Tensor)
             if isinstance(result, Tensor):
-                total += _operations(name, args, result)
+                total += _operations(name, (*args, *(kwargs or {}).values()), result)
             return result
 
     x = torch.linspace(-2, 2, ROWS * columns).view(ROWS, columns)

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from actbench.activations.adapter import Plain
     from actbench.activations.base import Activation
 
-MIXES_TOKENS = "mixes tokens, so that a decoder would see what follows: reduce over dim=-1"
+MIXES_TOKENS = "mixes tokens, which would leak future tokens in a decoder: reduce over dim=-1"
 WIDTH = "width"  # a constructor argument of this name is not an option: it receives F
 WIDTHS = {  # arguments of these names receive F too, where they have no default
     "c1", "channels", "d_ff", "d_mlp", "d_model", "dim", "features", "hidden_dim", "hidden_size", "in_channels",
@@ -213,18 +213,19 @@ def _smoke_test(cls: type[Activation], options: Mapping[str, Any], width: int) -
     for kind, before, after in (("shape", tuple(x.shape), tuple(shape)), ("dtype", x.dtype, y.dtype)):
         if before != after:
             raise ValueError(f"{cls.__name__} turns {kind} {before} into {after}; it must keep it")
-    if _is_plain(cls) and mixes_tokens(activation, width):
+    if _is_plain(cls) and mixes_tokens(lambda: activation, width):
         raise ValueError(f"{cls.__name__} {MIXES_TOKENS}")
     if y.requires_grad:
         y.sum().backward()
 
 
-def mixes_tokens(activation: Activation, width: int) -> bool:
+def mixes_tokens(build: Callable[[], Activation], width: int) -> bool:
     """Whether the output for the first of two rows changes with the second."""
     import torch
 
     x, outputs = torch.linspace(-1, 1, 2 * width).view(2, width), []
     for scale in (1, -3):
+        activation = build()  # in training mode, a call may change its state
         with seeded():
             rows = x * x.new_tensor([[1], [scale]])
             outputs.append(activation(*[rows] * (1 + activation.gated))[0])

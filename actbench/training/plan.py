@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -107,8 +108,7 @@ def _check_activations(recipe: Recipe, say: Say) -> None:
     """Raises BadInput for an activation that does not fit its slot, and warns of one that mixes tokens."""
     width_of, placed = widths(recipe.model), placement(recipe.model)
     for name, slot in {spec.name: slot for slot, spec in placed.items() if not is_built_in(spec.name)}.items():
-        activation = create(name, width=width_of[slot], **placed[slot].options)
-        if mixes_tokens(activation.eval(), width_of[slot]):
+        if mixes_tokens(partial(create, name, width=width_of[slot], **placed[slot].options), width_of[slot]):
             say(f"warning: {name} {MIXES_TOKENS}")
 
 
