@@ -3,7 +3,7 @@
 import pytest
 from conftest import refusal
 
-from actbench.study import Changes, load_study
+from actbench.study import Changes, load_study, open_study
 
 PAIR = {"model.activation.name": ["gelu", "raf"]}
 SIX = list(range(6))
@@ -186,3 +186,11 @@ def test_what_a_call_cannot_change(problems, actbench, study_file):
     done = actbench("study", "status", path, "--set", "budget.steps=7", "--json", check=0)
     assert '"total": 7' in done.stdout and '"total": 12' not in done.stdout
     assert "expected NAME=DIR" in actbench("study", "plan", path, "--data", "glue", check=2).stderr
+
+
+def test_a_change_that_the_study_overrides_is_warned_of(study_file, tiny_recipe, tmp_path):
+    tiny_recipe("bert")
+    file = study_file(experiments=[over(grid={"optimizer.lr": [1e-3, 2e-3]})])
+    changes = Changes(("optimizer={lr: 0.1, eps: 1e-6}", "seed=7", "model.dropout=0.2"))
+    open_study(file, tmp_path / "runs", (said := []).append, changes)
+    assert [line.split()[2] for line in said if "has no effect in experiment 1" in line] == ["optimizer.lr", "seed"]

@@ -41,7 +41,7 @@ def test_a_training_begins_with_the_weights_it_goes_on_from(parent: Run, tiny_re
     for recipe in (plain, swapped):
         found = begun(recipe)
         assert all(torch.equal(found[name], tensor) for name, tensor in expected.items())
-    assert "n_layers 2, not 3" in said[0] and f"the model of {parent.id} holds" in said[0]
+    assert "n_layers 2, not 3" in said[0] and f"using the model of {parent.id}" in said[0]
     assert plain.identity()["start"] == {"weights": parent.manifest and parent.manifest["files"]["model.safetensors"]}
     assert swapped.model.activation.options["range"] == [-8.0, 8.0], "it starts near the GELU whose place it takes"
     assert plain.corpus.source != "checkpoint" and plain.budget.steps
@@ -74,8 +74,9 @@ def test_an_activation_that_stays_keeps_what_it_has_learned(tiny_recipe: Any, tm
     ("change", "expected"),
     [
         ("model.d_model=64", "has 32, not 64"),
+        ("model.d_ff=96", "d_ff: .* not 96"),
         ("model=gpt2", "model"),
-        ("tokenizer.kind=byte_bpe", "keeps its own"),
+        ("tokenizer.kind=byte_bpe", "cannot be changed: it comes from"),
         (f"batch.length={2 * LENGTH}", f"has positions for {LENGTH} tokens, not {2 * LENGTH}"),
     ],
 )

@@ -153,6 +153,14 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     return LoadedStudy(study, list(itertools.chain(*jobs)))
 
 
+def overridden(changes: Changes, study: Study) -> Iterator[str]:
+    """Yields a warning for each changed key that an experiment's axes or grid set again."""
+    for key, _ in flat(apply_overrides(Source({}), changes.keys).data):
+        for number, experiment in enumerate(study.experiments, start=1):
+            if key in experiment.axes or key in experiment.grid:
+                yield f"warning: --set {key} has no effect in experiment {number}, which lists its own values of it"
+
+
 def _ambiguous(jobs: list[list[Job]], keys: list[str]) -> Iterator[str]:
     """Yields experiments whose runs the report would pool with others, because it ignores the grid `keys`."""
     prefixes = tuple(f"{key}." for key in keys if ".activation" not in key)  # the others are part of labels

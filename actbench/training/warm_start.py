@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -23,7 +23,7 @@ from actbench.nn.width import widths
 from actbench.store import Run, find_run
 from actbench.training.import_model import PREFIX, gate_problems, import_model, plan_checkpoint, with_starts
 
-CHANGEABLE = ("activation", "activation_overrides", "dropout", "mask_fraction", "d_ff", "ffn_width")
+CHANGEABLE = ("activation", "activation_overrides", "dropout", "mask_fraction")
 # Weights with a row for each token or position, of which a training may need fewer.
 TABLES = ("tokens.weight", "positions.weight", "head.decoder.weight", "head.decoder.bias")
 MAY_FORGET = "warning: a published model may forget what it knows"
@@ -60,24 +60,26 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Call
     }
     for name, section in sections.items():
         if differences := list(_differences(file.data.get(name), section)):
-            say(f"{path}: the {name} of {parent.id} holds: {', '.join(differences)}")
+            say(f"{path}: using the {name} of {parent.id}: {', '.join(differences)}")
     start = {"run": str(parent.folder), "weights": parent.manifest["files"][WEIGHTS]}
     source = apply_overrides(Source({**file.data, **sections, "start": start}, file.places), changes)
-    model, changed = sections["model"], source.data["model"]
-    if not isinstance(changed, dict):
-        raise BadInput(Problem(f"{parent.id} keeps its own", source.place("model"), "model"))
+    model, requested = sections["model"], source.data["model"]
+    if not isinstance(requested, dict):
+        raise BadInput(Problem(f"cannot be changed: it comes from {parent.id}", source.place("model"), "model"))
+    width = set(widths(before.model).values())
+    same_size: dict[str, Iterable[Any]] = {"d_ff": width, "ffn_width": ["fixed"]}  # other ways to state the parent's
     problems = [
         Problem(f"{parent.id} has {model[key]}, not {value}", source.place(f"model.{key}"), f"model.{key}")
-        for key, value in changed.items()
-        if key in model and key not in CHANGEABLE and value != model[key]
+        for key, value in requested.items()
+        if key in model and key not in CHANGEABLE and value not in (model[key], *same_size.get(key, ()))
     ]
     if source.data["tokenizer"] != sections["tokenizer"]:
-        problems.append(Problem(f"{parent.id} keeps its own", source.place("tokenizer"), "tokenizer"))
+        message = f"cannot be changed: it comes from {parent.id}"
+        problems.append(Problem(message, source.place("tokenizer"), "tokenizer"))
     has_raf = any(map(_is_raf, placement(before.model).values()))  # reinitialising would discard what it learned
     fitted = before.model.activation.name in ("gelu", "swiglu") and not has_raf
-    if changed != model:
-        changed = with_starts(changed) if fitted else changed
-        width = set(widths(before.model).values())
+    if requested != model:
+        changed = with_starts(requested) if fitted else requested
         if len(width) == 1 and model.get("moe") is None:  # the matrices keep their size with any activation
             changed = {**changed, "d_ff": width.pop(), "ffn_width": "fixed"}
         source = Source({**source.data, "model": changed}, source.places)
@@ -131,7 +133,7 @@ def load_initial_weights(model: Bert | Gpt, recipe: Recipe) -> None:
         return
     parent = Run(Path(recipe.start.run))
     if parent.manifest is None or parent.manifest["files"].get(WEIGHTS) != recipe.start.weights:
-        raise BadInput(Problem("the run to start from is not there, or another one", str(parent.folder), "start.run"))
+        raise BadInput(Problem("the run to start from is missing or has changed", str(parent.folder), "start.run"))
     weights, swapped = load(parent).state_dict(), _swapped(recipe, recipe_of(parent))
     new = {
         id(tensor)
