@@ -17,7 +17,7 @@ import torch
 from actbench.config import load_recipe
 from actbench.errors import BadInput
 from actbench.store import Run
-from actbench.study.launchers import launcher_names, local, open_launcher
+from actbench.study.launchers import AGAIN, launcher_names, local, open_launcher
 from actbench.study.tasks import Task, perform
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
@@ -198,6 +198,9 @@ def test_on_slurm_jobs_are_taken_up_requeued_and_stopped(on_slurm, task, tmp_pat
     assert_saved(folders[0])
     assert perform(tasks[0], runs) == ""
     assert_whole(folders[0], tasks[0], tmp_path)
+    (job,), later = launcher.submit(tasks[:1]), on_slurm()
+    assert later.submit([Task("more", (*tasks[0].run_ids, "another"))]) == [job]
+    assert outcome(later, job) == AGAIN, "the job has made only one of the task's runs"
     with pytest.raises(BadInput, match="partition"):
         on_slurm(partition="gpus").submit(tasks[:1])
 

@@ -19,7 +19,7 @@ from actbench.errors import BadInput, Problem, nearest
 from actbench.study.tasks import Task
 from actbench.training.signals import Signalled, interruptible
 
-AGAIN = "again"  # the outcome of a job that was lost through no fault of its own
+AGAIN = "again"  # the outcome of a job that did not fail, but whose task must be submitted again
 
 
 class Launcher(Protocol):
@@ -76,7 +76,7 @@ def open_launcher(name: str, runs: Path, folder: Path, options: Mapping[str, str
         message, hint = f"{error.name} is not installed", f"pip install {error.name}"
         raise BadInput(Problem(message, f"--launcher {name}", hint=hint)) from None
     if "jobs" in options and name != "local":
-        raise BadInput(Problem("only the local launcher counts jobs", "--jobs", hint="on a cluster its options do"))
+        raise BadInput(Problem("only the local launcher takes it", "--jobs", hint="on a cluster, use --launcher-set"))
     source = apply_overrides(Source({}), [f"{key}={text}" for key, text in options.items()], "--launcher-set")
     launcher: Launcher = module.open_launcher(runs, folder, validate(source, module.Options))
     return launcher

@@ -131,6 +131,7 @@ class SlurmLauncher:
     def __init__(self, runs: Path, executor: SlurmExecutor, keep_jobs: bool):
         self.runs, self.executor, self.keep_jobs = runs, executor, keep_jobs
         self.living: set[str] = set()  # ids of jobs whose outcome is not known
+        self.partial: set[str] = set()  # adopted jobs that make only some of their task's runs
         self.ended_looks: Counter[str] = Counter()  # consecutive polls that found a job ended
         self.states = self._queue(OPENING_S)
         self._polled_at = time.monotonic()
@@ -151,6 +152,8 @@ class SlurmLauncher:
             former = next((ids for ids in self.former if not set(ids).isdisjoint(task.run_ids)), None)
             if former is not None:
                 jobs[i] = self.former.pop(former)
+                if not set(task.run_ids) <= set(former):
+                    self.partial.add(jobs[i])
         new = [i for i in range(len(tasks)) if i not in jobs]
         for start in range(0, len(new), LARGEST_ARRAY):
             part = new[start : start + LARGEST_ARRAY]
@@ -180,7 +183,7 @@ class SlurmLauncher:
             last = next((line.strip() for line in reversed(lines) if line.strip()), "nothing was written")
             reason = f"the job ended: {state}; {last} {where}" if state != "PREEMPTED" else AGAIN
         self.living.discard(job)
-        return reason
+        return AGAIN if job in self.partial and not reason else reason
 
     def stop(self, signal_number: int) -> None:
         """After Ctrl-C and without `keep_jobs`, makes all jobs save their state and exit. Otherwise they continue."""
