@@ -95,6 +95,8 @@ def test_the_command_writes_pages_and_json_and_goes_on_after_a_failure(actbench,
     page = (tmp_path / "page.md").read_text()
     assert page.startswith(f"Before.\n{begin}\n") and page.endswith(f"{end}\nAfter.\n")
     assert "| raf |" in page and "old" not in page
+    actbench("bench", "activations", "bad.py:bad", *options, "-o", "page.md", check=1)
+    assert (tmp_path / "page.md").read_text() == page, "where nothing was measured, earlier results stay"
 
 
 def test_bad_input_is_reported_before_anything_is_measured(tmp_path):

@@ -29,7 +29,7 @@ from actbench.training.memory import keep_freed_memory
 from actbench.training.signals import interruptible
 
 READING = (
-    "Time and memory without an optimisation, by those with it: above 1 it pays. Time is the median over rounds [its "
+    "Ratios are without / with an optimisation, so above 1 it helps. Time is the median over rounds [its "
     "quartiles], memory the peak of tensors above what was held before the step (of freed-memory-kept: the process's). "
     "Loss: the largest relative difference between the losses of both sides; – where dropout's masks differ."
 )

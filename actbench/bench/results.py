@@ -136,6 +136,8 @@ class Results:
             else:
                 page = path.read_text(encoding="utf-8") if path.exists() else ""
                 for section in self.tables:
+                    if not self.tables[section] and _pattern(section).search(page):
+                        continue  # nothing was measured, so earlier results stay
                     begin, end = marks(section)
                     page += "" if _pattern(section).search(page) else f"{begin}\n{end}\n"
                     filled = f"{begin}\n\n{self.to_markdown(section)}{end}"
