@@ -110,7 +110,7 @@ VERDICTS = [
     (computes(lambda self, x: x.abs().sqrt()), "range", "fail f(0) = 0, with a gradient by x that is not finite"),
     (computes(lambda self, x: x * x.exp().tanh()), "range", "note f(10000) = 1e+04, with a gradient by x that is not"),
     (computes(lambda self, x: torch.where(x > 0, x, 0.0)), "nan", "fail nan comes out as 0"),
-    (computes(lambda self, x: x + 0 * x.max()), "nan", "fail one nan makes others"),
+    (computes(lambda self, x: x + 0 * x.max()), "nan", "fail a nan spreads to other outputs"),
     (computes(lambda self, x: x.relu() if x.sum().item() > 0 else x), "compile", "note not one graph"),
     (computes(lambda self, x: x * 1.001 if torch.compiler.is_compiling() else x), "compile", "fail the output is"),
 ]

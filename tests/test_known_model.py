@@ -31,6 +31,8 @@ from actbench.cli import finetune
 from actbench.config import load_recipe
 from actbench.config.placement import placement
 from actbench.errors import BadInput
+from actbench.evaluation.analyses import plan_analysis
+from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.perplexity import plan_perplexity
 from actbench.nn.bert import BertClassifier
 from actbench.nn.heads import Classifier
@@ -99,6 +101,9 @@ def test_what_a_checkpoint_lacks_is_new_and_always_the_same(tmp_path, folder, of
     assert bare.info["origin"]["new"] == ["head"] and "has no head: initialised anew" in said[0]
     with pytest.raises(BadInput, match="came without a head"):  # of which any perplexity would be chance
         plan_perplexity(bare, ["text.txt"], tmp_path)
+    (text := tmp_path / "text.txt").write_text("the river " * 200)
+    list(evaluate([plan_analysis(bare, "activity", [str(text)], tmp_path, 1)], said.append))
+    assert "gradient norms come from a random one" in "".join(said)
     tokens, _ = tokens_of(len(PIECES))
     ours = model_of(bare)
     torch.testing.assert_close(ours.pooler(ours.encode(tokens)), theirs(tokens).pooler_output, **CLOSE)
@@ -230,7 +235,7 @@ def test_a_roberta_is_fine_tuned_on_questions_and_measured(actbench, of_roberta,
 def test_what_cannot_be_asked_is_refused_before_anything_is_imported(folder, tmp_path):
     for origin, more, expected in (
         (f"hf:{folder}", {"train_size": "1000000"}, "too few for 1000000 to learn from"),
-        (f"hf:{folder}", {"tune": "activation"}, r"gelu has none \('head' moves the same besides\)"),
+        (f"hf:{folder}", {"tune": "activation"}, r"gelu has none \(use 'head' instead\)"),
         (f"hf:{folder}", {"protocol": "official", "grid": ["lr=1e-4,1e-3"]}, "chosen on the set that is"),
         ("hf:./nowhere", {}, "./nowhere: no such folder"),
         ("hf:a/b/c", {}, "a/b/c: no such folder"),

@@ -270,7 +270,7 @@ def test_the_experts_width_takes_the_place_of_d_ff(write, tmp_path):
     dense = write(GPT, "dense.yaml")
     assert load_recipe(dense, ["model.d_ff=null", "model.moe.d_expert=40"]).model.d_ff == 40
     problem = the_problem(dense, "model.moe.d_expert=40")
-    assert "with moe, the width is moe.d_expert: leave d_ff out (null takes one back)" in str(problem)
+    assert "with moe, the width is moe.d_expert: leave d_ff out (null unsets an inherited key)" in str(problem)
 
 
 @pytest.mark.parametrize(

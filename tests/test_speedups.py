@@ -125,7 +125,7 @@ def test_runs_without_a_speed_up_are_refused_or_left_out(tmp_path):
     for runs, baseline, why in (
         ([fake_runs.pretrain(tmp_path, "silu", finished=False)], "gelu", "no finished pre-training run"),
         ([gelu, raf], "relu", "no finished run with relu"),
-        ([gelu, run_with(tmp_path, "raf", 7, power_law)], "gelu", "nothing to set beside gelu"),
+        ([gelu, run_with(tmp_path, "raf", 7, power_law)], "gelu", "no runs to compare with gelu"),
     ):
         with pytest.raises(BadInput, match=why):
             speedups(runs, baseline)
@@ -153,3 +153,10 @@ def test_the_command_writes_figure_table_and_json(actbench, tmp_path):
     assert (tmp_path / "s.png").read_bytes()[:4] == b"\x89PNG" and facts["output"] == ["s.png"]
     assert "speedup.ratio" in (tmp_path / "s.csv").read_text()
     assert "did you mean 'raf'?" in actbench("compare", "--baseline", "rafs", check=2).stderr
+
+
+def test_seconds_with_other_threads_are_not_credited_to_the_activation(tmp_path):
+    runs = [run_with(tmp_path, name, 0, power_law) for name in ("gelu", "raf")]
+    assert "threads" not in speedup_tables(cohorts(runs), "gelu")[0].notes[-1]
+    runs[1].info["hardware"]["threads"] = 64
+    assert "differ in number of threads" in speedup_tables(cohorts(runs), "gelu")[0].notes[-1]

@@ -13,7 +13,7 @@ from actbench.cli import study as cli
 from actbench.errors import BadInput
 from actbench.store import claim
 from actbench.store.atomic import write_json
-from actbench.study import graph, load_study, report_study, tasks
+from actbench.study import Changes, graph, load_study, open_study, report_study, tasks
 from actbench.study.estimate import BYTES_A_PARAMETER, estimate
 from actbench.study.follow_ups import EvaluateFollowUp, LabelsFollowUp
 from actbench.study.labels import follow_up_titles
@@ -61,6 +61,8 @@ def test_a_plan_goes_by_what_finished_runs_took(path, tmp_path, capsys):
     assert done["seconds"] == done["disk_bytes"] == tuned["seconds"] == 0 and evaluated["basis"] == "unknown"
     assert to_do["basis"] == to_tune["basis"] == "measured with another activation"
     assert to_do["seconds"] == pytest.approx(node.run.summary["seconds"])
+    head_only = open_study(path, runs, print, Changes(("probes.tune=head",)))
+    assert estimate(head_only)["parts"][1]["basis"] == "unknown"
     facts = json.loads(output(capsys, cli.status, path, False, runs, as_json=True))
     assert facts["counts"] == {"finished": 2, "to do": 2, "waiting": 2}
     assert node.run.id in output(capsys, cli.status, path, False, runs)

@@ -121,6 +121,7 @@ def test_whole_texts_and_generation(decoder):
 
     from actbench.evaluation.harness import ActbenchLM
 
+    assert ActbenchLM(run=decoder.folder, batch_size="auto:4").scorer.batch_size == 32
     lm = ActbenchLM(run=decoder.folder, batch_size=3)
     texts = ["The old river.", files.LONG]
     rolled = lm.loglikelihood_rolling([Instance("loglikelihood_rolling", {}, (text,), 0) for text in texts])

@@ -283,7 +283,7 @@ def _nan(subject: Subject) -> str:
             raise Finding(f"nan comes out as {output[1, 5].item():.3g}, which would hide that training has failed")
         output[1, slice(None) if module.whole_row else 5] = 0
         if output.isnan().any():
-            raise Finding("one nan makes others")
+            raise Finding("a nan spreads to other outputs")
     return "nan comes out as nan"
 
 

@@ -101,7 +101,7 @@ def speedups(runs: Sequence[Run], baseline: str, kind: Kind = "validation") -> l
     results = [speedup for cohort in models for speedup in of_cohort(cohort, baseline, kind)]
     if not results:
         hint = "name runs that differ in the activation alone"
-        raise BadInput(Problem(f"nothing to set beside {baseline}", hint=hint))
+        raise BadInput(Problem(f"no runs to compare with {baseline}", hint=hint))
     return results
 
 

@@ -30,12 +30,12 @@ class SoftCube(Activation):
     "recipe.yaml": """\
 # A small decoder that two CPU cores train in a minute: actbench pretrain --recipe recipe.yaml
 # All keys and their values: actbench recipe show recipe.yaml
-extends: nano/gpt              # what is not said here stands there; actbench recipe list names others
+extends: nano/gpt              # all other keys come from this recipe; see actbench recipe list
 name: my-gpt                   # the run's name begins with it
 
 model:
   activation:
-    name: mine.py:SoftCube     # or one of those that actbench activations list names
+    name: mine.py:SoftCube     # or a built-in one: actbench activations list
 
 corpus:
   source: builtin              # text that is installed already. Your own: {source: files, files: [texts/*.txt]}
@@ -50,7 +50,7 @@ optimizer:
 # Is SoftCube better than GELU? Twelve runs and a report: actbench study run study.yaml --jobs 2
 # How long that takes on this machine: actbench study plan study.yaml --jobs 2
 name: my-study
-title: SoftCube beside GELU
+title: SoftCube against GELU
 baseline: gelu                 # all others are compared with it
 
 experiments:

@@ -370,7 +370,7 @@ def test(
     if baseline is not None and not any(comparison.is_baseline for comparison in family.all):
         raise BadInput(Problem(family.all[0].cohort.why_none_called(baseline), "--baseline"))
     if difference is not None and family.on_tasks and (family.pretraining or family.evaluation):
-        message = "means nats of losses and points of scores on tasks, and runs of both kinds are given"
+        message = "is ambiguous: the runs have both losses (nats) and task scores (points)"
         raise BadInput(Problem(message, "--difference", hint="--where kind=pretrain, or finetune or evaluate"))
     tables, sentences = result_tables(family, difference, power), findings(family)
     if as_json:

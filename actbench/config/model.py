@@ -207,7 +207,7 @@ class GptSection(ModelSection):
         if width is None:
             return data
         if data.get("d_ff") not in (None, width):
-            raise ValueError("with moe, the width is moe.d_expert: leave d_ff out (null takes one back)")
+            raise ValueError("with moe, the width is moe.d_expert: leave d_ff out (null unsets an inherited key)")
         return {**data, "d_ff": width}
 
     @model_validator(mode="after")

@@ -103,7 +103,7 @@ class ActivationOptimizer(Section):
     def _no_contradiction(self) -> ActivationOptimizer:
         for pair in ALTERNATIVES:
             if all(getattr(self, key) for key in pair):
-                raise ValueError(f"give {' or '.join(pair)}, not both (null or false takes one back)")
+                raise ValueError(f"give {' or '.join(pair)}, not both (null or false unsets an inherited key)")
         return self
 
 
@@ -284,7 +284,7 @@ class Recipe(Section):
         keys = [key for key, value in budget if value is not None]
         if len(keys) != (0 if published else 1):
             rule = "a published model has no budget" if published else "give exactly one of steps, tokens, minutes"
-            raise ValueError(f"{rule} (given: {', '.join(keys) or 'none'}; null takes one back)")
+            raise ValueError(f"{rule} (given: {', '.join(keys) or 'none'}; null unsets an inherited key)")
         return budget
 
     @model_validator(mode="after")
@@ -298,7 +298,7 @@ class Recipe(Section):
             shared = f"{micro_batch} sequences (batch.sequences / accumulate)"
             raise ValueError(f"hardware: {processes} processes cannot share {shared} equally")
         if self.batch.separate_documents and self.model.family != "gpt":
-            raise ValueError("batch.separate_documents needs a GPT: between a BERT's documents stands no token")
+            raise ValueError("batch.separate_documents needs a GPT: no token separates a BERT's documents")
         return self
 
     @property

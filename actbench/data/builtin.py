@@ -46,7 +46,7 @@ def frozen_text(say: Say) -> cache.Entry:
     if entry := cache.open_entry(place, verify=True):
         return entry
     entry = cache.fetch(KIND, KEY, _build, say, "the builtin corpus")
-    say(f"the builtin corpus is other text where other packages are installed: copy {place} there to train on the same")
+    say(f"the builtin corpus depends on the installed packages: copy {place} to train on the same text elsewhere")
     return entry
 
 

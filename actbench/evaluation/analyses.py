@@ -47,7 +47,7 @@ def plan_analysis(
     check_pretrained(parent)
     if analysis == "rank":
         if files:
-            raise BadInput(Problem("the rank is one of weights: no text is read", hint="leave the text out"))
+            raise BadInput(Problem("the rank depends only on the weights: no text is read", hint="leave the text out"))
         record = {"kind": "analyze", "analysis": {"name": "rank"}, "data": {"hash": str(parent.info["data"]["hash"])}}
         identity: dict[str, Any] = {"analysis": "rank"}
         return Evaluation(
@@ -61,6 +61,8 @@ def plan_analysis(
         available, _ = text.sequences(say)
         length, count = recipe_of(parent).batch.length, min(sequences, len(available))
         say(f"{parent.id}: {analysis} on {count} sequences of {text.name}")
+        if analysis == "activity" and "head" in parent.info.get("origin", {}).get("new", ()):
+            say(f"warning: {parent.id} came without a head for masked tokens: gradient norms come from a random one")
         batches = fixed_batches(available, max(1, BATCH_TOKENS // length), sequences)
         results = (similarity if analysis == "similarity" else activity)(model, batches)
         return _result({"text": text.name, "sequences": count, "tokens": count * length, **results})

@@ -41,7 +41,8 @@ class ActbenchLM(TemplateLM):
         """Takes a run's folder, or a scorer. Raises BadInput for a run that is no decoder."""
         super().__init__()
         decoder = Run(Path(run or ""))
-        self.scorer = scorer or Scorer(decoder, load_on_device(decoder), int(batch_size))
+        size = 32 if str(batch_size).startswith("auto") else int(batch_size)
+        self.scorer = scorer or Scorer(decoder, load_on_device(decoder), size)
 
     @property
     def eot_token_id(self) -> int:
@@ -142,7 +143,7 @@ def run_loaded(
     scores = {key: value for key, value in numbers.items() if key.partition(",")[0] in SHARES}
     if not scores:
         measured = ", ".join(numbers.keys() - {"sample_len"}) or "nothing of its own"
-        raise RunFailed(f"{name} measures no share of right answers but {measured}")
+        raise RunFailed(f"{name} reports no accuracy, only {measured}")
     headline = min(scores, key=lambda key: SHARES.index(key.partition(",")[0]))
     errors = {key: values.get("_stderr,".join(key.split(",")) if "," in key else f"{key}_stderr") for key in scores}
     items, of = (sum(count[key] for count in output["n-samples"].values()) for key in ("effective", "original"))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from actbench.analysis.cohorts import Cohort, Variant, cohorts, grouped, measure_of
@@ -44,7 +44,7 @@ def caveats(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = ()) -> l
         *_of_runs(grouped(finished, measure_of)),
         *_same_scores(compared),
         *_sizes(compared, baseline),
-        *_machines(compared),
+        *machine_caveats(compared),
         *(() if "optimizer.lr" in chosen else _rates(compared)),
         *_searches(compared, baseline),
     ]
@@ -158,7 +158,8 @@ def _sizes(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
                 )
 
 
-def _machines(compared: Sequence[Cohort]) -> Iterator[str]:
+def machine_caveats(compared: Iterable[Cohort]) -> Iterator[str]:
+    """Names the hardware and software that differ between runs that are compared."""
     places: dict[tuple[str, ...], list[str]] = {}
     for cohort in compared:
         infos = [run.info for variant in cohort.variants for run in variant.runs.values()]

@@ -11,6 +11,7 @@ from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.speedups import Kind, Speedup, of_cohort
 from actbench.analysis.statistics import Spread, spread
 from actbench.errors import BadInput
+from actbench.report.caveats import machine_caveats
 from actbench.report.numbers import LOSS_DIGITS, count, duration, fixed, join, mean_and_sd, plural, with_interval
 from actbench.report.table import Table, number, text
 from actbench.report.tables import ACTIVATION, MODEL, place
@@ -103,6 +104,7 @@ def speedup_table(speedups: Sequence[Speedup], kind: Kind = "validation") -> Tab
         "took to reach its final loss and stay there, divided by what the other took; above 1 is "
         "sooner; geometric mean over seeds.",
         "FLOPs count matrix products alone; seconds are affected by other load on the machine.",
+        *machine_caveats({id(speedup.cohort): speedup.cohort for speedup in speedups}.values()),
     ]
     table = Table.of("speedups", f"Speed-ups beside {baseline}", columns, map(_speedup, speedups), notes)
     cells = " ".join(cell for row in table.rows for cell in row.cells[4:])

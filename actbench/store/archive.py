@@ -41,7 +41,7 @@ def export(runs: Iterable[Run], output: Path, *, weights: bool = True, checkpoin
     run, RunFailed for one whose files do not match its manifest.
     """
     if output.suffix != ".tar" or not output.parent.is_dir():
-        message = "no such folder" if output.suffix == ".tar" else "an archive is called .tar"
+        message = "no such folder" if output.suffix == ".tar" else "the name must end in .tar"
         raise BadInput(Problem(message, str(output)))
     runs = sorted({run.id: run for run in runs}.values(), key=lambda run: run.id)
     if unfinished := [run for run in runs if run.manifest is None]:

@@ -112,7 +112,7 @@ def matching(table: Sequence[Record], expression: str) -> list[Record]:
                 key, text = comparison.key, comparison.text
                 example = text if NUMBER.fullmatch(text) else 4
                 hint = f"as in {key}{comparison.sign}{example}, without quotes"
-                raise BadInput(Problem(f"'{key}' holds numbers, and '{text}' is none", "--where", hint=hint))
+                raise BadInput(Problem(f"'{key}' holds numbers, but '{text}' is not a number", "--where", hint=hint))
     return [record for record in table if condition(record.value)]
 
 

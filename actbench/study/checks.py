@@ -88,7 +88,7 @@ def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]
         yield key, "only a BERT can be fine-tuned", ""
     mode = follow_up.settings.tune
     if mode in WITHOUT_COEFFICIENTS and recipes and not any(expected_runs(follow_up, recipe) for recipe in recipes):
-        hint = f"'{WITHOUT_COEFFICIENTS[mode]}' moves the same besides"
+        hint = f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"
         yield f"{key}.settings.tune", f"'{mode}': no run has an activation with coefficients", hint
     known = KNOWN_TASKS[follow_up.finetune]
     for name in follow_up.task_names:

@@ -25,7 +25,7 @@ ALIKE = 0.05  # models count as the same size if their FLOPs per token differ by
 BASES = {
     "measured": "as long as finished runs of a model of this size and activation took on this machine.",
     "measured with another activation": "as long as finished runs of a model of this size took on this machine.",
-    "unknown": "no finished run on this machine tells. Finish a short one, and plan again.",
+    "unknown": "no comparable run has finished on this machine. Finish a short one, and plan again.",
 }
 
 
@@ -138,4 +138,4 @@ def _seconds(
 
 def _work(device: str, kind: str, task: str | None, settings: dict[str, Any]) -> tuple[Any, ...]:
     """The factors other than the model that determine a run's time."""
-    return device, kind, task, settings.get("train_size"), settings.get("epochs")
+    return device, kind, task, settings.get("train_size"), settings.get("epochs"), settings.get("tune", "full")

@@ -71,7 +71,7 @@ class FinetuneFollowUp(Section):
                 needed = "mnli among its tasks" if test.task in INFERENCE else "finetune: squad or squad_v2"
                 raise ValueError(f"transfer to {test.task} needs {needed}")
         if self.transfer and self.grid.axes:
-            raise ValueError("transfer tests runs of one setting: give those that a grid has chosen, not a grid")
+            raise ValueError("transfer cannot be combined with a grid: put the chosen values under settings")
         if self.grid.axes and self.settings.protocol == "official":
             raise ValueError("a grid would be chosen on the set that is reported on: give no grid, or protocol raft")
         if self.finetune == "probes" and self.data is not None:
@@ -136,7 +136,7 @@ class AnalyzeFollowUp(TextFollowUp):
     @model_validator(mode="after")
     def _rank_needs_no_text(self) -> AnalyzeFollowUp:
         if self.analyze == "rank" and self.model_fields_set & {"corpus", "sequences"}:
-            raise ValueError("the rank is one of weights: no text is read, so leave out corpus and sequences")
+            raise ValueError("the rank depends only on the weights: no text is read, so leave out corpus and sequences")
         return self
 
 

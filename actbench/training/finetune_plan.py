@@ -23,7 +23,7 @@ from actbench.training.trainable import tunable
 SPLIT_SEED, LEARNT_SHARE = 96, 0.75  # the shuffle seed and training fraction of RAFT's code
 DRAWING = "2022-RAFT"  # the sampling scheme, hashed to distinguish runs that drew 2 N examples from one order
 MIN_EXAMPLES = 4  # leaves one example for epoch selection
-HOW_TO_RESUME = "the same command goes on from there, and finished runs stand"
+HOW_TO_RESUME = "the same command goes on from there, and keeps finished runs"
 
 
 @dataclass(frozen=True)
@@ -189,7 +189,7 @@ def check_mode(settings: FinetuneSettings, model: BertSection, *, spans: bool) -
     mode, count = settings.tune, random_biases(settings.tune)
     if not has_coefficients_for(mode, model, spans=spans):
         message = f"'{mode}' is about the coefficients of activations, and {in_short(model)} has none"
-        raise BadInput(Problem(message, key="tune", hint=f"'{WITHOUT_COEFFICIENTS[mode]}' moves the same besides"))
+        raise BadInput(Problem(message, key="tune", hint=f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"))
     if count is not None and count > (biases := tunable(model, pools=not spans)["bias"]):
         message = f"the model has fewer biases than {count:,}"
         raise BadInput(Problem(message, key="tune", hint=f"at most random-bias:{biases}"))
