@@ -39,7 +39,7 @@ def test_a_finished_run_is_found_after_a_package_was_upgraded(install, tiny_reci
     install("1", TEXTS)
     messages = []
     run = pretrain(plan(recipe, tmp_path / "runs", messages.append), resume=False, say=silent)
-    assert any(f"copy {cache.root() / 'builtin' / 'text'} there" in message for message in messages)
+    assert any(f"copy {cache.root() / 'builtin' / 'text'} to train" in message for message in messages)
     install("2", [*TEXTS, "Another text."])
     assert plan(recipe, tmp_path / "runs", silent).folder == run.folder
     cache.remove(cache.root() / builtin.KIND / builtin.KEY)  # or on another machine
@@ -60,7 +60,7 @@ def test_a_text_of_an_earlier_release_is_taken_over(install):
 
     for version in ("2", "1", "3"):
         install(version, [])
-        cache.fetch(builtin.KIND, f"key{version}", build, silent, "")
+        cache.fetch(builtin.KIND, version * 16, build, silent, "")
     for today, expected in (("1", "1"), ("4", "3")):
         install(today, [])
         assert [*builtin.cached_documents(silent)] == [expected]

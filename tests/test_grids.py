@@ -180,5 +180,5 @@ def test_a_grid_or_mode_that_means_nothing_is_refused(study_file, tiny_recipe):
         text = refusal(planned, study_of(study_file, follow_up))
         assert expected in text and "study.yaml:" in text
     experiment = {"recipe": "bert.yaml", "axes": {"seed": [0]}, "follow_ups": [probes("activation")]}
-    with pytest.raises(BadInput, match=r"'activation': no run has an activation with coefficients \('head'"):
+    with pytest.raises(BadInput, match=r"'activation': no run has an activation with coefficients \(use 'head'"):
         planned(study_file(experiments=[experiment]))

@@ -115,7 +115,7 @@ def test_what_cannot_be_exported_leaves_no_archive(actbench, run, tmp_path):
     unfinished = pretrain(tmp_path / "runs", "relu", finished=False)
     for runs, name, message in (
         ([run, unfinished], "a.tar", r"not finished \(interrupted\)"),
-        ([run], "a.zip", r"called \.tar"),
+        ([run], "a.zip", r"must end in \.tar"),
         ([run], "no/a.tar", "no such folder"),
     ):
         with pytest.raises(BadInput, match=message):

@@ -102,7 +102,7 @@ def test_an_expression_names_runs_of_one_kind(actbench, tmp_path, trained):
     (seeds,) = (table for table in json.loads(done.stdout)["tables"] if "How many seeds" in table["title"])
     assert "in nats" in seeds["title"] and [row["text"] for row in seeds["rows"]] == ["some text"]
     for options, message in {
-        (): "runs of both kinds are given (--where kind=pretrain",
+        (): "both losses (nats) and task scores (points) (--where kind=pretrain",
         ("--difference", "-1", "--power", "1.5"): "-1 is not a difference to see (as in 0.01)\n--power: 1.5",
         ("--runs", "nowhere"): "there are no runs in nowhere/",
         ("--baseline", "gleu"): "did you mean 'gelu'?",
