@@ -3,7 +3,7 @@
 import pytest
 from conftest import refusal
 
-from actbench.study import Changes, load_study, open_study
+from actbench.study import Changes, load_study
 
 PAIR = {"model.activation.name": ["gelu", "raf"]}
 SIX = list(range(6))
@@ -188,9 +188,12 @@ def test_what_a_call_cannot_change(problems, actbench, study_file):
     assert "expected NAME=DIR" in actbench("study", "plan", path, "--data", "glue", check=2).stderr
 
 
-def test_a_change_that_the_study_overrides_is_warned_of(study_file, tiny_recipe, tmp_path):
+def test_a_change_that_the_study_overrides_is_warned_of(actbench, study_file, tiny_recipe):
     tiny_recipe("bert")
-    file = study_file(experiments=[over(grid={"optimizer.lr": [1e-3, 2e-3]})])
-    changes = Changes(("optimizer={lr: 0.1, eps: 1e-6}", "seed=7", "model.dropout=0.2"))
-    open_study(file, tmp_path / "runs", (said := []).append, changes)
-    assert [line.split()[2] for line in said if "has no effect in experiment 1" in line] == ["optimizer.lr", "seed"]
+    axes = {"seed": [0], "model.activation": [{"name": "gelu"}, {"name": "raf"}]}
+    file = study_file(experiments=[{"recipe": "bert.yaml", "axes": axes, "grid": {"optimizer.lr": [1e-3, 2e-3]}}])
+    changes = ("optimizer={lr: 0.1, eps: 1e-6}", "seed=7", "model.dropout=0.2", "model.activation.name=relu")
+    options = [word for change in changes for word in ("--set", change)]
+    lines = actbench("study", "run", file, *options, "--only", "nothing", check=2).stderr.splitlines()
+    warned = [line.split()[2] for line in lines if "has no effect in experiment 1" in line]
+    assert warned == ["optimizer.lr", "seed", "model.activation.name"]

@@ -106,6 +106,7 @@ class LoadedStudy:
 
     study: Study
     jobs: list[Job]
+    warnings: tuple[str, ...] = ()
 
 
 def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
@@ -150,14 +151,16 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
         problems.append(Problem(message, source.place(key), key, hint))
     if problems:
         raise BadInput(list(dict.fromkeys(problems)))
-    return LoadedStudy(study, list(itertools.chain(*jobs)))
+    return LoadedStudy(study, list(itertools.chain(*jobs)), tuple(_overridden(recipe_changes, study)))
 
 
-def overridden(changes: Changes, study: Study) -> Iterator[str]:
-    """Yields a warning for each changed key that an experiment's axes or grid set again."""
-    for key, _ in flat(apply_overrides(Source({}), changes.keys).data):
-        for number, experiment in enumerate(study.experiments, start=1):
-            if key in experiment.axes or key in experiment.grid:
+def _overridden(changes: Source, study: Study) -> Iterator[str]:
+    """Yields a warning for each changed key that an experiment's axes or grid set again, alone or in a section."""
+    for number, experiment in enumerate(study.experiments, start=1):
+        listed = (experiment.axes | experiment.grid).items()
+        varied = {key for name, values in listed for value in values for key, _ in flat({name: value})}
+        for key, _ in flat(changes.data):
+            if key in varied:
                 yield f"warning: --set {key} has no effect in experiment {number}, which lists its own values of it"
 
 

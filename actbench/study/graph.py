@@ -16,7 +16,7 @@ from actbench.data.batches import TrainingStream
 from actbench.data.hub import Unreachable
 from actbench.errors import BadInput, Problem, Say
 from actbench.store import Run
-from actbench.study.file import Changes, Job, LoadedStudy, Study, load_study, overridden
+from actbench.study.file import Changes, Job, LoadedStudy, Study, load_study
 from actbench.study.follow_ups import FinetuneFollowUp, FollowUp, check_data, expected_runs, plan_follow_up
 from actbench.study.labels import follow_up_titles
 from actbench.study.tasks import Task, plan_run
@@ -136,10 +136,7 @@ class Graph:
 
 def open_study(path: Path, runs: Path, say: Say, changes: Changes | None = None) -> Graph:
     """Reads a study file and plans its runs. Raises BadInput listing everything that is invalid or cannot run here."""
-    loaded = load_study(path, changes)
-    for warning in overridden(changes or Changes(), loaded.study):
-        say(warning)
-    return plan_graph(loaded, runs, say)
+    return plan_graph(load_study(path, changes), runs, say)
 
 
 def plan_graph(loaded: LoadedStudy, runs: Path, say: Say) -> Graph:
@@ -152,6 +149,8 @@ def plan_graph(loaded: LoadedStudy, runs: Path, say: Say) -> Graph:
     prepared: dict[str, Plan | ImportPlan] = {}
     checked: set[str] = set()
     say = cache(say)  # print each distinct warning once
+    for warning in loaded.warnings:
+        say(warning)
 
     def prepare(recipe: Recipe) -> Plan | ImportPlan:
         key = _preparation_key(recipe)
