@@ -163,7 +163,8 @@ def test_the_code_of_an_imported_run_runs_once_it_is_allowed(actbench, tmp_path)
     assert f"actbench runs trust b/{run.id}" in actbench(*draw, check=2).stderr.replace(f"{tmp_path}/", "")
     assert not (tmp_path / "ran").exists()
     assert (tmp_path / "again.tar").read_bytes() == (tmp_path / "a.tar").read_bytes()
-    actbench("runs", "trust", run.id, "--runs", "b", check=0)
+    trusted = actbench("runs", "trust", run.id, "--runs", "b", "--json", check=0)
+    assert json.loads(trusted.stdout) == {"trusted": [run.id]}
     actbench(*draw, check=0)
     assert (tmp_path / "ran").exists()
 

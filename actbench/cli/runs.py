@@ -243,6 +243,7 @@ def import_(
 def trust(
     run: Annotated[list[str], typer.Argument(help="Imported runs: folders, names, or name prefixes.")],
     runs: LookInOption = RUNS,
+    as_json: JsonOption = False,
 ) -> None:
     """Allow the Python code in imported runs to run, so that their models can be loaded. Read it first.
 
@@ -250,9 +251,12 @@ def trust(
     """
     from actbench.activations.loading import NOT_ALLOWED
 
-    for imported in find_runs(run, runs):
+    trusted = find_runs(run, runs)
+    for imported in trusted:
         (imported.folder / NOT_ALLOWED).unlink(missing_ok=True)
         say(f"{imported.id}: its code may run")
+    if as_json:
+        print_json({"trusted": [imported.id for imported in trusted]})
 
 
 @app.command("import-hf")
