@@ -10,6 +10,8 @@ import contextlib
 import gzip
 import io
 import json
+import os
+import re
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
@@ -33,7 +35,20 @@ _NO_TEXT = {  # keyed by (offset, magic bytes)
     (0, b"\xfd7zXZ"): "packed with xz",
     (257, b"ustar"): "a tar archive",
 }
+_LFS_POINTER = b"version https://git-lfs.github.com/spec/"
+_NO_LETTER = re.compile(r"[\x00-\x08\x0e-\x1a\ufffd]")  # what UTF-16 is full of, read as UTF-8
 _START = 4096  # bytes inspected to detect a file's type
+
+
+def user_path(name: str | Path) -> Path:
+    """Returns the path with its leading ~ expanded. One that names no home, as in ~data, stays."""
+    return Path(os.path.expanduser(name))  # noqa: PTH111 (Path.expanduser raises for those)
+
+
+def no_folder(name: str | Path, hint: str) -> BadInput:
+    """Returns the error for a path that should be a folder."""
+    message = "is a file, not a folder" if user_path(name).exists() else "no such folder"
+    return BadInput(Problem(message, str(name), hint=hint))
 
 
 def read_text(path: Path) -> str:
@@ -45,6 +60,14 @@ def read_text(path: Path) -> str:
 def read_json(path: Path) -> Any:
     """Returns the data of a JSON file. Raises BadInput as `read_text`, and naming the line at which it is not JSON."""
     return parse_json(read_text(path), path)
+
+
+def read_object(path: Path) -> dict[str, Any]:
+    """Returns the object in a JSON file. Raises BadInput as `read_json`, and for other data."""
+    data = read_json(path)
+    if not isinstance(data, dict):
+        raise BadInput(Problem("not a JSON object", str(path)))
+    return data
 
 
 def parse_json(text: str, path: object, first_line: int = 1) -> Any:
@@ -69,9 +92,10 @@ def open_text(path: Path, newline: str | None = None) -> Iterator[TextIO]:
         encoding = next((encoding for mark, encoding in _MARKS.items() if start.startswith(mark)), "utf-8")
         if start and not any(start):  # typical after a power cut
             raise BadInput(Problem("damaged: it begins with nothing but zero bytes", str(path)))
-        if encoding == "utf-8" and start.count(0) * 50 > len(start):  # more than a stray one
+        n_odd = len(_NO_LETTER.findall(start.decode(errors="replace"))) if 0 in start else 0
+        if encoding == "utf-8" and n_odd * 50 > len(start):  # more than a stray NUL
             kind = "UTF-16BE" if start[::2].count(0) > start[1::2].count(0) else "UTF-16LE"
-            message = "holds NUL characters, as UTF-16 without a byte-order mark does"
+            message = "holds NUL characters, as UTF-16 without a byte-order mark does, or a file that is no text"
             raise BadInput(Problem(message, f"{path}:1", hint=_save_as_utf8(kind)))
         try:
             yield io.TextIOWrapper(file, encoding, newline=newline)
@@ -95,6 +119,9 @@ def open_bytes(path: Path) -> Iterator[io.BufferedReader]:
                 stream = stack.enter_context(pyarrow.input_stream(str(path), compression="zstd"))
                 file = io.BufferedReader(stream)
             start = file.peek(_START)
+            if start.startswith(_LFS_POINTER):
+                hint = "fetch it with: git lfs pull"
+                raise BadInput(Problem("is a pointer of Git LFS, not the file itself", str(path), hint=hint))
             for (place, magic), kind in _NO_TEXT.items():
                 if start.startswith(magic, place):
                     hint = "unpack it, or save its text as .txt in UTF-8"

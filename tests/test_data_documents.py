@@ -176,7 +176,10 @@ def tar(data):
 CONTENT = b'{"text": "%s"}' % bytes(range(97, 123)) * 50
 GZIP, ZSTD = gzip.compress(CONTENT), zstd(CONTENT)
 LONG_WINDOW = b"\x28\xb5\x2f\xfd" + bytes([0, 21 << 3]) + b"\x01\x00\x00"  # of a frame with a window of 2 GiB
+POINTER = b"version https://git-lfs.github.com/spec/v1\noid sha256:4d7a\nsize 12345\n"
 BAD = [
+    ("a.txt", POINTER, "a.txt: is a pointer of Git LFS, not the file itself (fetch it with: git lfs pull)"),
+    ("a.parquet", POINTER, "a.parquet: is a pointer of Git LFS"),
     ("texts.tar.gz", tar(b""), "texts.tar.gz: is a tar archive (unpack it"),
     ("a.txt", b"PK\x03\x04\0\0", "a.txt: is a zip archive or an office document"),
     ("a.pdf", b"%PDF-1.7\n\xff", "a.pdf: is a PDF"),
@@ -245,7 +248,59 @@ def test_titles_among_many_texts_are_no_splits():
         for title in ("Training", "Test", *"ABCDEFGH"):
             write(pattern.format(title), title)
         assert files_source([pattern.partition("/")[0]], "text", (messages := []).append).held_out == ()
-        assert "is trained on" in messages[0]
+        assert "is not held out" in messages[0]
     write("train.txt", "one")
     write("valid.txt", "two")
     assert files_source(["articles", "*.txt"]).held_out == (11,)
+
+
+def test_a_split_named_by_its_word_alone_pairs_with_any_other_beside_it():
+    for names in (["news_train.txt", "train_v2.txt", "valid.txt"], ["train.txt", "valid_small.txt"]):
+        for name in names:
+            write(name, name)
+        assert files_source(names).held_out == (len(names) - 1,)
+
+
+def test_a_validation_file_that_is_not_held_out_is_reported():
+    for names, is_reported in (
+        (["corpus.txt", "valid.txt"], True),
+        (["a/train.txt", "b/valid.txt"], True),
+        (["train_a.txt", "valid_b.txt"], True),
+        (["dev/Emma.txt", "dev/The Acid Test.txt"], False),
+        (["test.txt", "valid.txt"], False),
+    ):
+        for name in names:
+            write(name, name)
+        assert files_source(names, "text", (messages := []).append).held_out == ()
+        assert [f"{names[1]} is not held out" in message for message in messages] == [True] * is_reported
+
+
+def test_the_name_of_a_training_file_may_hold_another_splits_word():
+    for name in (names := ["eval-a.train.txt", "eval-a.valid.txt", "more.txt"]):
+        write(name, name)
+    assert files_source(names, "text", pytest.fail).held_out == (1,)
+
+
+def test_linked_folders_are_read_and_a_broken_link_is_reported():
+    for name in ("texts/b.txt", "texts/z/c.txt", "elsewhere/a.txt"):
+        write(name, name)
+    for link, target in (("a", "../elsewhere"), ("again", "z"), ("up", ".."), ("a/loop", "."), ("a/back", "../texts")):
+        Path("texts", link).symlink_to(target)
+    assert read("texts") == ["elsewhere/a.txt", "texts/b.txt", "texts/z/c.txt"]
+    Path("texts/d.txt").symlink_to("gone.txt")
+    assert "texts/d.txt: cannot be read: No such file" in problem("texts")
+
+
+def test_a_glob_may_begin_with_brackets_or_match_folders():
+    write("texts [2024]/en/a.txt", "one")
+    assert read("texts [2024]/en/*.txt") == read("texts [2024]/**") == read("texts */e?") == ["one"]
+
+
+def test_a_tilde_that_names_no_home_is_a_missing_file():
+    assert "~texts/a.txt: corpus.files: no such file" in problem("~texts/a.txt")
+
+
+def test_columns_with_capitals_and_joined_files_with_their_marks_are_read():
+    write("a.csv", "Id,Text\n1,one\n,\n")
+    write("a.jsonl", '\ufeff{"Text": "two"}\n' * 2)
+    assert read("a.*", field="Text") == ["one", "two", "two"]

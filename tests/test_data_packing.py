@@ -253,7 +253,7 @@ def test_large_vocabularies_have_larger_tokens_and_unknown_ones_are_reported():
     Path("vocab.txt").write_text("\n".join(vocabulary), encoding="utf-8")
     corpus, messages = write(["the w69999", "the the", "the river"]), []
     data = pack(corpus, TokenizerSection(kind="wordpiece", file="vocab.txt"), messages)
-    assert "% are unknown to the tokenizer (a larger tokenizer.vocab_size" in messages[-1]
+    assert "% are unknown to the tokenizer (without a tokenizer.file, a larger" in messages[-1]
     assert data.train.dtype == data.validation.dtype == np.uint32
     assert 70_005 in {*data.train.tolist(), *data.validation.tolist()}
 

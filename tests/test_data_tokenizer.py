@@ -107,6 +107,12 @@ def test_the_usual_files_are_loaded_however_an_editor_saved_them(tmp_path, encod
         assert loaded.token_to_id(tokenizing.END_OF_TEXT) == 0
 
 
+def test_special_tokens_make_no_vocabulary_cased(tmp_path):
+    """The Chinese BERTs, which lower-case their text, have these two."""
+    (file := tmp_path / "vocab.txt").write_text("\n".join([*tokenizing.BERT_SPECIALS, "<S>", "<T>", "the"]))
+    assert not tokenizing.loses_capitals(tokenizing.load(file))
+
+
 BAD = [
     ("tokenizer.json", "{", "not JSON"),
     ("tokenizer.json", '{"version": "1.0", "model": {"type": "Nonsense"}}', "cannot be read as a tokenizer"),

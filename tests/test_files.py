@@ -46,3 +46,10 @@ def test_a_message_repeats_no_long_text():
     problem = Problem("not a number: " + "x" * 1_000_000 + " here", "--set a=" + "x" * 1_000_000, "a" * 5000)
     assert len(str(problem)) < 4000 and str(problem).endswith("x here")
     assert str(BadInput([problem] * 5000)).endswith("\nand 4,900 more problems")
+
+
+@pytest.mark.parametrize("word", ["ภาษาไทย", "春眠不觉晓。处处闻啼鸟"])
+def test_unmarked_utf16_is_reported_in_scripts_with_few_spaces(tmp_path, word):
+    (file := tmp_path / "a.txt").write_bytes(f"{word * 20}\n".encode("utf-16-le") * 9)
+    with pytest.raises(BadInput, match="iconv -f UTF-16LE"):
+        read_text(file)

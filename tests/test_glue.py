@@ -11,6 +11,7 @@ import pytest
 from nli_files import labelled, mnli, pairs
 
 from actbench.data.glue import NLI, SUBMITTED, TASKS, load_glue, load_tests, read_nli
+from actbench.data.pretrained import open_checkpoint
 from actbench.data.tasks import Example, digest, sample, shuffled
 from actbench.errors import BadInput
 
@@ -84,7 +85,7 @@ def test_quotes_and_columns_that_a_program_adds_are_no_text(tmp_path, task):
     data = write(tmp_path / task, "train", "dev", content=header + "".join(map(row.format, texts)))
     published = data / task / "dev.tsv"
     table = pandas.read_csv(published, sep="\t", quoting=csv.QUOTE_NONE, header=None, dtype=str, keep_default_na=False)
-    for program in ("QUOTE_MINIMAL", "QUOTE_ALL", "QUOTE_NONNUMERIC", "Excel", "index", "header"):
+    for program in ("QUOTE_MINIMAL", "QUOTE_ALL", "QUOTE_NONNUMERIC", "QUOTE_NONE", "Excel", "index", "header"):
         file = data / task / "train.tsv"
         if program == "Excel":
             quoted = table.map(lambda text: '"' + text.replace('"', '""') + '"' if set(text) & {'"', ","} else text)
@@ -94,7 +95,8 @@ def test_quotes_and_columns_that_a_program_adds_are_no_text(tmp_path, task):
         else:
             named = program == "header" and task == "cola"
             quoting = getattr(csv, program, csv.QUOTE_MINIMAL)
-            table.to_csv(file, sep="\t", header=named, index=program == "index" or named, quoting=quoting)
+            index, escape = program == "index" or named, "\\" if program == "QUOTE_NONE" else None
+            table.to_csv(file, sep="\t", header=named, index=index, quoting=quoting, escapechar=escape)
         read = load_glue(task, data)
         assert [e.text_a for e in read.evaluation["dev"]] == texts == [e.text_a for e in read.train], program
 
@@ -185,6 +187,26 @@ def test_the_hubs_rows_are_read_from_parquet_and_tsv(tmp_path, monkeypatch, task
     assert first.train == second.train == next(iter(first.evaluation.values()))
     if task != "mnli":  # of which there are two test sets
         assert load_tests(task, hub.parent)[0].indices == tuple(str(row["idx"]) for row in ROWS[task])
+
+
+def test_the_hubs_rows_are_read_as_datasets_exports_them_and_a_copied_shard_once(tmp_path):
+    table = pandas.DataFrame(ROWS["sst2"])
+    (folder := tmp_path / "sst2").mkdir()
+    table.to_csv(folder / "validation.csv", index=False)
+    table.to_json(folder / "train.jsonl", orient="records", lines=True)
+    exported = load_glue("sst2", tmp_path)
+    for name in ("train-00000-of-00001.parquet", "train-00000-of-00001 (1).parquet"):
+        table.to_parquet(folder / name)
+    assert load_glue("sst2", tmp_path).train == exported.train == exported.evaluation["dev"]
+
+
+def test_a_file_and_a_folder_are_not_called_missing_in_each_others_place(tmp_path, monkeypatch):
+    write(tmp_path / "SST-2", "train", "dev", content=SST2 + "a\t1\n")
+    assert "dev.tsv: is a file, not a folder" in problem(load_glue, "sst2", tmp_path / "SST-2" / "dev.tsv")
+    assert "is a file, not a folder" in problem(open_checkpoint, str(tmp_path / "SST-2" / "dev.tsv"))
+    assert "cannot be read: Is a directory" in problem(read_nli, tmp_path)
+    monkeypatch.chdir(tmp_path / "SST-2")
+    assert len(load_glue("sst2", Path()).train) == 1
 
 
 def test_nli_is_read_in_every_layout_without_rows_that_have_no_gold_label(tmp_path):

@@ -114,6 +114,7 @@ def test_a_broken_or_missing_file_is_reported_with_the_place(tmp_path):
         message = problem(load_squad, "squad", write(tmp_path / "squad", train=content, dev=file_of([GOOD], TEXT)))
         assert expected in message and len(message.splitlines()) <= 6
     assert "no such folder" in problem(load_squad, "squad", tmp_path / "absent")
+    assert "is a file, not a folder" in problem(load_squad, "squad", tmp_path / "squad" / "dev-v1.1.json")
     made_up(tmp_path, "2.0", train=2, dev=2)
     expected = "no train-v1.1.json here (found: dev-v2.0.json, squad, train-v2.0.json)"
     assert expected in problem(load_squad, "squad", tmp_path)

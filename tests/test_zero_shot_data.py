@@ -42,6 +42,7 @@ BROKEN = [
     ([files.row(0, 0, "a", " b"), files.row(0, 1, "a", " c")], "no doc.gold"),
     ([files.row(0, 0, "a", " b", gold=2), files.row(0, 1, "a", " c", gold=2)], "gold is 2 of 2"),
     ([files.row(0, 0, "a", " b", gold=float("inf"))], "requests.jsonl:1: "),
+    ([files.row(n // 2, n % 2, "a", " b", gold=0) for n in range(3)], "item 1: one continuation, where others have"),
     ([files.row(1_000_000, 0, "a", " b", gold=0)], "no items"),
     ([], "requests.jsonl: the file is empty"),
 ]
@@ -89,6 +90,13 @@ def test_copies_encodings_and_hidden_files_change_nothing(tmp_path, name, rows):
     file.write_text(text, "latin-1")
     with pytest.raises(BadInput, match=":1: byte 0xe9 is not UTF-8"):
         read()
+
+
+def test_the_first_items_beside_all_of_them_count_once(tmp_path):
+    for name, rows in (("mine", [files.row(doc, 0, "a", " b") for doc in range(2)]), ("blimp", PAIRS)):
+        files.lines(tmp_path / name / "all.jsonl", rows)
+        files.lines(tmp_path / name / "first.jsonl", rows[:1])
+    assert len(load_requests("mine", tmp_path, None).items) == len(load_blimp(tmp_path, None).items) == 2
 
 
 def test_the_right_continuation_may_be_named_beside_the_document(tmp_path):

@@ -9,7 +9,7 @@ import glob
 import hashlib
 import io
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
@@ -20,7 +20,7 @@ from actbench.config.corpus import FilesCorpus, HubCorpus, PlainCorpus
 from actbench.data import builtin, cache
 from actbench.data.file_formats import ENDINGS, TEXT, Row, kind_of, read_rows
 from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, Say, nearest, silent
-from actbench.files import PACKED, open_bytes, open_text, unreadable
+from actbench.files import PACKED, open_bytes, open_text, unreadable, user_path
 
 BLOCK = 1 << 20  # characters that are read at a time
 
@@ -30,6 +30,7 @@ _SPLIT_NAME = re.compile(
 )
 # What may differ between the names of two splits' files: endings, the hub's hashes, numbers, and sizes such as 10M.
 _NUMBERING = re.compile(r"\..*|[0-9a-f]{16}|-of-|\d+[kmb]?|part|shard|chunk|[-_ ]")
+_NO_REST = ("", "")
 # Files that `datasets` stores next to a data set's Arrow files: metadata, and cached results of `map` and `filter`.
 _DATASETS_SIDECARS = re.compile(r"(dataset_info|dataset_dict|state)\.json|cache-.*\.arrow")
 SPLITS_SHARE = 0.25  # if a smaller fraction of a folder's entries is named like splits, the names count as titles
@@ -167,26 +168,44 @@ def _text_hashes(paths: list[Path]) -> list[str]:
     return [unpacked(path, whole=True) if counts[start] > 1 else start for path, start in starts.items()]
 
 
+class _Split(NamedTuple):
+    """A split in the name of a file or folder, and the `rest` of that name: the text before and after it."""
+
+    entry: Path
+    is_training: bool
+    rest: tuple[str, str]
+
+
 def _for_validation(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...]:
-    """Returns the indices of files named like wiki.valid.tokens: a validation split with a matching training split."""
+    """Returns the indices of files named like wiki.valid.tokens: a validation split beside a matching training split.
+
+    Two names match if their rests are equal, or if one has none, as valid.txt beside news_train.txt.
+    """
     entries = {entry for path in paths for entry in (path, *path.parents)}  # files, and the folders above them
-    named = [(entry, *split) for entry in entries for split in _splits_in(entry)]
-    trained = {rest for _, is_training, rest in named if is_training}
-    held_out = {entry for entry, is_training, rest in named if not is_training and rest in trained}
+    splits = [split for entry in entries for split in _splits_in(entry)]
+    trained: defaultdict[Path, set[tuple[str, str]]] = defaultdict(set)
+    for entry, _, rest in (split for split in splits if split.is_training):
+        trained[entry.parent] |= {rest, _NO_REST}
+    with_bare_train = {entry.parent for entry, is_training, rest in splits if is_training and rest == _NO_REST}
+    named = [split for split in splits if not split.is_training]
+    matched = {entry for entry, _, rest in named if rest in trained[entry.parent] or entry.parent in with_bare_train}
     n_entries = Counter(entry.parent for entry in entries if entry.name)
-    n_named = Counter(entry.parent for entry, *_ in named)
-    if titles := {entry for entry in held_out if n_named[entry.parent] < SPLITS_SHARE * n_entries[entry.parent]}:
+    n_named = Counter(split.entry.parent for split in splits)
+    held_out = {entry for entry in matched if n_named[entry.parent] >= SPLITS_SHARE * n_entries[entry.parent]}
+
+    files = set(paths) - {split.entry for split in splits if split.is_training}
+    doubtful = {entry for entry, _, rest in named if entry in files and (rest == _NO_REST or trained[entry.parent])}
+    missed = [entry for entry in matched | doubtful if held_out.isdisjoint((entry, *entry.parents))]
+    if missed and doubtful != set(paths):
         hint = "to hold it out, put the texts into folders named train and valid"
-        say(f"warning: {min(titles)} is trained on, like the many texts of other names beside it ({hint})")
-    held_out -= titles
+        say(f"warning: {min(missed)} is not held out, but read like the other texts ({hint})")
     return tuple(number for number, path in enumerate(paths) if not held_out.isdisjoint((path, *path.parents)))
 
 
-def _splits_in(path: Path) -> Iterator[tuple[bool, object]]:
-    """Yields for each split in the name of a file or folder whether it is for training, and the rest of the path."""
+def _splits_in(path: Path) -> Iterator[_Split]:
     name = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", path.name).lower()  # myTrainData is my_train_data
     for match in _SPLIT_NAME.finditer(name):
-        yield bool(match[1]), (path.parent, name[: match.start()], _NUMBERING.sub("", name[match.end() :]))
+        yield _Split(path, bool(match[1]), (name[: match.start()], _NUMBERING.sub("", name[match.end() :])))
 
 
 def read_file(path: Path, text_field: str, skipped: int = 0) -> Iterator[Iterable[str]]:
@@ -210,6 +229,8 @@ def row_text(row: dict[str, Any], text_field: str, where: str) -> str | None:
     """Returns a row's text, None for a null. Raises BadInput when it is missing, not text, or no valid Unicode."""
     if isinstance(row, Row) and row.fault:
         raise BadInput(Problem(row.fault, where))
+    if text_field not in row and text_field.lower() in row:  # a table's columns are named in lower case
+        text_field = text_field.lower()
     if text_field not in row:
         raise BadInput(Problem(f"no field '{text_field}'", where, "corpus.text_field", nearest(text_field, [*row])))
     value = row[text_field]
@@ -231,15 +252,16 @@ def expand(patterns: list[str], say: Say = silent) -> list[Path]:
     files: dict[Path, Path] = {}
     problems: list[Problem] = []
     for pattern in patterns:
-        path = Path(pattern).expanduser()
+        path = user_path(pattern)
         try:
-            if path.is_dir():
-                paths = _files_in(path, say)
-            else:  # Path.glob would take hidden files too.
-                names = [str(path)] if path.exists() else glob.glob(str(path), recursive=True)  # noqa: PTH207
-                paths = [file for name in names if not (file := Path(name)).is_dir()]
+            root = next(part for part in (path, *path.parents) if part.exists())  # whose brackets are no pattern
+            # Path.glob would take hidden files too.
+            names = glob.glob(str(path.relative_to(root)), root_dir=root, recursive=True)  # noqa: PTH207
+            found = [path] if root == path else [root / name for name in sorted(names)]
+            paths = [file for file in found if not file.is_dir()]
+            paths = paths or [file for folder in found for file in _files_in(folder, say)]
         except OSError as error:
-            problems.append(Problem(f"cannot be read: {error.strerror or error}", pattern, "corpus.files"))
+            problems.append(Problem(f"cannot be read: {error.strerror}", str(error.filename), "corpus.files"))
             continue
         problems += [] if paths else [_no_match(path, pattern, suggest=len(problems) < MAX_FILE_PROBLEMS)]
         files |= {real: path for path in paths if (real := path.resolve()) not in files}
@@ -248,10 +270,20 @@ def expand(patterns: list[str], say: Say = silent) -> list[Path]:
     return sorted(files.values(), key=str)
 
 
+def _walk(folder: Path, roots: tuple[Path, ...]) -> Iterator[Path]:
+    """Yields a folder's non-hidden files recursively. Follows links to folders, unless they overlap one of `roots`."""
+    for path in sorted(path for path in folder.iterdir() if not path.name.startswith(".")):
+        if not path.is_dir():
+            yield path
+        elif not path.is_symlink():
+            yield from _walk(path, roots)
+        elif not any(path.resolve().is_relative_to(root) or root.is_relative_to(path.resolve()) for root in roots):
+            yield from _walk(path, (*roots, path.resolve()))
+
+
 def _files_in(folder: Path, say: Say) -> list[Path]:
-    """Lists a folder's non-hidden files recursively: only those with known extensions, if there are any."""
-    files = [path for path in folder.rglob("[!.]*") if path.is_file()]
-    files = [path for path in files if not any(part.startswith(".") for part in path.relative_to(folder).parts)]
+    """Lists a folder's texts: only the files with known extensions, if there are any."""
+    files = list(_walk(folder, (folder.resolve(),)))
     if any(path.name == "dataset_info.json" for path in files):
         files = [path for path in files if not _DATASETS_SIDECARS.fullmatch(path.name)]
     endings = tuple(ending + packed for ending in ENDINGS for packed in ("", *PACKED))

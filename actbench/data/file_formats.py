@@ -85,7 +85,7 @@ def find_columns(row: Row, *choices: Sequence[str]) -> Sequence[str]:
     if row.fault:
         raise ValueError(row.fault)
     missing = min(([name for name in names if name not in row] for names in choices), key=len)
-    separated = "" if len(row) > 1 else "; columns are separated by tabs"
+    separated = "" if len(row) > 1 else "; columns are separated by tabs, in a .csv by commas"
     hint = f"there are: {', '.join(row)[:300]}{separated}"
     raise BadInput(Problem(f"no column {', '.join(missing)}", row.where, hint=hint))
 
@@ -103,7 +103,7 @@ def _json_rows(path: Path) -> Iterator[Row]:
     is_first = True
     with open_text(path) as file:
         for number, line in enumerate(file, start=1):
-            text = line.strip()
+            text = line.removeprefix("\ufeff").strip()  # files joined by `cat` keep their byte-order marks
             if not text:
                 continue
             if is_first and (text.endswith(("{", "[", ",")) or (text[0] == "[" and text[-1] != "]")):
@@ -123,6 +123,8 @@ def _arrow_rows(path: Path, only: str | None) -> Iterator[Row]:
 
     number = 0
     try:
+        with open_bytes(path):  # names a file of another kind
+            pass
         for batch in _batches(path, only):
             for values in zip(*(column.to_pylist() for column in batch.columns), strict=True):
                 number += 1
@@ -163,10 +165,13 @@ def _table_rows(path: Path, names: Sequence[str], separator: str, doubled: bool)
         separator = max(",;\t", key=first.count)  # spreadsheets use another separator in decimal-comma locales
     split = re.compile(rf'(?:\A|{separator})("(?:[^"]|"")*+"(?={separator}|\Z)|[^{separator}]*)').findall
     is_quoted = separator != "\t" or _is_quoted(_joined(lines(), separator), split, doubled)
+    is_escaped = not is_quoted and _is_escaped(lines())
     header: list[str] = []
     for number, line in _joined(lines(), separator) if is_quoted else lines():
-        if not line.strip():
+        if not line.replace(separator, "").strip():
             continue
+        if is_escaped:
+            line = re.sub(r'\\(["\\])', r"\1", line)
         values = [_unquoted(text) for text in split(line)] if is_quoted else line.split(separator)
         if not header:
             header = [name.strip().lower() for name in values]
@@ -224,6 +229,12 @@ def _is_quoted(lines: Iterable[tuple[int, str]], split: Callable[[str], list[str
             has_quoted_comma = True
         has_quotes = True
     return has_quotes and not (has_bare_comma and has_quoted_comma)
+
+
+def _is_escaped(lines: Iterable[tuple[int, str]]) -> bool:
+    """Returns whether a file has quotes and a backslash before each, as pandas writes them with QUOTE_NONE."""
+    escaped = (line.count('"') == line.count('\\"') for _, line in lines if '"' in line)
+    return next(escaped, False) and all(escaped)
 
 
 def _unquoted(column: str) -> str:

@@ -6,6 +6,7 @@ a leaderboard submission file, a TSV with the columns `index` and `prediction`.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
@@ -16,6 +17,7 @@ from actbench.data.file_formats import Row, find_columns, parse_rows, text_of
 from actbench.data.hub import download
 from actbench.data.tasks import Example, T, Task, TaskData, digest, sha256_of, split_files, task_data
 from actbench.errors import BadInput, Problem, nearest
+from actbench.files import no_folder
 
 HUB_DATASET = "nyu-mll/glue"
 TOLERANCE = 0.0025  # of QQP's rows: releases differ by a few, some broken by a tab or line end in a text
@@ -90,6 +92,7 @@ GROUPS = {"all": tuple(TASKS), "raft": tuple(name for name in TASKS if name != "
 SUBMITTED = {name: layout.tests for name, layout in LAYOUTS.items()}
 """Per task, the submission files and their required row counts. AX, the diagnostic set, is listed under MNLI."""
 
+_FOLDERS = ", ".join(layout.folder for layout in LAYOUTS.values())
 _TEST_SPLITS = {"MNLI-m": "test_matched", "MNLI-mm": "test_mismatched"}
 _AX_FILES = ("diagnostic/diagnostic.tsv", "AX/AX.tsv", "AX/test.tsv", "AX.tsv")  # as the usual downloads place it
 # CoLA's training files do not name their columns; QQP's published texts have doubled quotes.
@@ -106,7 +109,7 @@ def load_glue(name: str, data: Path | None) -> TaskData[Example]:
         raise BadInput(Problem(f"GLUE has no task '{name}'", hint=nearest(name, list(TASKS))))
     source, tolerance = "files", TOLERANCE if name == "qqp" else 0
     if data is None:
-        hint = f"give --data DIR (in a study --data glue=DIR), a folder with GLUE's TSV files in {_folder_names()}; "
+        hint = f"give --data DIR (in a study --data glue=DIR), a folder with GLUE's TSV files in {_FOLDERS}; "
         hint += "or try the built-in stand-in tasks: actbench finetune probes"
         source, data = HUB_DATASET, download(HUB_DATASET, f"{name}/*.parquet", hint)
     folder, splits, files_read = _task_folder(name, data), {}, {}
@@ -122,22 +125,17 @@ def expand(names: Iterable[str]) -> list[str]:
     return list(dict.fromkeys(task for name in names for task in GROUPS.get(name, (name,))))
 
 
-def _folder_names() -> str:
-    return ", ".join(layout.folder for layout in LAYOUTS.values())
-
-
 def _task_folder(name: str, data: Path) -> Path:
     """Returns the task's folder in `data`, in any usual spelling, or `data` itself."""
     if not data.is_dir():
-        hint = "give the folder that holds GLUE's task folders"
-        raise BadInput(Problem("no such folder", where=str(data), hint=hint))
+        raise no_folder(data, "give the folder that holds GLUE's task folders")
     inside = sorted(path for path in data.glob("[!.]*") if path.is_dir())
-    folders = {"".join(filter(str.isalnum, path.name.lower())): path for path in (data, *inside)}  # SST-2 and sst_2
+    folders = {re.sub(r"[\W_]", "", path.absolute().name.lower()): path for path in (data, *inside)}  # SST-2 and sst_2
     if name in folders:
         return folders[name]
     expected, known = LAYOUTS[name].folder, [folders[task].name for task in TASKS if task in folders]
     message = f"no folder {expected} here; task folders found: {', '.join(known) or 'none'}"
-    hint = nearest(expected, [path.name for path in inside]) or f"expected: {_folder_names()}"
+    hint = nearest(expected, [path.name for path in inside]) or f"expected: {_FOLDERS}"
     raise BadInput(Problem(message, str(data), hint=hint))
 
 
@@ -197,8 +195,6 @@ def read_nli(file: Path) -> tuple[list[Example], dict[str, Any]]:
     Rows without a gold label are left out, as SNLI's authors do, and counted. Raises BadInput, naming file and line,
     for a missing file, column or key and for a label that is none of the three.
     """
-    if not file.is_file():
-        raise BadInput(Problem("no such file", where=str(file), hint="a file, as in snli_1.0_test.txt"))
     rows, _ = parse_rows(file, _nli_example)
     examples = [example for example in rows if example is not None]
     if not examples:

@@ -169,7 +169,9 @@ def _fetch(
 
     entry = cache.fetch(kind, _sha256(key)[:32], build_in, say, name)
     if (share := entry.facts.get("unknown", 0.0)) > TOLERATED_UNKNOWN:
-        hint = "a larger tokenizer.vocab_size knows more characters, tokenizer.kind=byte_bpe all"
+        hint = (
+            "without a tokenizer.file, a larger tokenizer.vocab_size knows more characters, tokenizer.kind=byte_bpe all"
+        )
         say(f"warning: {name}: {share:.1%} are unknown to the tokenizer ({hint})")
     # The entry may be of the same text in other files, or with other weights.
     sources = [part.source.facts | {"weight": part.weight} for part in parts]

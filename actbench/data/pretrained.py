@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from actbench.data.hub import TIMEOUT_S, unusable
 from actbench.data.tokenizer import BERT_SPECIALS, ROBERTA_SPECIALS, kind_of, loses_capitals, vocabulary_size
 from actbench.errors import BadInput, Problem, first_line
-from actbench.files import read_json, read_text
+from actbench.files import no_folder, read_object, read_text, user_path
 from actbench.nn.hugging_face import (
     ENCODERS,
     Architecture,
@@ -88,7 +88,7 @@ class Checkpoint:
     @cached_property
     def architecture(self) -> Architecture:
         """What config.json says. Raises BadInput when it is missing, damaged, or of a model that is not supported."""
-        return read_config(_read_object(self.folder / "config.json"), f"{self.reference}/config.json")
+        return read_config(read_object(self.folder / "config.json"), f"{self.reference}/config.json")
 
     @cached_property
     def weights(self) -> list[Path]:
@@ -96,7 +96,7 @@ class Checkpoint:
         first = self._first(WEIGHTS, "no weights")
         if first.suffix != ".json":
             return [first]
-        shards = _read_object(first).get("weight_map")
+        shards = read_object(first).get("weight_map")
         if not isinstance(shards, dict) or not shards:
             raise BadInput(Problem("names no files", str(first), "weight_map"))
         files = [first.with_name(name) for name in sorted(set(map(str, shards.values())))]
@@ -145,7 +145,7 @@ class Checkpoint:
                     text = read_text(self.folder / name).rstrip("\n") + "\n"
                     (Path(clean) / name).write_text(text, encoding="utf-8")
             settings = Path(clean) / "tokenizer_config.json"
-            specifies_case = settings.is_file() and "do_lower_case" in _read_object(settings)
+            specifies_case = settings.is_file() and "do_lower_case" in read_object(settings)
             try:
                 tokenizer: Tokenizer = transformers.AutoTokenizer.from_pretrained(
                     clean, config=config, local_files_only=True, trust_remote_code=False
@@ -182,7 +182,7 @@ class Checkpoint:
         import torch
 
         transformers, path, architecture = library(), str(self.weights[0]), self.architecture
-        settings = _read_object(self.folder / "config.json")
+        settings = read_object(self.folder / "config.json")
         kind = architecture.model_type
         if kind in ENCODERS:
             loader = transformers.BertForPreTraining
@@ -229,12 +229,12 @@ def open_checkpoint(reference: str) -> Checkpoint:
     Raises BadInput when there is none, when its model is not supported (before the weights are downloaded), and when
     the hub cannot be reached.
     """
-    folder = Path(reference).expanduser()
+    folder = user_path(reference)
     if folder.is_dir():
         return Checkpoint(reference, folder, None)
     match = ID.fullmatch(reference)
-    if match is None or reference.startswith("."):
-        raise BadInput(Problem("no such folder", where=reference, hint=HINT))
+    if match is None or reference.startswith(".") or folder.is_file():
+        raise no_folder(reference, HINT)
     try:
         return _from_hub(match["name"], match["revision"])
     except BadInput:
@@ -260,10 +260,3 @@ def _from_hub(name: str, revision: str | None) -> Checkpoint:
     first = next((file for file in WEIGHTS if file in names), WEIGHTS[0])
     stem, _, ending = first.removesuffix(".index.json").rpartition(".")
     return download(first, *([f"{stem}-*.{ending}"] if first.endswith(".json") else []))
-
-
-def _read_object(path: Path) -> dict[str, Any]:
-    data = read_json(path)
-    if not isinstance(data, dict):
-        raise BadInput(Problem("not a JSON object", where=str(path)))
-    return data

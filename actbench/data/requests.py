@@ -18,7 +18,7 @@ from typing import Any, Literal
 
 from actbench.data.file_formats import Row, parse_rows, text_of
 from actbench.errors import BadInput, Problem, nearest
-from actbench.files import read_json
+from actbench.files import read_object
 from actbench.store.atomic import sha256
 
 OFFICIAL = {"piqa": 1838, "arc_easy": 570, "sciq": 1000, "boolq": 3270, "lambada": 5153}
@@ -72,7 +72,7 @@ def load_requests(name: str, data: Path, limit: int | None) -> RequestTask:
     """
     folder = _request_folder(name, data)
     config, settings, files = _config(folder), _settings(folder), _files(folder)
-    items = [item for file_items in dict.fromkeys(map(_items, files)) for item in file_items]  # skips duplicates
+    items = list(dict.fromkeys(item for path in files for item in _items(path)))  # an item in two files counts once
     if not items:
         raise BadInput(Problem("no items", where=str(folder)))
     available, official = max(_count(config, "num_instances", folder), len(items)), OFFICIAL.get(name, 0)
@@ -101,8 +101,7 @@ def load_blimp(data: Path, limit: int | None) -> RequestTask:
     files = _files(folder)
     if not files:
         raise BadInput(Problem("no BLiMP here", str(folder), hint=f"its files end in {' or '.join(SUFFIXES)}"))
-    paradigms = dict.fromkeys(tuple(parse_rows(path, _pair)[0]) for path in files)  # skips duplicates
-    items = [item for paradigm in paradigms for item in paradigm[:limit]]
+    items = list(dict.fromkeys(item for path in files for item in parse_rows(path, _pair)[0][:limit]))
     sizes = Counter(item.group for item in items)
     facts = {
         "paradigms": len(sizes),
@@ -160,10 +159,7 @@ def _request_folder(name: str, data: Path) -> Path:
 
 def _config(folder: Path) -> dict[str, Any]:
     path = folder / "config.json"
-    config = read_json(path) if path.is_file() else {}
-    if not isinstance(config, dict):
-        raise BadInput(Problem("not a JSON object", str(path)))
-    return config
+    return read_object(path) if path.is_file() else {}
 
 
 def _settings(folder: Path) -> dict[str, Any]:
@@ -199,9 +195,12 @@ def _items(path: Path) -> tuple[Item, ...]:
                 raise BadInput(Problem(message, where=str(path)))
             requests[doc].append(request)
             right.setdefault(doc, gold)
-    items = []
+    items, is_choice = [], any(len(texts) > 1 for texts in requests.values())
     for doc, texts in requests.items():
-        gold = right[doc] if len(texts) > 1 else 0  # with a single continuation, the label means something else
+        if is_choice and len(texts) == 1:  # it would always count as right
+            message = f"item {doc}: one continuation, where others have several"
+            raise BadInput(Problem(message, str(path), hint="cut a file after an item's last row"))
+        gold = right[doc] if is_choice else 0  # with a single continuation, the label means something else
         if gold is None or not 0 <= gold < len(texts):
             message = f"gold is {gold} of {len(texts)} continuations"
             message = "no doc.gold and no label says which continuation is right" if gold is None else message

@@ -13,6 +13,7 @@ from actbench.data.file_formats import read_rows, text_of
 from actbench.data.hub import download
 from actbench.data.tasks import Answer, Question, Task, TaskData, sha256_of, split_files, task_data
 from actbench.errors import BadInput, Problem, bad_file, nearest
+from actbench.files import no_folder
 
 TASKS: dict[str, Task] = {name: Task(name, "spans", (), ("f1", "exact_match")) for name in ("squad", "squad_v2")}
 """The tasks by name; in `squad_v2`, SQuAD 2.0, some questions are unanswerable."""
@@ -39,7 +40,7 @@ def load_squad(name: str, data: Path | None) -> TaskData[Question]:
         source = f"rajpurkar/{name}"
         data = download(source, "*.parquet", hint)
     if not data.is_dir():
-        raise BadInput(Problem("no such folder", where=str(data), hint=hint))
+        raise no_folder(data, hint)
     splits: dict[str, list[Question]] = {}
     split_facts: dict[str, dict[str, Any]] = {}
     for split, published in files.items():
@@ -61,8 +62,6 @@ def read_questions(file: Path, *, training: bool) -> tuple[list[Question], dict[
     stated offset; scoring needs only the answer text. Raises BadInput, with the location, for a missing or malformed
     file.
     """
-    if not file.is_file():
-        raise BadInput(Problem("no such file", where=str(file)))
     questions: list[Question] = []
     contexts: dict[str, str] = {}
     problems, ids = [], set()

@@ -14,6 +14,7 @@ import numpy as np
 from actbench.errors import BadInput, Problem
 
 MEAN = "mean"  # the headline of a task with two metrics, as on the GLUE leaderboard
+EXPORTS = (".tsv", ".csv", ".jsonl", ".json")  # as `datasets` and pandas write a split
 
 
 @dataclass(frozen=True)
@@ -116,15 +117,18 @@ def digest(examples: Iterable[AnyExample]) -> str:
 
 
 def split_files(folder: Path, split: str, name: str, *, required: bool = True, skip: str = "") -> list[Path]:
-    """Returns the file `name` with a split's rows or, where there is none, its Parquet files, named as on the hub.
+    """Returns the file `name` with a split's rows or else those named as on the hub: Parquet shards, or an export.
 
-    Shards may be in any subfolder except `skip`. Raises BadInput for a folder without them.
+    Shards may be in any subfolder except `skip`; copies of one count once. Raises BadInput for a folder without any.
     """
     hub = split.replace("dev", "validation")
     shards = f"{hub}-*-of-*.parquet"
     patterns = (name, shards, f"{hub}/[!.]*.parquet", f"{hub}.parquet", f"{split}.parquet")
     nested = sorted(file for file in folder.glob(f"*/{shards}") if file.parent.name != skip)
-    files = next((files for pattern in patterns if (files := sorted(folder.glob(pattern)))), nested)
+    exports = [file for stem in (hub, split) for ending in EXPORTS for file in folder.glob(stem + ending)]
+    files = next((files for pattern in patterns if (files := sorted(folder.glob(pattern)))), nested or exports[:1])
+    if len(files) > 1:
+        files = list({sha256_of([file]): file for file in files}.values())
     if required and not files:
         present = ", ".join(sorted(path.name for path in folder.glob("[!.]*")))
         raise BadInput(Problem(f"no {name} here", where=str(folder), hint=f"found: {present or 'no file'}"))

@@ -14,7 +14,7 @@ from tokenizers import AddedToken, Tokenizer, decoders, models, normalizers, pre
 
 from actbench.config.schema import TokenizerSection
 from actbench.errors import BadInput, Problem, retold
-from actbench.files import read_json, read_text
+from actbench.files import read_json, read_text, user_path
 
 END_OF_TEXT = "<|endoftext|>"
 ENDS_OF_TEXT = (END_OF_TEXT, "<|end_of_text|>", "</s>")  # GPT-2's, Llama 3's and Llama 2's
@@ -50,8 +50,8 @@ def vocabulary_size(tokenizer: Tokenizer) -> int:
 
 
 def loses_capitals(tokenizer: Tokenizer) -> bool:
-    """Returns whether it lower-cases text although its vocabulary has capitals, ignoring tokens such as [CLS]."""
-    words = (word for word in tokenizer.get_vocab() if not word.startswith("["))
+    """Returns whether it lower-cases text although its vocabulary has capitals, but for those as in [CLS] and <S>."""
+    words = (word for word in tokenizer.get_vocab() if not word.startswith(("[", "<")))
     return getattr(tokenizer.normalizer, "lowercase", False) and any(word != word.lower() for word in words)
 
 
@@ -150,7 +150,7 @@ def load(path: Path, lowercase: bool = True) -> Tokenizer:
     not record casing. Truncation and padding set in tokenizer.json are switched off. Raises BadInput naming the file
     that is missing or malformed.
     """
-    path = path.expanduser()
+    path = user_path(path)
     if path.is_dir():
         files = [path / name for name in FILES if (path / name).is_file()]
         if not files:
