@@ -23,6 +23,14 @@ def test_a_number_where_a_text_is_expected_is_that_text_as_it_was_written(write)
 def test_one_file_needs_no_list(write):
     recipe = load_recipe(write(GOOD), ["corpus.source=files", "corpus.files=my #1.txt"])
     assert recipe.corpus.files == ["my #1.txt"]
+    recipe = load_recipe(write(GOOD), ["corpus.source=files", "corpus.files=2024", "validation.sets.news=news.txt"])
+    assert (recipe.corpus.files, recipe.validation.sets["news"].files) == (["2024"], ["news.txt"])
+
+
+def test_an_entry_of_a_list_is_set_by_its_number(write):
+    path = write(changed("lr: 1e-3", "betas: [0.8, 0.9]"))
+    assert load_recipe(path, ["optimizer.betas.1=0.95"]).optimizer.betas == (0.8, 0.95)
+    assert the_problem(path, "optimizer.betas.2=0.95").key == "optimizer.betas"
 
 
 def test_a_beta_that_adam_refuses_is_refused(write):

@@ -48,6 +48,15 @@ def test_what_is_no_mapping_is_told_at_its_line(write):
         assert str(the_problem(write(text))).startswith(said)
 
 
+def test_a_glob_that_is_no_yaml_is_told_to_be_quoted(write):
+    for problem in (the_problem(write("files: *.txt")), the_problem(write(GOOD), "corpus.files=[*.txt]")):
+        assert "single quotes" in problem.hint
+
+
+def test_a_tilde_that_names_no_home_is_a_missing_file():
+    assert the_problem(Path("~recipes/a.yaml")).message == "no such file"
+
+
 def test_a_tag_runs_nothing(write):
     text = changed("seed: 0", "seed: !!python/object/new:os.mkdir [made]")
     assert the_problem(write(text)).key == "seed"
@@ -139,7 +148,7 @@ def test_scalars_are_those_of_yaml_1_2():
 def test_text_on_the_command_line_is_taken_whole(write):
     for text in (
         "my #1.json", "a: b", "a:", "- x", "? x", "*.txt", "&a", "%d", "@home", "`a`", "!x", "| a", "> a", "a, b",
-        "C:\\new", "#1", "--- a", "a]", "a}", "=", "~/a b",
+        "C:\\new", "#1", "--- a", "a]", "a}", "=", "~/a b", "[2024]/a.json", "{a,b}.txt", "'a' #1.json",
     ):  # fmt: skip
         assert parse_value(text) == text
         assert load_recipe(write(GOOD), [f"tokenizer.file={text}"]).tokenizer.file == text

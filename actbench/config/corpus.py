@@ -9,6 +9,11 @@ from pydantic import BeforeValidator, Field
 from actbench.config.section import Positive, PositiveFloat, Section
 
 
+def _listed(files: object) -> object:
+    """One file needs no list. Its name may look like a number."""
+    return [files] if isinstance(files, str | int | float) else files
+
+
 class BuiltinCorpus(Section):
     """English prose read at run time from Python's own documentation and the dependencies' docstrings."""
 
@@ -20,7 +25,7 @@ class FilesCorpus(Section):
 
     source: Literal["files"]
     """text files, JSON lines or lists, or tables: one document per file, object or row"""
-    files: Annotated[list[str], Field(min_length=1), BeforeValidator(lambda x: [x] if isinstance(x, str) else x)]
+    files: Annotated[list[str], Field(min_length=1), BeforeValidator(_listed)]
     """files, folders and globs, relative to the working folder"""
     text_field: str = "text"
     """the key or column that holds a document's text"""

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
+import yaml
 from pydantic import TypeAdapter, ValidationError
 
 from actbench.activations import expand
@@ -143,7 +145,7 @@ def apply_overrides(source: Source, overrides: Sequence[str], option: str = "--s
         try:
             parsed = yaml_source.parse_override(text)
         except BadInput as error:
-            problems.append(Problem(error.problems[0].message, place, key))
+            problems.append(replace(error.problems[0], where=place, key=key))
             continue
         changes = merge(changes, override_source(key, parsed.data["value"], place))
         changes.numbers |= {key + inner.removeprefix("value"): text for inner, text in parsed.numbers.items()}
@@ -171,7 +173,7 @@ def _keys(value: Any, key: str) -> Iterator[str]:
 
 
 def merge(base: Source, over: Source) -> Source:
-    """`over` on top of `base`: mappings merge, all else is replaced."""
+    """`over` on top of `base`: mappings merge, also into a list by its indices; all else is replaced."""
     places = dict(base.places)
     data = _merge(base.data, over.data, "", places)
     numbers = {key: text for key, text in base.numbers.items() if key not in over.places}
@@ -180,6 +182,10 @@ def merge(base: Source, over: Source) -> Source:
 
 def _merge(base: Any, over: Any, path: str, places: dict[str, str]) -> Any:
     """Merges data, and removes the places of what is replaced."""
+    if isinstance(base, list) and isinstance(over, dict):
+        entries = {str(index): entry for index, entry in enumerate(base)}
+        if over and over.keys() <= entries.keys():
+            return list(_merge(entries, over, path, places).values())
     mappings = isinstance(base, dict) and isinstance(over, dict)
     if mappings and not (path and any(base[tag] != over[tag] for tag in TAGS if tag in base and tag in over)):
         changes = {
@@ -215,6 +221,4 @@ def _with_texts(data: Any, texts: dict[str, str], prefix: str = "") -> Any:
 
 def dump(section: Section) -> str:
     """The section as YAML, every default written out."""
-    import yaml
-
     return yaml.safe_dump(section.model_dump(mode="json"), sort_keys=False, allow_unicode=True)

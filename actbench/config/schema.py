@@ -161,8 +161,8 @@ class ScheduleSection(Section):
 
 
 def _files(value: Any) -> Any:
-    """A list of files stands for a corpus of them."""
-    return {"source": "files", "files": value} if isinstance(value, list) else value
+    """A file or a list of files stands for a corpus of them."""
+    return {"source": "files", "files": value} if isinstance(value, str | list) else value
 
 
 class ValidationSection(Section):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from actbench.files import user_path
+
 FOLDER = Path(__file__).parents[1] / "recipes"  # in a clone a link to its recipes/, in a wheel a copy
 
 
@@ -15,7 +17,7 @@ def shipped() -> dict[str, Path]:
 
 def find_file(name: str | Path, folder: Path = Path()) -> Path:
     """Resolves `name` relative to `folder`, falling back to the shipped file of that name if there is one."""
-    path = folder / Path(name).expanduser()
+    path = folder / user_path(name)
     if path.exists() and not path.is_dir():
         return path
     known = str(name).removeprefix("recipes/").removeprefix("studies/").removesuffix(".yaml")

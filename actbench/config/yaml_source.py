@@ -19,6 +19,7 @@ from actbench.files import read_text
 
 MAX_REPEATS = 100_000  # limit on nodes repeated by aliases: far above any recipe, but stops nested-alias blow-up
 MAX_DEPTH = 50
+_CLOSERS = {"[": "]", "{": "}", "'": "'", '"': '"'}
 
 
 class _Loader(yaml.SafeLoader):
@@ -82,7 +83,9 @@ def parse(text: str, name: str) -> Source:
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         where = f"{name}:{mark.line + 1}" if mark else name
-        raise BadInput(Problem(error.problem or "not YAML", where=where)) from None
+        is_path = mark and re.search(r"[*?\\]", mark.get_snippet() or "")
+        hint = "text with *, ? or \\ in it needs single quotes, as in '*.txt'" if is_path else ""
+        raise BadInput(Problem(error.problem or "not YAML", where=where, hint=hint)) from None
     except yaml.YAMLError as error:
         raise BadInput(Problem(f"not YAML: {error}", where=name)) from None
     if node is None:
@@ -104,7 +107,7 @@ def read(path: Path) -> Source:
 def parse_value(text: str) -> Any:
     """The value of a `--set key=value`: a YAML list, mapping or quoted text, or a number, true, false, null, or text.
 
-    Unquoted text is taken literally, even if it would mean something else in a file: `my #1.json`, `a: b`.
+    Unquoted text is taken literally, even if it would mean something else in a file: `my #1.json`, `a: b`, `[1]/a`.
     """
     return parse_override(text).data["value"]
 
@@ -113,7 +116,9 @@ def parse_override(text: str) -> Source:
     """Like `parse_value`, but returns a Source with the single key `value`."""
     text = text.strip()
     is_text = _Loader("").resolve(yaml.ScalarNode, text, (True, False)).endswith(":str")
-    if is_text and not text.startswith(("[", "{", "'", '"')) and "\n" not in text:
+    closer = _CLOSERS.get(text[:1])
+    is_enclosed = closer and (text.endswith(closer) or closer not in text[1:])  # left open, it is a mistake
+    if is_text and not is_enclosed and "\n" not in text:
         return Source({"value": text})
     return parse(f"value: {text}", "--set")
 
