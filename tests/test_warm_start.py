@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -94,3 +95,11 @@ def test_a_published_model_is_named_by_its_prefix(actbench: Any, parent: Run, ti
     assert run.summary["steps"] == 3
     done = actbench("pretrain", "-r", recipe, "--from", "bert-base-uncased", check=2)
     assert "a pretrained checkpoint is hf:bert-base-uncased" in done.stderr
+
+
+def test_a_changed_tokenizer_is_not_trained_with(parent: Run, tiny_recipe: Any, tmp_path: Path) -> None:
+    copy = Run(shutil.copytree(parent.folder, tmp_path / parent.id))
+    file = copy.folder / "tokenizer.json"
+    file.write_text(file.read_text().replace('"the"', '"thd"'))
+    with pytest.raises(BadInput, match=r"tokenizer\.json: damaged"):
+        warm_start_recipe(tiny_recipe("bert"), [], copy, print)

@@ -56,7 +56,7 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Call
     before, file = recipe_of(parent), read_chain(path)
     sections: dict[str, dict[str, Any]] = {
         "model": before.model.model_dump(mode="json"),
-        "tokenizer": {"kind": before.tokenizer.kind, "file": str(parent.folder / TOKENIZER)},
+        "tokenizer": {"kind": before.tokenizer.kind, "file": str(parent.file(TOKENIZER))},
     }
     for name, section in sections.items():
         if differences := list(_differences(file.data.get(name), section)):
