@@ -88,3 +88,11 @@ def test_a_torn_row_is_left_out_and_rows_past_the_checkpoint_are_dropped(tmp_pat
 
 def test_identity_does_not_depend_on_the_order_of_keys():
     assert identity_hash({"a": 1, "b": 2}) == identity_hash({"b": 2, "a": 1}) != identity_hash({"a": 1, "b": 3})
+
+
+def test_what_a_mac_or_jupyter_leaves_is_no_part_of_a_run(tmp_path):
+    folder = tmp_path / ".hidden" / "a"
+    (folder / ".ipynb_checkpoints").mkdir(parents=True)
+    for name in (".DS_Store", ".ipynb_checkpoints/run-checkpoint.json"):
+        (folder / name).write_text("it changes later")
+    assert list(make(folder.parent, "a").manifest["files"]) == ["metrics.jsonl", "run.json"]

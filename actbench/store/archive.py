@@ -25,7 +25,7 @@ from actbench.store.atomic import flush, replacing, sha256
 from actbench.store.index import READING, read_row
 from actbench.store.remove import ARRIVING, clean
 from actbench.store.run import FORMAT, LEFT_OUT, Run, lock_of
-from actbench.store.writer import UNRECORDED
+from actbench.store.writer import UNRECORDED, files_in
 
 SUMS = "SHA256SUMS"
 MAX_SUMS = 64 * 2**20  # bytes, for some 400,000 files
@@ -69,11 +69,7 @@ def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | 
     """A run's files by their name in the archive: recorded files, the manifest, and figures added later."""
     names = {*_recorded(run), "manifest.json"}  # a recorded file may be a link to another disk
     excluded = set(UNRECORDED) - {"checkpoints"} if checkpoints else set(UNRECORDED)
-    for path in run.folder.rglob("*"):
-        parts = path.relative_to(run.folder).parts
-        hidden = any(part.startswith(".") for part in parts)
-        if path.is_file() and not path.is_symlink() and not hidden and parts[0] not in excluded:
-            names.add("/".join(parts))
+    names |= {name for name in files_in(run.folder, excluded) if not (run.folder / name).is_symlink()}
     names -= set(without)
     if damaged := set(run.damaged_files()) & names:
         raise RunFailed(f"{run.id}: damaged, not exported: {', '.join(sorted(damaged))}")

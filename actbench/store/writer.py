@@ -7,7 +7,7 @@ import hashlib
 import json
 import os
 import platform
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -19,7 +19,7 @@ from actbench.store.run import FORMAT, LEFT_OUT, Run, data_sha256, lock_of, read
 
 JOURNALS = ("tensorboard", "trackio", "wandb", "mlflow")  # other tools' folders, which they may change later
 LOOK_S = 1.0  # lock timeout: a status check holds the run's lock briefly
-UNRECORDED = ("checkpoints", *JOURNALS, ".lock", "manifest.json", "failure.json", LEFT_OUT)
+UNRECORDED = ("checkpoints", *JOURNALS, "manifest.json", "failure.json", LEFT_OUT)
 SEALED = ("run.json", "recipe.yaml", "tokenizer.json", "metrics.jsonl", "activation-*.py")
 START_OVER = "remove the run's folder to start over"
 LIBRARIES = ("torch", "lightning", "tokenizers", "datasets", "numpy", "scipy", "safetensors")
@@ -101,11 +101,7 @@ class RunWriter:
         """Writes the manifest, after which the run is finished and immutable."""
         self.begin()
         self._flush_metrics()
-        files = {
-            str(path.relative_to(self.folder)): sha256(path)
-            for path in sorted(self.folder.rglob("*"))
-            if path.is_file() and path.relative_to(self.folder).parts[0] not in UNRECORDED
-        }
+        files = {name: sha256(self.folder / name) for name in files_in(self.folder, UNRECORDED)}
         manifest = {"format": FORMAT, "id": self.folder.name, "finished": _now(), "summary": summary, "files": files}
         write_json(self.folder / "manifest.json", {**manifest, "sha256": data_sha256(manifest)})
         return Run(self.folder)
@@ -113,6 +109,12 @@ class RunWriter:
     def _flush_metrics(self) -> None:
         if self.metrics_path.exists():
             flush(self.metrics_path)
+
+
+def files_in(folder: Path, without: Collection[str]) -> list[str]:
+    """The names of a run's files, but for those in or named `without` and hidden ones, such as a Mac's .DS_Store."""
+    files = (path.relative_to(folder).parts for path in sorted(folder.rglob("*")) if path.is_file())
+    return ["/".join(parts) for parts in files if parts[0] not in without and all(part[0] != "." for part in parts)]
 
 
 def environment() -> dict[str, Any]:
