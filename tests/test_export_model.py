@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import resource
 from pathlib import Path
 from typing import Any
 
@@ -171,3 +172,15 @@ def test_tables_for_notebooks(decoder: Run) -> None:
     metrics = actbench.Run(decoder.id, folder).metrics()
     assert metrics[metrics["kind"] == "validation"]["loss"].iloc[-1] == decoder.summary["validation_loss"]
     assert actbench.activations.create("raf")(torch.zeros(2)).shape == (2,)
+
+
+@pytest.mark.parametrize("size", [3_000, 50_000], ids=["tokenizer", "weights"])
+def test_a_full_disk_names_the_folder_and_leaves_nothing(decoder: Run, tmp_path: Path, size: int) -> None:
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (size, limits[1]))
+    try:
+        with pytest.raises(OSError, match="File too large") as caught:
+            export_model(decoder, tmp_path / "model")
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+    assert caught.value.filename == str(tmp_path / "model") and not list(tmp_path.iterdir())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 from functools import cache, partial
@@ -21,7 +20,7 @@ from actbench.evaluation.load import TOKENIZER, WEIGHTS, check_keeps_weights, lo
 from actbench.evaluation.objectives import Labelling, Objective, Verdict, objective_of, predict
 from actbench.nn.bert import BertClassifier, Finetuned
 from actbench.store import Run, identity_hash
-from actbench.store.atomic import write_json, write_text
+from actbench.store.atomic import check_new, new_folder, write_json, write_text
 
 TestName = Literal["snli", "nli", "squad", "triviaqa"]
 
@@ -115,8 +114,7 @@ def plan_predictions(runs: Sequence[Run], data: Path, folder: Path) -> list[tupl
     Raises BadInput for a run that learned none of GLUE's tasks or keeps no weights, for two runs of one task, for
     broken files, and for a `folder` that has files: one call writes a submission.
     """
-    if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-        raise BadInput(Problem("is there and not empty", where=str(folder), hint="give a new folder"))
+    check_new(folder)
     problems: list[Problem] = []
     by_task: dict[str, Run] = {}
     for run in runs:
@@ -153,14 +151,10 @@ def write_predictions(planned: Sequence[tuple[Run, list[TestSet]]], folder: Path
             assert isinstance(objective, Labelling)
             texts[f"{test.name}.tsv"] = test.written(objective.answers(outputs).astype(float).tolist())
             files.append({"file": f"{test.name}.tsv", "task": task_of(run).name, "run": run.id, "test": test.facts})
-    folder = folder.resolve()  # "." has no name
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=f".{folder.name}.", dir=folder.parent) as staging:
-        complete = Path(staging) / folder.name
-        complete.mkdir()
+    folder = folder.resolve()  # before it is replaced: it may be the working folder
+    with new_folder(folder) as complete:
         for name, text in texts.items():
             write_text(complete / name, text)
         write_json(complete / "provenance.json", {"files": files})
-        complete.rename(folder)
     expected = [f"{name}.tsv" for names in SUBMITTED.values() for name in names]
     return {"folder": str(folder), "files": files, "missing": [name for name in expected if name not in texts]}

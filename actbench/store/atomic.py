@@ -12,6 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from actbench.errors import BadInput, Problem
+
 
 @contextlib.contextmanager
 def replacing(path: Path) -> Iterator[Path]:
@@ -20,38 +22,56 @@ def replacing(path: Path) -> Iterator[Path]:
     os.close(handle)
     temporary = Path(name)
     try:
-        yield temporary
-        flush(temporary)
-        temporary.chmod(0o644)
-        temporary.replace(path)
-        flush(path.parent)
-    except BaseException as error:
+        with _naming(path):
+            yield temporary
+            flush(temporary)
+            temporary.chmod(0o644)
+            temporary.replace(path)
+            flush(path.parent)
+    finally:
         temporary.unlink(missing_ok=True)
-        os_error = _system_error(error)
-        if os_error is None:
+
+
+def check_new(folder: Path) -> None:
+    """Raises BadInput unless the folder is missing or empty."""
+    if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
+        raise BadInput(Problem("exists already and is not empty", str(folder), hint="give a new folder"))
+
+
+@contextlib.contextmanager
+def new_folder(folder: Path) -> Iterator[Path]:
+    """Yields a temporary folder; on success it becomes `folder`, on any error it is removed."""
+    folder = folder.resolve()  # "." has no name
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix=f".{folder.name}.", dir=folder.parent) as staging, _naming(folder):
+        temporary = Path(staging) / folder.name
+        temporary.mkdir()
+        yield temporary
+        temporary.rename(folder)
+
+
+@contextlib.contextmanager
+def _naming(path: Path) -> Iterator[None]:
+    """Raises a failure to write as an OSError with a file name, which that of a full disk lacks.
+
+    torch chains the OSError as the context; safetensors and tokenizers put its number in their message.
+    """
+    try:
+        yield
+    except Exception as error:
+        cause = error.__context__ if isinstance(error, RuntimeError) else error
+        if number := re.search(r"\(os error (\d+)\)", str(error)):
+            cause = OSError(int(number[1]), os.strerror(int(number[1])))
+        if not isinstance(cause, OSError):
             raise
-        os_error.filename = os_error.filename or str(path)  # a disk-full error carries no file name
-        raise os_error from None
-
-
-def _system_error(error: BaseException) -> OSError | None:
-    """The underlying OSError: torch chains it as the context, and safetensors puts the errno in its message."""
-    from safetensors import SafetensorError
-
-    if isinstance(error, SafetensorError) and (number := re.search(r"os error (\d+)", str(error))):
-        return OSError(int(number[1]), os.strerror(int(number[1])))
-    cause = error.__context__ if isinstance(error, RuntimeError) else error
-    return cause if isinstance(cause, OSError) else None
+        cause.filename = cause.filename or str(path)
+        raise cause from None
 
 
 def append(path: Path, text: str) -> None:
     """Adds UTF-8 text at a file's end, in one write."""
-    try:
-        with path.open("a", encoding="utf-8") as file:
-            file.write(text)
-    except OSError as error:
-        error.filename = error.filename or str(path)
-        raise
+    with _naming(path), path.open("a", encoding="utf-8") as file:
+        file.write(text)
 
 
 def write_bytes(path: Path, data: bytes) -> None:

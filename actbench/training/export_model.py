@@ -10,7 +10,6 @@ from contextlib import redirect_stderr
 from io import StringIO
 from pathlib import Path
 from string import Template
-from tempfile import TemporaryDirectory
 from typing import Any
 
 import torch
@@ -40,6 +39,7 @@ from actbench.nn.hugging_face import (
 )
 from actbench.nn.width import widths
 from actbench.store import Run
+from actbench.store.atomic import check_new, new_folder
 
 # The values of model settings that `transformers` can represent.
 SUPPORTED: dict[str, tuple[Any, ...]] = {
@@ -120,8 +120,7 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     Raises BadInput for a run that is not a finished pre-training, for a model with no `transformers` equivalent, and
     for a non-empty folder.
     """
-    if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-        raise BadInput(Problem("exists already", str(folder), hint="give a new folder"))
+    check_new(folder)
     check_pretrained(run)
     recipe = recipe_of(run)
     section = recipe.model
@@ -160,10 +159,7 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
         tensors |= coefficients
         config.architectures, config.auto_map = [f"Actbench{base}"], {auto: f"{MODULE}.Actbench{base}"}
 
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    with TemporaryDirectory(dir=folder.parent, prefix=f".{folder.name}.") as temporary:
-        work = Path(temporary) / "model"
-        work.mkdir()
+    with new_folder(folder) as work:
         config.save_pretrained(work)
         tokenizer.save_pretrained(work)
         contiguous = {name: tensor.detach().clone().contiguous() for name, tensor in tensors.items()}
@@ -172,7 +168,6 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
         if code:
             (work / f"{MODULE}.py").write_text(code, encoding="utf-8")
         (work / "README.md").write_text(_card(run, auto, trust=bool(code)), encoding="utf-8")
-        work.rename(folder)
     return {"run": run.id, "folder": str(folder), "class": auto, "trust_remote_code": bool(code)}
 
 
