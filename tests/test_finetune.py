@@ -89,7 +89,7 @@ def test_a_run_that_fails_or_that_another_process_trains_stops_no_other(encoder,
     assert "no longer finite at step 2" in str(runs[1].failure)
     last = {"lr": 1e38, "epochs": 1, "tune": "head", "batch_size": 64, "patience": None}
     (run,) = training.finetune(plans(encoder, tmp_path, **last), silent)
-    assert "an output is not a number" in str(run.failure), "its last step's loss was still finite"
+    assert "after step 1, first in" in run.failure and run.diverged, "its last step's loss was still finite"
 
 
 def test_a_run_ends_when_it_no_longer_improves(encoder, tmp_path):

@@ -2,10 +2,12 @@
 
 import json
 import math
+import os
 import shutil
 import signal
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -18,7 +20,9 @@ from actbench.evaluation.load import load
 from actbench.evaluation.perplexity import likelihood
 from actbench.nn.build import build
 from actbench.store import Run, RunWriter
+from actbench.store.atomic import append
 from actbench.training import checkpoint, hardware, pretrain
+from actbench.training.distributed import leads
 from actbench.training.larger_budget import resume_shorter_run
 from actbench.training.loop import TrainingModule
 from actbench.training.plan import plan
@@ -216,6 +220,10 @@ def test_weights_that_are_not_finite_are_never_saved(train, tmp_path, checked):
 STARTED_BY = {  # the variables of a process that trains alone, though its job may have more tasks
     "sbatch --ntasks=2": {"SLURM_NTASKS": "2", "SLURM_JOB_ID": "7", "SLURM_JOB_NAME": "train", "SLURM_PROCID": "0"},
     "srun --ntasks=1": {"SLURM_NTASKS": "1", "SLURM_JOB_ID": "7", "SLURM_STEP_NUM_TASKS": "1", "SLURM_PROCID": "0"},
+    "srun --ntasks=4, a seed each": {
+        "SLURM_NTASKS": "4", "SLURM_JOB_ID": "7", "SLURM_STEP_NUM_TASKS": "4", "SLURM_STEP_TASKS_PER_NODE": "4",
+        "SLURM_PROCID": "3", "SLURM_LOCALID": "3", "SLURM_NODEID": "0", "MASTER_ADDR": "127.0.0.1",
+    },
     "torchrun --nproc-per-node=1": {
         "TORCHELASTIC_RUN_ID": "x", "RANK": "0", "WORLD_SIZE": "1", "LOCAL_RANK": "0", "LOCAL_WORLD_SIZE": "1",
         "GROUP_RANK": "0",
@@ -225,9 +233,8 @@ STARTED_BY = {  # the variables of a process that trains alone, though its job m
 
 @pytest.mark.parametrize("command", STARTED_BY)
 def test_a_process_trains_alone_whatever_started_it(train, monkeypatch, command):
-    for name, value in STARTED_BY[command].items():
-        monkeypatch.setenv(name, value)
-    assert train(budget={"steps": 2}).summary["steps"] == 2
+    monkeypatch.setattr(os, "environ", {**os.environ, **STARTED_BY[command]})
+    assert leads() and train(budget={"steps": 2}).summary["steps"] == 2
 
 
 def test_lightnings_trainer_runs_the_module_as_it_is(planned, train):
@@ -330,9 +337,31 @@ def test_another_budget_takes_from_a_killed_run_only_what_its_own_training_has(t
     """Not the rows after the checkpoint, and no last step without its validation."""
     killed = train(stop_at=4, **CONSTANT)
     RunWriter(killed.folder).log({**killed.metrics()[-1], "step": 5})
+    append(killed.folder / "metrics.jsonl", "\0\0\0\n")  # as after a power cut
     sections = {**CONSTANT, "budget": {"steps": steps}}
     resume_shorter_run(planned(**sections), silent)
     assert results(train(resume=True, **sections)) == results(train(runs="uninterrupted", **sections))
+
+
+def test_one_task_of_srun_copies_the_shorter_run(train, planned, monkeypatch):
+    train(budget={"steps": 4}, **CONSTANT)
+    longer = planned(hardware={"strategy": "ddp", "devices": 4}, **CONSTANT)
+    monkeypatch.setattr(os, "environ", {**os.environ, **STARTED_BY["srun --ntasks=4, a seed each"]})
+    resume_shorter_run(longer, pytest.fail)
+    assert not longer.folder.exists()
+
+
+def test_a_run_that_starts_over_reads_nothing_of_the_attempt_before(train):
+    folder = train(stop_at=2).folder
+    shutil.rmtree(folder / "checkpoints")
+    (folder / "metrics.jsonl").write_text("\0\0\0\n")
+    assert results(train(resume=True)) == results(train(runs="uninterrupted"))
+
+
+def test_a_signal_saves_the_state_when_nobody_reads_the_progress(train, monkeypatch):
+    """Ctrl-C also ends the `tee` of `actbench pretrain 2>&1 | tee log`."""
+    monkeypatch.setattr("actbench.training.progress.say", Mock(side_effect=BrokenPipeError))
+    assert RunWriter(train(stop_at=1).folder).checkpoint.exists()
 
 
 def test_no_budget_continues_a_mixture_with_wrong_weights(train, planned, monkeypatch):

@@ -83,19 +83,21 @@ class World:
                 tensor.copy_(mean.view_as(tensor))
 
 
-def launched() -> bool:
+def launched(hardware: Hardware) -> bool:
     """Whether torchrun, srun or actbench itself started this process as one of several, or torchrun as the only one.
 
-    If srun did, sets the variables by which torchrun describes a process.
+    If srun did, sets the variables by which torchrun describes a process. A run of one process trains alone in any of
+    srun's tasks, as in `srun --ntasks=4 --pty bash` or with a seed for each task.
     """
     variables = os.environ
     if "LOCAL_WORLD_SIZE" in variables:
         return True
-    if int(variables.get("SLURM_STEP_NUM_TASKS", 1)) == 1:  # the script of `sbatch --ntasks=2` is a single task itself
+    tasks = int(variables.get("SLURM_STEP_NUM_TASKS", 1))  # the script of `sbatch --ntasks=2` is a single task itself
+    if tasks == 1 or hardware.processes == 1:
         return False
     even = re.fullmatch(r"(\d+)(\(x\d+\))?", variables["SLURM_STEP_TASKS_PER_NODE"])
     variables["LOCAL_WORLD_SIZE"] = even[1] if even else "0"  # 0: nodes differ
-    variables["WORLD_SIZE"] = variables["SLURM_STEP_NUM_TASKS"]
+    variables["WORLD_SIZE"] = str(tasks)
     variables["GROUP_RANK"], variables["LOCAL_RANK"] = variables["SLURM_NODEID"], variables["SLURM_LOCALID"]
     if "MASTER_ADDR" not in variables:
         first = SLURMEnvironment.resolve_root_node_address(variables["SLURM_STEP_NODELIST"])
@@ -106,15 +108,15 @@ def launched() -> bool:
 
 
 def leads() -> bool:
-    """Whether this process is the first of those that were started together, or was started alone."""
-    return not launched() or os.environ["GROUP_RANK"] == os.environ["LOCAL_RANK"] == "0"
+    """Whether this process trains alone or is the first of several, which for srun's tasks `launched` finds out."""
+    return "LOCAL_WORLD_SIZE" not in os.environ or os.environ["GROUP_RANK"] == os.environ["LOCAL_RANK"] == "0"
 
 
 @contextlib.contextmanager
 def connected(recipe: Recipe, hardware: Hardware) -> Iterator[tuple[Fabric, World]]:
     """Connects the processes of the run. Raises BadInput if their number is not the one that the recipe asks for."""
     variables = os.environ
-    devices, size = (int(variables[key]) if launched() else 1 for key in ("LOCAL_WORLD_SIZE", "WORLD_SIZE"))
+    devices, size = (int(variables[key]) if launched(hardware) else 1 for key in ("LOCAL_WORLD_SIZE", "WORLD_SIZE"))
     if (devices, size) != (hardware.devices, hardware.processes):
         expected = f"{hardware.devices} devices on each of {hardware.nodes} nodes"
         message = f"the recipe asks for {expected}, {size} processes were started"

@@ -263,7 +263,11 @@ class Finetuning(Loop):
 
     def _predict(self, examples: EncodedExamples) -> list[np.ndarray]:
         batch_size = math.ceil(EVALUATED / self.recipe.batch.accumulate)
-        return predict(self.model, examples, self.hardware.autocast(), batch_size)
+        outputs = predict(self.model, examples, self.hardware.autocast(), batch_size)
+        if not all(np.isfinite(output).all() for output in outputs):
+            place = self.locate(lambda: predict(self.model, examples, self.hardware.autocast(), batch_size))
+            raise RunFailed(f"the outputs are no longer finite after step {self.step}{place}")
+        return outputs
 
     def _save_results(self) -> None:
         parent, folder = self.plan.parent, self.writer.folder

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -13,6 +14,7 @@ from actbench.store.atomic import write_text
 from actbench.store.outdated import has_other_weights
 from actbench.store.run import subfolders
 from actbench.training import checkpoint
+from actbench.training.distributed import launched, leads
 from actbench.training.loop import budget_used
 from actbench.training.plan import Plan, run_names
 from actbench.training.results import describe_run
@@ -23,6 +25,8 @@ def resume_shorter_run(planned: Plan, say: Say) -> None:
 
     Reports where the run resumes, or why it trains from the start.
     """
+    if launched(planned.hardware) and not leads():
+        return
     if Run(planned.folder).manifest is not None or RunWriter(planned.folder).checkpoint.exists():
         return
     shorter, schedule = list(_runs_with_other_budgets(planned)), planned.recipe.schedule
@@ -81,7 +85,8 @@ def _copy(run: Run, state: checkpoint.State, planned: Plan, writer: RunWriter) -
     recipe, last = planned.recipe, state["step"]
     logs, validates = (last % section.every_steps == 0 for section in (recipe.logging, recipe.validation))
     is_due, is_validated = {"train": logs}, validates and state.get("unvalidated") is None
-    rows = [row for row in run.metrics() if row["step"] <= last]  # a run that was killed has later ones
-    rows = [row for row in rows if row["step"] < last or is_due.get(row["kind"], is_validated)]
+    shutil.copyfile(run.file(writer.metrics_path.name), writer.metrics_path)
+    writer.keep_metrics_until(last, state.get("seal"))  # a run that was killed has later rows
+    rows = [row for row in Run(writer.folder).metrics() if row["step"] < last or is_due.get(row["kind"], is_validated)]
     write_text(writer.metrics_path, "".join(json.dumps(row) + "\n" for row in rows))
     checkpoint.write(state if validates else {**state, "unvalidated": None}, writer)

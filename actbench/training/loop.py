@@ -138,8 +138,10 @@ class Loop(ABC):
         def begin() -> None:
             if state is None:
                 self.describe()
+                self.writer.metrics_path.write_bytes(b"")
+            else:
+                self.writer.keep_metrics_until(self.step, state.get("seal"))
             self.writer.begin()
-            self.writer.keep_metrics_until(-1 if state is None else self.step, state and state.get("seal"))
             self.loggers = open_loggers(enabled_loggers(self.recipe.logging), self.writer.folder, self.step)
 
         self.world.on_first(begin)
@@ -245,13 +247,21 @@ class Loop(ABC):
             with contextlib.suppress(RunFailed):  # the weights were not finite before
                 self.save()
                 saved = f"; it was not taken, and the state after step {self.step} is saved"
-        with watch_finite(self.model) as places, torch.compiler.set_stance("force_eager"):
+
+        def replay() -> None:
             for number, batch in enumerate(batches, start=first):
                 with self.fabric.autocast():
                     loss = self.module.training_step(batch, number)
                 loss.backward()
-        place = next((f", first in {places[0]}" for places in self.world.all(places) if places), "")
+
+        place = self.locate(replay)
         raise RunFailed(f"the loss or its gradient is no longer finite at step {self.step + 1}{place}{saved}")
+
+    def locate(self, compute: Callable[[], object]) -> str:
+        """Repeats a computation that was not finite. Returns ", first in ..." for a message, or "" if it now is."""
+        with watch_finite(self.model) as places, torch.compiler.set_stance("force_eager"):
+            compute()
+        return next((f", first in {places[0]}" for places in self.world.all(places) if places), "")
 
     def state(self) -> checkpoint.State:
         """The state needed to resume, apart from the weights, the optimiser and the unlogged losses."""

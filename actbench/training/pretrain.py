@@ -21,7 +21,6 @@ from actbench.store import Run, RunWriter, claim
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row
 from actbench.training.distributed import World, connected, launched
-from actbench.training.finite import watch_finite
 from actbench.training.hardware import compile_blocks, has_compiler
 from actbench.training.loop import Loop, TrainingModule
 from actbench.training.memory import peak_memory_bytes
@@ -42,7 +41,7 @@ def pretrain(planned: Plan, *, resume: bool, say: Say) -> Run:
     a signal, with the state saved.
     """
     run, hardware = Run(planned.folder), planned.hardware
-    is_worker = hardware.processes > 1 and launched()
+    is_worker = hardware.processes > 1 and launched(hardware)
     if run.manifest is not None and not is_worker:
         return _finished(run, say)
     if hardware.processes > 1 and not is_worker:
@@ -144,9 +143,7 @@ class Pretraining(Loop):
             loss = self._validation_loss()
         watch.join(lambda sums: torch.stack(self.world.all(sums)))
         if not math.isfinite(loss):
-            with watch_finite(self.model) as places:
-                self._validation_loss()
-            place = f", first in {places[0]}" if places else ""
+            place = self.locate(self._validation_loss)
             raise RunFailed(f"the validation loss is no longer finite at step {self.step}{place}")
         set_losses = {name: self._validation_loss(name) for name in self.recipe.validation.sets}
         self._record("validation", {**_with_perplexity(loss), **watch.overall()})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 from rich.console import Console
@@ -54,4 +55,5 @@ class Display:
 
     def _line(self, text: str) -> None:
         if self._bar.disable:
-            say(f"  {text}")
+            with suppress(OSError):  # a closed terminal or pipe must not cost the steps since the last checkpoint
+                say(f"  {text}")
