@@ -202,7 +202,7 @@ def test_on_slurm_jobs_are_taken_up_requeued_and_stopped(on_slurm, task, tmp_pat
     assert later.submit([Task("more", (*tasks[0].run_ids, "another"))]) == [job]
     assert outcome(later, job) == AGAIN, "the job has made only one of the task's runs"
     with pytest.raises(BadInput, match="partition"):
-        on_slurm(partition="gpus").submit(tasks[:1])
+        on_slurm(partition="gpus").submit(tasks[2:])
 
 
 @pytest.mark.timeout(600)

@@ -72,7 +72,9 @@ def test_a_comparison_that_no_run_can_match_is_refused(shared):
     for expression, message in {
         "seed=0 and (optimizer.lrr>1)": "no run has a key 'optimizer.lrr' (did you mean 'optimizer.lr'?)",
         "val_loss<abc": "'val_loss' holds numbers, but 'abc' is not a number (as in val_loss<4, without quotes)",
-        "not optimizer.lr!='1e-3'": "'optimizer.lr' holds numbers, but '1e-3' is not a number (as in optimizer.lr!=1e-3",
+        "not optimizer.lr!='1e-3'": (
+            "'optimizer.lr' holds numbers, but '1e-3' is not a number (as in optimizer.lr!=1e-3, "
+        ),
     }.items():
         assert refusal(matching, table(shared), expression).startswith(f"--where: {message}")
 
