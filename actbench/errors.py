@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import difflib
+import io
 import os
 import re
 import sys
@@ -27,8 +28,11 @@ def plain(text: str) -> str:
 
 
 def say(message: str) -> None:
-    """Prints a message on stderr at once, as plain text."""
-    print(plain(message), file=sys.stderr, flush=True)
+    """Prints a message on stderr at once, as plain text. A closed terminal or pipe ends the messages, not the run."""
+    try:
+        print(plain(message), file=sys.stderr, flush=True)
+    except OSError:
+        sys.stderr = io.StringIO()  # or Python would fail to flush it at exit
 
 
 def redraws() -> bool:

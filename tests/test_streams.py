@@ -35,6 +35,12 @@ def test_a_full_disk_is_told(tmp_path: Path) -> None:
     assert (done.returncode, done.stderr) == (1, "error: cannot write any more: No space left on device\n")
 
 
+def test_messages_that_cannot_be_written_change_no_exit_code(tmp_path: Path) -> None:
+    with Path("/dev/full").open("w") as full:
+        command = [sys.executable, "-m", "actbench", "runs", "show", "none"]
+        assert subprocess.run(command, cwd=tmp_path, stderr=full, check=False).returncode == 2
+
+
 def test_a_home_that_cannot_be_used_is_told_with_the_variable_that_moves_the_cache(
     actbench: Command, tiny_recipe: Callable[..., Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:

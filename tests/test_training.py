@@ -360,7 +360,7 @@ def test_a_run_that_starts_over_reads_nothing_of_the_attempt_before(train):
 
 def test_a_signal_saves_the_state_when_nobody_reads_the_progress(train, monkeypatch):
     """Ctrl-C also ends the `tee` of `actbench pretrain 2>&1 | tee log`."""
-    monkeypatch.setattr("actbench.training.progress.say", Mock(side_effect=BrokenPipeError))
+    monkeypatch.setattr("sys.stderr", Mock(write=Mock(side_effect=BrokenPipeError), isatty=lambda: False))
     assert RunWriter(train(stop_at=1).folder).checkpoint.exists()
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Any
 
 from rich.console import Console
@@ -55,5 +54,4 @@ class Display:
 
     def _line(self, text: str) -> None:
         if self._bar.disable:
-            with suppress(OSError):  # a closed terminal or pipe must not cost the steps since the last checkpoint
-                say(f"  {text}")
+            say(f"  {text}")
