@@ -46,6 +46,8 @@ def test_files_as_people_have_them_give_the_same_weights(tmp_path):
     sharded = save(reference(), tmp_path / "sharded" / "model")
     (sharded / "model.safetensors").unlink()
     reference().save_pretrained(sharded, max_shard_size="20KB")
+    index = sharded / "model.safetensors.index.json"
+    index.write_text(index.read_text(), encoding="utf-8-sig")
     assert equal(weights_of(sharded), expected)
     (shard, *_) = sharded.glob("*-00002-of-*")
     shard.unlink()

@@ -6,6 +6,8 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -139,12 +141,8 @@ class Checkpoint:
         """
         transformers, path = library(), self.vocabulary
         config = transformers.CONFIG_MAPPING[self.architecture.model_type]()
-        with TemporaryDirectory() as clean:  # the same texts in plain UTF-8, without empty lines at their ends
-            for name in TOKENIZER_FILES:
-                if (self.folder / name).is_file():
-                    text = read_text(self.folder / name).rstrip("\n") + "\n"
-                    (Path(clean) / name).write_text(text, encoding="utf-8")
-            settings = Path(clean) / "tokenizer_config.json"
+        with _clean_copies(self.folder / name for name in TOKENIZER_FILES) as clean:
+            settings = clean / "tokenizer_config.json"
             specifies_case = settings.is_file() and "do_lower_case" in read_object(settings)
             try:
                 tokenizer: Tokenizer = transformers.AutoTokenizer.from_pretrained(
@@ -191,18 +189,20 @@ class Checkpoint:
                 config = write_config(architecture.model, "bert", architecture.vocab_size, architecture.length)
         else:
             loader, config = transformers.AutoModelForCausalLM, transformers.CONFIG_MAPPING[kind].from_dict(settings)
-        try:
-            model, report = loader.from_pretrained(
-                self.folder,
-                config=config,
-                key_mapping=AS_BERT.get(kind),
-                dtype=torch.float32,
-                output_loading_info=True,
-                ignore_mismatched_sizes=True,
-                local_files_only=True,
-            )
-        except Exception as error:  # from torch, safetensors or pickle, for a damaged file or one containing code
-            raise BadInput(Problem(f"the weights do not load as tensors alone: {first_line(error)}", path)) from None
+        with _clean_copies(self.weights) as clean:
+            try:
+                model, report = loader.from_pretrained(
+                    clean,
+                    config=config,
+                    key_mapping=AS_BERT.get(kind),
+                    dtype=torch.float32,
+                    output_loading_info=True,
+                    ignore_mismatched_sizes=True,
+                    local_files_only=True,
+                )
+            except Exception as error:  # from torch, safetensors or pickle, for a damaged file or one containing code
+                message = f"the weights do not load as tensors alone: {first_line(error)}"
+                raise BadInput(Problem(message, path)) from None
         for name, shape, expected in sorted(report["mismatched_keys"]):
             raise BadInput(Problem(f"{name} has shape {tuple(shape)}, config.json makes it {tuple(expected)}", path))
         missing = set(report["missing_keys"])
@@ -221,6 +221,22 @@ class Checkpoint:
             if (self.folder / name).is_file():
                 return self.folder / name
         raise BadInput(Problem(message, where=self.reference, hint=f"looked for {', '.join(names)}"))
+
+
+@contextmanager
+def _clean_copies(files: Iterable[Path]) -> Iterator[Path]:
+    """Yields a folder with those of the files that exist, as `transformers` needs them.
+
+    Texts are in plain UTF-8, without empty lines at their ends. Weights are linked.
+    """
+    with TemporaryDirectory() as name:
+        for file in filter(Path.is_file, files):
+            copy = Path(name) / file.name
+            if file.suffix in (".json", ".txt"):
+                copy.write_text(read_text(file).rstrip("\n") + "\n", encoding="utf-8")
+            else:
+                copy.symlink_to(file.resolve())
+        yield Path(name)
 
 
 def open_checkpoint(reference: str) -> Checkpoint:
