@@ -6,6 +6,7 @@ import shutil
 import signal
 import subprocess
 import time
+from dataclasses import replace
 
 import fake_runs
 import numpy as np
@@ -14,6 +15,7 @@ import torch
 from conftest import COMMAND
 from toy_finetuning import SCORES, plans
 
+from actbench.data.tasks import Example
 from actbench.errors import BadInput, Interrupted, silent
 from actbench.evaluation.objectives import predict
 from actbench.store import claim
@@ -60,6 +62,16 @@ def test_an_interrupted_run_resumes_to_the_same_bits(encoder, tmp_path, monkeypa
     (run,) = training.finetune([plan], silent)
     assert results(run) == results(expected)
     assert not (run.folder / "checkpoints").exists(), "its state is large"
+
+
+def test_a_task_in_characters_that_the_tokenizer_lacks_is_warned_of_once(encoder, tmp_path):
+    chinese = {"dev": [Example(f"the river 河{'流' * i}", None, i % 2) for i in range(8)]}
+    tasks = [
+        replace(plan, data=replace(plan.data, evaluation=chinese)) for plan in plans(encoder, tmp_path, 2, epochs=1)
+    ]
+    list(training.finetune(tasks, (messages := []).append))
+    (warning,) = (message for message in messages if message.startswith("warning"))
+    assert re.fullmatch(rf"warning: tokens of toy: \d\d\.\d% are unknown to the tokenizer of {encoder.id}", warning)
 
 
 def test_recomputed_activations_save_memory_and_change_no_bit(encoder, tmp_path):

@@ -95,16 +95,14 @@ class Text:
 
         # A pretrained RoBERTa has GPT-2's end-of-text token, and never saw it.
         ends = not (self.parent.imported and recipe_of(self.parent).model.family == "bert")
-        tokenizer = load(self.parent.file(TOKENIZER))
-        encoder = Encoder(tokenizer, ends=ends)
+        encoder = Encoder(load(self.parent.file(TOKENIZER)), ends=ends)
         cache.root().mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=cache.root()) as file:
             for document in self._source(say).documents(None):
                 file.writelines(encoder.document(counted(document.blocks)))
             file.flush()
             ids = np.memmap(file, encoder.dtype, "r") if file.tell() else np.empty(0, encoder.dtype)
-        if (share := unknown_share(tokenizer, ids)) > TOLERATED_UNKNOWN:
-            say(f"warning: tokens of {self.name}: {share:.1%} are unknown to the tokenizer of {self.parent.id}")
+        warn_of_unknown(ids, self.name, self.parent, say)
         return Tokens(ids, n_bytes, n_words)
 
     def _held_out(self, say: Say) -> Tokens:
@@ -114,3 +112,9 @@ class Text:
             changed = "has changed since it was trained, or is read or divided in another way now"
             raise BadInput(Problem(f"the corpus of {self.parent.id} {changed}", hint="name a text with --corpus"))
         return Tokens(data.validation, data.facts["splits"]["validation"]["bytes"], None)
+
+
+def warn_of_unknown(tokens: np.ndarray, name: str, run: Run, say: Say) -> None:
+    """Warns if many of the tokens of a text or task are the [UNK] of the run's tokenizer."""
+    if (share := unknown_share(load(run.file(TOKENIZER)), tokens)) > TOLERATED_UNKNOWN:
+        say(f"warning: tokens of {name}: {share:.1%} are unknown to the tokenizer of {run.id}")

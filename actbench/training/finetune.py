@@ -26,6 +26,7 @@ from actbench.data.tasks import AnyExample
 from actbench.errors import BadInput, RunFailed, Say
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of
 from actbench.evaluation.objectives import EVALUATED, Objective, Verdict, objective_of, predict
+from actbench.evaluation.text import warn_of_unknown
 from actbench.nn.bert import Bert, Finetuned
 from actbench.nn.build import activation_parameters
 from actbench.store import Run, RunWriter, claim, environment
@@ -72,6 +73,8 @@ def _warn(plan: FinetunePlan, say: Say) -> None:
         say("gradients are not clipped, as in this folder's earlier fine-tunings (--set clip_norm=1 clips them)")
     if plan.parent.imported and "activation" in moves(settings.tune):
         warn_of_raf_rate(plan.parent.recipe, settings.activation_lr or settings.lr, "activation_lr", say)
+    examples = next(iter(plan.data.evaluation.values()))  # the same for every seed
+    warn_of_unknown(_encoded(plan, tuple(examples)).tokens, plan.data.task.name, plan.parent, say)
 
 
 def _finetune(plan: FinetunePlan, hardware: Hardware, say: Say) -> str:
