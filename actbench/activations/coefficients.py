@@ -16,7 +16,7 @@ from typing import Any, get_args
 
 from actbench.activations.fitting import Version
 from actbench.errors import BadInput, nearest
-from actbench.files import read_json
+from actbench.files import read_json, user_path
 
 REFERENCE = re.compile(r"(?P<file>.*\.json)(?::(?P<model>.+))?")
 PUBLISHED = Path(__file__).with_name("published.json")  # initial values for version A, degrees (5, 4), by function name
@@ -47,7 +47,7 @@ def read(reference: str) -> tuple[str, list[Entry]]:
     if match is None:
         raise ValueError(f"'{reference}' names no coefficient file: it is FILE.json or FILE.json:MODEL")
     path, model = Path(match["file"]), match["model"]
-    models, version = _load(path.expanduser())
+    models, version = _load(user_path(path))
     if model is None and len(models) == 1:
         model = next(iter(models))
     if model is None:
@@ -69,7 +69,7 @@ def matching(reference: str) -> list[str]:
     pattern = match["model"] if match else None
     if match is None or not pattern or "*" not in pattern:
         return [reference]
-    models, _ = _load(Path(match["file"]).expanduser())
+    models, _ = _load(user_path(match["file"]))
     names = [model for model in models if fnmatchcase(model, pattern)]
     if not names:
         raise ValueError(f"{match['file']} has no model like '{pattern}' ({nearest('', list(models))})")

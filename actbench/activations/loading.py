@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from actbench.errors import BadInput, Problem, first_line, nearest
+from actbench.files import user_path
 
 if TYPE_CHECKING:
     from actbench.activations.base import Activation
@@ -24,7 +25,7 @@ DESCRIBING = {"formula", "source", "symbols"}  # class attributes that change no
 def source_file(name: str) -> Path | None:
     """The user's file behind "mine.py:MyAct", or None for an activation that is known by its name."""
     file, colon, _ = name.rpartition(":")
-    return Path(file).expanduser() if colon and file.endswith(".py") else None
+    return user_path(file) if colon and file.endswith(".py") else None
 
 
 def from_file(path: Path, name: str) -> type[Activation]:

@@ -8,6 +8,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Collection
+from itertools import pairwise
 from typing import Any
 
 import typer
@@ -70,14 +71,15 @@ OTHER_TOOLS = {
     "warmup_ratio": ("--set schedule.warmup_fraction={}", "--set warmup_fraction={}"),
     "activation": ("--set model.activation.name={}", ""),
 }
+COUNTS = ("--steps", "--epochs", "--train-size", "--limit", "--sequences", "--max-tokens")  # these take 1e3 for 1000
 
 
 class Command(TyperCommand):
-    """A command that expands ~ in its arguments and suggests equivalents for other tools' options."""
+    """A command that expands ~ and 1e3 in its arguments, and suggests equivalents for other tools' options."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Reads the arguments. Raises BadInput for an option that has another name here, or is a key of --set."""
-        args = [_with_home(word) for word in args]
+        args = [_expanded(word, previous) for previous, word in pairwise(["", *args])]
         options = {name for parameter in self.params for name in (*parameter.opts, *parameter.secondary_opts)}
         for word, following in zip(args, [*args, ""][1:], strict=True):
             option, _, value = word.partition("=")
@@ -89,9 +91,11 @@ class Command(TyperCommand):
         return super().parse_args(ctx, args)
 
 
-def _with_home(word: str) -> str:
-    """Expands a leading ~ in an argument, or in a value as in --runs=~/runs, which no shell expands."""
+def _expanded(word: str, previous: str) -> str:
+    """Expands a leading ~, also in --runs=~/runs, which no shell expands, and an exponent in a count."""
     option, equals, value = word.partition("=") if word.startswith("--") else ("", "", word)
+    if (option or previous) in COUNTS and re.fullmatch(r"\d+e\d", value):
+        value = str(int(float(value)))
     return f"{option}{equals}{os.path.expanduser(value)}"  # noqa: PTH111 (a URL stays as it is)
 
 

@@ -46,7 +46,8 @@ def _existing(context: typer.Context, parameter: typer.CallbackParam, folder: Pa
     """The folder. Raises BadInput when it was named on the command line and does not exist."""
     source = context.get_parameter_source(str(parameter.name))
     if source is not None and source.name == "COMMANDLINE" and not folder.is_dir():
-        raise BadInput(Problem("no such folder", f"--runs {folder}", hint="give the folder that holds the runs"))
+        message = "is a file, not a folder" if folder.exists() else "no such folder"
+        raise BadInput(Problem(message, f"--runs {folder}", hint="give the folder that holds the runs"))
     return folder
 
 

@@ -49,7 +49,7 @@ def pretrain(
     from actbench.training.larger_budget import resume_shorter_run
     from actbench.training.pretrain import pretrain as train
 
-    if resume and leads():
+    if resume:
         resume_shorter_run(planned, say)
     run = train(planned, resume=resume, say=say)
     if leads():

@@ -11,6 +11,7 @@ import typer
 from actbench.cli.options import JsonOption, SetOption
 from actbench.cli.output import print_json, print_rows, readable
 from actbench.errors import BadInput
+from actbench.files import user_path
 
 if TYPE_CHECKING:
     from actbench.config import Recipe
@@ -72,7 +73,7 @@ def _size(recipe: Recipe) -> dict[str, Any] | None:
 
     vocabulary, file = recipe.tokenizer.vocab_size, recipe.tokenizer.file
     if file is not None:
-        if not Path(file).expanduser().exists():
+        if not user_path(file).exists():
             return None
         vocabulary = tokenizing.vocabulary_size(tokenizing.load(Path(file), recipe.tokenizer.lowercase))
     return {"vocabulary": vocabulary, **size(recipe.model, vocabulary, recipe.batch.length)}

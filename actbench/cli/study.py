@@ -22,6 +22,7 @@ from actbench.cli.options import (
 )
 from actbench.cli.output import print_json, print_rows, readable
 from actbench.errors import BadInput, Problem, RunFailed, plain, say
+from actbench.files import user_path
 from actbench.report.numbers import duration, plural
 
 if TYPE_CHECKING:
@@ -73,7 +74,7 @@ class Options:
         pairs = [text.partition("=") for text in self.data or []]
         if wrong := ["".join(pair) for pair in pairs if not all(pair)]:
             raise BadInput([Problem("expected NAME=DIR", f"--data {text}") for text in wrong])
-        return Changes(tuple(self.keys or ()), {name: str(Path(folder).expanduser()) for name, _, folder in pairs})
+        return Changes(tuple(self.keys or ()), {name: str(user_path(folder)) for name, _, folder in pairs})
 
     def open(self, only: list[str] | None = None) -> Graph:
         """Plans the study's runs, or the subset `only`. Raises BadInput for a study that cannot be planned."""

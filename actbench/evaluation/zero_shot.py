@@ -21,6 +21,7 @@ from actbench.errors import BadInput, Problem, Say, nearest
 from actbench.evaluation.evaluate import Evaluation, Result
 from actbench.evaluation.load import check_pretrained
 from actbench.evaluation.scoring import Scorer, needs_a_decoder
+from actbench.files import no_folder
 from actbench.nn.gpt import Gpt
 from actbench.store import Run, identity_hash
 
@@ -45,7 +46,7 @@ def find_tasks(names: Sequence[str], data: Path | None, limit: int | None) -> li
     Raises BadInput for every task that is in neither, and for files that cannot be read.
     """
     if data is not None and not data.is_dir():
-        raise BadInput(Problem("no such folder", where=str(data), hint="give the folder that holds the tasks' folders"))
+        raise no_folder(data, "give the folder that holds the tasks' folders")
     tasks: list[RequestTask | HarnessTask] = []
     problems: list[Problem] = []
     for name in dict.fromkeys(names):

@@ -89,7 +89,7 @@ def import_archive(archive: Path, root: Path) -> dict[str, Any]:
     allows it.
     """
     if not archive.is_file():
-        raise BadInput(Problem("no such file", where=str(archive)))
+        raise BadInput(Problem("is a folder, not an archive" if archive.is_dir() else "no such file", str(archive)))
     existed = root.exists()
     root.mkdir(parents=True, exist_ok=True)
     clean(root)

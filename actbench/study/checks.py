@@ -95,10 +95,10 @@ def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]
         if name not in known:
             yield f"{key}.tasks", f"unknown task '{name}'", nearest(name, known)
     for k, test in enumerate(follow_up.transfer):
-        if not Path(test.data).is_file():
-            yield f"{key}.transfer.{k}.data", f"no such file: {test.data}", ""
-    if follow_up.data not in (None, HUB) and not Path(str(follow_up.data)).is_dir():
-        yield f"{key}.data", f"no such folder: {follow_up.data}", ""
+        if not (file := Path(test.data)).is_file():
+            yield f"{key}.transfer.{k}.data", f"{'not a' if file.exists() else 'no such'} file: {test.data}", ""
+    if follow_up.data not in (None, HUB) and not (folder := Path(str(follow_up.data))).is_dir():
+        yield f"{key}.data", f"{'not a' if folder.exists() else 'no such'} folder: {follow_up.data}", ""
 
 
 def _comparison_problems(study: Study, models: Mapping[str, Seeds]) -> Problems:
