@@ -95,7 +95,7 @@ def open_text(path: Path, newline: str | None = None) -> Iterator[TextIO]:
         n_odd = len(_NO_LETTER.findall(start.decode(errors="replace"))) if 0 in start else 0
         if encoding == "utf-8" and n_odd * 50 > len(start):  # more than a stray NUL
             kind = "UTF-16BE" if start[::2].count(0) > start[1::2].count(0) else "UTF-16LE"
-            message = "holds NUL characters, as UTF-16 without a byte-order mark does, or a file that is no text"
+            message = "holds NUL characters, as UTF-16 without a byte-order mark does, or a binary file"
             raise BadInput(Problem(message, f"{path}:1", hint=_save_as_utf8(kind)))
         try:
             yield io.TextIOWrapper(file, encoding, newline=newline)

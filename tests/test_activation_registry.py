@@ -236,7 +236,7 @@ def test_a_plug_in_is_known_by_the_name_of_its_entry_point(site, monkeypatch):
         ("torn:Cube", "import nothing_of_this_name", "ModuleNotFoundError: No module named 'nothing_of_this_name'"),
         ("torn:Cube", "raise SystemExit('no licence')", "SystemExit: no licence"),
         ("torn:Cub", PLUG_IN, "AttributeError: module 'torn' has no attribute 'Cub'"),
-        ("torn:VALUE", "VALUE = 3", "torn:VALUE is no subclass of actbench.activations.Activation"),
+        ("torn:VALUE", "VALUE = 3", "torn:VALUE is not a subclass of actbench.activations.Activation"),
     ],
 )
 def test_a_broken_plug_in_is_told_with_its_distribution(site, value, module, message):

@@ -82,7 +82,7 @@ def test_a_file_that_cannot_start_an_activation_is_told(published):
         ("one.json", {"degrees": (5, 4)}, "degrees: (5, 4) contradicts the coefficient file, which has [1, 2]"),
         ("none.json", {}, "none.json: no such file"),
         ("broken.json", {}, "broken.json:1: not JSON: "),
-        ("list.json", {}, 'list.json is no coefficient file: it has no "models"'),
+        ("list.json", {}, 'list.json is not a coefficient file: it has no "models"'),
     ):
         assert message in refusal(create, "raf", init=init, **more)
     for changes, message in (

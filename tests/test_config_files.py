@@ -41,8 +41,8 @@ def test_what_is_no_mapping_is_told_at_its_line(write):
         ("seed: *zero\n", "r.yaml:1: found undefined alias 'zero'"),
         ("seed: 0\n---\nseed: 1\n", "r.yaml:2: but found another document"),
         ("seed: 0\n? [a, b]\n: 1\n", "r.yaml:2: a key must be a word"),
-        ("seed: !!int zero\n", "r.yaml:1: seed: 'zero' is no int"),
-        ("seed: !!timestamp now\n", "r.yaml:1: seed: 'now' is no timestamp"),
+        ("seed: !!int zero\n", "r.yaml:1: seed: 'zero' is not a valid int"),
+        ("seed: !!timestamp now\n", "r.yaml:1: seed: 'now' is not a valid timestamp"),
         ("seed: \1\n", "r.yaml: not YAML: unacceptable character #x0001"),
     ):
         assert str(the_problem(write(text))).startswith(said)

@@ -119,7 +119,7 @@ def test_columns_classes_and_folders_are_known_in_the_usual_spellings(tmp_path):
 BROKEN = [
     ("stsb", "index\tsentence1\tscore\n0\ta\t1\n", "train.tsv:2: no column sentence2 (there are: index, sentence1"),
     ("stsb", STSB + "0\ta\tb\t5.0\n1\ta\tb\n", "train.tsv:3: 3 columns instead of 4"),
-    ("stsb", STSB + "0\ta\tb\t5.1\n1\ta\tb\tnan\n", "train.tsv:3: 'nan' is no score from 0 to 5"),
+    ("stsb", STSB + "0\ta\tb\t5.1\n1\ta\tb\tnan\n", "train.tsv:3: 'nan' is not a score from 0 to 5"),
     ("rte", "sentence1\tsentence2\tlabel\na\tb\t1\n", "unknown label '1', accepted: entailment, not_entailment"),
     ("sst2", '\nsentence\tlabel\n"one\ntwo"\t1\nthree\t7\n', "train.tsv:5: unknown label '7', accepted: 0, 1, neg"),
     ("sst2", SST2 + "no label here\n" * 100, "and 95 more problems"),

@@ -103,7 +103,7 @@ def test_an_expression_names_runs_of_one_kind(actbench, tmp_path, trained):
     assert "in nats" in seeds["title"] and [row["text"] for row in seeds["rows"]] == ["some text"]
     for options, message in {
         (): "both losses (nats) and task scores (points) (--where kind=pretrain",
-        ("--difference", "-1", "--power", "1.5"): "-1 is not a difference to see (as in 0.01)\n--power: 1.5",
+        ("--difference", "-1", "--power", "1.5"): "-1 is not a positive number (as in 0.01)\n--power: 1.5",
         ("--runs", "nowhere"): "there are no runs in nowhere/",
         ("--baseline", "gleu"): "did you mean 'gelu'?",
         ("--where", "kind=finetun"): "no run in runs/ matches 'kind=finetun'",

@@ -284,12 +284,15 @@ def test_comparisons_match_as_they_read():
 def test_an_expression_that_cannot_be_read_is_refused():
     for expression, message in (
         ("", "cannot be read"),
-        ("seed=0 and activation=", "'activation=' is no comparison (as in 'activation=raf and loss<4'; operators: = "),
-        ("loss<4 und seed=0", "'und' is no comparison (did you mean 'and'?)"),
+        (
+            "seed=0 and activation=",
+            "'activation=' is not a comparison (as in 'activation=raf and loss<4'; operators: = ",
+        ),
+        ("loss<4 und seed=0", "'und' is not a comparison (did you mean 'and'?)"),
         ("loss<4 seed=0", "cannot be read"),
         ("loss<4(seed=0)", "cannot be read"),
         ("(loss<4 or (seed=0)", "'(' was never closed"),
-        ("name='a", "is no comparison"),
+        ("name='a", "is not a comparison"),
         ("(" * 3000 + "a=1" + ")" * 3000, "too many nested parentheses"),
         ("not " * 3000 + "a=1", "nested too deeply"),
     ):

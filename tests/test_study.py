@@ -205,4 +205,4 @@ def test_bad_input_is_told_by_its_place(study, tmp_path):
     assert not (path.parent / "runs").exists()
     evaluated = fake_runs.perplexity(tmp_path, fake_runs.pretrain(tmp_path))
     evaluated.summary["headline"]["value"] = None
-    assert run._in_words([evaluated]) == "perplexity beyond all numbers"
+    assert run._in_words([evaluated]) == "perplexity not finite"

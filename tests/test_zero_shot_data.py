@@ -118,7 +118,7 @@ def test_requests_that_were_cut_when_they_were_made_are_a_subset(tmp_path):
         facts = load_requests(name, tmp_path, None).facts
         assert (facts["of"], facts["subset"]) == (of, of is None)
     config.write_text(json.dumps({"num_instances": "all"}))
-    with pytest.raises(BadInput, match=r"config\.json: num_instances is no whole number"):
+    with pytest.raises(BadInput, match=r"config\.json: num_instances is not an integer"):
         load_requests(name, tmp_path, None)
 
 

@@ -83,7 +83,7 @@ def _load(path: Path) -> tuple[dict[str, Any], Version]:
         raise ValueError(str(error)) from None
     models = data.get("models") if isinstance(data, dict) else None
     if not isinstance(models, dict) or not models:
-        raise ValueError(f'{path} is no coefficient file: it has no "models"')
+        raise ValueError(f'{path} is not a coefficient file: it has no "models"')
     version = data.get("version", "A")
     if version not in get_args(Version):
         raise ValueError(f"{path}: unknown version '{version}' ({nearest(str(version), get_args(Version))})")

@@ -130,7 +130,7 @@ def _from_plugin(name: str) -> type[Activation]:
     except (Exception, SystemExit) as error:  # whatever its author's code raises
         raise BadInput(Problem(f"{broken}: {loading.error_text(error)}")) from error
     if cls is None:
-        raise BadInput(Problem(f"{broken}: {point.value} is no subclass of actbench.activations.Activation"))
+        raise BadInput(Problem(f"{broken}: {point.value} is not a subclass of actbench.activations.Activation"))
     cls.name = cls.__dict__.get("name") or name
     return cls
 

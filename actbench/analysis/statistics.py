@@ -187,7 +187,7 @@ def hedges_factor(degrees: int) -> float:
 
 
 def holm(p_values: Sequence[float | None]) -> list[float | None]:
-    """Adjusts the p-values of tests that are reported together by Holm's method (1979); None is no test.
+    """Adjusts the p-values of tests that are reported together by Holm's method (1979); None marks a missing test.
 
     Rejecting at an adjusted p of 5 % or less keeps the family-wise error rate at or below 5 %.
     """

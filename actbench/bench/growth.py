@@ -54,7 +54,7 @@ def run(parts: Sequence[str] = (), *, rounds: int, text_mb: str, runs: str, outp
             numbers = []
         if len(numbers) < 2 or not low <= numbers[0] <= numbers[-1] <= high:
             hint = f"two or more from {low:g} to {high:g}, as in 1,2,4"
-            problems.append(Problem(f"'{text}' is no list of different numbers", option, hint=hint))
+            problems.append(Problem(f"'{text}' is not a list of distinct numbers", option, hint=hint))
         return numbers
 
     megabytes, counts = parse_list(text_mb, "--text-mb", 0.1, 1e6, float), parse_list(runs, "--runs", 1, 10_000, int)

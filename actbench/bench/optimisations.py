@@ -194,7 +194,7 @@ def run(
         if family not in FAMILIES:
             problems.append(Problem(f"unknown '{family}'", "--models", hint=nearest(family, FAMILIES)))
     if width % 8:
-        problems.append(Problem(f"{width} is no multiple of 8", "--width", hint=f"{width // 8 * 8}"))
+        problems.append(Problem(f"{width} is not a multiple of 8", "--width", hint=f"{width // 8 * 8}"))
     chosen = [optimisation for optimisation in OPTIMISATIONS if not names or optimisation.name in names]
     if not problems and not any(family in optimisation.families for optimisation in chosen for family in families):
         problems.append(Problem(f"{chosen[0].name} is for {chosen[0].families[0]} alone", "--models"))

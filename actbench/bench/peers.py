@@ -37,7 +37,7 @@ READING = (
     "Times faster: the median over rounds of the peer's time by actbench's in the same round [its quartiles]; ✗ marks "
     "a missed target. After it stand actbench's value / the peer's. The loss is the mean over the last quarter of "
     "the steps, from the same weights, data and rates; the score is that of the task's development set and shows that "
-    "both learn the same: after so few steps it is no result."
+    "both learn the same: after so few steps it is not a result."
 )
 
 

@@ -133,7 +133,7 @@ def approximation(
     figure_format(output)
     wrong = [word for word in words(sizes) if not word.isdecimal() or not 0 < int(word) <= MOST_PARAMETERS]
     if wrong:
-        raise BadInput([Problem(f"'{word}' is no number of parameters", "--sizes", hint="1 to 2000") for word in wrong])
+        raise BadInput([Problem(f"'{word}' is not a valid size", "--sizes", hint="1 to 2000") for word in wrong])
     request = ApproximationSection(
         targets=words(targets),
         activations=words(activations),

@@ -102,7 +102,7 @@ def step(
     from actbench.config import load_recipe
 
     if peak is not None and not 0 < peak < math.inf:
-        raise BadInput(Problem(f"{peak:g} is no peak", "--peak", hint="TFLOP/s, above 0, as in 0.4"))
+        raise BadInput(Problem(f"{peak:g} is not a valid peak", "--peak", hint="TFLOP/s, above 0, as in 0.4"))
     resolved = load_recipe(recipe, overrides or [])
     from actbench.bench.step import run
 

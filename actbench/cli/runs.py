@@ -348,7 +348,7 @@ def test(
 
     settings, problems = [key.strip() for key in grid.split(",") if key.strip()], []
     if difference is not None and not 0 < difference < float("inf"):
-        problems.append(Problem(f"{difference:g} is not a difference to see", "--difference", hint="as in 0.01"))
+        problems.append(Problem(f"{difference:g} is not a positive number", "--difference", hint="as in 0.01"))
     if not 0.05 < power < 1:
         problems.append(Problem(f"{power:g} is not between 0.05 and 1", "--power", hint="as in 0.8"))
     if run and where is not None:

@@ -165,6 +165,6 @@ class _Reader:
             return self.loader.construct_object(node)
         except (yaml.YAMLError, ValueError, KeyError, AttributeError) as error:  # of a tag's constructor
             kind = node.tag.rpartition(":")[2]
-            message = getattr(error, "problem", None) or f"'{node.value[:40]}' is no {kind}"
+            message = getattr(error, "problem", None) or f"'{node.value[:40]}' is not a valid {kind}"
             self.problems.append(Problem(message, where=where, key=path))
             return None

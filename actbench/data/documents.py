@@ -254,7 +254,7 @@ def expand(patterns: list[str], say: Say = silent) -> list[Path]:
     for pattern in patterns:
         path = user_path(pattern)
         try:
-            root = next(part for part in (path, *path.parents) if part.exists())  # whose brackets are no pattern
+            root = next(part for part in (path, *path.parents) if part.exists())  # its brackets are literal
             # Path.glob would take hidden files too.
             names = glob.glob(str(path.relative_to(root)), root_dir=root, recursive=True)  # noqa: PTH207
             found = [path] if root == path else [root / name for name in sorted(names)]

@@ -181,7 +181,7 @@ def label_of(text: str, classes: Mapping[str, float]) -> float:
             raise ValueError(f"unknown label '{text}', accepted: {', '.join(classes)}")
         return classes[word]
     if not text.strip().replace(".", "", 1).isdecimal() or float(text) > 5:
-        raise ValueError(f"'{text}' is no score from 0 to 5")
+        raise ValueError(f"'{text}' is not a score from 0 to 5")
     return float(text)
 
 

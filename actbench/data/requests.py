@@ -172,7 +172,7 @@ def _count(settings: dict[str, Any], name: str, folder: Path) -> int:
     try:
         return int(settings.get(name) or 0)
     except (TypeError, ValueError, OverflowError):
-        raise BadInput(Problem(f"{name} is no whole number", str(folder / "config.json"))) from None
+        raise BadInput(Problem(f"{name} is not an integer", str(folder / "config.json"))) from None
 
 
 def _continuation(row: Row) -> tuple[int, int, Request, int | None]:

@@ -206,7 +206,7 @@ def kind_of(tokenizer: Tokenizer, path: Path) -> str:
     """Returns a tokenizer's kind as recipes name it. Raises BadInput for an unknown one."""
     kind = {"BPE": "byte_bpe", "WordPiece": "wordpiece"}.get(type(tokenizer.model).__name__)
     if kind is None:
-        raise _problem(path, f"{type(tokenizer.model).__name__} is no known kind of tokenizer")
+        raise _problem(path, f"{type(tokenizer.model).__name__} is not a supported kind of tokenizer")
     return kind
 
 

@@ -38,7 +38,7 @@ class ActbenchLM(TemplateLM):
     def __init__(
         self, run: str | Path | None = None, batch_size: int | str = 32, scorer: Scorer | None = None, **_: Any
     ):
-        """Takes a run's folder, or a scorer. Raises BadInput for a run that is no decoder."""
+        """Takes a run's folder, or a scorer. Raises BadInput for a run that is not a decoder."""
         super().__init__()
         decoder = Run(Path(run or ""))
         size = 32 if str(batch_size).startswith("auto") else int(batch_size)

@@ -35,7 +35,7 @@ class Scorer:
     """A decoder on its device, and its tokenizer. `length` is the largest number of tokens that it can attend to."""
 
     def __init__(self, run: Run, model: nn.Module, batch_size: int):
-        """`model` is the run's. Raises BadInput where it is no decoder."""
+        """`model` is the run's. Raises BadInput where it is not a decoder."""
         if not isinstance(model, Gpt):
             raise BadInput(needs_a_decoder(run))
         self.model, self.batch_size, self.length = model.eval(), batch_size, recipe_of(run).batch.length
@@ -154,7 +154,7 @@ def windows_of(request: Request, length: int) -> Iterator[tuple[tuple[int, ...],
 
 
 def needs_a_decoder(run: Run) -> Problem:
-    """Describes the problem that a run's model is no decoder."""
+    """Describes the problem that a run's model is not a decoder."""
     family = str(run.info["recipe"]["model"]["family"]).upper()
     message = f"{run.id} is a {family}, and zero-shot evaluation needs a decoder"
     return Problem(message, hint="give a run of family gpt; a BERT is fine-tuned: actbench finetune")

@@ -126,7 +126,7 @@ def plan_predictions(runs: Sequence[Run], data: Path, folder: Path) -> list[tupl
             continue
         task = task_of(run).name
         if task not in SUBMITTED:
-            problems.append(Problem(f"{run.id} learned {task}, which is no task of GLUE"))
+            problems.append(Problem(f"{run.id} learned {task}, which is not a GLUE task"))
         elif task in by_task:
             problems.append(Problem(f"{by_task[task].id} and {run.id} both learned {task}", hint="one run a task"))
         by_task[task] = run

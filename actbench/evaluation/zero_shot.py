@@ -61,7 +61,7 @@ def find_tasks(names: Sequence[str], data: Path | None, limit: int | None) -> li
 
 def _find(name: str, data: Path | None, limit: int | None) -> RequestTask | HarnessTask:
     if not name or Path(name).name != name:
-        raise BadInput(Problem(f"'{name}' is no name of a task", "--tasks", hint=f"known: {', '.join(LOCAL)}"))
+        raise BadInput(Problem(f"'{name}' is not a task's name", "--tasks", hint=f"known: {', '.join(LOCAL)}"))
     if data is not None and name == BLIMP:
         return load_blimp(data, limit)
     if data is not None and (name in LOCAL or task_folder(name, data)):

@@ -121,7 +121,7 @@ def plot_curves(runs: Sequence[Run], path: Path) -> None:
 
     Seeds of one activation share a colour; where there are several, their mean is drawn in a band from the lowest to
     the highest. A single run's training losses are drawn as logged, too. Raises BadInput without runs, and for runs
-    that are no pre-training or have logged nothing.
+    that are not pre-trainings or have logged nothing.
     """
     if not runs:
         raise BadInput("no runs to draw losses of")

@@ -130,7 +130,7 @@ def _unpack(archive: Path, folder: Path) -> dict[str, str]:
                     sums = _read_sums(tar, member, archive)
                     continue
                 if not member.isreg() or member.sparse is not None:
-                    raise _bad(archive, f"{member.name!r} is no plain file")
+                    raise _bad(archive, f"{member.name!r} is not a regular file")
                 if member.name in seen or member.name not in sums:  # `sums` has no path that escapes the folder
                     where = "is in it twice" if member.name in seen else f"is not in its {SUMS}"
                     raise _bad(archive, f"{member.name!r} {where}")
@@ -174,7 +174,7 @@ def _check_run(run: Run, sums: dict[str, str], archive: Path) -> None:
         manifest: dict[str, Any] = dict(run.manifest or {})
         formats, recorded, left_out = {manifest["format"], run.info["format"]}, _recorded(run), run.left_out
     except READING:
-        raise _bad(archive, f"{run.id} is no finished run's folder") from None
+        raise _bad(archive, f"{run.id} is not a finished run's folder") from None
     if formats != {FORMAT}:
         raise _bad(archive, f"{run.id} has another format than this actbench reads ({FORMAT})")
     names = {*recorded, "run.json"} - set(left_out)

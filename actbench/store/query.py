@@ -68,7 +68,7 @@ def parse(expression: str) -> tuple[Callable[[Callable[[str], Any]], bool], list
     for word in re.findall(r"[^\s()]+", " ".join(between)):
         if word not in ("and", "or", "not"):
             hint = _did_you_mean(closest(word, ["and", "or", "not"])) or HINT
-            raise BadInput(Problem(f"'{word}' is no comparison", "--where", hint=hint))
+            raise BadInput(Problem(f"'{word}' is not a comparison", "--where", hint=hint))
     logic = between[0] + "".join(f" c{i} {text}" for i, text in enumerate(between[1:]))
     try:
         tree = ast.parse(" ".join(logic.split()), mode="eval").body

@@ -237,4 +237,4 @@ def _in_words(runs: list[Run]) -> str:
     if "validation_loss" in summary:
         return f"validation loss {summary['validation_loss']:.4f} after {summary['seconds']:.0f} s"
     metric, value = summary["headline"].values()
-    return f"{metric} {'beyond all numbers' if value is None else f'{value:.4f}'}"
+    return f"{metric} {'not finite' if value is None else f'{value:.4f}'}"

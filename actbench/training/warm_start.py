@@ -52,7 +52,7 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Call
     BadInput if they contradict the parent, or if the recipe's sequences exceed the parent's positions.
     """
     if parent.kind != "pretrain" or parent.manifest is None:
-        raise BadInput(Problem(f"{parent.id} is no finished pre-training", "--from", hint="finish it with --resume"))
+        raise BadInput(Problem(f"{parent.id} is not a finished pre-training", "--from", hint="finish it with --resume"))
     before, file = recipe_of(parent), read_chain(path)
     sections: dict[str, dict[str, Any]] = {
         "model": before.model.model_dump(mode="json"),
