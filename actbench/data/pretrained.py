@@ -189,7 +189,7 @@ class Checkpoint:
                 config = write_config(architecture.model, "bert", architecture.vocab_size, architecture.length)
         else:
             loader, config = transformers.AutoModelForCausalLM, transformers.CONFIG_MAPPING[kind].from_dict(settings)
-        with _clean_copies(self.weights) as clean:
+        with _clean_copies([self.folder / "config.json", *self.weights]) as clean:
             try:
                 model, report = loader.from_pretrained(
                     clean,
