@@ -97,7 +97,7 @@ def _commands(names: tuple[str, ...]) -> Iterator[str]:
             parameters = {_typed(parameter, typer.Context(command)): parameter for parameter in command.params}
             rows = {typed: _option(typed, parameter) for typed, parameter in parameters.items()}
             if new := [row for row in rows.values() if row not in explained]:
-                yield "".join(["| takes | default | meaning |\n|---|---|---|\n", *new])
+                yield "".join(["| option | default | meaning |\n|---|---|---|\n", *new])
             if again := [f"`{typed.split()[0].rstrip(',')}`" for typed, row in rows.items() if row in explained]:
                 yield f"As above: {', '.join(again)}.\n"
             explained.update(new)
@@ -113,7 +113,7 @@ def _typed(parameter: Any, context: typer.Context) -> str:
 def _option(typed: str, parameter: Any) -> str:
     value = parameter.show_default if isinstance(parameter.show_default, str) else parameter.default
     default = "" if value in (None, "") or value is False else f"`{value}`"
-    cells = (f"`{typed}`", "needed" if parameter.required else default, parameter.help)
+    cells = (f"`{typed}`", "required" if parameter.required else default, parameter.help)
     return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |\n"
 
 
@@ -128,7 +128,7 @@ def _keys(section: type[BaseModel]) -> str:
             default = field.get_default(call_default_factory=True)
             if isinstance(default, BaseModel):
                 default = default.model_dump(exclude_defaults=True)
-            shown = "needed" if field.is_required() else f"`{json.dumps(default)}`".replace('"', "").replace("``", "")
+            shown = "required" if field.is_required() else f"`{json.dumps(default)}`".replace('"', "").replace("``", "")
             meaning = " ".join(ast.literal_eval(text.value).split()) if isinstance(text, ast.Expr) else ""
             rows += f"| `{name}` | {', '.join(_types(types[name]))} | {shown} | {meaning} |\n"
     return rows

@@ -77,7 +77,7 @@ CorpusOption = Annotated[
     typer.Option(help="A text file or a quoted glob, repeatable; default: the run's own held-out documents."),
 ]
 FigureOption = Annotated[Path, typer.Option("-o", "--output", help="An .svg, .png or .pdf file.")]
-JsonOption = Annotated[bool, typer.Option("--json", help="Print one JSON object for machines.")]
+JsonOption = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object.")]
 LauncherOption = Annotated[str, typer.Option(help="Where to run: local, slurm or ray.")]
 LauncherSetOption = Annotated[
     list[str] | None, typer.Option(metavar="KEY=VALUE", help="An option of the launcher, as in partition=gpu.")

@@ -1,4 +1,4 @@
-# PolyCom's dense model at 4 x 256, on text of your own: a minute on a GPU, ten on two CPU cores.
+# PolyCom's dense model at 4 x 256, on text of your own, for a GPU or ten minutes of two CPU cores.
 extends: dense-nano.yaml
 name: polycom-dense-mini
 
