@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import cache
 from pathlib import Path
 
 import pandas as pd
+from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
-from actbench.analysis.statistics import paired_difference
+from actbench.analysis.grids import GRID_SEED
+from actbench.analysis.statistics import Difference, holm, paired_difference
 from actbench.report.figures import save, style
+from actbench.report.league_table import GROUPS as ORDER
 from actbench.report.numbers import fixed, p_value, with_interval
+from actbench.report.words import loss_verdict
 
 DOCS = Path(__file__).parent
 DIFFERENCE = ["difference.mean", "difference.interval_95.low", "difference.interval_95.high"]
@@ -19,22 +25,57 @@ GROUPS = {  # the legend's words and colour
     "not shown": ("no difference shown", "#707070"),
     "worse": ("worse than GELU", "#d55e00"),
 }
-REACH = (-0.05, 0.1)  # of the figure's axis, in nats
+STATED = [(name, "swiglu") for name in ("poly_norm", "poly_relu", "relu2")]  # league.yaml's further comparisons
+PANELS = {  # title, and the ends of the axis in nats
+    "league": ("Decoder, 0.5 M parameters", (-0.07, 0.1)),
+    "league-wider": ("Decoder, 1.8 M: the best five", (-0.07, 0.1)),
+    "league-bert": ("BERT, 0.2 M", (-0.12, 0.22)),
+}
+CAPTION = (
+    "Validation loss minus GELU's, in nats, with 95 % interval; left is better. "
+    "At 1.8 M the learning rate of swiglu and geglu is probably too high.\n"
+    "500 steps, best of 3 learning rates each, 6 paired seeds; verdicts are corrected for multiple tests. By actbench."
+)
 nats = fixed(3, "+")
 
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {"width 128": _league("league"), "width 256": _league("league-wider"), "DistilBERT with": _raft()}
+    leagues = {"decoder": "league", "wider decoder": "league-wider", "BERT": "league-bert"}
+    return {heading: _league(name) for heading, name in leagues.items()} | {"DistilBERT with": _raft()}
 
 
 def _read(name: str) -> pd.DataFrame:
     return pd.read_csv(DOCS / "results" / f"{name}.csv")
 
 
+@cache
+def _corrected() -> dict[tuple[str, str, str], Difference]:
+    """The league's differences by model, activation and partner, corrected together as league.yaml states it.
+
+    Each model was trained on another machine, so its own table is corrected for its own comparisons only.
+    """
+    runs, differences = _read("league-runs").query(f"seed != {GRID_SEED}"), {}
+    for model in ("gpt-nano", "bert-short"):
+        losses = runs[runs["model"] == model].pivot(index="seed", columns="activation", values="validation_loss")
+        for name, partner in [*((name, "gelu") for name in losses if name != "gelu"), *STATED]:
+            differences[model, name, partner] = paired_difference(dict(losses[name]), dict(losses[partner]))
+    adjusted = zip(differences, holm([difference.p_value for difference in differences.values()]), strict=True)
+    return {key: replace(differences[key], holm_p=p) for key, p in adjusted}
+
+
+def _rows(name: str) -> pd.DataFrame:
+    """A league's table, by group and then by name."""
+    rows = _read(name)
+    for index, row in rows.iterrows():
+        if difference := _corrected().get((row["model"], row["activation"], "gelu")):
+            rows.loc[index, ["group", "difference.holm_p"]] = loss_verdict(difference), difference.holm_p
+    return rows.assign(rank=rows["group"].map(ORDER.index)).sort_values(["rank", "activation"])
+
+
 def _league(name: str) -> str:
     text = "| group | Δ loss [95 %] | p | rate | speed | tokens | seconds |\n|---|---|---:|---:|---:|---:|---:|---:|\n"
-    for _, row in _read(name).iterrows():
+    for _, row in _rows(name).iterrows():
         mean, low, high = row[DIFFERENCE]
         if row["group"] == "baseline":
             result, cost = f"(loss {row['validation_loss']:.3f}) |", "100 % | 100 %"
@@ -61,29 +102,40 @@ def _raft() -> str:
 
 
 def draw_league() -> None:
-    """Draws images/league.svg. A difference beyond the axis is an arrow at its end."""
-    rows = _read("league").fillna(dict.fromkeys(DIFFERENCE, 0.0)).sort_values(DIFFERENCE[0], ignore_index=True)
+    """Draws images/league.svg: a panel for each model, with the activations in the decoder's order."""
+    order = _differences("league").sort_values(DIFFERENCE[0]).index
     with style():
-        figure = Figure(figsize=(6.4, 6.6), layout="constrained")
-        figure.suptitle(f"{len(rows)} activations in a small language model", fontsize=14, fontweight="bold")
-        axes = figure.add_subplot()
-        axes.axvline(0, color="black", linewidth=0.9)
-        legend: dict[str, Line2D] = {}
-        for place, row in rows.iterrows():
-            (mean, low, high), (label, colour) = row[DIFFERENCE], GROUPS.get(row["group"], ("", "black"))
-            axes.plot([low, high], [place, place], color=colour, linewidth=1.6)
-            fill, marker = "white" if row["group"] == "not shown" else colour, "o" if mean < REACH[1] else ">"
-            (dot,) = axes.plot(min(mean, REACH[1]), place, marker, color=colour, mfc=fill, ms=6, clip_on=False)
-            if label:
-                legend.setdefault(label, dot)
-                axes.text(1.03, place, nats(mean), transform=axes.get_yaxis_transform(), va="center")
-        about = (
-            "Decoder of 0.5 M parameters, 0.5 M tokens. Best of 3 learning rates each,\n6 paired seeds; by actbench."
-        )
-        axes.set_title(f"{about} Verdicts are corrected for {len(rows) + 2} tests.", fontsize=8.5, fontweight="normal")
-        axes.set_yticks(rows.index, rows["activation"], fontsize=9.5)
-        axes.set(xlim=REACH, ylim=(len(rows) - 0.4, -0.8))
-        axes.set_xlabel("validation loss minus GELU's, in nats, with 95 % interval; left is better")
-        axes.grid(visible=False, axis="y")
-        axes.legend([*legend.values()], [*legend], loc="upper right", fontsize=9.5)
+        figure = Figure(figsize=(10.5, 6.9), layout="constrained")
+        figure.suptitle(f"{len(order)} activations in small language models", fontsize=14, fontweight="bold")
+        panels, legend = figure.subplots(1, len(PANELS), sharey=True), {}
+        for axes, (name, (title, reach)) in zip(panels, PANELS.items(), strict=True):
+            legend |= _draw_panel(axes, _differences(name).reindex(order), reach)
+            axes.set_title(title, fontsize=10)
+        panels[0].set_yticks(range(len(order)), order, fontsize=9.5)
+        panels[0].set_ylim(len(order) - 0.4, -0.8)
+        box = {"frameon": True, "framealpha": 1, "edgecolor": "gray", "facecolor": "white"}
+        panels[1].legend([*legend.values()], [*legend], loc="center", fontsize=9.5, **box)
+        figure.supxlabel(CAPTION, fontsize=9)
     save(figure, DOCS / "images" / "league.svg")
+
+
+def _differences(name: str) -> pd.DataFrame:
+    return _rows(name).fillna(dict.fromkeys(DIFFERENCE, 0.0)).set_index("activation")
+
+
+def _draw_panel(axes: Axes, rows: pd.DataFrame, reach: tuple[float, float]) -> dict[str, Line2D]:
+    """Returns a dot of each group, for the legend. A difference beyond the axis is an arrow at its end."""
+    legend: dict[str, Line2D] = {}
+    axes.axvline(0, color="black", linewidth=0.9)
+    for place, row in rows.reset_index().dropna(subset="group").iterrows():
+        (mean, low, high), (label, colour) = row[DIFFERENCE], GROUPS.get(row["group"], ("", "black"))
+        axes.plot([low, high], [place, place], color=colour, linewidth=1.6)
+        fill, marker = "white" if row["group"] == "not shown" else colour, "o" if mean < reach[1] else ">"
+        (dot,) = axes.plot(min(mean, reach[1]), place, marker, color=colour, mfc=fill, ms=6, clip_on=False)
+        if label:
+            legend.setdefault(label, dot)
+            axes.text(1.03, place, nats(mean), transform=axes.get_yaxis_transform(), va="center")
+    axes.set_xlim(reach)
+    axes.locator_params(axis="x", nbins=5)
+    axes.grid(visible=False, axis="y")
+    return legend
