@@ -107,7 +107,8 @@ def draw_league() -> None:
     with style():
         figure = Figure(figsize=(10.5, 6.9), layout="constrained")
         figure.suptitle(f"{len(order)} activations in small language models", fontsize=14, fontweight="bold")
-        panels, legend = figure.subplots(1, len(PANELS), sharey=True), {}
+        panels = figure.subplots(1, len(PANELS), sharey=True)
+        legend: dict[str, Line2D] = {}
         for axes, (name, (title, reach)) in zip(panels, PANELS.items(), strict=True):
             legend |= _draw_panel(axes, _differences(name).reindex(order), reach)
             axes.set_title(title, fontsize=10)
