@@ -201,6 +201,7 @@ def test_on_slurm_jobs_are_taken_up_requeued_and_stopped(on_slurm, task, tmp_pat
     (job,), later = launcher.submit(tasks[:1]), on_slurm()
     assert later.submit([Task("more", (*tasks[0].run_ids, "another"))]) == [job]
     assert outcome(later, job) == AGAIN, "the job has made only one of the task's runs"
+    wait_for(lambda: not queue("%i"))  # or its srun outlives the cluster
     with pytest.raises(BadInput, match="partition"):
         on_slurm(partition="gpus").submit(tasks[2:])
 
