@@ -2,11 +2,11 @@
 
 import json
 from pathlib import Path
+from xml.etree import ElementTree
 
 import pytest
 import torch
 from conftest import refusal
-from test_figures import words
 
 from actbench.activations import create, expand
 from actbench.activations.coefficients import read
@@ -15,6 +15,11 @@ from actbench.report.figures_activations import plot_by_layer
 
 # f(x) = (0.1 k + x - 0.05 x^2) / (1 + |0.5 x| + |0.02 k x^2|) at k = 1, x = -2, 0.5 and 3.5, worked out by hand.
 FIRST = {-2.0: -2.1 / 2.08, 0.5: 0.5875 / 1.255, 3.5: 2.9875 / 2.995}
+
+
+def words(path):
+    """All texts of an SVG figure."""
+    return [str(text.text) for text in ElementTree.parse(path).iter("{http://www.w3.org/2000/svg}text")]
 
 
 def entry(k):
