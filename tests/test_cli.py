@@ -104,7 +104,6 @@ def test_bad_input_ends_with_2_and_makes_nothing(actbench, tmp_path, monkeypatch
         ("runs import .", ".: is a folder"),
         ("finetune probes --from no-such-run --train-size 1e3 --epochs=1e1", "no run 'no-such-run' in runs/"),
         ("analyze rank no-such-run --table ranks.xls", "ranks.xls: cannot write a table as '.xls'"),
-        ("finetune probes --from no-such-run", "no run 'no-such-run' in runs/"),
         ("finetune probes --from x --tasks probe_swop", "did you mean 'probe_swap'?"),
         ("study run no.yaml", "no.yaml: no such file"),
         ("study run no.yaml --data glue", "--data glue: expected NAME=DIR"),
@@ -164,19 +163,16 @@ def test_recipes_that_come_with_actbench_have_names_in_every_folder(actbench, tm
     assert (recipe["name"], recipe["seed"]) == ("bert-nano", 7)
 
 
-def test_what_init_writes_runs(actbench, tmp_path):
+def test_what_init_writes_runs(actbench, corpus_file, tmp_path):
     written = only_object(actbench("init", "new", "--json", check=0).stdout)["files"]
     assert "new/study.yaml: exists already" in actbench("init", "new", check=2).stderr
     for file in written:
         (tmp_path / file).rename(tmp_path / Path(file).name)
-    quick = [
-        word
-        for key in ("budget.steps=2", "hardware.compile=never", "validation.sequences=8")
-        for word in ("--set", key)
-    ]
+    corpus = f"corpus={{source: files, files: [{corpus_file}]}}"
+    quick = [f"--set={key}" for key in (corpus, "budget.steps=2", "batch.length=16", "validation.sequences=8")]
     actbench("activations", "check", "mine.py:SoftCube", check=0)
     actbench("pretrain", "--recipe", "recipe.yaml", *quick, check=0)
-    assert "12 runs" in actbench("study", "plan", "study.yaml", check=0).stdout
+    assert "12 runs" in actbench("study", "plan", "study.yaml", *quick, check=0).stdout
     study = tmp_path / "study.yaml"
     study.write_text(study.read_text().replace("[0, 1, 2, 3, 4, 5]", "[0]"))
     assert "2 finished runs, 0 failed" in actbench("study", "run", "study.yaml", *quick, check=0).stderr

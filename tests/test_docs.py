@@ -21,7 +21,7 @@ import yaml
 from conftest import COMMAND, ROOT, write_recipe
 from pydantic import BaseModel
 
-from actbench.cli.main import PARTS
+from actbench.cli.main import COMMANDS
 from actbench.config import Recipe, load_recipe
 from actbench.config.resolve import read_chain
 from actbench.study import load_study
@@ -140,6 +140,7 @@ def expanded(word, folder):
     return sorted(map(str, folder.glob(word))) if word.startswith("runs/") else [word]
 
 
+@pytest.mark.slow
 def test_the_manuals_python_works(trained, tmp_path):
     (tmp_path / "recipes").symlink_to(ROOT / "recipes")
     shutil.copytree(trained, tmp_path / "runs")
@@ -268,7 +269,7 @@ def test_generated_parts_are_current_and_have_every_command_and_key(monkeypatch)
     generator = runpy.run_path(str(ROOT / "docs/generate.py"))
     for page, text in generator["pages"]().items():
         assert page.read_text() == text, "run `make docs`"
-    assert set().union(*generator["COMMANDS"].values()) == set(PARTS)
+    assert set().union(*generator["COMMANDS"].values()) == set(COMMANDS)
     text = (ROOT / "docs/recipes.md").read_text()
     named = {word for code in re.findall(r"`([^`\n]+)`", text) for word in re.findall(r"\w+", code)}
     assert keys(Recipe) - named == set()

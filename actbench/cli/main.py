@@ -32,11 +32,11 @@ from actbench.cli import (
     study,
     try_,
 )
-from actbench.cli.streams import plain_output
+from actbench.cli.output import plain_output
 from actbench.errors import ActbenchError, BadInput, Problem, say
 from actbench.training.memory import keep_freed_memory, let_threads_sleep
 
-PARTS: dict[str, Callable[..., None] | typer.Typer] = {
+COMMANDS: dict[str, Callable[..., None] | typer.Typer] = {
     "init": init.init,
     "pretrain": pretrain.pretrain,
     "finetune": finetune.app,
@@ -111,8 +111,8 @@ def _translation(name: str, command: list[str]) -> str:
     return OTHER_TOOLS.get(name, ("", ""))[finetunes] or (f"--set {key}={{}}" if key else "")
 
 
-for _part in PARTS.values():
-    for _command in _part.registered_commands if isinstance(_part, typer.Typer) else ():
+for _group in COMMANDS.values():
+    for _command in _group.registered_commands if isinstance(_group, typer.Typer) else ():
         _command.cls = Command
 
 
@@ -142,15 +142,15 @@ def command(groups: Collection[str]) -> typer.Typer:
         context_settings={"max_content_width": 120},
     )
     app.callback()(_root)
-    for name, part in PARTS.items():
-        if isinstance(part, typer.Typer):
-            app.add_typer(part if name in groups else typer.Typer(help=part.info.help), name=name)
+    for name, entry in COMMANDS.items():
+        if isinstance(entry, typer.Typer):
+            app.add_typer(entry if name in groups else typer.Typer(help=entry.info.help), name=name)
         else:
-            app.command(name, cls=Command)(part)
+            app.command(name, cls=Command)(entry)
     return app
 
 
-app = command(PARTS)
+app = command(COMMANDS)
 
 
 def main() -> None:
@@ -160,7 +160,7 @@ def main() -> None:
     group = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
     try:
         with plain_output():
-            command(PARTS if "_ACTBENCH_COMPLETE" in os.environ else [group])()
+            command(COMMANDS if "_ACTBENCH_COMPLETE" in os.environ else [group])()
     except ActbenchError as error:
         say(f"error: {error}" if "\n" not in str(error) else f"errors:\n{error}")
         sys.exit(error.exit_code)
@@ -174,7 +174,7 @@ def main() -> None:
         if not isinstance(error, MemoryError) and not re.search("out of memory|can't allocate memory", str(error)):
             raise
         smaller = "--set batch.accumulate=4; in fine-tuning --set accumulate=16"
-        say(f"error: out of memory: the batch does not fit (cut it into parts: {smaller})")
+        say(f"error: out of memory: the batch does not fit (accumulate gradients: {smaller})")
         sys.exit(1)
     except OSError as error:
         if error.filename is not None:

@@ -1,20 +1,26 @@
-"""Facts and tables on a terminal, in files and as JSON."""
+"""Prints facts and tables to a terminal, to files and as JSON, safely for any encoding."""
 
 from __future__ import annotations
 
+import codecs
+import contextlib
+import io
 import json
 import shutil
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from actbench.errors import say
+from actbench.errors import plain, say
 
 if TYPE_CHECKING:
     from actbench.report.table import Table
+
+# ASCII fallbacks for characters that actbench prints and legacy encodings lack.
+ASCII_FALLBACKS = dict(zip("−–—─━…×→Δ", "-----.x>d", strict=True)) | {"±": "+-"}
 
 
 def _writable(path: Path | None) -> Path | None:
@@ -117,3 +123,45 @@ def readable(name: str, value: Any) -> str:
     if isinstance(value, Mapping):
         return ", ".join(f"{key} {readable(str(key), inner)}" for key, inner in value.items())
     return str(value)
+
+
+class PlainOutput(io.TextIOWrapper):
+    """A stream that escapes control characters, so that a name cannot inject terminal sequences."""
+
+    def write(self, text: str) -> int:
+        """Writes the text."""
+        return super().write(plain(text))
+
+
+def _ascii_fallback(error: UnicodeError) -> tuple[str, int]:
+    assert isinstance(error, UnicodeEncodeError)
+    return "".join(
+        ASCII_FALLBACKS.get(character, "?") for character in error.object[error.start : error.end]
+    ), error.end
+
+
+codecs.register_error("ascii_fallback", _ascii_fallback)
+
+
+@contextlib.contextmanager
+def plain_output() -> Iterator[None]:
+    """Escapes control characters on stdout, and replaces characters that stdout or stderr cannot encode.
+
+    Live displays need control sequences, so they write to `sys.__stdout__`.
+    """
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):  # None where it is closed
+            stream.reconfigure(errors="ascii_fallback")
+    original = sys.stdout
+    if not isinstance(original, io.TextIOWrapper):
+        yield
+        return
+    original.flush()
+    output = PlainOutput(original.buffer, original.encoding, "ascii_fallback", line_buffering=original.line_buffering)
+    output.reconfigure(write_through=original.write_through)
+    sys.stdout = output
+    try:
+        yield
+    finally:
+        sys.stdout = original
+        output.detach()  # writes what is left, and leaves the stream open
