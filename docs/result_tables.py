@@ -13,6 +13,8 @@ from matplotlib.lines import Line2D
 
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import Difference, holm, paired_difference
+from actbench.config.resolve import read_chain
+from actbench.config.shipped import FOLDER
 from actbench.report.figures import save, style
 from actbench.report.league_table import GROUPS as ORDER
 from actbench.report.numbers import fixed, p_value, with_interval
@@ -25,7 +27,6 @@ GROUPS = {  # the legend's words and colour
     "not shown": ("no difference shown", "#707070"),
     "worse": ("worse than GELU", "#d55e00"),
 }
-STATED = [(name, "swiglu") for name in ("poly_norm", "poly_relu", "relu2")]  # league.yaml's further comparisons
 PANELS = {  # title, and the ends of the axis in nats
     "league": ("Decoder, 0.5 M parameters", (-0.07, 0.1)),
     "league-wider": ("Decoder, 1.8 M: the best five", (-0.07, 0.1)),
@@ -56,9 +57,11 @@ def _corrected() -> dict[tuple[str, str, str], Difference]:
     Each model was trained on another machine, so its own table is corrected for its own comparisons only.
     """
     runs, differences = _read("league-runs").query(f"seed != {GRID_SEED}"), {}
+    study = read_chain(FOLDER / "studies" / "league.yaml").data
+    stated = [(pair["activation"], pair["against"]) for pair in study["comparisons"]]
     for model in ("gpt-nano", "bert-short"):
         losses = runs[runs["model"] == model].pivot(index="seed", columns="activation", values="validation_loss")
-        for name, partner in [*((name, "gelu") for name in losses if name != "gelu"), *STATED]:
+        for name, partner in [*((name, "gelu") for name in losses if name != "gelu"), *stated]:
             differences[model, name, partner] = paired_difference(dict(losses[name]), dict(losses[partner]))
     adjusted = zip(differences, holm([difference.p_value for difference in differences.values()]), strict=True)
     return {key: replace(differences[key], holm_p=p) for key, p in adjusted}
