@@ -89,7 +89,7 @@ class Checkpoint:
 
     @cached_property
     def architecture(self) -> Architecture:
-        """What config.json says. Raises BadInput when it is missing, damaged, or of a model that is not supported."""
+        """The parsed config.json. Raises BadInput when it is missing, damaged, or of a model that is not supported."""
         return read_config(read_object(self.folder / "config.json"), f"{self.reference}/config.json")
 
     @cached_property
@@ -108,7 +108,7 @@ class Checkpoint:
 
     @property
     def tokenizer_kind(self) -> str:
-        """The kind of its tokenizer, as a recipe says it."""
+        """The recipe's `tokenizer.kind`."""
         return "wordpiece" if self.architecture.model_type in ("bert", "distilbert") else "byte_bpe"
 
     @property
@@ -120,7 +120,7 @@ class Checkpoint:
         return path
 
     def facts(self) -> dict[str, Any]:
-        """JSON data: where it is from, the licence in README.md, and the sha256 of every file that is used."""
+        """JSON data: the source, the licence in README.md, and the sha256 of every file that is used."""
         readme = self.folder / "README.md"
         licence = LICENCE.match(readme.read_text(encoding="utf-8", errors="replace")) if readme.is_file() else None
         merges = () if self.vocabulary.name == "tokenizer.json" else ("merges.txt", "added_tokens.json")
@@ -202,7 +202,7 @@ class Checkpoint:
                 )
             except Exception as error:  # from torch, safetensors or pickle, for a damaged file or one containing code
                 message = f"the weights do not load as tensors alone: {first_line(error)}"
-                raise BadInput(Problem(message, path)) from None
+                raise BadInput(Problem(message, str(next(filter(_is_unreadable, self.weights), path)))) from None
         for name, shape, expected in sorted(report["mismatched_keys"]):
             raise BadInput(Problem(f"{name} has shape {tuple(shape)}, config.json makes it {tuple(expected)}", path))
         missing = set(report["missing_keys"])
@@ -223,11 +223,23 @@ class Checkpoint:
         raise BadInput(Problem(message, where=self.reference, hint=f"looked for {', '.join(names)}"))
 
 
+def _is_unreadable(file: Path) -> bool:
+    """Whether it is a weight file that does not load. The library's errors do not name the shard."""
+    from transformers.modeling_utils import load_state_dict
+
+    try:
+        if file.suffix != ".json":
+            load_state_dict(file, map_location="meta")
+    except Exception:
+        return True
+    return False
+
+
 @contextmanager
 def _clean_copies(files: Iterable[Path]) -> Iterator[Path]:
-    """Yields a folder with those of the files that exist, as `transformers` needs them.
+    """Yields a temporary folder with the files that exist, in the form that `transformers` needs.
 
-    Texts are in plain UTF-8, without empty lines at their ends. Weights are linked.
+    Texts are rewritten in UTF-8 without a byte-order mark and trailing empty lines. Weights are linked.
     """
     with TemporaryDirectory() as name:
         for file in filter(Path.is_file, files):
