@@ -6,7 +6,7 @@ An activation that `transformers` lacks is included as a small Python file.
 from __future__ import annotations
 
 import textwrap
-from contextlib import redirect_stderr
+from contextlib import redirect_stderr, suppress
 from io import StringIO
 from pathlib import Path
 from string import Template
@@ -23,7 +23,7 @@ from actbench.activations.loading import error_text
 from actbench.config.placement import POOLER, in_short, placement
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.errors import BadInput, Problem
-from actbench.evaluation.load import check_pretrained, load, recipe_of, tokenizer_of
+from actbench.evaluation.load import WEIGHTS, check_pretrained, load, recipe_of, tokenizer_of
 from actbench.nn.bert import Bert
 from actbench.nn.build import activation_slots
 from actbench.nn.gpt import Gpt
@@ -163,8 +163,8 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
         config.save_pretrained(work)
         tokenizer.save_pretrained(work)
         contiguous = {name: tensor.detach().clone().contiguous() for name, tensor in tensors.items()}
-        save_file(contiguous, work / "model.safetensors", {"format": "pt"})
-        (work / "model.safetensors").chmod(0o644)  # safetensors lets only its writer read it
+        save_file(contiguous, work / WEIGHTS, {"format": "pt"})
+        (work / WEIGHTS).chmod(0o644)  # safetensors lets only its writer read it
         if code:
             (work / f"{MODULE}.py").write_text(code, encoding="utf-8")
         (work / "README.md").write_text(_card(run, auto, trust=bool(code)), encoding="utf-8")
@@ -257,7 +257,7 @@ def _interleaved(qkv: Tensor, n_heads: int) -> Tensor:
 
 def _card(run: Run, auto: str, *, trust: bool) -> str:
     """The model card. User-written content goes in an indented code block, so it is not rendered as Markdown."""
-    recipe, origin = recipe_of(run), run.info.get("origin", {})
+    recipe, origin = recipe_of(run), _origin(run)
     header = {"library_name": "transformers", "license": origin.get("licence") or "unknown", "tags": ["actbench"]}
     facts = {"run": run.id, "results": run.summary, "origin": origin, "recipe": run.info["recipe"]}
     return CARD.substitute(
@@ -270,3 +270,16 @@ def _card(run: Run, auto: str, *, trust: bool) -> str:
         trust=", trust_remote_code=True" if trust else "",
         facts=textwrap.indent(yaml.safe_dump(facts, sort_keys=False), "    "),
     )
+
+
+def _origin(run: Run) -> dict[str, Any]:
+    """The source and licence of the pretrained checkpoint that the run is or was trained from; empty if unknown."""
+    start = run.recipe.start
+    if start is None:
+        return dict(run.info.get("origin", {}))
+    for folder in (run.folder.parent / Path(start.run).name, Path(start.run)):  # the runs may have been moved
+        with suppress(BadInput, OSError):  # a damaged or unreadable parent does not prevent the export
+            parent = Run(folder)
+            if parent.manifest is not None and parent.manifest["files"].get(WEIGHTS) == start.weights:
+                return _origin(parent)
+    return {}
