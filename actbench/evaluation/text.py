@@ -5,7 +5,7 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -19,6 +19,8 @@ from actbench.data.words import Encoder
 from actbench.errors import BadInput, Problem, Say, silent
 from actbench.evaluation.load import TOKENIZER, recipe_of
 from actbench.store import Run, identity_hash
+
+_load_once = lru_cache(maxsize=1)(load)  # each of a model's many fine-tunings looks for unknown tokens
 
 
 class Tokens(NamedTuple):
@@ -49,7 +51,7 @@ class Text:
             other_lines = {"line_ends": "read as \\n"} if source.has_carriage_returns() else {}
             return {"text": identity_hash({"text": source.key, **other_lines}), "held_out": False}
         if self.parent.imported:
-            message = f"{self.parent.id} is a published model: the text that it was trained on is not known"
+            message = f"{self.parent.id} is a pretrained checkpoint: the text that it was trained on is not known"
             raise BadInput(Problem(message, hint="name a text with --corpus"))
         return {"text": str(self.parent.info["data"]["hash"]), "held_out": True}
 
@@ -94,7 +96,7 @@ class Text:
                 yield block
 
         # A pretrained RoBERTa has GPT-2's end-of-text token, and never saw it.
-        ends = not (self.parent.imported and recipe_of(self.parent).model.family == "bert")
+        ends = not (self.parent.imported and self.parent.recipe.model.family == "bert")
         encoder = Encoder(load(self.parent.file(TOKENIZER)), ends=ends)
         cache.root().mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=cache.root()) as file:
@@ -115,6 +117,6 @@ class Text:
 
 
 def warn_of_unknown(tokens: np.ndarray, name: str, run: Run, say: Say) -> None:
-    """Warns if many of the tokens of a text or task are the [UNK] of the run's tokenizer."""
-    if (share := unknown_share(load(run.file(TOKENIZER)), tokens)) > TOLERATED_UNKNOWN:
+    """Warns if the run's tokenizer maps many tokens of a text or task to [UNK]."""
+    if (share := unknown_share(_load_once(run.file(TOKENIZER)), tokens)) > TOLERATED_UNKNOWN:
         say(f"warning: tokens of {name}: {share:.1%} are unknown to the tokenizer of {run.id}")
