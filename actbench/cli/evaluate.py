@@ -62,9 +62,9 @@ def predictions(
 
     Example: actbench eval predictions bert-nano-raf-s0-1a2b3c4d-cola --data GLUE -o submission
     """
-    from actbench.evaluation.transfer import plan_predictions, write_predictions
+    from actbench.evaluation.transfer import write_predictions
 
-    written = write_predictions(plan_predictions(find_runs(run, runs), data, out), out)
+    written = write_predictions(find_runs(run, runs), data, out)
     if as_json:
         print_json(written)
         return
@@ -75,7 +75,7 @@ def predictions(
         rows.append([file["file"], file["run"], f"{answered:,}", remark])
     print_rows(["file", "run", "rows", ""], rows)
     if written["missing"]:
-        say(f"A whole submission has also {', '.join(written['missing'])}.")
+        say(f"A complete submission also has {', '.join(written['missing'])}.")
 
 
 @app.command("zero-shot")
@@ -99,7 +99,8 @@ def zero_shot(
     Example: actbench eval zero-shot gpt-nano-raf-s0 --tasks piqa,arc_easy,lambada,blimp --data eval
     """
     from actbench.evaluation.evaluate import evaluate
-    from actbench.evaluation.zero_shot import check_decoder, find_tasks, plan_zero_shot
+    from actbench.evaluation.scoring import check_decoder
+    from actbench.evaluation.zero_shot import find_tasks, plan_zero_shot
 
     parents = [check_decoder(parent) for parent in find_runs(run, runs)]
     chosen = find_tasks([name.strip() for name in tasks.split(",")], data, limit)

@@ -98,7 +98,7 @@ def glue(
     """
     from actbench.data.glue import GROUPS, TASKS
 
-    _finetune(options, {"finetune": "glue", "tasks": _choose(tasks, list(TASKS), GROUPS), "data": data})
+    _finetune(options, {"finetune": "glue", "tasks": _task_names(tasks, list(TASKS), GROUPS), "data": data})
 
 
 @app.command()
@@ -115,7 +115,7 @@ def probes(
     """
     from actbench.data.probes import TASKS
 
-    _finetune(options, {"finetune": "probes", "tasks": _choose(tasks, list(TASKS), {"all": list(TASKS)})})
+    _finetune(options, {"finetune": "probes", "tasks": _task_names(tasks, list(TASKS), {"all": list(TASKS)})})
 
 
 @app.command()
@@ -138,8 +138,8 @@ def squad(
     _finetune(options, {"finetune": VERSIONS[version], "data": data})
 
 
-def _choose(text: str, known: list[str], groups: Mapping[str, Sequence[str]]) -> list[str]:
-    """The tasks that --tasks names, by themselves or in groups."""
+def _task_names(text: str, known: list[str], groups: Mapping[str, Sequence[str]]) -> list[str]:
+    """Returns the tasks that --tasks names, with groups expanded."""
     names = [name.strip() for name in text.split(",")]
     valid = [*known, *groups]
     if unknown := [name for name in names if name not in valid]:
@@ -147,10 +147,10 @@ def _choose(text: str, known: list[str], groups: Mapping[str, Sequence[str]]) ->
     return list(dict.fromkeys(task for name in names for task in groups.get(name, [name])))
 
 
-def _finetune(options: Options, learned: dict[str, Any]) -> None:
+def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
     """Checks the options before it loads the tasks' data, fine-tunes, and prints the scores.
 
-    `learned` specifies the tasks and their data, with the keys of a study's follow-up.
+    `task_keys` specifies the tasks and their data, with the keys of a study's follow-up.
     """
     from actbench.analysis.cohorts import grouped
     from actbench.analysis.grids import choose
@@ -158,7 +158,7 @@ def _finetune(options: Options, learned: dict[str, Any]) -> None:
     from actbench.store import Run
     from actbench.study.follow_ups import check_data, plan_tuned_runs
 
-    follow_up, parent = _follow_up(options, learned), _parent(options)
+    follow_up, parent = _follow_up(options, task_keys), _parent(options)
     if not isinstance(parent, Run):
         from actbench.training.import_model import import_model
 
@@ -191,7 +191,7 @@ def _finetune(options: Options, learned: dict[str, Any]) -> None:
         raise RunFailed(f"failed: {', '.join(failed)}")
 
 
-def _follow_up(options: Options, learned: dict[str, Any]) -> LabelsFollowUp | SquadFollowUp:
+def _follow_up(options: Options, task_keys: dict[str, Any]) -> LabelsFollowUp | SquadFollowUp:
     """Converts the options to a study's follow-up. --set overrides the dedicated options."""
     from actbench.config import FinetuneSettings, SquadSettings
     from actbench.config.finetuning import FinetuneGrid, SquadGrid, read_grid
@@ -211,13 +211,13 @@ def _follow_up(options: Options, learned: dict[str, Any]) -> LabelsFollowUp | Sq
     }
     data = {key: value for key, value in values.items() if value is not None}
     source = Source(data, {key: f"--{key.replace('_', '-')}" for key in data})
-    answers_questions = learned["finetune"].startswith("squad")
+    is_squad = task_keys["finetune"].startswith("squad")
     settings = validate(
-        apply_overrides(source, options.settings or []), SquadSettings if answers_questions else FinetuneSettings
+        apply_overrides(source, options.settings or []), SquadSettings if is_squad else FinetuneSettings
     )
-    grid = read_grid(options.grid or [], SquadGrid if answers_questions else FinetuneGrid)
-    section = {**learned, "seeds": parse_seeds(options.seeds), "settings": settings, "grid": grid}
-    return validate(Source(section), SquadFollowUp) if answers_questions else validate(Source(section), LabelsFollowUp)
+    grid = read_grid(options.grid or [], SquadGrid if is_squad else FinetuneGrid)
+    section = {**task_keys, "seeds": parse_seeds(options.seeds), "settings": settings, "grid": grid}
+    return validate(Source(section), SquadFollowUp) if is_squad else validate(Source(section), LabelsFollowUp)
 
 
 def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: LabelsFollowUp | SquadFollowUp, options: Options) -> None:
@@ -231,9 +231,9 @@ def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: LabelsFollowUp | Sq
     from actbench.training.finetune_plan import HOW_TO_RESUME
 
     unfinished = [plan.run.id for plan in plans if plan.run.manifest is None]
-    shares = [tuple(unfinished[i :: options.jobs]) for i in range(min(options.jobs, len(unfinished)))]
+    chunks = [tuple(unfinished[i :: options.jobs]) for i in range(min(options.jobs, len(unfinished)))]
     parent = str(plans[0].parent.folder.resolve())
-    tasks = [Task(f"finetune {follow_up.finetune}", share, parent=parent, follow_up=follow_up) for share in shares]
+    tasks = [Task(f"finetune {follow_up.finetune}", chunk, parent=parent, follow_up=follow_up) for chunk in chunks]
 
     def ended(task: Task, reason: str) -> list[Task]:
         if reason:
@@ -244,7 +244,7 @@ def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: LabelsFollowUp | Sq
 
 
 def _parent(options: Options) -> Run | ImportPlan:
-    """The run to fine-tune, or the plan to import a published model."""
+    """The run to fine-tune, or the plan to import a pretrained checkpoint."""
     from actbench.config.schema import BertSection
     from actbench.training.import_model import PREFIX, plan_checkpoint
     from actbench.training.warm_start import find_parent

@@ -8,7 +8,6 @@ import typer
 
 from actbench.cli.options import RUNS, JsonOption, LookInOption, RunArgument
 from actbench.cli.output import print_json
-from actbench.errors import BadInput, Problem
 
 
 def generate(
@@ -24,14 +23,11 @@ def generate(
 
     Example: actbench generate gpt-nano-gelu-s0 "The function returns" --temperature 0.8
     """
-    from actbench.evaluation.load import check_pretrained, load_on_device
-    from actbench.evaluation.scoring import Scorer
+    from actbench.evaluation.load import load_on_device
+    from actbench.evaluation.scoring import Scorer, check_decoder
     from actbench.store import find_run
 
-    decoder = find_run(run, runs)
-    check_pretrained(decoder)
-    if decoder.info["recipe"]["model"]["family"] != "gpt":
-        raise BadInput(Problem(f"{decoder.id} is a BERT, which fills in tokens", hint="give a run of a GPT"))
+    decoder = check_decoder(find_run(run, runs))
     text = Scorer(decoder, load_on_device(decoder), 1).generate(prompt, (), max_tokens, temperature, seed)
     if as_json:
         print_json({"run": decoder.id, "prompt": prompt, "text": text})

@@ -12,6 +12,7 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any, Literal
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
@@ -21,7 +22,7 @@ from actbench.config.placement import recipe_slot
 from actbench.data.batches import Batch, fixed_batches
 from actbench.errors import BadInput, Problem, RunFailed, Say
 from actbench.evaluation.evaluate import Evaluation, Result
-from actbench.evaluation.load import WEIGHTS, check_pretrained, recipe_of
+from actbench.evaluation.load import WEIGHTS, check_pretrained, has_untrained_head
 from actbench.evaluation.text import Text
 from actbench.evaluation.weight_rank import model_ranks
 from actbench.nn.bert import Bert
@@ -33,7 +34,7 @@ Analysis = Literal["rank", "similarity", "activity"]
 
 SEQUENCES = 256  # of the text, unless the user says otherwise
 BATCH_TOKENS = 8192  # per batch, which has at least one sequence
-REACH, BINS = 8.0, 128  # of the activations' histograms, which go from -REACH to REACH
+LIMIT, BINS = 8.0, 128  # of the activations' histograms, which go from -LIMIT to LIMIT
 WEAK = 0.01  # of the root mean square of a slot's outputs
 
 
@@ -49,43 +50,40 @@ def plan_analysis(
         if files:
             raise BadInput(Problem("the rank depends only on the weights: no text is read", hint="leave the text out"))
         record = {"kind": "analyze", "analysis": {"name": "rank"}, "data": {"hash": str(parent.info["data"]["hash"])}}
-        identity: dict[str, Any] = {"analysis": "rank"}
-        return Evaluation(
-            parent, "rank", runs, identity, record, lambda model, _: _result({"slots": model_ranks(model)}), (WEIGHTS,)
-        )
+        return Evaluation(parent, "rank", runs, {"analysis": "rank"}, record, _measure_ranks, reads=(WEIGHTS,))
     text = Text(parent, tuple(files or ()))
     identity = {"analysis": analysis, **text.identity, "sequences": sequences}
     record = {"kind": "analyze", "analysis": {"name": analysis, "sequences": sequences}, "data": text.record}
 
     def measure(model: Bert | Gpt, say: Say) -> Result:
         available, _ = text.sequences(say)
-        length, count = recipe_of(parent).batch.length, min(sequences, len(available))
+        length, count = parent.recipe.batch.length, min(sequences, len(available))
         say(f"{parent.id}: {analysis} on {count} sequences of {text.name}")
-        if analysis == "activity" and "head" in parent.info.get("origin", {}).get("new", ()):
+        if analysis == "activity" and has_untrained_head(parent):
             say(f"warning: {parent.id} came without a head for masked tokens: gradient norms come from a random one")
         batches = fixed_batches(available, max(1, BATCH_TOKENS // length), sequences)
-        results = (similarity if analysis == "similarity" else activity)(model, batches)
-        return _result({"text": text.name, "sequences": count, "tokens": count * length, **results})
+        sample = {"text": text.name, "sequences": count, "tokens": count * length}
+        if analysis == "similarity":
+            results = similarity(model, batches)
+            return _result(sample | results, "mean cosine of adjacent layers", np.diagonal(results["cosines"], 1))
+        results = activity(model, batches)
+        dead = [slot["dead_share"] for slot in results["slots"].values()]
+        return _result(sample | results, "mean share of dead units", dead)
 
     return Evaluation(parent, analysis, runs, identity, record, measure)
 
 
-def _result(results: dict[str, Any]) -> Result:
-    name, value = headline(results)
-    if not math.isfinite(value):
-        raise RunFailed(f"the {name} is not finite")
-    return Result({"headline": {"metric": name, "value": value}}, files={FINDINGS: results})
+def _measure_ranks(model: Bert | Gpt, say: Say) -> Result:
+    slots = model_ranks(model)
+    relative = [ranks["effective_rank_share"] for matrices in slots.values() for ranks in matrices.values()]
+    return _result({"slots": slots}, "mean effective rank over full rank", relative)
 
 
-def headline(results: dict[str, Any]) -> tuple[str, float]:
-    """Returns the number that a list of runs shows, and its name."""
-    if "cosines" in results:
-        cosines = results["cosines"]
-        return "mean cosine of adjacent layers", fmean(cosines[i][i + 1] for i in range(len(cosines) - 1))
-    if "gradient_norms" in results:
-        return "mean share of dead units", fmean(slot["dead_share"] for slot in results["slots"].values())
-    shares = [ranks["effective_rank_share"] for slot in results["slots"].values() for ranks in slot.values()]
-    return "mean effective rank over full rank", fmean(shares)
+def _result(results: dict[str, Any], headline: str, values: Iterable[float]) -> Result:
+    """Stores the results, with the mean of `values` as the number that a list of runs shows."""
+    if not math.isfinite(mean := fmean(values)):
+        raise RunFailed(f"the {headline} is not finite")
+    return Result({"headline": {"metric": headline, "value": mean}}, files={FINDINGS: results})
 
 
 @torch.no_grad()
@@ -124,7 +122,7 @@ def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> dict[str, Any]:
     reach, such as BERT's pooler, are omitted.
     """
     device = next(model.parameters()).device
-    counters = {slot: _Counter(activation) for slot, activation in activation_slots(model).items()}
+    observed = {slot: _Statistics(activation) for slot, activation in activation_slots(model).items()}
     model.eval()
     model.zero_grad(set_to_none=True)
     tokens = 0
@@ -136,15 +134,15 @@ def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> dict[str, Any]:
                 (loss * count).backward()
                 tokens += count
     finally:
-        for counter in counters.values():
-            counter.hook.remove()
+        for stats in observed.values():
+            stats.hook.remove()
     norms = gradient_norms(model, tokens)
     model.zero_grad(set_to_none=True)
-    slots: dict[str, list[_Counter]] = {}
-    for name, counter in counters.items():
-        if counter.rows:
-            slots.setdefault(recipe_slot(name), []).append(counter)  # several where each expert has an activation
-    edges = torch.linspace(-REACH, REACH, BINS + 1).tolist()
+    slots: dict[str, list[_Statistics]] = {}
+    for name, stats in observed.items():
+        if stats.rows:
+            slots.setdefault(recipe_slot(name), []).append(stats)  # several where each expert has an activation
+    edges = torch.linspace(-LIMIT, LIMIT, BINS + 1).tolist()
     facts = {slot: _facts(group) for slot, group in slots.items()}
     return {"slots": facts, "gradient_norms": norms, "edges": edges, "scored_tokens": tokens}
 
@@ -161,7 +159,7 @@ def gradient_norms(model: nn.Module, tokens: int) -> dict[str, dict[str, float]]
     return {name: {key: math.sqrt(value) / tokens for key, value in layer.items()} for name, layer in squares.items()}
 
 
-class _Counter:
+class _Statistics:
     """Sums over all rows that reach an activation of F units, in forward and backward passes."""
 
     def __init__(self, activation: Activation):
@@ -186,29 +184,29 @@ class _Counter:
 
 def _sums(x: Tensor) -> Tensor:
     """Concatenates the counts of all, zero, below-range and above-range values, sum, sum of squares and histogram."""
-    exact, inside = x.double(), x[(x >= -REACH) & (x < REACH)]
-    sums = [(x == 0).sum(), (x < -REACH).sum(), (x >= REACH).sum(), exact.sum(), exact.square().sum()]
+    exact, inside = x.double(), x[(x >= -LIMIT) & (x < LIMIT)]
+    sums = [(x == 0).sum(), (x < -LIMIT).sum(), (x >= LIMIT).sum(), exact.sum(), exact.square().sum()]
     counts = [torch.tensor([x.numel()]), torch.stack([value.double() for value in sums]).cpu()]
-    return torch.cat([*counts, torch.histc(inside, BINS, -REACH, REACH).double().cpu()])
+    return torch.cat([*counts, torch.histc(inside, BINS, -LIMIT, LIMIT).double().cpu()])
 
 
-def _facts(counters: list[_Counter]) -> dict[str, Any]:
+def _facts(observed: list[_Statistics]) -> dict[str, Any]:
     """Returns a slot's facts as JSON data. Shares of units are means over its activations, weighted by rows."""
-    rows = sum(counter.rows for counter in counters)
-    dead = [~(counter.has_output | counter.has_gradient) for counter in counters]
-    weak = [counter.squares <= WEAK**2 * counter.squares.mean() for counter in counters]
+    rows = sum(stats.rows for stats in observed)
+    dead = [~(stats.has_output | stats.has_gradient) for stats in observed]
+    weak = [stats.squares <= WEAK**2 * stats.squares.mean() for stats in observed]
     dead_share, weak_share = (
-        sum(units.double().mean().item() * c.rows for units, c in zip(share, counters, strict=True)) / rows
+        sum(units.double().mean().item() * stats.rows for units, stats in zip(share, observed, strict=True)) / rows
         for share in (dead, weak)
     )
     sides = {}
     for side in ("inputs", "outputs"):
-        total = torch.stack([getattr(counter, side) for counter in counters]).sum(0)
+        total = torch.stack([getattr(stats, side) for stats in observed]).sum(0)
         _, zeros, below, above, mean, mean_square, *histogram = (total / total[0]).tolist()
         sd = math.sqrt(max(0.0, mean_square - mean**2))
         sides[side] = {"mean": mean, "sd": sd, "below": below, "above": above, "fractions": histogram}
     return {
-        "units": counters[0].squares.numel(),
+        "units": observed[0].squares.numel(),
         "rows": rows,
         "dead_share": dead_share,
         "weak_share": weak_share,

@@ -3,20 +3,46 @@
 from __future__ import annotations
 
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from pathlib import Path
 from typing import Any
 
 import torch
 
 from actbench.errors import ActbenchError, BadInput, Interrupted, RunFailed, Say
-from actbench.evaluation.load import TOKENIZER, WEIGHTS, device_of, load_on_device, recipe_of
-from actbench.store import Run, claim, environment, identity_hash
+from actbench.evaluation.load import TOKENIZER, WEIGHTS, device_of, load_on_device
+from actbench.store import Run, RunWriter, claim, environment, identity_hash
 from actbench.store.atomic import write_json, write_text
 
 INHERITED = ("recipe", "code", "model", "finetune", "finetune_seed")  # copied from the parent's run.json
+
+
+class PlannedRun(ABC):
+    """A run that may not exist yet."""
+
+    @property
+    @abstractmethod
+    def folder(self) -> Path:
+        """Its folder, whose name ends in a hash of everything that the result depends on."""
+
+    @property
+    def run(self) -> Run:
+        """The run in its current state, finished or not."""
+        return Run(self.folder)
+
+    def write_once(self, write: Callable[[RunWriter], object]) -> Run:
+        """Locks the folder and calls `write`, which describes and commits the run, unless the run is finished.
+
+        Raises BadInput if another process holds the lock.
+        """
+        if self.run.manifest is None:
+            with claim(self.folder) as writer:
+                if self.run.manifest is None:  # another process may have finished it meanwhile
+                    write(writer)
+        return self.run
 
 
 @dataclass(frozen=True)
@@ -29,7 +55,7 @@ class Result:
 
 
 @dataclass(frozen=True)
-class Evaluation:
+class Evaluation(PlannedRun):
     """A measurement of a finished run, by a function that takes its model.
 
     The result depends only on `identity` and the parent's files in `reads`; evaluations that agree on both share one
@@ -51,11 +77,6 @@ class Evaluation:
         identity = {"kind": self.record["kind"], "parent": files, **self.identity}
         return self.runs / f"{self.parent.id}-{self.name}-{identity_hash(identity)}"
 
-    @property
-    def run(self) -> Run:
-        """The run that holds the result, finished or not."""
-        return Run(self.folder)
-
 
 def evaluate(evaluations: Iterable[Evaluation], say: Say) -> Iterator[Run]:
     """Measures what has no result yet, and yields the runs that hold the results.
@@ -67,51 +88,39 @@ def evaluate(evaluations: Iterable[Evaluation], say: Say) -> Iterator[Run]:
     errors: list[Exception] = []
     for evaluation in evaluations:
         try:
-            run = _evaluate(evaluation, model_of, say)
+            yield evaluation.write_once(partial(_measure, evaluation, model_of, say))
         except Interrupted:
             raise
         except Exception as error:
             errors.append(error)
-        else:
-            yield run
     if len(errors) == 1:
         raise errors[0]
     if errors:
-        bad_input = [error for error in errors if isinstance(error, BadInput)]
-        if len(bad_input) == len(errors):
-            raise BadInput(problem for error in bad_input for problem in error.problems)
+        bad_inputs = [error for error in errors if isinstance(error, BadInput)]
+        if bad_inputs == errors:
+            raise BadInput(problem for error in bad_inputs for problem in error.problems)
         raise RunFailed("\n".join(map(str, errors))) from errors[0]
 
 
-def _evaluate(evaluation: Evaluation, model_of: Callable[[Run], Any], say: Say) -> Run:
-    if evaluation.run.manifest is not None:
-        return evaluation.run
+def _measure(evaluation: Evaluation, model_of: Callable[[Run], Any], say: Say, writer: RunWriter) -> None:
     began = time.perf_counter()
-    with claim(evaluation.folder) as writer:
-        if evaluation.run.manifest is not None:  # another process has finished it meanwhile
-            return evaluation.run
-        try:
-            result = evaluation.measure(model_of(evaluation.parent), say)
-        except Interrupted:
-            raise
-        except Exception as error:
-            if not isinstance(error, BadInput):  # bad input leaves no run to report on
-                writer.describe(_record(evaluation, {}))
-            writer.fail(str(error) if isinstance(error, ActbenchError) else f"{type(error).__name__}: {error}")
-            raise
-        writer.describe(_record(evaluation, result.record))
-        for name, content in result.files.items():
-            (write_text if isinstance(content, str) else write_json)(writer.folder / name, content)
-        return writer.commit({**result.summary, "seconds": round(time.perf_counter() - began, 3)})
+    try:
+        result = evaluation.measure(model_of(evaluation.parent), say)
+    except Interrupted:
+        raise
+    except Exception as error:
+        if not isinstance(error, BadInput):  # bad input leaves no run to report on
+            _describe(writer, evaluation.parent, evaluation.record)
+        writer.fail(str(error) if isinstance(error, ActbenchError) else f"{type(error).__name__}: {error}")
+        raise
+    _describe(writer, evaluation.parent, evaluation.record | result.record)
+    for name, content in result.files.items():
+        (write_text if isinstance(content, str) else write_json)(writer.folder / name, content)
+    writer.commit({**result.summary, "seconds": round(time.perf_counter() - began, 3)})
 
 
-def _record(evaluation: Evaluation, more: dict[str, Any]) -> dict[str, Any]:
-    parent, record = evaluation.parent, {**evaluation.record, **more}
-    hardware = {"device": device_of(recipe_of(parent)), "precision": "fp32", "compiled": False}
-    return {
-        **{key: parent.info[key] for key in INHERITED if key in parent.info},
-        **record,
-        "parent": parent.id,
-        "hardware": {**hardware, "threads": torch.get_num_threads(), **record.get("hardware", {})},
-        "environment": environment(),
-    }
+def _describe(writer: RunWriter, parent: Run, record: dict[str, Any]) -> None:
+    hardware = {"device": device_of(parent), "precision": "fp32", "compiled": False, "threads": torch.get_num_threads()}
+    inherited = {key: parent.info[key] for key in INHERITED if key in parent.info}
+    hardware |= record.get("hardware", {})
+    writer.describe({**inherited, **record, "parent": parent.id, "hardware": hardware, "environment": environment()})

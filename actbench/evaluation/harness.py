@@ -17,13 +17,14 @@ from lm_eval.tasks import TaskManager
 from lm_eval.utils import get_rolling_token_windows, make_disjoint_window
 
 from actbench.data.tokenizer import END_OF_TEXT
-from actbench.errors import BadInput, Problem, RunFailed, first_line, nearest
+from actbench.errors import BadInput, Problem, RunFailed, closest, first_line
+from actbench.evaluation.evaluate import Result
 from actbench.evaluation.load import load_on_device
 from actbench.evaluation.scoring import Request, Scorer
 from actbench.evaluation.zero_shot import LOCAL, HarnessTask
 from actbench.store import Run, identity_hash
 
-SHARES = ("acc", "acc_norm", "exact_match", "f1", "mcc", "acc_bytes")  # the first that a task reports is its headline
+HEADLINES = ("acc", "acc_norm", "exact_match", "f1", "mcc", "acc_bytes")  # the first that a task reports is taken
 RESAMPLES = 100  # bootstrap iterations for metrics that are not a mean over items
 MAX_GENERATED = 256  # tokens, unless the task says
 
@@ -95,76 +96,70 @@ def manager() -> TaskManager:
 
 def check_name(name: str) -> None:
     """Raises BadInput for a task that the harness does not have, suggesting the closest name."""
-    known = manager().all_tasks
-    if name not in known:
-        hint = nearest(name, [*LOCAL, *known])  # where none is near, it names them all: there are thousands
-        hint = hint if hint.startswith("did") else f"here: {', '.join(LOCAL)}; in the harness: lm_eval ls tasks"
+    if name not in manager().all_tasks:
+        close = closest(name, [*LOCAL, *manager().all_tasks])
+        hint = f"did you mean '{close}'?" if close else f"here: {', '.join(LOCAL)}; in the harness: lm_eval ls tasks"
         raise BadInput(Problem(f"unknown task '{name}', to lm-evaluation-harness too", "--tasks", hint=hint))
 
 
-def measure(task: HarnessTask, scorer: Scorer) -> tuple[dict[str, Any], dict[str, Any], dict[str, Any]]:
-    """Returns the results, and the sections `task` and `data` of run.json, as JSON data.
+def score_task(task: HarnessTask, scorer: Scorer) -> Result:
+    """Scores a task zero-shot.
 
-    Raises BadInput if the task's data set cannot be loaded, and whatever `run_loaded` raises.
+    Raises BadInput as `_load` does, and for tasks that the harness rejects as multimodal or unsafe; RunFailed for a
+    task that reports none of the metrics in HEADLINES.
     """
-    try:
-        loaded = manager().load([task.name])
-    except Exception as error:  # every data set's loader raises its own
-        message = f"the task's data set cannot be had: {type(error).__name__}: {first_line(error)}"
-        hint = "lm-evaluation-harness reads it from the Hugging Face hub, which needs a network"
-        hint += "; --data DIR reads files instead" if task.name in LOCAL else ""
-        raise BadInput(Problem(message, task.name, hint=hint)) from error
-    return run_loaded(task.name, loaded, scorer, task.limit)
-
-
-def run_loaded(
-    name: str, loaded: Any, scorer: Scorer, limit: int | None
-) -> tuple[dict[str, Any], dict[str, Any], dict[str, Any]]:
-    """Like `measure`, for tasks that the harness' TaskManager has loaded under `name`. Runs them zero-shot.
-
-    Raises BadInput for a group without an aggregate metric, and for tasks that the harness rejects as multimodal or
-    unsafe; RunFailed for a task that reports none of the metrics in SHARES.
-    """
-    tasks = loaded["tasks"]
-    if name not in tasks and not getattr(loaded["groups"].get(name), "has_aggregation", False):
-        hint = f"name those you want, as in {','.join(list(tasks)[:6])}"
-        raise BadInput(Problem(f"a set of {len(tasks)} tasks, of which the harness takes no mean", name, hint=hint))
-    for task in tasks.values():
-        task.set_config(key="num_fewshot", value=0)
+    loaded = _load(task.name)
     os.environ["DISABLE_MULTIPROC"] = "1"  # or the harness forks to bootstrap while torch's threads are running
     try:
         with contextlib.redirect_stdout(sys.stderr):
-            output = evaluate(ActbenchLM(scorer=scorer), loaded, limit=limit, bootstrap_iters=RESAMPLES)
+            output = evaluate(ActbenchLM(scorer=scorer), loaded, limit=task.limit, bootstrap_iters=RESAMPLES)
     except ValueError as error:
-        raise BadInput(Problem(str(error), name)) from error
+        raise BadInput(Problem(str(error), task.name)) from error
     # Keys are "acc,none" and "acc_stderr,none"; a filter's name may replace "none".
-    values = {key.removesuffix(",none"): value for key, value in output["results"].get(name, {}).items()}
+    values = {key.removesuffix(",none"): value for key, value in output["results"].get(task.name, {}).items()}
     numbers = {key: float(v) for key, v in values.items() if isinstance(v, int | float) and "_stderr" not in key}
-    scores = {key: value for key, value in numbers.items() if key.partition(",")[0] in SHARES}
+    scores = {key: value for key, value in numbers.items() if key.partition(",")[0] in HEADLINES}
     if not scores:
-        measured = ", ".join(numbers.keys() - {"sample_len"}) or "nothing of its own"
-        raise RunFailed(f"{name} reports no accuracy, only {measured}")
-    headline = min(scores, key=lambda key: SHARES.index(key.partition(",")[0]))
+        measured = ", ".join(numbers.keys() - {"sample_len"}) or "nothing"
+        raise RunFailed(f"{task.name} reports no accuracy, only {measured}")
+    headline = min(scores, key=lambda key: HEADLINES.index(key.partition(",")[0]))
     errors = {key: values.get("_stderr,".join(key.split(",")) if "," in key else f"{key}_stderr") for key in scores}
     items, of = (sum(count[key] for count in output["n-samples"].values()) for key in ("effective", "original"))
     hashes = [
         [sample["doc_hash"], sample["prompt_hash"]] for samples in output["samples"].values() for sample in samples
     ]
-    results = {
+    summary = {
         "scores": scores,
         **({"perplexity": numbers["perplexity"]} if "perplexity" in numbers else {}),
         "standard_errors": {key: error if isinstance(error, float) else None for key, error in errors.items()},
         "items": items,
         "headline": {"metric": headline, "value": scores[headline]},
     }
-    about = {"name": name, "kind": "harness", "metrics": list(scores), "headline": headline}
-    facts = {
+    data = {
         "source": "lm-evaluation-harness",
-        "versions": {key: output["versions"].get(key) for key in tasks},
+        "versions": {key: output["versions"].get(key) for key in loaded["tasks"]},
         "shots": 0,
         "items": items,
         "of": of,
         "subset": items < of,
         "items_sha256": identity_hash({"items": hashes}),
     }
-    return results, about, facts
+    return Result(summary, {"data": data})
+
+
+def _load(name: str) -> Any:
+    """Loads a task or a group. Raises BadInput for a missing data set, and a group without an aggregate metric."""
+    try:
+        loaded = manager().load([name])
+    except Exception as error:  # every data set's loader raises its own
+        message = f"the task's data set cannot be loaded: {type(error).__name__}: {first_line(error)}"
+        hint = "lm-evaluation-harness reads it from the Hugging Face hub, which needs a network"
+        hint += "; --data DIR reads files instead" if name in LOCAL else ""
+        raise BadInput(Problem(message, name, hint=hint)) from error
+    tasks = loaded["tasks"]
+    if name not in tasks and not getattr(loaded["groups"].get(name), "has_aggregation", False):
+        hint = f"name those you want, as in {','.join(list(tasks)[:6])}"
+        raise BadInput(Problem(f"a set of {len(tasks)} tasks, of which the harness takes no mean", name, hint=hint))
+    for task in tasks.values():
+        task.set_config(key="num_fewshot", value=0)
+    return loaded

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import torch
@@ -18,10 +17,11 @@ from actbench.data.tasks import Task
 from actbench.data.tokenizer import encoder_specials, end_of_text
 from actbench.data.tokenizer import load as load_tokenizer
 from actbench.errors import BadInput, Problem
-from actbench.evaluation.objectives import objective_of
-from actbench.nn.bert import Bert, Finetuned
+from actbench.nn.bert import Bert, BertClassifier, BertSpans, Finetuned
 from actbench.nn.build import skeleton
 from actbench.nn.gpt import Gpt
+from actbench.nn.heads import Classifier, Spans
+from actbench.nn.init import initialize_head
 from actbench.store import Run
 
 if TYPE_CHECKING:
@@ -36,21 +36,19 @@ def recipe_of(run: Run) -> Recipe:
 
 
 def tokenizer_of(run: Run) -> PreTrainedTokenizerFast:
-    """The run's tokenizer as `transformers` has it. A BERT's puts [CLS] and [SEP] around a text."""
+    """Returns the run's tokenizer as a `transformers` object. A BERT's puts [CLS] and [SEP] around a text."""
     from transformers import PreTrainedTokenizerFast
 
-    recipe, file = recipe_of(run), run.file(TOKENIZER)
-    if recipe.model.family == "bert":
-        tokenizer, _ = encoder_tokenizer(file)
-        pad, unknown, first, separator, mask = encoder_specials(tokenizer)
-        specials = {"pad": pad, "unk": unknown, "cls": first, "sep": separator, "mask": mask}
+    if run.recipe.model.family == "bert":
+        tokenizer, _ = encoder_tokenizer(run.file(TOKENIZER))
+        specials = dict(zip(("pad", "unk", "cls", "sep", "mask"), encoder_specials(tokenizer), strict=True))
     else:
-        tokenizer = load_tokenizer(file)
+        tokenizer = load_tokenizer(run.file(TOKENIZER))
         end = end_of_text(tokenizer)
         specials = {"bos": end, "eos": end} if end else {}
     return PreTrainedTokenizerFast(
         tokenizer_object=tokenizer,
-        model_max_length=recipe.batch.length,
+        model_max_length=run.recipe.batch.length,
         model_input_names=["input_ids", *(["token_type_ids"] if "cls" in specials else []), "attention_mask"],
         **{f"{name}_token": token for name, token in specials.items()},
     )
@@ -68,39 +66,51 @@ def settings_of(run: Run) -> FinetuneSettings:
     return read_recorded_settings(run.info["finetune"], section, str(run.folder / "run.json"))
 
 
-def device_of(recipe: Recipe) -> str:
+def has_untrained_head(run: Run) -> bool:
+    """Whether the run is a pretrained checkpoint that came without a language-model head."""
+    return "head" in run.info.get("origin", {}).get("new", ())
+
+
+def device_of(run: Run) -> str:
     """Returns the device on which to use a finished run's model."""
-    return "cuda" if torch.cuda.is_available() and recipe.hardware.device != "cpu" else "cpu"
-
-
-def load_on_device(run: Run) -> Bert | Gpt | Finetuned:
-    """Returns a pre-trained or fine-tuned run's model on its device. Raises as `load` and `load_finetuned`."""
-    return load_any(run).to(device_of(recipe_of(run)))
-
-
-def load_any(run: Run) -> Bert | Gpt | Finetuned:
-    """Returns a pre-trained or fine-tuned run's model on the CPU. Raises as `load` and `load_finetuned`."""
-    return load_finetuned(run) if run.kind == "finetune" else load(run)
+    return "cuda" if torch.cuda.is_available() and run.recipe.hardware.device != "cpu" else "cpu"
 
 
 def load(run: Run) -> Bert | Gpt:
     """Returns a pre-trained run's model. Raises BadInput for another run, and for weights that do not load."""
     check_pretrained(run)
-    recipe = recipe_of(run)
-    model = skeleton(recipe.model, int(run.info["data"]["vocabulary_size"]), recipe.batch.length)
-    _load_weights(model, run.file(WEIGHTS))
+    model = skeleton(recipe_of(run).model, int(run.info["data"]["vocabulary_size"]), run.recipe.batch.length)
+    _load_weights(model, run)
     return model
 
 
-def load_finetuned(run: Run) -> Finetuned:
-    """Returns a fine-tuned run's encoder and head. Raises BadInput as `load`, and for a run without its weights."""
+def load_any(run: Run) -> Bert | Gpt | Finetuned:
+    """Like `load`, but also for a fine-tuned run. Raises BadInput if that has kept no weights."""
+    if run.kind != "finetune":
+        return load(run)
     check_keeps_weights(run)
-    config, size = recipe_of(run).model, run.info["encoder"]
-    encoder = skeleton(config, int(size["vocabulary_size"]), int(size["length"]))
-    assert isinstance(encoder, Bert) and config.family == "bert"
-    model = objective_of(task_of(run), settings_of(run)).model(encoder, config, seed=0)
-    _load_weights(model, run.file(WEIGHTS))
+    size = run.info["encoder"]
+    encoder = skeleton(recipe_of(run).model, int(size["vocabulary_size"]), int(size["length"]))
+    model = with_head(encoder, run.recipe, task_of(run), seed=0)
+    _load_weights(model, run)
     return model
+
+
+def load_on_device(run: Run) -> Bert | Gpt | Finetuned:
+    """Like `load_any`, on the run's device."""
+    return load_any(run).to(device_of(run))
+
+
+def with_head(encoder: Bert | Gpt, recipe: Recipe, task: Task, seed: int) -> Finetuned:
+    """Returns the recipe's BERT with a new head for the task, initialised from the seed."""
+    section = recipe.model
+    assert isinstance(encoder, Bert) and section.family == "bert"
+    if task.kind == "spans":
+        head: Spans | Classifier = Spans(section.d_model)
+    else:
+        head = Classifier(section.d_model, task.n_classes, section.dropout)
+    initialize_head(head, section, seed)
+    return BertSpans(encoder, head) if isinstance(head, Spans) else BertClassifier(encoder, head)
 
 
 def check_pretrained(run: Run) -> None:
@@ -122,8 +132,8 @@ def check_keeps_weights(run: Run) -> None:
         raise BadInput(Problem(f"run {run.id} keeps no weights", hint=again))
 
 
-def _load_weights(model: nn.Module, path: Path) -> None:
+def _load_weights(model: nn.Module, run: Run) -> None:
     try:
-        load_model(model, path)
+        load_model(model, run.file(WEIGHTS))
     except (SafetensorError, RuntimeError) as error:
-        raise BadInput(Problem(f"the weights do not load: {error}", where=str(path))) from None
+        raise BadInput(Problem(f"the weights do not load: {error}", where=str(run.folder / WEIGHTS))) from None

@@ -10,7 +10,6 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 
 from actbench.data.tasks import MEAN, Question, Task
-from actbench.errors import RunFailed
 
 Scores = dict[str, float]
 
@@ -26,12 +25,7 @@ def score(task: Task, predictions: np.ndarray, labels: np.ndarray) -> Scores:
     `predictions` and `labels` are (N,): class indices, or scores where the task is a regression.
     Matthews, Pearson and Spearman correlation are in [-1, 1], and 0 if either side is constant up to rounding (GLUE
     leaves that undefined). Accuracy and F1 (of class 1; 0 if there are no positives) are in [0, 1].
-    Raises ValueError for shapes that disagree or are empty, RunFailed for a prediction that is not finite.
     """
-    if predictions.ndim != 1 or predictions.shape != labels.shape or not len(labels):
-        raise ValueError(f"predictions {predictions.shape} and labels {labels.shape} must be (N,) with N > 0")
-    if not np.isfinite(predictions).all():
-        raise RunFailed(f"{task.name}: a prediction is not a number, so the model cannot be scored")
     scores = {metric: _metric(metric, predictions, labels) for metric in task.metrics}
     return {**scores, MEAN: sum(scores.values()) / len(scores)} if task.headline == MEAN else scores
 
@@ -43,7 +37,7 @@ def _metric(name: str, predictions: np.ndarray, labels: np.ndarray) -> float:
         positive = int((predictions == 1).sum() + (labels == 1).sum())
         return float(2 * ((predictions == 1) & (labels == 1)).sum() / max(1, positive))
     if _is_constant(predictions) or _is_constant(labels):
-        return 0.0  # such an answer says nothing about the labels
+        return 0.0  # a constant prediction says nothing about the labels
     if name in ("pearson", "spearman"):
         from scipy import stats
 
@@ -64,13 +58,12 @@ def _is_constant(values: np.ndarray) -> bool:
 def squad_v1(questions: Sequence[Question], answers: Mapping[str, str]) -> Scores:
     """Returns EM and F1 of evaluate-v1.1.py, in [0, 1]. Each question is scored against its best gold answer.
 
-    A question with no gold answer or no prediction scores 0. Two texts that are empty after normalisation are an exact
-    match with an F1 of 0; in 2.0 their F1 is 1.
+    A question with no gold answer scores 0. Two texts that are empty after normalisation are an exact match with an F1
+    of 0; in 2.0 their F1 is 1.
     """
     exact, f1 = [], []
     for question in questions:
-        prediction = answers.get(question.id, "")
-        golds = [answer.text for answer in question.answers if question.id in answers]
+        prediction, golds = answers[question.id], [answer.text for answer in question.answers]
         exact.append(max((normalize(prediction) == normalize(gold) for gold in golds), default=False))
         f1.append(max((_overlap(prediction, gold) for gold in golds), default=0.0))
     return {"exact_match": float(np.mean(exact)), "f1": float(np.mean(f1))}
@@ -79,12 +72,10 @@ def squad_v1(questions: Sequence[Question], answers: Mapping[str, str]) -> Score
 def squad_v2(questions: Sequence[Question], answers: Mapping[str, str]) -> Scores:
     """Returns EM and F1 of evaluate-v2.0.py, in [0, 1], for all, answerable and unanswerable questions.
 
-    For an unanswerable question "" is correct, and both scores are 0 or 1. A question without a prediction scores 0,
-    whereas the official script fails.
+    For an unanswerable question "" is correct, and both scores are 0 or 1.
     """
-    pairs = [(question, answers.get(question.id)) for question in questions]
-    exact = np.array([text is not None and normalize(text) in map(normalize, _golds(q)) for q, text in pairs])
-    f1 = np.array([0.0 if text is None else f1_v2(text, question) for question, text in pairs])
+    exact = np.array([normalize(answers[question.id]) in map(normalize, _golds(question)) for question in questions])
+    f1 = np.array([f1_v2(answers[question.id], question) for question in questions])
     answerable = np.array([bool(question.answers) for question in questions])
     scores = {"exact_match": float(exact.mean()), "f1": float(f1.mean())}
     if answerable.any():

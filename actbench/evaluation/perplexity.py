@@ -6,41 +6,30 @@ import math
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import torch
 
 from actbench.data.batches import Batch, fixed_batches
 from actbench.errors import BadInput, Problem, RunFailed, Say
 from actbench.evaluation.evaluate import Evaluation, Result
-from actbench.evaluation.load import check_pretrained
+from actbench.evaluation.load import check_pretrained, has_untrained_head
 from actbench.evaluation.text import Text
 from actbench.nn.bert import Bert
 from actbench.nn.gpt import Gpt
 from actbench.store import Run
 
-BATCH = 32  # sequences at a time
+BATCH_SIZE = 32
 PROGRESS_EVERY_S = 10.0
 
 
-@dataclass(frozen=True)
-class Likelihood:
+class Likelihood(NamedTuple):
     """A summed negative log-likelihood in nats, and the number of tokens in the sum."""
 
     nats: float
     tokens: int
-
-    @property
-    def loss(self) -> float:
-        """Nats per token."""
-        return self.nats / self.tokens
-
-    @property
-    def perplexity(self) -> float:
-        """exp(loss), or infinity on overflow."""
-        return math.exp(self.loss) if self.loss < 700 else math.inf
 
 
 @torch.no_grad()
@@ -60,7 +49,7 @@ def likelihood(
     nats, tokens = 0.0, 0
     # A second compiled graph for evaluation costs more than it saves at the sizes validation has.
     with torch.compiler.set_stance("force_eager"), autocast or nullcontext():
-        for batch, counts in batches_of_rank(batches, rank, world_size):
+        for batch, counts in _batches_of_rank(batches, rank, world_size):
             count = batch["targets"].numel() if counts else 0
             nats += model(**{key: value.to(device) for key, value in batch.items()}).double().item() * count
             tokens += count
@@ -68,7 +57,7 @@ def likelihood(
     return Likelihood(nats, tokens)
 
 
-def batches_of_rank(batches: Iterable[Batch], rank: int, world_size: int) -> Iterator[tuple[Batch, bool]]:
+def _batches_of_rank(batches: Iterable[Batch], rank: int, world_size: int) -> Iterator[tuple[Batch, bool]]:
     """Yields every `world_size`-th batch, and whether it counts.
 
     Every rank gets the same number of batches, because a sharded model needs all ranks in each forward pass. A rank
@@ -82,19 +71,24 @@ def batches_of_rank(batches: Iterable[Batch], rank: int, world_size: int) -> Ite
         yield batch, False
 
 
+def perplexity_of(loss: float) -> float | None:
+    """Returns exp(loss), or None where that would overflow."""
+    return math.exp(loss) if loss < 700 else None
+
+
 def plan_perplexity(parent: Run, files: Sequence[str] | None, runs: Path) -> Evaluation:
     """Plans to measure a finished run on files or its held-out documents. Raises BadInput for what cannot be used."""
     check_pretrained(parent)
-    if "head" in parent.info.get("origin", {}).get("new", ()):
+    if has_untrained_head(parent):
         message = f"{parent.id} came without a head for masked tokens, and its new one has learned nothing"
         raise BadInput(Problem(message, hint="train it further first: actbench pretrain --from"))
     text = Text(parent, tuple(files or ()))
     identity = {"measure": "perplexity", **text.identity}
     record = {"kind": "evaluate", "data": text.record}
-    return Evaluation(parent, "perplexity", runs, identity, record, partial(measure, text))
+    return Evaluation(parent, "perplexity", runs, identity, record, partial(_measure, text))
 
 
-def measure(text: Text, model: Bert | Gpt, say: Say) -> Result:
+def _measure(text: Text, model: Bert | Gpt, say: Say) -> Result:
     """Measures the loss in nats per scored token, and the perplexity, over the whole text.
 
     A masked model is scored at the masked positions (15 %, the same for every run), so its perplexity is not comparable
@@ -103,31 +97,29 @@ def measure(text: Text, model: Bert | Gpt, say: Say) -> Result:
     Computed in fp32, so that it does not depend on the batch size or the machine's low precision.
     """
     sequences, tokens = text.sequences(say)
-    n_batches = math.ceil(len(sequences) / BATCH)
 
     def batches() -> Iterator[Batch]:
         last = time.monotonic()
-        for number, batch in enumerate(fixed_batches(sequences, BATCH)):
+        for number, batch in enumerate(fixed_batches(sequences, BATCH_SIZE)):
             if time.monotonic() >= last + PROGRESS_EVERY_S:
                 last = time.monotonic()
-                say(f"{text.parent.id}: {number / n_batches:.0%} of the text is measured")
+                say(f"{text.parent.id}: {number * BATCH_SIZE / len(sequences):.0%} of the text is measured")
             yield batch
 
-    result = likelihood(model, batches())
-    if not math.isfinite(result.loss):
+    scored_nats, scored_tokens = likelihood(model, batches())
+    loss = scored_nats / scored_tokens
+    if not math.isfinite(loss):
         raise RunFailed(f"{text.parent.id}: the loss is not finite")
-    causal, nats = isinstance(model, Gpt), result.loss * len(tokens.ids)
-    by_word = math.exp(nats / tokens.n_words) if causal and tokens.n_words and nats / tokens.n_words < 700 else None
-    perplexity = result.perplexity if math.isfinite(result.perplexity) else None
+    causal, nats = isinstance(model, Gpt), loss * len(tokens.ids)
     return Result(
         {
             "text": text.name,
-            "loss": result.loss,
-            "perplexity": perplexity,
-            "scored_tokens": result.tokens,
+            "loss": loss,
+            "perplexity": perplexity_of(loss),
+            "scored_tokens": scored_tokens,
             "text_tokens": len(tokens.ids),
             "bits_per_byte": nats / math.log(2) / tokens.n_bytes if causal else None,
-            "word_perplexity": by_word,
-            "headline": {"metric": "perplexity", "value": perplexity},
+            "word_perplexity": perplexity_of(nats / tokens.n_words) if causal and tokens.n_words else None,
+            "headline": {"metric": "perplexity", "value": perplexity_of(loss)},
         }
     )

@@ -9,15 +9,15 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import torch
-from torch import Tensor, nn
+from torch import Tensor
 from torch.nn import functional as F
 
 from actbench.data.tokenizer import END_OF_TEXT, end_of_text_id, load
 from actbench.errors import BadInput, Problem, RunFailed
-from actbench.evaluation.load import TOKENIZER, recipe_of
+from actbench.evaluation.load import TOKENIZER, check_pretrained
 from actbench.nn.gpt import Gpt
 from actbench.store import Run
 
@@ -34,12 +34,11 @@ class Request(NamedTuple):
 class Scorer:
     """A decoder on its device, and its tokenizer. `length` is the largest number of tokens that it can attend to."""
 
-    def __init__(self, run: Run, model: nn.Module, batch_size: int):
-        """`model` is the run's. Raises BadInput where it is not a decoder."""
-        if not isinstance(model, Gpt):
-            raise BadInput(needs_a_decoder(run))
-        self.model, self.batch_size, self.length = model.eval(), batch_size, recipe_of(run).batch.length
-        self.device = next(model.parameters()).device
+    def __init__(self, run: Run, model: Any, batch_size: int):
+        """`model` is the run's. Raises BadInput as `check_decoder` does."""
+        self.length = check_decoder(run).recipe.batch.length
+        self.model: Gpt = model.eval()
+        self.batch_size, self.device = batch_size, next(model.parameters()).device
         self.tokenizer = load(run.file(TOKENIZER))
         self.tokenizer.encode_special_tokens = True  # as in training: "<|endoftext|>" in a text is text
         end_of_text = end_of_text_id(self.tokenizer)
@@ -153,8 +152,10 @@ def windows_of(request: Request, length: int) -> Iterator[tuple[tuple[int, ...],
         yield tuple(text[end - length : end]), continuation[start:end]
 
 
-def needs_a_decoder(run: Run) -> Problem:
-    """Describes the problem that a run's model is not a decoder."""
-    family = str(run.info["recipe"]["model"]["family"]).upper()
-    message = f"{run.id} is a {family}, and zero-shot evaluation needs a decoder"
-    return Problem(message, hint="give a run of family gpt; a BERT is fine-tuned: actbench finetune")
+def check_decoder(run: Run) -> Run:
+    """Returns the run. Raises BadInput unless it is a finished pre-training run of a decoder."""
+    if run.kind == "pretrain" and run.info["recipe"]["model"]["family"] != "gpt":
+        hint = "give a run of family gpt; a BERT is fine-tuned: actbench finetune"
+        raise BadInput(Problem(f"{run.id} is a BERT, and this needs a decoder", hint=hint))
+    check_pretrained(run)
+    return run

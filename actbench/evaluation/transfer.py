@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import asdict, replace
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 from typing import Any, Literal
 
@@ -12,35 +12,34 @@ import numpy as np
 
 from actbench.data import squad
 from actbench.data.encoding import EncodedExamples
-from actbench.data.glue import NLI, SUBMITTED, TestSet, load_tests, read_nli
-from actbench.data.tasks import AnyExample, Example, Task, digest
-from actbench.errors import BadInput, Problem, Say, nearest
+from actbench.data.glue import NLI, SUBMITTED, load_tests, read_nli
+from actbench.data.tasks import AnyExample, digest
+from actbench.errors import BadInput, Problem, RunFailed, Say, nearest
 from actbench.evaluation.evaluate import Evaluation, Result
-from actbench.evaluation.load import TOKENIZER, WEIGHTS, check_keeps_weights, load_on_device, settings_of, task_of
-from actbench.evaluation.objectives import Labelling, Objective, Verdict, objective_of, predict
-from actbench.nn.bert import BertClassifier, Finetuned
+from actbench.evaluation.load import check_keeps_weights, load_on_device, settings_of, task_of
+from actbench.evaluation.predict import are_finite, encode_examples, predict, predicted_labels, score_outputs
 from actbench.store import Run, identity_hash
 from actbench.store.atomic import check_new, new_folder, write_json, write_text
 
 TestName = Literal["snli", "nli", "squad", "triviaqa"]
 
-INFERENCE = ("snli", "nli")  # pairs to label as MNLI's
+INFERENCE = ("snli", "nli")  # sentence pairs with MNLI's labels
 QUESTIONS = ("squad", "triviaqa")  # in SQuAD's format
 SNLI_ROWS = 9_824  # labelled pairs of SNLI's test set; its development set has more
 
 
 @cache
-def read_test(test: str, file: Path) -> tuple[tuple[AnyExample, ...], dict[str, Any]]:
+def read_test(test: str, file: Path) -> tuple[Sequence[Any], dict[str, Any]]:
     """Returns the examples of a test file, and its facts. Raises BadInput for an unknown name and a broken file."""
     if test in INFERENCE:
         pairs, facts = read_nli(file)
         subset = {"official_rows": SNLI_ROWS, "subset": len(pairs) < SNLI_ROWS} if test == "snli" else {}
-        return tuple(pairs), {**facts, **subset}
+        return pairs, {**facts, **subset}
     if test in QUESTIONS:
         questions, facts = squad.read_questions(file, training=False)
         unanswerable = sum(not question.answers for question in questions)
         counts = {"rows": len(questions), "without_answer": unanswerable, "examples_sha256": digest(questions)}
-        return tuple(questions), {**facts, **counts}
+        return questions, {**facts, **counts}
     raise BadInput(Problem(f"there is no test '{test}'", "--task", hint=nearest(test, [*INFERENCE, *QUESTIONS])))
 
 
@@ -52,12 +51,22 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
     examples, facts = read_test(test, file)
     check_keeps_weights(parent)
     learned, sha256 = task_of(parent), facts["examples_sha256"]
-    if not suits(learned, test):
-        requirement = f"a task with the labels {', '.join(NLI)}" if test in INFERENCE else "questions on texts"
-        labels = f" ({', '.join(learned.labels)})" if learned.labels else ""
-        hint = "a run fine-tuned on mnli" if test in INFERENCE else "a run fine-tuned on squad"
-        raise BadInput(Problem(f"{parent.id} learned {learned.name}{labels}; {test} tests {requirement}", hint=hint))
+    mismatch = f"{parent.id} learned {learned.name}" + (f" ({', '.join(learned.labels)})" if learned.labels else "")
+    if test in QUESTIONS and learned.kind != "spans":
+        raise BadInput(Problem(f"{mismatch}; {test} tests questions on texts", hint="a run fine-tuned on squad"))
+    if test in INFERENCE and learned.labels != NLI:
+        message = f"{mismatch}; {test} tests a task with the labels {', '.join(NLI)}"
+        raise BadInput(Problem(message, hint="a run fine-tuned on mnli"))
     task = replace(learned, name=f"{learned.name} to {test}")
+
+    def measure(model: Any, say: Say) -> Result:
+        encoded, outputs = _outputs(model, parent, examples)
+        threshold = parent.summary.get("null_threshold")
+        scores, answers, _ = score_outputs(learned, settings_of(parent), encoded, outputs, threshold)
+        headline = {"metric": task.headline, "value": scores[task.headline]}
+        summary = {"task": task.name, "scores": {"test": scores}, "headline": headline, "examples": len(examples)}
+        return Result(summary, files={} if answers is None else {"predictions.json": answers})
+
     data_hash = identity_hash({"parent": parent.info["data"]["hash"], "examples": sha256})
     record = {
         "kind": "evaluate",
@@ -65,92 +74,25 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
         "task": {**asdict(task), "headline": task.headline},
         "data": {"hash": data_hash, "learned": learned.name, "test": test, **facts},
     }
-    identity = {"measure": "transfer", "test": test, "examples": sha256}
-    return Evaluation(parent, test, runs, identity, record, partial(_measure, parent, task, examples))
+    return Evaluation(parent, test, runs, {"measure": "transfer", "test": test, "examples": sha256}, record, measure)
 
 
-def suits(learned: Task, test: str) -> bool:
-    """Whether the fine-tuning task matches the test: both have NLI's three labels, or both are question answering."""
-    return learned.kind == "spans" if test in QUESTIONS else set(learned.labels) == set(NLI)
-
-
-def outputs_of(
-    model: Finetuned, run: Run, examples: Sequence[AnyExample]
-) -> tuple[Objective, EncodedExamples, list[np.ndarray]]:
-    """Returns the run's kind of task, the examples as its inputs, and the model's outputs for them, in fp32."""
-    settings = settings_of(run)
-    objective = objective_of(task_of(run), settings)
-    length = min(settings.length, model.encoder.length)
-    encoded = objective.encode(run.file(TOKENIZER), examples, length)
-    return objective, encoded, predict(model, encoded)
-
-
-def _measure(parent: Run, task: Task, examples: Sequence[AnyExample], model: Finetuned, say: Say) -> Result:
-    objective, encoded, outputs = outputs_of(model, parent, relabelled(examples, task))
-    chosen = Verdict({}, null_threshold=parent.summary.get("null_threshold"))
-    verdict = objective.judge(encoded, outputs, chosen)
-    summary = {
-        "task": task.name,
-        "scores": {"test": verdict.scores},
-        "headline": {"metric": task.headline, "value": verdict.scores[task.headline]},
-        "examples": len(examples),
-    }
-    return Result(summary, files={} if verdict.predictions is None else {"predictions.json": verdict.predictions})
-
-
-def relabelled(examples: Sequence[AnyExample], learned: Task) -> list[AnyExample]:
-    """Maps NLI label indices to the fine-tuning task's label order. Questions are returned unchanged."""
-    return [
-        replace(example, label=float(learned.labels.index(NLI[int(example.label)])))
-        if isinstance(example, Example)
-        else example
-        for example in examples
-    ]
-
-
-def plan_predictions(runs: Sequence[Run], data: Path, folder: Path) -> list[tuple[Run, list[TestSet]]]:
-    """Returns each run with the test sets to answer, from GLUE's TSV files in `data`.
-
-    Raises BadInput for a run that learned none of GLUE's tasks or keeps no weights, for two runs of one task, for
-    broken files, and for a `folder` that has files: one call writes a submission.
-    """
-    check_new(folder)
-    problems: list[Problem] = []
-    by_task: dict[str, Run] = {}
-    for run in runs:
-        try:
-            check_keeps_weights(run)
-            run.file(WEIGHTS)
-        except BadInput as error:
-            problems += error.problems
-            continue
-        task = task_of(run).name
-        if task not in SUBMITTED:
-            problems.append(Problem(f"{run.id} learned {task}, which is not a GLUE task"))
-        elif task in by_task:
-            problems.append(Problem(f"{by_task[task].id} and {run.id} both learned {task}", hint="one run a task"))
-        by_task[task] = run
-    if problems:
-        raise BadInput(problems)
-    return [(run, load_tests(task, data)) for task, run in by_task.items()]
-
-
-def write_predictions(planned: Sequence[tuple[Run, list[TestSet]]], folder: Path) -> dict[str, Any]:
-    """Predicts every test set, then creates `folder` atomically with all the predictions.
+def write_predictions(runs: Sequence[Run], data: Path, folder: Path) -> dict[str, Any]:
+    """Predicts GLUE's test sets in `data`, then creates `folder` atomically with all the predictions.
 
     Returns JSON data: the folder, its files with the run behind each, and the files missing from a full submission.
-    Raises RunFailed for non-finite outputs.
+    Raises BadInput for unsuitable runs, broken files and a `folder` that is not empty; RunFailed as `_outputs` does.
     """
+    check_new(folder)
+    planned = [(run, load_tests(task, data)) for task, run in _by_glue_task(runs).items()]
     texts: dict[str, str] = {}
     files: list[dict[str, Any]] = []
     for run, tests in planned:
-        model = load_on_device(run)
-        assert isinstance(model, BertClassifier)
+        model, task = load_on_device(run), task_of(run)
         for test in tests:
-            objective, _, outputs = outputs_of(model, run, test.examples)
-            assert isinstance(objective, Labelling)
-            texts[f"{test.name}.tsv"] = test.written(objective.answers(outputs).astype(float).tolist())
-            files.append({"file": f"{test.name}.tsv", "task": task_of(run).name, "run": run.id, "test": test.facts})
+            _, outputs = _outputs(model, run, test.examples)
+            texts[f"{test.name}.tsv"] = test.written(predicted_labels(task, outputs).astype(float).tolist())
+            files.append({"file": f"{test.name}.tsv", "task": task.name, "run": run.id, "test": test.facts})
     folder = folder.resolve()  # before it is replaced: it may be the working folder
     with new_folder(folder) as complete:
         for name, text in texts.items():
@@ -158,3 +100,33 @@ def write_predictions(planned: Sequence[tuple[Run, list[TestSet]]], folder: Path
         write_json(complete / "provenance.json", {"files": files})
     expected = [f"{name}.tsv" for names in SUBMITTED.values() for name in names]
     return {"folder": str(folder), "files": files, "missing": [name for name in expected if name not in texts]}
+
+
+def _by_glue_task(runs: Sequence[Run]) -> dict[str, Run]:
+    """Raises BadInput for every run that keeps no weights, learned no GLUE task, or the same one as another run."""
+    problems: list[Problem] = []
+    by_task: dict[str, Run] = {}
+    for run in runs:
+        try:
+            check_keeps_weights(run)
+        except BadInput as error:
+            problems += error.problems
+            continue
+        task = task_of(run).name
+        if task not in SUBMITTED:
+            problems.append(Problem(f"{run.id} learned {task}, which is not a GLUE task"))
+        elif task in by_task:
+            problems.append(Problem(f"{by_task[task].id} and {run.id} both learned {task}", hint="one run per task"))
+        by_task[task] = run
+    if problems:
+        raise BadInput(problems)
+    return by_task
+
+
+def _outputs(model: Any, run: Run, examples: Sequence[AnyExample]) -> tuple[EncodedExamples, list[np.ndarray]]:
+    """Returns the examples as inputs of the run's model, and its outputs. Raises RunFailed if they are not finite."""
+    encoded = encode_examples(run, settings_of(run), examples)
+    outputs = predict(model, encoded)
+    if not are_finite(outputs):
+        raise RunFailed(f"{run.id}: an output is not a number")
+    return encoded, outputs

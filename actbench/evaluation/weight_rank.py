@@ -5,42 +5,36 @@ Shapes: a matrix is (M, N); of a mixture of E experts it is (E, M, N). K = min(M
 
 from __future__ import annotations
 
-import re
 from functools import cache
 
 import numpy as np
 import torch
-from torch import Tensor, nn
+from torch import Tensor
 from torch.distributed.tensor import DTensor
 
+from actbench.nn.bert import Bert
+from actbench.nn.gpt import Gpt
+
 MATRICES = {"up": "in", "gate": "gate", "down": "out"}  # by the name of the module
-PARAMETER = re.compile(r"(?:^|\.)(layers\.\d+)\.feed_forward\.(?:(?!activation\.)\w+\.)*(up|gate|down)(?:\.weight)?$")
-COUNTED = 0.01  # of the largest singular value
+THRESHOLD = 0.01  # relative to the largest singular value
 
 Ranks = dict[str, dict[str, dict[str, float]]]  # {slot: {matrix: {measure: value}}}
 
 
-def model_ranks(model: nn.Module) -> Ranks:
+def model_ranks(model: Bert | Gpt) -> Ranks:
     """Returns the measures of every feed-forward block's matrices: in, gate where there is one, and out."""
-    blocks: dict[str, dict[str, Tensor]] = {}
-    for name, parameter in model.named_parameters():
-        match = PARAMETER.search(name)
-        if match is not None and parameter.ndim in (2, 3):
-            blocks.setdefault(match[1], {})[match[2]] = parameter
-    for parts in blocks.values():
-        if "gate" in parts and ("up" not in parts or parts["gate"].shape != parts["up"].shape):
-            del parts["gate"]  # a router's
-    return {
-        slot: {MATRICES[part]: matrix_ranks(parts[part]) for part in MATRICES if part in parts}
-        for slot, parts in blocks.items()
-    }
+    ranks: Ranks = {}
+    for number, layer in enumerate(model.layers):
+        linears = {name: getattr(layer.feed_forward, module) for module, name in MATRICES.items()}
+        ranks[f"layers.{number}"] = {name: matrix_ranks(linear.weight) for name, linear in linears.items() if linear}
+    return ranks
 
 
 def matrix_ranks(weight: Tensor) -> dict[str, float]:
     """Returns the measures of (M, N) or, for (E, M, N), their means over the experts; 0 for a matrix of zeros.
 
     effective_rank: exp of the entropy of the singular values divided by their sum, from 1 to K (Roy & Vetterli 2007,
-    *The effective rank: a measure of effective dimensionality*). share_above_1_percent: the fraction above COUNTED
+    *The effective rank: a measure of effective dimensionality*). share_above_1_percent: the fraction above THRESHOLD
     times the largest. stable_rank: the sum of their squares over the largest square, from 1 to K (Rudelson & Vershynin
     2007, *Sampling from large matrices*). full_rank is K. effective_rank_of_random: the effective rank relative to a
     random matrix of the same shape, since the chance level rises with the aspect ratio.
@@ -55,7 +49,7 @@ def matrix_ranks(weight: Tensor) -> dict[str, float]:
         "effective_rank": effective,
         "effective_rank_share": effective / K,
         "effective_rank_of_random": effective / random_effective_rank(*weight.shape[-2:]),
-        "share_above_1_percent": (values > COUNTED * largest).double().mean(-1),
+        "share_above_1_percent": (values > THRESHOLD * largest).double().mean(-1),
         "stable_rank": (values / largest.clamp_min(tiny)).square().sum(-1),
     }
     return {**{name: value.mean().item() for name, value in measures.items()}, "full_rank": float(K)}

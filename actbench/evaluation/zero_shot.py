@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from importlib.metadata import version
 from importlib.util import find_spec
@@ -19,8 +19,8 @@ from typing import Any
 from actbench.data.requests import BLIMP, OFFICIAL, Item, RequestTask, load_blimp, load_requests, task_folder
 from actbench.errors import BadInput, Problem, Say, nearest
 from actbench.evaluation.evaluate import Evaluation, Result
-from actbench.evaluation.load import check_pretrained
-from actbench.evaluation.scoring import Scorer, needs_a_decoder
+from actbench.evaluation.perplexity import perplexity_of
+from actbench.evaluation.scoring import Scorer, check_decoder
 from actbench.files import no_folder
 from actbench.nn.gpt import Gpt
 from actbench.store import Run, identity_hash
@@ -37,7 +37,6 @@ class HarnessTask:
 
     name: str
     limit: int | None
-    version: str  # of the package
 
 
 def find_tasks(names: Sequence[str], data: Path | None, limit: int | None) -> list[RequestTask | HarnessTask]:
@@ -75,15 +74,7 @@ def _find(name: str, data: Path | None, limit: int | None) -> RequestTask | Harn
     from actbench.evaluation.harness import check_name
 
     check_name(name)
-    return HarnessTask(name, limit, version("lm_eval"))
-
-
-def check_decoder(run: Run) -> Run:
-    """Returns the run. Raises BadInput when it is not a finished decoder."""
-    if run.kind == "pretrain" and run.info["recipe"]["model"]["family"] != "gpt":
-        raise BadInput(needs_a_decoder(run))
-    check_pretrained(run)
-    return run
+    return HarnessTask(name, limit)
 
 
 def plan_zero_shot(
@@ -95,7 +86,7 @@ def plan_zero_shot(
     for task in tasks:
         identity: dict[str, Any] = {"measure": "zero-shot", "task": task.name}
         if isinstance(task, HarnessTask):
-            identity |= {"harness": task.version, "limit": task.limit}
+            identity |= {"harness": version("lm_eval"), "limit": task.limit}
         else:
             identity |= {"items": task.facts["items_sha256"], "headline": task.headline}
             identity |= {"of": None} if task.facts["of"] is None else {}
@@ -116,28 +107,33 @@ def _measure(parent: Run, task: RequestTask | HarnessTask, batch_size: int, mode
     say(f"{task.name}: scoring {parent.id}")
     scorer = Scorer(parent, model, batch_size)
     if isinstance(task, HarnessTask):
-        from actbench.evaluation.harness import measure
+        from actbench.evaluation.harness import score_task
 
-        summary, about, facts = measure(task, scorer)
-        return Result({"task": task.name, **summary}, _sections(parent, about, facts))
+        kind, result = "harness", score_task(task, scorer)
+    else:
+        kind, result = task.kind, _score_requests(task, scorer)
+    summary, headline = {"task": task.name, **result.summary}, result.summary["headline"]["metric"]
+    about = {"name": task.name, "kind": kind, "metrics": list(summary["scores"]), "headline": headline}
+    return replace(result, summary=summary, record=_sections(parent, about, result.record["data"]))
+
+
+def _score_requests(task: RequestTask, scorer: Scorer) -> Result:
     requests = [scorer.encode(r.context, r.continuation) for item in task.items for r in item.requests]
     remaining = iter(scorer.score(requests))
     scores = [[next(remaining) for _ in item.requests] for item in task.items]
-    summary = results(task, scores)
+    summary = summarize(task, scores)
     too_long = [request for request in requests if sum(map(len, request)) > scorer.length + 1]
     split = sum(len(request.continuation) > scorer.length for request in too_long)
     summary |= {"items": len(task.items), "cut_contexts": len(too_long) - split, "split_continuations": split}
     summary["headline"] = {"metric": task.headline, "value": summary["scores"][task.headline]}
-    about = {"name": task.name, "kind": task.kind, "metrics": list(summary["scores"]), "headline": task.headline}
     rows = (
         {"id": item.id, "gold": item.gold, "log_likelihoods": [nats for nats, _ in likelihoods]}
         for item, likelihoods in zip(task.items, scores, strict=True)
     )
-    lines = "".join(json.dumps(row) + "\n" for row in rows)
-    return Result({"task": task.name, **summary}, _sections(parent, about, task.facts), {"items.jsonl": lines})
+    return Result(summary, {"data": task.facts}, {"items.jsonl": "".join(json.dumps(row) + "\n" for row in rows)})
 
 
-def results(task: RequestTask, scores: Sequence[Sequence[Score]]) -> dict[str, Any]:
+def summarize(task: RequestTask, scores: Sequence[Sequence[Score]]) -> dict[str, Any]:
     """Returns `scores` by metric as fractions, and their `standard_errors` (None for a single item), as JSON data.
 
     acc: the likeliest continuation is correct; for a last word, greedy decoding produces it. acc_norm divides
@@ -164,8 +160,7 @@ def results(task: RequestTask, scores: Sequence[Sequence[Score]]) -> dict[str, A
                 for name, values in groups.items()
             }
     if task.kind == "last word":
-        loss = -fmean(nats for ((nats, _),) in scores)
-        summary["perplexity"] = math.exp(loss) if loss < 700 else None
+        summary["perplexity"] = perplexity_of(-fmean(nats for ((nats, _),) in scores))
     return summary
 
 

@@ -7,7 +7,6 @@ import shutil
 import tempfile
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack
 from dataclasses import asdict, replace
 from functools import lru_cache, partial
 from typing import IO, Any
@@ -22,14 +21,13 @@ from actbench.config import Recipe, schema
 from actbench.config.finetuning import moves
 from actbench.data.batches import Batch
 from actbench.data.encoding import EncodedExamples, batches, epoch_order, longest_first
-from actbench.data.tasks import AnyExample
 from actbench.errors import BadInput, RunFailed, Say
-from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of
-from actbench.evaluation.objectives import EVALUATED, Objective, Verdict, objective_of, predict
+from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of, with_head
+from actbench.evaluation.predict import BATCH_SIZE, Scored, are_finite, encode_examples, predict, score_outputs
 from actbench.evaluation.text import warn_of_unknown
-from actbench.nn.bert import Bert, Finetuned
+from actbench.nn.bert import Finetuned
 from actbench.nn.build import activation_parameters
-from actbench.store import Run, RunWriter, claim, environment
+from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import replacing, write_bytes, write_json
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row, save_activations
@@ -42,7 +40,6 @@ from actbench.training.signals import Stop
 from actbench.training.trainable import tune
 from actbench.training.warm_start import warn_of_raf_rate
 
-CACHED_SETS = 8  # encoded example sets: two per run, plus the evaluation sets shared by a task's runs
 # The minimum steps and model width at which compiling pays off.
 COMPILED_STEPS, COMPILED_WIDTH = 500, 256
 MICRO_BATCH = 2_000_000  # tokens x layers x width on a CPU, of which the backward pass keeps some 200 MB
@@ -60,7 +57,7 @@ def finetune(plans: Iterable[FinetunePlan], say: Say) -> Iterator[Run]:
             hardware = _hardware(plan)
             if hardware.compiled and plan.parent.id != parent:
                 parent = plan.parent.id
-                forget_graphs(recipe_of(plan.parent).model.n_layers)
+                forget_graphs(plan.parent.recipe.model.n_layers)
             return_freed_memory()  # of the last model, before the next one is read
             _warn(plan, warn)
             say(f"{plan.run.id}: {_finetune(plan, hardware, say)}")
@@ -69,28 +66,29 @@ def finetune(plans: Iterable[FinetunePlan], say: Say) -> Iterator[Run]:
 
 def _warn(plan: FinetunePlan, say: Say) -> None:
     settings = plan.settings
-    if settings.clip_norm is None and predates_clipping(plan.folder.parent.resolve()):
+    if settings.clip_norm is None and predates_clipping(plan.runs.resolve()):
         say("gradients are not clipped, as in this folder's earlier fine-tunings (--set clip_norm=1 clips them)")
     if plan.parent.imported and "activation" in moves(settings.tune):
         warn_of_raf_rate(plan.parent.recipe, settings.activation_lr or settings.lr, "activation_lr", say)
     examples = next(iter(plan.data.evaluation.values()))  # the same for every seed
-    warn_of_unknown(_encoded(plan, tuple(examples)).tokens, plan.data.task.name, plan.parent, say)
+    warn_of_unknown(encode_examples(plan.parent, settings, examples).tokens, plan.data.task.name, plan.parent, say)
 
 
 def _finetune(plan: FinetunePlan, hardware: Hardware, say: Say) -> str:
     """Trains a run, and returns its score or why it has none."""
-    with ExitStack() as lock:
-        try:
-            writer = lock.enter_context(claim(plan.folder))
-        except BadInput as error:  # another process is training it
+
+    def train(writer: RunWriter) -> None:
+        loop = Finetuning(plan, writer, hardware, say)
+        loop.train(loop.saved_state())
+
+    try:
+        headline = plan.write_once(train).summary["headline"]
+    except RunFailed as error:
+        return f"failed: {error}"
+    except BadInput as error:
+        if plan.run.status in ("running", "finished"):  # another process had the lock
             return str(error)
-        if plan.run.manifest is None:
-            try:
-                loop = Finetuning(plan, writer, hardware, say)
-                loop.train(loop.saved_state())
-            except RunFailed as error:
-                return f"failed: {error}"
-    headline = plan.run.summary["headline"]
+        raise
     return f"{headline['metric']} {headline['value']:.4f}"
 
 
@@ -104,13 +102,12 @@ class Finetuning(Loop):
     def __init__(self, plan: FinetunePlan, writer: RunWriter, hardware: Hardware, say: Say):
         self.plan, self.hardware, self.say = plan, hardware, say
         self.began = time.perf_counter()
-        self.examples, self.selection = (_encoded(plan, tuple(examples)) for examples in plan.train_and_selection())
+        self.encode = partial(encode_examples, plan.parent, plan.settings)
+        self.examples, self.selection = map(self.encode, plan.train_and_selection())
         self.order = lru_cache(maxsize=1)(partial(epoch_order, len(self.examples), plan.seed))  # by epoch
-        self.objective = objective_of(plan.data.task, plan.settings)
-        config, encoder = recipe_of(plan.parent).model, load(plan.parent)
-        assert config.family == "bert" and isinstance(encoder, Bert)
+        model = with_head(load(plan.parent), plan.parent.recipe, plan.data.task, plan.seed)
+        encoder = model.encoder
         self.initial_coefficients = coefficients(encoder)
-        model = self.objective.model(encoder, config, plan.seed)
         encoder.recompute = plan.settings.checkpoint_activations
         self.trained = tune(model, plan.settings.tune, plan.seed)
         loss = partial(_loss, regression=plan.data.task.kind == "regression")
@@ -118,9 +115,10 @@ class Finetuning(Loop):
         encoder.tokens.sparse = recipe.batch.accumulate > 1  # avoids a dense embedding gradient per micro-batch
         super().__init__(TrainingModule(model, recipe, loss), fabric_on(hardware), writer)
         self.epochs = self.best_epoch = 0
-        self.best_score, self.best_verdict = -math.inf, Verdict({})
+        self.best_score = -math.inf
+        self.null_threshold: float | None = None  # SQuAD 2.0's, of the best epoch
         if hardware.compiled:
-            compile_pieces(self.model.encoder)
+            compile_pieces(encoder)
             first_and_last = (*self.micro_batches(0), *self.micro_batches(recipe.validation.every_steps - 1))
             with self.fabric.autocast():
                 meet_first_shapes(self.model, {len(batch["tokens"]) for batch in first_and_last})
@@ -168,21 +166,20 @@ class Finetuning(Loop):
 
     def validate(self, coefficient_gradients: Gradients) -> None:
         """Records the epoch that ended, and keeps its weights if they are the best."""
-        verdict = self.objective.judge(self.selection, self._predict(self.selection))
+        scores, _, null_threshold = self._score(self.selection)
         loss = torch.stack(self.module.losses).double().mean().item()
         if not math.isfinite(loss):
             raise RunFailed(f"the loss is no longer finite at step {self.step}")
         self.module.losses.clear()
         self.epochs += 1
-        epoch = {"epoch": self.epochs, "loss": loss, "selection": verdict.scores}
-        self.write({"step": self.step, "kind": "epoch", **epoch})
+        self.write({"step": self.step, "kind": "epoch", "epoch": self.epochs, "loss": loss, "selection": scores})
         if any(parameter.requires_grad for parameter in activation_parameters(self.model)):
             row = coefficients_row(self.model, coefficient_gradients)
             self.write({"step": self.step, "kind": "coefficients", **row})
         metric, epochs = self.plan.data.task.headline, self.plan.settings.epochs
-        score = float(verdict.scores[metric])
+        score = float(scores[metric])
         if score > self.best_score:
-            self.best_score, self.best_epoch, self.best_verdict = score, self.epochs, verdict
+            self.best_score, self.best_epoch, self.null_threshold = score, self.epochs, null_threshold
             # Skips the unused language-model head, which shares its largest tensor with the embeddings.
             weights = self.model.state_dict().items()
             self.best_weights = {name: x for name, x in weights if not name.startswith("encoder.head.")}
@@ -212,15 +209,14 @@ class Finetuning(Loop):
             **super().state(),
             "elapsed": time.perf_counter() - self.began,
             "epochs": self.epochs,
-            "best": (self.best_epoch, self.best_score, self.best_weights, self.best_verdict.null_threshold),
+            "best": (self.best_epoch, self.best_score, self.best_weights, self.null_threshold),
         }
 
     def restore(self, state: checkpoint.State) -> None:
         super().restore(state)
         self.began -= state["elapsed"]
         self.epochs = state["epochs"]
-        self.best_epoch, self.best_score, self.best_weights, null_threshold = state["best"]
-        self.best_verdict = Verdict({}, null_threshold=null_threshold)
+        self.best_epoch, self.best_score, self.best_weights, self.null_threshold = state["best"]
 
     def saved_state(self) -> checkpoint.State | None:
         """The state of an interrupted run, if it can be used here; else the run starts over."""
@@ -236,20 +232,18 @@ class Finetuning(Loop):
     def finish(self, stop: Stop) -> None:
         """Tests the best weights on every evaluation set, and commits the run."""
         self.model.load_state_dict(self.best_weights, strict=False)
-        data, verdicts = self.plan.data, {}
-        for name, examples in data.evaluation.items():
-            encoded = _encoded(self.plan, tuple(examples))
-            with self.interruptible(stop):
-                outputs = self._predict(encoded)
-            verdicts[name] = self.objective.judge(encoded, outputs, self.best_verdict)
+        data = self.plan.data
+        encoded = {name: self.encode(examples) for name, examples in data.evaluation.items()}
+        with self.interruptible(stop):
+            tests = {name: self._score(examples, self.null_threshold) for name, examples in encoded.items()}
         self._save_results()
-        first = next(iter(verdicts.values()))
+        first = next(iter(tests.values()))
         head = sum(p.numel() for name, p in self.model.named_parameters() if not name.startswith("encoder."))
-        if first.predictions is not None:
-            write_json(self.writer.folder / "predictions.json", first.predictions)
+        if first.answers is not None:
+            write_json(self.writer.folder / "predictions.json", first.answers)
         summary = {
             "task": data.task.name,
-            "scores": {name: verdict.scores for name, verdict in verdicts.items()},
+            "scores": {name: test.scores for name, test in tests.items()},
             "headline": {"metric": data.task.headline, "value": first.scores[data.task.headline]},
             "selection": self.best_score,
             "epochs": self.epochs,
@@ -264,13 +258,13 @@ class Finetuning(Loop):
         self.writer.commit(summary)
         shutil.rmtree(self.writer.checkpoint.parent, ignore_errors=True)
 
-    def _predict(self, examples: EncodedExamples) -> list[np.ndarray]:
-        batch_size = math.ceil(EVALUATED / self.recipe.batch.accumulate)
+    def _score(self, examples: EncodedExamples, null_threshold: float | None = None) -> Scored:
+        batch_size = math.ceil(BATCH_SIZE / self.recipe.batch.accumulate)
         outputs = predict(self.model, examples, self.hardware.autocast(), batch_size)
-        if not all(np.isfinite(output).all() for output in outputs):
+        if not are_finite(outputs):
             place = self.locate(lambda: predict(self.model, examples, self.hardware.autocast(), batch_size))
             raise RunFailed(f"the outputs are no longer finite after step {self.step}{place}")
-        return outputs
+        return score_outputs(self.plan.data.task, self.plan.settings, examples, outputs, null_threshold)
 
     def _save_results(self) -> None:
         parent, folder = self.plan.parent, self.writer.folder
@@ -330,7 +324,7 @@ def _accumulate(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardwar
 
 def _hardware(plan: FinetunePlan) -> Hardware:
     """Chooses the hardware settings, independently of the seed, the learning rate and the other planned runs."""
-    settings, recipe = plan.settings, recipe_of(plan.parent)
+    settings, recipe = plan.settings, plan.parent.recipe
     compile_, width = settings.compile, recipe.model.d_model
     steps = settings.epochs * plan.train_examples / settings.batch_size
     if compile_ == "auto" and (steps < COMPILED_STEPS or width < COMPILED_WIDTH):
@@ -344,14 +338,3 @@ def _hardware(plan: FinetunePlan) -> Hardware:
     if compile_ == "auto" and hardware.device != "cpu":  # the speed-up is only measured on CPUs
         return replace(hardware, compiled=False)
     return hardware
-
-
-def _encoded(plan: FinetunePlan, examples: tuple[AnyExample, ...]) -> EncodedExamples:
-    objective = objective_of(plan.data.task, plan.settings)
-    length = min(plan.settings.length, recipe_of(plan.parent).batch.length)
-    return _encoded_once(plan.parent, objective, examples, length)
-
-
-@lru_cache(maxsize=CACHED_SETS)
-def _encoded_once(parent: Run, objective: Objective, examples: tuple[AnyExample, ...], length: int) -> EncodedExamples:
-    return objective.encode(parent.file(TOKENIZER), examples, length)

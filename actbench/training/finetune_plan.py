@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import cache
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any
 
@@ -15,36 +15,53 @@ from actbench.config.placement import in_short
 from actbench.config.schema import BertSection
 from actbench.data.tasks import TaskData, sample, shuffled
 from actbench.errors import BadInput, Problem, retold
+from actbench.evaluation.evaluate import PlannedRun
 from actbench.evaluation.load import WEIGHTS, check_pretrained, recipe_of
 from actbench.store import Run, identity_hash
 from actbench.training.loggers import check_installed
 from actbench.training.trainable import tunable
 
-SPLIT_SEED, LEARNT_SHARE = 96, 0.75  # the shuffle seed and training fraction of RAFT's code
-DRAWING = "2022-RAFT"  # the sampling scheme, hashed to distinguish runs that drew 2 N examples from one order
+SPLIT_SEED, TRAIN_FRACTION = 96, 0.75  # of RAFT's code
+SAMPLING = "2022-RAFT"  # hashed, to distinguish earlier runs that sampled 2 N examples from one order
 MIN_EXAMPLES = 4  # leaves one example for epoch selection
 HOW_TO_RESUME = "the same command goes on from there, and keeps finished runs"
 
 
 @dataclass(frozen=True)
-class FinetunePlan:
+class FinetunePlan(PlannedRun):
     """One task, one seed, one pre-trained run."""
 
     parent: Run
     data: TaskData
     settings: FinetuneSettings
     seed: int
-    folder: Path
+    runs: Path
+
+    @cached_property
+    def folder(self) -> Path:
+        assert self.parent.manifest is not None
+        excluded = {"keep_weights", "logger", "checkpoint_activations", "clip_norm"}
+        changed = self.settings.model_dump(mode="json", exclude_defaults=True, exclude=excluded)
+        identity = {
+            "kind": "finetune",
+            "parent": self.parent.manifest["files"][WEIGHTS],
+            "task": self.data.task.name,
+            "data": self._example_hashes,
+            "settings": changed | self.settings.model_dump(include={"clip_norm"}, exclude_none=True),
+            "seed": self.seed,
+        }
+        name = f"{self.parent.id}-{self.data.task.name}-{self.settings.train_size or 'all'}-s{self.seed}"
+        return self.runs / f"{name}-{identity_hash(identity)}"
 
     @property
     def data_hash(self) -> str:
         """The hash of all text that the run learns from or is tested on: its parent's and the task's."""
-        parent = self.parent.info["data"]["hash"]
-        return identity_hash({"parent": parent, "examples": _example_hashes(self.data)})
+        return identity_hash({"parent": self.parent.info["data"]["hash"], "examples": self._example_hashes})
 
     @property
-    def run(self) -> Run:
-        return Run(self.folder)
+    def _example_hashes(self) -> dict[str, str]:
+        splits = {split: str(facts["examples_sha256"]) for split, facts in self.data.facts["splits"].items()}
+        return {"drawing": SAMPLING, **splits}
 
     @property
     def train_examples(self) -> int:
@@ -72,7 +89,7 @@ class FinetunePlan:
 
 def max_train_size(data: TaskData[Any], settings: FinetuneSettings) -> int:
     """The number of a task's examples available for training under the settings' protocol."""
-    return len(data.train) if settings.protocol == "official" else int(LEARNT_SHARE * len(data.train))
+    return len(data.train) if settings.protocol == "official" else int(TRAIN_FRACTION * len(data.train))
 
 
 def plan_finetuning(
@@ -97,13 +114,16 @@ def plan_finetuning(
     if "clip_norm" not in settings.model_fields_set and predates_clipping(runs.resolve()):
         settings = settings.model_copy(update=UNCLIPPED)
     plans = [
-        _plan(parent, data, point, seed, runs)
+        FinetunePlan(parent, data, point, seed, runs)
         for data in tasks
         for point in points(settings, grid, model, spans=data.task.kind == "spans")
         for seed in seeds
     ]
-    if settings.keep_weights:
-        _check_weights(plans)
+    manifests = {plan.run.id: plan.run.manifest for plan in plans if settings.keep_weights}
+    if without := [name for name, manifest in manifests.items() if manifest and WEIGHTS not in manifest["files"]]:
+        hint = f"actbench runs rm {' '.join(without)} removes them, and the same command trains them again"
+        message = f"finished without keeping weights: {', '.join(without)}"
+        raise BadInput(Problem(message, key="keep_weights", hint=hint))
     return plans
 
 
@@ -120,12 +140,6 @@ def predates_clipping(runs: Path) -> bool:
     return False
 
 
-def _plan(parent: Run, data: TaskData, settings: FinetuneSettings, seed: int, runs: Path) -> FinetunePlan:
-    digest = identity_hash(_identity(parent, data, settings, seed))
-    folder = runs / f"{parent.id}-{data.task.name}-{settings.train_size or 'all'}-s{seed}-{digest}"
-    return FinetunePlan(parent, data, settings, seed, folder)
-
-
 def points(
     settings: FinetuneSettings, grid: FinetuneGrid | None, model: BertSection, *, spans: bool
 ) -> list[FinetuneSettings]:
@@ -136,71 +150,28 @@ def points(
     return grid.points(settings, coefficients_learn=learn)
 
 
-def _check_weights(plans: Sequence[FinetunePlan]) -> None:
-    without = [plan.run.id for plan in plans if plan.run.manifest and WEIGHTS not in plan.run.manifest["files"]]
-    if without:
-        raise BadInput(
-            Problem(
-                f"finished without keeping weights: {', '.join(without)}",
-                key="keep_weights",
-                hint=f"actbench runs rm {' '.join(without)} removes them, and the same command trains them again",
-            )
-        )
-
-
-def _identity(parent: Run, data: TaskData, settings: FinetuneSettings, seed: int) -> dict[str, Any]:
-    assert parent.manifest is not None
-    excluded = {"keep_weights", "logger", "checkpoint_activations", "clip_norm"}
-    changed = settings.model_dump(mode="json", exclude_defaults=True, exclude=excluded)
-    return {
-        "kind": "finetune",
-        "parent": parent.manifest["files"]["model.safetensors"],
-        "task": data.task.name,
-        "data": _example_hashes(data),
-        "settings": changed | settings.model_dump(include={"clip_norm"}, exclude_none=True),
-        "seed": seed,
-    }
-
-
-def check_request(tasks: Sequence[TaskData], settings: FinetuneSettings, model: BertSection) -> None:
-    """Raises BadInput when a model cannot be fine-tuned on the tasks with the settings."""
-    if settings.logger is not None:
-        with retold(lambda problem: replace(problem, key="logger")):
-            check_installed([settings.logger])
-    for data in tasks:
-        check_size(data, settings)
-        check_mode(settings, model, spans=data.task.kind == "spans")
-
-
-def check_size(data: TaskData, settings: FinetuneSettings) -> None:
-    """Raises BadInput when a task has too few examples for the settings' train size, or to choose an epoch with."""
-    raft, max_size = settings.protocol == "raft", max_train_size(data, settings)
-    too_few = f"{data.task.name} has {len(data.train)} training examples: too few"
-    if raft and len(data.train) < MIN_EXAMPLES:
-        raise BadInput(Problem(f"{too_few} to learn from and to choose the epoch with"))
-    if (settings.train_size or 0) > max_size:
-        others = " with a quarter left to choose the epoch with" if raft else ""
-        hint = f"a train size of at most {max_size}"
-        raise BadInput(Problem(f"{too_few} for {settings.train_size} to learn from{others}", hint=hint))
-
-
-def check_mode(settings: FinetuneSettings, model: BertSection, *, spans: bool) -> None:
-    """Raises BadInput if the model lacks the parameters that the tuning mode refers to."""
-    mode, count = settings.tune, random_biases(settings.tune)
-    if not has_coefficients_for(mode, model, spans=spans):
-        message = f"'{mode}' is about the coefficients of activations, and {in_short(model)} has none"
-        raise BadInput(Problem(message, key="tune", hint=f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"))
-    if count is not None and count > (biases := tunable(model, pools=not spans)["bias"]):
-        message = f"the model has fewer biases than {count:,}"
-        raise BadInput(Problem(message, key="tune", hint=f"at most random-bias:{biases}"))
-
-
 def has_coefficients_for(mode: str, model: BertSection, *, spans: bool) -> bool:
     """Whether the model has the coefficients that a mode trains or freezes; True for other modes."""
     return mode not in WITHOUT_COEFFICIENTS or tunable(model, pools=not spans)["activation"] > 0
 
 
-def _example_hashes(data: TaskData[Any]) -> dict[str, str]:
-    """Identifies the examples that runs see: the hash of each split, and the sampling scheme."""
-    splits = {split: str(facts["examples_sha256"]) for split, facts in data.facts["splits"].items()}
-    return {"drawing": DRAWING, **splits}
+def check_request(tasks: Sequence[TaskData], settings: FinetuneSettings, model: BertSection) -> None:
+    """Raises BadInput for a missing logger, a task with too few examples, and a mode that the model does not allow."""
+    with retold(lambda problem: replace(problem, key="logger")):
+        check_installed([settings.logger] if settings.logger else [])
+    raft, mode = settings.protocol == "raft", settings.tune
+    for data in tasks:
+        too_few = f"{data.task.name} has {len(data.train)} training examples: too few"
+        if raft and len(data.train) < MIN_EXAMPLES:
+            raise BadInput(Problem(f"{too_few} to learn from and to choose the epoch with"))
+        if (settings.train_size or 0) > (max_size := max_train_size(data, settings)):
+            others = " with a quarter left to choose the epoch with" if raft else ""
+            hint = f"a train size of at most {max_size}"
+            raise BadInput(Problem(f"{too_few} for {settings.train_size} to learn from{others}", hint=hint))
+        spans, count = data.task.kind == "spans", random_biases(mode)
+        if not has_coefficients_for(mode, model, spans=spans):
+            message = f"'{mode}' is about the coefficients of activations, and {in_short(model)} has none"
+            raise BadInput(Problem(message, key="tune", hint=f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"))
+        if count is not None and count > (biases := tunable(model, pools=not spans)["bias"]):
+            message = f"the model has fewer biases than {count:,}"
+            raise BadInput(Problem(message, key="tune", hint=f"at most random-bias:{biases}"))

@@ -9,6 +9,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -28,20 +29,22 @@ from actbench.data.builtin import documents
 from actbench.data.packing import pack_texts
 from actbench.data.pretrained import Checkpoint, open_checkpoint
 from actbench.errors import BadInput, Problem, Say
+from actbench.evaluation.evaluate import PlannedRun
+from actbench.evaluation.load import TOKENIZER, WEIGHTS
 from actbench.files import read_json
 from actbench.nn.bert import Bert
 from actbench.nn.build import build
 from actbench.nn.gpt import Gpt
 from actbench.nn.hugging_face import Weights
 from actbench.nn.size import size
-from actbench.store import Run, RunWriter, claim, identity_hash
+from actbench.store import Run, RunWriter, identity_hash
 from actbench.store.atomic import replacing
 from actbench.training.activation_record import coefficients, save_activations
 from actbench.training.hardware import Hardware, choose
 from actbench.training.plan import names_by_identity, run_folder, write_description
 
 PREFIX = "hf:"  # marks a folder or hub ID in arguments that also accept a run
-LONGEST = 2048  # default sequence length, unless the model has fewer positions
+MAX_LENGTH = 2048  # default sequence length, unless the model has fewer positions
 
 # A RAF's initialisation: within 0.0035 of the GELU it replaces on [-8, 8]. BERT's inputs reach 60, where a rational
 # function without linear tails would be far off. In the gate of a GLU it replaces SiLU.
@@ -67,35 +70,34 @@ TOLERANCE = 0.05  # the RMS logit change allowed for a fitted RAF, relative to t
 
 
 @dataclass(frozen=True)
-class ImportPlan:
+class ImportPlan(PlannedRun):
     """A checkpoint and the run that it becomes; `original` is its recipe with its own activation."""
 
     recipe: Recipe
     original: Recipe
     checkpoint: Checkpoint
     origin: dict[str, Any]
-    folder: Path
-    vocab_size: int
+    identity: dict[str, Any]
+    runs: Path
     model: dict[str, Any]
     hardware: Hardware  # for follow-up runs
 
-    @property
-    def run(self) -> Run:
-        """The run this plan leads to, finished or not."""
-        return Run(self.folder)
+    @cached_property
+    def folder(self) -> Path:
+        return run_folder(self.runs, names_by_identity(self.recipe, self.identity))
 
 
 def checkpoint_source(checkpoint: Checkpoint) -> Source:
     """A checkpoint's configuration as the source of a recipe. Raises BadInput for a model that is not supported."""
     architecture = checkpoint.architecture
-    longest = LONGEST if architecture.model.get("layout") == "llama" else architecture.length
+    max_length = MAX_LENGTH if architecture.model.get("layout") == "llama" else architecture.length
     return Source(
         {
             "name": checkpoint.name,
             "model": architecture.model,
             "corpus": {"source": "checkpoint", "checkpoint": checkpoint.reference},
             "tokenizer": {"kind": checkpoint.tokenizer_kind, "file": "tokenizer.json"},
-            "batch": {"sequences": 1, "length": min(architecture.length, longest)},
+            "batch": {"sequences": 1, "length": min(architecture.length, max_length)},
             "budget": {},
         },
         {"": str(checkpoint.folder / "config.json")},
@@ -103,7 +105,7 @@ def checkpoint_source(checkpoint: Checkpoint) -> Source:
 
 
 def checkpoint_recipe(source: Source) -> Recipe:
-    """Builds the recipe from a checkpoint's source and any overrides. A RAF starts as the function it replaces.
+    """Builds the recipe from a checkpoint's source and overrides. A RAF is initialised as the function it replaces.
 
     Raises BadInput for an invalid recipe, including one with a training corpus.
     """
@@ -113,11 +115,11 @@ def checkpoint_recipe(source: Source) -> Recipe:
         hint = f"actbench pretrain --from {PREFIX}MODEL trains it further"
         raise BadInput(Problem(message, source.place("corpus.source"), "corpus.source", hint))
     if isinstance(model, dict):
-        source = Source({**source.data, "model": with_starts(model)}, source.places)
+        source = Source({**source.data, "model": with_raf_init(model)}, source.places)
     return recipe_from(source)
 
 
-def with_starts(model: Mapping[str, Any]) -> dict[str, Any]:
+def with_raf_init(model: Mapping[str, Any]) -> dict[str, Any]:
     """Adds default RAF initialisations to a raw model section: GELU, or tanh in the pooler and SiLU in a gate."""
 
     def initialised(spec: Any) -> Any:
@@ -158,17 +160,16 @@ def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
     original = recipe_from(checkpoint_source(checkpoint))
     if problems := list(_contradictions(recipe, original, checkpoint.architecture.length)):
         raise BadInput(problems)
-    vocab_size, origin = checkpoint.architecture.vocab_size, checkpoint.facts()
+    origin = checkpoint.facts()
     identity = {"kind": "import", "recipe": recipe.identity(), "data": origin["sha256"]}
     # The file hashes do not cover a normaliser that differs from tokenizer.json's or from BERT's default.
     path, normalizer = checkpoint.vocabulary, json.loads(checkpoint.tokenizer().to_str())["normalizer"]
     usual = read_json(path).get("normalizer") if path.name == "tokenizer.json" else None
     if normalizer != (UNCASED if path.name == "vocab.txt" else usual):
         identity["normalizer"] = normalizer
-    folder = run_folder(runs, names_by_identity(recipe, identity))
-    model = size(recipe.model, vocab_size, recipe.batch.length)
+    model = size(recipe.model, checkpoint.architecture.vocab_size, recipe.batch.length)
     hardware = choose(recipe.hardware, recipe.model.d_model)
-    return ImportPlan(recipe, original, checkpoint, origin, folder, vocab_size, model, hardware)
+    return ImportPlan(recipe, original, checkpoint, origin, identity, runs, model, hardware)
 
 
 def gate_problems(recipe: Recipe, original: Recipe) -> Iterator[Problem]:
@@ -205,36 +206,37 @@ def _contradictions(recipe: Recipe, original: Recipe, length: int) -> Iterator[P
 
 
 def import_model(plan: ImportPlan, say: Say) -> Run:
-    """Imports the planned checkpoint, or finds it imported. Raises BadInput for weights that do not fit."""
+    """Imports the planned checkpoint, unless that is done already. Raises BadInput for weights that do not fit."""
     if plan.run.manifest is not None:
         return plan.run
-    recipe, weights = plan.recipe, _weights(plan)
-    model, new = _model(recipe, plan.vocab_size, weights)
-    with claim(plan.folder) as writer:
-        if plan.run.manifest is not None:  # another process has imported it meanwhile
-            return plan.run
+    recipe, weights, vocab_size = plan.recipe, _weights(plan), plan.checkpoint.architecture.vocab_size
+    model, new = _model(recipe, vocab_size, weights)
+
+    def write(writer: RunWriter) -> None:
         facts = {
             "origin": {**plan.origin, "new": new},
-            "data": {"hash": identity_hash(plan.origin["sha256"]), "vocabulary_size": plan.vocab_size},
+            "data": {"hash": identity_hash(plan.origin["sha256"]), "vocabulary_size": vocab_size},
             "model": plan.model,
             "hardware": {"device": "cpu", "precision": "fp32", "compiled": False, "threads": torch.get_num_threads()},
         }
         write_description(writer, recipe, plan.checkpoint.tokenizer().to_str(), facts)
         if new:
-            say(f"{plan.folder.name}: the checkpoint has no {' and no '.join(new)}: initialised anew")
-        batch, swap = _sample(recipe, writer), None
+            say(f"{plan.run.id}: the checkpoint has no {' and no '.join(new)}: initialised anew")
+        batch, swap = _sample(recipe, writer.folder / TOKENIZER), None
         if placement(recipe.model) != placement(plan.original.model):
-            original, _ = _model(recipe.model_copy(update={"model": plan.original.model}), plan.vocab_size, weights)
-            swap = change(original, model, batch["tokens"])
-            say(f"{plan.folder.name}: {_describe_swap(swap)}")
-        with replacing(writer.folder / "model.safetensors") as temporary:
+            original, _ = _model(recipe.model_copy(update={"model": plan.original.model}), vocab_size, weights)
+            swap = _logit_change(original, model, batch["tokens"])
+            say(f"{plan.run.id}: {_describe_swap(swap)}")
+        with replacing(writer.folder / WEIGHTS) as temporary:
             save_model(model, str(temporary))
         save_activations(writer.folder, model, as_recorded(recipe).model, coefficients(model), batch, nullcontext())
-        return writer.commit({"parameters": plan.model["parameters"], "swap": swap})
+        writer.commit({"parameters": plan.model["parameters"], "swap": swap})
+
+    return plan.write_once(write)
 
 
 @torch.no_grad()
-def change(original: Bert | Gpt, swapped: Bert | Gpt, tokens: Tensor) -> dict[str, float]:
+def _logit_change(original: Bert | Gpt, swapped: Bert | Gpt, tokens: Tensor) -> dict[str, float]:
     """How far the swap moves the logits of `tokens` (B, T): JSON data.
 
     `rms` and `max` of the differences; `relative`, their RMS over the standard deviation of a position's logits; and
@@ -249,11 +251,11 @@ def change(original: Bert | Gpt, swapped: Bert | Gpt, tokens: Tensor) -> dict[st
 
 
 def _describe_swap(swap: dict[str, float]) -> str:
-    words = f"the swap changes the logits by {swap['relative']:.2%} of their spread"
-    words += f"; the likeliest token stays at {swap['same_top']:.1%} of the places"
+    message = f"the swap changes the logits by {swap['relative']:.2%} of their spread"
+    message += f"; the likeliest token stays at {swap['same_top']:.1%} of the positions"
     if swap["relative"] > TOLERANCE:
-        return f"warning: {words}. This is not the function that the model was trained with"
-    return words
+        return f"warning: {message}. This is not the function that the model was trained with"
+    return message
 
 
 def _weights(plan: ImportPlan) -> Weights:
@@ -278,10 +280,9 @@ def _model(recipe: Recipe, vocab_size: int, weights: Weights) -> tuple[Bert | Gp
     return model, sorted({name.partition(".")[0] for name in missing if ".activation." not in name})
 
 
-def _sample(recipe: Recipe, writer: RunWriter) -> Batch:
+def _sample(recipe: Recipe, tokenizer: Path) -> Batch:
     """Some sequences of the built-in corpus, with masks where the model is a BERT."""
     length = min(LENGTH, recipe.batch.length)
-    tokenizer = writer.folder / "tokenizer.json"
     tokens = pack_texts(tokenizer, islice(documents(), DOCUMENTS), ends=recipe.model.family == "gpt")
     shorter = recipe.model_copy(update={"batch": recipe.batch.model_copy(update={"length": length})})
     return next(fixed_batches(cut(shorter, tokenizer, tokens), SEQUENCES))

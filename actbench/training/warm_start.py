@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -14,24 +14,24 @@ from actbench.config.model import ActivationSpec
 from actbench.config.placement import as_recorded, placement, recipe_slot, spelled
 from actbench.config.resolve import apply_overrides, read_chain, recipe_from
 from actbench.config.yaml_source import Source
-from actbench.errors import BadInput, Problem, retold
+from actbench.errors import BadInput, Problem, Say, retold
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of
 from actbench.nn.bert import Bert
 from actbench.nn.build import activation_slots
 from actbench.nn.gpt import Gpt
 from actbench.nn.width import widths
 from actbench.store import Run, find_run
-from actbench.training.import_model import PREFIX, gate_problems, import_model, plan_checkpoint, with_starts
+from actbench.training.import_model import PREFIX, gate_problems, import_model, plan_checkpoint, with_raf_init
 
 CHANGEABLE = ("activation", "activation_overrides", "dropout", "mask_fraction")
-# Weights with a row for each token or position, of which a training may need fewer.
-TABLES = ("tokens.weight", "positions.weight", "head.decoder.weight", "head.decoder.bias")
+# Weights with a row for each token or position. The new model may need fewer rows.
+EMBEDDINGS = ("tokens.weight", "positions.weight", "head.decoder.weight", "head.decoder.bias")
 MAY_FORGET = "warning: a published model may forget what it knows"
 HIGHEST_LR = 3e-4  # for a published model, without a warning
 HIGHEST_RAF_LR = 1e-5  # its inputs reach -60, where a step of 5e-5 in the coefficient of x^5 moves a RAF by 1.3
 
 
-def find_start(reference: str, runs: Path, say: Callable[[str], None]) -> Run:
+def find_start(reference: str, runs: Path, say: Say) -> Run:
     """The finished run that `--from` names; a pretrained checkpoint is imported as one. Raises BadInput."""
     if reference.startswith(PREFIX):
         return import_model(plan_checkpoint(reference, (), runs), say)
@@ -39,13 +39,13 @@ def find_start(reference: str, runs: Path, say: Callable[[str], None]) -> Run:
 
 
 def find_parent(reference: str, runs: Path) -> Run:
-    """The run that `reference` means. Raises BadInput, which also says how a pretrained checkpoint is named."""
+    """The run that `reference` names. Raises BadInput, which also says how to name a pretrained checkpoint."""
     checkpoint = f"a pretrained checkpoint is {PREFIX}{reference}"
     with retold(lambda problem: replace(problem, hint="; ".join(filter(None, (problem.hint, checkpoint))))):
         return find_run(reference, runs)
 
 
-def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Callable[[str], None]) -> Recipe:
+def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say) -> Recipe:
     """The recipe in `path` with the parent's model and tokenizer in the place of its own.
 
     Reports any differences. `changes` ("key=value") may override the activation, dropout or mask fraction. Raises
@@ -54,16 +54,16 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Call
     if parent.kind != "pretrain" or parent.manifest is None:
         raise BadInput(Problem(f"{parent.id} is not a finished pre-training", "--from", hint="finish it with --resume"))
     before, file = recipe_of(parent), read_chain(path)
-    sections: dict[str, dict[str, Any]] = {
+    inherited: dict[str, dict[str, Any]] = {
         "model": before.model.model_dump(mode="json"),
         "tokenizer": {"kind": before.tokenizer.kind, "file": str(parent.file(TOKENIZER))},
     }
-    for name, section in sections.items():
+    for name, section in inherited.items():
         if differences := list(_differences(file.data.get(name), section)):
             say(f"{path}: using the {name} of {parent.id}: {', '.join(differences)}")
     start = {"run": str(parent.folder), "weights": parent.manifest["files"][WEIGHTS]}
-    source = apply_overrides(Source({**file.data, **sections, "start": start}, file.places), changes)
-    model, requested = sections["model"], source.data["model"]
+    source = apply_overrides(Source({**file.data, **inherited, "start": start}, file.places), changes)
+    model, requested = inherited["model"], source.data["model"]
     if not isinstance(requested, dict):
         raise BadInput(Problem(f"cannot be changed: it comes from {parent.id}", source.place("model"), "model"))
     width = set(widths(before.model).values())
@@ -73,13 +73,13 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Call
         for key, value in requested.items()
         if key in model and key not in CHANGEABLE and value not in (model[key], *same_size.get(key, ()))
     ]
-    if source.data["tokenizer"] != sections["tokenizer"]:
+    if source.data["tokenizer"] != inherited["tokenizer"]:
         message = f"cannot be changed: it comes from {parent.id}"
         problems.append(Problem(message, source.place("tokenizer"), "tokenizer"))
-    has_raf = any(map(_is_raf, placement(before.model).values()))  # reinitialising would discard what it learned
-    fitted = before.model.activation.name in ("gelu", "swiglu") and not has_raf
+    # A new RAF is fitted to the activation that it replaces. An existing one would lose what it has learned.
+    fits_raf = before.model.activation.name in ("gelu", "swiglu") and not _has_raf(before)
     if requested != model:
-        changed = with_starts(requested) if fitted else requested
+        changed = with_raf_init(requested) if fits_raf else requested
         if len(width) == 1 and model.get("moe") is None:  # the matrices keep their size with any activation
             changed = {**changed, "d_ff": width.pop(), "ffn_width": "fixed"}
         source = Source({**source.data, "model": changed}, source.places)
@@ -92,12 +92,12 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Call
         raise BadInput(problems)
     if parent.imported:
         _warn_of_rates(recipe, say)
-    if slots := [slot for slot, spec in _swapped(recipe, before).items() if not (fitted and _is_raf(spec))]:
+    if slots := [slot for slot, spec in _swapped(recipe, before).items() if not (fits_raf and _is_raf(spec))]:
         say(f"warning: {parent.id} was trained with another activation in {spelled(slots)}: it has to recover first")
     return recipe
 
 
-def _warn_of_rates(recipe: Recipe, say: Callable[[str], None]) -> None:
+def _warn_of_rates(recipe: Recipe, say: Say) -> None:
     lr, coefficients = recipe.optimizer.lr, recipe.optimizer.activation
     if lr > HIGHEST_LR:
         say(f"{MAY_FORGET} at a learning rate of {lr:g} (--set optimizer.lr=5e-5)")
@@ -106,10 +106,14 @@ def _warn_of_rates(recipe: Recipe, say: Callable[[str], None]) -> None:
         warn_of_raf_rate(recipe, rate, "optimizer.activation.lr", say)
 
 
-def warn_of_raf_rate(recipe: Recipe, rate: float, key: str, say: Callable[[str], None]) -> None:
+def warn_of_raf_rate(recipe: Recipe, rate: float, key: str, say: Say) -> None:
     """Warns where a RAF in a published model would learn too fast at the `rate`, which `key` sets."""
-    if rate > HIGHEST_RAF_LR and any(map(_is_raf, placement(recipe.model).values())):
+    if rate > HIGHEST_RAF_LR and _has_raf(recipe):
         say(f"{MAY_FORGET} where raf learns at {rate:g} (--set {key}=1e-6)")
+
+
+def _has_raf(recipe: Recipe) -> bool:
+    return any(map(_is_raf, placement(recipe.model).values()))
 
 
 def _is_raf(spec: ActivationSpec) -> bool:
@@ -145,7 +149,7 @@ def load_initial_weights(model: Bert | Gpt, recipe: Recipe) -> None:
         if id(tensor) in new:
             continue
         weight = weights.get(name)
-        if weight is not None and name in TABLES:
+        if weight is not None and name in EMBEDDINGS:
             weight = weight[: len(tensor)]
         if weight is None or weight.shape != tensor.shape:
             message = f"{parent.id} has no {name} of shape {tuple(tensor.shape)}, which the activation needs"
