@@ -3,6 +3,7 @@
 import json
 import math
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 import squad_files
@@ -74,7 +75,8 @@ def test_outputs_that_are_not_finite_are_not_submitted(tuned, glue, tmp_path, mo
         write_predictions([tuned], glue, tmp_path / "submission")
 
 
-def test_questions_are_answered_with_the_threshold_that_fine_tuning_chose(encoder, tmp_path):
+def test_questions_are_answered_with_the_threshold_that_fine_tuning_chose(encoder, tmp_path, monkeypatch):
+    monkeypatch.setattr("actbench.evaluation.predict.choose_threshold", Mock(side_effect=[100.0]))  # only once
     folder = squad_files.made_up(tmp_path / "squad", "2.0")
     tuned = finetuned(encoder, tmp_path, data=load_squad("squad_v2", folder), keep_weights=True)
     (run,) = evaluate([plan_transfer(tuned, "triviaqa", folder / "dev-v2.0.json", tmp_path)], print)
