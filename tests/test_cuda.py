@@ -12,10 +12,9 @@ from test_pretrain import killed_after, results, rows_of, the_run
 
 from actbench.activations import available, create, get
 from actbench.config.model import MoeSection
-from actbench.nn import grouped
 from actbench.nn.build import build
 from actbench.nn.dropout import Dropout
-from actbench.nn.experts import MixtureOfExperts
+from actbench.nn.experts import MixtureOfExperts, _has_kernel
 from actbench.nn.router import with_router_losses
 from actbench.training.hardware import compile_blocks
 
@@ -74,8 +73,8 @@ def test_all_experts_at_once_are_the_loop_over_them(monkeypatch, experts):
     layer = randomized(MixtureOfExperts(64, 48, act("poly_norm"), section)).cuda()
     x = torch.randn(40, 64, generator=torch.Generator().manual_seed(0)).cuda().requires_grad_()
     results = []
-    for has_kernel in (grouped._has_kernel, lambda *_: False):
-        monkeypatch.setattr(grouped, "_has_kernel", has_kernel)
+    for has_kernel in (_has_kernel, lambda *_: False):
+        monkeypatch.setattr("actbench.nn.experts._has_kernel", has_kernel)
         with torch.autocast("cuda", torch.bfloat16):
             y = layer(x)
         results.append([y, *torch.autograd.grad(y.float().square().mean(), [x, *layer.parameters()])])

@@ -34,7 +34,7 @@ COMMANDS = ("runs list --json --sort loss", "runs show RUN", "runs test", "runs 
 
 
 @pytest.mark.parametrize("name", USES)
-def test_a_changed_digit_is_told_where_the_file_is_used(decoder: Run, tmp_path: Path, name: str) -> None:
+def test_a_changed_digit_is_reported_where_the_file_is_used(decoder: Run, tmp_path: Path, name: str) -> None:
     run = Run(shutil.copytree(decoder.folder, tmp_path / decoder.id))
     USES[name](run)
     content = bytearray((run.folder / name).read_bytes())
@@ -45,7 +45,7 @@ def test_a_changed_digit_is_told_where_the_file_is_used(decoder: Run, tmp_path: 
         USES[name](Run(run.folder))
 
 
-def test_odd_records_are_told_by_their_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_malformed_record_ends_in_a_traceback(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One value of a record is lost or replaced, in finished runs whose hashes fit and in one that is not finished."""
     monkeypatch.chdir(tmp_path)
     other = fake_runs.pretrain(tmp_path / "runs", "gelu", layers=1, steps=20)

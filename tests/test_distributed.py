@@ -1,234 +1,171 @@
-"""Runs spread over processes: the same numbers as in one, all stop together, and resume to the same bits.
-
-Here the processes are two, on CPUs, connected by gloo.
-"""
+"""Runs in two processes on CPUs: the same numbers as in one, all stop together, and resume to the same bits."""
 
 import json
-import multiprocessing
 import os
 import signal
 import socket
-import threading
 import time
-from types import SimpleNamespace
+from functools import partial
+from multiprocessing import forkserver
 
 import pytest
-import torch
+from conftest import refusal
 from forked import PRELOADED, SERVER, Forked
 from studies import planned
-from test_pretrain import results, the_run, words
+from test_pretrain import results, the_run
 
 from actbench.config import load_recipe
-from actbench.errors import BadInput, Interrupted, RunFailed
+from actbench.errors import BadInput, Interrupted, RunFailed, silent
 from actbench.store import Run
 from actbench.training import processes
+from actbench.training.hardware import Hardware
 from actbench.training.plan import plan
-from actbench.training.pretrain import pretrain
+from actbench.training.pretrain import Pretraining, pretrain
 
 pytestmark = pytest.mark.xdist_group("both cores")
 
-STEPS = 50
-ALONE = ["--set", "hardware.strategy=single", "--set", "hardware.devices=1"]
-POLYCOM = {"activation": {"name": "poly_norm"}}
-CASES = {
-    "bert-ddp": ("bert", {"activation": {"name": "raf"}}, "ddp"),
-    "gpt-ddp": ("gpt", POLYCOM, "ddp"),
-    "gpt-fsdp": ("gpt", POLYCOM, "fsdp"),
-}
+TWO = Hardware("cpu", "fp32", compiled=False, threads=2, strategy="ddp", devices=2)
+ALONE = ["hardware.strategy=single", "hardware.devices=1"]
 
 
-def train(recipe, runs, resume=False):
-    """In processes of this one's own: they are forked from the server that forks commands, so they have all imports."""
+@pytest.fixture(autouse=True)
+def _start_the_fork_server():
+    """It forks the suite's commands too. If `spawn` started it, they would lack their imports and block signals."""
     SERVER.set_forkserver_preload(PRELOADED)
-    return pretrain(plan(load_recipe(recipe), runs, print), resume=resume, say=print)
+    forkserver.ensure_running()
 
 
-def numbers(run, kind, *keys):
-    return [row[key] for row in run.metrics() if row["kind"] == kind for key in keys]
+def train(recipe, runs, overrides=()):
+    return pretrain(plan(load_recipe(recipe, overrides), runs, silent), resume=True, say=silent)
 
 
-def stop_at_step(step, runs):
-    """Sends this process SIGTERM once the run has logged the step."""
-    end = time.monotonic() + 200
-    while time.monotonic() < end:
-        for checkpoint in runs.glob("*/checkpoints/last.ckpt"):
-            if Run(checkpoint.parents[1]).metrics()[-1]["step"] >= step:
-                os.kill(os.getpid(), signal.SIGTERM)
-                return
-        time.sleep(0.01)
+def train_until_the_second_process_gets_a_signal(recipe, runs):
+    if os.environ["LOCAL_RANK"] == "1":
+        log = Pretraining.log
+        Pretraining.log = lambda *inputs: (log(*inputs), signal.raise_signal(signal.SIGTERM))
+    train(recipe, runs)
 
 
-@pytest.mark.timeout(600)  # on a busy machine every exchange waits for both processes to be scheduled
-@pytest.mark.parametrize("case", CASES)
-def test_two_processes_train_as_one_does_and_resume_to_the_same_bits(actbench, tiny_recipe, tmp_path, case):
-    """With dropout, accumulation, and a number of validation batches that is odd."""
-    family, model, strategy = CASES[case]
-    recipe = tiny_recipe(
-        family,
-        model=model,
-        batch={"sequences": 8, "accumulate": 2},
-        budget={"steps": STEPS},
-        validation={"sequences": 17, "every_steps": 20},
-        checkpoint={"every_steps": 20},
-        logging={"every_steps": 3},
-        hardware={"precision": "fp32", "strategy": strategy, "devices": 2},
-    )
-    actbench("pretrain", "-r", recipe, *ALONE, "--runs", tmp_path / "single", check=0)
-    run, single = train(recipe, tmp_path / "two"), Run(the_run(tmp_path / "single"))
-    assert single.id == run.id, "how a run is spread is no part of its identity"
-    assert run.summary["steps"] == STEPS and run.info["hardware"]["devices"] == 2
-    for kind in ("train", "validation"):
-        assert numbers(run, kind, "loss") == pytest.approx(numbers(single, kind, "loss"), rel=1e-6, abs=0), kind
-
-    stopped = tmp_path / "stopped"
-    former = signal.signal(signal.SIGTERM, lambda *_: None)
-    threading.Thread(target=stop_at_step, args=(21, stopped), daemon=True).start()
-    with pytest.raises(Interrupted, match="--resume") as interrupted:
-        train(recipe, stopped)
-    signal.signal(signal.SIGTERM, former)
-    assert interrupted.value.exit_code == 143
-    checkpoint = torch.load(the_run(stopped) / "checkpoints" / "last.ckpt", weights_only=True)
-    assert 20 < checkpoint["step"] < STEPS
-    refused = actbench("pretrain", "-r", recipe, *ALONE, "--runs", stopped, "--resume", check=2)
-    assert "hardware.strategy" in refused.stderr
-    assert results(train(recipe, stopped, resume=True).folder) == results(run.folder)
-
-
-@pytest.mark.timeout(300)
-@pytest.mark.parametrize(("strategy", "over"), [("ddp", "micro_batch"), ("fsdp", "step")])
-def test_experts_are_balanced_over_the_batch_of_all_processes(actbench, tiny_recipe, tmp_path, strategy, over):
+def experts(over):
     moe = {"experts": 4, "top_k": 2, "d_expert": 16, "load_balance": 0.5, "load_balance_over": over}
-    recipe = tiny_recipe(
-        "gpt",
-        model={"d_ff": None, "moe": moe},
-        batch={"sequences": 8, "accumulate": 2},
-        budget={"steps": 6},
-        validation={"every_steps": 3},
-        logging={"every_steps": 2},
-        hardware={"precision": "fp32", "strategy": strategy, "devices": 2, "checkpoint_activations": over == "step"},
-    )
-    actbench("pretrain", "-r", recipe, *ALONE, "--runs", tmp_path / "single", check=0)
-    run, single = train(recipe, tmp_path / "two"), Run(the_run(tmp_path / "single"))
-    for kind, keys in (
-        ("train", ("loss", "load_balance", "router_z", "grad_norm")),
-        ("validation", ("loss", "load_balance", "router_entropy", "busiest_expert", "dropped_tokens")),
-    ):
-        assert numbers(run, kind, *keys) == pytest.approx(numbers(single, kind, *keys), rel=1e-5)
-
-
-def free_port():
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        return str(free.getsockname()[1])
-
-
-STARTED = {
-    "torchrun": lambda rank, port: {
-        "RANK": rank, "WORLD_SIZE": "2", "LOCAL_RANK": rank, "LOCAL_WORLD_SIZE": "2", "GROUP_RANK": "0",
-        "MASTER_ADDR": "127.0.0.1", "MASTER_PORT": port,
-    },
-    "srun": lambda rank, port: {
-        "SLURM_STEP_NUM_TASKS": "2", "SLURM_NTASKS": "2", "SLURM_STEP_TASKS_PER_NODE": "1(x2)", "SLURM_PROCID": rank,
-        "SLURM_LOCALID": "0", "SLURM_NODEID": rank, "SLURM_STEP_NODELIST": "127.0.0.1", "SLURM_JOB_ID": port,
-        "SLURM_STEP_ID": "0", "SLURM_STEP_NUM_NODES": "2",
-    },
-}  # fmt: skip
-
-
-@pytest.mark.parametrize("starter", STARTED)
-def test_processes_that_a_cluster_started_train_together(tiny_recipe, tmp_path, monkeypatch, starter):
-    """As torchrun's on one node, and as srun's on two. The first alone writes and prints; an error reaches both."""
-    stated = {"torchrun": 0.001, "srun": "measured"}[starter]
-    hardware = {"strategy": "ddp", "devices": 2 if starter == "torchrun" else 1, "peak_tflops": stated}
-    recipe = tiny_recipe(hardware=hardware)
-    nodes = ["--set", f"hardware.nodes={1 if starter == 'torchrun' else 2}", "--json"]
-
-    def both(*more):
-        """Output, errors and exit code of each process."""
-        port, ranks = free_port(), []
-        for rank in "01":
-            with monkeypatch.context() as patch:
-                for name, value in STARTED[starter](rank, port).items():
-                    patch.setenv(name, value)
-                ranks.append(Forked([*words(recipe, tmp_path / "runs"), *nodes, *more], tmp_path))
-        return [(*process.communicate(timeout=100), process.wait()) for process in ranks]
-
-    (output, errors, code), (no_output, other_errors, other_code) = both()
-    assert (code, other_code) == (0, 0), errors + other_errors
-    summary, flops = json.loads(output), Run(the_run(tmp_path / "runs")).info["model"]["flops_per_token"]
-    assert summary["steps"] == 12 and not no_output
-    peak, measured_at = summary["peak"]["tflops"], summary["peak"]["measured_at"]
-    assert (peak, measured_at) == (stated, None) if starter == "torchrun" else peak > 0.001 and measured_at >= 256
-    assert summary["mfu"] == pytest.approx(summary["tokens_per_second"] * flops / (2e12 * peak), abs=1e-3)
-    assert "validation loss" in errors and "loss" not in other_errors
-
-    (the_run(tmp_path / "runs") / "manifest.json").unlink()
-    (_, errors, code), (_, other_errors, other_code) = both()
-    assert (code, other_code) == (2, 2) and "--resume" in errors and "--resume" not in other_errors
-
-    (_, errors, code), (_, _, other_code) = both("--set", "hardware.devices=4")
-    assert (code, other_code) == (2, 2) and "hardware.devices" in errors and "2 processes were started" in errors
-
-
-def fail():
-    os._exit(1)
-
-
-def hang(path):
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    path.touch()
-    time.sleep(100)
-
-
-def test_where_one_process_dies_none_is_left_waiting(tmp_path, monkeypatch):
-    monkeypatch.setattr(processes, "GRACE_S", 0.3)
-    context = multiprocessing.get_context("forkserver")
-    stuck, ready = context.Process(target=hang, args=(tmp_path / "ready",)), tmp_path / "ready"
-    stuck.start()
-    while not ready.exists():
-        time.sleep(0.02)
-    dead = context.Process(target=fail)
-    dead.start()
-    began = time.monotonic()
-    assert processes._watch([stuck, dead], lambda: False)[0] is dead
-    assert time.monotonic() < began + 10 and not stuck.is_alive()
+    return {"d_ff": None, "moe": moe, "activation": {"name": "poly_norm"}}
 
 
 @pytest.mark.parametrize(
-    ("exit_codes", "reports", "error", "message"),
+    ("family", "model", "strategy", "n_validated"),
     [
-        ([1, 2], [(0, "connection closed"), (2, "bad key")], BadInput, "bad key"),
-        ([1, 1], [(0, "connection closed"), (1, "no longer finite")], RunFailed, "finite"),
-        ([143], [(143, "stopped at step 3")], Interrupted, "step 3"),
-        ([1, -9], [(0, "connection closed")], RunFailed, "SIGKILL"),
-        ([1, 1], [(0, "OutOfMemoryError"), (0, "connection closed")], RunFailed, "OutOfMemory"),
-        ([7], [], RunFailed, "without a word"),
+        ("bert", {"activation": {"name": "raf"}}, "ddp", 9),  # an odd number of validation batches
+        ("gpt", experts("step"), "fsdp", 8),
+        ("gpt", experts("micro_batch"), "ddp", 8),
     ],
 )
-def test_the_error_is_the_cause_and_not_what_followed_from_it(exit_codes, reports, error, message):
-    failed = [SimpleNamespace(exitcode=code, name="process 0 of 2") for code in exit_codes]
-    raised = processes._error(failed, reports)
-    assert isinstance(raised, error) and message in str(raised)
+def test_two_processes_train_as_one_does(tiny_recipe, tmp_path, family, model, strategy, n_validated):
+    """With dropout and accumulation. Experts are balanced over the batch of all processes."""
+    recipe = tiny_recipe(
+        family,
+        model=model,
+        batch={"accumulate": 2},
+        budget={"steps": 4},
+        validation={"sequences": n_validated},
+        logging={"every_steps": 2},
+        hardware={"precision": "fp32", "strategy": strategy, "devices": 2, "checkpoint_activations": family == "gpt"},
+    )
+    run, single = train(recipe, tmp_path / "two"), train(recipe, tmp_path / "one", ALONE)
+    assert run.id == single.id and run.info["hardware"]["devices"] == 2
+    for row, expected in zip(run.metrics(), single.metrics(), strict=True):
+        for key in ("loss", "grad_norm", "load_balance", "router_z", "router_entropy", "busiest_expert"):
+            assert row.get(key, 0) == pytest.approx(expected.get(key, 0), rel=1e-6 if key == "loss" else 1e-5)
+    if strategy == "fsdp":
+        stopped = tmp_path / "stopped"
+        with pytest.raises(Interrupted, match="at step 3; --resume"):
+            processes.spawn(TWO, partial(train_until_the_second_process_gets_a_signal, recipe, stopped))
+        assert "hardware.strategy" in refusal(train, recipe, stopped, ALONE)
+        assert results(train(recipe, stopped).folder) == results(run.folder)
 
 
-def test_what_cannot_be_spread_is_refused_by_key(actbench, tiny_recipe, study_file, tmp_path):
-    for changes, message in (
-        (["hardware.devices=2"], "need a strategy"),
-        (["hardware.strategy=ddp", "hardware.devices=3"], "cannot share 8 sequences"),
-        (["hardware.strategy=fsdp", "hardware.devices=4", "batch.accumulate=4"], "cannot share 2 sequences"),
+def by_torchrun(rank, port):
+    """On one node."""
+    variables = {"RANK": rank, "LOCAL_RANK": rank, "GROUP_RANK": "0", "WORLD_SIZE": "2", "LOCAL_WORLD_SIZE": "2"}
+    return {**variables, "MASTER_ADDR": "127.0.0.1", "MASTER_PORT": port}
+
+
+def by_srun(rank, port):
+    """On two nodes."""
+    step = {"ID": "0", "NUM_TASKS": "2", "NUM_NODES": "2", "TASKS_PER_NODE": "1(x2)", "NODELIST": "127.0.0.1"}
+    job = {"JOB_ID": port, "NTASKS": "2", "PROCID": rank, "NODEID": rank, "LOCALID": "0"}
+    return {f"SLURM_STEP_{key}": step[key] for key in step} | {f"SLURM_{key}": job[key] for key in job}
+
+
+@pytest.mark.parametrize(("started", "topology"), [(by_torchrun, {"devices": 2}), (by_srun, {"nodes": 2})])
+def test_processes_that_a_cluster_started_train_together(tiny_recipe, tmp_path, monkeypatch, started, topology):
+    """Only the first writes and prints; an error reaches both."""
+    recipe = tiny_recipe(hardware={"strategy": "ddp", "peak_tflops": 0.001, **topology}, budget={"steps": 2})
+
+    def both(code, *options):
+        """The output and the errors of each process."""
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            port, ranks = str(free.getsockname()[1]), []
+        for rank in "01":
+            with monkeypatch.context() as patched:
+                for name, value in started(rank, port).items():
+                    patched.setenv(name, value)
+                ranks.append(Forked(["pretrain", "-r", str(recipe), "--json", *options], tmp_path))
+        outputs = [process.communicate(timeout=100) for process in ranks]
+        assert [process.wait() for process in ranks] == [code, code], outputs
+        return outputs
+
+    (output, errors), (no_output, other_errors) = both(0)
+    assert "validation loss" in errors and "loss" not in other_errors and not no_output
+    summary, run = json.loads(output), Run(the_run(tmp_path / "runs"))
+    flops = summary["tokens_per_second"] * run.info["model"]["flops_per_token"]
+    assert summary["mfu"] == pytest.approx(flops / 2e9, abs=1e-3)
+    if started is by_srun:
+        (run.folder / "manifest.json").unlink()
+        (_, errors), (_, other_errors) = both(2)
+        assert "--resume" in errors and "--resume" not in other_errors
+        assert "2 processes were started" in both(2, "--set", "hardware.devices=4")[0][1]
+
+
+def end_the_first_process(way):
+    """The second process hangs."""
+    if os.environ["LOCAL_RANK"] == "1":
+        signal.signal(signal.SIGTERM, signal.SIG_IGN if way == "kill" else signal.SIG_DFL)
+    elif way == "error":
+        raise MemoryError
+    elif way == "kill":
+        signal.raise_signal(signal.SIGKILL)
+    else:
+        os.kill(int(os.environ["COMMAND_PID"]), signal.SIGTERM)
+    time.sleep(1000)
+
+
+@pytest.mark.parametrize(
+    ("way", "error", "message"),
+    [("error", RunFailed, "MemoryError"), ("kill", RunFailed, "SIGKILL"), ("signal", Interrupted, "--resume")],
+)
+def test_all_processes_end_together_and_the_cause_is_reported(monkeypatch, way, error, message):
+    monkeypatch.setattr(processes, "GRACE_S", 0.1)
+    monkeypatch.setenv("COMMAND_PID", str(os.getpid()))
+    with pytest.raises(error, match=message):
+        processes.spawn(TWO, partial(end_the_first_process, way))
+
+
+def test_an_error_of_actbench_is_preferred_to_what_followed_from_it():
+    error = processes._error([], [(0, "connection closed"), (2, "bad key")])
+    assert isinstance(error, BadInput) and str(error) == "bad key"
+
+
+def test_what_cannot_be_distributed_is_refused(tiny_recipe, study_file, tmp_path):
+    for hardware, message in (
+        ({"devices": 2}, "need a strategy"),
+        ({"strategy": "ddp", "devices": 3}, "cannot share 8 sequences"),
+        ({"strategy": "ddp", "nodes": 2}, "torchrun"),
     ):
-        with pytest.raises(BadInput, match=message) as caught:
-            load_recipe(tiny_recipe(), changes)
-        assert "hardware" in str(caught.value)
-    several = ["--set", "hardware.strategy=ddp", "--set", "hardware.nodes=2"]
-    refused = actbench("pretrain", "-r", tiny_recipe(), *several, check=2)
-    assert "hardware.nodes" in refused.stderr and "torchrun" in refused.stderr and not (tmp_path / "runs").exists()
-    tiny_recipe(hardware={"strategy": "ddp", "nodes": 2})
-    with pytest.raises(BadInput, match=r"hardware\.nodes"):
-        planned(study_file())
+        assert message in refusal(train, tiny_recipe(hardware=hardware), tmp_path / "runs")
+    assert "hardware.nodes" in refusal(planned, study_file()) and not (tmp_path / "runs").exists()
 
 
-def test_how_work_is_spread_is_no_part_of_the_identity(tiny_recipe):
+def test_distribution_is_no_part_of_the_identity(tiny_recipe):
     recipe = tiny_recipe()
     spread = ["strategy=fsdp", "devices=2", "nodes=4", "checkpoint_activations=true", "peak_tflops=312"]
     assert load_recipe(recipe, [f"hardware.{key}" for key in spread]).identity() == load_recipe(recipe).identity()

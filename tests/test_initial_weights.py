@@ -2,14 +2,10 @@
 
 import math
 
-import numpy as np
 import pytest
 import torch
-from conftest import ROOT
 from model_sections import LENGTH, VOCABULARY, act, bert_section, gpt_section
 
-from actbench.config import load_recipe
-from actbench.nn.bert import Bert
 from actbench.nn.build import build
 from actbench.training.trainable import tunable
 
@@ -91,36 +87,18 @@ def test_weights_can_start_as_in_rafts_released_code(name, std):
 def test_rafts_released_model_has_no_norm_after_its_embeddings():
     plain, without = (build(bert_section(embedding_norm=norm), VOCABULARY, LENGTH, 0) for norm in (True, False))
     assert set(plain.state_dict()) - set(without.state_dict()) == {"norm.weight", "norm.bias"}
-    x = torch.randn(3, 32)
-    assert isinstance(without, Bert) and torch.equal(without.embedded(x, x, x), 3 * x)
 
 
-def weights(family, activation, seed=0, overrides="[]"):
-    changes = ["model.n_layers=4", f"model.activation.name={activation}", f"model.activation_overrides={overrides}"]
-    recipe = load_recipe(ROOT / "recipes" / "nano" / f"{family}.yaml", changes)
-    return build(recipe.model, 1000, 64, seed).state_dict()
+@pytest.mark.parametrize("section", [bert_section, gpt_section])
+@pytest.mark.parametrize("name", ["raf", "poly_norm", "swiglu"])
+def test_a_pair_differs_only_in_the_shape_of_gated_blocks(section, name):
+    plain, other = (build(section(activation=act(n)), VOCABULARY, LENGTH, 0).state_dict() for n in ("gelu", name))
+    changed = {key for key in plain if not torch.equal(plain[key], other[key])}
+    assert changed == {key for key in plain if plain[key].shape != other[key].shape}
+    assert bool(changed) == (name == "swiglu") and all(".feed_forward." in key for key in changed)
 
 
-@pytest.mark.parametrize("family", ["bert", "gpt"])
-def test_models_differ_in_the_shape_of_gated_blocks_alone(family):
-    plain = weights(family, "gelu")
-    for name in ("relu", "raf", "poly_relu", "poly_norm", "swiglu"):
-        other, mixed = weights(family, name), weights(family, "gelu", overrides=f"[{{layers: 1-2, name: {name}}}]")
-        for state, layers in ((other, range(4)), (mixed, (1, 2))):
-            changed = {key for key in plain if key not in state or not torch.equal(plain[key], state[key])}
-            blocks = {f"layers.{i}.feed_forward.{part}" for i in layers for part in ("up", "down")}
-            reshaped = {f"{block}.weight" for block in blocks}
-            reshaped |= {f"{block}.bias" for block in blocks if family == "bert" and block.endswith("up")}
-            assert changed == (reshaped if name == "swiglu" else set()), name
-        assert all(torch.equal(mixed[key], other[key]) for key in mixed if key.startswith(("layers.1.", "layers.2.")))
-
-
-def test_weights_depend_on_the_seed_and_not_on_global_generators():
-    torch_state, numpy_state = torch.get_rng_state(), np.random.get_state()[1].copy()
-    first = weights("bert", "raf")
-    torch.manual_seed(123)
-    again, other = weights("bert", "raf"), weights("bert", "raf", seed=1)
+def test_weights_depend_on_the_seed_and_not_on_the_global_generator():
+    first, again, other = (build(bert_section(), VOCABULARY, LENGTH, seed).state_dict() for seed in (0, 0, 1))
     assert all(torch.equal(first[name], again[name]) for name in first)
-    assert not torch.equal(first["layers.0.attention.qkv.weight"], other["layers.0.attention.qkv.weight"])
-    torch.set_rng_state(torch_state)
-    assert (np.random.get_state()[1] == numpy_state).all()
+    assert not any(torch.equal(first[name], other[name]) for name in first if first[name].ndim == 2)

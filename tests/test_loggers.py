@@ -9,20 +9,19 @@ import json
 import os
 import sqlite3
 import struct
-import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from conftest import refusal
 
-from actbench.errors import BadInput
+from actbench.config import load_recipe
 from actbench.store.writer import JOURNALS
-from actbench.training import loggers
-from actbench.training.loggers import LOGGERS, SCALARS, Trackio, check_installed
+from actbench.training.loggers import LOGGERS, SCALARS, Trackio
+from actbench.training.plan import plan
 
-Command = Callable[..., subprocess.CompletedProcess[str]]
 Points = list[tuple[str, int, float]]
 
 
@@ -85,9 +84,7 @@ READERS = {"tensorboard": of_tensorboard, "trackio": of_trackio, "wandb": of_wan
 
 
 @pytest.mark.parametrize("name", LOGGERS)
-def test_a_journal_holds_each_step_once_resumed_or_not(
-    actbench: Command, tiny_recipe: Callable[..., Path], tmp_path: Path, name: str
-) -> None:
+def test_a_log_holds_each_step_once_resumed_or_not(actbench, tiny_recipe, tmp_path, name):
     """Trained by the command; then as if it had been killed before its manifest, two rows after the checkpoint."""
     assert set(READERS) == set(LOGGERS) == set(JOURNALS)
     for library in LOGGERS[name].libraries:
@@ -112,9 +109,7 @@ def test_a_journal_holds_each_step_once_resumed_or_not(
     check()
 
 
-def test_trackio_writes_into_the_runs_folder_wherever_the_environment_sends_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_trackio_writes_into_the_runs_folder_wherever_the_environment_sends_it(tmp_path, monkeypatch):
     """A stand-in notes the variables that trackio.init finds: nothing is contacted."""
     variables: dict[str, str] = {}
     monkeypatch.setitem(sys.modules, "trackio", SimpleNamespace(init=lambda **_: variables.update(os.environ)))
@@ -125,21 +120,10 @@ def test_trackio_writes_into_the_runs_folder_wherever_the_environment_sends_it(
     assert {name for name in variables if name.startswith("TRACKIO_")} == {"TRACKIO_DIR"}
 
 
-def test_a_logger_that_is_not_installed_is_refused_before_anything_is_made(
-    actbench: Command, tiny_recipe: Callable[..., Path], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_logger_that_is_not_installed_is_refused(tiny_recipe, tmp_path, monkeypatch):
     (tmp_path / "a_folder").mkdir()
     monkeypatch.syspath_prepend(str(tmp_path))
-    with monkeypatch.context() as patched, pytest.raises(BadInput) as caught:
-        patched.setattr(loggers.Wandb, "libraries", ("a_folder",))
-        patched.setattr(loggers.MLflow, "libraries", ("nowhere",))
-        check_installed(["tensorboard", "wandb", "mlflow"])
-    assert [str(problem) for problem in caught.value.problems] == [
-        f"logging.{name}: {name} is not installed (pip install {name})" for name in ("wandb", "mlflow")
-    ]
-    absent = [name for name, logger in LOGGERS.items() if not all(map(loggers._is_installed, logger.libraries))]
-    for name in absent[:1]:
-        refused = actbench("pretrain", "-r", tiny_recipe(), "--set", f"logging.{name}=true", check=2)
-        assert f"pip install {name}" in refused.stderr and not (tmp_path / "runs").exists()
-    misspelt = actbench("pretrain", "-r", tiny_recipe(), "--set", "logging.wanbd=true", check=2)
-    assert "logging.wanbd: unknown key (did you mean 'logging.wandb'?)" in misspelt.stderr
+    monkeypatch.setattr(LOGGERS["wandb"], "libraries", ("a_folder",))
+    monkeypatch.setattr(LOGGERS["mlflow"], "libraries", ("nowhere",))
+    message = refusal(plan, load_recipe(tiny_recipe(logging={"wandb": True, "mlflow": True})), tmp_path, print)
+    assert "pip install wandb" in message and "pip install mlflow" in message

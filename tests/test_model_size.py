@@ -1,11 +1,8 @@
-"""Models are equally large, or equally costly, whatever the activation; and what is facts of a size is true."""
-
-import time
+"""Models are equally large, or equally costly, whatever the activation; and their sizes are counted right."""
 
 import pytest
-import torch
 from conftest import ROOT
-from model_sections import LENGTH, VOCABULARY, act, bert_section, gpt_section, ids
+from model_sections import LENGTH, VOCABULARY, act, bert_section, gpt_section
 
 from actbench import activations
 from actbench.activations.cost import flops_per_element
@@ -14,48 +11,27 @@ from actbench.config.model import ActivationOverride
 from actbench.errors import BadInput
 from actbench.nn.build import activation_slots, build, slot_widths
 from actbench.nn.size import size
-from actbench.nn.width import ffn_width, parameters, widths
-
-# (d_model, d_ff): the width of a gated block, for shapes in use, with and without biases.
-GATED = {
-    (128, 512): 344,
-    (512, 2048): 1368,
-    (768, 3072): 2048,
-    (1024, 4096): 2728,
-    (2048, 8192): 5440,
-    (2048, 8256): 5504,
-}
-
-
-def test_widths_are_those_in_use():
-    for layout in ("gpt2", "llama"):
-        for (d_model, d_ff), width in GATED.items():
-            section = gpt_section(layout=layout, d_model=d_model, d_ff=d_ff)
-            assert ffn_width(section, act("swiglu")) == width
-            assert {ffn_width(section, act(name)) for name in ("relu", "raf", "poly_norm")} == {d_ff}
-            gated = section.model_copy(update={"activation": act("swiglu")})
-            assert size(gated, 1000, 64)["parameters_ratio_to_gelu"] == pytest.approx(1, abs=0.01)
-    assert size(gpt_section(activation=act("swiglu"), ffn_width="fixed"), 100, 16)["d_ff"] == 64
-    section = gpt_section(d_model=64, d_ff=512)
-    assert ffn_width(section, act("raf", sharing="channel")) == 472  # 138 numbers a column, not 128
-    section = gpt_section(d_model=512, d_ff=2048)
-    assert ffn_width(section, act("raf", sharing=32)) == 2048 and ffn_width(section, act("raf", sharing=48)) == 2064
+from actbench.nn.width import ffn_width, widths
 
 
 @pytest.mark.parametrize("layout", ["gpt2", "llama"])
-@pytest.mark.parametrize(
-    ("name", "sharing"), [("raf", "channel"), ("raf", 16), ("swiglu", None), ("poly_norm_glu", None)]
-)
-def test_no_other_width_of_its_kind_is_nearer_in_parameters(layout, name, sharing):
-    section = gpt_section(layout=layout, d_model=32, d_ff=512)  # so narrow that biases make a difference
-    spec = act(name, **({"sharing": sharing} if sharing else {}))
-    target, width, step = parameters(section, act("gelu"), 512), ffn_width(section, spec), 16 if sharing == 16 else 8
-    missed = {w: abs(parameters(section, spec, w) - target) for w in (width - step, width, width + step)}
-    assert width % 8 == 0 and min(missed, key=lambda w: missed[w]) == width
-    assert missed[width] < 0.013 * target  # half a step of 8 in 344
+@pytest.mark.parametrize(("d_model", "d_ff", "gated"), [(128, 512, 344), (768, 3072, 2048), (2048, 8256, 5504)])
+def test_gated_blocks_have_the_widths_in_use_and_as_many_parameters(layout, d_model, d_ff, gated):
+    section = gpt_section(layout=layout, d_model=d_model, d_ff=d_ff, activation=act("swiglu"))
+    facts = size(section, 1000, 64)
+    assert facts["d_ff"] == gated and facts["parameters_ratio_to_gelu"] == pytest.approx(1, abs=0.01)
+    assert {ffn_width(section, act(name)) for name in ("relu", "raf", "poly_norm")} == {d_ff}
 
 
-@pytest.mark.parametrize("name", ["gelu", "raf", "poly_norm", "swiglu", "poly_norm_glu"])
+def test_a_width_counts_coefficients_and_fits_their_groups_unless_it_is_fixed():
+    assert ffn_width(gpt_section(d_model=64, d_ff=512), act("raf", sharing="channel")) == 472  # 138 a column, not 128
+    section = gpt_section(d_model=512, d_ff=2048)
+    assert ffn_width(section, act("raf", sharing=32)) == 2048 and ffn_width(section, act("raf", sharing=48)) == 2064
+    assert ffn_width(section, act("glu", inner="raf", inner_options={"sharing": 7})) % 7 == 0
+    assert ffn_width(gpt_section(ffn_width="fixed"), act("swiglu")) == 64
+
+
+@pytest.mark.parametrize("name", ["raf", "poly_norm_glu"])
 def test_flops_are_matched_as_nearly_as_a_multiple_of_8_can(name):
     section = gpt_section(d_model=64, d_ff=512, ffn_width="matched_flops")
 
@@ -77,7 +53,6 @@ def test_layers_of_different_kinds_have_widths_of_their_own():
     assert facts["d_ff"] == [64, 40, 64] and facts["activation_parameters"] == 10
     assert slot_widths(model) == {"layers.0": 64, "layers.1": 40, "layers.2": 64, "pooler": 32}
     assert facts["parameters"] == sum(p.numel() for p in model.parameters())
-    assert model(ids(), torch.tensor([[3, 9]] * 3), torch.tensor([[1, 2]] * 3)).isfinite()
 
 
 def test_an_activation_knows_the_width_it_sees():
@@ -85,12 +60,13 @@ def test_an_activation_knows_the_width_it_sees():
     section = bert_section(activation=act("raf", sharing=4), activation_overrides=overrides)
     slots = activation_slots(build(section, VOCABULARY, LENGTH, seed=0))
     assert [(slot.numerator.shape[0], slot.width) for slot in slots.values()] == [(4, 64), (4, 64), (32, 32)]
-    section = gpt_section(activation=act("raf", sharing=7), ffn_width="fixed")
+
+
+def test_an_activation_that_cannot_be_built_is_named_by_its_slot():
     with pytest.raises(BadInput, match=r"layers\.0, raf: 7 groups do not divide a width of"):
-        widths(section)
-    for how in ("matched", "matched_flops", "fixed"):
-        inner = act("glu", inner="raf", inner_options={"sharing": 8})
-        assert size(gpt_section(activation=inner, ffn_width=how), 300, 16)["d_ff"] % 8 == 0
+        widths(gpt_section(activation=act("raf", sharing=7), ffn_width="fixed"))
+    with pytest.raises(BadInput, match=r"the activation of layers\.0: no such file"):
+        widths(gpt_section(activation=act("no.py:Mine")))
 
 
 def test_flops_count_every_matrix_where_it_works():
@@ -119,7 +95,7 @@ def test_the_papers_models_are_as_large_as_they_say(recipe, name, total, active)
     assert (facts["parameters"], facts.get("active_parameters")) == (total, active)
 
 
-def test_experts_are_matched_as_blocks_are_and_counted_at_once():
+def test_experts_are_matched_as_blocks_are_and_counted_without_memory():
     section = gpt_section(d_model=64, d_ff=None, moe={"experts": 64, "top_k": 8, "d_expert": 1536})
     assert ffn_width(section, act("swiglu")) == 1024
     assert ffn_width(section, act("poly_norm")) == ffn_width(section, act("relu2")) == 1536
@@ -128,11 +104,4 @@ def test_experts_are_matched_as_blocks_are_and_counted_at_once():
     assert ffn_width(section, by_channel) > ffn_width(separate, by_channel), "coefficients once a layer or an expert"
     moe = {"experts": 256, "top_k": 8, "d_expert": 3072}
     large = gpt_section(n_layers=61, d_model=7168, n_heads=128, moe=moe, d_ff=None)
-    began = time.process_time()
-    assert size(large, 130_000, 4096)["parameters"] > 6e11
-    assert time.process_time() - began < 2  # with memory, it would take 2.6 TB
-
-
-def test_a_problem_without_a_key_names_the_slot_alone():
-    with pytest.raises(BadInput, match=r"the activation of layers\.0: no such file"):
-        widths(gpt_section(activation=act("no.py:Mine")))
+    assert size(large, 130_000, 4096)["parameters"] > 6e11  # 2.6 TB

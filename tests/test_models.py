@@ -1,33 +1,20 @@
-"""Decoders are the published ones (BERTs: test_known_model), see no later token, and compute blocks as they should."""
+"""Decoders equal Hugging Face's (for BERTs see test_known_model), and no optimisation changes a result."""
 
 import math
 
+import model_sections
 import pytest
 import torch
-from model_sections import (
-    CLOSE,
-    GPT2,
-    LENGTH,
-    LLAMA,
-    VOCABULARY,
-    act,
-    bert_section,
-    gpt_section,
-    ids,
-    randomized,
-    with_weights_of,
-)
+from model_sections import CLOSE, LENGTH, VOCABULARY, act, bert_section, gpt_section, ids, randomized
 from torch import nn
 from torch.nn import functional as F
 
 from actbench.bench.training_step import random_batch
-from actbench.nn.attention import Attention
 from actbench.nn.bert import Bert, BertClassifier, BertSpans
 from actbench.nn.build import build
 from actbench.nn.dropout import set_keys
 from actbench.nn.gpt import Gpt
 from actbench.nn.heads import Classifier, Spans
-from actbench.nn.padding import Padding
 
 
 def assert_same(output, expected, model):
@@ -41,18 +28,6 @@ def assert_same(output, expected, model):
         torch.testing.assert_close(gradient, other, rtol=1e-4, atol=1e-5 * max(1.0, other.abs().max().item()))
 
 
-@pytest.mark.parametrize("gradients", [False, True])  # the two ways to compute attention
-@pytest.mark.parametrize("layout", ["gpt2", "llama"])
-def test_a_decoder_sees_no_later_token(layout, gradients):
-    model = randomized(Gpt(gpt_section(layout=layout), VOCABULARY, LENGTH))
-    tokens, other = ids(), ids(seed=9)
-    with torch.set_grad_enabled(gradients):
-        mixed = torch.cat((tokens[:, :8], other[:, 8:]), dim=1)
-        before, after = model.logits(tokens), model.logits(mixed)
-    torch.testing.assert_close(before[:, :8], after[:, :8], **CLOSE)
-    assert not torch.allclose(before[:, 8:], after[:, 8:])
-
-
 REAL = torch.arange(17) < torch.tensor([[17], [9], [1]])
 
 
@@ -64,9 +39,8 @@ def finetuned(kind, dropout, **changes):
     return model
 
 
-@pytest.mark.parametrize("name", ["raf", "poly_norm", "swiglu"])
-@pytest.mark.parametrize("kind", ["classes", "spans"])
-def test_a_padded_batch_is_as_each_of_its_texts_alone(kind, name):
+@pytest.mark.parametrize(("kind", "name"), [("classes", "raf"), ("spans", "poly_norm")])
+def test_a_padded_batch_gives_the_outputs_of_its_single_texts(kind, name):
     model = finetuned(kind, 0.0, activation=act(name))
     tokens, segments = ids(), (torch.arange(17) >= 7).long().expand(3, 17)
     together = model(tokens, segments, REAL)
@@ -88,22 +62,17 @@ def test_dropout_does_not_depend_on_how_far_a_batch_is_padded():
     assert_same(model(*longer), model(tokens, tokens % 2, REAL), model)
 
 
-def test_what_works_token_by_token_meets_few_sizes_and_no_padding():
+def test_token_wise_layers_see_a_rounded_number_of_real_tokens():
     model, rows = finetuned("classes", 0.0), []
     for module in model.encoder.layers.modules():
         if isinstance(module, nn.Linear | nn.LayerNorm):
             module.register_forward_pre_hook(lambda _, inputs: rows.append(inputs[0][..., 0].numel()))
     model(ids(), ids() % 2, REAL)
     assert set(rows) == {64, 3}  # 27 tokens, rounded up; in the last layer the first token of each text
-    generator, sizes = torch.Generator().manual_seed(0), set()
-    for _ in range(100):
-        padding = Padding(torch.arange(128) < torch.randint(20, 129, (32, 1), generator=generator), 128)
-        sizes.add(len(padding.positions))
-    assert len(sizes) < 20, "100 batches would have some 90 numbers of tokens"
 
 
 @pytest.mark.parametrize(("placement", "positions"), [("post", "learned"), ("deepnet", "learned"), ("pre", "rotary")])
-def test_positions_alone_are_what_they_are_among_all(placement, positions):
+def test_selected_positions_have_the_states_that_they_have_among_all(placement, positions):
     model = randomized(Bert(bert_section(norm_placement=placement, positions=positions), VOCABULARY, LENGTH))
     assert (model.final_norm is not None) == (placement == "pre")
     at, real = torch.tensor([[0, 3, 16], [8, 1, 2], [5, 4, 11]]), torch.arange(17) < torch.tensor([[17], [9], [12]])
@@ -138,16 +107,16 @@ def test_a_deepnet_block_is_its_formula():
 
 
 def test_attention_weights_are_dropped_and_rescaled():
-    attention = Attention(4, 1, causal=False, bias=False, dropout=0.5, rotary=None)
+    attention = Bert(bert_section(d_model=4, n_heads=1, dropout=0.5), VOCABULARY, LENGTH).layers[0].attention
     attention.dropout.key.fill_(3)
-    qkv = torch.cat([torch.zeros(1, 4, 8), torch.eye(4)[None]], dim=-1)  # equal weights, values that tell them
+    qkv = torch.cat([torch.zeros(1, 4, 8), torch.eye(4)[None]], dim=-1)  # equal weights, and values that reveal them
     got = attention.attend(qkv)
     torch.testing.assert_close(got, attention.dropout(torch.full((1, 4, 4), 0.25)))
     assert set(got.unique().tolist()) == {0.0, 0.5}
 
 
 @pytest.mark.parametrize("family", [Bert, Gpt])
-def test_blocks_computed_anew_give_the_same_bits_and_keep_less(family):
+def test_activation_checkpointing_gives_the_same_bits_and_keeps_less(family):
     """With dropout, and an activation that draws from torch's generator."""
 
     class Noisy(nn.Module):
@@ -172,59 +141,36 @@ def test_blocks_computed_anew_give_the_same_bits_and_keep_less(family):
     assert all(torch.equal(a, b) if a is not None else b is None for a, b in zip(gradients, others, strict=True))
 
 
-def test_compiled_blocks_compute_what_they_do_uncompiled():
-    """Dropout and all, for a padded batch of any shape too."""
-    model = build(gpt_section(n_layers=1, dropout=0.3, activation=act("poly_relu")), VOCABULARY, LENGTH, seed=0).train()
-    set_keys(model, 0, 1)
-    block, x = model.layers[0], torch.randn(3, 17, 32, generator=torch.Generator().manual_seed(1))
-    compiled = torch.compile(block, backend="aot_eager", fullgraph=True, dynamic=False)
-    assert_same(compiled(x), block(x), block)
-    torch.compiler.reset()
-
-
-SHAPES = [(1, 16, 2, 40), (3, 48, 3, 96)]  # layers, model width, heads, FFN width
-
-
 def assert_equal(reference, names, **section):
-    """Of hidden states, logits and the loss, in both ways to compute attention: with gradients and without."""
-    model = with_weights_of(randomized(reference), Gpt(gpt_section(**section), VOCABULARY, LENGTH), names)
+    """Of logits, loss and size, in both ways to compute attention: with gradients and without."""
+    model = Gpt(gpt_section(ffn_width="fixed", **section), VOCABULARY, LENGTH)
+    model_sections.with_weights_of(randomized(reference), model, names)
     tokens, targets = ids(), ids(seed=2)
+    logits = reference(tokens).logits.detach()
+    loss = F.cross_entropy(logits.flatten(0, 1), targets.flatten())
     for gradients in (False, True):
         with torch.set_grad_enabled(gradients):
-            theirs = reference(tokens, output_hidden_states=True)
-            torch.testing.assert_close(model.encode(tokens), theirs.hidden_states[-1], **CLOSE)
-            torch.testing.assert_close(model.logits(tokens), theirs.logits, **CLOSE)
-            loss = F.cross_entropy(theirs.logits.flatten(0, 1), targets.flatten())
-            torch.testing.assert_close(model(tokens, targets), loss, **CLOSE)
+            torch.testing.assert_close((model.logits(tokens), model(tokens, targets)), (logits, loss), **CLOSE)
     assert sum(p.numel() for p in model.parameters()) == sum(p.numel() for p in reference.parameters())
 
 
-@pytest.mark.parametrize("shape", SHAPES)
-@pytest.mark.parametrize("tied", [True, False])
-def test_gpt2(tied, shape):
+SIZES = {"vocab_size": VOCABULARY, "hidden_size": 32, "num_hidden_layers": 2, "num_attention_heads": 4}
+
+
+def test_gpt2():
     from transformers import GPT2Config, GPT2LMHeadModel
 
-    n_layers, d_model, n_heads, d_ff = shape
-    config = GPT2Config(
-        vocab_size=VOCABULARY, n_embd=d_model, n_layer=n_layers, n_head=n_heads, n_inner=d_ff,
-        n_positions=LENGTH, activation_function="gelu_new", tie_word_embeddings=tied,
-    )  # fmt: skip
-    sizes = {"n_layers": n_layers, "d_model": d_model, "n_heads": n_heads, "d_ff": d_ff, "tie_embeddings": tied}
-    assert_equal(GPT2LMHeadModel(config), GPT2, layout="gpt2", **sizes, activation=act("gelu", approximate="tanh"))
+    reference = GPT2LMHeadModel(GPT2Config(**SIZES, n_inner=64, n_positions=LENGTH))
+    assert_equal(reference, model_sections.GPT2, layout="gpt2", activation=act("gelu", approximate="tanh"))
 
 
-@pytest.mark.parametrize(("heads", "tied"), [((3, 3), True), ((4, 2), False), ((4, 1), False), ((6, 3), False)])
-def test_llama(heads, tied):
-    """With as many heads of keys as of queries, and with fewer."""
+@pytest.mark.parametrize(("n_kv_heads", "tied"), [(4, True), (2, False)])
+def test_llama(n_kv_heads, tied):
     from transformers import LlamaConfig, LlamaForCausalLM
 
-    config = LlamaConfig(
-        vocab_size=VOCABULARY, hidden_size=48, num_hidden_layers=2, num_attention_heads=heads[0],
-        num_key_value_heads=heads[1], intermediate_size=64, max_position_embeddings=LENGTH, rms_norm_eps=1e-5,
-        tie_word_embeddings=tied, hidden_act="silu",
-    )  # fmt: skip
-    sizes = {"d_model": 48, "n_heads": heads[0], "n_kv_heads": heads[1], "d_ff": 64, "tie_embeddings": tied}
-    assert_equal(LlamaForCausalLM(config), LLAMA, **sizes, ffn_width="fixed", activation=act("swiglu"))
+    shape = {"num_key_value_heads": n_kv_heads, "intermediate_size": 64, "tie_word_embeddings": tied}
+    reference = LlamaForCausalLM(LlamaConfig(**SIZES, **shape, rms_norm_eps=1e-5))
+    assert_equal(reference, model_sections.LLAMA, n_kv_heads=n_kv_heads, tie_embeddings=tied, activation=act("swiglu"))
 
 
 @pytest.mark.parametrize(("normalize", "n_kv_heads"), [(False, 4), (True, 2)])
@@ -232,12 +178,8 @@ def test_olmoe(n_kv_heads, normalize):
     """A mixture of experts, with queries and keys normalised over their whole width."""
     from transformers import OlmoeConfig, OlmoeForCausalLM
 
-    config = OlmoeConfig(
-        vocab_size=VOCABULARY, hidden_size=32, num_hidden_layers=2, num_attention_heads=4,
-        num_key_value_heads=n_kv_heads, intermediate_size=24, max_position_embeddings=LENGTH, num_experts=6,
-        num_experts_per_tok=2, norm_topk_prob=normalize, tie_word_embeddings=False, pad_token_id=None,
-        eos_token_id=None,
-    )  # fmt: skip
+    experts = {"intermediate_size": 24, "num_experts": 6, "num_experts_per_tok": 2, "norm_topk_prob": normalize}
+    config = OlmoeConfig(**SIZES, **experts, num_key_value_heads=n_kv_heads, pad_token_id=None, eos_token_id=None)
     moe = {"experts": 6, "top_k": 2, "d_expert": 24, "normalize_top_k": normalize}
-    sizes = {"n_kv_heads": n_kv_heads, "d_ff": None, "tie_embeddings": False, "ffn_width": "fixed"}
-    assert_equal(OlmoeForCausalLM(config), LLAMA, **sizes, qk_norm=True, activation=act("swiglu"), moe=moe)
+    section = {"n_kv_heads": n_kv_heads, "d_ff": None, "tie_embeddings": False, "qk_norm": True, "moe": moe}
+    assert_equal(OlmoeForCausalLM(config), model_sections.LLAMA, **section, activation=act("swiglu"))

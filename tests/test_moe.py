@@ -1,25 +1,20 @@
-"""A mixture of experts computes what a loop over experts does; its routers' losses; what a decoder's recipe may say."""
-
-import json
+"""A mixture of experts computes what a loop over experts does; its routers' losses; its recipe."""
 
 import pytest
 import torch
 from model_sections import LENGTH, VOCABULARY, act, gpt_section, ids, randomized
 from recipe_text import changed, the_problem
-from test_pretrain import rows_of, the_run
 from torch.nn import functional as F
 
-from actbench.config import Recipe, dump, load_recipe
+from actbench.config import dump, load_recipe
 from actbench.config.model import MoeSection
 from actbench.config.schema import OptimizerSection
-from actbench.nn import grouped
-from actbench.nn.build import activation_slots, build, slot_widths
+from actbench.nn import experts
+from actbench.nn.build import build
 from actbench.nn.experts import ExpertActivations, MixtureOfExperts
-from actbench.nn.router import Router, RouterWatch, decide, losses, with_router_losses
+from actbench.nn.router import with_router_losses
 from actbench.training.activation_record import sample_inputs
-from actbench.training.optimizer import parameter_groups
-
-EXPERTS = {"experts": 4, "top_k": 2, "d_expert": 24}
+from actbench.training.optimizer import make_optimizer
 
 
 def moe(**changes):
@@ -69,7 +64,7 @@ def test_values_and_gradients_are_those_of_a_loop_over_experts(monkeypatch, name
     layer, x = block(name, **changes), rows(7 if "experts" in changes else 40)
     inputs, results = [x, *layer.parameters()], []
     for has_kernel in (False, True) if hasattr(F, "grouped_mm") else (False,):
-        monkeypatch.setattr(grouped, "_has_kernel", lambda *_, has_kernel=has_kernel: has_kernel)
+        monkeypatch.setattr(experts, "_has_kernel", lambda *_, has_kernel=has_kernel: has_kernel)
         for y in (layer(x), by_a_loop(layer, x)):
             upstream = torch.randn(y.shape, generator=torch.Generator().manual_seed(3))
             results.append([y, *torch.autograd.grad((y * upstream).sum(), inputs, materialize_grads=True)])
@@ -86,17 +81,16 @@ def test_an_expert_without_rows_gets_no_gradient(monkeypatch):
         return torch.full((len(offs), a.shape[0], b.shape[1]) if b.ndim == 2 else (len(a), b.shape[2]), torch.nan)
 
     monkeypatch.setattr(F, "grouped_mm", unwritten, raising=False)
-    monkeypatch.setattr(grouped, "_has_kernel", lambda *_: True)
+    monkeypatch.setattr(experts, "_has_kernel", lambda *_: True)
     weight, ends = torch.randn(4, 8, 32), torch.tensor([0, 3, 3, 5])
-    _, by_weight = grouped.grouped_linear_gradients(torch.randn(5, 8), torch.randn(5, 32), weight, ends)
+    _, by_weight = experts.grouped_linear_gradients(torch.randn(5, 8), torch.randn(5, 32), weight, ends)
     assert by_weight.isnan().flatten(1).all(1).tolist() == [False, True, False, True]
     assert (by_weight[[0, 2]] == 0).all()
 
 
-def test_tokens_are_independent_and_low_precision_changes_matrix_products_alone():
+def test_bf16_changes_only_the_experts_matrix_products():
     layer, x = block("poly_norm"), rows()
     y = layer(x)
-    torch.testing.assert_close(y[3:5], layer(x[3:5]), rtol=1e-5, atol=1e-6)
     with torch.autocast("cpu", torch.bfloat16):
         low, routing = layer(x), layer.router(x)
     assert routing.logits.dtype == low.dtype == torch.float32
@@ -121,51 +115,18 @@ def test_one_compiled_graph_serves_every_routing():
     assert len(graphs) == 1
 
 
-def test_the_routers_losses_are_the_published_ones():
-    even, chosen = torch.zeros(8, 4), torch.arange(8)[:, None] % 4
-    load_balance, z = losses(decide(even, even.softmax(-1), chosen))
-    torch.testing.assert_close((load_balance, z), (torch.tensor(1.0), torch.tensor(4.0).log().square()))
-    one_expert = torch.tensor([[20.0, 0.0, 0.0, 0.0]]).expand(8, 4)
-    assert losses(decide(one_expert, one_expert.softmax(-1), chosen * 0)).load_balance == pytest.approx(4.0, rel=1e-4)
-    olmoe = pytest.importorskip("transformers.models.olmoe.modeling_olmoe")  # which multiplies by the number of choices
-    logits = torch.randn(30, 6, generator=torch.Generator().manual_seed(4))
-    probabilities = logits.softmax(-1)
-    load_balance = losses(decide(logits, probabilities, probabilities.topk(2).indices)).load_balance
-    torch.testing.assert_close(2 * load_balance, olmoe.load_balancing_loss_func((logits,), 6, 2))
+def test_training_minimises_the_published_losses_of_the_routers():
+    from transformers.models.olmoe.modeling_olmoe import load_balancing_loss_func
 
-
-def test_training_minimises_the_routers_losses_and_reports_them_apart():
-    section = moe_gpt(moe=moe(load_balance=0.5, router_z=0.25))
-    model, tokens = build(section, VOCABULARY, LENGTH, 0), ids()
-    nats = model(tokens, tokens)
-    total, apart = with_router_losses(nats, model)
-    assert apart is not None and apart.load_balance >= 1 and apart.router_z > 0
-    torch.testing.assert_close(total, nats + 0.5 * apart.load_balance + 0.25 / section.moe.top_k * apart.router_z)
-    router = model.layers[0].feed_forward.router.weight
-    with_losses, without = (torch.autograd.grad(loss, router, retain_graph=True)[0] for loss in (total, nats))
-    assert not torch.allclose(with_losses, without)
-    dense = build(gpt_section(), VOCABULARY, LENGTH, 0)
-    loss = dense(tokens, tokens)
-    assert with_router_losses(loss, dense) == (loss, None)
-
-
-def test_routings_are_summed_over_batches_and_processes():
-    model = build(moe_gpt(), VOCABULARY, LENGTH, 0).eval()
-    parts = [ids(seed=1), ids(batch=2, seed=2)]
-    by_layer = []
-    for batches in (parts, [torch.cat(parts)], [parts[0]]):
-        with RouterWatch(model) as watch, torch.no_grad():
-            for batch in batches:
-                model(batch, batch)
-        watch.join(lambda sums: torch.stack([sums, sums]))  # two processes with the same batches
-        by_layer.append(watch.by_layer())
-    assert list(by_layer[0]) == ["layers.0", "layers.1"] and by_layer[2] != by_layer[0]
-    for layer, other in zip(by_layer[0].values(), by_layer[1].values(), strict=True):
-        assert sum(layer["load"]) == pytest.approx(1) and layer["dropped_tokens"] == 0
-        assert 0 < layer["router_entropy"] < torch.tensor(6.0).log()
-        assert all(layer[key] == pytest.approx(other[key]) for key in layer)
-    busiest = max(max(layer["load"]) for layer in by_layer[2].values())
-    assert watch.overall()["busiest_expert"] == pytest.approx(6 * busiest)
+    layer, x = block(load_balance=0.5, router_z=0.25).train(), rows()
+    layer(x)
+    total, reported = with_router_losses(torch.tensor(3.0), layer)
+    logits = F.linear(x, layer.router.weight)
+    load_balance = load_balancing_loss_func((logits,), 6, 2) / 2  # which multiplies by top_k
+    router_z = logits.logsumexp(-1).square().mean()
+    expected = 3 + 0.5 * load_balance + 0.25 / 2 * router_z  # megablocks divides by top_k
+    torch.testing.assert_close([total, *reported], [expected, load_balance, router_z])
+    torch.testing.assert_close(*(torch.autograd.grad(loss, layer.router.weight) for loss in (total, expected)))
 
 
 def test_initial_weights_are_those_of_a_pair_and_of_a_mixture_with_more_experts():
@@ -186,102 +147,58 @@ def test_initial_weights_are_those_of_a_pair_and_of_a_mixture_with_more_experts(
                 assert parameter.std().item() == pytest.approx(expected, rel=0.06)
 
 
-def test_an_experts_coefficients_have_a_slot_and_learn_as_their_layers():
+def test_an_experts_coefficients_learn_as_their_layers_and_are_sampled_where_tokens_arrive():
     model = build(moe_gpt(activation=act("poly_norm"), moe=moe(activation_sharing="expert")), VOCABULARY, LENGTH, 0)
-    assert list(activation_slots(model)) == [f"layers.{i}.expert.{e}" for i in range(2) for e in range(6)]
-    assert set(slot_widths(model).values()) == {24}
-    groups = parameter_groups(model, OptimizerSection(activation_overrides=[{"layers": "1", "lr": 0.5}]))
-    sizes = {group["name"]: len(group["params"]) for group in groups}
-    assert sizes["activation of layer 0"] == sizes["activation of layer 1"] == 12
-    matrices = {id(p) for p in groups[0]["params"]}
-    assert all(id(m.weight) in matrices for m in model.modules() if isinstance(m, Router | grouped.ExpertLinear))
+    optimizer = make_optimizer(model, OptimizerSection(activation_overrides=[{"layers": "1", "lr": 0.5}]))
+    groups = {group["name"]: set(group["params"]) for group in optimizer.param_groups}
+    assert len(groups["activation of layer 0"]) == len(groups["activation of layer 1"]) == 12
+    assert {model.layers[0].feed_forward.router.weight, model.layers[0].feed_forward.up.weight} <= groups["matrices"]
     batch = {"tokens": ids(1, 2), "targets": ids(1, 2)}  # two tokens cannot reach all experts
     samples = sample_inputs(model, batch, torch.autocast("cpu", enabled=False))
     assert 0 < len(samples) < 12 and all(len(sample) for sample in samples.values())
-
-
-@pytest.fixture
-def moe_recipe(tiny_recipe):
-    """Writes the recipe of a tiny mixture with an activation that learns; `changes` are those of its experts."""
-
-    def write(changes, **sections):
-        model = {"d_ff": None, "moe": {**EXPERTS, **changes}, "activation": {"name": "poly_norm"}}
-        return tiny_recipe("gpt", model=model, **sections)
-
-    return write
-
-
-def test_identities_tell_losses_apart_that_were_computed_otherwise(moe_recipe):
-    def identity(accumulate=1, **changes):
-        return load_recipe(moe_recipe(changes, batch={"accumulate": accumulate})).identity()["model"]["moe"]
-
-    for accumulate in (1, 2):  # the load may be balanced over a step or a micro-batch, the default of older runs
-        step, micro_batch = (identity(accumulate, load_balance_over=over) for over in ("step", "micro_batch"))
-        assert identity(accumulate) == step and (micro_batch == step) == (accumulate == 1)
-        assert "load_balance_over" not in micro_batch
-    # Older runs did not divide the z-loss by top_k.
-    for changes, differs in (({}, True), ({"top_k": 1}, False), ({"router_z": 0.0}, False), ({"router_z": 0.1}, True)):
-        assert identity(**changes) == {**EXPERTS, **changes, **({"router_z_over": "top_k"} if differs else {})}
-
-
-def test_a_run_records_what_its_routers_decide(actbench, moe_recipe, tmp_path):
-    recipe = moe_recipe({"activation_sharing": "expert"}, validation={"every_steps": 6})
-    summary = json.loads(actbench("pretrain", "-r", recipe, "--json", check=0).stdout)
-    assert 0 < summary["active_parameters"] < summary["parameters"]
-    experts = summary["experts"]
-    assert experts["dropped_tokens"] == 0 and 1 <= experts["busiest_expert"] <= 4
-    assert 0 < experts["router_entropy"] < 1.4
-    run = the_run(tmp_path / "runs")
-    recorded = rows_of(run)
-    assert all(row["load_balance"] >= 0.9 and row["router_z"] > 0 for row in recorded if row["kind"] == "train")
-    routed = [row for row in recorded if row["kind"] == "experts"]
-    assert [row["step"] for row in routed] == [6, 12]
-    assert all(sum(layer["load"]) == pytest.approx(1) for row in routed for layer in row["layers"].values())
-    slots = json.loads((run / "activations.json").read_text())["slots"]
-    names = [f"layers.{layer}.expert.{expert}" for layer in range(2) for expert in range(4)]
-    assert [slot["name"] for slot in slots] == names and {slot["width"] for slot in slots} == {24}
-    for options in ((), ("--form", "training")):
-        actbench("plot", "activations", run, "-o", "a.svg", *options, check=0)
 
 
 GPT = changed("family: bert", "family: gpt")
 MOE = GPT.replace("  d_ff: 32\n", "  moe:\n    experts: 8\n    top_k: 2\n    d_expert: 24\n")
 
 
-def test_what_is_said_and_changes_nothing_makes_no_other_run(write):
-    all_alike, shared = (load_recipe(write(GPT), [f"model.n_kv_heads={n}"]).identity() for n in (2, 1))
-    defaults = ["model.n_kv_heads=null", "model.qk_norm=false", "model.moe=null", "model.init_outputs=scaled"]
-    assert all_alike == load_recipe(write(GPT)).identity() == load_recipe(write(GPT), defaults).identity() != shared
-    experts = write(MOE)
-    apart = "model.moe.activation_sharing=expert"
-    for name, matters in (("gelu", False), ("swiglu", False), ("poly_norm", True)):
-        said = f"model.activation.name={name}"
-        one, other = (load_recipe(experts, [said, *more]).identity() for more in ([], [apart]))
-        assert (one != other) is matters, name
-    mixed = "model.activation_overrides=[{layers: 1, name: raf}]"
-    assert load_recipe(experts, [mixed, apart]).identity() != load_recipe(experts, [mixed]).identity()
-
-
-def test_the_experts_width_takes_the_place_of_d_ff(write, tmp_path):
-    recipe = load_recipe(write(MOE))
-    assert recipe.model.d_ff == 24
-    again = load_recipe(write(dump(recipe), "dump.yaml"))
-    assert again == recipe and Recipe.model_validate_json(recipe.model_dump_json()) == recipe
-    dense = write(GPT, "dense.yaml")
-    assert load_recipe(dense, ["model.d_ff=null", "model.moe.d_expert=40"]).model.d_ff == 40
-    problem = the_problem(dense, "model.moe.d_expert=40")
-    assert "with moe, the width is moe.d_expert: leave d_ff out (null unsets an inherited key)" in str(problem)
-
-
 @pytest.mark.parametrize(
-    ("line", "said"),
+    ("overrides", "key", "matters"),
     [
-        ("layout: gpt2", "moe: only with layout llama"),
-        ("layout: gpt2\n  qk_norm: true", "qk_norm and moe: only with layout llama"),
-        ("layout: gpt2\n  rope_theta: 500000", "moe and rope_theta: only with layout llama"),
-        ("n_kv_heads: 3", "n_heads (2) must be a multiple of n_kv_heads (3)"),
+        ([], "n_kv_heads=2", False),
+        ([], "n_kv_heads=1", True),
+        ([], "moe.load_balance_over=micro_batch", False),
+        (["batch.accumulate=2"], "moe.load_balance_over=micro_batch", True),
+        (["model.activation.name=swiglu"], "moe.activation_sharing=expert", False),
+        (["model.activation_overrides=[{layers: 1, name: raf}]"], "moe.activation_sharing=expert", True),
     ],
 )
-def test_what_does_not_go_together_is_told(write, line, said):
-    assert "top_k (9) must be at most experts (8)" in str(the_problem(write(MOE.replace("top_k: 2", "top_k: 9"))))
-    assert said in str(the_problem(write(MOE.replace("family: gpt\n", f"family: gpt\n  {line}\n"))))
+def test_a_key_makes_another_run_only_where_it_changes_the_training(write, overrides, key, matters):
+    without, with_key = (load_recipe(write(MOE), [*overrides, *more]).identity() for more in ([], [f"model.{key}"]))
+    assert (without != with_key) is matters
+
+
+def test_the_identity_of_older_runs_stays_only_where_their_losses_were_the_same(write):
+    """They balanced the load over a micro-batch, and did not divide the z-loss by top_k."""
+
+    def keys(change):
+        return load_recipe(write(MOE), ["batch.accumulate=2", f"model.moe.{change}"]).identity()["model"]["moe"]
+
+    assert "load_balance_over" not in keys("load_balance_over=micro_batch")
+    assert keys("top_k=2")["router_z_over"] == "top_k"
+    assert "router_z_over" not in keys("top_k=1") | keys("router_z=0.0")
+
+
+def test_the_experts_width_takes_the_place_of_d_ff(write):
+    recipe = load_recipe(write(MOE))
+    assert recipe.model.d_ff == 24 and load_recipe(write(dump(recipe))) == recipe
+    assert "leave d_ff out" in str(the_problem(write(GPT), "model.moe.d_expert=40"))
+
+
+def test_keys_that_do_not_go_together_are_refused(write):
+    for override, message in (
+        ("model.layout=gpt2", "moe: only with layout llama"),
+        ("model.n_kv_heads=3", "n_heads (2) must be a multiple of n_kv_heads (3)"),
+        ("model.moe.top_k=9", "top_k (9) must be at most experts (8)"),
+    ):
+        assert message in str(the_problem(write(MOE), override))

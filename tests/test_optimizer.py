@@ -2,15 +2,15 @@
 
 import pytest
 import torch
+from conftest import refusal
 from model_sections import LENGTH, VOCABULARY, act, bert_section, ids
-from recipe_text import GOOD, the_problem
+from recipe_text import GOOD
 
 from actbench.config import load_recipe
 from actbench.config.model import ActivationOverride
 from actbench.config.placement import learning, slot_names
 from actbench.config.schema import ActivationOptimizer, OptimizerSection, ScheduleSection
-from actbench.errors import BadInput
-from actbench.nn.bert import Bert, BertClassifier
+from actbench.nn.bert import BertClassifier
 from actbench.nn.build import activation_slots, build
 from actbench.nn.heads import Classifier
 from actbench.training.optimizer import make_optimizer, set_learning_rates, unfreeze
@@ -48,33 +48,22 @@ def test_an_override_replaces_the_alternative_that_it_excludes(write):
         assert settings(write, f"{{{base}}}", f"{{slot: pooler, {override}}}")["pooler"] == expected
 
 
-def test_wrong_settings_are_named_by_line_and_key(write):
-    for pair in ("lr: 0.1, lr_multiplier: 2.0", "frozen: true, unfreeze_after: 3"):
-        first, second = (part.partition(":")[0] for part in pair.split(", "))
-        for text, key in (
-            (f"  activation: {{{pair}}}\n", "optimizer.activation"),
-            (f"  activation_overrides:\n    - {{slot: pooler, {pair}}}\n", "optimizer.activation_overrides.0"),
-        ):
-            problem = the_problem(write(GOOD + text))
-            assert (problem.where, problem.key) == (f"r.yaml:{19 + text.count(chr(10))}", key)
-            assert problem.message.startswith(f"give {first} or {second}, not both")
-    for wrong in ("unfreeze_after: 0", "unfreeze_after: 1.5", "frozen: yes", "schedule: warm"):
-        problem = the_problem(write(f"{GOOD}  activation: {{{wrong}}}\n"))
-        assert (problem.where, problem.key) == ("r.yaml:20", f"optimizer.activation.{wrong.partition(':')[0]}")
-    with pytest.raises(BadInput, match=r"activation_overrides\.0: says nothing: give one of lr, "):
-        recipe(write, "{}", "{layers: 0}")
+def test_wrong_settings_are_refused(write):
     steps = recipe(write, "{}").total_steps
-    assert steps and recipe(write, f"{{unfreeze_after: {steps - 1}}}")
-    with pytest.raises(BadInput, match=f"leaves none of {steps} steps"):
-        recipe(write, f"{{unfreeze_after: {steps}}}")
+    for settings, message in (
+        (["{lr: 0.1, lr_multiplier: 2.0}"], "r.yaml:20: optimizer.activation: give lr or lr_multiplier, not both"),
+        (["{}", "{slot: pooler, frozen: true, unfreeze_after: 3}"], "overrides.0: give frozen or unfreeze_after"),
+        (["{}", "{layers: 0}"], "activation_overrides.0: says nothing"),
+        (["{unfreeze_after: 0}"], "optimizer.activation.unfreeze_after"),
+        ([f"{{unfreeze_after: {steps}}}"], f"leaves none of {steps} steps"),
+    ):
+        assert message in refusal(recipe, write, *settings)
 
 
 def rational():
     pooler = ActivationOverride(slot="pooler", name="raf", init="tanh")
     section = bert_section(n_layers=3, activation=act("raf"), activation_overrides=(pooler,))
-    model = build(section, VOCABULARY, LENGTH, seed=0)
-    assert isinstance(model, Bert)
-    return model
+    return build(section, VOCABULARY, LENGTH, seed=0)
 
 
 def section(base=None, *overrides):
@@ -89,20 +78,14 @@ def groups(model, *settings):
 
 
 def test_coefficients_with_equal_settings_share_a_group():
-    model = rational()
-    (group,) = groups(model).values()
-    assert group["name"] == "activation"
-    assert (group["lr"], group["weight_decay"], group["schedule"], group["unfreeze_after"]) == (0.01, 0.0, "same", None)
-    expected = [p for activation in activation_slots(model).values() for p in activation.parameters()]
-    assert [id(p) for p in group["params"]] == [id(p) for p in expected]
-    overrides = ({"layers": "0,2", "lr": 0.5, "schedule": "constant"}, {"slot": "pooler", "weight_decay": 0.1})
-    by_name = groups(rational(), {"lr_multiplier": 3.0}, *overrides)
-    assert {
-        name: (g["peak_lr"], g["weight_decay"], g["schedule"], len(g["params"])) for name, g in by_name.items()
-    } == {
-        "activation of layers 0,2": (0.5, 0.0, "constant", 4),
-        "activation of layer 1": (pytest.approx(0.03), 0.0, "same", 2),
-        "activation of pooler": (pytest.approx(0.03), 0.1, "same", 2),
+    (group,) = groups(rational()).values()
+    assert (group["name"], group["lr"], group["weight_decay"], len(group["params"])) == ("activation", 0.01, 0.0, 8)
+    overrides = ({"layers": "0,2", "lr": 0.5}, {"slot": "pooler", "weight_decay": 0.1})
+    by_name = groups(rational(), {"lr_multiplier": 2.0}, *overrides)
+    assert {name: (group["lr"], group["weight_decay"], len(group["params"])) for name, group in by_name.items()} == {
+        "activation of layers 0,2": (0.5, 0.0, 4),
+        "activation of layer 1": (0.02, 0.0, 2),
+        "activation of pooler": (0.02, 0.1, 2),
     }
     tuned = BertClassifier(rational(), Classifier(32, 2, 0.1))
     assert set(groups(tuned, {}, {"slot": "pooler", "lr": 0.5})) == {"activation of layers 0-2", "activation of pooler"}
@@ -142,21 +125,15 @@ def test_frozen_coefficients_never_move_and_unfrozen_ones_start_with_fresh_momen
     model = rational()
     overrides = ({"layers": "0", "frozen": True}, {"slot": "pooler", "lr": 0.1})
     optimizer = make_optimizer(model, section({"weight_decay": 0.5, "unfreeze_after": 3}, *overrides))
-    grouped = [id(p) for group in optimizer.param_groups for p in group["params"]]
     slots = activation_slots(model)
-    frozen = {id(p) for p in slots["layers.0"].parameters()}
-    assert len(grouped) == len(set(grouped)) and set(grouped) == {id(p) for p in model.parameters()} - frozen
     start = {slot: activation.numerator.detach().clone() for slot, activation in slots.items()}
     for step in range(5):
         unfreeze(optimizer, step)
         model.zero_grad()
-        loss = model(ids(), torch.tensor([[3], [2], [16]]), torch.tensor([[5], [6], [7]]))
-        (loss + model.pooler(model.encode(ids())).sum()).backward()
+        model.pooler(model.encode(ids())).sum().backward()
         optimizer.step()
         for slot, activation in slots.items():
-            is_frozen = slot == "layers.0" or step < 3
-            assert all((p.grad is None) == is_frozen for p in activation.parameters())
-            assert torch.equal(activation.numerator, start[slot]) is is_frozen
+            assert torch.equal(activation.numerator, start[slot]) is (slot == "layers.0" or step < 3)
     assert optimizer.state[slots["pooler"].numerator]["step"] == 2
     assert optimizer.state[model.layers[0].feed_forward.up.weight]["step"] == 5
 

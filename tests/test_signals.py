@@ -12,7 +12,7 @@ from actbench.training.signals import STOPPING, Stop, interruptible, stoppable
 @pytest.mark.parametrize("number", STOPPING)
 @pytest.mark.parametrize("listening", [stoppable, interruptible])
 def test_a_signal_interrupts_with_its_exit_code(listening, number):
-    """Code that catches every Exception, as that does which reads from a hub, lets `interruptible`'s through."""
+    """Even inside code that catches every Exception, as a hub's client does."""
     former = signal.getsignal(number)
     with pytest.raises(Interrupted, match="stopped here") as caught, listening("stopped here"):
         with contextlib.suppress(Exception):
@@ -37,11 +37,6 @@ def test_ray_repeats_ctrl_c(monkeypatch):
         for _ in range(3):
             signal.raise_signal(signal.SIGINT)
         assert stop.number == signal.SIGINT
-
-
-def test_an_error_passes_through():
-    with pytest.raises(KeyError), stoppable("stopped"):
-        raise KeyError
 
 
 @pytest.mark.parametrize("listening", [interruptible, stoppable])

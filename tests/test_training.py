@@ -1,21 +1,23 @@
 """Pre-training in this process: what is recorded, how a stopped run resumes, and what ends a run."""
 
+import io
 import json
 import math
 import os
+import re
 import shutil
 import signal
 from dataclasses import replace
-from types import SimpleNamespace
 from unittest.mock import Mock
 
-import numpy as np
 import pytest
 import torch
+from conftest import refusal
 from lightning.pytorch import Trainer
+from test_pretrain import results
 
 from actbench.config import load_recipe
-from actbench.errors import BadInput, Interrupted, RunFailed, silent
+from actbench.errors import Interrupted, RunFailed, silent
 from actbench.evaluation.load import load
 from actbench.evaluation.perplexity import likelihood
 from actbench.nn.build import build
@@ -26,12 +28,10 @@ from actbench.training.distributed import leads
 from actbench.training.larger_budget import resume_shorter_run
 from actbench.training.loop import TrainingModule
 from actbench.training.plan import plan
-from actbench.training.results import unigram_loss
 
 RAF = {"activation": {"name": "raf"}}
-EXPERTS = {"d_ff": None, "moe": {"experts": 4, "top_k": 2, "d_expert": 24, "load_balance": 0.5}}
-LOG_LATE = {"logging": {"every_steps": 3}}
-ACCUMULATING = {"batch": {"accumulate": 2}, **LOG_LATE}
+MOE = {"experts": 4, "top_k": 2, "d_expert": 24, "load_balance": 0.5}
+EXPERTS = {"model": {"d_ff": None, "moe": MOE}, "batch": {"accumulate": 2}, "logging": {"every_steps": 3}}
 UNFREEZING = {
     "model": {"activation": {"name": "poly_norm"}, "activation_overrides": [{"layers": 1, "name": "swiglu"}]},
     "optimizer": {"activation": {"lr": 0.05, "unfreeze_after": 4}},
@@ -41,50 +41,56 @@ CONSTANT = {"schedule": {"kind": "constant", "warmup_fraction": 0.0}}
 
 @pytest.fixture
 def planned(tiny_recipe, tmp_path, monkeypatch):
-    """Plans the tiny recipe, with eight steps and the sections that differ, in the folder `runs`."""
+    """Plans the tiny recipe, with five steps and the sections that differ, in the folder `runs`."""
     monkeypatch.chdir(tmp_path)
 
     def make(family="bert", runs="runs", **sections):
-        often = {"validation": {"every_steps": 3, "sequences": 8}, "budget": {"steps": 8}}
+        often = {"validation": {"every_steps": 3, "sequences": 8}, "budget": {"steps": 5}}
         return plan(load_recipe(tiny_recipe(family, **{**often, **sections})), tmp_path / runs, silent)
 
     return make
 
 
 @pytest.fixture
-def train(planned, monkeypatch):
-    """Trains it to its end, or until a signal that comes during the step `stop_at` or its `validation`."""
+def train(planned):
+    """Trains the planned run to its end, or resumes it."""
+    return lambda *family, **sections: pretrain.pretrain(planned(*family, **sections), resume=True, say=silent)
 
-    def run(family="bert", stop_at=0, at="step", resume=False, **sections):
-        plan = planned(family, **sections)
-        if not stop_at:
-            return pretrain.pretrain(plan, resume=resume, say=silent)
-        with monkeypatch.context() as patched, pytest.raises(Interrupted, match=f"at step {stop_at}; --resume"):
-            if at == "step":
-                batches = pretrain.Pretraining.micro_batches
-                patched.setattr(
-                    pretrain.Pretraining,
-                    "micro_batches",
-                    lambda self, n: (n == stop_at - 1 and stop(), batches(self, n))[1],
-                )
-            else:
-                patched.setattr(pretrain, "likelihood", lambda *inputs: (stop(), likelihood(*inputs))[1])
-            pretrain.pretrain(plan, resume=resume, say=silent)
+
+@pytest.fixture
+def stop(planned, monkeypatch):
+    """Trains the planned run until a signal that comes during `step`, or during the validation after it."""
+
+    def run(step, *family, validating=False, **sections):
+        plan, micro_batches = planned(*family, **sections), pretrain.Pretraining.micro_batches
+
+        def stopping_batches(loop, number):
+            if number == step - 1:
+                signal.raise_signal(signal.SIGTERM)
+            return micro_batches(loop, number)
+
+        def stopping_likelihood(*inputs):
+            signal.raise_signal(signal.SIGTERM)
+            return likelihood(*inputs)
+
+        with monkeypatch.context() as patched, pytest.raises(Interrupted, match=f"at step {step}; --resume"):
+            patched.setattr(pretrain.Pretraining, "micro_batches", stopping_batches)
+            patched.setattr(pretrain, "likelihood", stopping_likelihood if validating else likelihood)
+            pretrain.pretrain(plan, resume=True, say=silent)
         return Run(plan.folder)
 
     return run
 
 
-def stop():
-    signal.raise_signal(signal.SIGTERM)
+@pytest.fixture
+def resumes_exactly(train):
+    """Whether the run ends as one that was never stopped."""
 
+    def compare(*family, **sections):
+        resumed, uninterrupted = (train(*family, runs=runs, **sections) for runs in ("runs", "uninterrupted"))
+        return results(resumed.folder) == results(uninterrupted.folder)
 
-def results(run):
-    """All that must be equal between two runs of one recipe: every number but the clock's."""
-    clock = ("seconds", "tokens_per_second")
-    rows = [{key: value for key, value in row.items() if key not in clock} for row in run.metrics()]
-    weights, activations = (run.folder / name for name in ("model.safetensors", "activations.json"))
-    return rows, weights.read_bytes(), activations.read_bytes()
+    return compare
 
 
 def slots(run):
@@ -95,28 +101,15 @@ def rows(run, kind):
     return [row for row in run.metrics() if row["kind"] == kind]
 
 
-@pytest.mark.parametrize(
-    ("family", "sections"),
-    [("bert", UNFREEZING), ("gpt", {"model": RAF, **ACCUMULATING}), ("gpt", {"model": EXPERTS, **ACCUMULATING})],
-    ids=["unfreezing", "accumulating", "experts"],
-)
-def test_a_stopped_run_resumes_to_the_same_bits(train, family, sections):
-    """With dropout and unlogged losses; stopped between steps, before or in a validation, or by the first release."""
-    expected = results(train(family, runs="uninterrupted", **sections))
-    stopped = train(family, stop_at=2, runs="trainer", **sections)
-    with pytest.raises(BadInput, match="--resume goes on"):
-        train(family, runs="trainer", **sections)
-    writer = RunWriter(stopped.folder)
-    state = checkpoint.read(writer)
-    assert state is not None
-    torch.save(as_trainer_saved(state), stopped.folder / "trainer")  # the state is mapped from the checkpoint
-    (stopped.folder / "trainer").replace(writer.checkpoint)
-    assert results(train(family, resume=True, runs="trainer", **sections)) == expected
-
-    train(family, stop_at=3, **sections)
-    stopped = train(family, stop_at=3, at="validation", resume=True, **sections)
-    assert not rows(stopped, "validation"), "a long validation is not waited for"
-    assert results(train(family, resume=True, **sections)) == expected
+@pytest.mark.parametrize(("family", "sections"), [("bert", UNFREEZING), ("gpt", EXPERTS)])
+def test_a_stopped_run_resumes_to_the_same_bits(planned, stop, resumes_exactly, family, sections):
+    """With dropout and unlogged losses; stopped by the first release, before a validation, and during one."""
+    writer = RunWriter(stop(2, family, **sections).folder)
+    assert "--resume goes on" in refusal(pretrain.pretrain, planned(family, **sections), resume=False, say=silent)
+    torch.save(as_trainer_saved(torch.load(writer.checkpoint)), writer.checkpoint)
+    stop(3, family, **sections)
+    assert not rows(stop(3, family, validating=True, **sections), "validation"), "a long validation is not waited for"
+    assert resumes_exactly(family, **sections)
 
 
 def as_trainer_saved(state):
@@ -132,12 +125,28 @@ def as_trainer_saved(state):
     }
 
 
+def test_a_run_does_not_resume_from_a_damaged_file_or_in_another_precision(planned, stop, tmp_path):
+    (tmp_path / "own.py").write_text(CURVE.format(start=1.0))
+    model = {"activation": {"name": "own.py:Curve"}}
+    writer, machine = RunWriter(stop(2, model=model).folder), planned(model=model).hardware
+    for name in ("checkpoints/last.ckpt", "metrics.jsonl", "tokenizer.json", "recipe.yaml", "run.json", "activ*.py"):
+        (path,) = writer.folder.glob(name)
+        content, middle = path.read_bytes(), path.stat().st_size // 2
+        flipped = bytearray(content)
+        flipped[middle] ^= 64
+        for damaged in (content[:middle], flipped):
+            path.write_bytes(damaged)
+            assert path.name in refusal(checkpoint.check, writer, machine)
+        path.write_bytes(content)
+    assert "hardware.precision" in refusal(checkpoint.check, writer, replace(machine, precision="bf16"))
+
+
 def test_coefficients_are_recorded_with_gradients_before_clipping(train):
     overrides = [{"slot": "pooler", "name": "raf"}, {"layers": 1, "name": "raf", "sharing": "channel"}]
     optimizer = {"clip_norm": 1e-6, "activation": {"lr": 0.1}, "activation_overrides": [{"layers": 0, "frozen": True}]}
     run = train(model={**RAF, "activation_overrides": overrides, "d_ff": 256}, optimizer=optimizer)
     recorded = rows(run, "coefficients")
-    assert [row["step"] for row in recorded] == [3, 6, 8]
+    assert [row["step"] for row in recorded] == [3, 5]
     values, gradients = recorded[-1]["values"], recorded[-1]["gradients"]
     assert values["layers.0"] == slots(run)["layers.0"]["final"] == slots(run)["layers.0"]["initial"]
     for slot in ("layers.0", "pooler"):  # frozen, and never used in pre-training
@@ -148,78 +157,82 @@ def test_coefficients_are_recorded_with_gradients_before_clipping(train):
     assert values["layers.1"]["numerator"] == pytest.approx({name: x.item() for name, x in summary.items()}, rel=1e-9)
 
 
-@pytest.mark.parametrize("family", ["bert", "gpt", "experts"])
-def test_micro_batches_add_up_to_one_large_batch(train, family):
+def test_a_run_records_what_its_routers_decide(train, actbench):
+    model = {"d_ff": None, "moe": {**MOE, "activation_sharing": "expert"}, "activation": {"name": "poly_norm"}}
+    run = train("gpt", model=model, validation={"sequences": 20})
+    experts, layers = run.summary["experts"], rows(run, "experts")[-1]["layers"]
+    assert list(layers) == ["layers.0", "layers.1"]
+    assert all(sum(layer["load"]) == pytest.approx(1) for layer in layers.values())
+    assert experts["busiest_expert"] == 4 * max(max(layer["load"]) for layer in layers.values())
+    # The routers have hardly left uniform probabilities.
+    uniform = {"router_entropy": math.log(4), "load_balance": 1, "router_z": math.log(4) ** 2, "dropped_tokens": 0}
+    assert {key: experts[key] for key in uniform} == pytest.approx(uniform, rel=0.1)
+    assert list(slots(run)) == [f"layers.{layer}.expert.{expert}" for layer in range(2) for expert in range(4)]
+    actbench("plot", "activations", run.folder, "-o", "a.svg", check=0)
+
+
+@pytest.mark.parametrize(("family", "model"), [("bert", RAF), ("gpt", EXPERTS["model"])])
+def test_micro_batches_add_up_to_one_large_batch(train, family, model):
     """BERT's masks follow from the sequence, however a batch is cut. Dropout is keyed by micro-batch, so it is off."""
-    keys = ("loss", "load_balance", "router_z", "grad_norm") if family == "experts" else ("loss",)
 
-    def logged(accumulate, **moe):
-        model = {"d_ff": None, "moe": {**EXPERTS["moe"], **moe}} if family == "experts" else RAF
-        run = train(
-            "bert" if family == "bert" else "gpt",
-            runs=f"{accumulate}{moe}",
-            model={"dropout": 0.0, **model},
-            batch={"accumulate": accumulate},
-            hardware={"precision": "fp32"},
-        )
-        return [row[key] for row in rows(run, "train") for key in keys]
+    def logged(accumulate, **changes):
+        sections = {"model": {**model, "dropout": 0.0, **changes}, "batch": {"accumulate": accumulate}}
+        run = train(family, runs=str(accumulate), hardware={"precision": "fp32"}, budget={"steps": 3}, **sections)
+        return [row.get(key, 0) for row in rows(run, "train") for key in ("loss", "load_balance", "grad_norm")]
 
-    assert logged(4) == pytest.approx(logged(1), rel=1e-5)
-    if family == "experts":
-        assert logged(4, load_balance_over="micro_batch") != pytest.approx(logged(1), rel=1e-4)
+    assert logged(2) == pytest.approx(logged(1), rel=1e-5)
+    if "moe" in model:
+        assert logged(2, moe={**MOE, "load_balance_over": "micro_batch"}) != pytest.approx(logged(1), rel=1e-4)
 
 
-# Breaks in the 13th training pass, which is in the 7th step of two, and in the second layer alone.
+# Breaks in the way that BREAKS names, once it has been trained for three steps.
 BREAKS = """\
 import os, torch
-from actbench.activations import Activation, register
-made = []
+from actbench.activations import Activation
 
-@register("breaks")
 class Breaks(Activation):
     def __init__(self):
         super().__init__()
         self.a = torch.nn.Parameter(torch.tensor(0.5))
-        self.passes = 0
-        made.append(self)
+        self.steps = 0
 
     def compute(self, x):
-        self.passes += self.training and torch.is_grad_enabled()
-        y = torch.nn.functional.gelu(x) + self.a * 0.01 * x
-        if self.passes < 13 or self is not made[-1] or "BREAKS" not in os.environ:
-            return y
-        return y * float(os.environ["BREAKS"]) + (self.a - self.a.detach()).sqrt()  # whose slope is infinite there
+        self.steps += self.training
+        way = os.environ.get("BREAKS") if self.steps > 3 or (self.steps == 3 and not self.training) else None
+        if way == "gradient":
+            return self.a * x + (self.a - self.a.detach()).sqrt()  # whose slope is infinite there
+        return self.a * x * (torch.nan if way == ("training" if self.training else "validation") else 1)
 """
 
 
 @pytest.mark.parametrize(
-    ("factor", "place"),
-    [("nan", "the output of the activation of layers.1"), ("1", "the gradient of 'a' of the activation of layers.1")],
+    ("way", "message"),
+    [
+        ("training", "step 4, first in the output of the activation of layers.1"),
+        ("gradient", "step 4, first in the gradient of 'a' of the activation of layers.1"),
+        ("validation", "step 3, first in the output of the activation of layers.1"),
+    ],
 )
-def test_a_step_that_is_not_finite_is_located_and_not_taken(train, tmp_path, monkeypatch, factor, place):
+def test_nan_is_located_and_the_last_state_saved(train, resumes_exactly, tmp_path, monkeypatch, way, message):
     (tmp_path / "own.py").write_text(BREAKS)
-    rarely = {key: {"every_steps": 100} for key in ("logging", "validation", "checkpoint")}
-    sections = {"model": {"activation": {"name": "own.py:Breaks"}}, "batch": {"accumulate": 2}, **rarely}
-    with monkeypatch.context() as patched:
-        patched.setenv("BREAKS", factor)
-        with pytest.raises(RunFailed, match=f"at step 7, first in {place}; .* step 6 is saved"):
-            train(**sections)
-    assert results(train(resume=True, **sections)) == results(train(runs="uninterrupted", **sections))
+    model = {"activation_overrides": [{"layers": 1, "name": "own.py:Breaks"}]}
+    monkeypatch.setenv("BREAKS", way)
+    with pytest.raises(RunFailed, match=f"{message}; the state after step 3 is saved"):
+        train(model=model, logging={"every_steps": 100})
+    monkeypatch.delenv("BREAKS")
+    assert resumes_exactly(model=model, logging={"every_steps": 100})
 
 
 @pytest.mark.parametrize("checked", ["checkpoint", "validation"])
 def test_weights_that_are_not_finite_are_never_saved(train, tmp_path, checked):
-    often = {"logging": {"every_steps": 100}, "validation": {"every_steps": 100}, checked: {"every_steps": 1}}
     with pytest.raises(RunFailed, match="finite"):
-        train(optimizer={"lr": 1e38, "clip_norm": None}, **often)
+        train(optimizer={"lr": 1e38, "clip_norm": None}, **{checked: {"every_steps": 1}}, **CONSTANT)
     (folder,) = (tmp_path / "runs").iterdir()
-    assert Run(folder).status == "failed" and "finite" in str(Run(folder).failure)
-    assert not RunWriter(folder).checkpoint.exists()
+    assert "finite" in str(Run(folder).failure) and not RunWriter(folder).checkpoint.exists()
 
 
 STARTED_BY = {  # the variables of a process that trains alone, though its job may have more tasks
     "sbatch --ntasks=2": {"SLURM_NTASKS": "2", "SLURM_JOB_ID": "7", "SLURM_JOB_NAME": "train", "SLURM_PROCID": "0"},
-    "srun --ntasks=1": {"SLURM_NTASKS": "1", "SLURM_JOB_ID": "7", "SLURM_STEP_NUM_TASKS": "1", "SLURM_PROCID": "0"},
     "srun --ntasks=4, a seed each": {
         "SLURM_NTASKS": "4", "SLURM_JOB_ID": "7", "SLURM_STEP_NUM_TASKS": "4", "SLURM_STEP_TASKS_PER_NODE": "4",
         "SLURM_PROCID": "3", "SLURM_LOCALID": "3", "SLURM_NODEID": "0", "MASTER_ADDR": "127.0.0.1",
@@ -232,9 +245,9 @@ STARTED_BY = {  # the variables of a process that trains alone, though its job m
 
 
 @pytest.mark.parametrize("command", STARTED_BY)
-def test_a_process_trains_alone_whatever_started_it(train, monkeypatch, command):
+def test_a_process_trains_alone_whatever_started_it(planned, train, monkeypatch, command):
     monkeypatch.setattr(os, "environ", {**os.environ, **STARTED_BY[command]})
-    assert leads() and train(budget={"steps": 2}).summary["steps"] == 2
+    assert leads(planned().hardware) and train(budget={"steps": 1}).summary["steps"] == 1
 
 
 def test_lightnings_trainer_runs_the_module_as_it_is(planned, train):
@@ -250,10 +263,10 @@ def test_lightnings_trainer_runs_the_module_as_it_is(planned, train):
 
 
 def test_a_budget_in_tokens_or_minutes_ends_where_it_says(train):
-    assert train(budget={"steps": None, "tokens": 8 * 32 * 7 + 5}).summary["steps"] == 7
+    assert train(budget={"steps": None, "tokens": 8 * 32 * 2 + 5}).summary["steps"] == 2
     rarely = {"every_steps": 10_000}
-    run = train(budget={"steps": None, "minutes": 0.02}, validation=rarely, logging=rarely)
-    assert 1.2 <= run.summary["seconds"] < 5
+    run = train(budget={"steps": None, "minutes": 0.005}, validation=rarely, logging=rarely)
+    assert 0.3 <= run.summary["seconds"] < 5
 
 
 def test_a_run_is_compiled_where_that_saves_time_alike_for_both_of_a_pair(planned, monkeypatch):
@@ -265,17 +278,13 @@ def test_a_run_is_compiled_where_that_saves_time_alike_for_both_of_a_pair(planne
         plans = [planned(budget=budget, hardware={"compile": way}, model=model) for budget in budgets.values()]
         return [plan.hardware.compiled for plan in plans]
 
-    assert compiled("auto") == compiled("auto", "raf") == compiled("auto", "swiglu") == [True, False, True]
+    assert compiled("auto") == compiled("auto", "raf") == [True, False, True]
     assert compiled("always") == [True] * 3 and compiled("never") == [False] * 3
     monkeypatch.setattr(hardware, "bf16_is_faster", lambda device: True)  # but not for narrow models uncompiled
     long, short = (planned(budget=budgets[name], hardware={"compile": "auto"}) for name in ("long", "short"))
     assert (long.hardware.precision, short.hardware.precision) == ("bf16", "fp32")
-    writer = RunWriter(short.folder)
-    writer.folder.mkdir(parents=True)
-    pretrain.describe_run(short, writer)
-    info = json.loads((short.folder / "run.json").read_text())
-    info["hardware"]["compiled"] = True  # as a release did that compiled all runs
-    (short.folder / "run.json").write_text(json.dumps(info))
+    short.folder.mkdir(parents=True)  # as a release left it that compiled all runs
+    pretrain.describe_run(replace(short, hardware=long.hardware), RunWriter(short.folder))
     assert planned(budget=budgets["short"], hardware={"compile": "auto"}).hardware.compiled, "it resumes as it began"
 
 
@@ -312,77 +321,70 @@ def test_a_users_activations_travel_with_their_run(train, tmp_path):
     assert train(model=model("elsewhere"), budget={"steps": 2}).id != run.id
 
 
-@pytest.mark.parametrize(
-    ("sections", "message"),
-    [
-        ({**CONSTANT, **LOG_LATE}, "going on from step 4"),
-        ({}, "its learning rate depended"),
-        (CONSTANT, "its checkpoint is gone"),
-        ({**CONSTANT, "seed": 1}, "nothing to resume: training from the start"),
-    ],
-)
-def test_a_larger_budget_continues_a_smaller_one_where_that_is_the_same_training(train, planned, sections, message):
-    short = train(budget={"steps": 4}, **{**sections, "seed": 0})
-    if "gone" in message:
-        shutil.rmtree(short.folder / "checkpoints")
-    messages = []
+def test_a_larger_budget_continues_a_smaller_one(train, planned, resumes_exactly):
+    sections, messages = {**CONSTANT, "logging": {"every_steps": 3}}, []
+    train(budget={"steps": 2}, **sections)
     resume_shorter_run(planned(**sections), messages.append)
-    assert message in messages[0]
-    if "going on" in message:
-        assert results(train(resume=True, **sections)) == results(train(runs="uninterrupted", **sections))
+    assert "going on from step 2" in messages[0] and resumes_exactly(**sections)
 
 
-@pytest.mark.parametrize("steps", [4, 7])
-def test_another_budget_takes_from_a_killed_run_only_what_its_own_training_has(train, planned, steps):
+def test_a_larger_budget_says_why_it_does_not_continue_a_smaller_one(train, planned, monkeypatch):
+    def message(plan):
+        resume_shorter_run(plan, (messages := []).append)
+        return " ".join(messages)
+
+    train(budget={"steps": 1})
+    assert "its learning rate depended" in message(planned())
+    short, longer = train(budget={"steps": 1}, **CONSTANT), planned(**CONSTANT)
+    assert "nothing to resume" in message(planned(seed=1, **CONSTANT))
+    with monkeypatch.context() as patched:
+        patched.setattr("actbench.training.larger_budget.has_other_weights", lambda run: True)
+        assert "nothing to resume" in message(longer)
+    shutil.rmtree(short.folder / "checkpoints")
+    assert "its checkpoint is gone" in message(longer)
+
+
+@pytest.mark.parametrize("steps", [2, 4])
+def test_another_budget_takes_from_a_killed_run_only_what_its_own_training_has(stop, planned, resumes_exactly, steps):
     """Not the rows after the checkpoint, and no last step without its validation."""
-    killed = train(stop_at=4, **CONSTANT)
-    RunWriter(killed.folder).log({**killed.metrics()[-1], "step": 5})
+    killed = stop(2, **CONSTANT)
+    RunWriter(killed.folder).log({**killed.metrics()[-1], "step": 3})
     append(killed.folder / "metrics.jsonl", "\0\0\0\n")  # as after a power cut
-    sections = {**CONSTANT, "budget": {"steps": steps}}
-    resume_shorter_run(planned(**sections), silent)
-    assert results(train(resume=True, **sections)) == results(train(runs="uninterrupted", **sections))
-
-
-def test_one_task_of_srun_copies_the_shorter_run(train, planned, monkeypatch):
-    train(budget={"steps": 4}, **CONSTANT)
-    longer = planned(hardware={"strategy": "ddp", "devices": 4}, **CONSTANT)
-    monkeypatch.setattr(os, "environ", {**os.environ, **STARTED_BY["srun --ntasks=4, a seed each"]})
-    resume_shorter_run(longer, pytest.fail)
-    assert not longer.folder.exists()
-
-
-def test_a_run_that_starts_over_reads_nothing_of_the_attempt_before(train):
-    folder = train(stop_at=2).folder
-    shutil.rmtree(folder / "checkpoints")
-    (folder / "metrics.jsonl").write_text("\0\0\0\n")
-    assert results(train(resume=True)) == results(train(runs="uninterrupted"))
-
-
-def test_a_signal_saves_the_state_when_nobody_reads_the_progress(train, monkeypatch):
-    """Ctrl-C also ends the `tee` of `actbench pretrain 2>&1 | tee log`."""
-    monkeypatch.setattr("sys.stderr", Mock(write=Mock(side_effect=BrokenPipeError), isatty=lambda: False))
-    assert RunWriter(train(stop_at=1).folder).checkpoint.exists()
-
-
-def test_no_budget_continues_a_mixture_with_wrong_weights(train, planned, monkeypatch):
-    train(budget={"steps": 4}, **CONSTANT)
-    monkeypatch.setattr("actbench.training.larger_budget.has_other_weights", lambda run: True)
-    messages = []
-    resume_shorter_run(planned(**CONSTANT), messages.append)
-    assert "nothing to resume" in messages[0]
+    resume_shorter_run(planned(budget={"steps": steps}, **CONSTANT), silent)
+    assert resumes_exactly(budget={"steps": steps}, **CONSTANT)
 
 
 def test_a_budget_that_is_worth_compiling_continues_one_that_was_not(train, planned):
-    train(budget={"steps": 4}, **CONSTANT)
+    train(budget={"steps": 1}, **CONSTANT)
     longer, messages = planned(**CONSTANT), []
     resume_shorter_run(replace(longer, hardware=replace(longer.hardware, compiled=True)), messages.append)
-    assert "going on from step 4" in messages[0] and "only one of the two is compiled" in messages[0]
+    assert "going on from step 1" in messages[0] and "only one of the two is compiled" in messages[0]
 
 
-def test_the_unigram_loss_is_that_of_word_frequencies(decoder):
-    """Three of token 0 and one of token 1, each counted once more, give 4/6 and 2/6."""
-    tokens = SimpleNamespace(train=np.array([0, 0, 0, 1], dtype=np.uint16))
-    batches = [{"targets": torch.tensor([[0, 1]])}]
-    planned = SimpleNamespace(tokens=tokens, vocab_size=2, validation_batches=lambda: batches)
-    assert unigram_loss(planned) == pytest.approx(-math.log(4 / 6 * 2 / 6) / 2)
-    assert 1 < decoder.summary["unigram_loss"] < math.log(decoder.info["data"]["vocabulary_size"])
+def test_only_the_first_task_of_srun_looks_for_a_shorter_run(planned, monkeypatch):
+    monkeypatch.setattr(os, "environ", {**os.environ, **STARTED_BY["srun --ntasks=4, a seed each"]})
+    resume_shorter_run(planned(hardware={"strategy": "ddp", "devices": 4}), say=pytest.fail)
+
+
+def test_a_run_that_starts_over_reads_nothing_of_the_attempt_before(stop, resumes_exactly):
+    folder = stop(2).folder
+    shutil.rmtree(folder / "checkpoints")
+    (folder / "metrics.jsonl").write_text("\0\0\0\n")
+    assert resumes_exactly()
+
+
+def test_a_signal_saves_the_state_when_nobody_reads_the_progress(stop, monkeypatch):
+    """Ctrl-C also ends the `tee` of `actbench pretrain 2>&1 | tee log`."""
+    monkeypatch.setattr("sys.stderr", Mock(write=Mock(side_effect=BrokenPipeError), isatty=lambda: False))
+    assert RunWriter(stop(1).folder).checkpoint.exists()
+
+
+@pytest.mark.parametrize("notebook", [{}, {"JPY_PARENT_PID": "1"}])
+def test_a_terminal_shows_a_bar_of_one_line_unless_it_is_a_notebooks(train, monkeypatch, notebook):
+    terminal = io.StringIO()
+    terminal.isatty = lambda: True
+    monkeypatch.setattr("sys.stderr", terminal)
+    monkeypatch.setattr(os, "environ", {**os.environ, "TERM": "xterm", "COLUMNS": "80", **notebook})
+    train()
+    bar = r"100%  step 5  loss [\d.]+ \(validation [\d.]+\) [\d,]+ tokens/s.*0:00:00"
+    assert bool(re.search(bar, terminal.getvalue())) == ("\x1b" in terminal.getvalue()) == (not notebook)

@@ -52,5 +52,5 @@ def pretrain(
     if resume:
         resume_shorter_run(planned, say)
     run = train(planned, resume=resume, say=say)
-    if leads():
+    if leads(planned.hardware):
         print_facts({"run": run.id, "folder": str(run.folder), **run.summary}, as_json=as_json)

@@ -1,7 +1,7 @@
-"""Multi-head self-attention.
+"""Multi-head self-attention, rotary positions, and the removal of padding outside attention.
 
-Shapes: B batch, T time, M positions that attend, H heads, C width of a head, D = H C model width, K width of all keys.
-N rows of a batch without its padding.
+Shapes: B batch, T time, M positions that attend, H heads, C width of a head, D = H C model width, K width of all keys,
+N rows of a batch without its padding (its real tokens, then some unused rows).
 """
 
 from __future__ import annotations
@@ -10,40 +10,35 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
+from actbench.config.schema import BertSection, GptSection
 from actbench.nn.dropout import Dropout
-from actbench.nn.padding import Padding
+
+# On a CPU, a bf16 matmul is compiled for each new shape, which takes longer than a small matmul itself, and token
+# counts vary between batches. So the number of rows is rounded up to a multiple of ROWS, and T to a multiple of WIDTH.
+ROWS, WIDTH = 64, 8
 
 
 class Attention(nn.Module):
-    """Self-attention over (B, T, D), causal or not, with rotary positions when `rotary` is given.
+    """Self-attention over (B, T, D), causal in a decoder, with rotary positions when `rotary` is given.
 
-    With fewer `n_kv_heads`, it is grouped-query attention (Ainslie et al. 2023, arXiv 2305.13245). With `qk_norm_eps`,
+    With fewer `n_kv_heads`, it is grouped-query attention (Ainslie et al. 2023, arXiv 2305.13245). With `qk_norm`,
     queries and keys are normalised, each over its whole width, before they are split into heads, as in OLMoE
     (Muennighoff et al. 2024, arXiv 2409.02060).
     """
 
-    def __init__(
-        self,
-        d_model: int,
-        n_heads: int,
-        *,
-        causal: bool,
-        bias: bool,
-        dropout: float,
-        rotary: Rotary | None,
-        n_kv_heads: int | None = None,
-        qk_norm_eps: float | None = None,
-    ):
+    def __init__(self, config: BertSection | GptSection, rotary: Rotary | None, *, bias: bool):
         super().__init__()
-        self.n_heads, self.causal = n_heads, causal
-        self.queries_per_key = n_heads // (n_kv_heads or n_heads)
-        keys = d_model // self.queries_per_key
-        self.widths = (d_model, keys, keys)
-        self.qkv = nn.Linear(d_model, sum(self.widths), bias=bias)
-        self.query_norm = None if qk_norm_eps is None else nn.RMSNorm(d_model, eps=qk_norm_eps)
-        self.key_norm = None if qk_norm_eps is None else nn.RMSNorm(keys, eps=qk_norm_eps)
-        self.output = nn.Linear(d_model, d_model, bias=bias)
-        self.dropout = Dropout(dropout)
+        n_kv_heads, qk_norm = (config.n_kv_heads, config.qk_norm) if config.family == "gpt" else (None, False)
+        self.causal = config.family == "gpt"
+        self.n_heads, self.d_head = config.n_heads, config.d_model // config.n_heads
+        self.queries_per_key = config.n_heads // (n_kv_heads or config.n_heads)
+        D, K = config.d_model, config.d_model // self.queries_per_key
+        self.widths = (D, K, K)
+        self.qkv = nn.Linear(D, D + 2 * K, bias=bias)
+        self.query_norm = nn.RMSNorm(D, eps=config.norm_eps) if qk_norm else None
+        self.key_norm = nn.RMSNorm(K, eps=config.norm_eps) if qk_norm else None
+        self.output = nn.Linear(D, D, bias=bias)
+        self.dropout = Dropout(config.dropout)
         self.rotary = rotary
 
     def forward(
@@ -80,7 +75,7 @@ class Attention(nn.Module):
             q, k = self.query_norm(q.float()).to(v.dtype), self.key_norm(k.float()).to(v.dtype)
         if at is not None:
             q = pick(q, at)
-        q, k, v = (y.unflatten(-1, (-1, self.widths[0] // self.n_heads)).transpose(1, 2) for y in (q, k, v))
+        q, k, v = (y.unflatten(-1, (-1, self.d_head)).transpose(1, 2) for y in (q, k, v))
         if self.rotary is not None:
             q, k = self.rotary(q, at), self.rotary(k)
         if self.queries_per_key > 1:
@@ -100,13 +95,12 @@ class Attention(nn.Module):
         """q k' (B, H, M, T) -> attention weights flattened to (B H M, T), which is twice as fast when compiled."""
         if allowed is not None:
             product = product.masked_fill(~allowed[:, None], float("-inf"))
-        scores = product.flatten(0, 2).float() * (self.widths[0] // self.n_heads) ** -0.5
+        scores = product.flatten(0, 2).float() * self.d_head**-0.5
         if causal:
             last = torch.arange(len(scores), device=scores.device) % scores.shape[-1]
         if last is not None:
-            scores = scores.masked_fill(
-                torch.arange(scores.shape[-1], device=scores.device) > last[:, None], -torch.inf
-            )
+            keys = torch.arange(scores.shape[-1], device=scores.device)
+            scores = scores.masked_fill(keys > last[:, None], -torch.inf)
         return scores.softmax(-1)
 
 
@@ -136,3 +130,41 @@ class Rotary(nn.Module):
             cos, sin = self.cos[at][:, None], self.sin[at][:, None]
         first, second = x.float().chunk(2, dim=-1)
         return torch.cat((first * cos - second * sin, second * cos + first * sin), dim=-1).to(x.dtype)
+
+
+class Padding:
+    """The indices of the real tokens in a right-padded batch, so that token-wise layers process only those.
+
+    real: (B, T), True at real tokens, with T rounded up. sequences, positions: (N,), the place of each row's token.
+    starts: (B,), the first row of each sequence.
+    """
+
+    def __init__(self, real: Tensor, length: int):
+        """`real` (B, T) is True at real tokens; `length` is the maximum sequence length."""
+        lengths = real.sum(1)
+        self.starts, self._length = lengths.cumsum(0) - lengths, length
+        self.real = F.pad(real, (0, -real.shape[1] % WIDTH))
+        sequences, positions = real.nonzero(as_tuple=True)
+        self._n_tokens = len(positions)
+        self.sequences, self.positions = (F.pad(x, (0, -len(x) % ROWS)) for x in (sequences, positions))
+        self.places = self.sequences * self.real.shape[1] + self.positions
+
+    def remove(self, x: Tensor) -> Tensor:
+        """(B, T, ...) -> (N, ...)."""
+        return x.flatten(0, 1).index_select(0, self.places)
+
+    def restore(self, x: Tensor) -> Tensor:
+        """(N, ...) -> (B, T, ...), zero at padding."""
+        padded = x.new_zeros(self.real.numel(), *x.shape[1:])
+        places = self.places[: self._n_tokens]
+        return padded.index_copy(0, places, x[: self._n_tokens]).unflatten(0, self.real.shape)
+
+    def attention_rows(self, heads: int, queries: int) -> tuple[Tensor, Tensor]:
+        """For each row of attention weights (B H M, T): its last real key, and the index of its first weight.
+
+        Weights are numbered as if T were the maximal length, so dropout does not depend on the padding.
+        """
+        head = torch.arange(len(self.starts) * heads, dtype=torch.int32, device=self.real.device)
+        query = torch.arange(queries, dtype=torch.int32, device=self.real.device)
+        first = ((head[:, None] * self._length + query) * self._length).flatten()
+        return (self.real.sum(1) - 1).repeat_interleave(heads * queries), first

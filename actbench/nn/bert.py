@@ -9,13 +9,12 @@ import torch
 from torch import Tensor, nn
 
 from actbench.config.placement import POOLER, placement
-from actbench.config.schema import ActivationSpec, BertSection
-from actbench.nn.attention import Attention, Rotary
-from actbench.nn.block import Block, run
+from actbench.config.schema import BertSection
+from actbench.nn.attention import Padding, Rotary
+from actbench.nn.block import Block, make_norm, run
 from actbench.nn.dropout import Dropout
 from actbench.nn.heads import Classifier, MaskedLanguageModelHead, Pooler, Spans
-from actbench.nn.padding import Padding
-from actbench.nn.width import feed_forward, widths
+from actbench.nn.width import widths
 
 
 class Bert(nn.Module):
@@ -29,14 +28,13 @@ class Bert(nn.Module):
         self.length = length  # the maximum
         self.positions = None if config.rotary else nn.Embedding(length, D)
         self.segments = nn.Embedding(2, D)
-        self.norm = nn.LayerNorm(D, eps=config.norm_eps) if config.embedding_norm else nn.Identity()
+        self.norm = make_norm(config) if config.embedding_norm else nn.Identity()
         self.dropout = Dropout(config.dropout)
-        placed, slot_widths = placement(config), widths(config)
-        self.layers = nn.ModuleList(
-            _block(config, length, slot_widths[slot], placed[slot]) for slot in placed if slot != POOLER
-        )
-        self.final_norm = nn.LayerNorm(D, eps=config.norm_eps) if config.norm_placement == "pre" else None
-        self.pooler = Pooler(D, placed[POOLER])
+        rotary = Rotary(D // config.n_heads, length, theta=10_000.0) if config.rotary else None
+        specs, width = placement(config), widths(config)
+        self.layers = nn.ModuleList(Block(config, specs[slot], width[slot], rotary) for slot in specs if slot != POOLER)
+        self.final_norm = make_norm(config) if config.norm_placement == "pre" else None
+        self.pooler = Pooler(D, specs[POOLER])
         self.head = MaskedLanguageModelHead(D, vocab_size, norm_eps=config.norm_eps, gelu=config.head_gelu)
         self.head.decoder.weight = self.tokens.weight
 
@@ -82,19 +80,6 @@ class Bert(nn.Module):
         if masked is None or targets is None:
             return self.logits(tokens)
         return self.head(self.encode(tokens, at=masked).flatten(0, 1), targets.flatten())
-
-
-def _block(config: BertSection, length: int, width: int, spec: ActivationSpec) -> Block:
-    D = config.d_model
-    rotary = Rotary(D // config.n_heads, length, theta=10_000.0) if config.rotary else None
-    return Block(
-        Attention(D, config.n_heads, causal=False, bias=True, dropout=config.dropout, rotary=rotary),
-        feed_forward(config, spec, width),
-        (nn.LayerNorm(D, eps=config.norm_eps), nn.LayerNorm(D, eps=config.norm_eps)),
-        placement=config.norm_placement,
-        n_layers=config.n_layers,
-        dropout=config.dropout,
-    )
 
 
 class BertClassifier(nn.Module):

@@ -5,7 +5,7 @@ Shapes: B batch, T time, N rows of a batch without its padding, M selected posit
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -13,13 +13,10 @@ from torch.utils.checkpoint import checkpoint
 
 from actbench import activations
 from actbench.activations import Activation
-from actbench.config.schema import ActivationSpec
-from actbench.nn.attention import Attention, pick
+from actbench.config.schema import ActivationSpec, BertSection, GptSection
+from actbench.nn.attention import Attention, Padding, Rotary, pick
 from actbench.nn.dropout import Dropout
 from actbench.nn.experts import MixtureOfExperts
-from actbench.nn.padding import Padding
-
-Placement = Literal["pre", "post", "deepnet"]
 
 
 class FeedForward(nn.Module):
@@ -47,22 +44,15 @@ class Block(nn.Module):
     (DeepNet's encoder, Wang et al. 2022, arXiv 2203.00555).
     """
 
-    def __init__(
-        self,
-        attention: Attention,
-        feed_forward: FeedForward | MixtureOfExperts,
-        norms: tuple[nn.Module, nn.Module],
-        *,
-        placement: Placement,
-        n_layers: int,
-        dropout: float,
-    ):
+    def __init__(self, config: BertSection | GptSection, spec: ActivationSpec, width: int, rotary: Rotary | None):
         super().__init__()
-        self.attention, self.feed_forward = attention, feed_forward
-        self.attention_norm, self.feed_forward_norm = norms
-        self.attention_dropout, self.feed_forward_dropout = Dropout(dropout), Dropout(dropout)
+        self.attention = Attention(config, rotary, bias=not _is_llama(config))
+        self.feed_forward = make_feed_forward(config, spec, width)
+        self.attention_norm, self.feed_forward_norm = make_norm(config), make_norm(config)
+        self.attention_dropout, self.feed_forward_dropout = Dropout(config.dropout), Dropout(config.dropout)
+        placement = config.norm_placement if config.family == "bert" else "pre"
         self.pre = placement == "pre"
-        self.residual_scale = (2 * n_layers) ** 0.25 if placement == "deepnet" else 1.0
+        self.residual_scale = (2 * config.n_layers) ** 0.25 if placement == "deepnet" else 1.0
 
     def forward(
         self, x: Tensor, padding: Padding | None = None, at: Tensor | None = None, allowed: Tensor | None = None
@@ -95,3 +85,22 @@ def run(block: nn.Module, x: Tensor, *others: Any, recompute: bool) -> Tensor:
     if recompute and torch.is_grad_enabled():
         return checkpoint(block, x, *others, use_reentrant=False)
     return block(x, *others)
+
+
+def make_feed_forward(
+    config: BertSection | GptSection, spec: ActivationSpec, width: int
+) -> FeedForward | MixtureOfExperts:
+    """A new feed-forward block of that width, or a mixture of experts if the model uses them."""
+    if config.family == "gpt" and config.moe is not None:
+        return MixtureOfExperts(config.d_model, width, spec, config.moe)
+    return FeedForward(config.d_model, width, spec, bias=not _is_llama(config))
+
+
+def make_norm(config: BertSection | GptSection) -> nn.Module:
+    """RMSNorm in LLaMA's layout, else LayerNorm."""
+    kind = nn.RMSNorm if _is_llama(config) else nn.LayerNorm
+    return kind(config.d_model, eps=config.norm_eps)
+
+
+def _is_llama(config: BertSection | GptSection) -> bool:
+    return config.family == "gpt" and config.layout == "llama"

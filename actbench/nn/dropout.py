@@ -24,7 +24,7 @@ class Dropout(nn.Module):
     def __init__(self, p: float):
         super().__init__()
         self.p = p
-        self.part = 0  # which equal slice of the batch this process has; indices refer to the global batch
+        self.rank = 0  # each process has an equal slice of the batch; indices refer to the global batch
         self.register_buffer("key", torch.zeros((), dtype=torch.int32), persistent=False)
 
     @property
@@ -38,27 +38,24 @@ class Dropout(nn.Module):
             return x
         if first is None:
             number = torch.arange(x.numel(), dtype=torch.int32, device=x.device)
-            if self.part:
-                number = number + _int32(self.part * x.numel())
+            if self.rank:
+                number = number + _int32(self.rank * x.numel())
         else:
             number = first[:, None] + torch.arange(x.shape[-1], dtype=torch.int32, device=x.device)
         is_kept = _hash(number ^ self.key) >= int(self.p * 2**32) - 2**31
         return torch.where(is_kept.view(x.shape), x * (1 / (1 - self.p)), 0)
 
 
-def set_keys(model: nn.Module, seed: int, step: int) -> None:
-    """Keys every Dropout in `model` by (seed, step, its name); `step` is the number of the micro-batch."""
+def set_keys(model: nn.Module, seed: int, step: int, rank: int = 0) -> None:
+    """Keys every Dropout in `model` by (seed, step, its name); `step` is the number of the micro-batch.
+
+    The process of that `rank` gets its slice of the global batch's masks.
+    """
     for name, module in model.named_modules():
         if isinstance(module, Dropout):
             digest = hashlib.blake2b(f"{seed}/{step}/{name}".encode(), digest_size=4).digest()
             module.key.fill_(int.from_bytes(digest, "little", signed=True))
-
-
-def set_part(model: nn.Module, part: int) -> None:
-    """Makes every Dropout in `model` use the mask for slice number `part` of the global batch."""
-    for module in model.modules():
-        if isinstance(module, Dropout):
-            module.part = part
+            module.rank = rank
 
 
 def _int32(number: int) -> int:

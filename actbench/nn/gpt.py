@@ -11,12 +11,12 @@ import torch
 from torch import Tensor, nn
 
 from actbench.config.placement import placement
-from actbench.config.schema import ActivationSpec, GptSection
-from actbench.nn.attention import Attention, Rotary
-from actbench.nn.block import Block, run
+from actbench.config.schema import GptSection
+from actbench.nn.attention import Rotary
+from actbench.nn.block import Block, make_norm, run
 from actbench.nn.dropout import Dropout
 from actbench.nn.heads import LanguageModelHead
-from actbench.nn.width import feed_forward, has_biases, widths
+from actbench.nn.width import widths
 
 
 class Gpt(nn.Module):
@@ -24,17 +24,15 @@ class Gpt(nn.Module):
 
     def __init__(self, config: GptSection, vocab_size: int, length: int):
         super().__init__()
-        D, gpt2 = config.d_model, config.layout == "gpt2"
+        D = config.d_model
         self.recompute = False  # activation checkpointing: recompute each block in the backward pass to save memory
         self.tokens = nn.Embedding(vocab_size, D)
-        self.positions = nn.Embedding(length, D) if gpt2 else None
+        self.positions = None if config.rotary else nn.Embedding(length, D)
         self.dropout = Dropout(config.dropout)
-        rotary = None if gpt2 else Rotary(D // config.n_heads, length, config.rope_theta)
-        slot_widths = widths(config)
-        self.layers = nn.ModuleList(
-            _block(config, rotary, slot_widths[slot], spec) for slot, spec in placement(config).items()
-        )
-        self.final_norm = _norm(config)
+        rotary = Rotary(D // config.n_heads, length, config.rope_theta) if config.rotary else None
+        specs, width = placement(config), widths(config)
+        self.layers = nn.ModuleList(Block(config, specs[slot], width[slot], rotary) for slot in specs)
+        self.final_norm = make_norm(config)
         self.head = LanguageModelHead(D, vocab_size, bias=False)
         if config.tie_embeddings:
             self.head.decoder.weight = self.tokens.weight
@@ -70,29 +68,3 @@ class Gpt(nn.Module):
         if targets is None:
             return self.logits(tokens)
         return self.head(self.encode(tokens, documents).flatten(0, 1), targets.flatten())
-
-
-def _norm(config: GptSection) -> nn.Module:
-    kind = nn.LayerNorm if config.layout == "gpt2" else nn.RMSNorm
-    return kind(config.d_model, eps=config.norm_eps)
-
-
-def _block(config: GptSection, rotary: Rotary | None, width: int, spec: ActivationSpec) -> Block:
-    attention = Attention(
-        config.d_model,
-        config.n_heads,
-        causal=True,
-        bias=has_biases(config),
-        dropout=config.dropout,
-        rotary=rotary,
-        n_kv_heads=config.n_kv_heads,
-        qk_norm_eps=config.norm_eps if config.qk_norm else None,
-    )
-    return Block(
-        attention,
-        feed_forward(config, spec, width),
-        (_norm(config), _norm(config)),
-        placement="pre",
-        n_layers=config.n_layers,
-        dropout=config.dropout,
-    )

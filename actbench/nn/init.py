@@ -14,7 +14,7 @@ from torch import Tensor, nn
 from actbench.activations import Activation
 from actbench.config.placement import placement
 from actbench.config.schema import BertSection, GptSection
-from actbench.nn.grouped import ExpertLinear
+from actbench.nn.experts import ExpertLinear
 
 FFN_IN = (".feed_forward.up", ".feed_forward.gate")
 FUSED = (*FFN_IN, "pooler.dense", "head.transform")  # layers that RAFT's code fuses with their activation
@@ -31,19 +31,26 @@ def initialize(model: nn.Module, config: BertSection | GptSection, seed: int) ->
     with DeepNet's gain (8N)^(-1/4) on values, outputs and feed-forward. A BERT's `ffn_in_std` overrides the weights
     into its feed-forward blocks, or as `as_released` those of all linear layers (see `_released_std`).
     """
-    inside = {part for module in model.modules() if isinstance(module, Activation) for part in module.modules()}
+    authored = {part for module in model.modules() if isinstance(module, Activation) for part in module.modules()}
+    embeddings = {module.weight for module in model.modules() if isinstance(module, nn.Embedding)}
+    is_deepnet = config.family == "bert" and config.norm_placement == "deepnet" and config.ffn_in_std != "as_released"
     for name, module in model.named_modules():
-        if module in inside:
+        if module in authored:
             continue
         if isinstance(module, nn.Embedding):
-            _normal(module.weight, _std(config), f"{name}.weight", seed)
-        elif isinstance(module, nn.Linear) and not _tied(module, model):
-            _linear(name, module, config, seed)
+            _normal(module.weight, _init_std(config), f"{name}.weight", seed)
         elif isinstance(module, ExpertLinear):
             for expert, weight in enumerate(module.weight):
-                _normal(weight, _linear_std(name, config), f"{name}.weight.{expert}", seed)
-        if isinstance(module, nn.Linear) and module.bias is not None:
-            module.bias.zero_()
+                _normal(weight, _linear_std(name, weight, config), f"{name}.weight.{expert}", seed)
+        elif isinstance(module, nn.Linear):
+            if is_deepnet and name.endswith(".qkv"):
+                for part, weight in zip("qkv", module.weight.chunk(3), strict=True):
+                    gain = _deepnet_gain(config.n_layers) if part == "v" else 1.0
+                    _normal(weight, _xavier(weight) * gain, f"{name}.weight.{part}", seed)
+            elif module.weight not in embeddings:  # a tied decoder shares the embedding's
+                _normal(module.weight, _linear_std(name, module.weight, config), f"{name}.weight", seed)
+            if module.bias is not None:
+                module.bias.zero_()
 
 
 def initialize_head(head: nn.Module, config: BertSection, seed: int) -> None:
@@ -51,34 +58,17 @@ def initialize_head(head: nn.Module, config: BertSection, seed: int) -> None:
     initialize(head, config.model_copy(update={"norm_placement": "post"}), seed)
 
 
-def _linear(name: str, module: nn.Linear, config: BertSection | GptSection, seed: int) -> None:
-    weight, key = module.weight, f"{name}.weight"
-    if isinstance(config, BertSection) and config.ffn_in_std == "as_released":
-        _normal(weight, _released_std(name, weight, config), key, seed)
-        return
-    if isinstance(config, BertSection) and isinstance(config.ffn_in_std, float) and name.endswith(FFN_IN):
-        _normal(weight, config.ffn_in_std, key, seed)
-        return
-    if isinstance(config, BertSection) and config.norm_placement == "deepnet" and name.startswith("layers."):
-        _deepnet(name, weight, config.n_layers, key, seed)
-        return
-    _normal(weight, _linear_std(name, config), key, seed)
-
-
-def _linear_std(name: str, config: BertSection | GptSection) -> float:
-    """The standard deviation of a linear layer: smaller at the residual outputs of a decoder."""
-    scaled = isinstance(config, GptSection) and config.init_outputs == "scaled" and name.endswith(RESIDUAL_OUTPUTS)
-    return _std(config) / math.sqrt(2 * config.n_layers) if scaled else _std(config)
-
-
-def _deepnet(name: str, weight: Tensor, n_layers: int, key: str, seed: int) -> None:
-    gain = (8 * n_layers) ** -0.25
-    if not name.endswith(".qkv"):
-        _normal(weight, _xavier(weight) * gain, key, seed)
-        return
-    q, k, v = weight.chunk(3)
-    for part, tensor, part_gain in (("q", q, 1.0), ("k", k, 1.0), ("v", v, gain)):
-        _normal(tensor, _xavier(tensor) * part_gain, f"{key}.{part}", seed)
+def _linear_std(name: str, weight: Tensor, config: BertSection | GptSection) -> float:
+    if config.family == "gpt":
+        is_scaled = config.init_outputs == "scaled" and name.endswith(RESIDUAL_OUTPUTS)
+        return _init_std(config) / math.sqrt(2 * config.n_layers) if is_scaled else _init_std(config)
+    if config.ffn_in_std == "as_released":
+        return _released_std(name, weight, config)
+    if isinstance(config.ffn_in_std, float) and name.endswith(FFN_IN):
+        return config.ffn_in_std
+    if config.norm_placement == "deepnet" and name.startswith("layers."):
+        return _xavier(weight) * _deepnet_gain(config.n_layers)
+    return _init_std(config)
 
 
 def _normal(tensor: Tensor, std: float, key: str, seed: int) -> None:
@@ -87,7 +77,7 @@ def _normal(tensor: Tensor, std: float, key: str, seed: int) -> None:
     tensor.copy_(torch.empty(tensor.shape).normal_(0.0, std, generator=generator))
 
 
-def _std(config: BertSection | GptSection) -> float:
+def _init_std(config: BertSection | GptSection) -> float:
     return math.sqrt(2 / (5 * config.d_model)) if config.init_std == "small" else config.init_std
 
 
@@ -99,9 +89,9 @@ def _released_std(name: str, weight: Tensor, config: BertSection) -> float:
     (0.0073 in BERT-base), and PyTorch's default, sqrt(1 / (3 fan_in)), elsewhere (0.0208).
     """
     if not name.endswith(FUSED):
-        return _std(config)
+        return _init_std(config)
     if name.endswith(FFN_IN) and placement(config)[name.rsplit(".", 2)[0]].name == "raf":
-        return _xavier(weight) * (8 * RAFT_LAYERS) ** -0.25
+        return _xavier(weight) * _deepnet_gain(RAFT_LAYERS)
     return math.sqrt(1 / (3 * weight.shape[1]))
 
 
@@ -109,5 +99,5 @@ def _xavier(weight: Tensor) -> float:
     return math.sqrt(2 / (weight.shape[0] + weight.shape[1]))
 
 
-def _tied(module: nn.Linear, model: nn.Module) -> bool:
-    return module.weight is getattr(getattr(model, "tokens", None), "weight", None)
+def _deepnet_gain(n_layers: int) -> float:
+    return (8 * n_layers) ** -0.25

@@ -5,7 +5,9 @@ Shapes: N tokens, D model width, E experts, K experts per token.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import contextlib
+from collections.abc import Callable, Iterator
+from functools import partial
 from statistics import fmean
 from typing import Any, NamedTuple
 
@@ -14,6 +16,8 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from actbench.config.model import MoeSection
+
+ROUTER_LOSSES = ("load_balance", "router_z")
 
 
 class Routing(NamedTuple):
@@ -36,13 +40,6 @@ class Decision(NamedTuple):
     router_z: Tensor
 
 
-class Losses(NamedTuple):
-    """load_balance: 1 where all experts are equally loaded, up to E. router_z: how large the logits are."""
-
-    load_balance: Tensor
-    router_z: Tensor
-
-
 class Router(nn.Linear):
     """Sends each token to the K experts of highest probability, in fp32; no token is dropped."""
 
@@ -62,25 +59,10 @@ class Router(nn.Linear):
             if self.normalize:
                 weights = weights / weights.sum(-1, keepdim=True)
             if self.training and torch.is_grad_enabled():
-                self.decision = decide(logits, probabilities, experts)
+                E = self.out_features
+                load = (experts.flatten()[:, None] == torch.arange(E, device=x.device)).float().mean(0)
+                self.decision = Decision(load, probabilities.mean(0), logits.logsumexp(-1).square().mean())
         return Routing(logits, experts, weights)
-
-
-def decide(logits: Tensor, probabilities: Tensor, experts: Tensor) -> Decision:
-    """Computes routing statistics from logits and probabilities (N, E) and experts (N, K)."""
-    E = logits.shape[-1]
-    load = (experts.flatten()[:, None] == torch.arange(E, device=experts.device)).float().mean(0)
-    return Decision(load, probabilities.mean(0), logits.logsumexp(-1).square().mean())
-
-
-def losses(decision: Decision) -> Losses:
-    """A router's losses, as defined by megablocks, with which OLMoE was trained.
-
-    load_balance (Fedus et al. 2021, arXiv 2101.03961): E sum_e f_e p_e, with f_e the fraction of the N K choices that
-    fell on e and p_e its mean probability. router_z (Zoph et al. 2022, arXiv 2202.08906): the mean squared logsumexp,
-    which megablocks divides by K: see `Router.loss_weights`.
-    """
-    return Losses(len(decision.load) * (decision.load * decision.probability).sum(), decision.router_z)
 
 
 def with_router_losses(
@@ -88,103 +70,83 @@ def with_router_losses(
     model: nn.Module,
     average: Callable[[list[Tensor]], None] = lambda tensors: None,
     loads: list[Tensor] | None = None,
-) -> tuple[Tensor, Losses | None]:
+) -> tuple[Tensor, list[Tensor]]:
     """Adds the weighted losses of a model's routers to the loss of its last forward pass.
 
-    Also returns the routers' mean losses, unweighted and detached, or None if there are no routers. The load-balancing
-    loss needs the load of the whole batch: `average` averages it across processes or, with micro-batches, `loads`
+    Also returns the ROUTER_LOSSES as means over the routers, unweighted and detached; none without routers. They are
+    defined as in megablocks, with which OLMoE was trained. load_balance (Fedus et al. 2021, arXiv 2101.03961) is
+    E sum_e f_e p_e, with f_e the load of expert e and p_e its mean probability: 1 for equal loads, at most E. router_z
+    (Zoph et al. 2022, arXiv 2202.08906) is the mean squared logsumexp of the logits.
+
+    The load must be that of the whole batch: `average` averages it across processes or, with micro-batches, `loads`
     supplies it per router.
     """
-    taken = take_decisions(model)
-    if not taken:
-        return loss, None
-    routers, decisions = zip(*taken, strict=True)
+    decisions = take_decisions(model)
+    if not decisions:
+        return loss, []
     if loads is None:
-        average([decision.load for decision in decisions])
-    else:
-        decisions = tuple(decision._replace(load=load) for decision, load in zip(decisions, loads, strict=True))
-    means = Losses(*(torch.stack(values).mean() for values in zip(*map(losses, decisions), strict=True)))
-    load_balance, router_z = routers[0].loss_weights
-    total = loss + load_balance * means.load_balance + router_z * means.router_z
-    return total, Losses(*(mean.detach() for mean in means))
+        loads = [decision.load for decision in decisions.values()]
+        average(loads)
+    pairs = zip(loads, decisions.values(), strict=True)
+    load_balance = torch.stack([len(load) * (load * decision.probability).sum() for load, decision in pairs]).mean()
+    router_z = torch.stack([decision.router_z for decision in decisions.values()]).mean()
+    balance_weight, z_weight = next(iter(decisions)).loss_weights
+    return loss + balance_weight * load_balance + z_weight * router_z, [load_balance.detach(), router_z.detach()]
 
 
-def take_decisions(model: nn.Module) -> list[tuple[Router, Decision]]:
-    """Each router with its decision in the last forward pass in training; removes them from the routers."""
-    decisions = []
+def take_decisions(model: nn.Module) -> dict[Router, Decision]:
+    """Each router's decision in the last forward pass in training; removes them from the routers."""
+    decisions = {}
     for module in model.modules():
         if isinstance(module, Router) and module.decision is not None:
-            decisions.append((module, module.decision))
-            module.decision = None
+            decisions[module], module.decision = module.decision, None
     return decisions
 
 
-class RouterWatch:
-    """A context manager that accumulates the routing statistics of a model's routers. Not for compiled code."""
+@contextlib.contextmanager
+def watch_routers(model: nn.Module) -> Iterator[dict[str, Tensor]]:
+    """Yields sums over the tokens that each layer routes within the block. Not for compiled code.
 
-    def __init__(self, model: nn.Module):
-        self._routers = {
-            name.removesuffix(".feed_forward.router"): module
-            for name, module in model.named_modules()
-            if isinstance(module, Router)
-        }
-        # By layer: numbers of tokens, entropy and squared logsumexp, then loads and probabilities of the experts.
-        self._sums = {
-            name: torch.zeros(3 + 2 * router.out_features, dtype=torch.float64)
-            for name, router in self._routers.items()
-        }
+    A layer's sums are (3 + 2 E,): tokens, entropy, squared logsumexp, then each expert's choices and probability.
+    """
+    sums: dict[str, Tensor] = {}
 
-    def __enter__(self) -> RouterWatch:
-        self._hooks = [
-            router.register_forward_hook(lambda _, __, routing, name=name: self._add(name, routing))
-            for name, router in self._routers.items()
-        ]
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        for hook in self._hooks:
-            hook.remove()
-
-    @torch.no_grad()
-    def _add(self, name: str, routing: Routing) -> None:
-        logits = routing.logits.double()
+    def add(layer: str, router: nn.Module, inputs: Any, routing: Routing) -> None:
+        logits = routing.logits.detach().double()
         log_probabilities = logits.log_softmax(-1)
         probabilities = log_probabilities.exp()
         tokens, entropy = logits.new_tensor(len(logits)), -(probabilities * log_probabilities).sum()
-        numbers = torch.stack([tokens, entropy, logits.logsumexp(-1).square().sum()])
-        load = torch.bincount(routing.experts.flatten(), minlength=logits.shape[-1])
-        self._sums[name] += torch.cat([numbers, load, probabilities.sum(0)]).cpu()
+        scalars = torch.stack([tokens, entropy, logits.logsumexp(-1).square().sum()])
+        choices = torch.bincount(routing.experts.flatten(), minlength=logits.shape[-1])
+        sums[layer] = sums.get(layer, 0) + torch.cat([scalars, choices, probabilities.sum(0)]).cpu()
 
-    def join(self, gather: Callable[[Tensor], Tensor]) -> None:
-        """Adds the sums of the other processes; `gather` is an all-gather, (...) -> (P, ...)."""
-        self._sums = {name: gather(sums).sum(0) for name, sums in self._sums.items()}
+    with contextlib.ExitStack() as hooks:
+        for name, module in model.named_modules():
+            if isinstance(module, Router):
+                layer = name.removesuffix(".feed_forward.router")
+                hooks.enter_context(module.register_forward_hook(partial(add, layer)))
+        yield sums
 
-    def by_layer(self) -> dict[str, dict[str, Any]]:
-        """JSON data per layer: each expert's load, entropy in nats, losses, and dropped assignments."""
-        layers = {}
-        for name, sums in self._sums.items():
-            tokens, entropy, router_z = sums[:3].tolist()
-            served, probability = sums[3:].chunk(2)
-            load = served / served.sum().clamp(min=1)
-            layers[name] = {
-                "load": load.tolist(),
-                "router_entropy": entropy / tokens,
-                "load_balance": len(load) * (load * probability).sum().item() / tokens,
-                "router_z": router_z / tokens,
-                "dropped_tokens": int(tokens) * self._routers[name].top_k - int(served.sum()),
-            }
-        return layers
 
-    def overall(self) -> dict[str, Any]:
-        """JSON data over all layers: means, the busiest expert's load relative to uniform, and the numbers of idle
-        experts and dropped assignments. Empty without routers.
-        """
-        layers = list(self.by_layer().values())
-        if not layers:
-            return {}
-        return {
-            **{key: fmean(layer[key] for layer in layers) for key in ("load_balance", "router_z", "router_entropy")},
-            "busiest_expert": max(max(layer["load"]) * len(layer["load"]) for layer in layers),
-            "idle_experts": sum(layer["load"].count(0.0) for layer in layers),
-            "dropped_tokens": sum(layer["dropped_tokens"] for layer in layers),
-        }
+def layer_statistics(sums: Tensor) -> dict[str, Any]:
+    """JSON data from a layer's sums: each expert's load, the entropy in nats, and the losses."""
+    tokens, entropy, router_z = sums[:3].tolist()
+    choices, probability = sums[3:].chunk(2)
+    load = choices / choices.sum()
+    return {
+        "load": load.tolist(),
+        "router_entropy": entropy / tokens,
+        "load_balance": len(load) * (load * probability).sum().item() / tokens,
+        "router_z": router_z / tokens,
+        "dropped_tokens": 0,  # experts have no capacity limit
+    }
+
+
+def model_statistics(layers: list[dict[str, Any]]) -> dict[str, Any]:
+    """JSON data over all layers' statistics; `busiest_expert` is the largest load relative to a uniform one."""
+    return {
+        **{key: fmean(layer[key] for layer in layers) for key in (*ROUTER_LOSSES, "router_entropy")},
+        "busiest_expert": max(max(layer["load"]) * len(layer["load"]) for layer in layers),
+        "idle_experts": sum(layer["load"].count(0.0) for layer in layers),
+        "dropped_tokens": 0,
+    }

@@ -15,11 +15,8 @@ from torch import nn
 from actbench import activations
 from actbench.config.placement import placement
 from actbench.config.schema import BertSection, GptSection
-from actbench.nn.bert import Bert
-from actbench.nn.block import FeedForward
 from actbench.nn.build import activation_parameters, skeleton
-from actbench.nn.experts import ExpertActivations, MixtureOfExperts
-from actbench.nn.gpt import Gpt
+from actbench.nn.experts import ExpertActivations, ExpertLinear
 from actbench.nn.width import GELU, flops, matrices
 
 GROWING = ("tokens.", "positions.", "head.decoder.")  # parameters that grow with the vocabulary or the length
@@ -48,12 +45,14 @@ def _counted(config: BertSection | GptSection, vocab_size: int, length: int, cla
     with torch.device("meta"):
         model, gelu_model = (skeleton(section, vocab_size, length) for section in (config, gelu))
     parameters = _count(model)
+    counts = {"parameters": parameters}
+    if config.family == "gpt" and (moe := config.moe):
+        experts = sum(_count(part) for part in model.modules() if isinstance(part, ExpertLinear | ExpertActivations))
+        counts["active_parameters"] = parameters - experts // moe.experts * (moe.experts - moe.top_k)
     growing = sum(p.numel() for name, p in model.named_parameters() if name.startswith(GROWING))
     ffn_widths = _widths(model)
-    experts = [module for module in model.modules() if isinstance(module, MixtureOfExperts)]
     return {
-        "parameters": parameters,
-        **({"active_parameters": parameters - sum(map(_inactive, experts))} if experts else {}),
+        **counts,
         "non_embedding_parameters": parameters - growing,
         "activation_parameters": sum(p.numel() for p in activation_parameters(model)),
         "d_ff": ffn_widths[0] if len(set(ffn_widths)) == 1 else ffn_widths,
@@ -67,26 +66,18 @@ def _count(model: nn.Module) -> int:
     return sum(parameter.numel() for parameter in model.parameters())
 
 
-def _inactive(mixture: MixtureOfExperts) -> int:
-    """The number of parameters of the experts that a token does not use."""
-    E, K = mixture.router.out_features, mixture.router.top_k
-    separate = mixture.activation if isinstance(mixture.activation, ExpertActivations) else None
-    expert_modules = (mixture.up, mixture.gate, mixture.down, separate)
-    return sum(_count(module) for module in expert_modules if module is not None) // E * (E - K)
-
-
-def _widths(model: Bert | Gpt) -> list[int]:
+def _widths(model: Any) -> list[int]:
     """The widths of the feed-forward blocks, layer by layer."""
-    return [module.width for module in model.layers.modules() if isinstance(module, FeedForward | MixtureOfExperts)]
+    return [layer.feed_forward.width for layer in model.layers]
 
 
-def _flops_per_token(config: BertSection | GptSection, model: Bert | Gpt, length: int) -> float:
+def _flops_per_token(config: BertSection | GptSection, model: nn.Module, length: int) -> float:
     """Forward and backward: 6 per weight, 12 T D per layer for attention (Chowdhery et al. 2022, appendix B).
 
     Only matrices count, and only a token's active experts. BERT's head, and its last block except for the qkv
     projection, run at masked positions only; its pooler is unused in pre-training.
     """
-    attention, weights = 12.0 * length * config.d_model, dict(matrices(model))
+    attention, weights = 12.0 * length * config.d_model, matrices(model, config)
     if not isinstance(config, BertSection):
         return config.n_layers * attention + 6.0 * sum(weights.values())
     last = f"layers.{config.n_layers - 1}."
@@ -95,7 +86,7 @@ def _flops_per_token(config: BertSection | GptSection, model: Bert | Gpt, length
     return (config.n_layers - 1 + config.mask_fraction) * attention + 6.0 * (everywhere + config.mask_fraction * masked)
 
 
-def _ffn_flops(config: BertSection | GptSection, model: Bert | Gpt) -> float:
+def _ffn_flops(config: BertSection | GptSection, model: nn.Module) -> float:
     """The forward FLOPs of all feed-forward blocks for a token, with their activations."""
     blocks = Counter(zip(placement(config).values(), _widths(model), strict=False))  # a BERT's pooler comes last
     return sum(count * flops(config, spec, width) for (spec, width), count in blocks.items())

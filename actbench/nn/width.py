@@ -6,7 +6,6 @@ D is the model's width, F a block's: D -> F -> D in two matrices, and a third D 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
 from dataclasses import replace
 
 import torch
@@ -17,9 +16,8 @@ from actbench.activations.cost import flops_per_element
 from actbench.config.placement import POOLER, placement
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.errors import BadInput, Problem
-from actbench.nn.block import FeedForward
-from actbench.nn.experts import MixtureOfExperts
-from actbench.nn.grouped import ExpertLinear
+from actbench.nn.block import make_feed_forward
+from actbench.nn.experts import ExpertLinear
 
 GELU = ActivationSpec(name="gelu")
 WIDE = 3200  # from this width up, rounding to a multiple of 64 is off by at most 1 %
@@ -74,44 +72,31 @@ def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
     return min(choices, key=lambda width: abs(width - ideal))
 
 
-def feed_forward(config: BertSection | GptSection, spec: ActivationSpec, width: int) -> FeedForward | MixtureOfExperts:
-    """A new feed-forward block of that width, or a mixture of experts if the model uses them."""
-    if isinstance(config, GptSection) and config.moe is not None:
-        return MixtureOfExperts(config.d_model, width, spec, config.moe)
-    return FeedForward(config.d_model, width, spec, bias=has_biases(config))
-
-
-def has_biases(config: BertSection | GptSection) -> bool:
-    """Whether linear layers have biases: all but LLaMA's do."""
-    return isinstance(config, BertSection) or config.layout == "gpt2"
-
-
 def parameters(config: BertSection | GptSection, spec: ActivationSpec, width: int) -> int:
     """The parameters of one block: matrices, biases and coefficients; with experts, all of them and the router."""
     with torch.device("meta"):
-        return sum(parameter.numel() for parameter in feed_forward(config, spec, width).parameters())
+        return sum(parameter.numel() for parameter in make_feed_forward(config, spec, width).parameters())
 
 
 def flops(config: BertSection | GptSection, spec: ActivationSpec, width: int) -> float:
     """The forward FLOPs of one block per token: two per matrix weight, plus the activation's."""
     with torch.device("meta"):
-        block = feed_forward(config, spec, width)
+        block = make_feed_forward(config, spec, width)
     with torch.device("cpu"):  # the activation runs
         per_element = flops_per_element(activations.create(spec.name, width=width, **spec.options), width)
-    elements = width * (block.router.top_k if isinstance(block, MixtureOfExperts) else 1)
-    return 2 * sum(weights for _, weights in matrices(block)) + per_element * elements
+    return 2 * sum(matrices(block, config).values()) + per_element * (width * _experts_per_token(config))
 
 
-def matrices(model: nn.Module) -> Iterator[tuple[str, int]]:
-    """The name and weight count of every matrix; for experts, only the weights active per token."""
-    top_k = {
-        f"{name}.{part}".lstrip("."): module.router.top_k
-        for name, module in model.named_modules()
-        if isinstance(module, MixtureOfExperts)
-        for part in ("up", "gate", "down")
-    }
+def matrices(model: nn.Module, config: BertSection | GptSection) -> dict[str, int]:
+    """The number of weights of every matrix, by name; for experts, only the weights active per token."""
+    counts = {}
     for name, module in model.named_modules():
         if isinstance(module, ExpertLinear):
-            yield name, top_k[name] * module.weight[0].numel()
+            counts[name] = _experts_per_token(config) * module.weight[0].numel()
         elif isinstance(module, nn.Linear) and "activation" not in name.split("."):
-            yield name, module.weight.numel()
+            counts[name] = module.weight.numel()
+    return counts
+
+
+def _experts_per_token(config: BertSection | GptSection) -> int:
+    return config.moe.top_k if config.family == "gpt" and config.moe else 1

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -70,27 +70,21 @@ def save_activations(
     batch: Batch,
     autocast: AbstractContextManager[None],
 ) -> None:
-    """Writes what `describe` and `sample_inputs` return into a run's folder."""
-    write_json(folder / "activations.json", describe(model, config, initial))
+    """Writes each slot's activation, width, and `initial` and final coefficients, and a sample of its inputs."""
+    final, specs = coefficients(model), placement(config)
+    slots = [
+        {
+            "name": slot,
+            "activation": specs[recipe_slot(slot)].model_dump(mode="json"),
+            "width": width,
+            "initial": initial[slot],
+            "final": final[slot],
+        }
+        for slot, width in slot_widths(model).items()
+    ]
+    write_json(folder / "activations.json", {"slots": slots})
     with replacing(folder / "activation_inputs.safetensors") as temporary:
         save_file(sample_inputs(model, batch, autocast), str(temporary))
-
-
-def describe(model: nn.Module, config: BertSection | GptSection, initial: dict[str, dict[str, Any]]) -> dict[str, Any]:
-    """JSON data: each slot's activation, its width, and its coefficients at the start and now."""
-    final, placed = coefficients(model), placement(config)
-    return {
-        "slots": [
-            {
-                "name": slot,
-                "activation": placed[recipe_slot(slot)].model_dump(mode="json"),
-                "width": width,
-                "initial": initial[slot],
-                "final": final[slot],
-            }
-            for slot, width in slot_widths(model).items()
-        ]
-    }
 
 
 @torch.no_grad()
@@ -103,22 +97,15 @@ def sample_inputs(model: nn.Module, batch: Batch, autocast: AbstractContextManag
     device = next(model.parameters()).device
     samples: dict[str, Tensor] = {}
 
-    def watch(slot: str) -> Callable[..., None]:
-        def hook(module: nn.Module, inputs: tuple[Tensor, ...]) -> None:
-            rows = inputs[0].detach().float().flatten(0, -2)
-            if not len(rows):
-                return  # no token of the batch goes to this expert
+    def keep(slot: str, activation: nn.Module, inputs: tuple[Tensor, ...]) -> None:
+        rows = inputs[0].detach().float().flatten(0, -2)
+        if len(rows):  # an expert may get no token of the batch
             n_rows = min(len(rows), max(1, SAMPLE // rows.shape[-1]))
             samples[slot] = rows[torch.linspace(0, len(rows) - 1, n_rows, device=rows.device).long()].cpu().contiguous()
 
-        return hook
-
-    hooks = [module.register_forward_pre_hook(watch(slot)) for slot, module in activation_slots(model).items()]
     model.eval()
-    try:
-        with torch.compiler.set_stance("force_eager"), autocast:
-            model(**{key: value.to(device) for key, value in batch.items()})
-    finally:
-        for hook in hooks:
-            hook.remove()
+    with ExitStack() as hooks, torch.compiler.set_stance("force_eager"), autocast:
+        for slot, activation in activation_slots(model).items():
+            hooks.enter_context(activation.register_forward_pre_hook(partial(keep, slot)))
+        model(**{key: value.to(device) for key, value in batch.items()})
     return samples

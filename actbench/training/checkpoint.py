@@ -7,9 +7,10 @@ lost metrics.
 from __future__ import annotations
 
 import zipfile
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import torch
+from torch import nn
 from torch.distributed.tensor import DTensor
 
 from actbench.errors import BadInput, Problem, RunFailed
@@ -19,28 +20,21 @@ from actbench.store.writer import START_OVER
 from actbench.training.distributed import World, gather, local, shard_like
 from actbench.training.hardware import SINGLE, Hardware
 
-if TYPE_CHECKING:
-    from actbench.training.loop import TrainingModule
-
 State = dict[str, Any]
 
 
-def save(
-    writer: RunWriter, module: TrainingModule, optimizer: torch.optim.Optimizer, world: World, progress: State
-) -> None:
-    """Saves weights, optimiser, unlogged losses and `progress`; a crash at any moment leaves the last checkpoint.
+def save(writer: RunWriter, model: nn.Module, optimizer: torch.optim.Optimizer, world: World, progress: State) -> None:
+    """Saves the weights, the optimiser and `progress`; a crash at any moment leaves the last checkpoint.
 
     Raises RunFailed rather than save weights that are not finite.
     """
-    weights = module.model.named_parameters()
-    broken = next((name for name, weight in weights if not local(weight).isfinite().all()), None)
+    broken = next((name for name, weight in model.named_parameters() if not local(weight).isfinite().all()), None)
     if names := [name for name in world.all(broken) if name]:
         raise RunFailed(f"the weights are no longer finite at step {progress['step']}, first {names[0]}")
-    state: State = {"model": module.model.state_dict(), "optimizer": optimizer.state_dict()}
-    if any(isinstance(weight, DTensor) for weight in module.model.parameters()):
+    state: State = {"model": model.state_dict(), "optimizer": optimizer.state_dict()}
+    if any(isinstance(weight, DTensor) for weight in model.parameters()):
         state = gather(state, keep=world.first)
-    state |= {**progress, "losses": world.all([loss.cpu() for loss in module.losses])}
-    world.on_first(lambda: write(state, writer))
+    world.on_first(lambda: write(state | progress, writer))
 
 
 def write(state: State, writer: RunWriter) -> None:
@@ -63,17 +57,16 @@ def read(writer: RunWriter) -> State | None:
     return _from_trainer(state) if "global_step" in state else state
 
 
-def restore(state: State, module: TrainingModule, optimizer: torch.optim.Optimizer, world: World) -> None:
-    """Loads a saved state; each process takes its shards."""
-    weights = module.model.state_dict()
-    module.model.load_state_dict({name: shard_like(saved, weights[name]) for name, saved in state["model"].items()})
+def restore(state: State, model: nn.Module, optimizer: torch.optim.Optimizer) -> None:
+    """Loads the saved weights and optimiser; each process takes its shards."""
+    weights = model.state_dict()
+    model.load_state_dict({name: shard_like(saved, weights[name]) for name, saved in state["model"].items()})
     parameters = [parameter for group in optimizer.param_groups for parameter in group["params"]]
     moments = {
         number: {key: shard_like(value, parameters[number]) for key, value in values.items()}
         for number, values in state["optimizer"]["state"].items()
     }
     optimizer.load_state_dict({**state["optimizer"], "state": moments})
-    module.losses = [loss.to(module.device) for loss in state["losses"][world.rank]]
 
 
 def _from_trainer(state: State) -> State:

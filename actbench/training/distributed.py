@@ -83,40 +83,44 @@ class World:
                 tensor.copy_(mean.view_as(tensor))
 
 
-def launched(hardware: Hardware) -> bool:
-    """Whether torchrun, srun or actbench itself started this process as one of several, or torchrun as the only one.
+def launch_variables(hardware: Hardware) -> dict[str, str]:
+    """The variables by which torchrun describes this process, whether torchrun, srun or actbench itself started it.
 
-    If srun did, sets the variables by which torchrun describes a process. A run of one process trains alone in any of
-    srun's tasks, as in `srun --ntasks=4 --pty bash` or with a seed for each task.
+    Empty if the process trains alone. A run of one process does so in any of srun's tasks, as in
+    `srun --ntasks=4 --pty bash` or with a seed for each task.
     """
-    variables = os.environ
-    if "LOCAL_WORLD_SIZE" in variables:
-        return True
-    tasks = int(variables.get("SLURM_STEP_NUM_TASKS", 1))  # the script of `sbatch --ntasks=2` is a single task itself
+    env = os.environ
+    if "LOCAL_WORLD_SIZE" in env:
+        return dict(env)
+    tasks = int(env.get("SLURM_STEP_NUM_TASKS", 1))  # the script of `sbatch --ntasks=2` is a single task itself
     if tasks == 1 or hardware.processes == 1:
-        return False
-    even = re.fullmatch(r"(\d+)(\(x\d+\))?", variables["SLURM_STEP_TASKS_PER_NODE"])
-    variables["LOCAL_WORLD_SIZE"] = even[1] if even else "0"  # 0: nodes differ
-    variables["WORLD_SIZE"] = str(tasks)
-    variables["GROUP_RANK"], variables["LOCAL_RANK"] = variables["SLURM_NODEID"], variables["SLURM_LOCALID"]
-    if "MASTER_ADDR" not in variables:
-        first = SLURMEnvironment.resolve_root_node_address(variables["SLURM_STEP_NODELIST"])
-        is_single = variables["SLURM_STEP_NUM_NODES"] == "1"  # Slurm's node name may not resolve
-        port = 15000 + (int(variables["SLURM_JOB_ID"]) + 1000 * int(variables["SLURM_STEP_ID"])) % 10000
+        return {}
+    per_node = re.fullmatch(r"(\d+)(\(x\d+\))?", env["SLURM_STEP_TASKS_PER_NODE"])
+    variables = {
+        "LOCAL_WORLD_SIZE": per_node[1] if per_node else "0",  # 0: nodes differ
+        "WORLD_SIZE": str(tasks),
+        "GROUP_RANK": env["SLURM_NODEID"],
+        "LOCAL_RANK": env["SLURM_LOCALID"],
+    }
+    if "MASTER_ADDR" not in env:
+        first = SLURMEnvironment.resolve_root_node_address(env["SLURM_STEP_NODELIST"])
+        is_single = env["SLURM_STEP_NUM_NODES"] == "1"  # Slurm's node name may not resolve
+        port = 15000 + (int(env["SLURM_JOB_ID"]) + 1000 * int(env["SLURM_STEP_ID"])) % 10000
         variables |= {"MASTER_ADDR": "127.0.0.1" if is_single else first, "MASTER_PORT": str(port)}
-    return True
+    return variables
 
 
-def leads() -> bool:
-    """Whether this process trains alone or is the first of several, which for srun's tasks `launched` finds out."""
-    return "LOCAL_WORLD_SIZE" not in os.environ or os.environ["GROUP_RANK"] == os.environ["LOCAL_RANK"] == "0"
+def leads(hardware: Hardware) -> bool:
+    """Whether this process trains alone or is the first of several."""
+    variables = launch_variables(hardware)
+    return not variables or variables["GROUP_RANK"] == variables["LOCAL_RANK"] == "0"
 
 
 @contextlib.contextmanager
 def connected(recipe: Recipe, hardware: Hardware) -> Iterator[tuple[Fabric, World]]:
     """Connects the processes of the run. Raises BadInput if their number is not the one that the recipe asks for."""
-    variables = os.environ
-    devices, size = (int(variables[key]) if launched(hardware) else 1 for key in ("LOCAL_WORLD_SIZE", "WORLD_SIZE"))
+    variables = launch_variables(hardware)
+    devices, size = int(variables.get("LOCAL_WORLD_SIZE", 1)), int(variables.get("WORLD_SIZE", 1))
     if (devices, size) != (hardware.devices, hardware.processes):
         expected = f"{hardware.devices} devices on each of {hardware.nodes} nodes"
         message = f"the recipe asks for {expected}, {size} processes were started"
@@ -126,8 +130,8 @@ def connected(recipe: Recipe, hardware: Hardware) -> Iterator[tuple[Fabric, Worl
         return
     if hardware.device == "cuda":
         torch.cuda.set_device(int(variables["LOCAL_RANK"]))
-    variables.setdefault("OMP_NUM_THREADS", str(hardware.threads))
-    variables["NODE_RANK"] = variables["GROUP_RANK"]  # for LightningEnvironment
+    os.environ.setdefault("OMP_NUM_THREADS", str(hardware.threads))
+    os.environ.update(variables, NODE_RANK=variables["GROUP_RANK"])  # LightningEnvironment reads them
     fabric = fabric_on(hardware, _strategy(recipe, hardware))
     fabric.launch()
     yield fabric, World(fabric.global_rank, fabric.world_size, dist.new_group(backend="gloo"))

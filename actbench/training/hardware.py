@@ -99,7 +99,7 @@ def has_compiler(device: str) -> bool:
 def compile_blocks(model: Bert | Gpt) -> None:
     """Compiles `embedded`, each block and the loss in place, keeping parameter names. Equal layers share graphs."""
     forget_graphs(len(model.layers))
-    _compile_piece(model, "embedded", dynamic=False)
+    _compile_method(model, "embedded", dynamic=False)
     for module in (*model.layers, *(part for part in model.modules() if isinstance(part, CrossEntropyPart))):
         compile_module(module)
 
@@ -114,11 +114,11 @@ def compile_pieces(encoder: Bert) -> None:
 
     Not whole blocks: removing and restoring padding depends on the batch.
     """
-    _compile_piece(encoder, "embedded", dynamic=True)
+    _compile_method(encoder, "embedded", dynamic=True)
     for block in encoder.modules():
         if isinstance(block, Block):
-            _compile_piece(block, "by_token", dynamic=True)
-            _compile_piece(block.attention, "attend", dynamic=True)
+            _compile_method(block, "by_token", dynamic=True)
+            _compile_method(block.attention, "attend", dynamic=True)
 
 
 def meet_first_shapes(model: Finetuned, batch_sizes: Collection[int]) -> None:
@@ -144,7 +144,7 @@ def forget_graphs(n_layers: int) -> None:
     config.recompile_limit = max(config.recompile_limit, GRAPHS_PER_LAYER * n_layers)
 
 
-def _compile_piece(module: nn.Module, method: str, *, dynamic: bool) -> None:
+def _compile_method(module: nn.Module, method: str, *, dynamic: bool) -> None:
     setattr(module, method, torch.compile(getattr(module, method), dynamic=dynamic, options=COMPILER))
 
 

@@ -14,7 +14,7 @@ from actbench.store.atomic import write_text
 from actbench.store.outdated import has_other_weights
 from actbench.store.run import subfolders
 from actbench.training import checkpoint
-from actbench.training.distributed import launched, leads
+from actbench.training.distributed import leads
 from actbench.training.loop import budget_used
 from actbench.training.plan import Plan, run_names
 from actbench.training.results import describe_run
@@ -25,9 +25,8 @@ def resume_shorter_run(planned: Plan, say: Say) -> None:
 
     Reports where the run resumes, or why it trains from the start.
     """
-    if launched(planned.hardware) and not leads():
-        return
-    if Run(planned.folder).manifest is not None or RunWriter(planned.folder).checkpoint.exists():
+    is_begun = Run(planned.folder).manifest is not None or RunWriter(planned.folder).checkpoint.exists()
+    if is_begun or not leads(planned.hardware):
         return
     shorter, schedule = list(_runs_with_other_budgets(planned)), planned.recipe.schedule
     if shorter and (schedule.kind != "constant" or schedule.warmup_fraction):

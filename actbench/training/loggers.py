@@ -168,8 +168,8 @@ def check_installed(names: Iterable[str]) -> None:
         )
 
 
-def open_loggers(names: Sequence[str], folder: Path, step: int) -> list[Logger]:
-    """The loggers of the run in `folder`, each with the rows that the run has logged up to `step`."""
+def open_loggers(names: Sequence[str], folder: Path) -> list[Logger]:
+    """The loggers of the run in `folder`, each with the rows that the run has logged so far."""
     if not names:
         return []
     info, loggers = Run(folder).info, []
@@ -178,8 +178,7 @@ def open_loggers(names: Sequence[str], folder: Path, step: int) -> list[Logger]:
         shutil.rmtree(folder / name, ignore_errors=True)
         loggers.append(LOGGERS[name](folder / name, config["name"], config))
     for row in read_rows(folder / "metrics.jsonl"):
-        if row["step"] <= step:
-            log_row(loggers, row)
+        log_row(loggers, row)
     return loggers
 
 

@@ -6,6 +6,7 @@ import contextlib
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, NoReturn
 
 import lightning.pytorch as pl
@@ -16,13 +17,13 @@ from torch import Tensor, nn
 from actbench.config import Recipe
 from actbench.data.batches import Batch
 from actbench.errors import Interrupted, RunFailed
+from actbench.nn.build import activation_slots
 from actbench.nn.dropout import set_keys
 from actbench.nn.router import take_decisions, with_router_losses
 from actbench.store import RunWriter
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, gradients
-from actbench.training.distributed import World, clip_gradients
-from actbench.training.finite import watch_finite
+from actbench.training.distributed import World, clip_gradients, local
 from actbench.training.loggers import Logger, enabled_loggers, log_row, open_loggers
 from actbench.training.optimizer import make_optimizer, set_learning_rates, unfreeze
 from actbench.training.signals import Stop, stoppable
@@ -54,12 +55,12 @@ class TrainingModule(pl.LightningModule):
         self.seed_forward(batch_index)
         loss = self.compute_loss(self.model, batch)
         total, router_losses = with_router_losses(loss, self.model, self.world.average, self.expert_loads)
-        self.losses.append(torch.stack([loss.detach(), *(router_losses or ())]))
+        self.losses.append(torch.stack([loss.detach(), *router_losses]))
         return total
 
     def seed_forward(self, number: int) -> None:
         """Seeds dropout and torch's generator from the run's seed and the index of the forward pass."""
-        set_keys(self.model, self.recipe.seed, number)
+        set_keys(self.model, self.recipe.seed, number, self.world.rank)
         torch.manual_seed(self.recipe.seed * 1_000_003 + number)
 
     def measure_expert_loads(self, batches: Sequence[Batch], first: int) -> None:
@@ -72,7 +73,7 @@ class TrainingModule(pl.LightningModule):
         for number, batch in enumerate(batches, start=first):
             self.seed_forward(number)
             self.compute_loss(self.model, batch)
-            loads.append([decision.load for _, decision in take_decisions(self.model)])
+            loads.append([decision.load for decision in take_decisions(self.model).values()])
         self.expert_loads = [torch.stack(router_loads).mean(0) for router_loads in zip(*loads, strict=True)]
         self.world.average(self.expert_loads)
 
@@ -94,6 +95,8 @@ class Loop(ABC):
         self.model: Any = module.model
         self.wrapped = fabric.setup_module(module)
         self.optimizer = module.configure_optimizers()
+        # The weights whose gradients are sparse, which AdamW does not take. Only fine-tuning has one.
+        self.sparse = [part.weight for part in self.model.modules() if isinstance(part, nn.Embedding) and part.sparse]
         self.step, self.seconds = 0, 0.0  # of training, without validation
         self.unvalidated: Gradients | None = None  # the coefficients' gradients, while a validation is pending
 
@@ -142,7 +145,7 @@ class Loop(ABC):
             else:
                 self.writer.keep_metrics_until(self.step, state.get("seal"))
             self.writer.begin()
-            self.loggers = open_loggers(enabled_loggers(self.recipe.logging), self.writer.folder, self.step)
+            self.loggers = open_loggers(enabled_loggers(self.recipe.logging), self.writer.folder)
 
         self.world.on_first(begin)
         try:
@@ -159,12 +162,25 @@ class Loop(ABC):
 
     def run(self, stop: Stop) -> None:
         """Trains until the budget is used up. Raises Interrupted after a signal, with the state saved."""
-        recipe = self.recipe
-        if self.unvalidated is not None:
-            self._validate(stop)
+        recipe, optimizer, total_steps = self.recipe, self.optimizer, self.recipe.total_steps
+        self._validate_if_pending(stop)
         while self.progress < 1:
             began = time.perf_counter()
-            grad_norm, coefficient_gradients = self._take_step()
+            unfreeze(optimizer, self.step)
+            # The rate is that of the middle of the step, so that neither the first nor the last step has rate zero.
+            set_learning_rates(optimizer, recipe.schedule, self.progress + (0.5 / total_steps if total_steps else 0.0))
+
+            batches = self.fabric.to_device(self.micro_batches(self.step))
+            self.forward_backward(batches)
+            may_validate = total_steps in (None, self.step + 1) or (self.step + 1) % recipe.validation.every_steps == 0
+            coefficient_gradients = gradients(self.model) if may_validate else {}
+            grad_norm = clip_gradients(self.model, recipe.optimizer.clip_norm or float("inf"), self.world)
+            if not grad_norm.isfinite():
+                self._fail_step(batches)
+            optimizer.step()
+            optimizer.zero_grad()
+            self.step += 1
+
             # Synchronise the processes: their clocks differ, and a signal may reach only one of them.
             signals, seconds = zip(*self.world.all((stop.number or 0, time.perf_counter() - began)), strict=True)
             self.seconds += seconds[0]
@@ -174,52 +190,33 @@ class Loop(ABC):
                 self.unvalidated = coefficient_gradients
             if max(signals):
                 self._interrupt(max(signals))
-            if self.unvalidated is not None:
-                self._validate(stop)
+            self._validate_if_pending(stop)
             if self.saves_regularly and self._due(recipe.checkpoint.every_steps):
                 self.save()
 
-    def _take_step(self) -> tuple[Tensor, Gradients]:
-        """Returns the gradient's norm before clipping, and the gradients of the activations' coefficients.
-
-        The latter are copied only where a validation may follow. Raises RunFailed for a gradient that is not finite.
-        """
-        recipe, total = self.recipe, self.recipe.total_steps
-        unfreeze(self.optimizer, self.step)
-        # The rate is that of the middle of the step, so that neither the first nor the last step has rate zero.
-        set_learning_rates(self.optimizer, recipe.schedule, self.progress + (0.5 / total if total else 0.0))
-        first = self.step * recipe.batch.accumulate
-        batches = self.fabric.to_device(self.micro_batches(self.step))
-        if recipe.looks_ahead:
+    def forward_backward(self, batches: Sequence[Batch]) -> None:
+        """Accumulates the gradients of the micro-batches of this step."""
+        first = self.step * self.recipe.batch.accumulate
+        if self.recipe.looks_ahead:
             with self.fabric.autocast():
                 self.module.measure_expert_loads(batches, first)
         for number, batch in enumerate(batches, start=first):
-            is_last = batch is batches[-1]
-            with self.fabric.no_backward_sync(self.wrapped, enabled=not is_last and recipe.hardware.strategy == "ddp"):
+            defers_sync = self.recipe.hardware.strategy == "ddp" and batch is not batches[-1]
+            with self.fabric.no_backward_sync(self.wrapped, enabled=defers_sync):
                 with self.fabric.autocast():
                     loss = self.wrapped.training_step(batch, number)
                 self.fabric.backward(loss / len(batches))
-        for parameter in self.model.parameters():
-            if parameter.grad is not None and parameter.grad.is_sparse:  # which AdamW does not take
-                parameter.grad = parameter.grad.to_dense()
-        may_validate = total in (None, self.step + 1) or (self.step + 1) % recipe.validation.every_steps == 0
-        coefficient_gradients = gradients(self.model) if may_validate else {}
-        grad_norm = clip_gradients(self.model, recipe.optimizer.clip_norm or float("inf"), self.world)
-        if not grad_norm.isfinite():
-            self._fail(batches, first)
-        self.optimizer.step()
-        self.optimizer.zero_grad()
-        self.step += 1
-        return grad_norm, coefficient_gradients
+        for weight in self.sparse:
+            weight.grad = None if weight.grad is None else weight.grad.to_dense()
 
     def _due(self, every_steps: int) -> bool:
         return self.step % every_steps == 0 or self.progress >= 1
 
-    def _validate(self, stop: Stop) -> None:
-        assert self.unvalidated is not None
-        with self.interruptible(stop):
-            self.validate(self.unvalidated)
-        self.unvalidated = None
+    def _validate_if_pending(self, stop: Stop) -> None:
+        if self.unvalidated is not None:
+            with self.interruptible(stop):
+                self.validate(self.unvalidated)
+            self.unvalidated = None
 
     @contextlib.contextmanager
     def interruptible(self, stop: Stop) -> Iterator[None]:
@@ -229,37 +226,37 @@ class Loop(ABC):
             if signal := max(self.world.all(stop.number or 0)):
                 self._interrupt(signal)
 
-        hook = self.model.register_forward_pre_hook(check, prepend=True)
-        try:
+        with self.model.register_forward_pre_hook(check, prepend=True):
             yield
-        finally:
-            hook.remove()
 
     def _interrupt(self, signal: int) -> NoReturn:
         self.save()
         raise Interrupted(signal, f"stopped at step {self.step}; {self.how_to_resume}")
 
-    def _fail(self, batches: Sequence[Batch], first: int) -> NoReturn:
-        """Replays the batches of the failed step to locate the first non-finite value."""
-        del self.module.losses[-len(batches) :]
-        saved = ""
-        if self.saves_regularly and self.step:
-            with contextlib.suppress(RunFailed):  # the weights were not finite before
-                self.save()
-                saved = f"; it was not taken, and the state after step {self.step} is saved"
+    def _fail_step(self, batches: Sequence[Batch]) -> NoReturn:
+        """Ends the run without taking the step, whose gradient is not finite."""
 
         def replay() -> None:
-            for number, batch in enumerate(batches, start=first):
+            for number, batch in enumerate(batches, start=self.step * self.recipe.batch.accumulate):
                 with self.fabric.autocast():
                     loss = self.module.training_step(batch, number)
                 loss.backward()
 
-        place = self.locate(replay)
-        raise RunFailed(f"the loss or its gradient is no longer finite at step {self.step + 1}{place}{saved}")
+        del self.module.losses[-len(batches) :]
+        self.fail(f"the loss or its gradient is no longer finite at step {self.step + 1}", replay)
+
+    def fail(self, message: str, compute: Callable[[], object]) -> NoReturn:
+        """Saves the state if its weights are finite, and raises RunFailed with the place where `compute` is not."""
+        saved = ""
+        if self.saves_regularly and self.step:
+            with contextlib.suppress(RunFailed):  # the last checkpoint stays
+                self.save()
+                saved = f"; the state after step {self.step} is saved"
+        raise RunFailed(f"{message}{self.locate(compute)}{saved}")
 
     def locate(self, compute: Callable[[], object]) -> str:
         """Repeats a computation that was not finite. Returns ", first in ..." for a message, or "" if it now is."""
-        with watch_finite(self.model) as places, torch.compiler.set_stance("force_eager"):
+        with _watch_finite(self.model) as places, torch.compiler.set_stance("force_eager"):
             compute()
         return next((f", first in {places[0]}" for places in self.world.all(places) if places), "")
 
@@ -269,12 +266,14 @@ class Loop(ABC):
 
     def save(self) -> None:
         """Saves the state. Raises RunFailed rather than save weights that are not finite."""
-        checkpoint.save(self.writer, self.module, self.optimizer, self.world, self.state())
+        losses = self.world.all([loss.cpu() for loss in self.module.losses])
+        checkpoint.save(self.writer, self.model, self.optimizer, self.world, {**self.state(), "losses": losses})
 
     def restore(self, state: checkpoint.State) -> None:
         """Restores a saved state."""
         self.step, self.seconds, self.unvalidated = state["step"], state["seconds"], state.get("unvalidated")
-        checkpoint.restore(state, self.module, self.optimizer, self.world)
+        self.module.losses = [loss.to(self.module.device) for loss in state["losses"][self.world.rank]]
+        checkpoint.restore(state, self.model, self.optimizer)
 
 
 def budget_used(recipe: Recipe, step: int, seconds: float) -> float:
@@ -283,3 +282,33 @@ def budget_used(recipe: Recipe, step: int, seconds: float) -> float:
         return step / recipe.total_steps
     assert recipe.budget.minutes is not None
     return seconds / (60 * recipe.budget.minutes)
+
+
+@contextlib.contextmanager
+def _watch_finite(model: nn.Module) -> Iterator[list[str]]:
+    """Collects the names of non-finite values, in the order they are computed inside the `with` block."""
+    places: list[str] = []
+    activations = {activation: f"the activation of {slot}" for slot, activation in activation_slots(model).items()}
+
+    def check(place: str, value: Any) -> None:
+        if isinstance(value, Tensor) and not local(value.detach()).to_dense().isfinite().all():
+            places.append(place)
+
+    def check_pass(name: str, module: nn.Module, inputs: tuple[Any, ...], output: Any) -> None:
+        check(f"the output of {name}", output)
+        for x in inputs:
+            if isinstance(x, Tensor) and x.requires_grad:
+                x.register_hook(partial(check, f"the gradient of the input of {name}"))
+
+    with contextlib.ExitStack() as hooks:
+        for path, module in model.named_modules():
+            name, is_activation = activations.get(module, path), module in activations
+            parameters = dict(module.named_parameters(recurse=is_activation))
+            if parameters or is_activation:
+                hooks.enter_context(module.register_forward_hook(partial(check_pass, name)))
+            for parameter_name, parameter in parameters.items():
+                place = f"'{parameter_name}' of {name}"
+                check(place, parameter)
+                if parameter.requires_grad:
+                    hooks.enter_context(parameter.register_hook(partial(check, f"the gradient of {place}")))
+        yield places

@@ -15,12 +15,7 @@ from actbench.nn.build import activation_parameters, activation_slots
 
 
 def make_optimizer(model: nn.Module, section: OptimizerSection) -> torch.optim.AdamW:
-    """AdamW over a model's `parameter_groups`, with fused updates."""
-    return torch.optim.AdamW(parameter_groups(model, section), betas=section.betas, eps=section.eps, fused=True)
-
-
-def parameter_groups(model: nn.Module, section: OptimizerSection) -> list[dict[str, Any]]:
-    """A model's matrices (with weight decay), vectors (without) and the activations' coefficients.
+    """Fused AdamW over a model's matrices (with weight decay), vectors (without) and the activations' coefficients.
 
     Coefficients with equal settings share a group, named "activation" or with its slots. Frozen ones are in no group.
     Each group has its peak rate as "peak_lr", its schedule as "schedule", and as "unfreeze_after" the number of steps
@@ -33,7 +28,8 @@ def parameter_groups(model: nn.Module, section: OptimizerSection) -> list[dict[s
         _group("vectors", [p for p in others if p.ndim < 2], section.lr, 0.0),
         *_activation_groups(model, section),
     ]
-    return [group for group in groups if group["params"]]
+    groups = [group for group in groups if group["params"]]
+    return torch.optim.AdamW(groups, betas=section.betas, eps=section.eps, fused=True)
 
 
 def unfreeze(optimizer: torch.optim.Optimizer, step: int) -> None:
@@ -53,12 +49,12 @@ def _activation_groups(model: nn.Module, section: OptimizerSection) -> list[dict
     learnable: dict[str, list[nn.Parameter]] = {}
     slots_by_settings: dict[tuple[Any, ...], list[str]] = {}
     for slot, activation in activations.items():
-        of_slot = settings[recipe_slot(slot)]
+        setting = settings[recipe_slot(slot)]
         learnable[slot] = [p for p in activation.parameters() if p.requires_grad]
-        if of_slot.frozen or of_slot.unfreeze_after:
+        if setting.frozen or setting.unfreeze_after:
             activation.requires_grad_(False)
-        if learnable[slot] and not of_slot.frozen:
-            slots_by_settings.setdefault(_resolved(activation, of_slot, section), []).append(slot)
+        if learnable[slot] and not setting.frozen:
+            slots_by_settings.setdefault(_resolved(activation, setting, section), []).append(slot)
     return [
         _group(
             "activation" if len(slots_by_settings) == 1 else f"activation of {spelled(slots)}",
@@ -69,12 +65,12 @@ def _activation_groups(model: nn.Module, section: OptimizerSection) -> list[dict
     ]
 
 
-def _resolved(activation: Activation, of_slot: ActivationOptimizer, section: OptimizerSection) -> tuple[Any, ...]:
+def _resolved(activation: Activation, setting: ActivationOptimizer, section: OptimizerSection) -> tuple[Any, ...]:
     """Rate, weight decay, schedule and unfreeze_after; the activation's defaults where the recipe has none."""
-    multiplier = activation.lr_multiplier if of_slot.lr_multiplier is None else of_slot.lr_multiplier
-    lr = section.lr * multiplier if of_slot.lr is None else of_slot.lr
-    decay = activation.weight_decay if of_slot.weight_decay is None else of_slot.weight_decay
-    return lr, decay, of_slot.schedule, of_slot.unfreeze_after
+    multiplier = activation.lr_multiplier if setting.lr_multiplier is None else setting.lr_multiplier
+    lr = section.lr * multiplier if setting.lr is None else setting.lr
+    decay = activation.weight_decay if setting.weight_decay is None else setting.weight_decay
+    return lr, decay, setting.schedule, setting.unfreeze_after
 
 
 def _group(
@@ -99,17 +95,17 @@ def _group(
 def set_learning_rates(optimizer: torch.optim.Optimizer, section: ScheduleSection, progress: float) -> None:
     """Sets each group's rate for `progress`, the fraction of the budget that is used up."""
     for group in optimizer.param_groups:
-        kind = "constant" if group["schedule"] == "constant" else section.kind
-        group["lr"] = group["peak_lr"] * rate(kind, section.warmup_fraction, section.final_fraction, progress)
+        group["lr"] = group["peak_lr"] * _rate(section, progress, decays=group["schedule"] != "constant")
 
 
-def rate(kind: str, warmup: float, final: float, progress: float) -> float:
-    """The fraction of the peak rate: linear warm-up until `warmup` of the training, then `kind` down to `final`."""
+def _rate(section: ScheduleSection, progress: float, *, decays: bool) -> float:
+    """The fraction of the peak rate: a linear warm-up, then a linear or cosine decay to `final_fraction`."""
+    warmup, final = section.warmup_fraction, section.final_fraction
     if progress < warmup:
         return progress / warmup
+    if section.kind == "constant" or not decays:
+        return 1.0
     decayed = min(1.0, (progress - warmup) / max(1e-12, 1 - warmup))
-    if kind == "linear":
+    if section.kind == "linear":
         return 1 - (1 - final) * decayed
-    if kind == "cosine":
-        return final + (1 - final) * 0.5 * (1 + math.cos(math.pi * decayed))
-    return 1.0
+    return final + (1 - final) * 0.5 * (1 + math.cos(math.pi * decayed))

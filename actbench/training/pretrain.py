@@ -3,30 +3,33 @@
 from __future__ import annotations
 
 import math
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 import torch
 from lightning.fabric import Fabric
+from rich.console import Console
+from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 from torch import Tensor
 
+from actbench.config import Recipe
 from actbench.data.batches import Batch
-from actbench.errors import BadInput, Problem, RunFailed, Say, say, silent
+from actbench.errors import BadInput, Problem, RunFailed, Say, redraws, say, silent
 from actbench.evaluation.perplexity import likelihood
 from actbench.evaluation.weight_rank import model_ranks
 from actbench.nn.build import build
-from actbench.nn.dropout import set_part
-from actbench.nn.router import Losses, RouterWatch
+from actbench.nn.router import ROUTER_LOSSES, layer_statistics, model_statistics, watch_routers
 from actbench.store import Run, RunWriter, claim
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row
-from actbench.training.distributed import World, connected, launched
+from actbench.training.distributed import World, connected, launch_variables
 from actbench.training.hardware import compile_blocks, has_compiler
 from actbench.training.loop import Loop, TrainingModule
 from actbench.training.memory import peak_memory_bytes
-from actbench.training.plan import Plan
-from actbench.training.processes import train_apart
-from actbench.training.progress import Display
+from actbench.training.plan import Plan, plan
+from actbench.training.processes import spawn
 from actbench.training.results import describe_run, save_results, summary
 from actbench.training.signals import Stop
 from actbench.training.warm_start import load_initial_weights
@@ -40,44 +43,49 @@ def pretrain(planned: Plan, *, resume: bool, say: Say) -> Run:
     Raises BadInput if it was begun and `resume` is not set, RunFailed if the loss stops being finite, Interrupted after
     a signal, with the state saved.
     """
-    run, hardware = Run(planned.folder), planned.hardware
-    is_worker = hardware.processes > 1 and launched(hardware)
-    if run.manifest is not None and not is_worker:
-        return _finished(run, say)
+    folder, hardware = planned.folder, planned.hardware
+    is_worker = hardware.processes > 1 and bool(launch_variables(hardware))
+    if Run(folder).manifest is not None and not is_worker:
+        return _finished(folder, say)
     if hardware.processes > 1 and not is_worker:
-        train_apart(planned, resume)
-        return Run(planned.folder)
+        spawn(hardware, partial(_pretrain_in_worker, planned.recipe, folder.parent, resume))
+        return Run(folder)
     with connected(planned.recipe, hardware) as (fabric, world), ExitStack() as lock:
-
-        def begin() -> bool:
-            writer = lock.enter_context(claim(planned.folder))
-            if Run(planned.folder).manifest is not None:  # another process has finished it meanwhile
-                return False
-            if writer.checkpoint.exists():
-                if not resume:
-                    hint = "--resume goes on, or remove the folder"
-                    raise BadInput(Problem(f"{planned.folder} was begun and not finished", hint=hint))
-                checkpoint.check(writer, hardware)
-            return True
-
-        if not world.on_first(begin):
-            return _finished(run, say if world.first else silent)
+        if not world.on_first(lambda: _claim(planned, resume, lock)):
+            return _finished(folder, say if world.first else silent)
         if hardware.device == "cpu" and not has_compiler("cpu") and world.first:
             say("training without a compiler: slower")
-        writer = RunWriter(planned.folder)
+        writer = RunWriter(folder)
         Pretraining(planned, writer, fabric, world).train(checkpoint.read(writer))
-    return Run(planned.folder)
+    return Run(folder)
 
 
-def _finished(run: Run, say: Say) -> Run:
-    say(f"{run.id} is finished already: nothing to do")
-    return run
+def _pretrain_in_worker(recipe: Recipe, runs: Path, resume: bool) -> None:
+    pretrain(plan(recipe, runs, silent), resume=resume, say=say)
+
+
+def _claim(planned: Plan, resume: bool, lock: ExitStack) -> bool:
+    """Locks the run's folder and verifies its checkpoint. Returns False if another process has finished the run."""
+    writer = lock.enter_context(claim(planned.folder))
+    if Run(planned.folder).manifest is not None:
+        return False
+    if writer.checkpoint.exists():
+        if not resume:
+            hint = "--resume goes on, or remove the folder"
+            raise BadInput(Problem(f"{planned.folder} was begun and not finished", hint=hint))
+        checkpoint.check(writer, planned.hardware)
+    return True
+
+
+def _finished(folder: Path, say: Say) -> Run:
+    say(f"{folder.name} is finished already: nothing to do")
+    return Run(folder)
 
 
 class Pretraining(Loop):
     """The language-model training loop. All ranks train, validate and synchronise; only rank 0 writes."""
 
-    display: Display | None = None
+    display: Display  # while it runs
 
     def __init__(self, planned: Plan, writer: RunWriter, fabric: Fabric, world: World):
         recipe, self.planned = planned.recipe, planned
@@ -86,7 +94,6 @@ class Pretraining(Loop):
         load_initial_weights(model, recipe)
         model.recompute = recipe.hardware.checkpoint_activations
         self.initial_coefficients = coefficients(model)
-        set_part(model, world.rank)
         if planned.hardware.compiled:
             compile_blocks(model)
         super().__init__(TrainingModule(model, recipe, world=world), fabric, writer)
@@ -96,13 +103,13 @@ class Pretraining(Loop):
         describe_run(self.planned, self.writer)
 
     def run(self, stop: Stop) -> None:
-        with ExitStack() as stack:
-            if self.world.first:
-                size = self.planned.model
-                active = f", {size['active_parameters']:,} active per token" if "active_parameters" in size else ""
-                progress = f": going on from {self.progress:.0%}" if self.step else ""
-                say(f"{self.writer.folder.name}: {size['parameters']:,} parameters{active}{progress}")
-                self.display = stack.enter_context(Display(self.progress))
+        if self.world.first:
+            size = self.planned.model
+            active = f", {size['active_parameters']:,} active per token" if "active_parameters" in size else ""
+            progress = f": going on from {self.progress:.0%}" if self.step else ""
+            say(f"{self.writer.folder.name}: {size['parameters']:,} parameters{active}{progress}")
+        self.display = Display(self.progress)
+        with self.display.bar if self.world.first else nullcontext():
             if self.step == 0:
                 self._record_ranks()
             super().run(stop)
@@ -129,7 +136,7 @@ class Pretraining(Loop):
         speed = round(self.tokens_per_second(), 1)
         self._first_log = self._first_log or (self.step, self.seconds)
         lr = self.optimizer.param_groups[0]["lr"]
-        values = dict(zip(("loss", *Losses._fields), means, strict=False))
+        values = dict(zip(("loss", *ROUTER_LOSSES), means, strict=False))
         self._record("train", {**values, "grad_norm": float(grad_norm), "lr": lr, "tokens_per_second": speed})
         if self.step % self.recipe.logging.every_steps == 0:  # otherwise kept for a resume with a larger budget
             self.module.losses.clear()
@@ -139,17 +146,17 @@ class Pretraining(Loop):
 
         Raises RunFailed if the held-out loss is not finite; a named set's is null then.
         """
-        with RouterWatch(self.model) as watch:
+        with watch_routers(self.model) as routed:
             loss = self._validation_loss()
-        watch.join(lambda sums: torch.stack(self.world.all(sums)))
         if not math.isfinite(loss):
-            place = self.locate(self._validation_loss)
-            raise RunFailed(f"the validation loss is no longer finite at step {self.step}{place}")
+            self.fail(f"the validation loss is no longer finite at step {self.step}", self._validation_loss)
+        layers = {name: layer_statistics(torch.stack(self.world.all(sums)).sum(0)) for name, sums in routed.items()}
+        experts = model_statistics(list(layers.values())) if layers else {}
         set_losses = {name: self._validation_loss(name) for name in self.recipe.validation.sets}
-        self._record("validation", {**_with_perplexity(loss), **watch.overall()})
+        self._record("validation", {**_with_perplexity(loss), **experts})
         for name, set_loss in set_losses.items():
             self._record("validation_set", {"set": name, **_with_perplexity(set_loss)})
-        if layers := watch.by_layer():
+        if layers:
             self._record("experts", {"layers": layers}, clock=False)
         if row := coefficients_row(self.model, coefficient_gradients):
             self._record("coefficients", row, clock=False)
@@ -180,8 +187,7 @@ class Pretraining(Loop):
 
         def write() -> None:
             self.write(row)
-            if self.display is not None:
-                self.display.show(row, min(1.0, self.progress))
+            self.display.show(row, min(1.0, self.progress))
 
         self.world.on_first(write)
 
@@ -190,3 +196,43 @@ def _with_perplexity(loss: float) -> dict[str, float | None]:
     if not math.isfinite(loss):
         return {"loss": None, "perplexity": None}
     return {"loss": loss, "perplexity": math.exp(min(loss, MAX_EXPONENT))}
+
+
+class Display:
+    """Shows rows of metrics.jsonl on stderr as they are written: on a terminal in `bar`, which fits 80 columns.
+
+    Elsewhere there is a line for about every tenth of the budget, and one for each validation.
+    """
+
+    def __init__(self, progress: float):
+        """`progress` is the fraction of the budget that a resumed run has used up."""
+        columns = (
+            BarColumn(bar_width=16),
+            TextColumn("{task.percentage:>3.0f}%  {task.description}"),
+            TimeRemainingColumn(),
+        )
+        self.bar = Progress(*columns, console=Console(stderr=True), transient=True, disable=not redraws())
+        self._task = self.bar.add_task("", total=1.0)
+        self.bar.update(self._task, completed=progress)
+        self._next, self._validation = progress, ""
+
+    def show(self, row: dict[str, Any], progress: float) -> None:
+        step, kind = f"step {row['step']:>6}", row["kind"]
+        if kind == "train":
+            speed = f"{row['tokens_per_second']:,.0f} tokens/s"
+            text = f"step {row['step']}  loss {row['loss']:.3f}{self._validation} {speed}"
+            self.bar.update(self._task, completed=progress, description=text)
+            if progress >= self._next:
+                self._next = progress + 0.1
+                remaining = row["seconds"] / progress * (1 - progress)
+                self._line(f"{step}  loss {row['loss']:.4f}  {speed}  about {remaining:.0f} s left")
+        elif kind == "validation":
+            self._validation = f" (validation {row['loss']:.3f})"
+            self._line(f"{step}  validation loss {row['loss']:.4f}  perplexity {row['perplexity']:.2f}")
+        elif kind == "validation_set":
+            loss = "not finite" if row["loss"] is None else format(row["loss"], ".4f")
+            self._line(f"{step}  {row['set']} loss {loss}")
+
+    def _line(self, text: str) -> None:
+        if self.bar.disable:
+            say(f"  {text}")

@@ -16,13 +16,10 @@ from multiprocessing import forkserver
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
 from multiprocessing.queues import SimpleQueue
-from pathlib import Path
 
-from actbench.config import Recipe
-from actbench.errors import ActbenchError, BadInput, Interrupted, Problem, RunFailed, say, silent
-from actbench.training.hardware import use_threads
+from actbench.errors import ActbenchError, BadInput, Interrupted, Problem, RunFailed
+from actbench.training.hardware import Hardware, use_threads
 from actbench.training.memory import keep_freed_memory
-from actbench.training.plan import Plan, plan
 from actbench.training.signals import STOPPING, leave_to_parent, stoppable
 
 POLL_S = 0.2
@@ -31,12 +28,11 @@ PRELOADED = ["actbench.training.pretrain"]
 Report = tuple[int, str]  # of a process that failed: the exit code of an ActbenchError, else 0, and its message
 
 
-def train_apart(planned: Plan, resume: bool) -> None:
-    """Trains the planned run in processes of its own.
+def spawn(hardware: Hardware, train: Callable[[], object]) -> None:
+    """Calls `train`, which is pickled, in a new process for each device, with the variables that torchrun would set.
 
     Raises the error of the first of them to fail, RunFailed if one was killed, Interrupted after a signal.
     """
-    hardware = planned.hardware
     if hardware.nodes > 1:
         message = f"{hardware.nodes} nodes: each must be told to start its processes"
         hint = "start actbench by torchrun or srun, see docs/scaling-out.md"
@@ -44,17 +40,14 @@ def train_apart(planned: Plan, resume: bool) -> None:
     context = multiprocessing.get_context("forkserver")
     context.set_forkserver_preload(PRELOADED)
     reports: SimpleQueue[Report] = context.SimpleQueue()
-    port, n_threads = _free_port(), max(1, hardware.threads // hardware.devices)
-
-    def process(rank: int) -> BaseProcess:
-        rank_env = {"LOCAL_RANK": rank, "LOCAL_WORLD_SIZE": hardware.devices, "GROUP_RANK": 0}
-        rank_env |= {"WORLD_SIZE": hardware.devices, "MASTER_PORT": port}
-        variables = {**os.environ, "MASTER_ADDR": "127.0.0.1", **{name: str(value) for name, value in rank_env.items()}}
+    size, n_threads = str(hardware.devices), max(1, hardware.threads // hardware.devices)
+    variables = {**os.environ, "LOCAL_WORLD_SIZE": size, "WORLD_SIZE": size, "GROUP_RANK": "0"}
+    variables |= {"MASTER_ADDR": "127.0.0.1", "MASTER_PORT": str(_free_port())}
+    processes = []
+    for rank in range(hardware.devices):
         streams = [Connection(os.dup(number), readable=False) for number in (1, 2)]
-        arguments = (reports, streams, variables, n_threads, planned.recipe, planned.folder.parent, resume)
-        return context.Process(target=_train_rank, args=arguments, name=f"process {rank} of {hardware.devices}")
-
-    processes = [process(rank) for rank in range(hardware.devices)]
+        arguments = (train, reports, streams, {**variables, "LOCAL_RANK": str(rank)}, n_threads)
+        processes.append(context.Process(target=_worker, args=arguments, name=f"process {rank} of {size}"))
     try:
         with stoppable("stopped; --resume goes on") as stop:
             _start_server()
@@ -110,19 +103,17 @@ def _error(failed: Sequence[BaseProcess], reports: Sequence[Report]) -> Actbench
         if (process.exitcode or 0) < 0:
             name = signal.Signals(-(process.exitcode or 0)).name
             return RunFailed(f"{process.name} was ended by {name}; --resume goes on from the last checkpoint")
-    return RunFailed(next((message for _, message in reports), f"{failed[0].name} ended without a word"))
+    return RunFailed(next((message for _, message in reports), f"{failed[0].name} exited without an error message"))
 
 
-def _train_rank(
+def _worker(
+    train: Callable[[], object],
     reports: SimpleQueue[Report],
     streams: list[Connection],
     environment: dict[str, str],
     n_threads: int,
-    recipe: Recipe,
-    runs: Path,
-    resume: bool,
 ) -> None:
-    """Runs one process of the run, from its beginning to its end."""
+    """Takes on the parent's output and environment, which the fork server may not have, trains, and reports errors."""
     for number, stream in enumerate(streams, start=1):
         os.dup2(stream.fileno(), number)
     os.environ.clear()
@@ -131,10 +122,8 @@ def _train_rank(
     leave_to_parent()
     keep_freed_memory()
     use_threads(n_threads)
-    from actbench.training.pretrain import pretrain
-
     try:
-        pretrain(plan(recipe, runs, silent), resume=resume, say=say)
+        train()
     except ActbenchError as error:
         reports.put((error.exit_code, str(error)))
         raise SystemExit(error.exit_code) from None
