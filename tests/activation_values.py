@@ -1,11 +1,21 @@
-"""What the tests of activations share: numbers in fp64, inputs, and rational functions term by term."""
+"""What the tests of activations share: fp64 values, inputs, a reference rational function, and the command."""
 
 import numpy as np
 import torch
+from typer.testing import CliRunner
 
 from actbench.activations import create, get
+from actbench.activations.check import CHECKS
+from actbench.cli.main import app
 
-X = [-2, -1, -0.5, 0, 0.5, 1, 2, 3]
+EAGER_CHECKS = [key for key in CHECKS if key != "compile"]  # compiling takes seconds per activation
+
+
+def command(*arguments):
+    """Runs `actbench` in this process and returns its stdout. Errors are raised, not printed."""
+    result = CliRunner().invoke(app, list(map(str, arguments)), catch_exceptions=False)
+    assert result.exit_code == 0, result.output
+    return result.stdout
 
 
 def tensor(values):
@@ -21,16 +31,8 @@ def with_coefficients(name, coefficients, **options):
     return activation
 
 
-def moved(activation):
-    """Away from its start, where some coefficients have no effect or, like one of RAF's, stand at a kink."""
-    with torch.no_grad():
-        for parameter in activation.parameters():
-            parameter += 0.1 * torch.arange(1, parameter.numel() + 1).view_as(parameter).cos()
-    return activation
-
-
 def inputs_of(name, *shape, seed=1, dtype=torch.float32):
-    """Normal numbers of a deviation of 3: one tensor, or a gate and a value."""
+    """Normal numbers with a standard deviation of 3: one tensor, or a gate and a value."""
     generator = torch.Generator().manual_seed(seed)
     count = 1 + get(name).gated
     return tuple((3 * torch.randn(count, *shape, generator=generator, dtype=torch.float64)).to(dtype))

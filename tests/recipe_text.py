@@ -1,4 +1,4 @@
-"""A good recipe, and what the tests of recipes do to it."""
+"""A valid recipe, and helpers that change it and collect its problems."""
 
 import pytest
 
@@ -31,10 +31,6 @@ optimizer:
 def changed(old, new):
     assert GOOD.count(old) == 1
     return GOOD.replace(old, new)
-
-
-def line_of(text, part):
-    return text[: text.index(part)].count("\n") + 1
 
 
 def problems(path, *overrides):

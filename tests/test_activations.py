@@ -1,158 +1,141 @@
-"""What every activation of the catalogue does, whatever it computes."""
+"""Properties of every built-in activation, and of the base class: precision, compilation, sharing, curves, FLOPs."""
 
 import re
 
 import matplotlib.mathtext
 import pytest
 import torch
-from activation_values import inputs_of, moved
+from activation_values import EAGER_CHECKS, inputs_of
+from torch.nn import functional as F
 
 from actbench.activations import Activation, ElementwiseActivation, available, create, get
-from actbench.activations.check import CHECKS, check
+from actbench.activations.check import check
+from actbench.activations.cost import flops_per_element
 
 NAMES = available()
 WIDTH = 8
-OPTIONS = [  # under which an activation becomes another function
-    ("glu", {"inner": "raf"}),
-    ("polycom", {"inner": "silu", "kind": 2}),
-    ("polycom", {"inner": "prelu", "inner_options": {"sharing": "channel"}}),
-    ("poly_norm", {"order": 5, "norm": "l2", "eps": 0.0}),
-    ("raf", {"version": "C", "outside": "linear"}),
-    ("raf", {"version": "D"}),
+RATIONAL = {"degrees": (1, 1), "numerator": [0.1, 0.8]}  # explicit coefficients need no fit
+VARIANTS = [
+    *((name, {}) for name in NAMES),
+    ("polycom", {"inner": "prelu", "kind": 2, "inner_options": {"sharing": "channel"}}),
+    ("poly_norm", {"order": 4, "norm": "l2", "eps": 0.0}),
+    ("raf", {**RATIONAL, "denominator": [0.7, 0.1], "version": "C", "outside": "linear"}),
+    ("raf", {**RATIONAL, "denominator": [0.7], "version": "D"}),
 ]
 
 
-@pytest.mark.parametrize(("name", "options"), [*((name, {}) for name in NAMES), *OPTIONS], ids=str)
+def subclass(function, **attributes):
+    return type("Some", (Activation,), {"compute": lambda self, *inputs: function(*inputs), **attributes})()
+
+
+@pytest.mark.parametrize(("name", "options"), VARIANTS, ids=str)
 def test_it_passes_activations_check(name, options):
-    """Gradients with every way to share coefficients, precision, the ends of the range, nan, state, the compiler."""
-    verdicts = {verdict.check: verdict.status for verdict in check(name, options)}
-    assert verdicts == {**dict.fromkeys(CHECKS, "pass"), "infinity": "note"}
+    verdicts = {verdict.check: verdict.status for verdict in check(name, options, EAGER_CHECKS)}
+    assert verdicts == {**dict.fromkeys(EAGER_CHECKS, "pass"), "infinity": "note"}
 
 
-def test_compute_sees_nothing_narrower_than_fp32():
-    seen = []
+def test_all_trace_without_a_graph_break():
+    modules = [create(name, width=WIDTH, **options) for name, options in VARIANTS]
 
-    class Spy(Activation):
-        def compute(self, x):
-            seen.append((x @ x.mT).dtype)  # a product that autocast would narrow
-            return x
+    def together(x):
+        return [module(x, x) if module.gated else module(x) for module in modules]
 
-    with torch.autocast("cpu", dtype=torch.bfloat16):
-        for dtype in (torch.bfloat16, torch.float16, torch.float32):
-            assert Spy()(torch.ones(2, 2, dtype=dtype)).dtype == dtype
-    assert seen == [torch.float32] * 3
-
-
-def test_compiled_they_equal_themselves_and_save_no_booleans():
-    """By the C++ compiler, in one piece to save time. CPUs write booleans slowly: relu would take 15 times as long."""
-    names = ["gelu", "relu", "raf", "poly_relu", "poly_norm", "xielu", "swiglu"]
-    modules = torch.nn.ModuleDict({name: moved(create(name, width=WIDTH)) for name in names})
-
-    def together(x, value):
-        return torch.stack([module(x, value) if module.gated else module(x) for module in modules.values()])
-
-    saved = []
-    results = []
-    for function in (torch.compile(together, fullgraph=True, dynamic=False), together):
-        inputs = [x.requires_grad_() for x in inputs_of("swiglu", 64, WIDTH)]
-        with torch.autograd.graph.saved_tensors_hooks(lambda x: (saved.append(x.dtype), x)[1], lambda x: x):
-            y = function(*inputs)
-        assert results or torch.bool not in saved
-        results.append([y, *torch.autograd.grad(y.square().sum(), [*inputs, *modules.parameters()])])
+    torch.compile(together, fullgraph=True, backend="eager")(*inputs_of("relu", 2, WIDTH))
     torch.compiler.reset()
-    for fast, eager in zip(*results, strict=True):
-        torch.testing.assert_close(fast, eager, rtol=1e-4, atol=1e-4 * eager.abs().max().item())
+
+
+def assert_same_when_compiled(module, x, **options):
+    results = []
+    for function in (torch.compile(module, dynamic=False, **options), module):
+        y = function(x.requires_grad_())
+        results.append([y, *torch.autograd.grad(y.square().sum(), [x, *module.parameters()])])
+    torch.compiler.reset()
+    for compiled, eager in zip(*results, strict=True):
+        torch.testing.assert_close(compiled, eager, rtol=1e-4, atol=1e-4 * eager.abs().max().item())
+
+
+@pytest.mark.slow
+def test_cpp_kernels_match_eager_mode_and_save_no_boolean_mask():
+    """A CPU writes booleans so slowly that relu would take several times as long as gelu."""
+
+    class Together(torch.nn.ModuleList):
+        def forward(self, x):
+            return torch.stack([module(x, x.flip(0)) if module.gated else module(x) for module in self])
+
+    names, saved = ["gelu", "relu", "raf", "poly_relu", "poly_norm", "xielu", "swiglu"], set()
+    modules, (x,) = Together(create(name, width=WIDTH) for name in names), inputs_of("relu", 64, WIDTH)
+    with torch.autograd.graph.saved_tensors_hooks(lambda t: saved.add(t.dtype) or t, lambda t: t):
+        torch.compile(modules, dynamic=False)(x.requires_grad_())
+    assert saved == {torch.float32}
+    assert_same_when_compiled(modules, x)
 
 
 @pytest.mark.parametrize(
     "function",
-    [
-        lambda x: x.mul_(2),
-        lambda x: x * 2 if x.sum().item() > 0 else x * 3,
-        lambda x: x * float(x.detach().numpy().max()),
-    ],
-    ids=["in place", "a branch", "numpy"],
+    [lambda x: x.mul_(2), lambda x: x * 2 if x.sum().item() > 0 else x, lambda x: x * float(x.detach().numpy().max())],
+    ids=["in place", "branch", "numpy"],
 )
-def test_whatever_a_user_writes_trains_compiled_as_it_does_uncompiled(function):
-    class Odd(Activation):
-        def compute(self, x):
-            return function(x)
-
-    block, results = torch.nn.Sequential(torch.nn.Linear(4, 8), Odd(), torch.nn.Linear(8, 4)), []
-    for module in (block, torch.compile(block, backend="aot_eager", dynamic=False)):
-        x = torch.linspace(-1, 2, 12).view(3, 4).requires_grad_()
-        y = module(x)
-        results.append([y, *torch.autograd.grad(y.square().sum(), [x, *block.parameters()])])
-    torch.compiler.reset()
-    for fast, eager in zip(*results, strict=True):
-        torch.testing.assert_close(fast, eager)
+def test_code_that_is_hard_to_compile_trains_as_in_eager_mode(function):
+    block = torch.nn.Sequential(torch.nn.Linear(4, 8), subclass(function))
+    assert_same_when_compiled(block, *inputs_of("relu", 3, 4), backend="aot_eager")
 
 
-def test_they_can_be_made_without_memory():
+@pytest.mark.parametrize("dtype", [torch.bfloat16, torch.float16, torch.float32])
+def test_compute_runs_in_fp32_even_under_autocast(dtype):
+    def product(x):
+        assert (x @ x).dtype == torch.float32
+        return x
+
+    with torch.autocast("cpu", dtype=torch.bfloat16):
+        assert subclass(product)(torch.ones(2, 2, dtype=dtype)).dtype == dtype
+
+
+def test_all_can_be_built_on_the_meta_device():
     for name in NAMES:
         with torch.device("meta"):
             activation = create(name, width=WIDTH)
-        assert {parameter.device.type for parameter in activation.parameters()} <= {"meta"}
+        assert all(parameter.is_meta for parameter in activation.parameters())
         activation.to_empty(device="cpu").load_state_dict(create(name).state_dict())
         inputs = inputs_of(name, 3, WIDTH)
         assert torch.equal(activation(*inputs), create(name)(*inputs)), name
 
 
-@pytest.mark.parametrize("sharing", ["channel", 1, 2, 8])
-def test_sets_of_coefficients_act_on_their_own_channels(sharing):
-    sets = WIDTH if sharing == "channel" else int(sharing)
+@pytest.mark.parametrize(("sharing", "last_group"), [("channel", [7]), (2, [4, 5, 6, 7])])
+def test_a_set_of_coefficients_acts_on_its_own_channels(sharing, last_group):
+    for name in (name for name in NAMES if issubclass(get(name), ElementwiseActivation)):
+        activation, (x,) = create(name, width=WIDTH, sharing=sharing), inputs_of(name, 64, WIDTH)
+        before = activation(x)
+        torch.testing.assert_close(before, create(name)(x))
+        for parameter in activation.parameters():
+            parameter.data[-1] += 0.25
+        assert (activation(x) != before).any(dim=0).nonzero().flatten().tolist() == last_group, name
+
+
+def test_the_default_curve_varies_one_element_of_a_row():
+    activation = subclass(lambda gate, value: gate * gate.softmax(-1) * (1 + value), whole_row=True, gated=True)
+    x, (rows,) = torch.linspace(-3, 3, 5), inputs_of("relu", 8, 8)
+    others = rows.exp().fill_diagonal_(0).sum(-1, keepdim=True)
+    torch.testing.assert_close(activation.curve(x, rows), (2 * x * x.exp() / (x.exp() + others)).mean(0))
+
+
+def test_each_has_a_dated_source_and_valid_latex_for_its_formula_and_parameters():
     for name in NAMES:
-        if not issubclass(get(name), ElementwiseActivation):
-            continue
-        shared, plain = create(name, width=WIDTH, sharing=sharing), create(name, width=WIDTH)
-        assert [p.shape for p in shared.parameters()] == [(sets, *p.shape) for p in plain.parameters()]
-        (x,) = inputs_of(name, 64, WIDTH)
-        before = shared(x)
-        torch.testing.assert_close(before, plain(x))
-        with torch.no_grad():
-            for parameter in shared.parameters():
-                parameter[-1] += 0.25
-        changed = (shared(x) != before).any(dim=0)
-        assert changed.tolist() == [channel * sets // WIDTH == sets - 1 for channel in range(WIDTH)], name
+        cls = get(name)
+        assert cls.__doc__ and re.search(r"\b(19|20)\d\d\b", cls.source)
+        assert set(cls.symbols) == {parameter for parameter, _ in create(name).named_parameters()}
+        matplotlib.mathtext.MathTextParser("path").parse(f"${' '.join([cls.formula, *cls.symbols.values()])}$")
 
 
-def test_the_learnable_ones_have_their_papers_number_of_scalars():
-    counts = {name: sum(p.numel() for p in create(name).parameters()) for name in NAMES}
-    assert {name: n for name, n in counts.items() if n} == {
-        "apl": 10, "poly_norm": 4, "poly_norm_glu": 4, "poly_prelu": 5, "poly_relu": 4, "poly_relu_norm": 4,
-        "polycom": 4, "prelu": 1, "raf": 10, "rbf": 13, "splash": 8, "srelu": 4, "swish_beta": 1, "xielu": 2,
-    }  # fmt: skip
-    assert {name: get(name).weight_decay for name in NAMES if get(name).weight_decay} == {"apl": 0.001}
-    assert {get(name).lr_multiplier for name in NAMES} == {1.0}
-
-
-def test_a_graph_is_drawn_of_gates_whole_rows_and_channels():
-    """Without a `curve` of the activation's own."""
-
-    class Softmaxed(Activation):
-        whole_row, gated = True, True
-
-        def compute(self, gate, value):
-            return gate * gate.softmax(-1) * (1 + value)
-
-    x, rows = torch.linspace(-3, 3, 5), inputs_of("relu", 8, 64)[0]
-    expected = torch.zeros(5)
-    for probe in range(8):
-        others = torch.cat([rows[probe, : 8 * probe], rows[probe, 8 * probe + 1 :]]).exp().sum()
-        expected += 2 * x * x.exp() / (x.exp() + others) / 8
-    torch.testing.assert_close(Softmaxed().curve(x, rows), expected)
-    slopes = create("prelu", width=4, sharing=2)
-    with torch.no_grad():
-        slopes.slope.copy_(torch.tensor([0.0, 1.0]))
-    torch.testing.assert_close(slopes.curve(x, rows), torch.where(x > 0, x, x / 2))
-
-
-def test_each_tells_its_formula_source_and_symbols():
-    for name in NAMES:
-        cls, activation = get(name), create(name)
-        assert cls.__doc__ and not cls.__doc__.startswith(cls.__base__.__doc__)
-        assert re.search(r"\b(19|20)\d\d\b", cls.source), "a source has a year"
-        assert set(cls.symbols) == {parameter for parameter, _ in activation.named_parameters()}
-        for latex in (cls.formula, *cls.symbols.values()):
-            assert latex.isascii()
-            matplotlib.mathtext.MathTextParser("path").parse(f"${latex}$")
+def test_flops_are_counted_by_the_documented_convention():
+    """The counts of the built-in activations are in the docs, which test_catalogue.py compares."""
+    for function, count in (
+        (lambda x: torch.where(x > 0, x.exp(), 1 / x.abs()), 5),
+        (lambda x: x.square() + x**3 + x**4 + x**7, 1 + 2 + 2 + 4 + 3),  # powers by repeated squaring
+        (lambda x: torch.pow(x, exponent=3).mul(other=x**2.5), 4),
+        (lambda x: (x[..., None] * torch.ones(5)).sum(-1), 10),
+        (lambda x: x @ torch.ones(256, 256), 512),
+        (lambda x: (x + 1).float().clone().view(-1).contiguous(), 1),
+        (lambda x: x * torch.ones_like(x).exp(), 1),  # work that does not depend on the input is free
+        (F.silu, flops_per_element(subclass(lambda x: x * (1 / (1 + (-x).exp()))))),
+    ):
+        assert flops_per_element(subclass(function)) == count

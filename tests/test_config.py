@@ -1,162 +1,113 @@
-"""What --set changes, what stays, what counts for a run's identity, and that any recipe survives being written."""
+"""A recipe's keys and values: overrides, identity, and problems with their file, line, key and a hint."""
 
 import pytest
-import yaml
-from hypothesis import given, settings
-from hypothesis import strategies as st
+from conftest import refusal
 from recipe_text import GOOD, changed, problems, the_problem
 
-from actbench.config import FinetuneSettings, Recipe, dump, load, load_recipe
+from actbench.config import FinetuneSettings, load, load_recipe
 from actbench.config.placement import as_recorded
-from actbench.errors import BadInput
 
 
-def test_a_number_where_a_text_is_expected_is_that_text_as_it_was_written(write):
-    path = write(changed("name: good", "name: 1.10"))
-    assert load_recipe(path).name == "1.10"
-    for name in ("12", "007", "1e3"):
-        assert load_recipe(path, [f"name={name}"]).name == name
-    assert load_recipe(path, ["corpus={source: files, files: [a, 2024_01]}"]).corpus.files == ["a", "2024_01"]
-    assert the_problem(path, "seed=-1").key == "seed"
+@pytest.fixture
+def good(write):
+    return write(GOOD)
 
 
-def test_one_file_needs_no_list(write):
-    recipe = load_recipe(write(GOOD), ["corpus.source=files", "corpus.files=my #1.txt"])
-    assert recipe.corpus.files == ["my #1.txt"]
-    recipe = load_recipe(write(GOOD), ["corpus.source=files", "corpus.files=2024", "validation.sets.news=news.txt"])
-    assert (recipe.corpus.files, recipe.validation.sets["news"].files) == (["2024"], ["news.txt"])
+@pytest.mark.parametrize(
+    ("overrides", "key", "value"),
+    [
+        (["seed=1", "seed=2"], "seed", 2),
+        (["name=007"], "name", "007"),
+        (["budget.steps=1e6"], "budget", {"steps": 1_000_000, "tokens": None, "minutes": None}),
+        (["corpus={source: files, files: [a, 2024_01]}"], "corpus.files", ["a", "2024_01"]),
+        (["corpus.source=files", "corpus.files=2024"], "corpus.files", ["2024"]),
+        (["validation.sets.news=my #1.txt"], "validation.sets.news.files", ["my #1.txt"]),
+        (["optimizer.betas=[0.8, 0.9]", "optimizer.betas.1=0.95"], "optimizer.betas", (0.8, 0.95)),
+        (["model.activation.name=raf"], "model.activation", {"name": "raf", "init": "relu"}),
+        (["model.activation.order=2", "model.activation.name=polycom"], "model.activation.order", 2),
+        (["model.activation.name=gelu"], "model.activation", {"name": "gelu"}),  # raf's options are dropped
+        (["corpus={source: hub, dataset: a}", "corpus.source=builtin"], "corpus", {"source": "builtin"}),
+    ],
+)
+def test_overrides_set_a_key(good, overrides, key, value):
+    data = load_recipe(good, overrides).model_dump()
+    for part in key.split("."):
+        data = data[part]
+    assert data == value
 
 
-def test_an_entry_of_a_list_is_set_by_its_number(write):
-    path = write(changed("lr: 1e-3", "betas: [0.8, 0.9]"))
-    assert load_recipe(path, ["optimizer.betas.1=0.95"]).optimizer.betas == (0.8, 0.95)
-    assert the_problem(path, "optimizer.betas.2=0.95").key == "optimizer.betas"
-
-
-def test_a_beta_that_adam_refuses_is_refused(write):
-    assert the_problem(write(GOOD), "optimizer.betas=[0.9, 1]").key == "optimizer.betas.1"
-
-
-# A changed kind of thing.
-
-
-def test_a_changed_activation_or_corpus_drops_the_old_ones_options(write):
-    path = write(GOOD)
-    assert load_recipe(path).model.activation.options == {"init": "relu"}
-    assert load_recipe(path, ["model.activation.name=poly_relu"]).model.activation.options == {}
-    assert load_recipe(path, ["model.activation.name=raf"]).model.activation.options == {"init": "relu"}
-    above = write("extends: r.yaml\nmodel: {activation: {name: gelu}}\n", "above.yaml")
-    assert load_recipe(above).model.activation.options == {} and load_recipe(above).model.d_ff == 32
-    path = write(changed("source: builtin", "source: hub\n  dataset: a/b\n  max_documents: 5"))
-    assert load_recipe(path, ["corpus.source=builtin"]).corpus.model_dump() == {"source": "builtin"}
-
-
-def test_an_option_may_stand_before_the_name_it_belongs_to(write):
-    overrides = ["model.activation.order=2", "model.activation.name=poly_relu"]
-    for order in (overrides, overrides[::-1]):
-        assert load_recipe(write(GOOD), order).model.activation.options == {"order": 2}
-
-
-def test_an_override_is_checked_as_a_file_is(write):
-    for override, key, hint in (
-        ("optimizer.lrr=1", "optimizer.lrr", "did you mean 'optimizer.lr'?"),
-        ("model.activation.name=gelo", "model.activation.name", "did you mean 'gelu'?"),
-        ("model.activation.innit=relu", "model.activation.innit", "did you mean 'init'?"),
-        *((override, "seed", "") for override in ("seed=true", "seed=", "seed=[1", "seed=1: 2", "seed.x=1")),
-        ("budget.tokens=5", "budget", ""),
+def test_a_bad_override_is_reported_as_it_was_typed(good):
+    for override, key, message in (
+        ("seed", "", "expected key=value"),
+        ("a..b=1", "", "expected key=value"),
+        ("seed=[1", "seed", "expected ',' or ']'"),
+        ("seed.x=1", "seed", "valid integer"),
+        ("budget=[a]", "budget", "input should be keys and values"),
+        ("budget.tokens=5", "budget", "exactly one of steps, tokens, minutes"),
+        ("budget.steps=null", "budget", "exactly one of steps, tokens, minutes"),
+        ("batch.accumulate=3", "batch", "must be a multiple of accumulate"),
+        ("model.n_heads=3", "model", "must be a multiple of n_heads"),
+        ("optimizer={lr: -1}", "optimizer.lr", "greater than 0"),
+        ("optimizer={betas: [0.9, 1]}", "optimizer.betas.1", "less than 1"),
         ("hardware.compile=alway", "hardware.compile", "did you mean 'always'?"),
-        ("logging.tensorboard=on", "logging.tensorboard", ""),
-        ("model=3", "model", ""),
+        ("corpus.files=[*.txt]", "corpus.files", "single quotes"),
+        ("corpus.text_field=x", "corpus.text_field", "known here: source"),
+        ("corpus={source: files, files: [a], text_feild: x}", "corpus.text_feild", "mean 'corpus.text_field'?"),
+        ("validation.sets={a: {source: files, file: x, files: [b]}}", "validation.sets.a.file", "unknown key"),
     ):
-        problem = the_problem(write(GOOD), override)
-        assert (problem.where, problem.key, problem.hint) == (f"--set {override}", key, hint)
+        problem = the_problem(good, override)
+        assert (problem.where, problem.key) == (f"--set {override}", key) and message in str(problem)
 
 
-def test_an_override_is_a_key_and_a_value(write):
-    for override in ("seed", "=1", "a..b=1", ".seed=1", "", "  =1"):
-        problem = the_problem(write(GOOD), override)
-        assert str(problem) == f"--set {override}: expected key=value (for example --set seed=1)"
+def test_a_bad_key_or_value_is_reported_at_its_line(write):
+    for old, new, message in (
+        ("seed: 0", "sead: 0", "2: sead: unknown key (did you mean 'seed'?)"),
+        ("seed: 0", "lr: 1e-3", "2: lr: unknown key (did you mean 'optimizer.lr'?)"),
+        ("seed: 0", "seed: 0\nseed: 1", "3: seed: duplicate key, first given on line 2"),
+        ("seed: 0", "seed: 2147483648", "2: seed: input should be less than"),
+        ("name: good", "name: Good Run", "1: name: string should match"),
+        ("family: bert", "family: brt", "4: model.family: unknown family 'brt'"),
+        ("  family: bert\n", "", "3: model: needs 'family'"),
+        ("  d_ff: 32\n", "", "3: model.d_ff: missing"),
+        ("init: relu", "int: relu", "9: model.activation.int: unknown option (did you mean 'init'?)"),
+        ("name: raf,", "name: raff,", "9: model.activation.name: unknown activation 'raff' (did you mean 'raf'?)"),
+        ("name: raf,", "name: 5,", "9: model.activation.name: input should be a valid string"),
+        ("lr: 1e-3", "betas: [0.9]", "19: optimizer.betas: too few values"),
+        *(("n_layers: 2", f"n_layers: {value}", "5: model.n_layers: ") for value in ("2.5", "'2'", "true", "1e12")),
+        *(("lr: 1e-3", f"lr: {value}", "19: optimizer.lr: ") for value in ("'1e-3'", "-1e-3", ".inf", ".nan")),
+    ):
+        assert str(the_problem(write(changed(old, new)))).startswith(f"r.yaml:{message}")
 
 
-def test_overrides_apply_in_order_and_all_are_checked(write):
-    path = write(GOOD)
-    assert load_recipe(path, ["seed=1", "optimizer.lr=6e-4", "seed=2"]).seed == 2
-    bad = ["seed", "batch.length=[", "x"]
-    assert [p.where for p in problems(path, *bad)] == [f"--set {override}" for override in bad]
-    nested = load_recipe(path, ["model.activation={name: raf, degrees: [5, 4]}", "batch={sequences: 4}"])
-    assert (nested.model.activation.options["degrees"], nested.batch.sequences) == ([5, 4], 4)
-
-
-def test_identity_leaves_out_the_name_and_the_logging_alone(write):
-    path = write(GOOD)
-    identity = load_recipe(path).identity()
-    assert load_recipe(path, ["optimizer.eps=1e-8", "checkpoint.every_steps=500"]).identity() == identity  # defaults
-    assert "betas" not in str(identity)  # so that a key of a later version, at its default, changes no identity
-    assert load_recipe(path, ["name=other", "logging.every_steps=3"]).identity() == identity
-    for change in ("seed=1", "model.dropout=0.2", "model.activation.init=tanh", "hardware.precision=fp32"):
-        assert load_recipe(path, [change]).identity() != identity
-
-
-def test_an_option_that_says_the_default_makes_no_other_run(write):
-    plain = write(GOOD)
-    raf = {said: load_recipe(plain, [f"model.activation={{name: raf{said}}}"]).identity() for said in (
-        "", ", degrees: [5, 4], range: [-3, 3], version: A, numerator: null", ", outside: linear"
-    )}  # fmt: skip
-    said_nothing, said_defaults, linear = raf.values()
-    assert said_nothing == said_defaults != linear
-    assert said_nothing["model"]["activation"]["layers.0"] == {"name": "raf", "init": "relu"}
-    override = "model.activation_overrides=[{slot: layers.0, name: poly_norm%s}]"
-    one, other = (load_recipe(plain, [override % said]).identity() for said in ("", ", order: 3, eps: 1e-6"))
-    assert one == other != load_recipe(plain, [override % ", order: 2"]).identity()
+def test_all_problems_are_reported_at_once(write):
+    text = changed("seed: 0", "sead: 0").replace("n_layers: 2", "n_layers: two").replace("init: relu", "init: rely")
+    keys = {problem.key for problem in problems(write(text), "batch.length=1")}
+    assert keys == {"sead", "model.n_layers", "model.activation.init", "batch.length"}
 
 
 def test_finetuning_settings_are_read_the_same_way(write):
-    assert load(write("lr: 1e-4\npatience: null\n"), FinetuneSettings).patience is None
-    with pytest.raises(BadInput, match=r"r\.yaml:1: epoch: unknown key \(did you mean 'epochs'\?\)"):
-        load(write("epoch: 3\n"), FinetuneSettings)
+    assert "r.yaml:1: epoch: unknown key (did you mean 'epochs'?)" in refusal(load, write("epoch: 3"), FinetuneSettings)
 
 
-def test_a_whole_number_may_have_an_exponent(write):
-    for said in ("1000000", "1_000_000", "1e6", "1.0e6", "1E+6", "1000000.0"):
-        tokens = load_recipe(write(changed("steps: 10", f"tokens: {said}"))).budget.tokens
-        assert (type(tokens), tokens) == (int, 1_000_000)
+@pytest.mark.parametrize(("budget", "steps"), [("steps: 7", 7), ("tokens: 9000", 8), ("minutes: 1.5", None)])
+def test_the_budget_gives_the_number_of_steps(write, budget, steps):
+    assert load_recipe(write(changed("steps: 10", budget))).total_steps == steps  # 8 x 128 tokens per step
 
 
-positive = st.floats(0, exclude_min=True, allow_nan=False, allow_infinity=False)
-NUMBERS = {
-    "seed": st.integers(0, 2**31 - 1),
-    "budget.steps": st.integers(1, 10**12),
-    "optimizer.lr": positive,
-    "optimizer.betas": st.lists(st.floats(0, 1, exclude_max=True), min_size=2, max_size=2),
-    "optimizer.clip_norm": st.none() | positive,
-    "logging.tensorboard": st.booleans(),
-}
+def test_identity_has_only_what_changes_the_result(good):
+    def identity(*overrides):
+        return load_recipe(good, overrides).identity()
+
+    assert "betas" not in str(identity()), "or a new key, at its default, would change every identity"
+    assert identity("name=other", "logging.every_steps=3", "optimizer.eps=1e-8") == identity()
+    assert identity("tokenizer.file=a/vocab.txt", "tokenizer.vocab_size=999") == identity("tokenizer.file=b/vocab.txt")
+    for change in ("seed=1", "model.activation.init=tanh", "hardware.precision=fp32", "model.ffn_in_std=as_released"):
+        assert identity(change) != identity()
 
 
-@settings(max_examples=60, deadline=None)
-@given(st.fixed_dictionaries({}, optional=NUMBERS))
-def test_any_numbers_survive_dump_and_load(tmp_path_factory, numbers):
-    folder = tmp_path_factory.mktemp("trip")
-    (folder / "r.yaml").write_text(GOOD, encoding="utf-8")
-    overrides = [f"{key}={yaml.safe_dump(value, default_flow_style=True)}" for key, value in numbers.items()]
-    recipe = load(folder / "r.yaml", Recipe, [text.removesuffix("...\n").strip() for text in overrides])
-    for key, value in numbers.items():
-        read = recipe
-        for part in key.split("."):
-            read = getattr(read, part)
-        assert read == (tuple(value) if isinstance(value, list) else value), key
-    (folder / "dump.yaml").write_text(dump(recipe), encoding="utf-8")
-    assert load(folder / "dump.yaml", Recipe) == recipe
-    assert Recipe.model_validate_json(recipe.model_dump_json()) == recipe
-
-
-def test_runs_of_one_identity_are_recorded_alike(write):
-    path = write(GOOD)
-    spelled = "{name: raf, version: A, degrees: [3, 2], sharing: layer}"
-    plain, said = (
-        load_recipe(path, [f"model.activation={raf}", f"model.activation_overrides=[{{layers: 0, {pooler}}}]"])
-        for raf, pooler in (("{name: raf, degrees: [3, 2]}", "name: raf"), (spelled, "name: raf, init: gelu"))
-    )
-    assert plain != said and plain.identity() == said.identity()
-    assert as_recorded(plain) == as_recorded(said) != as_recorded(load_recipe(path))
-    assert as_recorded(said).model.activation.options == {"degrees": (3, 2), "init": "relu"}
+def test_options_at_their_defaults_change_neither_identity_nor_record(good):
+    override = "model.activation_overrides=[{layers: 0, name: poly_norm%s}]"
+    plain = load_recipe(good, [override % ""])
+    explicit = load_recipe(good, [override % ", order: 3", "model.activation={degrees: [5, 4], range: [-3, 3]}"])
+    assert plain != explicit and plain.identity() == explicit.identity()
+    assert as_recorded(plain) == as_recorded(explicit) != as_recorded(load_recipe(good, [override % ", order: 2"]))

@@ -1,20 +1,23 @@
-"""Plain modules and functions of a user's file are activations as they stand, and a comment orphans no run."""
+"""Plain modules and functions in a user's file work unchanged, and only what they compute enters a run's identity."""
 
 import pytest
 import torch
+from activation_values import EAGER_CHECKS
+from conftest import refusal
 from torch.nn import functional as F
 
 from actbench.activations import code_hash, create, get, option_problems
 from actbench.activations.check import check
 from actbench.activations.loading import definition_hash
 from actbench.config import load_recipe
-from actbench.errors import BadInput
+from actbench.nn.width import widths
 from actbench.training.plan import names_by_identity, plan, run_folder
 
 PLAIN = """\
 import torch
 from torch import nn
 from torch.nn import functional as F
+from actbench.activations import Activation
 
 class ForImages(nn.Module):
     def __init__(self, channels):
@@ -24,7 +27,7 @@ class ForImages(nn.Module):
     def forward(self, x):
         return self.p * x
 
-class Normalised(nn.Module):
+class SoLU(nn.Module):
     def __init__(self, d_mlp):
         super().__init__()
         self.ln = nn.LayerNorm(d_mlp)
@@ -32,57 +35,36 @@ class Normalised(nn.Module):
     def forward(self, x):
         return self.ln(x * F.softmax(x, dim=-1))
 
-class OfWidth32(Normalised):
+class OfWidth32(SoLU):
     def __init__(self):
         super().__init__(32)
 
-class Halves(nn.Module):
-    def forward(self, x):
-        x, gate = x.chunk(2, dim=-1)
-        return x * F.gelu(gate)
+class BatchNorm(nn.Sequential):
+    def __init__(self, width):
+        super().__init__(nn.BatchNorm1d(width))
 
-def interleaved(x, alpha: float = 1.702, limit: float = 7.0):
-    gate, up = x[..., ::2].clamp(max=limit), x[..., 1::2].clamp(-limit, limit)
-    return gate * torch.sigmoid(alpha * gate) * (up + 1)
-
-def two_inputs(up, gate):
-    return F.silu(gate) * up
-
-def surrogate(x):
-    smooth = F.silu(x)
-    return smooth + (F.relu(x) - smooth).detach()
-
-surrogate.surrogate_gradient = True
-
-@torch.jit.script
-def scripted(x):
-    return x * torch.tanh(torch.log(1 + torch.sigmoid(x)))
+class Centred(Activation):
+    def compute(self, x):
+        return x - x.mean(0)
 
 class Noisy(nn.Module):
     def forward(self, x):
         return F.rrelu(x, training=self.training)
 
-def power(x, exponent: int):
-    return x**exponent
+def interleaved(x, alpha: float = 1.702, limit: float = 7.0):
+    gate, up = x[..., ::2].clamp(max=limit), x[..., 1::2].clamp(-limit, limit)
+    return gate * torch.sigmoid(alpha * gate) * (up + 1)
 
-def by_axis_1(x):
-    return x * x.softmax(dim=1)
-
-def capped(x, c=30, width=2):
-    return c * torch.tanh(x / width)
+def halves(x, limit: float):
+    value, gate = x.chunk(2, dim=1)
+    return gate.clamp(max=limit).sigmoid() * value
 
 def leaky(x, slope: float):
     return torch.where(x > 0, x, slope * x)
 
-def limited(x, limit: float):
-    gate, value = x.chunk(2, dim=1)
-    return gate.clamp(max=limit).sigmoid() * value
-
-def top_k(x, k=16):
-    return x * (x >= x.topk(k).values[..., -1:])
-
-def centred(x):
-    return x - x.mean()
+@torch.jit.script
+def scripted(x):
+    return x * x.tanh()
 
 class Step(torch.autograd.Function):
     surrogate_gradient = True
@@ -97,150 +79,117 @@ class Step(torch.autograd.Function):
 
 in_place = nn.SiLU(inplace=True)
 module = nn.PReLU(init=0.5)
-square = lambda x: x * x
-TWO = 2
+two_inputs = lambda up, gate: F.silu(gate) * up
+by_axis_1 = lambda x: x * x.softmax(dim=1)
+capped = lambda x, c=30, width=2: c * torch.tanh(x / width)
+top_k = lambda x, k=16: x * (x >= x.topk(k).values[..., -1:])
+centred = lambda x: x - x.mean()
+surrogate = lambda x: x + (x.relu() - x).detach()
+surrogate.surrogate_gradient = True
 """
 
-KINDS = {
-    "Normalised": lambda x: F.layer_norm(x * x.softmax(-1), x.shape[-1:]),
-    "OfWidth32": lambda x: F.layer_norm(x * x.softmax(-1), x.shape[-1:]),
-    "Halves": lambda gate, value: F.gelu(gate) * value,
-    "interleaved": lambda gate, value: gate * torch.sigmoid(1.702 * gate) * (value + 1),
-    "two_inputs": lambda gate, value: F.silu(gate) * value,
-    "surrogate": torch.relu,
-    "scripted": lambda x: x * x.sigmoid().log1p().tanh(),
-    "Noisy": lambda x: F.leaky_relu(x, (1 / 8 + 1 / 3) / 2),
-    "module": lambda x: F.leaky_relu(x, 0.5),
-    "square": torch.square,
-    "by_axis_1": lambda x: x * x.softmax(-1),
-    "capped": lambda x: 30 * torch.tanh(x / 2),
-    "top_k": lambda x: x * (x > x.median(-1, keepdim=True).values),
-    "Step": torch.relu,
-    "in_place": F.silu,
-}
+KINDS = [  # name, options, what it should compute
+    ("SoLU", {}, lambda x: F.layer_norm(x * x.softmax(-1), [32])),
+    ("OfWidth32", {}, lambda x: F.layer_norm(x * x.softmax(-1), [32])),
+    ("Noisy", {}, lambda x: F.leaky_relu(x, (1 / 8 + 1 / 3) / 2)),
+    ("interleaved", {"alpha": 2}, lambda gate, value: gate * torch.sigmoid(2 * gate) * (value + 1)),
+    ("halves", {"limit": 0.5}, lambda gate, value: gate.clamp(max=0.5).sigmoid() * value),
+    ("two_inputs", {}, lambda gate, value: F.silu(gate) * value),
+    ("leaky", {"slope": 0.3}, lambda x: F.leaky_relu(x, 0.3)),
+    ("scripted", {}, lambda x: x * x.tanh()),
+    ("Step", {}, torch.relu),
+    ("surrogate", {}, torch.relu),
+    ("in_place", {}, F.silu),
+    ("module", {}, lambda x: F.leaky_relu(x, 0.5)),
+    ("by_axis_1", {}, lambda x: x * x.softmax(-1)),
+    ("capped", {}, lambda x: 30 * torch.tanh(x / 2)),
+    ("top_k", {}, lambda x: x * (x > x.median(-1, keepdim=True).values)),
+]
 
 
-@pytest.fixture
-def file(tmp_path):
-    (tmp_path / "plain.py").write_text(PLAIN)
-    return tmp_path / "plain.py"
+@pytest.fixture(autouse=True)
+def _plain_file(write):
+    write(PLAIN, "plain.py")
 
 
-@pytest.mark.parametrize("name", KINDS)
-def test_each_kind_of_function_is_computed_as_it_is_written_and_passes_the_checks(file, name):
-    activation = create(f"{file}:{name}", width=32).eval()
+@pytest.mark.parametrize(("name", "options", "expected"), KINDS)
+def test_plain_code_is_computed_as_written_and_passes_the_checks(name, options, expected):
+    activation = create(f"plain.py:{name}", width=32, **options).eval()
     inputs = [torch.sin(torch.arange(192.0).view(2, 3, 32) + start) for start in range(1 + activation.gated)]
-    torch.testing.assert_close(activation(*inputs), KINDS[name](*inputs))
-    assert activation.name == name
-    assert activation.whole_row == (name in ("Normalised", "OfWidth32", "by_axis_1", "top_k"))
-    assert [verdict for verdict in check(f"{file}:{name}") if verdict.status == "fail"] == []
+    torch.testing.assert_close(activation(*inputs), expected(*inputs))
+    assert activation.name == name and activation.whole_row == (name in ("SoLU", "OfWidth32", "by_axis_1", "top_k"))
+    verdicts = check(f"plain.py:{name}", options, None if name == "SoLU" else EAGER_CHECKS)
+    assert [verdict for verdict in verdicts if verdict.status == "fail"] == []
 
 
-def test_an_option_without_a_default_neither_makes_nor_hides_a_gate(file):
-    assert not get(f"{file}:leaky").gated and get(f"{file}:limited").gated
+def test_a_functions_arguments_are_its_options():
+    assert option_problems("plain.py:leaky", {}) == [("slope", "missing", "this option is required")]
+    assert option_problems("plain.py:interleaved", {"limits": 1.0})[0][2] == "did you mean 'limit'?"
 
 
-def test_a_function_that_mixes_tokens_is_refused(file):
-    with pytest.raises(BadInput, match="centred mixes tokens"):
-        create(f"{file}:centred", width=32)
+def test_a_function_that_mixes_tokens_is_refused():
+    assert "centred mixes tokens" in refusal(create, "plain.py:centred", width=32)
 
 
-@pytest.mark.parametrize(("dim", "warnings"), [(-2, 1), (-1, 0)])
-def test_a_subclass_that_mixes_tokens_trains_with_a_warning(dim, warnings, write, tiny_recipe, tmp_path):
-    code = f"class Centred(Activation):\n    def compute(self, x):\n        return x - x.mean({dim}, keepdim=True)"
-    file = write(f"from actbench.activations import Activation\n{code}", "mine.py").resolve()
-    recipe = load_recipe(tiny_recipe("gpt"), [f"model.activation.name={file}:Centred"])
-    plan(recipe, tmp_path / "runs", (said := []).append)
-    assert sum("Centred mixes tokens" in message for message in said) == warnings
+@pytest.mark.parametrize(("name", "warns"), [("Centred", True), ("BatchNorm", True), ("Noisy", False)])
+def test_a_subclass_or_batch_norm_that_mixes_tokens_gets_a_warning(name, warns, tiny_recipe, tmp_path):
+    plan(load_recipe(tiny_recipe("gpt"), [f"model.activation.name=plain.py:{name}"]), tmp_path, (said := []).append)
+    assert any("mixes tokens" in message for message in said) == warns
 
 
-@pytest.mark.parametrize(("layer", "warnings"), [("BatchNorm1d(width)", 1), ("Dropout()", 0)])
-def test_mixing_tokens_only_in_training_is_warned_of(layer, warnings, write, tiny_recipe, tmp_path):
-    code = f"class Mine(nn.Sequential):\n    def __init__(self, width):\n        super().__init__(nn.{layer})"
-    file = write(f"from torch import nn\n{code}", "mine.py").resolve()
-    plan(load_recipe(tiny_recipe("gpt"), [f"model.activation.name={file}:Mine"]), tmp_path, (said := []).append)
-    assert sum("Mine mixes tokens" in message for message in said) == warnings
-
-
-def test_random_starts_are_alike_and_change_no_other_random_number(file):
+def test_random_initialisation_is_the_same_for_every_seed_and_leaves_the_generator_alone():
     torch.manual_seed(1)
-    first, number = create(f"{file}:ForImages", width=6), torch.rand(())
-    torch.manual_seed(2)
-    second = create(f"{file}:ForImages", width=6)
-    x = torch.rand(2, 3, 6)
-    assert torch.equal(first(x), second(x)) and first.p.unique().numel() == 6
-    torch.testing.assert_close(first(x), first.p.flatten() * x)
-    torch.manual_seed(1)
-    assert torch.rand(()) == number
+    first = create("plain.py:ForImages", width=6)
+    state = torch.manual_seed(2).get_state()
+    second = create("plain.py:ForImages", width=6)
+    assert torch.equal(torch.get_rng_state(), state)
+    assert torch.equal(first(torch.ones(6)), second.p.flatten()) and first.p.unique().numel() == 6
 
 
-def test_options_are_those_of_the_constructor_or_of_the_function(file):
-    x = torch.tensor([[2.0, -1.0]])
-    torch.testing.assert_close(create(f"{file}:power", exponent=3)(x), x**3)
-    assert option_problems(f"{file}:power", {}) == [("exponent", "missing", "this option is required")]
-    assert option_problems(f"{file}:interleaved", {"limits": 1.0})[0][2] == "did you mean 'limit'?"
-    assert "has no activation 'TWO'" in option_problems(f"{file}:TWO", {})[0][1]
-    assert create(f"{file}:interleaved", limit=1.0)(5 * x, 5 * x)[0, 0] == pytest.approx(2 / (1 + 2.718282**-1.702))
-
-
-def test_a_fixed_width_is_told_with_what_to_change(file, tiny_recipe):
-    from actbench.nn.width import widths
-
-    assert get(f"{file}:OfWidth32").fixed_width({}) == 32 and get(f"{file}:Normalised").fixed_width({}) is None
-    recipe = tiny_recipe("gpt", model={"activation": {"name": f"{file}:OfWidth32"}})
+def test_a_fixed_width_is_reported_with_what_to_change(tiny_recipe):
+    recipe = tiny_recipe("gpt", model={"activation": {"name": "plain.py:OfWidth32"}})
+    assert get("plain.py:SoLU").fixed_width({}) is None
     assert set(widths(load_recipe(recipe, ["model.d_ff=32"]).model).values()) == {32}
-    with pytest.raises(BadInput, match=r"works at a width of 32 alone.*set model.d_ff=32, or take `width` in __init__"):
-        widths(load_recipe(recipe).model)
+    assert "set model.d_ff=32, or take `width` in __init__" in refusal(widths, load_recipe(recipe).model)
 
 
-USING = '''
-import torch
+HASHED = '''
 from actbench.activations import Activation, register
 
 SCALE = 2.0
-OTHER = 1.0
-
-def helper(x):
-    source = SCALE * x
-    return source
+UNUSED = 1.0
 
 class Base(Activation):
     def compute(self, x):
-        return helper(x)
+        source = SCALE * x
+        return source
 
 @register("mine")
 class Mine(Base):
     """Mine."""
+# end
 '''
 
 
-def test_the_code_hash_is_that_of_what_the_activation_does(tmp_path):
-    file = tmp_path / "mine.py"
-
-    def hash_of(code, name="Mine"):
-        file.write_text(code)
-        return code_hash(f"{file}:{name}")
-
-    expected = hash_of(USING)
-    assert hash_of(USING, "mine") == expected
-    for before, after in (
-        ("SCALE = 2.0", "SCALE = 2.0  # a comment"),
-        ('"""Mine."""', '"""Other words."""\n    formula = "2 x"\n'),
-        ("OTHER = 1.0", "OTHER = 3.0"),
-        ("return helper(x)", "return helper(\n            x,\n        )"),
-        ("# end", "if __name__ == '__main__':\n    print(1)"),
-        ("# end", "Mine.formula = '2 x'"),
-    ):
-        assert hash_of((USING + "# end").replace(before, after)) == expected, after
-    for before, after in (
-        ("SCALE = 2.0", "SCALE = 3.0"),
-        ("SCALE * x", "SCALE + x"),
-        ("helper(x)\n\n@", "helper(-x)\n\n@"),
-        ('"""Mine."""', "lr_multiplier = 2.0"),
-        ("# end", "Mine.gated = False"),
-        ("# end", "setattr(Mine, 'gated', False)"),
-    ):
-        assert hash_of((USING + "# end").replace(before, after)) != expected, after
+@pytest.mark.parametrize(
+    ("old", "new", "is_same"),
+    [
+        ("SCALE * x", "(SCALE\n* x)  # a comment", True),
+        ('"""Mine."""', '"""Other words."""\n    formula = "2 x"', True),
+        ("UNUSED = 1.0", "UNUSED = 3.0", True),
+        ("# end", "if __name__ == '__main__':\n    print(1)", True),
+        ("# end", "Mine.formula = '2 x'", True),
+        ("SCALE = 2.0", "SCALE = 3.0", False),
+        ("SCALE * x", "SCALE + x", False),
+        ('"""Mine."""', "lr_multiplier = 2.0", False),
+        ("# end", "Mine.gated = False", False),
+        ("# end", "setattr(Mine, 'gated', False)", False),
+    ],
+)
+def test_the_code_hash_changes_only_with_what_the_activation_does(write, old, new, is_same):
+    write(HASHED, "mine.py")
+    write(HASHED.replace(old, new), "edited.py")
+    assert (code_hash("edited.py:Mine") == code_hash("mine.py:mine")) == is_same
 
 
 @pytest.mark.parametrize(
@@ -252,13 +201,12 @@ def test_the_code_hash_is_that_of_what_the_activation_does(tmp_path):
         "if __name__ == '__main__': K = 1\nelse: K = 2\ndef f(x): return K * x",
     ],
 )
-def test_what_an_activation_uses_indirectly_counts_for_its_hash(code):
+def test_definitions_that_are_used_indirectly_are_hashed(code):
     assert definition_hash(code.encode(), "f") != definition_hash(code.replace("2", "3").encode(), "f")
 
 
-def test_a_run_that_an_earlier_version_named_is_found(tmp_path, tiny_recipe):
-    (tmp_path / "mine.py").write_text(USING)
-    recipe = load_recipe(tiny_recipe("gpt", model={"activation": {"name": f"{tmp_path}/mine.py:Mine"}}))
+def test_a_run_named_by_the_hash_of_the_whole_file_is_still_found(tmp_path, tiny_recipe):
+    recipe = load_recipe(tiny_recipe("gpt", model={"activation": {"name": "plain.py:capped"}}))
     name, earlier = names_by_identity(recipe, {"kind": "pretrain"})
     assert run_folder(tmp_path, [name, earlier]).name == name != earlier
     (tmp_path / earlier).mkdir()

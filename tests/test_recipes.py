@@ -1,4 +1,4 @@
-"""The recipes that are shipped load, and the papers' pairs differ in the activation alone."""
+"""The shipped recipes and studies load, and the papers' pairs differ only in the activation."""
 
 import re
 from pathlib import Path
@@ -27,110 +27,76 @@ SIZES = {
 }
 
 
-def test_recipes_are_shipped_in_every_size():
-    assert {path.parent.name for path in SHIPPED} >= {"nano", "small", "paper", "polycom"}
-    names = [{path.name for path in (RAFT / size).glob("*.yaml")} for size in ("paper", "nano")]
-    assert names[0] == names[1] and {"pretrain-bert-gelu.yaml", "glue-low.yaml", "squad.yaml"} <= names[0]
+def study(path):
+    """Loading only checks that the test sets of a transfer protocol exist, so any file will do."""
+    data = {"snli": __file__, "triviaqa": __file__} if path.name == "transfer.yaml" else {}
+    return load_study(path, Changes(data=data))
+
+
+def differing_keys(*sections):
+    first, second = (dict(flat(section.model_dump(mode="json", exclude={"corpus"}))) for section in sections)
+    return {key for key in first.keys() | second.keys() if first.get(key) != second.get(key)}
 
 
 @pytest.mark.parametrize("path", SHIPPED, ids=lambda path: f"{path.parent.name}/{path.name}")
-def test_a_shipped_recipe_loads_and_its_dump_is_the_same_recipe(path, tmp_path):
+def test_a_shipped_recipe_loads_and_survives_a_dump(path, write):
     recipe = load_recipe(path)
-    assert (recipe.total_steps or 0) > 0
-    (tmp_path / "dump.yaml").write_text(dump(recipe), encoding="utf-8")
-    assert load_recipe(tmp_path / "dump.yaml") == recipe
+    assert recipe.total_steps and load_recipe(write(dump(recipe))) == recipe
 
 
 @pytest.mark.parametrize("path", STUDIES, ids=lambda path: f"{path.parent.name}/{path.name}")
-def test_a_shipped_study_resolves_to_runs(path, tmp_path):
-    if "recipe: hf:" in path.read_text():  # the hub is another test's, tests/test_docs.py
+def test_a_shipped_study_resolves_to_distinct_runs(path):
+    if "recipe: hf:" in path.read_text():  # resolving it needs the hub
         assert validate(read_chain(path), Study).experiments[0].follow_ups
         return
-    loaded = load_study(path, with_tests_of_transfer(path, tmp_path))
-    identities = [str(job.recipe.identity()) for job in loaded.jobs]
+    identities = [str(job.recipe.identity()) for job in study(path).jobs]
     assert len(set(identities)) == len(identities) > 1
 
 
+def test_shipped_studies_have_distinct_names_and_so_distinct_report_folders():
+    assert len({read_chain(path).data["name"] for path in STUDIES}) == len(STUDIES)
+
+
 def test_polycoms_ablations_are_the_same_in_every_size():
-    own = {
-        size: {str(ablated(job.recipe)) for job in load_study(RECIPES / "studies" / f"polycom-{size}.yaml").jobs}
+    def ablation(recipe):
+        spec, moe = recipe.model.activation, recipe.model.moe
+        options = str(canonical(spec.name, spec.options))
+        return spec.name, options, recipe.optimizer.activation.frozen, moe and moe.activation_sharing
+
+    nano, small, paper = (
+        {ablation(job.recipe) for job in study(RECIPES / "studies" / f"polycom-{size}.yaml").jobs}
         for size in ("ablations", "small", "paper")
-    }
-    assert own["ablations"] <= own["small"] == own["paper"] and len(own["ablations"]) == 17
-
-
-def ablated(recipe):
-    """What an ablation changes: the function, whether it learns, and what shares its coefficients."""
-    spec, moe = recipe.model.activation, recipe.model.moe
-    own = canonical(spec.name, spec.options)
-    return spec.name, own, recipe.optimizer.activation.frozen, moe and moe.activation_sharing
-
-
-def test_no_two_shipped_studies_share_a_name():
-    """It is the folder of the report."""
-    names = [read_chain(path).data["name"] for path in STUDIES]
-    assert sorted(set(names)) == sorted(names)
+    )
+    assert nano <= small == paper and len(nano) == 17
 
 
 @pytest.mark.parametrize("example", re.findall(r"```yaml\n(.*?)```", DOCS, flags=re.DOTALL))
-def test_the_examples_in_the_docs_load(example, tmp_path):
-    lines = [line for line in example.splitlines() if not line.startswith("extends:")]
-    path = tmp_path / "example.yaml"
-    path.write_text("\n".join([f"extends: {RECIPES / 'small' / 'bert.yaml'}", *lines]), encoding="utf-8")
-    assert load_recipe(path) != load_recipe(RECIPES / "small" / "bert.yaml")
+def test_the_examples_in_the_docs_load(example, write):
+    text = "extends: small/bert\n" + re.sub(r"extends:.*", "", example)
+    assert load_recipe(write(text)) != load_recipe(Path("small/bert"))
 
 
-def test_the_papers_pairs_differ_in_the_activation_alone():
-    raft = (tuple(f"raft/{size}/pretrain-bert-{name}" for name in ("raf", "gelu")) for size in ("paper", "nano"))
-    for pair in (*raft, ("polycom/dense-paper", "polycom/dense-paper-swiglu")):
-        one, other = (load_recipe(RECIPES / f"{name}.yaml") for name in pair)
-        keys = differing(said(one), said(other))
-        assert keys and all(key.startswith("model.activation") for key in keys) and one.corpus == other.corpus
+def test_the_papers_pairs_differ_only_in_the_activation():
+    raft = ([f"raft/{size}/pretrain-bert-{name}" for name in ("raf", "gelu")] for size in ("paper", "nano"))
+    for pair in (*raft, ["polycom/dense-paper", "polycom/dense-paper-swiglu"]):
+        first, second = (load_recipe(Path(name)) for name in pair)
+        keys = differing_keys(first, second)
+        assert keys and all(key.startswith("model.activation") for key in keys) and first.corpus == second.corpus
 
 
-def with_tests_of_transfer(path, folder):
-    """The files that a protocol's tests of transfer read; what is in them, is not looked at here."""
-    if path.name != "transfer.yaml":
-        return Changes()
-    file = folder / "test"
-    file.touch()
-    return Changes(data={"snli": str(file), "triviaqa": str(file)})
+def test_rafts_nano_recipe_differs_from_the_papers_only_in_sizes_and_positions():
+    nano, paper = (load_recipe(RAFT / size / "pretrain-bert-raf.yaml") for size in ("nano", "paper"))
+    assert differing_keys(nano, paper) <= {*SIZES, "model.positions"} and paper.model.ffn_in_std == "matched"
 
 
-def said(recipe):
-    """Its dotted keys, but for the corpus, which is a size too."""
-    return dict(flat(recipe.model_dump(mode="json", exclude={"corpus"})))
-
-
-def differing(one, other):
-    return {key for key in one.keys() | other.keys() if one.get(key) != other.get(key)}
-
-
-@pytest.mark.parametrize("name", ["pretrain-bert-gelu", "pretrain-bert-raf"])
-def test_rafts_nano_recipes_differ_from_the_papers_in_sizes_and_positions_alone(name):
-    nano, paper = (said(load_recipe(RAFT / size / f"{name}.yaml")) for size in ("nano", "paper"))
-    assert {"model.d_model", "budget.steps"} <= differing(nano, paper) <= {*SIZES, "model.positions"}
-
-
-@pytest.mark.parametrize("path", [path for path in PROTOCOLS if path.parent.name == "nano"], ids=lambda path: path.name)
-def test_rafts_nano_protocols_differ_from_the_papers_in_sizes_alone(path, tmp_path):
-    changes = with_tests_of_transfer(path, tmp_path)
-    nano, paper = (load_study(RAFT / size / path.name, changes) for size in ("nano", "paper"))
-    for one, other in zip(nano.study.experiments, paper.study.experiments, strict=True):
-        assert one.recipe == other.recipe and one.axes["model"] == other.axes["model"]
-        for ours, theirs in zip(one.follow_ups, other.follow_ups, strict=True):
-            both = [dict(flat(follow_up.model_dump(mode="json"))) for follow_up in (ours, theirs)]
-            modes = [str(one.pop("settings.tune", "")).rstrip("0123456789") for one in both]
-            assert modes[0] == modes[1], "so many random biases a function: a size"
-            found = {key.removeprefix("settings.") for key in differing(*both)}
-            assert found <= SIZES, path
+@pytest.mark.parametrize("name", sorted({path.name for path in PROTOCOLS}))
+def test_rafts_nano_protocols_differ_from_the_papers_only_in_sizes(name):
+    nano, paper = (study(RAFT / size / name) for size in ("nano", "paper"))
+    for small, large in zip(nano.study.experiments, paper.study.experiments, strict=True):
+        assert small.recipe == large.recipe and small.axes["model"] == large.axes["model"]
+        for pair in zip(small.follow_ups, large.follow_ups, strict=True):
+            keys = {key.removeprefix("settings.") for key in differing_keys(*pair)}
+            assert keys <= SIZES or (keys <= {*SIZES, "tune"} and all("random-bias" in f.settings.tune for f in pair))
     for loaded, size in ((nano, "nano"), (paper, "paper")):
-        pretrained = [load_recipe(RAFT / size / f"pretrain-bert-{name}.yaml").identity() for name in ("gelu", "raf")]
-        assert all(one in [job.recipe.identity() for job in loaded.jobs] for one in pretrained)
-
-
-def test_a_released_start_is_asked_for(tmp_path):
-    recipe = RAFT / "paper" / "pretrain-bert-raf.yaml"
-    matched, released = load_recipe(recipe), load_recipe(recipe, ["model.ffn_in_std=as_released"])
-    assert matched.model_dump()["model"]["ffn_in_std"] == "matched"
-    assert "ffn_in_std" not in matched.identity()["model"] and matched.identity() != released.identity()
+        for path in (RAFT / size).glob("pretrain-*.yaml"):
+            assert load_recipe(path).identity() in [job.recipe.identity() for job in loaded.jobs]

@@ -9,6 +9,7 @@ import contextlib
 import copy
 import functools
 import inspect
+import itertools
 import math
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar
@@ -20,14 +21,14 @@ from torch.autograd import Function
 from actbench.activations.base import Activation, ElementwiseActivation
 from actbench.activations.options import construct, options_model, parameters_of, seeded
 
-Arguments = Callable[..., tuple[Tensor, ...]]
-ONE_INPUT: tuple[Arguments, ...] = (  # from x (N, F) to the arguments of the function
+Layout = Callable[..., tuple[Tensor, ...]]
+ONE_INPUT: tuple[Layout, ...] = (  # from x (N, F) to the arguments of the function
     lambda x: (x,),
     lambda x: (x[None],),  # (B, T, F)
     lambda x: (x[..., None],),  # (B, C, T), as for audio
     lambda x: (x[..., None, None],),  # (B, C, H, W), as for images
 )
-GATE_AND_VALUE: tuple[Arguments, ...] = (  # from gate and value, each (N, F): separate, concatenated or interleaved
+GATE_AND_VALUE: tuple[Layout, ...] = (  # from gate and value, each (N, F): separate, concatenated or interleaved
     lambda gate, value: (gate, value),
     lambda gate, value: (value, gate),
     lambda gate, value: (torch.cat((gate, value), -1),),
@@ -36,15 +37,15 @@ GATE_AND_VALUE: tuple[Arguments, ...] = (  # from gate and value, each (N, F): s
     lambda gate, value: (torch.stack((value, gate), -1).flatten(-2),),
 )
 WIDTH, WIDE = 12, 448  # example widths; the second suits functions that take the top 100, say, or use 32 groups
-NUMBERS = (float, int, "float", "int")  # as annotations
-DECLARED = ("formula", "source", "symbols", "surrogate_gradient", "weight_decay", "lr_multiplier")
+NUMBER_TYPES = (float, int, "float", "int")  # as annotations
+COPIED_ATTRIBUTES = ("formula", "source", "symbols", "surrogate_gradient", "weight_decay", "lr_multiplier")
 
 
 class Plain(Activation):
     """The base class of activations that wrap a plain module or function."""
 
     call: ClassVar[Callable[..., Tensor]]  # the user's function, as a method
-    arguments: ClassVar[Arguments] = staticmethod(ONE_INPUT[0])
+    arguments: ClassVar[Layout] = staticmethod(ONE_INPUT[0])
     noisy: ClassVar[bool] = False  # draws random numbers in training
     in_place: ClassVar[bool] = False  # overwrites its input
 
@@ -56,7 +57,7 @@ class Plain(Activation):
 
     @classmethod
     def fixed_width(cls, options: Mapping[str, Any]) -> int | None:
-        """The only F at which it works, as one with nn.LayerNorm(512) in it; None where any will do."""
+        """The only F at which it works, for example if it contains nn.LayerNorm(512); None if any F works."""
         width = cls.working_width(options, WIDTH)
         return None if width in (WIDTH, WIDE) else width
 
@@ -69,48 +70,48 @@ class Plain(Activation):
 
     @property
     def draws(self) -> bool:
-        """Whether it draws random numbers in training, and is in training."""
+        """Whether it is stochastic and in training mode."""
         return self.noisy and self.training
 
 
-def as_activation(written: Any, name: str) -> type[Activation] | None:
+def as_activation(original: Any, name: str) -> type[Activation] | None:
     """Returns the Activation class for a module class, a module or a function; None for any other value."""
-    if isinstance(written, type) and issubclass(written, Activation):
-        return None if written in (Activation, ElementwiseActivation) else written
-    is_plain = issubclass(written, nn.Module | Function) if isinstance(written, type) else callable(written)
-    return _wrap_plain(written, name) if is_plain else None
+    if isinstance(original, type) and issubclass(original, Activation):
+        return None if original in (Activation, ElementwiseActivation) else original
+    is_plain = issubclass(original, nn.Module | Function) if isinstance(original, type) else callable(original)
+    return _wrap_plain(original, name) if is_plain else None
 
 
 @functools.cache
-def _wrap_plain(written: Any, name: str) -> type[Activation]:
-    body = {key: getattr(written, key) for key in DECLARED if hasattr(written, key)}
-    body |= {"name": name, "__module__": written.__module__, "__doc__": written.__doc__}
-    if isinstance(written, type) and issubclass(written, Function):
-        written = written.apply
-    if isinstance(written, type):
-        body["call"] = written.forward  # type: ignore[attr-defined]
-        return _detect_layout(type(name, (Plain, written), body))
+def _wrap_plain(original: Any, name: str) -> type[Activation]:
+    body = {key: getattr(original, key) for key in COPIED_ATTRIBUTES if hasattr(original, key)}
+    body |= {"name": name, "__module__": original.__module__, "__doc__": original.__doc__}
+    if isinstance(original, type) and issubclass(original, Function):
+        original = original.apply
+    if isinstance(original, type):
+        body["call"] = original.forward  # type: ignore[attr-defined]
+        return _detect_layout(type(name, (Plain, original), body))
 
     def call(self: Any, *inputs: Tensor) -> Tensor:
-        output: Tensor = getattr(self, "module", written)(*inputs, **self.options)
+        output: Tensor = getattr(self, "module", original)(*inputs, **self.options)
         return output
 
     body["call"] = call
-    options = parameters_of(written)[1:]
+    options = parameters_of(original)[1:]
     # A second argument without a default is a gate's other input, or an option.
-    if options and options[0].default is inspect.Parameter.empty and options[0].annotation not in NUMBERS:
-        cls = _detect_layout(type(name, (Plain,), {**body, "__init__": _constructor(written, options[1:])}))
+    if options and options[0].default is inspect.Parameter.empty and options[0].annotation not in NUMBER_TYPES:
+        cls = _detect_layout(type(name, (Plain,), {**body, "__init__": _constructor(original, options[1:])}))
         if cls.gated:
             return cls
-    return _detect_layout(type(name, (Plain,), {**body, "__init__": _constructor(written, options)}))
+    return _detect_layout(type(name, (Plain,), {**body, "__init__": _constructor(original, options)}))
 
 
 def _constructor(function: Callable[..., Any], options: list[inspect.Parameter]) -> Callable[..., None]:
     """An `__init__` whose arguments are the function's `options`, with their types."""
 
-    def __init__(self: Any, **chosen: Any) -> None:
+    def __init__(self: Any, **values: Any) -> None:
         Activation.__init__(self)
-        self.options = chosen
+        self.options = values
         if isinstance(function, nn.Module):
             self.module = copy.deepcopy(function)
 
@@ -126,8 +127,8 @@ def _detect_layout(cls: type[Any]) -> type[Any]:
     """Detects the input layout and behaviour on an example and sets them on the class, unless no layout fits."""
     with torch.device("cpu"), torch.no_grad(), seeded(), contextlib.suppress(Exception):  # `create` reports the error
         required = {key: 2 for key, field in options_model(cls).model_fields.items() if field.is_required()}
-        module, width, way = _first_fit(cls, required, (*ONE_INPUT, *GATE_AND_VALUE))
-        cls.arguments, cls.gated = staticmethod(way), way in GATE_AND_VALUE
+        module, width, layout = _first_fit(cls, required, (*ONE_INPUT, *GATE_AND_VALUE))
+        cls.arguments, cls.gated = staticmethod(layout), layout in GATE_AND_VALUE
         inputs = _example(3, width)[: 1 + cls.gated]
         copies = [x.clone() for x in inputs]
         before = module.compute(*copies)
@@ -140,8 +141,8 @@ def _detect_layout(cls: type[Any]) -> type[Any]:
 
 
 def _first_fit(
-    cls: type[Plain], options: Mapping[str, Any], ways: Sequence[Arguments], preferred: int = WIDTH
-) -> tuple[Activation, int, Arguments]:
+    cls: type[Plain], options: Mapping[str, Any], layouts: Sequence[Layout], preferred: int = WIDTH
+) -> tuple[Activation, int, Layout]:
     """Returns a module, a width at which it works, and its input layout. Raises ValueError if nothing fits.
 
     The sizes of the module's parameters and buffers are tried too, to find the width of a fixed-width module.
@@ -151,8 +152,10 @@ def _first_fit(
             module: Any = construct(cls, options, width).eval()
             sizes = sorted({size for tensor in module.state_dict().values() for size in tensor.shape} - {1})
             tried = (width, *sizes) if width == WIDE else (width,)
-            return next((module, size, way) for size in tried for way in ways if _fits(module.call, way, size))
-    raise ValueError("it takes its inputs in no known way")
+            for size, layout in itertools.product(tried, layouts):
+                if _fits(module.call, layout, size):
+                    return module, size, layout
+    raise ValueError("no known input layout fits")
 
 
 def _example(*shape: int) -> list[Tensor]:
@@ -160,14 +163,14 @@ def _example(*shape: int) -> list[Tensor]:
     return [torch.sin(steps + start) for start in (0.3, 1.1)]
 
 
-def _fits(function: Callable[..., Tensor], way: Arguments, width: int) -> bool:
+def _fits(function: Callable[..., Tensor], layout: Layout, width: int) -> bool:
     """Whether the function accepts this input layout; a gated function must be linear in the value."""
     x, value = _example(3, width)
     with contextlib.suppress(Exception):
-        if way in ONE_INPUT:
-            (argument,) = way(x)
+        if layout in ONE_INPUT:
+            (argument,) = layout(x)
             return function(argument).shape == argument.shape
-        at_0, at_1, at_2 = (function(*way(x.clone(), times * value)) for times in range(3))
+        at_0, at_1, at_2 = (function(*layout(x.clone(), times * value)) for times in range(3))
         is_linear = torch.allclose(at_0 + at_2, 2 * at_1, atol=1e-5) and not torch.allclose(at_0, at_1)
         return at_1.shape == x.shape and is_linear
     return False

@@ -54,7 +54,7 @@ class Activation(nn.Module):
             return self.compute(*inputs)
         with torch.autocast(x.device.type, enabled=False):
             if x.dtype in LOW_PRECISION:
-                return self.compute(*(narrow.float() for narrow in inputs)).to(x.dtype)
+                return self.compute(*(tensor.float() for tensor in inputs)).to(x.dtype)
             return self.compute(*inputs)
 
     @property
@@ -75,8 +75,9 @@ class Activation(nn.Module):
         while the rest of its row is held fixed; the rows come from `inputs` (R, F), which the activation received.
         """
         if not self.whole_row:
-            width = self.block_width if self.differs_by_channel else None
-            return self._for_value_1(x) if width is None else self._for_value_1(x[:, None].expand(-1, width)).mean(-1)
+            if self.block_width is None or not self.differs_by_channel:
+                return self._with_unit_value(x)
+            return self._with_unit_value(x[:, None].expand(-1, self.block_width)).mean(-1)
         if self.block_width not in (None, inputs.shape[1]):
             inputs = inputs[:, torch.linspace(0, inputs.shape[1] - 1, self.block_width).long()]
         total = torch.zeros_like(x)
@@ -84,10 +85,10 @@ class Activation(nn.Module):
             rows = inputs[probe % len(inputs)].to(x.dtype).repeat(len(x), 1)
             column = probe * rows.shape[1] // PROBES
             rows[:, column] = x
-            total += self._for_value_1(rows)[:, column] / PROBES
+            total += self._with_unit_value(rows)[:, column] / PROBES
         return total
 
-    def _for_value_1(self, x: Tensor) -> Tensor:
+    def _with_unit_value(self, x: Tensor) -> Tensor:
         return self.compute(x, torch.ones_like(x)) if self.gated else self.compute(x)
 
     @classmethod
@@ -100,7 +101,7 @@ class Activation(nn.Module):
 
     @classmethod
     def fixed_width(cls, options: Mapping[str, Any]) -> int | None:
-        """The only F at which the activation works; None where any will do."""
+        """The only F at which the activation works; None if any F works."""
         return None
 
     # Activations written for earlier versions may define a manual backward pass, `gradients`, using the two methods
@@ -148,6 +149,14 @@ class ElementwiseActivation(Activation):
     def terms(self, parameter: Tensor) -> tuple[Tensor, ...]:
         """Splits a parameter's last axis into k coefficients, each () or (F,), which broadcast with (..., F)."""
         return self.spread(parameter).unbind(-1)
+
+
+def set_inner(outer: Activation, inner: Activation) -> None:
+    """Makes `inner` a submodule of `outer`, which inherits its parameters' symbols and `whole_row`."""
+    outer.inner = inner
+    outer.whole_row = inner.whole_row  # type: ignore[misc]  # here it depends on an option
+    symbols = {f"inner.{parameter}": symbol for parameter, symbol in inner.symbols.items()}
+    outer.symbols = {**outer.symbols, **symbols}  # type: ignore[misc]
 
 
 def horner(coefficients: Sequence[Any], x: Any) -> Any:

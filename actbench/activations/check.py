@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Literal
 
 import torch
@@ -24,17 +24,17 @@ from actbench.errors import BadInput, Problem, retold
 Status = Literal["pass", "fail", "note"]
 
 WIDTH = 8
-LEADING = ((), (5,), (2, 3))  # the axes before F
-SAME = 1e-8  # tolerance between two computations of a gradient in fp64, relative to 1 + |gradient|
-COMPILED = 1e-4  # tolerance between compiled and eager in fp32
-ROUNDINGS = 1.5  # relative tolerance in unit roundoffs of the low-precision dtype; rounding the result costs 1
-SMALL = 0.1  # floor on the denominator of a relative error
-USUAL, FAR = 50.0, 1e4  # input magnitudes: possible in any training run, and rare
+BATCH_SHAPES = ((), (5,), (2, 3))  # the axes before F
+FP64_TOLERANCE = 1e-8  # between two computations of a gradient, relative to 1 + |gradient|
+COMPILE_TOLERANCE = 1e-4  # between compiled and eager in fp32
+MAX_ROUNDOFFS = 1.5  # relative tolerance in unit roundoffs of the low-precision dtype; rounding the result costs 1
+ERROR_FLOOR = 0.1  # floor on the denominator of a relative error
+LARGE, HUGE = 50.0, 1e4  # input magnitudes: possible in any training run, and rare
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """The result of one check, in a few words with the measured number; a note is neither good nor bad."""
+    """The result of one check, with a short message. A note is neither a pass nor a failure."""
 
     check: str
     status: Status
@@ -56,28 +56,28 @@ class Subject:
     cls: type[Activation]
     options: Mapping[str, Any] = field(default_factory=dict)
 
-    @property
+    @cached_property
     def width(self) -> int:
         """F."""
         return suitable_width(self.cls, self.options, WIDTH)
 
-    def make(self, **more: Any) -> Activation:
+    def make(self, **overrides: Any) -> Activation:
         """A new module, in evaluation mode."""
-        return construct(self.cls, {**self.options, **more}, self.width).eval()
+        return construct(self.cls, {**self.options, **overrides}, self.width).eval()
 
-    def make_fp64(self, **more: Any) -> Activation:
+    def make_fp64(self, **overrides: Any) -> Activation:
         """A new fp64 module whose coefficients are perturbed away from kinks and from their initial values."""
-        module = self.make(**more).double()
+        module = self.make(**overrides).double()
         with torch.no_grad():
             for parameter in module.parameters():
                 steps = torch.arange(parameter.numel(), dtype=parameter.dtype).view_as(parameter)
                 parameter.add_(0.05 + 0.01 * torch.sin(steps))
         return module
 
-    def inputs(self, *shape: int, reach: float = 2.0, dtype: torch.dtype = torch.float32) -> list[Tensor]:
-        """One tensor per input, in [-reach, reach]. Avoids round numbers, so it rarely hits a kink."""
+    def inputs(self, *shape: int, amplitude: float = 2.0, dtype: torch.dtype = torch.float32) -> list[Tensor]:
+        """One tensor per input, in [-amplitude, amplitude]. Avoids round numbers, so it rarely hits a kink."""
         places = torch.arange(torch.Size(shape).numel(), dtype=torch.float64)
-        waves = (reach * torch.sin(1.7 * places + start) for start in (0.3, 1.1))
+        waves = (amplitude * torch.sin(1.7 * places + start) for start in (0.3, 1.1))
         return [wave.view(shape).to(dtype) for wave in waves][: 2 if self.cls.gated else 1]
 
     def sharings(self) -> dict[str, dict[str, Any]]:
@@ -88,17 +88,17 @@ class Subject:
         return modes
 
 
-def check(name: str, chosen: Mapping[str, Any] | None = None, only: Collection[str] | None = None) -> list[Verdict]:
-    """The verdicts of all checks, or of `only` some, on the activation `name` with the options `chosen`.
+def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[str] | None = None) -> list[Verdict]:
+    """Runs all checks, or those named in `only`, on the activation `name` with these options.
 
     Raises BadInput when there is no such activation or it does not take the options.
     """
     cls = registry.get(name)
     with retold(lambda problem: replace(problem, key=f"{name}.{problem.key}")):
-        subject = Subject(cls, typed(cls, one_set(name, chosen or {})))
+        subject = Subject(cls, typed(cls, one_set(name, options or {})))
     start = _verdict("made", subject)
     if start.status == "fail":
-        if chosen:
+        if options:
             raise BadInput(Problem(f"it cannot be made with these options: {start.words}", key=name))
         return [start]
     verdicts = [start, *(_verdict(key, subject) for key in CHECKS if key != "made" and (only is None or key in only))]
@@ -117,7 +117,7 @@ def _verdict(key: str, subject: Subject) -> Verdict:
         return Verdict(key, "fail", error_text(error))
 
 
-def _start(subject: Subject) -> str:
+def _initialisation(subject: Subject) -> str:
     """Initialisation is deterministic, and every tensor to save, move or train is a parameter or a buffer."""
     module, second_state = subject.make(), subject.make().state_dict()
     for key, value in vars(module).items():
@@ -135,7 +135,7 @@ def _shape(subject: Subject) -> str:
     """The output has the input's shape and dtype."""
     for prefix, sharing in subject.sharings().items():
         module = subject.make(**sharing)
-        for sizes in ((*leading, subject.width) for leading in LEADING):
+        for sizes in ((*batch, subject.width) for batch in BATCH_SHAPES):
             for dtype in (torch.float32, torch.bfloat16):
                 output = module(*subject.inputs(*sizes, dtype=dtype))
                 if output.shape != sizes or output.dtype != dtype:
@@ -162,7 +162,7 @@ def _repeatable(subject: Subject) -> str:
     """In evaluation mode the same input gives the same output, regardless of calls in between."""
     module, inputs = subject.make(), subject.inputs(5, subject.width)
     first = module(*inputs)
-    module(*subject.inputs(3, subject.width, reach=9.0))
+    module(*subject.inputs(3, subject.width, amplitude=9.0))
     if distance := _distance(module(*inputs), first):
         raise Finding(f"the same input gives another output, {distance:.1e} away, in evaluation mode")
     module.train()
@@ -185,7 +185,7 @@ def _repeatable(subject: Subject) -> str:
 def _state(subject: Subject) -> str:
     """Loading the state dict of a perturbed, trained module into a new one reproduces its output."""
     module, copy = subject.make_fp64(), subject.make().double()
-    module.train()(*subject.inputs(3, subject.width, reach=5.0, dtype=torch.float64))
+    module.train()(*subject.inputs(3, subject.width, amplitude=5.0, dtype=torch.float64))
     module.eval()
     copy.load_state_dict(module.state_dict())
     inputs = subject.inputs(5, subject.width, dtype=torch.float64)
@@ -228,12 +228,12 @@ def _backward(subject: Subject) -> str:
     """The module's gradients match autograd of `compute`, and freezing a coefficient does not change the others."""
     module, inputs = subject.make_fp64(), subject.inputs(3, subject.width, dtype=torch.float64)
     expected = _gradients(module.compute, module, inputs)
-    worst = _within(SAME, _gradients(module, module, inputs), expected, "autograd of compute")
+    worst = _within(FP64_TOLERANCE, _gradients(module, module, inputs), expected, "autograd of compute")
     for frozen, parameter in module.named_parameters():
         parameter.requires_grad_(False)
         others = {name: value for name, value in expected.items() if name != frozen}
         gradients = _gradients(module, module, inputs)
-        worst = max(worst, _within(SAME, gradients, others, f"autograd of compute, {frozen} frozen"))
+        worst = max(worst, _within(FP64_TOLERANCE, gradients, others, f"autograd of compute, {frozen} frozen"))
         parameter.requires_grad_(True)
     return f"within {worst:.1e} of autograd of compute in fp64"
 
@@ -242,33 +242,34 @@ def _low_precision(subject: Subject, dtype: torch.dtype) -> str:
     """Low-precision inputs, small and large, give the rounded fp64 result wherever the fp32 result is finite."""
     module, exact = subject.make(), subject.make().double()
     worst, unit = 0.0, torch.finfo(dtype).eps / 2
-    for reach in (8.0, 200.0):
-        inputs = subject.inputs(40, subject.width, reach=reach, dtype=dtype)
+    for amplitude in (8.0, 200.0):
+        inputs = subject.inputs(40, subject.width, amplitude=amplitude, dtype=dtype)
         with torch.no_grad():
-            narrow, expected = module(*inputs).double(), exact(*(x.double() for x in inputs))
+            actual, expected = module(*inputs).double(), exact(*(x.double() for x in inputs))
             is_finite = module(*(x.float() for x in inputs)).isfinite()
         fits = is_finite & (expected.abs() < 0.99 * torch.finfo(dtype).max)
-        roundoffs = (narrow - expected).abs() / expected.abs().clamp(min=SMALL) / unit
+        roundoffs = (actual - expected).abs() / expected.abs().clamp(min=ERROR_FLOOR) / unit
         worst = max(worst, roundoffs[fits].nan_to_num(nan=torch.inf).max().item())
     words = f"{worst:.2f} roundings from fp64 ({worst * unit:.1e} relative)"
-    if worst > ROUNDINGS:
-        raise Finding(f"{words}: more than {ROUNDINGS}")
+    if worst > MAX_ROUNDOFFS:
+        raise Finding(f"{words}: more than {MAX_ROUNDOFFS}")
     return words
 
 
 def _range(subject: Subject) -> str:
     """Rows of 0, and of 50 and 1e4 with either sign, have finite values and gradients in fp32."""
     module, values = subject.make(), []
-    for x in (0.0, USUAL, -USUAL, FAR, -FAR):
+    for x in (0.0, LARGE, -LARGE, HUGE, -HUGE):
         inputs = [torch.full((2, subject.width), x) for _ in subject.inputs(1)]
         output = module(*inputs)[0, 0].item() + 0.0  # no -0
         text = f"f({x:g}) = {output:.3g}"
         bad = [name for name, grad in _gradients(module, module, inputs).items() if not torch.isfinite(grad).all()]
         if not abs(output) < torch.inf or bad:
             text += f", with a gradient by {bad[0]} that is not finite" if bad else ""
-            far = abs(x) == FAR
-            raise Finding(f"{text}: such an input would end training" if far else text, "note" if far else "fail")
-        values += [text] if abs(x) != USUAL else []
+            if abs(x) == HUGE:
+                raise Finding(f"{text}: such an input would end training", "note")
+            raise Finding(text)
+        values += [text] if abs(x) != LARGE else []
     return ", ".join(values)
 
 
@@ -301,9 +302,9 @@ def _compiled(subject: Subject) -> str:
         broken = f"not one graph, so a little slower: {error_text(error)}"
         compiled = torch.compile(module, backend="aot_eager")
     with torch.no_grad():
-        worst = _within(COMPILED, {"the output": compiled(*inputs)}, {"the output": module(*inputs)}, "eager")
+        worst = _within(COMPILE_TOLERANCE, {"the output": compiled(*inputs)}, {"the output": module(*inputs)}, "eager")
     gradients, expected = (_gradients(function, module, inputs) for function in (compiled, module))
-    worst = max(worst, _within(COMPILED, gradients, expected, "eager"))
+    worst = max(worst, _within(COMPILE_TOLERANCE, gradients, expected, "eager"))
     if broken:
         raise Finding(broken, "note")
     return f"one graph, within {worst:.1e} of eager"
@@ -320,7 +321,7 @@ def _infinity(subject: Subject) -> str:
 
 
 CHECKS: dict[str, Callable[[Subject], str]] = {
-    "made": _start,
+    "made": _initialisation,
     "shape": _shape,
     "rows": _rows,
     "repeatable": _repeatable,

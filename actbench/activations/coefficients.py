@@ -7,19 +7,29 @@ layer, in order, optionally followed by one for the pooler.
 
 from __future__ import annotations
 
-import math
 import re
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from pathlib import Path
-from typing import Any, get_args
+from typing import Annotated
+
+from pydantic import BaseModel, Field, ValidationError
 
 from actbench.activations.fitting import Version
 from actbench.errors import BadInput, nearest
 from actbench.files import read_json, user_path
 
 REFERENCE = re.compile(r"(?P<file>.*\.json)(?::(?P<model>.+))?")
-PUBLISHED = Path(__file__).with_name("published.json")  # initial values for version A, degrees (5, 4), by function name
+Numbers = Annotated[list[Annotated[float, Field(strict=True, allow_inf_nan=False)]], Field(min_length=1)]
+
+
+class _Function(BaseModel):
+    num: Numbers
+    den: Numbers
+
+
+class _File(BaseModel):
+    version: Version = "A"
+    models: Annotated[dict[str, Annotated[list[_Function], Field(min_length=1)]], Field(min_length=1)]
 
 
 @dataclass(frozen=True)
@@ -41,23 +51,32 @@ def names_file(text: object) -> bool:
     return isinstance(text, str) and REFERENCE.fullmatch(text) is not None
 
 
+def load(file: str) -> dict[str, list[Entry]]:
+    """The entries of every model in a file. Raises ValueError if the file is missing or damaged."""
+    try:
+        data = _File.model_validate(read_json(user_path(file)))
+    except BadInput as error:
+        raise ValueError(str(error)) from None
+    except ValidationError as error:
+        first = error.errors()[0]
+        key = ".".join(map(str, first["loc"]))
+        reason = f"{key}: {first['msg']}" if key else 'it has no "models"'
+        raise ValueError(f"{file} is not a coefficient file: {reason}") from None
+    return {model: [Entry(data.version, f.num, f.den) for f in functions] for model, functions in data.models.items()}
+
+
 def read(reference: str) -> tuple[str, list[Entry]]:
     """The model's name and its entries. Raises ValueError for a missing or damaged file or an unknown model."""
     match = REFERENCE.fullmatch(reference)
     if match is None:
         raise ValueError(f"'{reference}' names no coefficient file: it is FILE.json or FILE.json:MODEL")
-    path, model = Path(match["file"]), match["model"]
-    models, version = _load(user_path(path))
-    if model is None and len(models) == 1:
-        model = next(iter(models))
-    if model is None:
-        raise ValueError(f"{path} holds several models: name one as {path}:MODEL ({nearest('', list(models))})")
+    file, models = match["file"], load(match["file"])
+    if match["model"] is None and len(models) > 1:
+        raise ValueError(f"{file} holds several models: name one as {file}:MODEL ({nearest('', models)})")
+    model = match["model"] or next(iter(models))
     if model not in models:
-        raise ValueError(f"{path} has no model '{model}' ({nearest(model, list(models))})")
-    entries = models[model]
-    if not isinstance(entries, list) or not entries:
-        raise ValueError(f"{path}, {model}: no entries")
-    return model, [_entry(f"{path}, {model}, entry {i}", entry, version) for i, entry in enumerate(entries, start=1)]
+        raise ValueError(f"{file} has no model '{model}' ({nearest(model, models)})")
+    return model, models[model]
 
 
 def matching(reference: str) -> list[str]:
@@ -66,39 +85,11 @@ def matching(reference: str) -> list[str]:
     Raises ValueError for a missing or damaged file, and where no model matches.
     """
     match = REFERENCE.fullmatch(reference)
-    pattern = match["model"] if match else None
-    if match is None or not pattern or "*" not in pattern:
+    if match is None or "*" not in (match["model"] or ""):
         return [reference]
-    models, _ = _load(user_path(match["file"]))
+    file, pattern = match.groups()
+    models = load(file)
     names = [model for model in models if fnmatchcase(model, pattern)]
     if not names:
-        raise ValueError(f"{match['file']} has no model like '{pattern}' ({nearest('', list(models))})")
-    return [f"{match['file']}:{model}" for model in names]
-
-
-def _load(path: Path) -> tuple[dict[str, Any], Version]:
-    try:
-        data = read_json(path)
-    except BadInput as error:
-        raise ValueError(str(error)) from None
-    models = data.get("models") if isinstance(data, dict) else None
-    if not isinstance(models, dict) or not models:
-        raise ValueError(f'{path} is not a coefficient file: it has no "models"')
-    version = data.get("version", "A")
-    if version not in get_args(Version):
-        raise ValueError(f"{path}: unknown version '{version}' ({nearest(str(version), get_args(Version))})")
-    return models, version
-
-
-def _entry(where: str, entry: Any, version: Version) -> Entry:
-    numbers = []
-    for key, min_length in (("num", 1), ("den", 1 + (version == "C"))):
-        values = entry.get(key) if isinstance(entry, dict) else None
-        if not isinstance(values, list) or len(values) < min_length or not all(map(_is_number, values)):
-            raise ValueError(f'{where}: "{key}" must be a list of finite numbers, at least {min_length}')
-        numbers.append([float(value) for value in values])
-    return Entry(version, *numbers)
-
-
-def _is_number(value: Any) -> bool:
-    return isinstance(value, int | float) and not isinstance(value, bool) and math.isfinite(value)
+        raise ValueError(f"{file} has no model like '{pattern}' ({nearest('', models)})")
+    return [f"{file}:{model}" for model in names]

@@ -27,17 +27,17 @@ FUSED = {  # operations per element
     6: "logsigmoid mish",
     9: "gelu_tanh",
 }
-PRODUCTS = "bmm linear matmul mm mv"
-MOVES = """
+MATMULS = "bmm linear matmul mm mv"
+FREE = """
 bfloat16 broadcast_to cat chunk clone contiguous detach double expand expand_as flatten flip float gather get
 getitem half index_select movedim narrow permute repeat repeat_interleave requires_grad reshape roll select set
 setitem split squeeze stack t tensor_split to transpose type unbind unflatten unsqueeze view view_as
 """
-MAKES = "empty_like full_like new_empty new_full new_ones new_tensor new_zeros ones_like zeros_like"
-COSTS = {name: count for count, names in FUSED.items() for name in names.split()} | dict.fromkeys(MOVES.split(), 0)
+CONSTRUCTORS = "empty_like full_like new_empty new_full new_ones new_tensor new_zeros ones_like zeros_like"
+COSTS = {name: count for count, names in FUSED.items() for name in names.split()} | dict.fromkeys(FREE.split(), 0)
 
 # These formulas were simplified but keep their former counts, from which the widths of stored models were derived.
-SHORTENED = {"raf": 2, "apl": 2, "xielu": 9}
+FORMER_EXTRA = {"raf": 2, "apl": 2, "xielu": 9}
 
 
 def flops_per_element(activation: Activation, width: int | None = None) -> float:
@@ -61,7 +61,7 @@ def flops_per_element(activation: Activation, width: int | None = None) -> float
             name = function.__name__.strip("_")
             if (kwargs or {}).get("approximate") == "tanh":
                 name += "_tanh"
-            if name in MAKES.split():
+            if name in CONSTRUCTORS.split():
                 return result.as_subclass(Tensor)
             if isinstance(result, Tensor):
                 total += _operations(name, (*args, *(kwargs or {}).values()), result)
@@ -72,11 +72,11 @@ def flops_per_element(activation: Activation, width: int | None = None) -> float
     with torch.no_grad(), torch.autocast("cpu", enabled=False):
         activation.compute(*(x.as_subclass(Counted) for x in inputs))
     parts = (part for part in activation.modules() if isinstance(part, Activation))
-    return total / x.numel() + sum(SHORTENED.get(part.name, 0) for part in parts)
+    return total / x.numel() + sum(FORMER_EXTRA.get(part.name, 0) for part in parts)
 
 
 def _operations(name: str, args: Sequence[Any], result: Tensor) -> int:
-    if name in PRODUCTS.split():
+    if name in MATMULS.split():
         return 2 * args[0].shape[-1] * result.numel()
     elements = max(tensor.numel() for tensor in (*args, result) if isinstance(tensor, Tensor))
     if name in ("mul", "rmul") and isinstance(args[1], float) and args[1] == 1:

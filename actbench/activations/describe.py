@@ -19,8 +19,8 @@ from actbench.activations.base import Activation
 from actbench.activations.cost import WIDTH, flops_per_element
 from actbench.activations.options import curve, example, options_model
 
-REACH, POINTS = 4.0, 401  # of a graph: [-4, 4]
-STAND_IN = 4096  # number of standard normal quantiles that stand in for the inputs of a row-wise function
+LIMIT, POINTS = 4.0, 401  # of a graph: [-4, 4]
+QUANTILES = 4096  # number of standard normal quantiles that stand in for the inputs of a row-wise function
 
 
 @dataclass(frozen=True)
@@ -72,9 +72,9 @@ class Description:
         return match[0] if match else self.source
 
 
-def describe(name: str, chosen: Mapping[str, Any] | None = None) -> Description:
-    """Describes the activation `name` with the options `chosen`. Raises BadInput as `create` does."""
-    module = example(name, chosen or {}, WIDTH)
+def describe(name: str, options: Mapping[str, Any] | None = None) -> Description:
+    """Describes the activation `name` with these options. Raises BadInput as `create` does."""
+    module = example(name, options or {}, WIDTH)
     cls = type(module)
     return Description(
         name=name,
@@ -97,15 +97,15 @@ def describe(name: str, chosen: Mapping[str, Any] | None = None) -> Description:
 
 
 @torch.no_grad()
-def graph(name: str, chosen: Mapping[str, Any] | None = None) -> tuple[Tensor, Tensor]:
+def graph(name: str, options: Mapping[str, Any] | None = None) -> tuple[Tensor, Tensor]:
     """The function's graph on [-4, 4], x and y (401,). A row-wise function is given standard normal rows."""
-    x = torch.linspace(-REACH, REACH, POINTS)
-    return x, curve(example(name, chosen or {}, WIDTH), x, stand_in_inputs())
+    x = torch.linspace(-LIMIT, LIMIT, POINTS)
+    return x, curve(example(name, options or {}, WIDTH), x, stand_in_inputs())
 
 
 def stand_in_inputs() -> Tensor:
-    """A row (1, STAND_IN) of standard normal quantiles, for `curve` when the real inputs are unknown."""
-    return torch.special.ndtri((torch.arange(STAND_IN) + 0.5) / STAND_IN)[None]
+    """A row (1, QUANTILES) of standard normal quantiles, for `curve` when the real inputs are unknown."""
+    return torch.special.ndtri((torch.arange(QUANTILES) + 0.5) / QUANTILES)[None]
 
 
 class _Schema(GenerateJsonSchema):

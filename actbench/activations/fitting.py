@@ -1,4 +1,4 @@
-"""The rational function of given version and degrees that comes closest to a function on an interval.
+"""Fits a rational function of a given version and degrees to a function on an interval.
 
 The differential correction algorithm (Barrodale, Powell & Roberts 1972, SIAM J. Numer. Anal. 9) minimises the maximum
 error: if the denominator is positive and linear in its coefficients, each step is a linear programme, and the steps
@@ -25,13 +25,13 @@ Version = Literal["A", "B", "C", "D", "N"]
 Form = Literal["terms", "sum", "odd sum", "positive"]
 
 ALIASES = {"swish": "silu"}  # alternative names of target activations
-MOST = 16  # the highest degree
+MAX_DEGREE = 16
 C_OFFSET = 0.1  # version C's denominator never falls below it
 POINTS = 12001  # evenly spaced points at which errors are measured
 SAMPLES = 801  # points used by the least-squares fit
 OUTSIDE = np.geomspace(1, 1e5, 401)  # where the denominator is checked on either side, in units of the interval
-DIP = 0.01  # the relative drop tolerated there; the denominator should grow
-CLEARANCE, GROWTH = 5e-4, 1e-6  # the denominator's minimum value, and minimum slope outside; largest coefficient = 1
+MAX_DIP = 0.01  # the relative drop tolerated there; the denominator should grow
+MIN_VALUE, MIN_SLOPE = 5e-4, 1e-6  # of the denominator (the slope: outside), scaled to a largest coefficient of 1
 
 
 @dataclass(frozen=True)
@@ -81,8 +81,8 @@ def fit(
     16), an empty or infinite interval, or a target that is not finite on it.
     """
     (m, n), (low, high) = degrees, interval
-    if not (0 <= m <= MOST and 1 <= n <= MOST):
-        raise ValueError(f"degrees {degrees} must be from (0, 1) to ({MOST}, {MOST})")
+    if not (0 <= m <= MAX_DEGREE and 1 <= n <= MAX_DEGREE):
+        raise ValueError(f"degrees {degrees} must be from (0, 1) to ({MAX_DEGREE}, {MAX_DEGREE})")
     if not -np.inf < low < high < np.inf:
         raise ValueError(f"the range must go from a number to a larger one, not from {low:g} to {high:g}")
     x = np.linspace(low, high, POINTS)
@@ -101,7 +101,7 @@ def fit(
         for a, b in (best, _least_squares(version, form, terms, scaled, points, *best)):
             denominator = _denominator(version, b, points)
             outside = (_denominator(version, b, side * OUTSIDE) for side in (-1, 1))
-            if denominator.min() > 0 and all((q >= (1 - DIP) * np.maximum.accumulate(q)).all() for q in outside):
+            if denominator.min() > 0 and all((q >= (1 - MAX_DIP) * np.maximum.accumulate(q)).all() for q in outside):
                 error = polyval(points, a) / denominator - values
                 size = np.abs(error).max() if minimize == "max" else np.square(error).mean()
                 fits.append((float(size), len(fits), a, b, error))
@@ -162,7 +162,7 @@ def _powers(form: Form, n: int, x: Array) -> Array:
     return powers
 
 
-def _guards(form: Form, n: int, x: Array) -> tuple[Array, Array]:
+def _constraints(form: Form, n: int, x: Array) -> tuple[Array, Array]:
     """The linear constraints on Q: a matrix (K, 1 + n) and floors (K,), with matrix @ (1, b) >= floors."""
     if form == "terms":
         return np.zeros((0, 1 + n)), np.zeros(0)
@@ -172,7 +172,7 @@ def _guards(form: Form, n: int, x: Array) -> tuple[Array, Array]:
     inverse, j = np.r_[1 / OUTSIDE, 0][:, None], np.arange(n + 1)
     growth = j * inverse ** (n - j)  # the slope over |x|^(n - 1), on the right and on the left
     mirrored = growth * (-1.0) ** (j + (form == "odd sum"))
-    floors = np.r_[np.full(len(x), positive * CLEARANCE), np.full(2 * len(inverse), GROWTH if n else 0.0)]
+    floors = np.r_[np.full(len(x), positive * MIN_VALUE), np.full(2 * len(inverse), MIN_SLOPE if n else 0.0)]
     return np.vstack([at_x, growth, mirrored]), floors
 
 
@@ -205,19 +205,19 @@ def _minimax_fit(form: Form, x: Array, y: Array, a: Array, b: Array) -> tuple[Ar
     from scipy.optimize import linprog
 
     p_basis, q_basis = _powers("sum", len(a) - 1, x), _powers(form, len(b), x)
-    guards, floors = _guards(form, len(b), x)
+    constraints, floors = _constraints(form, len(b), x)
     unit = 1 / max(1.0, np.abs(b).max(initial=0.0))
     q = q_basis @ np.r_[1.0, b] * unit
     largest = np.abs(y - unit * p_basis @ a / q).max()
     objective = np.r_[np.zeros(len(a) + 1 + len(b)), 1.0]
     lowest = 0.0 if form == "terms" else -1.0
     bounds = [(None, None)] * len(a) + [(1e-4, 1.0)] + [(lowest, 1.0)] * len(b) + [(None, None)]
-    guard_rows = np.hstack([np.zeros((len(guards), len(a))), -guards, np.zeros((len(guards), 1))])
+    constraint_rows = np.hstack([np.zeros((len(constraints), len(a))), -constraints, np.zeros((len(constraints), 1))])
     limits = np.r_[np.zeros(2 * len(x)), -floors]
     for _ in range(60):
         too_low = np.hstack([-p_basis, (y - largest)[:, None] * q_basis, -q[:, None]])
         too_high = np.hstack([p_basis, (-y - largest)[:, None] * q_basis, -q[:, None]])
-        result = linprog(objective, A_ub=np.vstack([too_low, too_high, guard_rows]), b_ub=limits, bounds=bounds)
+        result = linprog(objective, A_ub=np.vstack([too_low, too_high, constraint_rows]), b_ub=limits, bounds=bounds)
         if result.status != 0:
             break
         p, z = result.x[: len(a)], result.x[len(a) : -1]
@@ -238,12 +238,12 @@ def _least_squares(
 
     x = np.linspace(points[0], points[-1], SAMPLES)
     y = target(x)
-    guards, floors = _guards(form, n, x if version == "N" else x[:0])
+    constraints, floors = _constraints(form, n, x if version == "N" else x[:0])
 
     def residuals(v: Array) -> Array:
         error = polyval(x, v[: len(a)]) / _denominator(version, v[len(a) :], x) - y
         inner = v[len(a) :] if version == "C" else np.r_[1.0, v[len(a) :]]
-        return np.r_[error, 100 * np.minimum(0, guards @ inner[: n + 1] - floors)]
+        return np.r_[error, 100 * np.minimum(0, constraints @ inner[: n + 1] - floors)]
 
     lowest = np.r_[np.full(len(a), -np.inf), np.full(len(b), 0.0 if version == "A" else -np.inf)]
     start = np.maximum(np.r_[a, b], lowest)

@@ -7,8 +7,8 @@ from typing import Any, Literal
 from torch import Tensor
 from torch.nn import functional as F
 
-from actbench.activations.base import Activation
-from actbench.activations.inner import adopt, inner_activation
+from actbench.activations.base import Activation, set_inner
+from actbench.activations.options import inner_activation
 from actbench.activations.poly_norm import PolyNorm
 from actbench.activations.registry import register
 
@@ -78,7 +78,7 @@ class GLU(_Gated):
 
     def __init__(self, inner: str = "sigmoid", inner_options: dict[str, Any] | None = None, width: int | None = None):
         super().__init__()
-        adopt(self, inner_activation(inner, inner_options, width))
+        set_inner(self, inner_activation(inner, inner_options, width))
 
     def gate(self, x: Tensor) -> Tensor:
         return self.inner.compute(x)

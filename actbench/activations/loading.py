@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from actbench.activations.base import Activation
 
 USER_MODULE = "actbench_user_activation_"
-NAMING = "an activation in a file is named path/to/file.py:its_name"
+NAME_HINT = "an activation in a file is named path/to/file.py:its_name"
 NOT_ALLOWED = ".code-not-allowed"  # in the folder of a run that was imported with code
-DESCRIBING = {"formula", "source", "symbols"}  # class attributes that change nothing but how an activation is shown
+DISPLAY_ONLY = {"formula", "source", "symbols"}  # class attributes that change nothing but how an activation is shown
 
 
 def source_file(name: str) -> Path | None:
@@ -37,7 +37,7 @@ def from_file(path: Path, name: str) -> type[Activation]:
     from actbench.activations.base import Activation
 
     if not path.is_file():
-        raise BadInput(Problem(f"no such file: {path}", hint=NAMING))
+        raise BadInput(Problem(f"no such file: {path}", hint=NAME_HINT))
     for folder in path.resolve().parents:
         if (folder / NOT_ALLOWED).exists():
             hint = f"read it, then allow it with: actbench runs trust {folder}"
@@ -87,7 +87,7 @@ def error_text(error: BaseException, where: str = "") -> str:
 def definition_hash(code: bytes, name: str) -> str:
     """A sha256 of the definition of `name` and everything in the file that it depends on; nothing is executed.
 
-    Ignores comments, docstrings, layout, DESCRIBING attributes, unused definitions and `if __name__ == "__main__":`.
+    Ignores comments, docstrings, layout, DISPLAY_ONLY attributes, unused definitions and `if __name__ == "__main__":`.
     Statements other than imports, definitions and assignments may have side effects, so they are always hashed.
     """
     try:
@@ -95,7 +95,7 @@ def definition_hash(code: bytes, name: str) -> str:
     except (SyntaxError, ValueError):  # corrupted, or written for a later version of Python
         return hashlib.sha256(code).hexdigest()
     nodes = [node for statement in statements for node in ast.walk(statement)]
-    unread = DESCRIBING - {n.attr for n in nodes if isinstance(n, ast.Attribute) and isinstance(n.ctx, ast.Load)}
+    unread = DISPLAY_ONLY - {n.attr for n in nodes if isinstance(n, ast.Attribute) and isinstance(n.ctx, ast.Load)}
     statements = [node for node in statements if not _sets(node, unread, ast.Attribute)]
     binds = [_bound_names(statement) for statement in statements]
     if not any(name in names for names in binds):  # `name` is a registered name, or is defined dynamically
@@ -109,7 +109,7 @@ def definition_hash(code: bytes, name: str) -> str:
         names = names.union(*(_names(statements[i]) for i in new))
     for cls in (node for node in nodes if isinstance(node, ast.ClassDef)):
         cls.body = [part for part in cls.body if not _sets(part, unread, ast.Name)]
-    return hashlib.sha256(repr([_plain(statements[i]) for i in sorted(used)]).encode()).hexdigest()
+    return hashlib.sha256(repr([_serialised(statements[i]) for i in sorted(used)]).encode()).hexdigest()
 
 
 def _is_main_guard(node: ast.stmt) -> bool:
@@ -151,13 +151,15 @@ def _names(node: ast.AST) -> set[str]:
     return {part.id for part in ast.walk(node) if isinstance(part, ast.Name)}
 
 
-def _plain(node: Any) -> Any:
+def _serialised(node: Any) -> Any:
     """A syntax tree as lists and strings, without docstrings and independent of the Python version."""
     if isinstance(node, list):
         return [
-            _plain(part) for part in node if not (isinstance(part, ast.Expr) and isinstance(part.value, ast.Constant))
+            _serialised(part)
+            for part in node
+            if not (isinstance(part, ast.Expr) and isinstance(part.value, ast.Constant))
         ]
     if not isinstance(node, ast.AST):
         return repr(node)
     fields = ((key, value) for key, value in ast.iter_fields(node) if value is not None and value != [])
-    return [type(node).__name__, *((key, _plain(value)) for key, value in fields)]
+    return [type(node).__name__, *((key, _serialised(value)) for key, value in fields)]

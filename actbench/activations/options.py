@@ -16,7 +16,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError, create_model
 from pydantic.errors import PydanticUserError
 
 from actbench.activations.loading import error_text
-from actbench.activations.registry import get
+from actbench.activations.registry import get, is_built_in
 from actbench.errors import BadInput, Problem, nearest
 
 if TYPE_CHECKING:
@@ -27,12 +27,12 @@ if TYPE_CHECKING:
 
 MIXES_TOKENS = "mixes tokens, which would leak future tokens in a decoder: reduce over dim=-1"
 WIDTH = "width"  # a constructor argument of this name is not an option: it receives F
-WIDTHS = {  # arguments of these names receive F too, where they have no default
+WIDTH_ALIASES = {  # arguments of these names receive F too, where they have no default
     "c1", "channels", "d_ff", "d_mlp", "d_model", "dim", "features", "hidden_dim", "hidden_size", "in_channels",
     "in_features", "intermediate_size", "n_channels", "normalized_shape", "num_channels", "num_features", "size",
 }  # fmt: skip
 
-_WORKING: set[tuple[type[Activation], str, int]] = set()  # classes, options and widths that were tried
+_SMOKE_TESTED: set[tuple[type[Activation], str, int]] = set()  # (class, options, width)
 
 
 def create(name: str, *, width: int | None = None, **options: Any) -> Activation:
@@ -114,7 +114,7 @@ def _is_width(cls: Any, parameter: inspect.Parameter) -> bool:
     """Whether the argument receives F. Defaults are kept: `width=2` in published code may be a bump's width."""
     if parameter.name == WIDTH and not isinstance(parameter.default, float):
         return parameter.default in (None, parameter.empty) or not _is_plain(cls)
-    return parameter.name in WIDTHS and parameter.default is parameter.empty
+    return parameter.name in WIDTH_ALIASES and parameter.default is parameter.empty
 
 
 def _is_plain(cls: Any) -> TypeGuard[type[Plain]]:
@@ -183,9 +183,9 @@ def option_problems(name: str, options: Mapping[str, Any], width: int | None = N
         for expanded in cls.expand(options):
             checked = typed(cls, expanded)
             attempt = (cls, repr(sorted(checked.items())), width or suitable_width(cls, checked, 4))
-            if attempt not in _WORKING:  # a study repeats this check for every run
+            if attempt not in _SMOKE_TESTED:  # a study repeats this check for every run
                 _smoke_test(cls, checked, attempt[-1])
-                _WORKING.add(attempt)
+                _SMOKE_TESTED.add(attempt)
     except BadInput as error:
         return [(p.key or "name", ": ".join(filter(None, (p.where, p.message))), p.hint) for p in error.problems]
     except ValueError as error:
@@ -194,7 +194,7 @@ def option_problems(name: str, options: Mapping[str, Any], width: int | None = N
         return [(key, message.removeprefix(f"{key}: "), "")]
     except (Exception, SystemExit) as error:  # a user's own code may raise anything
         fixed = cls.fixed_width(checked)
-        hint = f"it works at a width of {fixed} alone: set model.d_ff={fixed}, or take `width` in __init__"
+        hint = f"it works at a width of {fixed} only: set model.d_ff={fixed}, or take `width` in __init__"
         return [("name", f"{cls.__name__} does not work: {error_text(error)}", hint if fixed else "")]
     return []
 
@@ -274,6 +274,24 @@ def has_coefficients(name: str, options: Mapping[str, Any]) -> bool:
 def example(name: str, options: Mapping[str, Any], near: int) -> Activation:
     """The activation with these options, for a width near `near` that suits them. Raises BadInput as `create` does."""
     return _create(name, options, suitable_width(get(name), options, near))
+
+
+def inner_activation(
+    name: str, options: Mapping[str, Any] | None = None, width: int | None = None, key: str = "inner"
+) -> Activation:
+    """Builds the single-input activation that another one's option `key` names. Raises ValueError."""
+    try:
+        inner = _create(name, options or {}, width)
+    except BadInput as error:
+        raise ValueError(f"{key}: {error}") from None
+    if not is_built_in(name):
+        raise ValueError(
+            f"{key}: '{name}' does not ship with actbench, and a run keeps only the outer activation's code: "
+            "write the whole function as one activation of your own"
+        )
+    if inner.gated:
+        raise ValueError(f"{key}: '{name}' is gated; it must be a function of one input")
+    return inner
 
 
 def groups(options: Mapping[str, Any]) -> int:

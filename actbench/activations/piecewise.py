@@ -123,12 +123,10 @@ def hinges_from(inputs: Tensor, count: int) -> list[float]:
     `inputs` (R, F) are what an activation receives. Returns ascending floats, the first 0.0. Raises ValueError when
     an input is not finite or there are too few different ones.
     """
-    if count < 1:
-        raise ValueError(f"count must be at least 1, not {count}")
-    sizes = inputs.detach().double().abs().flatten().sort().values
-    if not torch.isfinite(sizes).all():
+    magnitudes = inputs.detach().double().abs().flatten().sort().values
+    if not torch.isfinite(magnitudes).all():
         raise ValueError("some inputs are not finite")
-    hinges = [0.0, *(sizes[len(sizes) * i // count].item() for i in range(1, count) if len(sizes))]
+    hinges = [0.0, *(magnitudes[len(magnitudes) * i // count].item() for i in range(1, count) if len(magnitudes))]
     if len(hinges) < count or any(a >= b for a, b in pairwise(hinges)):
-        raise ValueError(f"{len(sizes)} inputs have too few different sizes for {count} hinges")
+        raise ValueError(f"{len(magnitudes)} inputs have too few different magnitudes for {count} hinges")
     return hinges

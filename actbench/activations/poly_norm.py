@@ -47,7 +47,7 @@ class RowNorm(Activation):
     def polynomial(self, x: Tensor, coefficients: Sequence[Tensor]) -> Tensor:
         """a_0 + sum_i a_i n(x^i) for coefficients a_0, a_1, ..., each () or (F,).
 
-        Raises ValueError when x is only a part of its rows.
+        Raises ValueError when x is only a shard of its rows.
         """
         u, scales = self._powers(x, len(coefficients) - 1)
         bias, *weights = coefficients
@@ -57,8 +57,8 @@ class RowNorm(Activation):
         """u (..., F) and n_1 .. n_order, each (..., 1), such that n(x^i) = n_i u^i."""
         if self.width is not None and x.shape[-1] != self.width:
             raise ValueError(
-                f"{self.name or 'a norm'} normalises rows of {self.width}, but was given {x.shape[-1]} columns: a part "
-                "of a row has another norm; gather the rows, or give it a DTensor, which knows that it is a part"
+                f"{self.name or 'a norm'} normalises rows of {self.width}, but was given {x.shape[-1]} columns: "
+                "a shard of a row has a different norm; gather the rows, or pass a DTensor"
             )
         if order <= SAFE_ORDER and self.eps >= SAFE_EPS:
             return x, self._scales(x, [self.eps] * order)
@@ -103,7 +103,7 @@ class PolyNorm(RowNorm):
         self.bias = nn.Parameter(torch.zeros(()))  # a_0
 
     def compute(self, x: Tensor) -> Tensor:
-        """(..., F) -> (..., F). Raises ValueError when x is only a part of its rows."""
+        """(..., F) -> (..., F). Raises ValueError when x is only a shard of its rows."""
         return self.polynomial(x, (self.bias, *self.weight.unbind()))
 
     def curve(self, x: Tensor, inputs: Tensor) -> Tensor:

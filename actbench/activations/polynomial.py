@@ -10,9 +10,8 @@ from typing import Any, ClassVar, Literal
 import torch
 from torch import Tensor
 
-from actbench.activations.base import Activation, ElementwiseActivation, Sharing, horner
-from actbench.activations.inner import adopt, inner_activation
-from actbench.activations.options import typed
+from actbench.activations.base import Activation, ElementwiseActivation, Sharing, horner, set_inner
+from actbench.activations.options import inner_activation, typed
 from actbench.activations.poly_norm import SYMBOLS, ZHUO, Order, RowNorm
 from actbench.activations.registry import register
 from actbench.errors import BadInput
@@ -24,7 +23,7 @@ class _Polynomial(ElementwiseActivation):
     source = ZHUO
     symbols = SYMBOLS
 
-    def __init__(self, order: int, sharing: Sharing, width: int | None):
+    def __init__(self, order: Order = 3, sharing: Sharing = "layer", width: int | None = None):
         super().__init__(sharing, width)
         self.weight = self.coefficient([1.0 / order] * order)
         self.bias = self.coefficient(0.0)
@@ -39,9 +38,6 @@ class PolyReLU(_Polynomial):
     """A polynomial of the positive part of x."""
 
     formula = r"a_0 + \sum_{i=1}^{r} a_i \max(0, x)^i"
-
-    def __init__(self, order: Order = 3, sharing: Sharing = "layer", width: int | None = None):
-        super().__init__(order, sharing, width)
 
     def compute(self, x: Tensor) -> Tensor:
         return horner(self.coefficients(), x.relu())
@@ -90,11 +86,11 @@ class PolyCom(_Polynomial):
         self.kind = kind
         if inner == "norm":
             try:
-                adopt(self, RowNorm(**typed(RowNorm, inner_options or {}), width=width))
+                set_inner(self, RowNorm(**typed(RowNorm, inner_options or {}), width=width))
             except BadInput as error:
                 raise ValueError(f"inner_options.{error}") from None
         else:
-            adopt(self, inner_activation(inner, inner_options, width))
+            set_inner(self, inner_activation(inner, inner_options, width))
 
     def compute(self, x: Tensor) -> Tensor:
         if self.kind == 1:

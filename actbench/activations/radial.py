@@ -11,12 +11,12 @@ from pydantic import Field
 from torch import Tensor
 
 from actbench.activations.base import ElementwiseActivation, Sharing, horner
-from actbench.activations.inner import inner_activation
+from actbench.activations.options import inner_activation
 from actbench.activations.registry import register
 
 Finite = Annotated[float, Field(ge=-1e6, le=1e6)]
 GROUP = 15  # Gaussians that share two exponentials; more, and their powers would leave fp32's range
-REACH = {torch.float32: 14.5, torch.float64: 38.7}  # spacings from a centre to where exp(-v^2 / 2) is exactly 0
+CUTOFF = {torch.float32: 14.5, torch.float64: 38.7}  # spacings from a centre to where exp(-v^2 / 2) is exactly 0
 MARGIN = 1.5  # spacings at each end of the grid that the initial fit skips, as no Gaussians lie beyond them
 POINTS = 2001
 
@@ -64,7 +64,7 @@ class RBF(ElementwiseActivation):
             middle = (start + stop) // 2
             heights = [weights[k] * math.exp(-0.5 * (k - middle) ** 2) for k in range(start, stop)]
             v = (x - (self.low + middle * self.spacing)) * (1 / self.spacing)
-            v = v.clamp(-REACH[x.dtype], REACH[x.dtype])
+            v = v.clamp(-CUTOFF[x.dtype], CUTOFF[x.dtype])
             up = v.exp()
             down = up.reciprocal()
             above, below = heights[middle - start :], heights[: middle - start][::-1]

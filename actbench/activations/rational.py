@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Annotated, Any, ClassVar, Literal
 
 import torch
@@ -11,8 +12,8 @@ from pydantic import Field
 from torch import Tensor
 
 from actbench.activations.base import Activation, ElementwiseActivation, Sharing, horner
-from actbench.activations.coefficients import PUBLISHED, Entry, matching, names_file, read
-from actbench.activations.fitting import ALIASES, C_OFFSET, MOST, Version, fit, function_of
+from actbench.activations.coefficients import Entry, load, names_file, read
+from actbench.activations.fitting import ALIASES, C_OFFSET, MAX_DEGREE, Version, fit, function_of
 from actbench.activations.options import typed
 from actbench.activations.registry import get, is_built_in, register
 from actbench.errors import BadInput
@@ -20,6 +21,7 @@ from actbench.errors import BadInput
 Finite = Annotated[float, Field(allow_inf_nan=False)]
 
 DEFAULT_INIT = "gelu"
+PUBLISHED = str(Path(__file__).with_name("published.json"))  # initial values by function, for the default options
 NOISE = 0.1  # version D's coefficients are multiplied by a number from [1 - NOISE, 1 + NOISE]
 SAFE_DEGREE = 7  # up to this degree, powers of any fp16 value stay far below fp32's maximum
 FORMULA = r"\frac{\sum_{i=0}^{m} a_i x^i}{%s}"
@@ -57,7 +59,7 @@ class RAF(ElementwiseActivation):
 
     def __init__(
         self,
-        degrees: tuple[Annotated[int, Field(ge=0, le=MOST)], Annotated[int, Field(ge=1, le=MOST)]] = (5, 4),
+        degrees: tuple[Annotated[int, Field(ge=0, le=MAX_DEGREE)], Annotated[int, Field(ge=1, le=MAX_DEGREE)]] = (5, 4),
         version: Version = "A",
         init: str = DEFAULT_INIT,
         numerator: list[Finite] | None = None,
@@ -75,8 +77,8 @@ class RAF(ElementwiseActivation):
         self.degrees, self.version, self.outside, self.range = degrees, version, outside, range
         if numerator is None and denominator is None:
             if names_file(init):
-                raise ValueError(f"init: the file {init} is read by recipes and by `create` alone")
-            numerator, denominator = map(list, start(init, version, degrees, range))
+                raise ValueError(f"init: the file {init} is read only by recipes and by `create`")
+            numerator, denominator = map(list, _initial(init, version, degrees, range))
         if numerator is None or denominator is None:
             raise ValueError("give both numerator and denominator, or neither")
         sizes = degrees[0] + 1, degrees[1] + (version == "C")
@@ -95,19 +97,20 @@ class RAF(ElementwiseActivation):
 
     def compute(self, x: Tensor) -> Tensor:
         """P(x) / Q(x), (..., F) -> (..., F)."""
-        above: Tensor = self.numerator
-        below: Tensor = self.denominator
+        numerator: Tensor = self.numerator
+        denominator: Tensor = self.denominator
         if self.draws:
-            above, below = (a * torch.empty_like(a).uniform_(1 - NOISE, 1 + NOISE) for a in (above, below))
-        a, b = self.terms(above), self.terms(_magnitude(below) if self.version == "A" else below)
+            numerator = numerator * torch.empty_like(numerator).uniform_(1 - NOISE, 1 + NOISE)
+            denominator = denominator * torch.empty_like(denominator).uniform_(1 - NOISE, 1 + NOISE)
+        a, b = self.terms(numerator), self.terms(_magnitude(denominator) if self.version == "A" else denominator)
         if self.outside == "linear":
             low, high = self.range
             inside = x.clamp(low, high)
             slope = torch.where(x > 0, self._slope(a, b, high), self._slope(a, b, low))
             return self._ratio(a, b, inside) + slope * (x - inside)
         if max(self.degrees) > SAFE_DEGREE:
-            reach = torch.finfo(x.dtype).max ** (0.9 / max(self.degrees))
-            x = x.clamp(-reach, reach)
+            limit = torch.finfo(x.dtype).max ** (0.9 / max(self.degrees))
+            x = x.clamp(-limit, limit)
         return self._ratio(a, b, x)
 
     def _ratio(self, a: Sequence[Tensor], b: Sequence[Tensor], x: Tensor) -> Tensor:
@@ -157,7 +160,7 @@ class RAF(ElementwiseActivation):
         return [{**others, "numerator": module.numerator.tolist(), "denominator": module.denominator.tolist()}]
 
 
-def start(
+def _initial(
     init: str, version: Version, degrees: tuple[int, int], interval: tuple[float, float]
 ) -> tuple[Sequence[float], Sequence[float]]:
     """a_0..a_m and b_1..b_n (version C: b_0..b_n) of a rational function like the activation `init`, or "swish".
@@ -167,23 +170,22 @@ def start(
     """
     init = ALIASES.get(init, init)
     try:
-        return _start(init, get(init), version, degrees, interval)  # type: ignore[arg-type]  # as for _options_model
+        return _cached_initial(init, get(init), version, degrees, interval)  # type: ignore[arg-type]  # it is hashable
     except (BadInput, ValueError) as error:
         raise ValueError(f"init: {error}") from None
 
 
 @functools.lru_cache
-def _start(
+def _cached_initial(
     init: str, cls: type[Activation], version: Version, degrees: tuple[int, int], interval: tuple[float, float]
 ) -> tuple[Sequence[float], Sequence[float]]:
     """`cls` is only a cache key, which distinguishes versions of a user's file."""
-    if (version, degrees, interval) == ("A", (5, 4), (-3.0, 3.0)) and f"{PUBLISHED}:{init}" in matching(
-        f"{PUBLISHED}:*"
-    ):
-        _, [entry] = read(f"{PUBLISHED}:{init}")
+    published = load(PUBLISHED)
+    if (version, degrees, interval) == ("A", (5, 4), (-3.0, 3.0)) and init in published:
+        [entry] = published[init]
         return entry.numerator, entry.denominator
-    nearest = fit(function_of(init), version, degrees, interval)
-    return nearest.numerator, nearest.denominator
+    fitted = fit(function_of(init), version, degrees, interval)
+    return fitted.numerator, fitted.denominator
 
 
 def _magnitude(value: Tensor) -> Tensor:

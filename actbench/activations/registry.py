@@ -1,4 +1,4 @@
-"""Activations by name: this package's own, those of installed plug-ins, and those of a user's file, "mine.py:MyAct"."""
+"""Finds an activation by name: built in, from an installed plug-in, or in a user's file ("mine.py:MyAct")."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import importlib
 import inspect
 import pkgutil
 from collections.abc import Callable
-from importlib.metadata import EntryPoint, distributions
+from importlib.metadata import EntryPoints, entry_points
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
@@ -43,7 +43,7 @@ def register(name: str) -> Callable[[C], C]:
 def available() -> list[str]:
     """The names of all activations, sorted: built-in, registered, or offered by a plug-in, which is not loaded yet."""
     _load_built_in()
-    return sorted({*_registered, *plugins()})
+    return sorted({*_registered, *plugins().names})
 
 
 def get(name: str) -> type[Activation]:
@@ -57,9 +57,9 @@ def get(name: str) -> type[Activation]:
         return loading.from_file(file, name.rpartition(":")[2])
     if name in _registered:
         return _registered[name]
-    if name in plugins():
+    if name in plugins().names:
         return _from_plugin(name)
-    hint = loading.NAMING if ":" in name or name.endswith(".py") else nearest(name, available())
+    hint = loading.NAME_HINT if ":" in name or name.endswith(".py") else nearest(name, available())
     raise BadInput(Problem(f"unknown activation '{name}'", hint=hint))
 
 
@@ -87,47 +87,38 @@ def is_built_in(name: str) -> bool:
 
 
 def distribution(name: str) -> str | None:
-    """The "name version" of the installed distribution that offers the activation; None for all others."""
-    _load_built_in()
-    return _distributions(name) if name in plugins() and not _has_built_in(name) else None
+    """The "name version" of the installed distribution that provides the activation; None for all others."""
+    return _providers(name) if name in plugins().names and name not in clashes() else None
 
 
 def clashes() -> dict[str, str]:
     """Plug-in activations that a built-in one of the same name shadows: {name: distribution}."""
     _load_built_in()
-    return {name: _distributions(name) for name in plugins() if _has_built_in(name)}
+    return {name: _providers(name) for name in sorted(plugins().names) if name in _registered and is_built_in(name)}
 
 
 @functools.cache
-def plugins() -> dict[str, list[EntryPoint]]:
-    """The entry points of installed distributions by the name of the activation; none is loaded."""
-    offers: dict[str, list[EntryPoint]] = {}
-    for installed in distributions():
-        try:
-            points = installed.entry_points.select(group=PACKAGE)
-        except Exception:  # skip distributions with unreadable metadata
-            continue
-        for point in points:
-            others = offers.setdefault(point.name, [])
-            if installed.name not in [other.dist.name for other in others if other.dist]:  # on the path twice
-                others.append(point)
-    return offers
+def plugins() -> EntryPoints:
+    """The activations that installed distributions declare; none is loaded."""
+    return entry_points(group=PACKAGE)
 
 
-def _distributions(name: str) -> str:
-    return " and ".join(f"{point.dist.name} {point.dist.version}" for point in plugins()[name] if point.dist)
+def _providers(name: str) -> str:
+    return " and ".join(
+        f"{point.dist.name} {point.dist.version}" for point in plugins().select(name=name) if point.dist
+    )
 
 
 def _from_plugin(name: str) -> type[Activation]:
     from actbench.activations.adapter import as_activation
 
-    point, *more = plugins()[name]
-    if more:
-        raise BadInput(Problem(f"'{name}' is offered by {_distributions(name)}", hint="uninstall all but one"))
-    broken = f"activation '{name}' of {_distributions(name)} does not load"
+    point, *others = plugins().select(name=name)
+    if others:
+        raise BadInput(Problem(f"'{name}' is offered by {_providers(name)}", hint="uninstall all but one"))
+    broken = f"activation '{name}' of {_providers(name)} does not load"
     try:
         cls = as_activation(point.load(), name)
-    except (Exception, SystemExit) as error:  # whatever its author's code raises
+    except (Exception, SystemExit) as error:  # a plug-in's code may raise anything
         raise BadInput(Problem(f"{broken}: {loading.error_text(error)}")) from error
     if cls is None:
         raise BadInput(Problem(f"{broken}: {point.value} is not a subclass of actbench.activations.Activation"))
@@ -137,10 +128,5 @@ def _from_plugin(name: str) -> type[Activation]:
 
 @functools.cache
 def _load_built_in() -> None:
-    package = importlib.import_module(PACKAGE)
-    for module in pkgutil.iter_modules(package.__path__):
+    for module in pkgutil.iter_modules([str(Path(__file__).parent)]):
         importlib.import_module(f"{PACKAGE}.{module.name}")
-
-
-def _has_built_in(name: str) -> bool:
-    return name in _registered and is_built_in(name)

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import math
+import shutil
+import textwrap
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeVar
 
@@ -15,8 +19,13 @@ from actbench.errors import BadInput, Problem, RunFailed, say
 
 if TYPE_CHECKING:
     from actbench.activations.check import Verdict
+    from actbench.activations.describe import Description
 
 N = TypeVar("N", int, float)
+
+PLOT_ROWS, MAX_COLUMNS, INDENT = 12, 72, 14  # of `show`
+MAX_VALUES = 6  # initial values shown per parameter
+DOTS = ((0x01, 0x02, 0x04, 0x40), (0x08, 0x10, 0x20, 0x80))  # of a Braille character, by column, then by row
 
 app = typer.Typer(no_args_is_help=True, help="The activations a recipe can name.")
 
@@ -38,14 +47,19 @@ def list_(as_json: JsonOption = False) -> None:
     broken = {}
     for name in available():
         try:
-            facts = describe(name)
+            description = describe(name)
         except BadInput as error:
             broken[name] = str(error)
             say(f"left out: {error}")
             continue
-        row = {"name": name, "gated": facts.gated, "whole_row": facts.whole_row, "coefficients": facts.count}
-        row |= {"flops_per_element": facts.flops_per_element, "source": facts.citation or None}
-        rows.append({**row, "from": facts.distribution})
+        row = {
+            "name": name,
+            "gated": description.gated,
+            "whole_row": description.whole_row,
+            "coefficients": description.count,
+        }
+        row |= {"flops_per_element": description.flops_per_element, "source": description.citation or None}
+        rows.append({**row, "from": description.distribution})
     for name, distribution in clashes().items():
         say(f"left out: the '{name}' of {distribution}: actbench has an activation of that name")
     if as_json:
@@ -67,19 +81,16 @@ def show(
 
     Example: actbench activations show poly_norm --set order=2
     """
-    import math
-
     from actbench.activations.describe import describe, graph
-    from actbench.cli.activation_page import page
 
     options = _options(set_)
-    facts = describe(name, options)
+    description = describe(name, options)
     x, y = (points.tolist() for points in graph(name, options))
     if as_json:
         curve = {"x": x, "y": [value if math.isfinite(value) else None for value in y]}
-        print_json({**asdict(facts), "citation": facts.citation, "curve": curve})
+        print_json({**asdict(description), "citation": description.citation, "curve": curve})
     else:
-        print(page(facts, x, y))
+        print(_page(description, x, y))
 
 
 @app.command()
@@ -211,8 +222,7 @@ def fit(
 
     m_n, interval = _pair("--degrees", degrees, int, "5,4"), _pair("--range", range_, float, "-3,3")
     if output is not None and output.suffix != ".json":
-        problem = "recipes know a coefficient file by its suffix"
-        raise BadInput(Problem(problem, where=str(output), hint="name it .json"))
+        raise BadInput(Problem("a coefficient file must end in .json", where=str(output)))
     try:
         fitted = fit(function_of(target), version, m_n, interval, minimize)
     except ValueError as error:
@@ -226,8 +236,8 @@ def fit(
         write_json(output, {"about": f"{title}: {errors}", "version": version, "models": models})
         say(f"wrote {output}")
     if as_json:
-        facts = {"target": target, "version": version, "degrees": m_n, "range": interval, "minimize": minimize}
-        print_json({**facts, **vars(fitted), "output": output and str(output)})
+        request = {"target": target, "version": version, "degrees": m_n, "range": interval, "minimize": minimize}
+        print_json({**request, **vars(fitted), "output": output and str(output)})
         return
     coefficients = [
         f"{key}: {[float(f'{value:.9g}') for value in values]}"  # fp32's digits
@@ -253,3 +263,65 @@ def _options(overrides: list[str] | None) -> dict[str, Any]:
     from actbench.config.yaml_source import Source
 
     return apply_overrides(Source({}), overrides or []).data
+
+
+def _page(description: Description, x: list[float], y: list[float]) -> str:
+    """Formats an activation's properties, curve and recipe options as plain text, without colours."""
+    columns = min(MAX_COLUMNS, shutil.get_terminal_size().columns)
+    finite = [(a, b) for a, b in zip(x, y, strict=True) if math.isfinite(b)]
+    lines = [description.name + (f", from {description.distribution}" if description.distribution else "")]
+    lines += textwrap.wrap(description.about, columns, break_on_hyphens=False)
+    lines += ["", *(draw(finite, columns, PLOT_ROWS) if len(finite) > 1 else ["its curve is nowhere finite"]), ""]
+    for name, text in _properties(description):
+        first, others = name.ljust(INDENT), " " * INDENT
+        lines += textwrap.wrap(text, columns, initial_indent=first, subsequent_indent=others, break_on_hyphens=False)
+    return "\n".join(lines)
+
+
+def _properties(description: Description) -> Iterator[tuple[str, str]]:
+    yield "formula", description.formula or "-"
+    yield "source", description.source or "-"
+    yield (
+        "inputs",
+        ("a gate and a value" if description.gated else "one") + (", whole rows" if description.whole_row else ""),
+    )
+    yield "cost", f"{description.flops_per_element:g} FLOPs an element"
+    for parameter in description.coefficients:
+        symbol = f" ({parameter.symbol})" if parameter.symbol else ""
+        values = [f"{value:.6g}" for value in parameter.start[:MAX_VALUES]]
+        more = [f"... ({len(parameter.start)} values)"] if len(parameter.start) > MAX_VALUES else []
+        yield "learns", f"{parameter.name}{symbol}, at first {', '.join(values + more)}"
+    if description.coefficients:
+        yield (
+            "trained with",
+            f"weight decay {description.weight_decay:g}, {description.lr_multiplier:g} x the learning rate",
+        )
+    for option in description.options:
+        yield "option", f"{option.name} = {option.default} ({option.allowed})"
+
+
+def draw(points: Sequence[tuple[float, float]], columns: int, rows: int) -> list[str]:
+    """The curve through the points (x, y) in Braille characters, both axes dotted, with the ends of both ranges.
+
+    Returns `rows` + 1 lines, none longer than `columns`. The x values must ascend, and all values must be finite.
+    """
+    first, last = points[0][0], points[-1][0]
+    low, high = min(0.0, *(y for _, y in points)), max(0.0, *(y for _, y in points))
+    high = high if high > low else low + 1
+    labels = [f"{high:.2g}", *[""] * (rows - 2), f"{low:.2g}"]
+    margin = max(map(len, labels)) + 1
+    width, height = 2 * max(4, columns - margin), 4 * rows
+
+    def dot(x: float, y: float) -> tuple[int, int]:
+        return round((x - first) / (last - first) * (width - 1)), round((high - y) / (high - low) * (height - 1))
+
+    dots = {(i, dot(0, 0)[1]) for i in range(0, width, 4)} | {(dot(0, 0)[0], j) for j in range(0, height, 4)}
+    for (i, j), (k, m) in pairwise(dot(x, y) for x, y in points):
+        steps = max(1, abs(k - i), abs(m - j))
+        dots |= {(round(i + (k - i) * s / steps), round(j + (m - j) * s / steps)) for s in range(steps + 1)}
+    cells = [[0x2800] * (width // 2) for _ in range(rows)]
+    for i, j in dots:
+        if 0 <= i < width:  # the axis is off the plot if 0 is out of range
+            cells[j // 4][i // 2] |= DOTS[i % 2][j % 4]
+    lines = [f"{label:>{margin - 1}} {''.join(map(chr, line))}" for label, line in zip(labels, cells, strict=True)]
+    return [*lines, " " * margin + f"{first:g}" + f"{last:g}".rjust(width // 2 - len(f"{first:g}"))]

@@ -20,7 +20,7 @@ V = TypeVar("V")
 
 FULL = "full"
 # What each mode trains besides the head: biases, the activations' coefficients, and all other weights.
-MOVES: Mapping[str, frozenset[str]] = {
+TRAINED: Mapping[str, frozenset[str]] = {
     FULL: frozenset({"bias", "activation", "weight"}),
     "fixed-activation": frozenset({"bias", "weight"}),
     "bitfit": frozenset({"bias"}),
@@ -41,7 +41,7 @@ UNCLIPPED = {"clip_norm": None}  # the value for runs whose record lacks this se
 
 def moves(mode: str) -> frozenset[str]:
     """Which of "bias", "activation" and "weight" a mode trains besides the head; random-bias trains some biases."""
-    return MOVES[mode] if mode in MOVES else frozenset({"bias"})
+    return TRAINED[mode] if mode in TRAINED else frozenset({"bias"})
 
 
 def random_biases(mode: str) -> int | None:
@@ -51,11 +51,11 @@ def random_biases(mode: str) -> int | None:
 
 
 def _known_mode(mode: str) -> str:
-    if mode in MOVES or RANDOM_BIAS.fullmatch(mode):
+    if mode in TRAINED or RANDOM_BIAS.fullmatch(mode):
         return mode
     if mode.partition(":")[0] == EXAMPLE.partition(":")[0]:
         raise ValueError(f"'{mode}' does not say how many biases (as in {EXAMPLE})")
-    raise ValueError(f"no mode '{mode}' ({nearest(mode, [*MOVES, EXAMPLE])})")
+    raise ValueError(f"no mode '{mode}' ({nearest(mode, [*TRAINED, EXAMPLE])})")
 
 
 class FinetuneSettings(Section):
@@ -122,7 +122,7 @@ class SquadSettings(FinetuneSettings):
 
     @model_validator(mode="before")
     @classmethod
-    def _fewer_epochs_of_all_data(cls, data: Any) -> Any:
+    def _default_epochs(cls, data: Any) -> Any:
         if not isinstance(data, dict) or "epochs" in data:
             return data
         return {**data, "epochs": 20 if data.get("train_size") else 10}
@@ -187,7 +187,7 @@ def read_grid(axes: Iterable[str], section: type[G]) -> G:
         if key in source.data:
             raise BadInput(Problem("given twice", f"--grid {axis}", key, hint="one option has all values of a setting"))
         try:
-            source.data[key] = parse_value(f"[{values}]")
+            source.data[key] = parse_value(f"[{values}]").data["value"]
         except BadInput as error:
             raise BadInput(Problem(error.problems[0].message, f"--grid {axis}", key)) from None
         source.places[key] = f"--grid {axis}"

@@ -31,7 +31,7 @@ def layers_text(numbers: Iterable[int]) -> str:
     return ",".join(str(numbers[0]) if len(numbers) == 1 else f"{numbers[0]}-{numbers[-1]}" for numbers in ranges)
 
 
-def _shortest(value: object) -> str | None:
+def _normalised_layers(value: object) -> str | None:
     """Normalises a layer selection, which may be written as "8-11", "0,4-6", 3 or [0, 4]."""
     if value is None:
         return None
@@ -53,7 +53,7 @@ class ActivationSpec(BaseModel):
 class Selector(Section):
     """Some of the model's slots, by exactly one of `layers` and `slot`."""
 
-    layers: Annotated[str | None, BeforeValidator(_shortest)] = None
+    layers: Annotated[str | None, BeforeValidator(_normalised_layers)] = None
     """counted from 0: `8-11`, `0,4-6`, `3` or `[0, 4]`"""
     slot: str | None = None
     """`pooler`, or a layer as in `layers.3`"""
@@ -201,7 +201,7 @@ class GptSection(ModelSection):
 
     @model_validator(mode="before")
     @classmethod
-    def _experts_have_the_width(cls, data: Any) -> Any:
+    def _d_ff_from_experts(cls, data: Any) -> Any:
         moe = data.get("moe") if isinstance(data, dict) else None
         width = moe.get("d_expert") if isinstance(moe, dict) else getattr(moe, "d_expert", None)
         if width is None:
@@ -211,7 +211,7 @@ class GptSection(ModelSection):
         return {**data, "d_ff": width}
 
     @model_validator(mode="after")
-    def _layout_allows_it(self) -> GptSection:
+    def _keys_fit_layout(self) -> GptSection:
         if self.n_heads % (self.n_kv_heads or 1):
             raise ValueError(f"n_heads ({self.n_heads}) must be a multiple of n_kv_heads ({self.n_kv_heads})")
         llama_only = ("n_kv_heads", "qk_norm", "moe", "rope_theta")

@@ -82,7 +82,7 @@ def recipe_slot(slot: str) -> str:
 
 
 def spelled(slots: Iterable[str]) -> str:
-    """Slots in few words: "layers 0,4-6, pooler"."""
+    """Formats slots briefly: "layers 0,4-6, pooler"."""
     names = list(dict.fromkeys(map(recipe_slot, slots)))
     numbers = [int(name.removeprefix(LAYER)) for name in names if name.startswith(LAYER)]
     words = [f"layer{'s' * (len(numbers) > 1)} {layers_text(numbers)}"] if numbers else []
@@ -90,12 +90,12 @@ def spelled(slots: Iterable[str]) -> str:
 
 
 def short_name(activation: str) -> str:
-    """A user's own "path/to/mine.py:MyAct" reads as "MyAct"."""
+    """The name without its file: "MyAct" for "path/to/mine.py:MyAct"."""
     return activation.rpartition(":")[2]
 
 
 def named_in(label: str) -> str:
-    """The activation that a report's label, as in "raf (tune=bitfit)" or "mine #1a2b", begins with."""
+    """The activation's name in a report label such as "raf (tune=bitfit)" or "mine #1a2b"."""
     return re.split(r" [(#]", label, maxsplit=1)[0]
 
 

@@ -1,9 +1,10 @@
-"""What is wrong with a recipe: each problem with its file, line, dotted key and the nearest right answer."""
+"""Turns a recipe's validation errors into problems with file, line, dotted key and the nearest valid value."""
 
 from __future__ import annotations
 
 import types
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Annotated, Any, Union, get_args, get_origin
 
 from pydantic import BaseModel, ValidationError
@@ -16,11 +17,7 @@ from actbench.errors import MAX_PROBLEMS, BadInput, Problem, closest
 
 TAGS = ("family", "source", "finetune", "eval", "analyze")  # the discriminator keys of unions
 
-# Keys of earlier versions, and their replacements.
-FORMER = {"model.pooler_activation": "say it as model.activation_overrides: [{slot: pooler, name: ...}]"}
-
 Key = tuple[str, ...]
-Flaw = tuple[str, str, str]  # key, message, hint
 
 
 def explain(error: ValidationError, source: Source, section: type[BaseModel]) -> list[Problem]:
@@ -38,7 +35,7 @@ def _problem(item: Any, source: Source, known: list[Key]) -> Problem:
     key = ".".join(path)
     where = source.place(key)
     if item["type"] == "extra_forbidden":
-        return Problem("unknown key", where, key, FORMER.get(key) or _nearest_key(path, known))
+        return Problem("unknown key", where, key, _nearest_key(path, known))
     if item["type"] == "missing" and isinstance(item["loc"][-1], int):
         return Problem(f"too few values: {len(item['input'])}", where, key)
     if item["type"] == "missing":
@@ -96,7 +93,7 @@ def _nearest_key(path: Key, known: list[Key]) -> str:
 
 
 def key_named(name: str, section: type[BaseModel]) -> str:
-    """The first dotted key of a section that ends in this name; "" where there is none."""
+    """The first dotted key of a section that ends in this name; "" if there is none."""
     keys = list(_known_keys(section, {}))
     sections = {key[:-1] for key in keys}
     return next((".".join(key) for key in keys if key[-1] == name and key not in sections), "")
@@ -143,38 +140,39 @@ def activation_problems(source: Source) -> Iterator[Problem]:
     slots: list[str] = []
     if isinstance(family, str) and isinstance(n_layers, int) and 0 < n_layers <= MAX_LAYERS:
         slots = slot_names(family, n_layers)
-    flaws = {"model.activation": _activation_flaws(model.get("activation"), ActivationSpec)}
+    by_key = {"model.activation": _option_problems(model.get("activation"), ActivationSpec, [])}
     for name, section in (("model", model), ("optimizer", optimizer)):
         overrides = section.get("activation_overrides")
         for i, override in enumerate(overrides if isinstance(overrides, list) else []):
-            if isinstance(override, dict):
-                flaws[f"{name}.activation_overrides.{i}"] = _override_flaws(override, slots, name == "model")
-    for prefix, section_flaws in flaws.items():
-        for key, message, hint in section_flaws:
-            yield Problem(message, source.place(f"{prefix}.{key}"), f"{prefix}.{key}", hint)
+            selected, problems = _selection(override, slots)
+            if name == "model":
+                problems += _option_problems(override, ActivationOverride, selected)
+            by_key[f"{name}.activation_overrides.{i}"] = problems
+    for prefix, problems in by_key.items():
+        for problem in problems:
+            key = f"{prefix}.{problem.key}"
+            yield replace(problem, where=source.place(key), key=key)
 
 
-def _override_flaws(override: dict[str, Any], slots: list[str], has_activation: bool) -> list[Flaw]:
-    flaws: list[Flaw] = []
-    selected: list[str] = []
+def _selection(override: Any, slots: list[str]) -> tuple[list[str], list[Problem]]:
+    """The slots that an override selects, and its problems if it names a slot that the model lacks."""
+    if not (slots and isinstance(override, dict)):
+        return [], []
     try:
         selector = Selector.model_validate({key: override[key] for key in Selector.model_fields if key in override})
-        selected = selected_slots(selector, slots) if slots else []
+        return selected_slots(selector, slots), []
     except ValidationError:
-        pass  # schema validation reports it
+        return [], []  # schema validation reports it
     except BadInput as error:
-        flaws = [(problem.key, problem.message, problem.hint) for problem in error.problems]
-    if not has_activation:
-        return flaws
-    name, activation_flaws = override.get("name"), _activation_flaws(override, ActivationOverride)
-    if not activation_flaws and POOLER in selected and isinstance(name, str) and get(name).gated:
-        activation_flaws = [("name", f"'{name}' is gated, the pooler has no gate", "")]
-    return flaws + activation_flaws
+        return [], error.problems
 
 
-def _activation_flaws(spec: Any, section: type[BaseModel]) -> list[Flaw]:
-    """The problems of an activation's name and options, which are all keys but the section's fields."""
-    if not (isinstance(spec, dict) and isinstance(spec.get("name"), str)):
+def _option_problems(spec: Any, section: type[BaseModel], slots: list[str]) -> list[Problem]:
+    """The problems of an activation for these slots. Its options are all keys that are not the section's fields."""
+    if not (isinstance(spec, dict) and isinstance(name := spec.get("name"), str)):
         return []  # schema validation reports it
     options = {key: value for key, value in spec.items() if key not in section.model_fields}
-    return option_problems(spec["name"], options)
+    problems = [Problem(message, key=key, hint=hint) for key, message, hint in option_problems(name, options)]
+    if not problems and POOLER in slots and get(name).gated:
+        return [Problem(f"'{name}' is gated, the pooler has no gate", key="name")]
+    return problems

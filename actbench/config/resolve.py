@@ -1,4 +1,4 @@
-"""From files and `--set` overrides to one frozen, checked object, or one error that lists every problem."""
+"""Merges files and `--set` overrides into one frozen, validated object, or raises one error with every problem."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import yaml
-from pydantic import TypeAdapter, ValidationError
+from pydantic import ValidationError
 
 from actbench.activations import expand
 from actbench.config import yaml_source
@@ -22,10 +22,9 @@ from actbench.config.yaml_source import Source
 from actbench.errors import BadInput, Problem
 
 S = TypeVar("S", bound=Section)
-T = TypeVar("T")
 
-# A mapping in which one of these changes describes another kind of thing: the base's other keys are dropped.
-TAGS = ("name", "source", "family")
+# If an override changes one of these keys, the mapping's other keys no longer apply and are dropped.
+KIND_KEYS = ("name", "source", "family")
 
 
 def load(path: Path, model: type[S], overrides: Sequence[str] = ()) -> S:
@@ -92,18 +91,14 @@ def _option_sets(spec: ActivationSpec, slots: list[str], source: Source, key: st
 
 def read_recorded(data: dict[str, Any], where: str) -> Recipe:
     """Reads a run's recorded recipe without validating its name. Raises BadInput if this version cannot read it."""
-    recipe = _recorded(TypeAdapter(Recipe), {**data, "name": "recorded"}, where)
+    recipe = read_recorded_settings({**data, "name": "recorded"}, Recipe, where)
     return recipe.model_copy(update={"name": data["name"]})
 
 
 def read_recorded_settings(data: Any, section: type[S], where: str) -> S:
-    """The settings of a fine-tuned run's record, as `section`. Raises BadInput as `read_recorded` does."""
-    return _recorded(TypeAdapter(section), data, where)
-
-
-def _recorded(adapter: TypeAdapter[T], data: Any, where: str) -> T:
+    """Reads a run's recorded settings as `section`. Raises BadInput if this version cannot read them."""
     try:
-        return adapter.validate_python(data)
+        return section.model_validate(data)
     except ValidationError as error:
         first = error.errors()[0]
         key = ".".join(map(str, first["loc"]))
@@ -143,7 +138,7 @@ def apply_overrides(source: Source, overrides: Sequence[str], option: str = "--s
             problems.append(Problem("expected key=value", place, hint="for example --set seed=1"))
             continue
         try:
-            parsed = yaml_source.parse_override(text)
+            parsed = yaml_source.parse_value(text)
         except BadInput as error:
             problems.append(replace(error.problems[0], where=place, key=key))
             continue
@@ -187,7 +182,7 @@ def _merge(base: Any, over: Any, path: str, places: dict[str, str]) -> Any:
         if over and over.keys() <= entries.keys():
             return list(_merge(entries, over, path, places).values())
     mappings = isinstance(base, dict) and isinstance(over, dict)
-    if mappings and not (path and any(base[tag] != over[tag] for tag in TAGS if tag in base and tag in over)):
+    if mappings and not (path and any(base[key] != over[key] for key in KIND_KEYS if key in base and key in over)):
         changes = {
             key: _merge(base.get(key), value, f"{path}.{key}".lstrip("."), places) for key, value in over.items()
         }

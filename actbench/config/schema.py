@@ -54,7 +54,7 @@ class TokenizerSection(Section):
 
 
 class BatchSection(Section):
-    """What an optimiser step sees."""
+    """The batch of one optimiser step."""
 
     sequences: Positive = 64
     """sequences per step"""
@@ -66,7 +66,7 @@ class BatchSection(Section):
     """a GPT's token attends to its own document only; needs a `byte_bpe` tokenizer"""
 
     @model_validator(mode="after")
-    def _parts_are_equal(self) -> BatchSection:
+    def _micro_batches_are_equal(self) -> BatchSection:
         if self.sequences % self.accumulate:
             raise ValueError(f"sequences ({self.sequences}) must be a multiple of accumulate ({self.accumulate})")
         return self
@@ -189,7 +189,7 @@ class CheckpointSection(Section):
 
 
 class HardwareSection(Section):
-    """What to compute with. `auto` looks at the machine."""
+    """Device, precision, compilation and parallelism. `auto` chooses by the machine."""
 
     device: Literal["auto", "cpu", "cuda", "mps"] = "auto"
     """`auto`: a GPU if there is one"""
@@ -254,11 +254,11 @@ WHERE_DATA_IS: dict[str, Any] = {
     "start": {"run"},
 }
 # Keys of `hardware` that change how a run is computed but affect its result only through rounding in sums.
-SPREAD = ("strategy", "devices", "nodes", "checkpoint_activations", "peak_tflops")
+EXECUTION_KEYS = ("strategy", "devices", "nodes", "checkpoint_activations", "peak_tflops")
 
 
 class Recipe(Section):
-    """One pre-training run, completely: model, data, budget, optimiser and activation."""
+    """The full configuration of a pre-training run: model, data, budget, optimiser and activation."""
 
     name: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9._-]{0,60}$")]
     """begins the run's name"""
@@ -326,7 +326,7 @@ class Recipe(Section):
         the text, the tokenizer and the activation's code replace them. Activations and their optimiser settings are
         listed per slot, however the recipe writes them.
         """
-        without = {"name": True, "logging": True, "hardware": set(SPREAD), **WHERE_DATA_IS}
+        without = {"name": True, "logging": True, "hardware": set(EXECUTION_KEYS), **WHERE_DATA_IS}
         data = self.model_dump(mode="json", exclude_defaults=True, exclude=without)
         if not data.get("hardware"):
             data.pop("hardware", None)

@@ -99,25 +99,21 @@ def read(path: Path) -> Source:
         return parse(read_text(path), str(path))
     names = [p.name for p in sorted(path.parent.glob("*.y*ml"))] if path.parent.is_dir() else []
     close = closest(path.name, names)
-    meant = path.with_name(close) if close else closest(str(path.with_suffix("")), shipped())
-    hint = f"did you mean '{meant}'?" if meant else f"in that folder: {', '.join(names)}" if names else ""
+    suggestion = path.with_name(close) if close else closest(str(path.with_suffix("")), shipped())
+    hint = f"did you mean '{suggestion}'?" if suggestion else f"in that folder: {', '.join(names)}" if names else ""
     raise BadInput(Problem("no such file", where=str(path), hint=hint))
 
 
-def parse_value(text: str) -> Any:
-    """The value of a `--set key=value`: a YAML list, mapping or quoted text, or a number, true, false, null, or text.
+def parse_value(text: str) -> Source:
+    """Parses the value of a `--set key=value` into a Source with the single key `value`.
 
-    Unquoted text is taken literally, even if it would mean something else in a file: `my #1.json`, `a: b`, `[1]/a`.
+    It is a YAML list, mapping, quoted string, number, boolean or null. Any other text is taken literally, even if it
+    would mean something else in a file: `my #1.json`, `a: b`, `[1]/a`.
     """
-    return parse_override(text).data["value"]
-
-
-def parse_override(text: str) -> Source:
-    """Like `parse_value`, but returns a Source with the single key `value`."""
     text = text.strip()
     is_text = _Loader("").resolve(yaml.ScalarNode, text, (True, False)).endswith(":str")
     closer = _CLOSERS.get(text[:1])
-    is_enclosed = closer and (text.endswith(closer) or closer not in text[1:])  # left open, it is a mistake
+    is_enclosed = closer and (text.endswith(closer) or closer not in text[1:])  # unclosed: report the YAML error
     if is_text and not is_enclosed and "\n" not in text:
         return Source({"value": text})
     return parse(f"value: {text}", "--set")

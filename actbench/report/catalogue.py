@@ -11,30 +11,28 @@ from jinja2 import Environment, PackageLoader
 from matplotlib.figure import Figure
 
 from actbench.activations import available, distribution
-from actbench.activations.describe import REACH, Description, describe, graph
+from actbench.activations.describe import LIMIT, Description, describe, graph
 from actbench.report.figures import save, style
 from actbench.store.atomic import write_text
 
 PAGE, FIGURES = "activations.md", "figures/activations"
 NEUTRAL, CURVE = "#808080", "#3b82f6"  # both stand out on white and on black
-SHOWN = 8  # starting values of one parameter
+MAX_VALUES = 8  # initial values shown per parameter
 
 
-def write(folder: Path) -> list[Path]:
-    """Writes the page and a figure for each activation into the docs folder; returns the files written."""
+def write(folder: Path) -> None:
+    """Writes the page and a figure for each activation into the docs folder."""
     activations = catalogue()
-    figures = [folder / FIGURES / f"{activation.name}.svg" for activation in activations]
-    for activation, path in zip(activations, figures, strict=True):
-        draw(activation.name, path)
+    for activation in activations:
+        draw(activation.name, folder / FIGURES / f"{activation.name}.svg")
     write_text(folder / PAGE, page(activations))
-    return [folder / PAGE, *figures]
 
 
 def catalogue() -> list[Description]:
-    """All activations that ship with actbench: the families that learn nothing first, each in its members' order."""
-    facts = [describe(name) for name in available() if distribution(name) is None]
-    fixed = {fact.family for fact in facts if not fact.count}
-    return sorted(facts, key=lambda fact: (fact.family not in fixed, fact.family, fact.name))
+    """The built-in activations by family and name; families without coefficients come first."""
+    built_in = [describe(name) for name in available() if distribution(name) is None]
+    fixed = {activation.family for activation in built_in if not activation.count}
+    return sorted(built_in, key=lambda activation: (activation.family not in fixed, activation.family, activation.name))
 
 
 def page(activations: Sequence[Description]) -> str:
@@ -55,7 +53,7 @@ def draw(name: str, path: Path) -> None:
         axes.axhline(0, color=NEUTRAL, linewidth=0.8)
         axes.axvline(0, color=NEUTRAL, linewidth=0.8)
         axes.plot(x.numpy(), y.numpy(), color=CURVE, linewidth=1.8)
-        axes.set_xlim(-REACH, REACH)
+        axes.set_xlim(-LIMIT, LIMIT)
         axes.locator_params(nbins=5)
         axes.tick_params(labelcolor=NEUTRAL)
         axes.spines["bottom"].set_visible(False)
@@ -64,7 +62,7 @@ def draw(name: str, path: Path) -> None:
 
 def _numbers(start: Sequence[float]) -> str:
     values = [f"{value:.4g}" for value in start]
-    return ", ".join(values if len(values) <= SHOWN else [*values[: SHOWN - 1], "...", values[-1]])
+    return ", ".join(values if len(values) <= MAX_VALUES else [*values[: MAX_VALUES - 1], "...", values[-1]])
 
 
 def _linked(source: str) -> str:
@@ -72,5 +70,4 @@ def _linked(source: str) -> str:
 
 
 if __name__ == "__main__":
-    for written in write(Path(sys.argv[1])):
-        print(written)
+    write(Path(sys.argv[1]))
