@@ -131,12 +131,12 @@ def _detect_layout(cls: type[Any]) -> type[Any]:
         cls.arguments, cls.gated = staticmethod(layout), layout in GATE_AND_VALUE
         inputs = _example(3, width)[: 1 + cls.gated]
         copies = [x.clone() for x in inputs]
-        before = module.compute(*copies)
+        before = module.compute(*copies).nan_to_num()  # nan differs even from itself
         cls.in_place = not all(map(torch.equal, copies, inputs))
         inputs[0][:, 5] += 3  # now the largest of its row
-        cls.whole_row = bool((module.compute(*inputs) != before).sum() > len(before))
+        cls.whole_row = bool((module.compute(*inputs).nan_to_num() != before).sum() > len(before))
         module.train()
-        cls.noisy = not torch.equal(module.compute(*inputs), module.compute(*inputs))
+        cls.noisy = not torch.equal(module.compute(*inputs).nan_to_num(), module.compute(*inputs).nan_to_num())
     return cls
 
 
