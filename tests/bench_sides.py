@@ -1,20 +1,19 @@
-"""Sides of a comparison that write down what they do."""
+"""A side of a comparison that logs its steps. It has its own file, so that its process imports no torch."""
 
 import os
 import signal
 import time
 
 
-def work(gate, *, name, log, steps, fails=""):
-    """Notes each step in the file `log`. `fails` says how the third step ends, if it does."""
-    for number in range(steps):
+def work(gate, *, log, name="a", fails=""):
+    """Takes six steps, slower ones as "b". `fails` says how it goes wrong."""
+    if fails == "error":
+        raise ArithmeticError("no steps")
+    if fails == "killed":
+        os.kill(os.getpid(), signal.SIGKILL)
+    for step in range(0 if fails else 6):
         with log.open("a") as file:
-            file.write(f"{name}{number} ")
-        if number == 2 and fails == "error":
-            raise ArithmeticError("no third step")
-        if number == 2 and fails == "killed":
-            os.kill(os.getpid(), signal.SIGKILL)
-        time.sleep(0.05 if name == "b" else 0.005)
-        if fails != "no steps":
-            gate.step_done()
-    return steps
+            file.write(f"{name}{step} ")
+        time.sleep(0.05 if name == "b" else 0)
+        gate.step_done()
+    return {"name": name}

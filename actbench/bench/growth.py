@@ -5,28 +5,23 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
-import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from statistics import linear_regression, median
+from tempfile import TemporaryDirectory, gettempdir
 from typing import Any
 
 import numpy as np
 
-from actbench.bench.comparison import quartiles, with_quartiles
-from actbench.bench.harness import take_turns
-from actbench.bench.peers import use_equal_threads, write_text
-from actbench.bench.processes import run_side
-from actbench.bench.results import Results
+from actbench.bench.harness import Json, Results, quartiles, run_in_process, take_turns, unknown, with_quartiles
+from actbench.bench.peers import ACTBENCH, write_corpus
 from actbench.bench.training_step import TrainingStep, hardware, small_recipe
-from actbench.errors import BadInput, Problem, RunFailed, nearest
+from actbench.errors import BadInput, Problem, RunFailed
 from actbench.nn.size import size as model_size
 from actbench.store import list_runs
 from actbench.store.atomic import write_json
-from actbench.training.hardware import Hardware
-from actbench.training.signals import interruptible
 
 BASE = {"width": 128, "depth": 4, "length": 128, "batch": 8, "vocabulary": 4096}  # one varies, the others are fixed
 AXES: dict[str, tuple[int, ...]] = {
@@ -40,187 +35,164 @@ LISTED = (1, 10, 100, 1000)  # runs in the folder that `runs list` is timed in
 ROOM = 4  # disk space needed for packing, as a multiple of the text's size
 
 
-def run(parts: Sequence[str] = (), *, rounds: int, text_mb: str, runs: str, output: Sequence[Path] = ()) -> Results:
-    """Measures the named parts, by default all. `text_mb` and `runs` are lists such as "1,4,16".
+def run(parts: Sequence[str], *, rounds: int, text_mb: Sequence[str], runs: Sequence[str]) -> Results:
+    """Measures the named parts, by default all. Raises BadInput listing every problem."""
+    problems = unknown("part", parts, PARTS)
+    parts = [part for part in PARTS if part in parts or not parts]
 
-    Raises BadInput listing every problem. A part that fails is recorded, and the others continue.
-    """
-    problems = [Problem("unknown part", part, hint=nearest(part, PARTS)) for part in parts if part not in PARTS]
-
-    def parse_list(text: str, option: str, low: float, high: float, kind: type) -> list[Any]:
+    def numbers(words: Sequence[str], option: str, low: float, high: float, kind: type) -> list[Any]:
         try:
-            numbers = sorted({kind(word) for word in text.split(",")})
+            values = sorted({kind(word) for word in words})
         except ValueError:
-            numbers = []
-        if len(numbers) < 2 or not low <= numbers[0] <= numbers[-1] <= high:
+            values = []
+        if len(values) < 2 or not all(low <= value <= high for value in values):
             hint = f"two or more from {low:g} to {high:g}, as in 1,2,4"
-            problems.append(Problem(f"'{text}' is not a list of distinct numbers", option, hint=hint))
-        return numbers
+            problems.append(Problem(f"'{','.join(words)}' is not a list of distinct numbers", option, hint=hint))
+        return values
 
-    megabytes, counts = parse_list(text_mb, "--text-mb", 0.1, 1e6, float), parse_list(runs, "--runs", 1, 10_000, int)
-    chosen = [part for part in PARTS if part in parts or not parts]
-    if not problems and "text" in chosen:
-        needed, folder = ROOM * 1e6 * megabytes[-1], tempfile.gettempdir()
-        if needed > (free := shutil.disk_usage(folder).free):
-            message = f"needs {needed / 1e9:.1f} GB in {folder}, where {free / 1e9:.1f} GB are free"
+    megabytes, counts = numbers(text_mb, "--text-mb", 0.1, 1e6, float), numbers(runs, "--runs", 1, 10_000, int)
+    if not problems and "text" in parts:
+        needed, free = ROOM * 1e6 * megabytes[-1], shutil.disk_usage(gettempdir()).free
+        if needed > free:
+            message = f"needs {needed / 1e9:.1f} GB in {gettempdir()}, where {free / 1e9:.1f} GB are free"
             problems.append(Problem(message, "--text-mb", hint="set TMPDIR to another folder, or take smaller texts"))
     if problems:
         raise BadInput(problems)
+
     machine = hardware()
-    settings = {"parts": chosen, "rounds": rounds, "text_mb": megabytes, "runs": counts, "base": BASE}
+    settings = {"parts": parts, "rounds": rounds, "text_mb": megabytes, "runs": counts, "base": BASE}
     base = ", ".join(f"{name} {value}" for name, value in BASE.items())
-    how = f"{machine.precision}, {'compiled' if machine.compiled else 'without a compiler'}; {rounds} rounds"
-    data: dict[str, Any] = {"hardware": machine.facts(), "axes": [], "text": None, "studies": None}
-    results = Results(["growth"], settings, f"{how}; base: {base}", output, data)
-    jobs: dict[str, Callable[[], None]] = {
-        **{axis: partial(step_growth, results, axis, rounds, machine) for axis in AXES},
-        "text": partial(text_growth, results, [round(1e6 * size) for size in megabytes]),
-        "studies": partial(study_growth, results, counts),
-    }
-    use_equal_threads()
-    with interruptible("stopped"):
-        results.measure({part: jobs[part] for part in chosen}, lambda _: "done")
+    mode = "compiled" if machine.compiled else "eager"
+    results = Results("growth", settings, f"{machine.precision}, {mode}; {rounds} rounds; base: {base}")
+    results.data |= {"hardware": machine.facts(), "axes": [], "text": None, "studies": None}
+    jobs = {axis: partial(_step_growth, results, axis, rounds) for axis in AXES}
+    jobs |= {"text": partial(_text_growth, results, megabytes), "studies": partial(_study_growth, results, counts)}
+    results.measure({part: jobs[part] for part in parts}, lambda _: "done")
     return results
 
 
-def powers(sizes: Sequence[float], values: Sequence[float]) -> dict[str, Any]:
-    """The exponent p with which positive values grow as size^p: over all sizes, and between consecutive sizes."""
-    x, y = np.log(sizes), np.log(values)
+def exponents(points: Sequence[Json], size: str, cost: str) -> Json:
+    """The exponent p with which the points' `cost` grows as `size`^p: over all points, and between neighbours."""
+    x, y = np.log([(point[size], point[cost]) for point in points]).T
     return {"whole": linear_regression(x, y).slope, "steps": (np.diff(y) / np.diff(x)).tolist()}
 
 
-def line(sizes: Sequence[float], values: Sequence[float]) -> dict[str, float]:
-    """value = fixed + each * size, by least squares of the relative errors; `worst` is the largest of them."""
-    x, y = np.asarray(sizes, float), np.asarray(values, float)
+def line(points: Sequence[Json], size: str) -> dict[str, float]:
+    """Fits seconds = fixed + each * `size` by least squares of the relative errors; `worst` is the largest of them."""
+    x, y = np.array([(point[size], point["seconds"]) for point in points], float).T
     each, fixed = np.polyfit(x, y, 1, w=1 / y)
     return {"fixed": float(fixed), "each": float(each), "worst": float(np.abs((fixed + each * x) / y - 1).max())}
 
 
-def step_growth(results: Results, axis: str, rounds: int, machine: Hardware) -> None:
-    """Times a GPT's training step at each size along `axis`, interleaved: smallest, ..., largest, smallest, ..."""
-    steps = []
-    points: list[dict[str, Any]] = []
+def _step_growth(results: Results, axis: str, rounds: int) -> None:
+    """Times a GPT's training step at each size along `axis`; the sizes take turns."""
+    machine, steps = hardware(), []
     for value in AXES[axis]:
         size = {**BASE, axis: value}
-        width, vocabulary = size["width"], size["vocabulary"]
-        model: dict[str, Any] = {
-            "n_layers": size["depth"],
-            "d_model": width,
-            "n_heads": max(1, width // 32),
-            "d_ff": 4 * width,
-        }
-        model |= {"layout": "llama", "dropout": 0.0}
-        recipe = small_recipe("gpt", model, sequences=size["batch"], length=size["length"], vocabulary=vocabulary)
-        steps.append(TrainingStep(recipe, machine))
-        per_token = float(model_size(recipe.model, vocabulary, size["length"])["flops_per_token"])
-        points.append({"value": value, "flops": recipe.tokens_per_step * per_token})
+        width = size["width"]
+        model = {"n_layers": size["depth"], "d_model": width, "n_heads": width // 32, "d_ff": 4 * width}
+        batch = {"sequences": size["batch"], "length": size["length"], "vocabulary": size["vocabulary"]}
+        steps.append(TrainingStep(small_recipe("gpt", **batch, **model, layout="llama", dropout=0.0), machine))
+    points: list[Json] = []
     measured = take_turns(*steps, rounds=rounds, device=machine.device)
-    for point, step, side in zip(points, steps, measured, strict=True):
-        point |= {"seconds": median(side.seconds), "quartiles": quartiles(side.seconds)}
-        point |= {"held_bytes": step.held_bytes(), "peak_bytes": step.held_bytes() + side.memory_bytes}
-    keys = {"time": "seconds", "flops": "flops", "memory": "peak_bytes"}
-    exponents = {name: powers(AXES[axis], [point[key] for point in points]) for name, key in keys.items()}
-    rows = []
-    for i, point in enumerate(points):
-        by = {name: f"{exponents[name]['steps'][i - 1]:.2f}" if i else None for name in keys}
-        rows.append(
-            {
-                axis: str(point["value"]),
-                "a step, in ms": with_quartiles(1000 * point["seconds"], [1000 * q for q in point["quartiles"]], ".3g"),
-                "GFLOP": f"{point['flops'] / 1e9:.3g}",
-                "tensors' peak": f"{point['peak_bytes'] / 1e6:.3g} MB",
-                "time grows by the power": by["time"],
-                "FLOPs by": by["flops"],
-                "memory by": by["memory"],
-            }
-        )
-    results.table(f"A training step against its {axis}", rows)
-    nearest_line = line(AXES[axis], [point["seconds"] for point in points])
-    results.data["axes"].append({"axis": axis, "points": points, "exponents": exponents, "line": nearest_line})
+    for value, step, side in zip(AXES[axis], steps, measured, strict=True):
+        per_token = model_size(step.recipe.model, BASE["vocabulary"], step.recipe.batch.length)["flops_per_token"]
+        point = {"value": value, "flops": step.recipe.tokens_per_step * float(per_token)}
+        times = {"seconds": median(side.seconds), "quartiles": quartiles(side.seconds)}
+        memory = {"held_bytes": step.held_bytes(), "peak_bytes": step.held_bytes() + side.memory_bytes}
+        points.append({**point, **times, **memory})
+    costs = {"time": "seconds", "flops": "flops", "memory": "peak_bytes"}
+    growth = {name: exponents(points, "value", cost) for name, cost in costs.items()}
+    results.data["axes"].append({"axis": axis, "points": points, "exponents": growth, "line": line(points, "value")})
+    rows = [
+        {
+            axis: str(point["value"]),
+            "ms": with_quartiles(point["seconds"], point["quartiles"], 1000),
+            "GFLOP": f"{point['flops'] / 1e9:.3g}",
+            "peak MB of tensors": f"{point['peak_bytes'] / 1e6:,.1f}",
+        }
+        for point in points
+    ]
+    results.table(f"A training step against its {axis}", rows, _exponents_note(growth))
 
 
-def text_growth(results: Results, sizes: Sequence[int]) -> None:
+def _text_growth(results: Results, megabytes: Sequence[float]) -> None:
     """Packs each text twice, in separate processes: first training a tokenizer on it, then reusing that tokenizer."""
     points, rows = [], []
-    for size in sizes:
-        with tempfile.TemporaryDirectory(prefix="actbench-growth-") as name:
+    for size in megabytes:
+        with TemporaryDirectory(prefix="actbench-growth-") as name:
             folder, text = Path(name), Path(name) / "text.jsonl"
-            point: dict[str, Any] = {"bytes": write_text(text, size)}
-            tokenizer: int | Path = BASE["vocabulary"]
+            point: Json = {"bytes": write_corpus(text, round(1e6 * size))}
+            row = {"MB of text": f"{point['bytes'] / 1e6:.3g}"}
+            tokenizer = BASE["vocabulary"]
             for how in ("learnt", "given"):
-                function = "actbench.bench.actbench_side:pack"
-                point[how] = run_side(function, folder=folder / how, text=text, tokenizer=tokenizer)
-                tokenizer = Path(point[how].pop("tokenizer"))
+                point[how] = run_in_process(f"{ACTBENCH}:pack", folder=folder / how, text=text, tokenizer=tokenizer)
+                tokenizer = point[how].pop("tokenizer")
+                row[f"tokenizer {how}"] = f"{point[how]['seconds']:.3g} s, {point[how]['peak_bytes'] / 1e6:.0f} MB"
         points.append(point)
-        packings = [point["learnt"], point["given"]]
-        costs = [f"{packing['seconds']:.3g} s, {packing['peak_bytes'] / 1e6:.0f} MB" for packing in packings]
-        rows.append(
-            {
-                "MB of text": f"{point['bytes'] / 1e6:.3g}",
-                "tokens": f"{point['given']['tokens']:,}",
-                "packing and learning a tokenizer": costs[0],
-                "packing with a ready one": costs[1],
-            }
-        )
-    exponents = {
-        f"{how}_{name}": powers([point["bytes"] for point in points], [point[how][key] for point in points])
+        rows.append({**row, "tokens": f"{point['given']['tokens']:,}"})
+    growth = {
+        f"{how}_{name}": exponents([{**point, **point[how]} for point in points], "bytes", cost)
         for how in ("learnt", "given")
-        for name, key in (("time", "seconds"), ("memory", "peak_bytes"))
+        for name, cost in (("time", "seconds"), ("memory", "peak_bytes"))
     }
-    results.table("Packing against the text's size: seconds, and the process's peak memory", rows)
-    results.data["text"] = {"points": points, "exponents": exponents}
+    results.data["text"] = {"points": points, "exponents": growth}
+    results.table("Packing against the text's size: time and the process's peak memory", rows, _exponents_note(growth))
 
 
-def study_growth(results: Results, counts: Sequence[int]) -> None:
+def _exponents_note(growth: Json) -> str:
+    powers = ", ".join(f"{name.replace('_', ' ')} {exponent['whole']:.2f}" for name, exponent in growth.items())
+    return f"Each grows with this power of the size: {powers}."
+
+
+def _study_growth(results: Results, counts: Sequence[int]) -> None:
     """Times `actbench study run` and `actbench runs list` with increasing numbers of runs."""
-    with tempfile.TemporaryDirectory(prefix="actbench-growth-") as name:
+    with TemporaryDirectory(prefix="actbench-growth-") as name:
         folder = Path(name)
-        write_text(folder / "text.jsonl", 300_000)
-        points = []
-        for number, n in enumerate((1, *counts)):  # the first study fills the caches and is not counted
-            study, runs = write_study(folder, n), folder / f"runs-{number}"
-            points.append({"runs": n, "seconds": _seconds("study", "run", str(study), "--runs", str(runs))})
-        (model, *_) = list_runs(folder / "runs-0")
+        write_corpus(folder / "text.jsonl", 300_000)
+        _time_study(folder / "first", 1)  # fills the caches
+        trained = [{"runs": n, "seconds": _time_study(folder / str(n), n)} for n in counts]
+        (template,) = list_runs(folder / "first")
         listed = []
         for n in LISTED:
             for i in range(n):
-                copy = folder / "listed" / f"run-{i:06d}"
-                if not copy.exists():
-                    copy.mkdir(parents=True)
-                    for file in ("run.json", "manifest.json"):
-                        shutil.copy(model.folder / file, copy)
-            listed.append({"runs": n, "seconds": _seconds("runs", "list", "--runs", str(folder / "listed"), "--json")})
-    rows, lines = [], []
-    for command, timed in {"study run": points[1:], "runs list": listed}.items():
-        rows += [{"command": command, "runs": f"{p['runs']:,}", "seconds": f"{p['seconds']:.3g}"} for p in timed]
-        lines.append(line([point["runs"] for point in timed], [point["seconds"] for point in timed]))
+                copy = folder / f"listed-{n}" / f"run-{i:06d}"
+                copy.mkdir(parents=True)
+                for file in ("run.json", "manifest.json"):
+                    shutil.copy(template.folder / file, copy)
+            listed.append({"runs": n, "seconds": _time("runs", "list", "--runs", folder / f"listed-{n}", "--json")})
+    lines = {"line": line(trained, "runs"), "list_line": line(listed, "runs")}
+    results.data["studies"] = {"points": trained, "listed": listed, **lines}
+    rows = [
+        {"command": command, "number of runs": f"{point['runs']:,}", "seconds": f"{point['seconds']:.3g}"}
+        for command, points in (("study run", trained), ("runs list", listed))
+        for point in points
+    ]
     results.table("Commands against the number of runs", rows)
-    results.data["studies"] = {"points": points[1:], "line": lines[0], "listed": listed, "list_line": lines[1]}
 
 
-def write_study(folder: Path, runs: int) -> Path:
-    """Writes a study whose runs differ in their seeds, and its recipe: a two-layer GPT, 20 steps."""
+def _time_study(runs: Path, seeds: int) -> float:
+    """Times a study that trains a two-layer GPT for 20 steps with each seed, on the text beside the folder `runs`."""
     recipe = {
         "name": "tiny",
         "model": {"family": "gpt", "n_layers": 2, "d_model": 64, "n_heads": 2, "d_ff": 256, "dropout": 0.0},
-        "corpus": {"source": "files", "files": [str(folder / "text.jsonl")]},
+        "corpus": {"source": "files", "files": [str(runs.parent / "text.jsonl")]},
         "tokenizer": {"kind": "byte_bpe", "vocab_size": 1024},
         "batch": {"sequences": 8, "length": 64},
         "budget": {"steps": 20},
         "validation": {"sequences": 16},
     }
-    write_json(folder / "recipe.yaml", recipe)  # JSON is YAML
-    path = folder / f"study-{runs}.yaml"
-    experiment = {"recipe": "recipe.yaml", "axes": {"seed": list(range(runs))}}
-    write_json(path, {"name": f"study-{runs}", "title": "Tiny runs", "experiments": [experiment]})
-    return path
+    experiment = {"recipe": "recipe.yaml", "axes": {"seed": list(range(seeds))}}
+    write_json(runs.parent / "recipe.yaml", recipe)  # JSON is YAML
+    write_json(runs.parent / "study.yaml", {"name": "tiny", "title": "Tiny runs", "experiments": [experiment]})
+    return _time("study", "run", runs.parent / "study.yaml", "--runs", runs)
 
 
-def _seconds(*arguments: str) -> float:
+def _time(*arguments: str | Path) -> float:
     """Times the command as a process. Raises RunFailed with its last line."""
     began = time.perf_counter()
     done = subprocess.run([sys.executable, "-P", "-m", "actbench", *arguments], capture_output=True, text=True)
     if done.returncode:
-        last = (done.stderr.strip() or "it said nothing").splitlines()[-1]
+        last = (done.stderr.strip() or "no message").splitlines()[-1]
         raise RunFailed(f"actbench {arguments[0]} {arguments[1]} ended with exit code {done.returncode}: {last}")
     return time.perf_counter() - began

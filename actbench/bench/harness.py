@@ -1,68 +1,244 @@
-"""Interleaves the measurements of several implementations, so that machine load affects all of them alike."""
+"""What all benchmarks share: sides that take turns, so that the machine's load slows all alike, and their results."""
 
 from __future__ import annotations
 
 import math
 import os
-from collections.abc import Callable
+import shlex
+import signal
+import sys
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from itertools import accumulate
+from multiprocessing import get_context
+from statistics import median, quantiles
 from typing import Any
 
 import torch
 from torch.profiler import ProfilerActivity, profile
 
-from actbench.bench.comparison import Measured
+from actbench.bench.sides import Turn, serve
+from actbench.errors import Problem, RunFailed, first_line, nearest, say
+from actbench.report.table import Table, markdown, number, text
+from actbench.store import environment
 from actbench.training.hardware import now
+from actbench.training.signals import interruptible
 
+Json = dict[str, Any]
 Work = Callable[[], object]
 
-WARM_UP = 3  # untimed calls per workload; the first one compiles
-SHORTEST = 0.005  # seconds; shorter work is called several times for one measurement
+WARM_UP = 3  # untimed calls of each side; the first one compiles
+PROCESS_WARM_UP = 2  # the same for sides in processes, whose steps are longer
+SHORTEST = 0.005  # seconds; shorter work is repeated within a round
+IDLE = 0.5  # below this load average the machine counts as idle
 
 
-def take_turns(*works: Work, rounds: int, device: str) -> list[Measured]:
-    """Times the workloads round-robin, for two rounds or more."""
-    for _ in range(WARM_UP):
-        for work in works:
+@dataclass(frozen=True)
+class Measured:
+    """One side's seconds in each round, and its peak memory. Only a side in a process has the other fields."""
+
+    seconds: list[float]
+    memory_bytes: int
+    first_step_seconds: float | None = None  # from the start of the process
+    report: Json = field(default_factory=dict)  # what its function returned
+
+
+class Comparison:
+    """Ratios candidate / baseline. The time ratio is the median of the ratios within each round."""
+
+    def __init__(self, baseline: Measured, candidate: Measured):
+        self.baseline, self.candidate = baseline, candidate
+        ratios = [c / b for b, c in zip(baseline.seconds, candidate.seconds, strict=True)]
+        self.time_ratio, self.time_quartiles = median(ratios), quartiles(ratios)
+        self.memory_ratio = candidate.memory_bytes / max(1, baseline.memory_bytes)
+
+
+def quartiles(values: Sequence[float]) -> list[float]:
+    """The first and the third quartile of two values or more."""
+    return quantiles(values, n=4, method="inclusive")[::2]
+
+
+def with_quartiles(value: float, ends: Sequence[float], scale: float = 1.0) -> str:
+    """A value with its quartiles, as in "1.08 [1.05, 1.11]"."""
+    return f"{scale * value:.2f} [{scale * ends[0]:.2f}, {scale * ends[1]:.2f}]"
+
+
+def take_turns(*sides: Work, rounds: int, device: str) -> list[Measured]:
+    """Warms the sides up, measures their tensors' memory, then times one after the other in each round."""
+
+    def seconds(work: Work, calls: int) -> float:
+        began = now(device)
+        for _ in range(calls):
             work()
-    memory = [peak_memory(work, device) for work in works]
-    calls = [max(1, math.ceil(SHORTEST / max(1e-9, _seconds(work, 1, device)))) for work in works]
-    turns = [[_seconds(work, n, device) for work, n in zip(works, calls, strict=True)] for _ in range(rounds)]
-    return [Measured(seconds, peak) for seconds, peak in zip(zip(*turns, strict=True), memory, strict=True)]
+        return (now(device) - began) / calls
+
+    for work in sides * WARM_UP:
+        work()
+    measured = [Measured([], profiled(work, device)[1]) for work in sides]
+    calls = [math.ceil(SHORTEST / max(1e-9, seconds(work, 1))) for work in sides]
+    for _ in range(rounds):
+        for side, work, n in zip(measured, sides, calls, strict=True):
+            side.seconds.append(seconds(work, n))
+    return measured
 
 
-def peak_memory(work: Work, device: str) -> int:
-    """Bytes of tensors that `work` holds at its peak, above what was held before it began.
+def profiled(work: Work, device: str, *, kernels: bool = False) -> tuple[profile, int]:
+    """Calls `work` under torch's profiler. Returns the profile, and the peak bytes of the tensors that it allocated.
 
-    On a CPU this is the running sum of what PyTorch's profiler saw allocated and freed.
+    `kernels` also records shapes and a GPU's kernels, which may slow down later work.
     """
+    os.environ.setdefault("KINETO_LOG_LEVEL", "99")  # silences the profiler, which reads it on first use
     if device == "cuda":
         torch.cuda.reset_peak_memory_stats()
         before = torch.cuda.memory_allocated()
+        with profile(activities=None if kernels else [ProfilerActivity.CPU]) as recorded:
+            work()
+        return recorded, torch.cuda.max_memory_allocated() - before
+    with profile(activities=[ProfilerActivity.CPU], profile_memory=True, record_shapes=kernels) as recorded:
         work()
-        return int(torch.cuda.max_memory_allocated()) - before
-    with profiler() as profiled:
-        work()
-    return profiled_peak(profiled)
-
-
-def profiler(*activities: ProfilerActivity, **options: Any) -> profile:
-    """A quiet profiler of the CPU and its memory, and of other `activities`."""
-    os.environ.setdefault("KINETO_LOG_LEVEL", "99")  # silences the profiler, which reads it on first use
-    return profile(activities=[ProfilerActivity.CPU, *activities], profile_memory=True, **options)
-
-
-def profiled_peak(profiled: profile) -> int:
-    """Bytes of tensors on the CPU at the peak of a profile, above what was held when it began."""
-    recorded: Any = profiled.profiler  # its events() merge what a kernel allocates with what it frees
-    events = [event for event in recorded.kineto_results.events() if event.name() == "[memory]"]
+    raw: Any = recorded.profiler  # recorded.events() merges what a kernel allocates with what it frees
+    events = [event for event in raw.kineto_results.events() if event.name() == "[memory]"]
     events.sort(key=lambda event: event.start_ns())
-    return max(accumulate(event.nbytes() for event in events), default=0)
+    return recorded, max(accumulate(event.nbytes() for event in events), default=0)
 
 
-def _seconds(work: Work, calls: int, device: str) -> float:
-    """The mean time per call."""
-    began = now(device)
-    for _ in range(calls):
-        work()
-    return (now(device) - began) / calls
+class SideProcess:
+    """Calls `function`, "module:name", with a sides.Gate and the arguments: offline, with this process's threads."""
+
+    def __init__(self, function: str, arguments: Json):
+        threads = str(torch.get_num_threads())
+        os.environ.update(OMP_NUM_THREADS=threads, RAYON_NUM_THREADS=threads, HF_HUB_OFFLINE="1")
+        context = get_context("spawn")
+        self.pipe, other_end = context.Pipe()
+        self.process = context.Process(target=serve, args=(other_end, function, arguments))
+        self.process.start()
+        other_end.close()
+
+    def run(self, steps: float = math.inf) -> Any:
+        """Lets the side take `steps` steps and returns the Turn; by default all, and its result. Raises RunFailed."""
+        try:
+            self.pipe.send(steps)
+            answer = self.pipe.recv()
+        except (EOFError, OSError):
+            self.process.join()
+            raise RunFailed(f"the process ended with exit code {self.process.exitcode}") from None
+        if isinstance(answer, RunFailed):
+            raise answer
+        if steps == math.inf:
+            self.process.join(timeout=10)  # lets its libraries release their resources
+        elif not isinstance(answer, Turn):
+            raise RunFailed("the side finished with too few steps")
+        return answer
+
+    def close(self) -> None:
+        """Kills the process and its children."""
+        assert self.process.pid
+        with suppress(ProcessLookupError):
+            os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.kill()  # it may not have its own group yet
+        self.process.join()
+
+
+def run_in_process(function: str, **arguments: Any) -> Any:
+    """Runs one side to its end and returns its result. Raises RunFailed."""
+    with closing(SideProcess(function, arguments)) as process:
+        return process.run()
+
+
+def take_turns_in_processes(*sides: tuple[str, Json], rounds: int, steps: int = 1) -> list[Measured]:
+    """Starts a process for each function with its arguments. Each takes `steps` steps per round. Raises RunFailed."""
+    with ExitStack() as stack:
+        processes, first_steps = [], []
+        for side in sides:
+            began = time.perf_counter()
+            processes.append(stack.enter_context(closing(SideProcess(*side))))
+            processes[-1].run(1)
+            first_steps.append(time.perf_counter() - began)
+        for process in processes:
+            process.run(PROCESS_WARM_UP - 1)
+        by_round = [[process.run(steps) for process in processes] for _ in range(rounds)]
+        return [
+            Measured([turn.seconds for turn in turns], turns[-1].peak_bytes, first_step, process.run())
+            for process, first_step, *turns in zip(processes, first_steps, *by_round, strict=True)
+        ]
+
+
+def unknown(noun: str, words: Iterable[str], known: Collection[str], option: str = "") -> list[Problem]:
+    """A problem for each word that is not known, with the nearest one that is."""
+    return [Problem(f"unknown {noun} '{w}'", option, hint=nearest(w, known)) for w in words if w not in known]
+
+
+class Results:
+    """A benchmark's results: JSON `data` (see benchmarks/README.md), and `tables` by section of a page.
+
+    `method` tells a page's reader how it was measured.
+    """
+
+    def __init__(self, benchmark: str, settings: Json, method: str):
+        load = os.getloadavg()[0]
+        machine = {
+            **environment(),
+            "gpu": torch.cuda.get_device_name() if torch.cuda.is_available() else None,
+            "cores_used": len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count(),
+            "threads": torch.get_num_threads(),
+            "load_average": round(load, 2),
+            "date": datetime.now(UTC).isoformat(timespec="seconds"),
+            "command": f"actbench {shlex.join(sys.argv[1:])}",
+        }
+        self.data: Json = {"benchmark": benchmark, "machine": machine, "settings": settings}
+        self.data |= {"skipped": [], "failed": [], "warnings": []}
+        self.method = method
+        self.tables: dict[str, list[Table]] = {}
+        self.notes: list[str] = []
+        if load >= IDLE:
+            self.note("warnings", f"other programs kept the machine busy in the last minute (load average {load:.2f})")
+
+    def note(self, kind: str, reason: str) -> None:
+        """Adds the reason to the list "skipped", "failed" or "warnings", and prints it."""
+        self.data[kind].append(reason)
+        self.notes.append(f"{kind.removesuffix('s')}: {reason}")
+        say(self.notes[-1])
+
+    def measure(self, jobs: Mapping[str, Callable[[], Any]], summary: Callable[[Any], str]) -> list[Any]:
+        """Runs the jobs and prints a summary of each result. A failure is noted, and the other jobs continue."""
+        results = []
+        with interruptible("stopped"):
+            for n, (name, job) in enumerate(jobs.items(), start=1):
+                try:
+                    results.append(job())
+                    say(f"[{n}/{len(jobs)}] {name}: {summary(results[-1])}")
+                except Exception as error:  # an activation, a peer or the compiler may raise anything
+                    self.note("failed", f"{name}: {type(error).__name__}: {first_line(error)}")
+        return results
+
+    def table(self, title: str, rows: Sequence[Mapping[str, str]], *notes: str, section: str = "") -> None:
+        """Adds rows of {heading: cell} to a section, which is by default named after the benchmark."""
+        if rows:
+            columns = [(number if cell[:1].isdigit() else text)(heading) for heading, cell in rows[0].items()]
+            table = Table.of("", title, columns, [{**row, "runs": ()} for row in rows], notes)
+            self.tables.setdefault(section or self.data["benchmark"], []).append(table)
+
+    def to_text(self, width: int) -> str:
+        """All tables and notes for a terminal of that width."""
+        tables = [table.to_text(width) for tables in self.tables.values() for table in tables]
+        return "\n".join([*tables, "".join(f"- {note}\n" for note in self.notes)])
+
+    def fill(self, page: str) -> str:
+        """The Markdown page with each measured section replaced or appended. Everything else in it stays."""
+        m = self.data["machine"]
+        device = m["gpu"] or f"{m['processor']}, {m['cores_used']} of {m['cores']} cores, {m['threads']} threads"
+        versions = f"torch {m['libraries']['torch']}, Python {m['python']}, actbench {m['actbench']}"
+        head = markdown(f"Measured on {m['date'][:10]}: {device}; {versions}; {self.method}, by")
+        notes = [f"- {markdown(note)}\n" for note in self.notes]
+        for section, tables in self.tables.items():
+            begin, end = f"<!-- actbench bench {section} -->", f"<!-- end of actbench bench {section} -->"
+            body = "\n".join([f"{head}\n\n```bash\n{m['command']}\n```\n", *(t.to_markdown() for t in tables), *notes])
+            before, has_end, after = page.partition(end)
+            before, has_begin, _ = before.rpartition(begin)
+            if not (has_begin and has_end):
+                before, after = page, "\n"
+            page = f"{before}{begin}\n\n{body}{end}{after}"
+        return page

@@ -1,7 +1,4 @@
-"""Hugging Face's side of `bench peers`: its Trainer as documented, on the same data in the same order.
-
-Shapes: B batch, T sequence length, M masked positions per sequence.
-"""
+"""Hugging Face's side of `bench peers`: its Trainer as documented, on the same data in the same order."""
 
 from __future__ import annotations
 
@@ -23,8 +20,7 @@ from transformers import (
     default_data_collator,
 )
 
-from actbench.bench.actbench_side import last_quarter
-from actbench.bench.processes import Gate
+from actbench.bench.sides import Gate, last_quarter
 from actbench.config.finetuning import FinetuneSettings
 from actbench.config.schema import Recipe
 from actbench.data.batches import Batch
@@ -49,10 +45,10 @@ def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, bf16_and_compile: bool
     planned = plan(recipe, folder, silent)
     steps, optimizer = recipe.budget.steps, recipe.optimizer
     assert steps is not None
-    model = language_model(build(recipe.model, planned.vocab_size, recipe.batch.length, recipe.seed), recipe)
+    model = build(recipe.model, planned.vocab_size, recipe.batch.length, recipe.seed)
     trainer = _trainer(
         folder,
-        model,
+        _with_weights(BertForMaskedLM if isinstance(model, Bert) else GPT2LMHeadModel, model, recipe),
         [row for step in range(steps) for row in _rows(planned.stream.batch(step))],
         per_device_train_batch_size=recipe.batch.sequences,
         max_steps=steps,
@@ -102,7 +98,7 @@ def finetune(
     return {"loss": sum(losses) / len(losses), "score": scores[data.task.headline]}
 
 
-def pack(gate: Gate, *, folder: Path, text: Path, tokenizer: Path, length: int, times: int) -> dict[str, Any]:
+def pack(gate: Gate, *, folder: Path, text: Path, tokenizer: Path, steps: int, length: int = 128) -> dict[str, Any]:
     """Tokenises rows and joins them to sequences with `datasets.map`, as the library's example run_clm.py does."""
     datasets.disable_progress_bars()
     tokenize = PreTrainedTokenizerFast(tokenizer_file=str(tokenizer), model_input_names=["input_ids", "attention_mask"])
@@ -114,18 +110,13 @@ def pack(gate: Gate, *, folder: Path, text: Path, tokenizer: Path, length: int, 
         return {**grouped, "labels": grouped["input_ids"].copy()}
 
     tokens = 0
-    for number in range(times):
-        cache = str(folder / str(number))
+    for step in range(steps):
+        cache = str(folder / str(step))
         raw = datasets.load_dataset("json", data_files=str(text), split="train", cache_dir=cache)
         tokenized = raw.map(lambda rows: tokenize(rows["text"]), batched=True, remove_columns=raw.column_names)
         tokens = len(tokenized.map(group_texts, batched=True)) * length
         gate.step_done()
     return {"tokens": tokens}
-
-
-def language_model(model: Bert | Gpt, recipe: Recipe) -> Any:
-    """Hugging Face's model of the same size with the same weights."""
-    return _with_weights(BertForMaskedLM if isinstance(model, Bert) else GPT2LMHeadModel, model, recipe)
 
 
 def _with_weights(peer: Any, model: Bert | Gpt, recipe: Recipe, **settings: Any) -> Any:
@@ -156,13 +147,13 @@ def _trainer(folder: Path, model: Any, rows: list[dict[str, Any]], collator: Any
 
 def _losses(gate: Gate, trainer: Trainer) -> list[float]:
     """Trains, and returns the loss of every step."""
-    gate.follow_optimizers()
-    trainer.train()
+    with gate.after_optimizer_steps():
+        trainer.train()
     return [row["loss"] for row in trainer.state.log_history if "loss" in row]
 
 
 def _rows(batch: Batch) -> list[dict[str, Any]]:
-    """A batch of actbench as Hugging Face's rows: token ids (T,) and labels (T,)."""
+    """A batch of actbench as Hugging Face's rows, each with a sequence's token ids and labels."""
     tokens = batch["tokens"]
     if "masked" in batch:
         labels = torch.full_like(tokens, UNSCORED).scatter(1, batch["masked"], batch["targets"])

@@ -5,33 +5,30 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from pathlib import Path
+from statistics import median
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from actbench.bench import harness, processes
-from actbench.bench.comparison import Comparison, with_quartiles
-from actbench.bench.peers import use_equal_threads
-from actbench.bench.results import Results
+from actbench.bench import harness
+from actbench.bench.harness import Comparison, Json, Results, unknown, with_quartiles
+from actbench.bench.sides import Gate
 from actbench.bench.training_step import FAMILIES, TrainingStep, hardware, small_recipe
 from actbench.config.schema import Recipe
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem
 from actbench.nn.attention import Attention, pick
 from actbench.nn.bert import Bert
 from actbench.nn.dropout import Dropout
 from actbench.nn.experts import MixtureOfExperts
 from actbench.nn.loss import CrossEntropy, CrossEntropyPart
-from actbench.training.hardware import Hardware
 from actbench.training.memory import keep_freed_memory
-from actbench.training.signals import interruptible
 
-READING = (
-    "Ratios are without / with an optimisation, so above 1 it helps. Time is the median over rounds [its "
-    "quartiles], memory the peak of tensors above what was held before the step (of freed-memory-kept: the process's). "
-    "Loss: the largest relative difference between the losses of both sides; – where dropout's masks differ."
+LEGEND = (
+    "Ratios are without / with an optimisation, so above 1 it helps. Time is the median over rounds [quartiles]. "
+    "Memory is the peak of a step's tensors; for freed-memory-kept, of the process. Loss is the largest relative "
+    "difference between the losses of both sides; – where their dropout masks differ."
 )
 
 
@@ -126,11 +123,6 @@ class Optimisation:
     changes_masks: bool = False
     needs: str = ""
 
-    @property
-    def in_process(self) -> bool:
-        """Whether a step without it can be taken in the same process."""
-        return bool(self.modules or self.groups or self.hardware)
-
 
 EXPERTS = {"layout": "llama", "moe": {"experts": 16, "top_k": 4, "d_expert": 256}, "d_ff": 256}
 OPTIMISATIONS = (
@@ -172,132 +164,106 @@ OPTIMISATIONS = (
 )  # fmt: skip
 
 
-def run(
-    names: Sequence[str] = (),
-    *,
-    models: str = "bert,gpt",
-    layers: int = 4,
-    width: int = 256,
-    vocabulary: int = 8192,
-    sequences: int = 16,
-    rounds: int = 5,
-    output: Sequence[Path] = (),
-) -> Results:
-    """Measures the named optimisations, by default all, in `models` (such as "bert,gpt") of the given size.
+def run(names: Sequence[str], *, families: Sequence[str], rounds: int, sizes: Mapping[str, int]) -> Results:
+    """Measures the named optimisations, by default all, at `sizes`: layers, width, vocabulary and sequences.
 
     Raises BadInput listing every problem.
     """
-    known = [optimisation.name for optimisation in OPTIMISATIONS]
-    families = list(dict.fromkeys(word.strip() for word in models.split(",")))
-    problems = [Problem(f"unknown trick '{name}'", hint=nearest(name, known)) for name in names if name not in known]
-    for family in families:
-        if family not in FAMILIES:
-            problems.append(Problem(f"unknown '{family}'", "--models", hint=nearest(family, FAMILIES)))
-    if width % 8:
+    chosen = [each for each in OPTIMISATIONS if each.name in names or not names]
+    problems = unknown("optimisation", names, [each.name for each in OPTIMISATIONS])
+    problems += unknown("model", families, FAMILIES, "--models")
+    if (width := sizes["width"]) % 8:
         problems.append(Problem(f"{width} is not a multiple of 8", "--width", hint=f"{width // 8 * 8}"))
-    chosen = [optimisation for optimisation in OPTIMISATIONS if not names or optimisation.name in names]
-    if not problems and not any(family in optimisation.families for optimisation in chosen for family in families):
+    if not problems and not any(family in each.families for each in chosen for family in families):
         problems.append(Problem(f"{chosen[0].name} is for {chosen[0].families[0]} alone", "--models"))
     if problems:
         raise BadInput(problems)
+
     machine = hardware()
-    sizes = {"layers": layers, "width": width, "vocabulary": vocabulary, "sequences": sequences}
     settings = {"tricks": [each.name for each in chosen], "models": families, "rounds": rounds, **sizes}
-    how = f"{rounds} rounds, with and without in turn"
-    results = Results(["tricks"], {**settings, "hardware": machine.facts()}, how, output)
-    skip_reasons = {
+    results = Results("tricks", {**settings, "hardware": machine.facts()}, f"{rounds} rounds, with and without in turn")
+    missing = {
         "compiler": "" if machine.compiled else "no compiler found",
-        "cpu": "" if machine.device == "cpu" else f"nothing of the kind is done on {machine.device}",
+        "cpu": "" if machine.device == "cpu" else f"it does not apply to {machine.device}",
         "bf16": "" if machine.precision == "bf16" else "fp32 is faster on this processor",
     }
-    size = {"n_layers": layers, "d_model": width, "d_ff": 4 * width}
     jobs = {}
-    for optimisation in chosen:
-        if reason := skip_reasons.get(optimisation.needs):
-            results.skip(f"{optimisation.name}: {reason}")
+    for each in chosen:
+        if reason := missing.get(each.needs):
+            results.note("skipped", f"{each.name}: {reason}")
             continue
+        model = {"n_layers": sizes["layers"], "d_model": width, "d_ff": 4 * width, **each.model}
         for family in families:
-            if family in optimisation.families:
-                model = {**size, **optimisation.model}
-                recipe = small_recipe(family, model, vocabulary=vocabulary, sequences=sequences)
-                job = partial(measure, optimisation, recipe, machine, rounds)
-                jobs[f"without {optimisation.name}, {family}"] = job
-    use_equal_threads()
-    with interruptible("stopped"):
-        rows = results.measure(jobs, _time_without)
-    results.data = {"tricks": rows}
-    cells = []
-    for row in rows:
-        difference = row["loss_difference"]
-        cells.append(
-            {
-                "trick": row["name"],
-                "what": row["what"],
-                "instead": row["instead"],
-                "model": row["model"],
-                "step with it": f"{row['milliseconds']:,.0f} ms",
-                "time without": _time_without(row),
-                "memory without": f"{row['memory_ratio']:.2f}",
-                "loss": None if difference is None else f"{difference:.0e}" if difference else "the same",
-            }
-        )
-    results.table("A training step without each of its optimisations", cells, [READING], texts=4)
+            if family in each.families:
+                recipe = small_recipe(family, vocabulary=sizes["vocabulary"], sequences=sizes["sequences"], **model)
+                jobs[f"without {each.name}, {family}"] = partial(measure, each, recipe, rounds)
+    results.data["tricks"] = ablations = results.measure(jobs, lambda ablation: _row(ablation)["time"])
+    results.table("A training step without each of its optimisations", [_row(each) for each in ablations], LEGEND)
     return results
 
 
-def measure(optimisation: Optimisation, recipe: Recipe, machine: Hardware, rounds: int) -> dict[str, Any]:
-    """Measures the step with and without the optimisation, from the same weights. Returns JSON data."""
+def measure(optimisation: Optimisation, recipe: Recipe, rounds: int) -> Json:
+    """Measures the step with and without the optimisation, from the same weights."""
     difference: float | None = 0.0
-    if optimisation.in_process:
-        losses: tuple[list[float], list[float]] = ([], [])
-        steps = TrainingStep(recipe, machine), step_without(optimisation, recipe, machine)
-        works = [partial(_record_loss, step, recorded) for step, recorded in zip(steps, losses, strict=True)]
-        comparison = Comparison(*harness.take_turns(*works, rounds=rounds, device=machine.device))
-        difference = max(abs(a - b) / abs(a) for a, b in zip(*losses, strict=False))
-        if optimisation.changes_masks and recipe.model.dropout:
-            difference = None
+    if in_process := bool(optimisation.modules or optimisation.groups or optimisation.hardware):
+        with_it, without = TrainingStep(recipe, hardware()), _step_without(optimisation, recipe)
+        losses: list[float] = []
+        losses_without: list[float] = []
+        works = (lambda: losses.append(with_it().item())), (lambda: losses_without.append(without().item()))
+        optimised, plain = harness.take_turns(*works, rounds=rounds, device=hardware().device)
+        pairs = zip(losses, losses_without, strict=False)  # the faster side may have taken more steps
+        difference = max(abs(a - b) / abs(a) for a, b in pairs)
     else:
-        function, total = "actbench.bench.optimisations:take_steps", processes.WARM_UP + rounds
-        sides = ((function, {"recipe": recipe, "keep": keep, "steps": total}) for keep in (True, False))
-        comparison = Comparison(*processes.take_turns(*sides, rounds=rounds, steps=1))
-    c = comparison.to_json()
+        arguments = {"recipe": recipe, "steps": harness.PROCESS_WARM_UP + rounds}
+        sides = [(f"{__name__}:take_steps", {**arguments, "keep": keep}) for keep in (True, False)]
+        optimised, plain = harness.take_turns_in_processes(*sides, rounds=rounds)
+    comparison = Comparison(optimised, plain)
     return {
         "name": optimisation.name,
         "what": optimisation.what,
         "instead": optimisation.instead,
         "model": recipe.model.family,
-        "milliseconds": c["baseline_milliseconds"],
-        "milliseconds_without": c["milliseconds"],
-        "time_ratio": c["time_ratio"],
-        "time_quartiles": c["time_quartiles"],
-        "memory": "tensors" if optimisation.in_process else "process",
-        "memory_bytes": c["baseline_memory_bytes"],
-        "memory_bytes_without": c["memory_bytes"],
-        "memory_ratio": c["memory_ratio"],
-        "loss_difference": difference,
+        "milliseconds": 1000 * median(optimised.seconds),
+        "milliseconds_without": 1000 * median(plain.seconds),
+        "time_ratio": comparison.time_ratio,
+        "time_quartiles": comparison.time_quartiles,
+        "memory": "tensors" if in_process else "process",
+        "memory_bytes": optimised.memory_bytes,
+        "memory_bytes_without": plain.memory_bytes,
+        "memory_ratio": comparison.memory_ratio,
+        "loss_difference": None if optimisation.changes_masks and recipe.model.dropout else difference,
         "tolerance": optimisation.tolerance,
     }
 
 
-def step_without(optimisation: Optimisation, recipe: Recipe, machine: Hardware) -> TrainingStep:
-    """A training step without the optimisation."""
-    plain = replace(machine, **optimisation.hardware)
-    return TrainingStep(recipe, plain, modules=optimisation.modules, groups=optimisation.groups)
+def _step_without(optimisation: Optimisation, recipe: Recipe) -> TrainingStep:
+    """A step without the optimisation. Classes can still be replaced, since compiling waits for the first call."""
+    step = TrainingStep(recipe, replace(hardware(), **optimisation.hardware))
+    for module in step.model.modules():
+        module.__class__ = optimisation.modules.get(type(module), type(module))
+    for group in step.optimizer.param_groups:
+        group.update(optimisation.groups)
+    return step
 
 
-def take_steps(gate: processes.Gate, *, recipe: Recipe, keep: bool, steps: int) -> None:
-    """Runs `steps` training steps in a process that either keeps freed memory or returns it to the OS."""
+def take_steps(gate: Gate, *, recipe: Recipe, keep: bool, steps: int) -> Json:
+    """The side of a process that either keeps freed memory or returns it to the OS."""
     if keep:
         keep_freed_memory()
     step = TrainingStep(recipe, hardware())
     for _ in range(steps):
         step()
         gate.step_done()
+    return {}
 
 
-def _record_loss(step: TrainingStep, losses: list[float]) -> None:
-    losses.append(step().item())
-
-
-def _time_without(row: dict[str, Any]) -> str:
-    return with_quartiles(row["time_ratio"], row["time_quartiles"])
+def _row(ablation: Json) -> dict[str, str]:
+    return {
+        "optimisation": ablation["name"],
+        "without it": ablation["instead"],
+        "model": ablation["model"],
+        "step with it": f"{ablation['milliseconds']:,.0f} ms",
+        "time": with_quartiles(ablation["time_ratio"], ablation["time_quartiles"]),
+        "memory": f"{ablation['memory_ratio']:.2f}",
+        "loss": "–" if ablation["loss_difference"] is None else f"{ablation['loss_difference']:.1g}",
+    }

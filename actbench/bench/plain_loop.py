@@ -12,8 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from actbench.bench.actbench_side import last_quarter
-from actbench.bench.processes import Gate
+from actbench.bench.sides import Gate, last_quarter
 from actbench.config.schema import GptSection, Recipe
 from actbench.errors import silent
 from actbench.nn.build import build

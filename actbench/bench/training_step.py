@@ -1,28 +1,51 @@
-"""Standalone training steps, and the small models that benchmarks train."""
+"""A training step by itself, and `actbench bench step`, which profiles that of a recipe."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, nullcontext
-from itertools import repeat
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from itertools import count, repeat
+from pathlib import Path
+from statistics import median
 from typing import Any
 
 import numpy as np
 import torch
 from torch import Tensor, nn
+from torch.autograd import DeviceType
+from torch.profiler import record_function
 
+from actbench.bench.harness import WARM_UP, Json, Results, profiled, quartiles, with_quartiles
 from actbench.config.schema import BertSection, GptSection, HardwareSection, Recipe
 from actbench.data.batches import Batch, CausalSequences, MaskedSequences, Masking, Sequences
-from actbench.nn.bert import Bert
+from actbench.errors import BadInput, Problem, say
 from actbench.nn.build import build
 from actbench.nn.dropout import set_keys
-from actbench.nn.gpt import Gpt
 from actbench.nn.router import with_router_losses
-from actbench.training.hardware import Hardware, choose, compile_blocks
+from actbench.training.hardware import Hardware, choose, compile_blocks, now
+from actbench.training.memory import peak_memory_bytes
 from actbench.training.optimizer import make_optimizer, unfreeze
+from actbench.training.peak import Peak, measured_peak
+from actbench.training.plan import plan
+from actbench.training.signals import interruptible
 
 FAMILIES = ("bert", "gpt")
 NEVER = 10**9  # steps
+PROFILED = 3  # steps
+PHASES = ("data", "forward", "backward", "optimiser")
+# A kernel's class is the first whose pattern matches its name in the profile.
+CLASSES = {
+    "between kernels": r"^(phase:|(torch::)?autograd::|Torch-Compiled|Optimizer|cuda[A-Z]|cu[A-Z]|[A-Z]\w+$)",
+    "compiled elementwise": r"CompiledFxGraph|cpp_fused|^triton_",
+    "fused attention": r"scaled_dot_product|efficient_attention|flash|fmha",
+    "matmul": r"::_?\w*(mm|mv|matmul|linear|linear_pointwise|dot)$|gemm|gemv|cutlass|cublas|nvjet|xmma",
+    "optimiser": r"adam|_foreach_|multi_tensor_apply",
+    "embedding": r"embedding|index_?select",
+    "copies and casts": r"^aten::(copy_|_to_copy|clone|contiguous|cat|stack)$|memcpy|memset|direct_copy",
+    "eager elementwise": r"",
+}
 
 
 def hardware() -> Hardware:
@@ -31,25 +54,18 @@ def hardware() -> Hardware:
 
 
 def small_recipe(
-    family: str,
-    model: Mapping[str, Any] | None = None,
-    *,
-    steps: int = 1,
-    sequences: int = 64,
-    length: int = 128,
-    vocabulary: int = 8192,
-    corpus: Any = None,
+    family: str, *, steps: int = 1, sequences: int = 64, length: int = 128, vocabulary: int = 8192, **model: Any
 ) -> Recipe:
-    """A recipe for a "bert" or "gpt" of 4 layers of width 256, unless its section `model` says otherwise.
+    """A recipe for a "bert" or "gpt" of 4 layers of width 256, unless the keys of `model` say otherwise.
 
     The learning rate is constant; validation and checkpointing happen only after the last step.
     """
     machine = hardware()
     size = {"n_layers": 4, "d_model": 256, "n_heads": 4, "d_ff": 1024, "dropout": 0.1}
-    data = {
+    recipe = {
         "name": f"bench-{family}",
-        "model": {"family": family, **size, **({"layout": "gpt2"} if family == "gpt" else {}), **(model or {})},
-        "corpus": corpus or {"source": "builtin"},
+        "model": {"family": family, **size, **({"layout": "gpt2"} if family == "gpt" else {}), **model},
+        "corpus": {"source": "builtin"},
         "tokenizer": {"kind": "wordpiece" if family == "bert" else "byte_bpe", "vocab_size": vocabulary},
         "batch": {"sequences": sequences, "length": length},
         "budget": {"steps": steps},
@@ -60,70 +76,7 @@ def small_recipe(
         "checkpoint": {"every_steps": NEVER},
         "logging": {"every_steps": 1},
     }
-    return Recipe.model_validate(data)
-
-
-class TrainingStep:
-    """A new model built from a recipe. Each call runs one training step, as `actbench pretrain` does.
-
-    Without `batches`, repeats one random batch. `modules` maps module classes to their replacements, and
-    `groups` overrides settings of the optimiser's parameter groups.
-    """
-
-    def __init__(
-        self,
-        recipe: Recipe,
-        hardware: Hardware,
-        batches: Iterator[Batch] | None = None,
-        vocabulary: int | None = None,
-        modules: Mapping[type[nn.Module], type[nn.Module]] | None = None,
-        groups: Mapping[str, bool] | None = None,
-    ):
-        vocabulary = vocabulary or recipe.tokenizer.vocab_size
-        self.recipe, self.hardware, self.steps = recipe, hardware, 0
-        self.batches = batches or repeat(
-            random_batch(recipe.model, recipe.batch.sequences, recipe.batch.length, vocabulary, hardware.device)
-        )
-        self.model: Bert | Gpt = build(recipe.model, vocabulary, recipe.batch.length, recipe.seed).to(hardware.device)
-        self.model.recompute = recipe.hardware.checkpoint_activations
-        for module in self.model.modules():
-            module.__class__ = (modules or {}).get(type(module), type(module))
-        self.optimizer = make_optimizer(self.model, recipe.optimizer)
-        for group in self.optimizer.param_groups:
-            group.update(groups or {})
-        unfreeze(self.optimizer, step=max(group["unfreeze_after"] or 0 for group in self.optimizer.param_groups))
-        if hardware.compiled:
-            compile_blocks(self.model)
-
-    def __call__(self) -> Tensor:
-        """Runs one step and returns the loss of its last micro-batch. Gradients are freed afterwards."""
-        accumulate = self.recipe.batch.accumulate
-        for micro_batch in range(accumulate):
-            set_keys(self.model, self.recipe.seed, self.steps * accumulate + micro_batch)
-            with self.part("data"):
-                batch = {name: value.to(self.hardware.device) for name, value in next(self.batches).items()}
-            with self.part("forward"), self.hardware.autocast():
-                loss = self.model(**batch)
-                total, _ = with_router_losses(loss, self.model)
-            with self.part("backward"):
-                (total / accumulate).backward()
-        with self.part("optimiser"):
-            nn.utils.clip_grad_norm_(self.model.parameters(), self.recipe.optimizer.clip_norm or float("inf"))
-            self.optimizer.step()
-            self.optimizer.zero_grad()
-        self.steps += 1
-        return loss.detach()
-
-    def part(self, name: str) -> AbstractContextManager[object]:
-        """Wraps one part of a step; a hook for profiling subclasses."""
-        return nullcontext()
-
-    def held_bytes(self) -> int:
-        """Bytes of the weights and, after the first step, of the optimiser's state."""
-        tensors = [*self.model.parameters(), *self.model.buffers()]
-        for state in self.optimizer.state.values():
-            tensors += [value for value in state.values() if isinstance(value, Tensor)]
-        return sum(tensor.untyped_storage().nbytes() for tensor in tensors)
+    return Recipe.model_validate(recipe)
 
 
 def random_batch(
@@ -136,3 +89,170 @@ def random_batch(
         source = MaskedSequences(tokens, length, 0, 1, Masking(section.mask_fraction, 2, vocabulary))
     batch = source.batch(np.arange(sequences), [("bench", sample) for sample in range(sequences)])
     return {key: value.to(device) for key, value in batch.items()}
+
+
+class TrainingStep:
+    """A new model that takes a step of `actbench pretrain` in each call; without `batches`, on one random batch."""
+
+    def __init__(self, recipe: Recipe, hardware: Hardware, batches: Iterator[Batch] | None = None, vocabulary: int = 0):
+        self.recipe, self.hardware, self.micro_batch = recipe, hardware, count()
+        shape = (recipe.batch.sequences, recipe.batch.length)
+        vocabulary = vocabulary or recipe.tokenizer.vocab_size
+        self.batches = batches or repeat(random_batch(recipe.model, *shape, vocabulary, hardware.device))
+        self.model = build(recipe.model, vocabulary, recipe.batch.length, recipe.seed).to(hardware.device)
+        self.model.recompute = recipe.hardware.checkpoint_activations
+        self.optimizer = make_optimizer(self.model, recipe.optimizer)
+        unfreeze(self.optimizer, step=max(group["unfreeze_after"] or 0 for group in self.optimizer.param_groups))
+        if hardware.compiled:
+            compile_blocks(self.model)
+
+    def __call__(self, phase: Callable[[str], AbstractContextManager[object]] = nullcontext) -> Tensor:
+        """Takes a step, with `phase(name)` around each of the PHASES. Returns the loss of its last micro-batch."""
+        for _ in range(self.recipe.batch.accumulate):
+            set_keys(self.model, self.recipe.seed, next(self.micro_batch))
+            with phase("data"):
+                batch = {name: value.to(self.hardware.device) for name, value in next(self.batches).items()}
+            with phase("forward"), self.hardware.autocast():
+                loss = self.model(**batch)
+                total, _ = with_router_losses(loss, self.model)
+            with phase("backward"):
+                (total / self.recipe.batch.accumulate).backward()
+        with phase("optimiser"):
+            nn.utils.clip_grad_norm_(self.model.parameters(), self.recipe.optimizer.clip_norm or float("inf"))
+            self.optimizer.step()
+            self.optimizer.zero_grad()
+        return loss.detach()
+
+    def held_bytes(self) -> int:
+        """Bytes of the weights and, after the first step, of the optimiser's state."""
+        tensors = [*self.model.parameters(), *self.model.buffers()]
+        for state in self.optimizer.state.values():
+            tensors += [value for value in state.values() if isinstance(value, Tensor)]
+        return sum(tensor.untyped_storage().nbytes() for tensor in tensors)
+
+
+def run(recipe: Recipe, *, steps: int, tflops: float | None, began: float) -> Results:
+    """Times `steps` steps of the recipe and compares them with the peak `tflops`, which is measured if None.
+
+    `began` is the command's start time, from time.perf_counter. Only the token cache is written.
+    """
+    batch = f"{recipe.batch.sequences} x {recipe.batch.length}"
+    settings = {"steps": steps, "warm_up": WARM_UP, "profiled": PROFILED, "batch": batch}
+    results = Results("step", settings, f"{steps} steps after {WARM_UP} to warm up")
+    planned = plan(recipe, Path(), say)
+    machine = planned.hardware
+    if machine.device not in ("cpu", "cuda") or machine.processes > 1:
+        hint = "--set hardware.devices=1" if machine.processes > 1 else "--set hardware.device=cpu"
+        raise BadInput(Problem("only one process on a CPU or a CUDA device can be profiled", key="hardware", hint=hint))
+    with interruptible("stopped: nothing was measured"):
+        say(f"training {WARM_UP} steps to warm up, {steps} to measure and {PROFILED} to profile")
+        step = TrainingStep(recipe, machine, iter(planned.stream), planned.vocab_size)
+        _timed(step)
+        first_step = now(machine.device) - began
+        timings = [_timed(step) for _ in range(WARM_UP - 1 + steps)][-steps:]
+        process_bytes = peak_memory_bytes("cpu")
+        peak = Peak(tflops * 1e12) if tflops else measured_peak(machine.precision, machine.device)
+        shares, kernels, step_bytes = _profile(step)
+    total = sum(timing["step"] for timing in timings)
+    seconds: Json = {}
+    for name in ("step", *PHASES, "rest"):
+        times = [timing[name] for timing in timings]
+        seconds[name] = {"median": median(times), "quartiles": quartiles(times), "share": sum(times) / total}
+    rate = recipe.tokens_per_step / seconds["step"]["median"]
+    flops, held = rate * float(planned.model["flops_per_token"]), step.held_bytes()
+    results.data |= {
+        "recipe": recipe.name,
+        "model": planned.model,
+        "hardware": machine.facts(),
+        "seconds": seconds,
+        "first_step_seconds": first_step,
+        "tokens_per_step": recipe.tokens_per_step,
+        "tokens_per_second": rate,
+        "tflops": flops / 1e12,
+        "peak": peak.to_json(),
+        "utilisation": flops / peak.flops,
+        "memory_bytes": {"weights_and_optimiser": held, "tensors": held + step_bytes, "process": process_bytes},
+        "shares": shares,
+        "kernels": kernels,
+    }
+    if flops > peak.flops:
+        results.note("warnings", "the step beat the peak: state a higher one, or run again on an idle machine")
+    _add_tables(results, peak)
+    return results
+
+
+def _timed(step: TrainingStep) -> dict[str, float]:
+    """Takes a step. Returns the seconds of the whole "step", of each phase and of the "rest"."""
+    seconds: dict[str, float] = defaultdict(float)
+
+    @contextmanager
+    def timer(name: str) -> Iterator[None]:
+        with record_function(f"phase:{name}"):
+            began = now(step.hardware.device)
+            yield
+            seconds[name] += now(step.hardware.device) - began
+
+    with timer("step"):
+        step(timer)
+    return {**seconds, "rest": seconds["step"] - sum(seconds[name] for name in PHASES)}
+
+
+def _profile(step: TrainingStep) -> tuple[dict[str, float], list[Json], int]:
+    """Returns the shares of time by class of kernel, the kernels, and the peak bytes of a step's own tensors."""
+    timings: list[dict[str, float]] = []
+    device = step.hardware.device
+    profile, peak_bytes = profiled(lambda: timings.extend(_timed(step) for _ in range(PROFILED)), device, kernels=True)
+    microseconds: dict[tuple[str, str, str], list[float]] = defaultdict(list)
+    for event in profile.events() or []:
+        kind = next(kind for kind, pattern in CLASSES.items() if re.search(pattern, event.name))
+        if device == "cpu":
+            phase = _phase(event)
+            kind = phase if phase in ("data", "optimiser") else kind
+            shapes = [shape for shape in event.input_shapes or [] if len(shape) > 1][-2:] if kind == "matmul" else []
+            name = " ".join([event.name, *("x".join(map(str, shape)) for shape in shapes)])
+            microseconds[name, kind, phase].append(event.self_cpu_time_total)
+        elif event.device_type == DeviceType.CUDA and not event.is_user_annotation:
+            microseconds[event.name, kind, ""].append(event.time_range.elapsed_us())
+    total = max(1e6 * sum(timing["step"] for timing in timings), sum(map(sum, microseconds.values())))
+    shares = dict.fromkeys([*CLASSES, "data"], 0.0)
+    kernels: list[Json] = []
+    for (name, kind, phase), times in microseconds.items():
+        if kind != "between kernels":
+            share = sum(times) / total
+            shares[kind] += share
+            kernels.append({"name": name, "class": kind, "part": phase, "calls": len(times) / PROFILED, "share": share})
+    shares["between kernels"] = 1 - sum(shares.values())
+    return shares, sorted(kernels, key=lambda kernel: -kernel["share"]), peak_bytes
+
+
+def _phase(event: Any) -> str:
+    """The phase in which a CPU event happened; "" between phases."""
+    while event is not None and event.name.removeprefix("phase:") not in PHASES:
+        event = event.cpu_parent
+    return "" if event is None else str(event.name.removeprefix("phase:"))
+
+
+def _add_tables(results: Results, peak: Peak) -> None:
+    data = results.data
+    memory = ", ".join(f"{name.replace('_', ' ')} {size / 1e6:,.0f} MB" for name, size in data["memory_bytes"].items())
+    phases = [
+        {"phase": name, "ms": with_quartiles(s["median"], s["quartiles"], 1000), "share": f"{s['share']:.1%}"}
+        for name, s in data["seconds"].items()
+    ]
+    mode = "compiled" if data["hardware"]["compiled"] else "eager"
+    section = f"step {data['recipe']}"
+    results.table(
+        f"A step of {data['recipe']}: {data['tokens_per_step']:,} tokens, {data['hardware']['precision']}, {mode}",
+        phases,
+        f"{data['tokens_per_second']:,.0f} tokens a second through {data['model']['parameters']:,} parameters.",
+        f"Model FLOPs utilisation: {data['utilisation']:.1%} of {peak.sentence()}.",
+        f"Peak memory: {memory}.",
+        f"The first step ended after {data['first_step_seconds']:.1f} s, with imports, data and compiling.",
+        section=section,
+    )
+    slowest = [
+        {"kernel": k["name"][:70], "phase": k["part"], "calls": f"{k['calls']:.4g}", "share": f"{k['share']:.1%}"}
+        for k in data["kernels"][:10]
+    ]
+    classes = ", ".join(f"{kind} {share:.1%}" for kind, share in data["shares"].items() if share >= 0.0005)
+    results.table("Its slowest kernels", slowest, f"All kernels by class: {classes}.", section=section)

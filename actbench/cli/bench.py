@@ -12,13 +12,31 @@ import typer
 
 from actbench.cli.options import JsonOption, RecipeOption, SetOption
 from actbench.cli.output import print_json, terminal_width
-from actbench.errors import BadInput, Problem, RunFailed
+from actbench.errors import BadInput, Problem, RunFailed, say
 
 if TYPE_CHECKING:
-    from actbench.bench.results import Results
+    from actbench.bench.harness import Results
+
+
+def _writable(paths: list[Path] | None) -> list[Path] | None:
+    """Returns the paths. Raises BadInput, before anything is measured, if the results cannot be written to one."""
+    problems = []
+    for path in paths or []:
+        if path.suffix not in (".md", ".json"):
+            problems.append(Problem(f"cannot write '{path.suffix}' files", str(path), hint="use .md or .json"))
+        elif not path.parent.is_dir():
+            problems.append(Problem(f"no such folder: {path.parent}", str(path)))
+        elif path.suffix == ".md" and (page := _page(path)) and "<!-- actbench bench " not in page:
+            hint = "add the lines <!-- actbench bench peers --> and <!-- end of actbench bench peers -->, or the like"
+            problems.append(Problem("has no place for the results", str(path), hint=hint))
+    if problems:
+        raise BadInput(problems)
+    return paths
+
 
 OutputOption = Annotated[
-    list[Path] | None, typer.Option("-o", "--output", help="Also write a .md page's section, or a .json file.")
+    list[Path] | None,
+    typer.Option("-o", "--output", help="Also write a .md page's section, or a .json file.", callback=_writable),
 ]
 
 app = typer.Typer(no_args_is_help=True, help="Measure what things cost on this machine.")
@@ -47,18 +65,9 @@ def activations(
     """
     from actbench.bench.activations import run
 
-    results = run(
-        name or [],
-        dtypes=dtypes,
-        modes=modes,
-        shapes=shapes,
-        rounds=rounds,
-        peers=peers,
-        in_model=in_model,
-        sequences=sequences,
-        output=output or [],
-    )
-    _report(results, as_json)
+    lists = {"dtypes": _split(dtypes), "modes": _split(modes), "shapes": _split(shapes)}
+    results = run(name or [], **lists, rounds=rounds, peers=peers, in_model=in_model, sequences=sequences)
+    _report(results, output, as_json)
 
 
 @app.command()
@@ -79,7 +88,7 @@ def peers(
     """
     from actbench.bench.peers import run
 
-    _report(run(name or [], rounds=rounds, glue=glue, output=output or []), as_json)
+    _report(run(name or [], rounds=rounds, glue=glue), output, as_json)
 
 
 @app.command()
@@ -104,9 +113,9 @@ def step(
     if peak is not None and not 0 < peak < math.inf:
         raise BadInput(Problem(f"{peak:g} is not a valid peak", "--peak", hint="TFLOP/s, above 0, as in 0.4"))
     resolved = load_recipe(recipe, overrides or [])
-    from actbench.bench.step import run
+    from actbench.bench.training_step import run
 
-    _report(run(resolved, steps=steps, tflops=peak, began=began, output=output or []), as_json)
+    _report(run(resolved, steps=steps, tflops=peak, began=began), output, as_json)
 
 
 @app.command()
@@ -128,7 +137,7 @@ def growth(
     """
     from actbench.bench.growth import run
 
-    _report(run(part or [], rounds=rounds, text_mb=text_mb, runs=runs, output=output or []), as_json)
+    _report(run(part or [], rounds=rounds, text_mb=_split(text_mb), runs=_split(runs)), output, as_json)
 
 
 @app.command()
@@ -152,15 +161,31 @@ def tricks(
     from actbench.bench.optimisations import run
 
     sizes = {"layers": layers, "width": width, "vocabulary": vocabulary, "sequences": sequences}
-    _report(run(name or [], models=models, rounds=rounds, output=output or [], **sizes), as_json)
+    _report(run(name or [], families=_split(models), rounds=rounds, sizes=sizes), output, as_json)
 
 
-def _report(results: Results, as_json: bool) -> None:
+def _split(text: str) -> list[str]:
+    """The distinct items of a comma-separated list."""
+    return list(dict.fromkeys(item.strip() for item in text.split(",")))
+
+
+def _page(path: Path) -> str:
+    return path.read_text(encoding="utf-8") if path.exists() else ""
+
+
+def _report(results: Results, output: list[Path] | None, as_json: bool) -> None:
     """Writes the files and prints the results. Raises RunFailed when something could not be measured."""
-    results.write()
+    from actbench.store.atomic import write_json, write_text
+
+    for path in output or []:
+        if path.suffix == ".json":
+            write_json(path, results.data)
+        else:
+            write_text(path, results.fill(_page(path)))
+        say(f"wrote {path}")
     if as_json:
-        print_json(results.to_json())
+        print_json(results.data)
     else:
         print(results.to_text(terminal_width()), end="")
-    if results.failed:
-        raise RunFailed("could not measure\n" + "\n".join(results.failed))
+    if failed := results.data["failed"]:
+        raise RunFailed("could not measure\n" + "\n".join(failed))
