@@ -19,7 +19,7 @@ from typing import IO, Any, TextIO, cast
 
 from actbench.errors import BadInput, Problem
 
-PACKED = {".gz": b"\x1f\x8b", ".zst": b"\x28\xb5\x2f\xfd"}  # suffixes and their magic bytes
+COMPRESSED = {".gz": b"\x1f\x8b", ".zst": b"\x28\xb5\x2f\xfd"}  # suffixes and their magic bytes
 
 _MARKS = {
     codecs.BOM_UTF8: "utf-8-sig",
@@ -31,8 +31,8 @@ _MARKS = {
 _NO_TEXT = {  # keyed by (offset, magic bytes)
     (0, b"PK\x03\x04"): "a zip archive or an office document",
     (0, b"%PDF"): "a PDF",
-    (0, b"BZh"): "packed with bzip2",
-    (0, b"\xfd7zXZ"): "packed with xz",
+    (0, b"BZh"): "compressed with bzip2",
+    (0, b"\xfd7zXZ"): "compressed with xz",
     (257, b"ustar"): "a tar archive",
 }
 _LFS_POINTER = b"version https://git-lfs.github.com/spec/"
@@ -110,10 +110,10 @@ def open_bytes(path: Path) -> Iterator[io.BufferedReader]:
         with contextlib.ExitStack() as stack:
             file = stack.enter_context(path.open("rb"))
             start, name = file.peek(4), path.name.lower()
-            packed = [ending for ending, magic in PACKED.items() if name.endswith(ending) or start.startswith(magic)]
-            if packed == [".gz"]:
+            kinds = [kind for kind, magic in COMPRESSED.items() if name.endswith(kind) or start.startswith(magic)]
+            if kinds == [".gz"]:
                 file = io.BufferedReader(gzip.GzipFile(fileobj=file))
-            elif packed:
+            elif kinds:
                 import pyarrow
 
                 stream = stack.enter_context(pyarrow.input_stream(str(path), compression="zstd"))
@@ -122,8 +122,8 @@ def open_bytes(path: Path) -> Iterator[io.BufferedReader]:
             if start.startswith(_LFS_POINTER):
                 hint = "fetch it with: git lfs pull"
                 raise BadInput(Problem("is a pointer of Git LFS, not the file itself", str(path), hint=hint))
-            for (place, magic), kind in _NO_TEXT.items():
-                if start.startswith(magic, place):
+            for (offset, magic), kind in _NO_TEXT.items():
+                if start.startswith(magic, offset):
                     hint = "unpack it, or save its text as .txt in UTF-8"
                     raise BadInput(Problem(f"is {kind}", str(path), hint=hint))
             yield file
@@ -133,8 +133,8 @@ def open_bytes(path: Path) -> Iterator[io.BufferedReader]:
         raise BadInput(Problem("no such file", str(path))) from None
     except OSError as error:
         if "too much memory" in str(error):
-            hint = f"pack it anew: zstd -dc --long=31 {path.name} | zstd -o new-{path.name}"
-            raise BadInput(Problem("packed with a longer zstd window than is read", str(path), hint=hint)) from None
+            hint = f"compress it again: zstd -dc --long=31 {path.name} | zstd -o new-{path.name}"
+            raise BadInput(Problem("its zstd window is too long to be read", str(path), hint=hint)) from None
         if error.errno is None:  # raised by the decompressor, not the OS
             raise BadInput(Problem(f"not a whole zstd file: {error}", str(path))) from None
         raise unreadable(path, error) from None

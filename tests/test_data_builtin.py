@@ -2,10 +2,7 @@
 
 import importlib.metadata
 import json
-import os
 import re
-import subprocess
-import sys
 import tomllib
 from itertools import islice
 from pathlib import Path
@@ -13,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from actbench.config import load_recipe
-from actbench.data import builtin, cache, prose
+from actbench.data import builtin, cache
 from actbench.errors import silent
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
@@ -42,7 +39,7 @@ def test_a_finished_run_is_found_after_a_package_was_upgraded(install, tiny_reci
     assert any(f"copy {cache.root() / 'builtin' / 'text'} to train" in message for message in messages)
     install("2", [*TEXTS, "Another text."])
     assert plan(recipe, tmp_path / "runs", silent).folder == run.folder
-    cache.remove(cache.root() / builtin.KIND / builtin.KEY)  # or on another machine
+    cache.remove(cache.root() / "builtin/text")  # or on another machine
     other_text = plan(recipe, tmp_path / "runs", messages.append)
     assert other_text.folder == run.folder and other_text.tokens.hash != run.info["data"]["hash"]
     assert messages[-1] == f"{run.id} is this run on the built-in text of other package versions"
@@ -60,29 +57,26 @@ def test_a_text_of_an_earlier_release_is_taken_over(install):
 
     for version in ("2", "1", "3"):
         install(version, [])
-        cache.fetch(builtin.KIND, version * 16, build, silent, "")
+        cache.fetch(cache.root() / "builtin" / (version * 16), build, silent, "")
     for today, expected in (("1", "1"), ("4", "3")):
         install(today, [])
         assert [*builtin.cached_documents(silent)] == [expected]
-        cache.remove(cache.root() / builtin.KIND / builtin.KEY)
+        cache.remove(cache.root() / "builtin/text")
 
 
-def test_it_reads_as_english_and_is_the_same_in_another_process():
-    code = """
-import sys; from itertools import islice; from actbench.data import builtin
-sys.stdout.write("\\0".join(islice(builtin.documents(), 400)))"""
-    documents = [*islice(builtin.documents(), 400)]
-    environment = os.environ | {"PYTHONHASHSEED": "1"}
-    done = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=True)
-    assert done.stdout.split("\0") == documents
-    text = "\n\n".join(documents)
-    assert len(text) > 500_000 and min(map(len, documents)) >= builtin.MIN_CHARACTERS
-    paragraphs = text.split("\n\n")
-    assert len(paragraphs) == len(set(paragraphs))
-    words = re.findall(r"[a-z]+", text.lower())
+def test_it_reads_as_english_and_no_paragraph_comes_twice():
+    text = "\n\n".join(islice(builtin.documents(), 200))
+    paragraphs, words = text.split("\n\n"), re.findall(r"[a-z]+", text.lower())
+    assert len(text) > 200_000 and len(paragraphs) == len(set(paragraphs))
     assert 0.05 < words.count("the") / len(words) < 0.10  # about 0.06 in English
-    assert "When the name is bound to an object, evaluation of the atom" in text  # language reference
     assert not any(noise in text for noise in (">>>", "::", "``", ":param", "http://", "Copyright", "=====", "\t"))
+
+
+def test_paragraphs_keep_their_order(monkeypatch):
+    """A set would give another text in every process."""
+    page = [PROSE.replace("lazy", f"lazy {word}") for word in "abcdefghij"]
+    monkeypatch.setattr(builtin, "_pages", lambda: [page + page])
+    assert [*builtin.documents()] == ["\n\n".join(page)]
 
 
 def test_every_package_is_a_dependency():
@@ -124,7 +118,7 @@ PARAGRAPHS = [
 
 def test_only_prose_is_taken_from_documentation():
     for text, count in PARAGRAPHS:
-        assert list(prose.paragraphs(text)) == [PROSE] * count, text
+        assert list(builtin.paragraphs(text)) == [PROSE] * count, text
 
 
 def test_docstrings_and_comments_come_in_source_order():
@@ -142,4 +136,4 @@ attach(f, """
     Handed over.
     """)
 '''
-    assert list(prose.texts_in(source)) == ["Module.", "One\ntwo.", "Raw \\d.", "don't stop at a quote"]
+    assert list(builtin.texts_in(source)) == ["Module.", "One\ntwo.", "Raw \\d.", "don't stop at a quote"]

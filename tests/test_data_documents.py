@@ -12,10 +12,11 @@ import pandas
 import pyarrow
 import pyarrow.parquet
 import pytest
+from conftest import refusal
 
-from actbench.data import cache, documents
+from actbench.data import documents
 from actbench.data.documents import files_source
-from actbench.errors import BadInput
+from actbench.data.split import validation_files
 from actbench.evaluation.text import Text
 from actbench.store import Run, identity_hash
 
@@ -32,28 +33,29 @@ def zstd(data):
     return b"".join(pyarrow.compress(part, codec="zstd", asbytes=True) for part in (data[:30], data[30:]))
 
 
-PACKED = {".gz": gzip.compress, ".zst": zstd}
+COMPRESSORS = {".gz": gzip.compress, ".zst": zstd}
 
 
 def write(name, content):
     path = Path(name)
     path.parent.mkdir(parents=True, exist_ok=True)
     data = content.encode() if isinstance(content, str) else content
-    path.write_bytes(PACKED.get(path.suffix, bytes)(data))
+    path.write_bytes(COMPRESSORS.get(path.suffix, bytes)(data))
+
+
+def write_names(*names):
+    for name in names:
+        write(name, name)
 
 
 def read(*patterns, field="text"):
-    return texts(files_source(list(patterns), field))
-
-
-def texts(source):
+    source = files_source(list(patterns), field)
     return ["".join(documents.unix_lines(document.blocks)) for document in source.documents(None)]
 
 
-def problem(*patterns, field="text"):
-    with pytest.raises(BadInput) as caught:
-        read(*patterns, field=field)
-    return str(caught.value)
+def said(*patterns):
+    files_source(list(patterns), "text", (messages := []).append)
+    return "\n".join(messages)
 
 
 TEXT = "one\n\ntwo ü €\n"
@@ -68,7 +70,7 @@ def test_a_text_file_is_one_document_whatever_saved_it(suffix, monkeypatch):
         write(name + suffix, TEXT)
         assert read(name + suffix) == [TEXT], name
     for content in (WINDOWS, TEXT.replace("\n", "\r")):
-        for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+        for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-32"):
             write(f"a.txt{suffix}", content.encode(encoding))
             assert read(f"a.txt{suffix}") == [TEXT], (content, encoding)
 
@@ -97,72 +99,76 @@ def test_a_row_of_a_table_is_one_document():
             file.write_table(arrow)
     for name in ("a.parquet", "a.csv", "b.csv", "a.tsv.gz", "a.arrow", "b.arrow"):
         assert read(name, field="story") == ['one, "two"', "three\nfour"], name
-    assert "a.parquet: row 1: corpus.text_field: no field 'text'" in problem("a.parquet")
-    write("mac.csv", "text,id\rone,1\rtwo,2\r")
-    write("mac.tsv", "text\tid\rone\t1\rtwo\t2\r")
-    assert read("mac.csv") == read("mac.tsv") == ["one", "two"]
-    write("a.csv", "text,id\none,2\ntwo\nthree,4,5\n")
-    assert "a.csv:3: 1 columns instead of 2" in problem("a.csv")
+    assert "a.parquet: row 1: corpus.text_field: no field 'text'" in refusal(read, "a.parquet")
 
 
-def test_a_quote_inside_a_csv_field_joins_no_rows():
-    write("a.csv", 'id,text\n1,A 5" disk\n2",two\n3","of ""three""\n\n"",lines\n"\n4,four\n')
-    assert read("a.csv") == ['A 5" disk', "two", 'of "three"\n\n",lines\n', "four"]
+ROWS = [
+    ("mac.csv", "text,id\rone,1\rtwo,2\r", ["one", "two"]),
+    ("mac.tsv", "text\tid\rone\t1\rtwo\t2\r", ["one", "two"]),
+    ("capitals.csv", "Id,Text\n1,one\n,\n", ["one"]),
+    ("joined.jsonl", '\ufeff{"Text": "two"}\n' * 2, ["two", "two"]),
+    ("inch.csv", 'id,text\n1,A 5" disk\n2",two\n3","a ""b""\n\n"",c\n"\n', ['A 5" disk', "two", 'a "b"\n\n",c\n']),
+    ("r.tsv", '"id"\t"text"\n1\t"\\"No\\"\nhe said"\n2\t"a\\b \\\\"\n', ['"No"\nhe said', "a\\b \\\\"]),
+    ("readr.tsv", 'id\ttext\n1\t"Say \\"no\\""\n2\tplain\n', ['Say "no"', "plain"]),
+    ("spark.csv", 'id,text\n1,"\\"No\\", he said"\n2,"C:\\\\"\n', ['"No", he said', "C:\\"]),
+    ("doubled.csv", 'id,text\n1,"C:\\"\n2,"a \\""b\\"""\n', ["C:\\", 'a \\"b\\"']),
+    ("published.tsv", 'id\ttext\n1\tprint("a \\"b")\n', ['print("a \\"b")']),
+]
+
+
+@pytest.mark.parametrize(("name", "content", "texts"), ROWS, ids=[name for name, *_ in ROWS])
+def test_line_ends_and_quoting_are_recognised_for_the_whole_file(name, content, texts):
+    write(name, content)
+    assert read(name, field="Text") == texts
 
 
 def test_patterns_name_each_file_once_and_a_folder_the_texts_in_it():
-    for name in ("b.txt", "a.txt", "deep/er/c.txt", "deep/d.txt", "deep/skip.md", "plain/1"):
-        write(name, name)
+    write_names("b.txt", "a.txt", "deep/er/c.txt", "deep/d.txt", "deep/skip.md", "plain/1")
     assert read("**/*.txt", "a.txt", "deep/../b.txt") == ["a.txt", "b.txt", "deep/d.txt", "deep/er/c.txt"]
     texts = ["texts [2024]/a[1].txt", "texts [2024]/deep/B.TXT"]
-    for name in texts:
-        write(name, name)
-    for name in (".DS_Store", "._a.txt", ".ipynb_checkpoints/a-checkpoint.txt", "README.md"):
-        write(f"texts [2024]/{name}", "not a text")
-    assert read("texts [2024]") == read("texts */**/*.[tT]*") == texts
+    hidden = (".DS_Store", "._a.txt", ".ipynb_checkpoints/a-checkpoint.txt")
+    write_names(*texts, *(f"texts [2024]/{name}" for name in (*hidden, "README.md")))
+    assert read("texts [2024]") == read("texts *") == read("texts [2024]/**/*.[tT]*") == texts
     assert read(texts[0]) == texts[:1] and read("plain") == ["plain/1"]
+    assert "1 of 3 files are left out for their extensions, first texts [2024]/README.md" in said("texts [2024]")
+
+
+def test_every_pattern_without_a_file_is_named():
+    write_names("b.txt")
     Path("empty").mkdir()
-    assert "empty: corpus.files: the folder holds no file" in problem("empty")
-    message = problem("b.text", "*.jsonl")
+    message = refusal(read, "b.text", "*.jsonl", "empty", "~nobody-here/a.txt")
     assert "b.text: corpus.files: no such file (did you mean 'b.txt'?)" in message
-    assert "*.jsonl: corpus.files: matches no file" in message
+    assert "*.jsonl: corpus.files: matches no file" in message and "empty: corpus.files: the folder holds no" in message
+    assert "~nobody-here/a.txt: corpus.files: no such file" in message
+    assert refusal(read, *(f"b{number}.txt" for number in range(50))).count("did you mean") == 5, "hints are slow"
 
 
-def test_a_packed_copy_is_read_once_and_equal_texts_are_reported():
-    lines, messages = '{"text": "one"}\n', []
-    for name in ("a.jsonl", "a.jsonl.gz", "a.jsonl.zst"):
-        write(name, lines)
-    assert texts(files_source(["a.*"], "text", messages.append)) == ["one"]
-    assert messages[0] == "a.jsonl.gz is a packed copy of a.jsonl: the text is read once"
-    write("a.jsonl.gz", lines + lines)
-    assert read("a.jsonl*") == ["one"] * 3, "another text under such a name is none"
-    write("b.jsonl", lines)
-    files_source(["?.jsonl"], "text", messages.append)
-    assert messages[-1] == "warning: a.jsonl and b.jsonl hold the same text, which counts 2 times"
-    write("backup.gz", lines)
-    files_source(["b*"], "text", messages.append)
-    assert messages[-1] == "warning: b.jsonl and backup.gz hold the same text, which counts 2 times"
-    write("backup.zst", lines)
-    assert read("backup.*") == ["one"]
+def test_folders_that_a_glob_matches_beside_files_are_reported():
+    write_names("texts/a.txt", "texts/more/b.txt", "texts/none/.DS_Store")
+    assert read("texts/*") == ["texts/a.txt"] and "1 left out, first texts/more" in said("texts/*")
+    assert said("texts/**") == said("texts/*", "texts/more") == ""
 
 
-def test_files_of_a_folder_that_are_left_out_are_reported():
-    for name in ("notes/a.md", "notes/b.md", "notes/LICENSE.txt", "notes/.DS_Store"):
-        write(name, name)
-    messages = []
-    files_source(["notes"], "text", messages.append)
-    assert "notes: 2 of 3 files are left out for their endings, first notes/a.md" in messages[0]
+def test_json_in_a_text_file_is_reported():
+    write("a.txt", '{ a brace } and "a quote"')
+    write("b.txt.gz", '{"text": "one"}\n{"text": "two"}\n')
+    assert said("a.txt") == "" and said("*").startswith("warning: b.txt.gz looks like JSON")
 
 
-def test_of_many_missing_files_only_the_first_are_compared_with_all_others():
-    write("part.txt", "one")
-    assert problem(*(f"part{number}.txt" for number in range(50))).count("did you mean") == 5
+def test_a_compressed_copy_is_read_once_and_equal_texts_are_reported():
+    line = '{"text": "one"}\n'
+    for name in ("a.jsonl", "a.jsonl.gz", "a.jsonl.zst", "b.jsonl", "backup.gz", "backup.zst"):
+        write(name, line)
+    assert read("a.*") == read("backup.*") == ["one"] and "a.jsonl.gz is a compressed copy of a.jsonl" in said("a.*")
+    assert "a.jsonl and b.jsonl hold the same text, which counts 2 times" in said("?.jsonl")
+    assert "b.jsonl and backup.gz hold the same text" in said("b*")
+    write("a.jsonl.gz", line + line)
+    assert read("a.*") == ["one"] * 3, "another text under such a name is no copy"
 
 
 def test_unknown_tokens_of_an_evaluated_text_are_reported(encoder):
     write("a.txt", "the река " * 100)
-    messages = []
-    Text(encoder, ("a.txt",)).sequences(messages.append)
+    Text(encoder, ("a.txt",)).sequences((messages := []).append)
     assert "50.0% are unknown to the tokenizer" in messages[0]
 
 
@@ -193,11 +199,16 @@ BAD = [
     ("a.txt", b"a line of text\n" * 30 + b"thr\xe9e\n", "a.txt:31: byte 0xe9 is not UTF-8"),
     ("a.txt", TEXT.encode("utf-16-le"), "a.txt:1: holds NUL characters, as UTF-16 without"),
     ("a.jsonl", ("漢字仮名交じり文\n" * 9).encode("utf-16-be"), "iconv -f UTF-16BE"),
+    ("a.txt", ("ภาษาไทย" * 20 + "\n").encode("utf-16-le") * 9, "iconv -f UTF-16LE"),
+    ("a.txt", ("春眠不觉晓。处处闻啼鸟" * 20 + "\n").encode("utf-16-le") * 9, "iconv -f UTF-16LE"),
+    ("a.txt", bytes(300), "a.txt: damaged: it begins with nothing but zero bytes"),
+    ("a.csv", b"text,id\none,2\ntwo\n", "a.csv:3: 1 columns instead of 2"),
+    ("a.tsv", b'"text"\n"a \\"b\\""\n"C:\\"\n', "a.tsv:2: some quotes are escaped with a backslash"),
     ("a.txt.gz", GZIP[:-20], "a.txt.gz: not a whole gzip file"),
     ("a.jsonl.gz", b"not gzip at all", "a.jsonl.gz: not a whole gzip file"),
     ("a.jsonl.gz", GZIP[:12] + b"\xff\xff\xff\xff" + GZIP[16:], "a.jsonl.gz: not a whole gzip file"),
     ("a.jsonl.zst", ZSTD[:-20], "a.jsonl.zst: not a whole zstd file"),
-    ("a.jsonl.zst", LONG_WINDOW, "packed with a longer zstd window than is read (pack it anew: zstd"),
+    ("a.jsonl.zst", LONG_WINDOW, "its zstd window is too long"),
     ("a.parquet", b"PAR1 and no more", "a.parquet: not a whole parquet file"),
     ("a.arrow", b"no arrow", "a.arrow: not a whole arrow file"),
 ]
@@ -207,9 +218,9 @@ def test_an_unreadable_file_is_reported_with_the_place(monkeypatch):
     monkeypatch.setattr(documents, "BLOCK", 20)
     for name, content, message in BAD:
         Path(name).write_bytes(content)
-        assert message in problem(name)
+        assert message in refusal(read, name)
     write("many.jsonl", json.dumps({f"key {n} {'long ' * 100}": "one" for n in range(5000)}))
-    assert "no field 'text'" in problem("many.jsonl") and len(problem("many.jsonl")) < 1000
+    assert "no field 'text'" in (message := refusal(read, "many.jsonl")) and len(message) < 1000
 
 
 def test_equal_keys_mean_equal_documents():
@@ -222,7 +233,6 @@ def test_equal_keys_mean_equal_documents():
     os.utime("new.txt", ns=(stat.st_atime_ns, stat.st_mtime_ns))
     Path("new.txt").replace("a.txt")
     assert files_source(["a.txt"]).key != first
-    assert cache.file_sha256(Path("a.txt")) == files_source(["a.txt"]).facts["files"][0]["sha256"]
 
 
 def test_an_evaluation_keeps_its_identity_unless_its_text_had_other_line_ends(tmp_path):
@@ -243,64 +253,40 @@ def test_a_folder_that_datasets_saved_is_read_with_its_splits():
     assert read("saved") == ["train", "validation"] and files_source(["saved"]).held_out == (1,)
 
 
-def test_titles_among_many_texts_are_no_splits():
-    for pattern in ("articles/{}.txt", "stories/The{}.txt", "manual/{}/index.txt"):
-        for title in ("Training", "Test", *"ABCDEFGH"):
-            write(pattern.format(title), title)
-        assert files_source([pattern.partition("/")[0]], "text", (messages := []).append).held_out == ()
-        assert "is not held out" in messages[0]
-    write("train.txt", "one")
-    write("valid.txt", "two")
-    assert files_source(["articles", "*.txt"]).held_out == (11,)
+HELD_OUT = [  # the last file of each
+    "train.txt valid.txt",
+    "trainset.txt heldout.txt",
+    "a-training.txt a-testing.txt",
+    "train/00.txt val.txt",
+    "c4-train.00001-of-2.txt c4-validation.00000-of-1.txt",
+    "train/x/a.txt dev/x/b.txt",
+    "myTrainData.txt myValData.txt",
+    "train-00000-of-00004-2d5a1467fff1081b.txt validation-00000-of-00001-869c898b519ad725.txt",
+    "train/chunk1/example_train_0.txt validation/chunk1/example_holdout_0.txt",
+    "train_10M/a.train dev/a.dev",
+    "eval-a.train.txt more.txt eval-a.valid.txt",
+    "news_train.txt train_part1.txt valid.txt",
+    "train.txt valid_small.txt",
+]
+TITLES = [*"ABCDEFGH", "Training", "Test"]
+REPORTED = [
+    *("corpus.txt valid.txt", "a/train.txt b/valid.txt", "train_a.txt valid_b.txt"),
+    *(" ".join(map(pattern.format, TITLES)) for pattern in ("{}.txt", "stories/The{}.txt", "manual/{}/index.txt")),
+]
+ORDINARY = ["dev/Emma.txt dev/The_Acid_Test.txt", "test.txt valid.txt"]
 
 
-def test_a_split_named_by_its_word_alone_pairs_with_any_other_beside_it():
-    for names in (["news_train.txt", "train_v2.txt", "valid.txt"], ["train.txt", "valid_small.txt"]):
-        for name in names:
-            write(name, name)
-        assert files_source(names).held_out == (len(names) - 1,)
-
-
-def test_a_validation_file_that_is_not_held_out_is_reported():
-    for names, is_reported in (
-        (["corpus.txt", "valid.txt"], True),
-        (["a/train.txt", "b/valid.txt"], True),
-        (["train_a.txt", "valid_b.txt"], True),
-        (["dev/Emma.txt", "dev/The Acid Test.txt"], False),
-        (["test.txt", "valid.txt"], False),
-    ):
-        for name in names:
-            write(name, name)
-        assert files_source(names, "text", (messages := []).append).held_out == ()
-        assert [f"{names[1]} is not held out" in message for message in messages] == [True] * is_reported
-
-
-def test_the_name_of_a_training_file_may_hold_another_splits_word():
-    for name in (names := ["eval-a.train.txt", "eval-a.valid.txt", "more.txt"]):
-        write(name, name)
-    assert files_source(names, "text", pytest.fail).held_out == (1,)
+def test_a_validation_file_is_held_out_beside_a_training_file_and_else_reported():
+    for names in (*HELD_OUT, *REPORTED, *ORDINARY):
+        paths, messages = [*map(Path, names.split())], []
+        assert validation_files(paths, messages.append) == ((len(paths) - 1,) if names in HELD_OUT else ()), names
+        assert any("is not held out" in message for message in messages) == (names in REPORTED), names
 
 
 def test_linked_folders_are_read_and_a_broken_link_is_reported():
-    for name in ("texts/b.txt", "texts/z/c.txt", "elsewhere/a.txt"):
-        write(name, name)
+    write_names("texts/b.txt", "texts/z/c.txt", "elsewhere/a.txt")
     for link, target in (("a", "../elsewhere"), ("again", "z"), ("up", ".."), ("a/loop", "."), ("a/back", "../texts")):
         Path("texts", link).symlink_to(target)
     assert read("texts") == ["elsewhere/a.txt", "texts/b.txt", "texts/z/c.txt"]
     Path("texts/d.txt").symlink_to("gone.txt")
-    assert "texts/d.txt: cannot be read: No such file" in problem("texts")
-
-
-def test_a_glob_may_begin_with_brackets_or_match_folders():
-    write("texts [2024]/en/a.txt", "one")
-    assert read("texts [2024]/en/*.txt") == read("texts [2024]/**") == read("texts */e?") == ["one"]
-
-
-def test_a_tilde_that_names_no_home_is_a_missing_file():
-    assert "~texts/a.txt: corpus.files: no such file" in problem("~texts/a.txt")
-
-
-def test_columns_with_capitals_and_joined_files_with_their_marks_are_read():
-    write("a.csv", "Id,Text\n1,one\n,\n")
-    write("a.jsonl", '\ufeff{"Text": "two"}\n' * 2)
-    assert read("a.*", field="Text") == ["one", "two", "two"]
+    assert "texts/d.txt: cannot be read: No such file" in refusal(read, "texts")

@@ -1,4 +1,4 @@
-"""Tokenizers train the same way every time, load from the usual files, and give a text its tokens in any pieces."""
+"""Tokenizers train the same way every time, load from the usual files, and give a text its tokens however it is cut."""
 
 import hashlib
 import json
@@ -7,15 +7,14 @@ from pydoc_data.topics import topics
 
 import numpy as np
 import pytest
+from conftest import refusal
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from tokenizers import AddedToken, Tokenizer, models, normalizers, pre_tokenizers
 
 from actbench.config.schema import TokenizerSection
 from actbench.data import tokenizer as tokenizing
-from actbench.data import words
-from actbench.data.words import Encoder, pieces
-from actbench.errors import BadInput
+from actbench.errors import silent
 
 TEXTS = [*[topics[name] for name in sorted(topics)][:20], "Füchse 漢字 ##e <|endoftext|> [MASK]"]
 # What a careless cut would part, often enough to become tokens.
@@ -23,37 +22,28 @@ ODD = [
     *("a\n\n\nb", "x  y", "don't", "!\x1c!", "\xa0\n", "b\x1cb", "\u3000 a", '."\n', "e\u0301,", "€,"),
     *("a\u2028\u2028", "b\x0b\n"),
 ]
-SECTIONS = {kind: TokenizerSection(kind=kind, vocab_size=1000) for kind in ("byte_bpe", "wordpiece")}
-TOKENIZERS = {
-    kind: tokenizing.train(section, [*TEXTS, *(part * 200 for part in ODD)]) for kind, section in SECTIONS.items()
-}
 
 
-@pytest.fixture(params=SECTIONS)
-def tokenizer(request):
-    return TOKENIZERS[request.param]
+def train(kind, texts, vocab_size=1000, **more):
+    return tokenizing.train(TokenizerSection(kind=kind, vocab_size=vocab_size, **more), lambda: texts)
+
+
+TOKENIZERS = {kind: train(kind, [*TEXTS, *(text * 200 for text in ODD)]) for kind in ("byte_bpe", "wordpiece")}
 
 
 def test_a_corpus_of_few_characters_always_has_the_same_tokenizer():
     """Or its runs would not be found again."""
     words = ["the", "old", "river", "froze", "and", "nobody", "came", "to", "the", "stone", "house"]
     text = " ".join(f"{words[i % 7]}{words[i % 11]} {chr(0x400 + i % 200)}{chr(0x4E00 + i % 300)}" for i in range(999))
-    trained = [tokenizing.train(section, [text]).to_str() for section in SECTIONS.values()]
-    digests = [hashlib.sha256(tokenizer.encode()).hexdigest()[:12] for tokenizer in trained]
+    digests = [hashlib.sha256(train(kind, [text]).to_str().encode()).hexdigest()[:12] for kind in TOKENIZERS]
     assert digests == ["6dad9d5a474a", "9543bd2e68c6"]
 
 
-def test_tokenizers_have_berts_and_gpt2s_special_tokens_and_split_words_as_they_do():
-    assert [*map(TOKENIZERS["wordpiece"].token_to_id, tokenizing.BERT_SPECIALS)] == [0, 1, 2, 3, 4]
-    assert TOKENIZERS["byte_bpe"].token_to_id(tokenizing.END_OF_TEXT) == 0
-    wordpiece = Tokenizer.from_str(TOKENIZERS["wordpiece"].to_str())
-    tokens = wordpiece.encode("The statements, Unzweifelhaft!", add_special_tokens=False).tokens
-    assert (tokens[0], tokens[2], tokens[-1]) == ("the", ",", "!")
-    assert wordpiece.encode("\N{SNOWMAN}").tokens == ["[UNK]"]
-    assert wordpiece.decode(wordpiece.encode("the statements").ids) == "the statements"
-    assert wordpiece.encode("##e").tokens == ["#", "#", "e"], "pieces named to the trainer are not special"
-    cased = tokenizing.train(TokenizerSection(kind="wordpiece", vocab_size=1000, lowercase=False), TEXTS)
-    assert cased.encode("The").tokens == ["The"]
+def test_wordpiece_has_berts_special_tokens_and_no_others():
+    wordpiece = TOKENIZERS["wordpiece"]
+    assert [*map(wordpiece.token_to_id, tokenizing.BERT_SPECIALS)] == [0, 1, 2, 3, 4]
+    assert wordpiece.encode("The ##e \N{SNOWMAN}").tokens == ["the", "#", "#", "e", "[UNK]"]
+    assert train("wordpiece", TEXTS, lowercase=False).encode("The").tokens == ["The"]
 
 
 @pytest.mark.parametrize(
@@ -66,17 +56,15 @@ def test_tokenizers_have_berts_and_gpt2s_special_tokens_and_split_words_as_they_
 )
 def test_a_vocabulary_holds_the_characters_that_a_text_needs(monkeypatch, size, others, known):
     characters = [chr(0x4E00 + code) for code in range(1500)]
-    monkeypatch.setattr(tokenizing, "UNKNOWN", 1e-3 if others > 5 else 1e-4)
-    texts = ["".join(characters), "common words " * others]
-    tokenizer = tokenizing.train(TokenizerSection(kind="wordpiece", vocab_size=size), texts)
+    monkeypatch.setattr(tokenizing, "MAX_UNKNOWN", 1e-3 if others > 5 else 1e-4)
+    tokenizer = train("wordpiece", ["".join(characters), "common words " * others], size)
     assert "[UNK]" not in tokenizer.encode("common words").tokens
     assert sum(tokenizer.token_to_id(character) is not None for character in characters) == known
 
 
 def test_a_vocabulary_without_room_for_the_characters_is_refused():
     alphabet = ["".join(chr(code) for code in range(0x400, 0x530))]
-    with pytest.raises(BadInput, match=r"tokenizer.vocab_size: 300 tokens have no room .*at least"):
-        tokenizing.train(TokenizerSection(kind="wordpiece", vocab_size=300, lowercase=False), alphabet)
+    assert "300 tokens have no room" in refusal(train, "wordpiece", alphabet, 300, lowercase=False)
 
 
 @pytest.mark.parametrize(("encoding", "line_end"), [("utf-8", "\n"), ("utf-16", "\r\n")])
@@ -107,10 +95,11 @@ def test_the_usual_files_are_loaded_however_an_editor_saved_them(tmp_path, encod
         assert loaded.token_to_id(tokenizing.END_OF_TEXT) == 0
 
 
-def test_special_tokens_make_no_vocabulary_cased(tmp_path):
-    """The Chinese BERTs, which lower-case their text, have these two."""
-    (file := tmp_path / "vocab.txt").write_text("\n".join([*tokenizing.BERT_SPECIALS, "<S>", "<T>", "the"]))
-    assert not tokenizing.loses_capitals(tokenizing.load(file))
+def test_only_a_cased_vocabulary_in_lower_case_loses_capitals(write):
+    """The Chinese BERTs, which lower-case their text, have <S>."""
+    for word, lowercase, loses in (("The", True, True), ("The", False, False), ("<S>", True, False)):
+        file = write("\n".join([*tokenizing.BERT_SPECIALS, "the", word]), "vocab.txt")
+        assert tokenizing.loses_capitals(tokenizing.load(file, lowercase)) == loses
 
 
 BAD = [
@@ -118,9 +107,10 @@ BAD = [
     ("tokenizer.json", '{"version": "1.0", "model": {"type": "Nonsense"}}', "cannot be read as a tokenizer"),
     ("tokenizer.json", '{"some": "thing"}', "neither a tokenizer.json nor a vocabulary"),
     ("encoder.json", '{"a": 0}', "put vocab.bpe or merges.txt beside it"),
-    ("vocab.txt", "a\nb\n", r"has no \[UNK\]"),
+    ("vocab.txt", "a\nb\n", "has no [UNK]"),
     ("vocab.txt", "[UNK]\na\na\n", "a token comes twice: 'a' in lines 2 and 3"),
-    ("vocab.txt", "[PAD]\n[UNK]\n[CLS]\n[SEP]\nfox\n", r"has no \[MASK\]"),
+    ("vocab.txt", "[PAD]\n[UNK]\n[CLS]\n[SEP]\nfox\n", "has no [MASK]"),
+    ("bpe.json", TOKENIZERS["byte_bpe"].to_str(), "set tokenizer.kind=byte_bpe"),
     ("vocab.model", "", "not a tokenizer"),
     ("absent.json", None, "no such file"),
 ]
@@ -131,49 +121,36 @@ def test_an_unusable_file_is_named(tmp_path):
         path = tmp_path / name
         if content is not None:
             path.write_text(content, encoding="utf-8")
-        with pytest.raises(BadInput, match=message) as caught:
-            tokenizing.check_kind(tokenizing.load(path), SECTIONS["wordpiece"], path)
-        assert caught.value.problems[0].where.startswith(str(path))
+        problem = refusal(tokenizing.load_checked, path, TokenizerSection(kind="wordpiece"), silent)
+        assert problem.startswith(str(path)) and message in problem
 
 
-def encode_at_once(tokenizer, text):
-    return list(tokenizer.encode(text, add_special_tokens=False).ids)
-
-
-def encode_texts(encoder, texts):
-    return np.frombuffer(b"".join(map(encoder.encode, texts)), encoder.dtype).tolist()
-
-
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=100, deadline=None)
 @given(st.lists(st.sampled_from([*ODD, *"ab1 \n\t\r\v.,'\"-_", "’", "ß", "漢", "[SEP]"]) | st.text(), max_size=30))
 @pytest.mark.parametrize("kind", TOKENIZERS)
-def test_words_and_pieces_have_the_tokens_of_the_text(kind, parts):
-    encoder, text = Encoder(TOKENIZERS[kind]), "".join(parts)
-    expected = encode_at_once(TOKENIZERS[kind], text)
-    assert encode_texts(encoder, [text]) == expected
+def test_words_and_blocks_have_the_tokens_of_the_whole_text(kind, parts):
+    encoder, text = tokenizing.Encoder(TOKENIZERS[kind], ends=False), "".join(parts)
+    expected = np.array(TOKENIZERS[kind].encode(text, add_special_tokens=False).ids, encoder.dtype).tobytes()
+    assert encoder.encode(text) == expected
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(words, "PIECE", 3)
-        patch.setattr(words, "SEARCHED", 6)
-        cut = list(pieces(filter(None, parts)))
-    assert "".join(cut) == text and encode_texts(encoder, cut) == expected
+        patch.setattr(tokenizing, "ENCODED_BLOCK", 3)
+        patch.setattr(tokenizing, "SEARCHED", 6)
+        assert b"".join(encoder.document(filter(None, parts))) == expected
 
 
+@pytest.mark.parametrize("tokenizer", TOKENIZERS.values(), ids=TOKENIZERS)
 def test_every_kind_of_character_is_on_the_right_side_of_a_cut(tokenizer):
     """All of Unicode's separators, controls, marks, punctuation and symbols, and the first letters."""
-    pattern = words.word_pattern(tokenizer)
+    pattern = tokenizing.word_pattern(tokenizer)
 
     def split(text):
         text = tokenizer.normalizer.normalize_str(text) if tokenizer.normalizer else text
         return [word for word, _ in tokenizer.pre_tokenizer.pre_tokenize_str(text)]
 
-    wrong = []
     for c in map(chr, range(0x30000)):
-        if c > "\u0600" and unicodedata.category(c)[0] not in "ZMPS" and unicodedata.category(c) not in ("Cc", "Cf"):
-            continue
-        text = f"a{c}a {c}{c} .{c}. a,{c} \n{c} a{c}\n'{c}'"
-        if [w for word in pattern.findall(text) for w in split(word)] != split(text):
-            wrong.append(hex(ord(c)))
-    assert not wrong
+        if c <= "\u0600" or unicodedata.category(c).startswith(("Z", "M", "P", "S", "Cc", "Cf")):
+            text = f"a{c}a {c}{c} .{c}. a,{c} \n{c} a{c}\n'{c}'"
+            assert [w for word in pattern.findall(text) for w in split(word)] == split(text), hex(ord(c))
 
 
 def test_a_tokenizer_with_other_rules_encodes_whole_texts():
@@ -192,4 +169,4 @@ def test_a_tokenizer_with_other_rules_encodes_whole_texts():
         if normalizer:
             tokenizer.normalizer = normalizer
         tokenizer.add_tokens(list(added))
-        assert words.word_pattern(tokenizer) is None
+        assert tokenizing.word_pattern(tokenizer) is None

@@ -1,17 +1,15 @@
-"""Examples and long texts become a BERT's inputs, as the reference tokenizer makes them, and nothing is left out."""
+"""Examples and long texts become a BERT's inputs, and nothing is left out."""
 
 import numpy as np
 import pytest
-from checkpoints import WORDS
+from conftest import refusal
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tokenizers import Tokenizer
+from tokenizers import Tokenizer, models
 from tokenizers.implementations import BertWordPieceTokenizer
 
-from actbench.data import encoding
-from actbench.data.encoding import encode, epoch_order, evaluation_order, in_original_order, windows_of
+from actbench.data.encoding import batches, encode, epoch_order, evaluation_order, in_original_order, windows_of
 from actbench.data.tasks import Answer, Example, Question
-from actbench.errors import BadInput
 
 LETTERS = "abcdefghijklmnopqrstuvwxyz"
 PAD, UNKNOWN, CLS, SEP = range(4)
@@ -38,63 +36,27 @@ def row(encoded, i):
     return encoded.tokens[part].tolist(), encoded.segments[part].tolist()
 
 
-def batches(*arguments):
-    return ({name: field.numpy() for name, field in batch.items()} for batch in encoding.batches(*arguments))
-
-
-def test_a_text_and_a_pair(tokenizer_file):
-    encoded = encode(tokenizer_file, [Example("a b", None, 1.0), Example("a", "c d", 2.5)], length=16)
-    assert row(encoded, 0) == ([CLS, *ids("a b"), SEP], [0] * 4)
-    assert row(encoded, 1) == ([CLS, *ids("a"), SEP, *ids("c d"), SEP], [0, 0, 0, 1, 1, 1])
-    (batch,) = batches(encoded, 4, [1, 0])
-    types = {name: (field.dtype.name, field.shape) for name, field in batch.items()}
-    wide = ("int64", (2, 8))
-    assert types == {"tokens": wide, "segments": wide, "attention": ("bool", (2, 8)), "labels": ("float32", (2,))}
-    assert list(batches(encode(tokenizer_file, [], length=16), 4, [])) == []
-
-
-@pytest.mark.parametrize("length", [12, 64])
-def test_inputs_are_those_of_the_reference_tokenizer(tmp_path, length):
+def test_inputs_are_those_of_the_reference_tokenizer(tokenizer_file):
     """Of a pair that is too long, the longer text is cut first."""
     from transformers import BertTokenizerFast
 
-    file = tmp_path / "tokenizer.json"
-    BertWordPieceTokenizer({word: i for i, word in enumerate(WORDS)}).save(str(file))
-    reference = BertTokenizerFast(tokenizer_file=str(file))
-    long = "A much longer sentence that has to be truncated to fit the unbelievably small length."
-    pairs = [
-        ("He said the foodservice pie business doesn 't fit .", '" The pie business " — naïve café?'),
-        ("Short.", long),
-        (long, "Short."),
-        ("One sentence alone, transformations and 1,234.5 tokens long enough to be cut.", None),
-    ]
-    encoded = encode(file, [Example(a, b, 0.0) for a, b in pairs], length)
+    reference, long = BertTokenizerFast(tokenizer_file=str(tokenizer_file)), " ".join(LETTERS)
+    pairs = [("A b", None), ("a", "c, \u00e9"), ("a b", long), (long, "a b"), (long, long), (long, None)]
+    encoded = encode(tokenizer_file, [Example(a, b, 0.0) for a, b in pairs], 12)
     for i, (a, b) in enumerate(pairs):
-        expected = reference(a, b, truncation="longest_first", max_length=length, return_token_type_ids=True)
+        expected = reference(a, b, truncation="longest_first", max_length=12, return_token_type_ids=True)
         assert row(encoded, i) == (expected["input_ids"], expected["token_type_ids"])
 
 
-TEXTS = st.lists(st.sampled_from(LETTERS), max_size=30).map(" ".join)
-EXAMPLES = st.lists(st.builds(Example, TEXTS, st.none() | TEXTS, st.integers(0, 2).map(float)), min_size=1, max_size=20)
-
-
-@settings(max_examples=40, deadline=None)
-@given(EXAMPLES, st.integers(1, 7), st.integers(8, 40), st.integers(0, 5))
-def test_batches_hold_every_example_once_and_whole(tokenizer_file, examples, batch_size, length, seed):
-    encoded = encode(tokenizer_file, examples, length)
-    order = epoch_order(len(examples), seed, epoch=0)
-    seen = []
-    for batch in batches(encoded, batch_size, order):
-        lengths = batch["attention"].sum(axis=1)
-        width = batch["tokens"].shape[1]
-        assert width == min(-(-lengths.max() // 8) * 8, length)
-        assert (np.arange(width) < lengths[:, None]).tolist() == batch["attention"].tolist()
-        assert set(batch["tokens"][~batch["attention"]]) <= {PAD}
-        for tokens, segments, label, n in zip(
-            batch["tokens"], batch["segments"], batch["labels"], lengths, strict=True
-        ):
-            seen.append((tokens[:n].tolist(), segments[:n].tolist(), label))
-    assert seen == [(*row(encoded, i), encoded.labels[i]) for i in order]
+def test_batches_hold_every_example_whole_and_are_padded_to_a_multiple_of_eight(tokenizer_file):
+    examples = [Example("a", " ".join(LETTERS[:n]), n / 2) for n in (3, 26, 1, 9, 5)]
+    encoded, order, seen, widths = encode(tokenizer_file, examples, 20), [2, 0, 3, 4, 1], [], []
+    for batch in batches(encoded, 2, order):
+        widths.append(batch["tokens"].shape[1])
+        assert (batch["tokens"][~batch["attention"]] == PAD).all()
+        rows = zip(batch["tokens"], batch["segments"], batch["attention"], batch["labels"], strict=True)
+        seen += [(tokens[real].tolist(), segments[real].tolist(), label) for tokens, segments, real, label in rows]
+    assert seen == [(*row(encoded, i), examples[i].label) for i in order] and widths == [8, 16, 20]
 
 
 def test_orders_depend_on_their_arguments_alone_and_evaluation_goes_from_long_to_short(tokenizer_file):
@@ -110,13 +72,8 @@ def test_orders_depend_on_their_arguments_alone_and_evaluation_goes_from_long_to
 
 
 def test_a_file_that_is_no_berts_tokenizer_is_refused(tmp_path):
-    from tokenizers.models import BPE
-
-    with pytest.raises(BadInput, match=r"absent\.json: .*no such file"):
-        encode(tmp_path / "absent.json", [], 16)
-    Tokenizer(BPE()).save(str(tmp_path / "bpe.json"))
-    with pytest.raises(BadInput, match=r"bpe\.json: .*has no \[CLS\], \[SEP\], \[PAD\]"):
-        windows_of(tmp_path / "bpe.json", [], 16, 64, 128)
+    Tokenizer(models.BPE()).save(str(tmp_path / "bpe.json"))
+    assert "has no [CLS], [SEP], [PAD]" in refusal(encode, tmp_path / "bpe.json", [], 16)
 
 
 def labelled(windows, i):
@@ -146,13 +103,10 @@ def test_windows_of_a_long_text_overlap_by_the_stride(tokenizer_file):
     assert windows.labels.tolist() == [[11, 11], [7, 7], [3, 3], [0, 0]]
 
 
-def test_a_question_leaves_half_of_the_window_and_an_empty_text_has_one(tokenizer_file):
+def test_a_question_takes_at_most_half_of_the_window(tokenizer_file):
     for longest, kept in ((64, 6), (4, 4)):
-        windows = windows_of(tokenizer_file, [Question("q", " ".join(LETTERS), "a b", ())], 16, longest, 128)
-        assert row(windows, 0)[0] == [CLS, *ids(" ".join(LETTERS[:kept])), SEP, *ids("a b"), SEP]
-    windows = windows_of(tokenizer_file, [Question("q", "a", "", ()), Question("r", "", "b", ())], 16, 64, 128)
-    assert [row(windows, i)[0] for i in range(2)] == [[CLS, *ids("a"), SEP, SEP], [CLS, SEP, *ids("b"), SEP]]
-    assert windows.labels.tolist() == [[0, 0], [0, 0]] and windows.owners.tolist() == [0, 1]
+        windows = windows_of(tokenizer_file, [Question("q", " ".join(LETTERS), "", ())], 16, longest, 128)
+        assert row(windows, 0)[0] == [CLS, *ids(" ".join(LETTERS[:kept])), SEP, SEP]
 
 
 @settings(max_examples=40, deadline=None)

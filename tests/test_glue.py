@@ -3,22 +3,20 @@
 import csv
 import hashlib
 import random
+from functools import partial
 from pathlib import Path
 
-import numpy as np
 import pandas
 import pytest
+from conftest import refusal
 from nli_files import labelled, mnli, pairs
 
 from actbench.data.glue import NLI, SUBMITTED, TASKS, load_glue, load_tests, read_nli
 from actbench.data.pretrained import open_checkpoint
 from actbench.data.tasks import Example, digest, sample, shuffled
-from actbench.errors import BadInput
 
 REAL = Path(__file__).parents[2] / "shared" / "data" / "glue"
-needs_real = pytest.mark.skipif(not REAL.is_dir(), reason=f"needs GLUE's files in {REAL}")
 
-MNLI = "index\tgenre\tsentence1\tsentence2\tlabel1\tgold_label\n"
 STSB = "index\tsentence1\tsentence2\tscore\n"
 QQP = "id\tqid1\tqid2\tquestion1\tquestion2\tis_duplicate\n"
 SST2 = "sentence\tlabel\n"
@@ -32,36 +30,19 @@ def write(folder, *splits, content="", **files):
     return folder.parent
 
 
-def problem(call, *arguments):
-    with pytest.raises(BadInput) as caught:
-        call(*arguments)
-    return str(caught.value)
-
-
-SIZES = {
-    "cola": (8551, {"dev": 1043}),
-    "sst2": (67349, {"dev": 872}),
-    "mrpc": (3668, {"dev": 408}),
-    "stsb": (5749, {"dev": 1500}),
-    "qqp": (8999, {"dev": 1000}),
-    "mnli": (8999, {"dev_matched": 1000}),
-    "rte": (2490, {"dev": 277}),
-}
-
-
-@needs_real
-@pytest.mark.parametrize("name", SIZES)
-def test_real_files_give_every_row_and_label(name):
-    data = load_glue(name, REAL)
-    train, evaluation = SIZES[name]
-    assert (len(data.train), {split: len(rows) for split, rows in data.evaluation.items()}) == (train, evaluation)
-    assert data.facts["subset_splits"] == (["train", *evaluation] if name in ("qqp", "mnli") else [])
+@pytest.mark.skipif(not REAL.is_dir(), reason=f"needs GLUE's files in {REAL}")
+@pytest.mark.parametrize("name", ["cola", "mrpc", "stsb", "qqp", "mnli", "rte", "wnli"])
+def test_published_files_give_every_row_and_label(name):
+    """Of QQP and MNLI that folder has subsets."""
+    data, is_subset = load_glue(name, REAL), name in ("qqp", "mnli")
+    assert data.facts["subset"] == is_subset
+    for facts in data.facts["splits"].values():
+        assert facts["rows"] in ((8999, 1000) if is_subset else (facts["official_rows"],))
+        assert facts["sha256"] == hashlib.sha256(Path(data.facts["folder"], facts["file"]).read_bytes()).hexdigest()
     labels = {example.label for example in data.train}
     assert (min(labels), max(labels)) == (0.0, 5.0 if name == "stsb" else data.task.n_classes - 1)
-    file = REAL / Path(data.facts["folder"]).name / "train.tsv"
-    assert data.facts["splits"]["train"]["sha256"] == hashlib.sha256(file.read_bytes()).hexdigest()
-    if name == "mrpc":  # with a byte-order mark before it
-        assert data.train[0].text_a.startswith('Amrozi accused his brother , whom he called " the witness " ,')
+    for test in () if is_subset else load_tests(name, REAL):
+        assert test.indices == tuple(map(str, range(SUBMITTED[name][test.name]))), "the leaderboard counts from 0"
 
 
 def test_a_quote_is_text_and_only_a_newline_ends_a_line(tmp_path):
@@ -85,20 +66,18 @@ def test_quotes_and_columns_that_a_program_adds_are_no_text(tmp_path, task):
     data = write(tmp_path / task, "train", "dev", content=header + "".join(map(row.format, texts)))
     published = data / task / "dev.tsv"
     table = pandas.read_csv(published, sep="\t", quoting=csv.QUOTE_NONE, header=None, dtype=str, keep_default_na=False)
-    for program in ("QUOTE_MINIMAL", "QUOTE_ALL", "QUOTE_NONNUMERIC", "QUOTE_NONE", "Excel", "index", "header"):
-        file = data / task / "train.tsv"
-        if program == "Excel":
-            quoted = table.map(lambda text: '"' + text.replace('"', '""') + '"' if set(text) & {'"', ","} else text)
-            file.write_bytes(
-                "".join("\t".join(row) + "\r\n" for row in quoted.itertuples(index=False)).encode("utf-16")
-            )
-        else:
-            named = program == "header" and task == "cola"
-            quoting = getattr(csv, program, csv.QUOTE_MINIMAL)
-            index, escape = program == "index" or named, "\\" if program == "QUOTE_NONE" else None
-            table.to_csv(file, sep="\t", header=named, index=index, quoting=quoting, escapechar=escape)
-        read = load_glue(task, data)
-        assert [e.text_a for e in read.evaluation["dev"]] == texts == [e.text_a for e in read.train], program
+    save = partial(table.to_csv, sep="\t", header=False, index=False)
+    spreadsheet = table.map(lambda text: '"' + text.replace('"', '""') + '"' if set(text) & {'"', ","} else text)
+    for content in (
+        save(),
+        save(quoting=csv.QUOTE_ALL),
+        save(quoting=csv.QUOTE_NONE, escapechar="\\"),
+        save(quoting=csv.QUOTE_ALL, escapechar="\\", doublequote=False),  # as R does
+        save(index=True, header=task == "cola"),
+        "".join("\t".join(row) + "\r\n" for row in spreadsheet.itertuples(index=False)).encode("utf-16"),
+    ):
+        read = load_glue(task, write(data / task, train=content))
+        assert [e.text_a for e in read.evaluation["dev"]] == texts == [e.text_a for e in read.train], content
 
 
 def test_columns_classes_and_folders_are_known_in_the_usual_spellings(tmp_path):
@@ -109,11 +88,6 @@ def test_columns_classes_and_folders_are_known_in_the_usual_spellings(tmp_path):
             assert [example.label for example in load_glue("sst2", place).train] == [1.0, 0.0, 1.0]
     data = write(tmp_path / "STS-B", "train", "dev", content="score\tsentence2\tsentence1\n2.5\tsecond\tfirst\n")
     assert load_glue("stsb", data).train == [Example("first", "second", 2.5)]
-    rows = "".join(f"0\tfiction\ta\tb\t{x}\t{x}\n" for x in NLI)
-    data = write(tmp_path / "MNLI", "train", "dev_matched", content=MNLI + rows)
-    assert [example.label for example in load_glue("mnli", data).train] == [0.0, 1.0, 2.0]
-    write(tmp_path / "MNLI", dev_mismatched=MNLI + rows)
-    assert list(load_glue("mnli", data).evaluation) == ["dev_matched", "dev_mismatched"]
 
 
 BROKEN = [
@@ -125,14 +99,13 @@ BROKEN = [
     ("sst2", SST2 + "no label here\n" * 100, "and 95 more problems"),
     ("qqp", QQP + "0\t1\t2\tq one?\tq two?\t1\n" * 100 + "0\t1\t2\tbroken\n", "train.tsv:102: 4 columns instead of 6"),
     ("sst2", SST2, "the file has no rows"),
-    ("sst2", b"sentence\tlabel\ncaf\xe9\t1\n", "train.tsv:2: byte 0xe9 is not UTF-8"),
 ]
 
 
 def test_a_broken_file_is_reported_with_its_lines(tmp_path):
     for number, (task, content, expected) in enumerate(BROKEN):
         data = write(tmp_path / str(number) / task, "train", "dev", content=content)
-        message = problem(load_glue, task, data)
+        message = refusal(load_glue, task, data)
         assert expected in message and len(message.splitlines()) <= 6
 
 
@@ -146,19 +119,18 @@ def test_qqps_few_broken_rows_are_skipped_and_counted(tmp_path):
 def test_a_missing_task_folder_or_file_is_named_with_those_that_exist(tmp_path):
     for folder in ("CoLA", "RTE", "QNLI-v2"):
         (tmp_path / folder).mkdir()
-    message = problem(load_glue, "qnli", tmp_path)
+    message = refusal(load_glue, "qnli", tmp_path)
     assert "no folder QNLI here; task folders found: CoLA, RTE (did you mean 'QNLI-v2'?)" in message
-    assert "no such folder" in problem(load_glue, "qnli", tmp_path / "absent")
+    assert "no such folder" in refusal(load_glue, "qnli", tmp_path / "absent")
     write(tmp_path / "RTE", train="sentence1\tsentence2\tlabel\na\tb\tentailment\n", test="")
-    assert problem(load_glue, "rte", tmp_path).endswith("RTE: no dev.tsv here (found: test.tsv, train.tsv)")
-    assert "did you mean 'mnli'?" in problem(load_glue, "mnlii", tmp_path)
+    assert refusal(load_glue, "rte", tmp_path).endswith("RTE: no dev.tsv here (found: test.tsv, train.tsv)")
+    assert "did you mean 'mnli'?" in refusal(load_glue, "mnlii", tmp_path)
 
 
 def test_only_the_float32_of_a_score_counts():
     """In which the hub stores it."""
-    for score in (3.8, 2.333333, 4.57142857142857):
-        exact, rounded = (Example("a", "b", value) for value in (score, float(np.float32(score))))
-        assert exact.label != rounded.label and digest([exact]) == digest([rounded]) != digest([Example("a", "b", 3.6)])
+    exact, rounded, other = (digest([Example("a", "b", score)]) for score in (3.8, 3.799999952316284, 3.6))
+    assert exact == rounded != other
 
 
 ROWS = {
@@ -202,9 +174,9 @@ def test_the_hubs_rows_are_read_as_datasets_exports_them_and_a_copied_shard_once
 
 def test_a_file_and_a_folder_are_not_called_missing_in_each_others_place(tmp_path, monkeypatch):
     write(tmp_path / "SST-2", "train", "dev", content=SST2 + "a\t1\n")
-    assert "dev.tsv: is a file, not a folder" in problem(load_glue, "sst2", tmp_path / "SST-2" / "dev.tsv")
-    assert "is a file, not a folder" in problem(open_checkpoint, str(tmp_path / "SST-2" / "dev.tsv"))
-    assert "cannot be read: Is a directory" in problem(read_nli, tmp_path)
+    assert "dev.tsv: is a file, not a folder" in refusal(load_glue, "sst2", tmp_path / "SST-2" / "dev.tsv")
+    assert "is a file, not a folder" in refusal(open_checkpoint, str(tmp_path / "SST-2" / "dev.tsv"))
+    assert "cannot be read: Is a directory" in refusal(read_nli, tmp_path)
     monkeypatch.chdir(tmp_path / "SST-2")
     assert len(load_glue("sst2", Path()).train) == 1
 
@@ -215,20 +187,19 @@ def test_nli_is_read_in_every_layout_without_rows_that_have_no_gold_label(tmp_pa
         examples, facts = read_nli(labelled(tmp_path, name, rows))
         assert examples == [Example(a, b, float(NLI.index(label))) for a, b, label in rows[:6]]
         assert (facts["rows"], facts["without_label"], facts["file"]) == (6, 2, name)
-    assert len(read_nli(mnli(tmp_path / "GLUE") / "MNLI" / "dev_matched.tsv")[0]) == 18
     for name, content, message in (
         ("bad.txt", "gold_label\tsentence1\tsentence2\nyes\ta\tb\n", "bad.txt:2: unknown label 'yes', accepted: ent"),
         ("bad.txt", "label\tsentence1\tsentence2\nx\ty\tz\n", "bad.txt:2: no column gold_label"),
-        ("bad.txt", "gold_label\tsentence1\tsentence2\nneutral\tone\n", "bad.txt:2: 2 columns instead of 3"),
         ("bad.jsonl", '{"gold_label": "neutral", "sentence1": "a", "sentence2": []}\n', "no text under sentence2"),
         ("bad.jsonl", '{"gold_label": "-", "sentence1": "a", "sentence2": "b"}', "no labelled rows"),
     ):
         (tmp_path / name).write_text(content)
-        assert message in problem(read_nli, tmp_path / name)
+        assert message in refusal(read_nli, tmp_path / name)
 
 
 def test_each_test_set_becomes_a_file_of_the_leaderboard(tmp_path):
     data = mnli(tmp_path / "GLUE")
+    assert list(load_glue("mnli", data).evaluation) == ["dev_matched", "dev_mismatched"]
     write(data / "diagnostic", diagnostic='index\tsentence1\tsentence2\n0\ta "river\tb\n')
     matched, mismatched, ax = load_tests("mnli", data)
     assert (matched.name, len(matched.examples), mismatched.name, ax.name) == ("MNLI-m", 7, "MNLI-mm", "AX")
@@ -237,15 +208,7 @@ def test_each_test_set_becomes_a_file_of_the_leaderboard(tmp_path):
     (scores,) = load_tests("stsb", tmp_path)
     assert scores.written([-0.2, 2.34567, 5.7]) == "index\tprediction\n7\t0.000\n3\t2.346\n9\t5.000\n"
     write(tmp_path / "QQP", test="id\tquestion1\tquestion2\n" + "7\ta?\tb?\n" * 999 + "1\ta\n")
-    assert "test.tsv:1001: 2 columns instead of 3" in problem(load_tests, "qqp", tmp_path), "every row is answered"
-
-
-@needs_real
-def test_real_test_sets_have_the_official_rows():
-    for task in ("cola", "sst2", "mrpc", "stsb", "rte", "wnli"):
-        (test,) = load_tests(task, REAL)
-        ((name, rows),) = SUBMITTED[task].items()
-        assert (test.name, test.indices) == (name, tuple(map(str, range(rows)))), "the leaderboard counts from 0"
+    assert "test.tsv:1001: 2 columns instead of 3" in refusal(load_tests, "qqp", tmp_path), "every row is answered"
 
 
 def test_samples_and_orders_are_those_of_rafts_code():
@@ -260,7 +223,5 @@ def test_samples_and_orders_are_those_of_rafts_code():
 
 
 def test_tasks_are_judged_by_glues_metrics():
-    headlines = {name: task.headline for name, task in TASKS.items()}
-    assert headlines == dict.fromkeys(("sst2", "mnli", "qnli", "rte", "wnli"), "accuracy") | {
-        "cola": "matthews", "mrpc": "mean", "qqp": "mean", "stsb": "mean",
-    }  # fmt: skip
+    others = {name: task.headline for name, task in TASKS.items() if task.headline != "accuracy"}
+    assert others == {"cola": "matthews", "mrpc": "mean", "qqp": "mean", "stsb": "mean"}

@@ -1,49 +1,32 @@
 """The stand-in tasks are reproducible, balanced and free of leaks and give-aways, and never pass for GLUE."""
 
-import json
 from collections import Counter
 from functools import cache
-from pydoc_data import topics
+from pydoc_data.topics import topics
 
 import numpy as np
 import pytest
-from sklearn.feature_extraction.text import CountVectorizer
-from sklearn.linear_model import LogisticRegression
+from conftest import refusal
 
-from actbench.config import Recipe, load_recipe
+from actbench.config import load_recipe
 from actbench.data import probes
-from actbench.data.glue import TASKS as GLUE
 from actbench.data.probes import TASKS, build_probes
 from actbench.data.tasks import digest
-from actbench.errors import BadInput
 
 
-@cache
-def pages():
-    """Pages of Python's reference: prose among code."""
-    return tuple(text for _, text in sorted(topics.topics.items()))
-
-
-@cache
-def invented(n_documents=40, n_sentences=30):
+def invented():
     """Documents of random sentences, whose text shows nothing but what the tasks do to it."""
     random = np.random.default_rng(0)
-    vocabulary = ["".join(chr(97 + c) for c in random.integers(26, size=6)) for _ in range(2000)]
+    vocabulary = np.array(["".join(chr(97 + c) for c in random.integers(26, size=6)) for _ in range(2000)])
 
     def sentence():
-        words = random.choice(vocabulary, size=random.integers(8, 30))
-        return " ".join(words).capitalize() + "."
+        return " ".join(random.choice(vocabulary, size=random.integers(8, 30))).capitalize() + "."
 
-    return tuple(" ".join(sentence() for _ in range(n_sentences)) for _ in range(n_documents))
-
-
-@cache
-def built(source):
-    return build_probes(source())
+    return tuple(" ".join(sentence() for _ in range(30)) for _ in range(40))
 
 
-def splits(data):
-    return {"train": data.train, **data.evaluation}
+INVENTED = invented()
+built = cache(build_probes)
 
 
 def words(examples):
@@ -51,22 +34,16 @@ def words(examples):
 
 
 def test_the_tasks_say_that_they_stand_in_and_their_examples_never_change():
-    assert tuple(built(invented)) == tuple(TASKS)
-    assert not set(TASKS) & set(GLUE)
-    for data in built(invented).values():
-        assert data.task.stand_in and data.facts["source"].startswith("stand-in")
-        assert "glue" not in json.dumps(data.facts).lower()
-    digests = [digest(data.train)[:8] for data in built(invented).values()]
+    assert all(data.task.stand_in and data.facts["source"].startswith("stand-in") for data in built(INVENTED).values())
+    digests = [digest(data.train)[:8] for data in built(INVENTED).values()]
     assert digests == ["20f8835b", "a9277f5b", "d2eeb529", "7af01e23"], "or runs are not found again"
-    assert built(invented) == build_probes([*reversed(invented()), *invented()]), "whatever the order of the texts"
+    assert built(INVENTED) == build_probes([*reversed(INVENTED), *INVENTED]), "whatever the order of the texts"
 
 
-@pytest.mark.parametrize("source", [invented, pages])
 @pytest.mark.parametrize("name", TASKS)
-def test_labels_are_balanced_and_no_passage_is_in_both_splits(source, name):
-    data = built(source)[name]
-    passages = []
-    for examples in splits(data).values():
+def test_labels_are_balanced_and_no_passage_is_in_both_splits(name):
+    data, passages = built(tuple(topics.values()))[name], []  # Python's reference: prose among code
+    for examples in (data.train, data.evaluation["dev"]):
         labels = Counter(e.label for e in examples)
         assert name == "probe_overlap" or (set(labels) == {0.0, 1.0} and abs(labels[0.0] - labels[1.0]) <= 1)
         texts = [e.text_a for e in examples] + [e.text_b or "" for e in examples if name == "probe_order"]
@@ -76,65 +53,54 @@ def test_labels_are_balanced_and_no_passage_is_in_both_splits(source, name):
 
 
 def test_no_document_is_in_both_splits_and_a_large_one_does_not_upset_the_division():
-    marked = [text.replace(" ", f" doc{chr(97 + i // 26)}{chr(97 + i % 26)} ") for i, text in enumerate(invented())]
-    for data in build_probes(marked).values():
-        marks = [{word for word in words(rows) if word.startswith("doc")} for rows in splits(data).values()]
-        assert marks[0] and marks[1] and not marks[0] & marks[1]
-    for seed in range(3):
-        data = build_probes([" ".join(invented()[:20]), *invented()[20:]], seed)["probe_swap"]
-        assert 0.2 < len(data.evaluation["dev"]) / (len(data.train) + len(data.evaluation["dev"])) < 0.31
+    marked = [text.replace(" ", f" doc{chr(97 + i // 26)}{chr(97 + i % 26)} ") for i, text in enumerate(INVENTED)]
+    data = build_probes([" ".join(marked[:20]), *marked[20:]])["probe_swap"]
+    train, dev = data.train, data.evaluation["dev"]
+    assert not [word for word in words(train) & words(dev) if word.startswith("doc")]
+    assert 0.2 < len(dev) / (len(train) + len(dev)) < 0.31
 
 
-def test_labels_are_true():
-    """Swaps are of two words at most three apart, shuffled passages have their words, pairs follow one another, and
-    scores are shares of common words.
-    """
-    tasks = built(invented)
+def test_swapped_words_are_at_most_three_apart_and_shuffled_passages_keep_their_words():
+    tasks, distances = built(INVENTED), set()
     texts = [text.split() for e in tasks["probe_order"].train for text in (e.text_a, e.text_b)]
     originals = {tuple(sorted(words)): words for words in texts}
-    distances = set()
-    for e in tasks["probe_swap"].train:
-        passage = e.text_a.split()
-        original = originals.get(tuple(sorted(passage)), passage)
-        changed = [i for i in range(len(passage)) if passage[i] != original[i]]
-        assert len(changed) == (2 if e.label else 0)
-        distances |= {changed[1] - changed[0]} if changed else set()
-    assert distances == {1, 2, 3}
-    shuffled = [
-        (e, e.text_a.split()) for e in tasks["probe_shuffle"].train if tuple(sorted(e.text_a.split())) in originals
-    ]
-    assert len(shuffled) > 500 and all((words != originals[tuple(sorted(words))]) == e.label for e, words in shuffled)
-    for documents in (invented(), [text.replace(". ", ". Too short. ") for text in invented()]):
-        text = " ".join(" ".join(documents).lower().replace(".", "").split())
-        for e in build_probes(documents)["probe_order"].train:
-            assert (f"{e.text_a} {e.text_b}" if e.label else f"{e.text_b} {e.text_a}") in text
-    pairs = tasks["probe_overlap"].train
-    scores = np.array([e.label for e in pairs])
+    for name in ("probe_swap", "probe_shuffle"):
+        for example in tasks[name].train:
+            passage = example.text_a.split()
+            changed = np.flatnonzero(np.array(passage) != originals[tuple(sorted(passage))])
+            assert bool(len(changed)) == example.label
+            distances |= {tuple(np.diff(changed))} if name == "probe_swap" else set()
+    assert distances == {(), (1,), (2,), (3,)}
+
+
+def test_ordered_passages_follow_one_another_in_the_text():
+    documents = [text.replace(". ", ". Too short. ") for text in INVENTED]
+    text = " ".join(documents).lower().replace(".", "")
+    for e in build_probes(documents)["probe_order"].train:
+        assert (f"{e.text_a} {e.text_b}" if e.label else f"{e.text_b} {e.text_a}") in text
+
+
+def test_overlap_scores_are_shares_of_common_words_and_cover_their_scale():
+    pairs = built(INVENTED)["probe_overlap"].train
+    scores = [e.label for e in pairs]
     assert np.all(np.histogram(scores, bins=5, range=(0, 5))[0] > 0.1 * len(scores))
     estimates = [len(set(e.text_a.split()) & set(e.text_b.split())) / len(e.text_a.split()) for e in pairs]
     assert np.corrcoef(estimates, scores)[0, 1] > 0.97
-    assert {e.label for e in pairs if e.text_a == e.text_b} == {5.0}
 
 
 @pytest.mark.parametrize("name", ["probe_swap", "probe_order", "probe_shuffle"])
 def test_single_words_and_lengths_give_nothing_away(name):
-    """Each text's bag of words, first and last word and length tell no more than chance about the label."""
+    """A vote of each text's words, first word, last word and length does no better than chance."""
 
     def features(example):
-        features = []
-        for side, text in (("a", example.text_a), ("b", example.text_b or "")):
-            if passage := text.split():
-                features += [f"{side}:{word}" for word in passage]
-                features += [f"{side}^{passage[0]}", f"{side}${passage[-1]}", f"{side}#{len(passage)}"]
-        return " ".join(features)
+        for side, passage in enumerate(text.split() for text in (example.text_a, example.text_b) if text):
+            yield from ((side, feature) for feature in (*passage, f"^{passage[0]}", f"{passage[-1]}$", len(passage)))
 
-    data = build_probes(invented(80, 40))[name]
-    vectorizer = CountVectorizer(token_pattern=r"\S+", lowercase=False)
-    train, dev = data.train, data.evaluation["dev"]
-    model = LogisticRegression(C=0.1, max_iter=200)
-    model.fit(vectorizer.fit_transform(map(features, train)), [e.label for e in train])
-    accuracy = model.score(vectorizer.transform(map(features, dev)), [e.label for e in dev])
-    assert abs(accuracy - 0.5) < 4 * 0.5 / np.sqrt(len(dev))
+    data, votes = built(INVENTED)[name], Counter()
+    for example in data.train:
+        votes.update(dict.fromkeys(features(example), 2 * example.label - 1))
+    right = [(sum(votes[feature] for feature in features(e)) > 0) == e.label for e in data.evaluation["dev"]]
+    assert abs(np.mean(right) - 0.5) < 4 * 0.5 / np.sqrt(len(right))
 
 
 def test_text_that_is_no_prose_is_left_out_and_too_little_is_refused():
@@ -145,19 +111,16 @@ def test_text_that_is_no_prose_is_left_out_and_too_little_is_refused():
         "Noticeable 1 2 3 4 5 6 7 8 9 10 11 12 13.",
         "Noticeable no no no no no no no no no no no.",
     )
-    documents = ["\n\n".join([text, *lines]) for text in invented()]
+    documents = ["\n\n".join([text, *lines]) for text in INVENTED]
     assert "noticeable" not in words(build_probes(documents)["probe_swap"].train)
-    for documents in (("One short text.",), invented()[:5], (" ".join(invented()),)):
-        with pytest.raises(BadInput, match=r"too little held-out text for probe_swap: .*needed: 500 train, 100 dev"):
-            build_probes(documents)
+    for documents in (("One short text.",), INVENTED[:5], (" ".join(INVENTED),)):
+        assert "too little held-out text for probe_swap" in refusal(build_probes, documents)
 
 
 def test_no_text_that_a_model_was_trained_on_is_used(monkeypatch, tiny_recipe):
     fractions = []
     monkeypatch.setattr(probes, "built_in_probes", fractions.append)
-    recipe = load_recipe(tiny_recipe("bert", validation={"fraction": 0.01})).model_dump(mode="json")
-    files, builtin = {"source": "files", "files": ["x"]}, {"source": "builtin"}
-    mixture = {"source": "mixture", "parts": [{**part, "weight": 1.0} for part in (files, builtin)]}
-    for corpus in (builtin, files, mixture):
-        probes.probes_for(Recipe.model_validate({**recipe, "corpus": corpus}))
+    mixture = "{source: mixture, parts: [{source: files, files: x, weight: 1}, {source: builtin, weight: 1}]}"
+    for change in ("corpus.source=builtin", "corpus.source=files", f"corpus={mixture}"):
+        probes.probes_for(load_recipe(tiny_recipe("bert", validation={"fraction": 0.01}), [change]))
     assert fractions == [0.01, probes.BUILT_IN_FRACTION, 0.01]

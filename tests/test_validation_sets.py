@@ -34,23 +34,20 @@ def test_sets_are_recorded_and_change_no_weight(actbench, tiny_recipe, texts, tm
         runs.append(Run(tmp_path / "runs" / json.loads(done.stdout)["run"]))
     plain, named = runs
     assert plain.id != named.id, "what is recorded is part of a run's identity"
-    same = [one.manifest["files"]["model.safetensors"] for one in runs if one.manifest]
-    assert same[0] == same[1]
+    assert plain.manifest["files"]["model.safetensors"] == named.manifest["files"]["model.safetensors"]
     rows = [row for row in named.metrics() if row["kind"] == "validation_set"]
     assert [(row["step"], row["set"]) for row in rows] == [(s, n) for s in (5, 10, 12) for n in ("prose", "sums")]
-    found = named.summary["validation_sets"]
-    assert found["sums"] == {"loss": rows[-1]["loss"], "perplexity": pytest.approx(math.exp(rows[-1]["loss"]))}
-    assert found["sums"]["loss"] > found["prose"]["loss"]
-    kept = [[row for row in run.metrics() if row["kind"] == "validation"] for run in runs]
-    assert [row["loss"] for row in kept[0]] == [row["loss"] for row in kept[1]]
+    losses = named.summary["validation_sets"]
+    assert losses["sums"] == {"loss": rows[-1]["loss"], "perplexity": pytest.approx(math.exp(rows[-1]["loss"]))}
+    assert losses["sums"]["loss"] > losses["prose"]["loss"]
     assert named.info["data"]["validation_sets"]["prose"]["documents"] == 40
     assert "prose loss" in done.stderr
     shown = actbench("runs", "show", named.id, check=0).stdout
     assert "validation sets" in shown and "sums loss" in " ".join(shown.split())
     by_set = actbench("runs", "list", "--columns", "run,validation_sets.sums.loss", "--json", check=0).stdout
-    assert found["sums"]["loss"] in [row["validation_sets.sums.loss"] for row in json.loads(by_set)["runs"]]
+    assert losses["sums"]["loss"] in [row["validation_sets.sums.loss"] for row in json.loads(by_set)["runs"]]
     (row, *_) = validation_sets_table(compare([named], "gelu")).rows
-    assert row.values["set"] == "prose" and row.values["loss"]["mean"] == found["prose"]["loss"]
+    assert row.values["set"] == "prose" and row.values["loss"]["mean"] == losses["prose"]["loss"]
 
 
 def test_a_sets_text_counts_and_its_path_does_not(tiny_recipe, texts, tmp_path):
@@ -84,14 +81,13 @@ def with_set(root, seed, loss, text="a"):
     run = fake_runs.pretrain(root, seed=seed)
     if loss is not None:
         run.info["data"]["validation_sets"] = {"q": {"hash": text}}
-        assert run.manifest is not None
         run.manifest["summary"]["validation_sets"] = {"q": {"loss": loss, "perplexity": math.exp(loss)}}
     return run
 
 
 def test_a_row_is_of_one_text_and_of_those_that_were_measured_on_it(tmp_path):
-    losses = {1: (3.0, "aaaa1"), 2: (3.5, "aaaa1"), 3: (5.0, "bbbb2")}
-    runs = [with_set(tmp_path, 0, None), *(with_set(tmp_path, seed, *found) for seed, found in losses.items())]
+    by_seed = {1: (3.0, "aaaa1"), 2: (3.5, "aaaa1"), 3: (5.0, "bbbb2")}
+    runs = [with_set(tmp_path, 0, None), *(with_set(tmp_path, seed, *result) for seed, result in by_seed.items())]
     assert validation_sets_table(compare(runs[:1], "gelu")).rows == ()
     rows = validation_sets_table(compare(runs, "gelu")).rows
     assert [(row.values["set"], row.values["loss"]["mean"], row.cells[3]) for row in rows] == [

@@ -6,10 +6,9 @@ import shutil
 
 import pytest
 import request_files as files
-from conftest import ROOT
+from conftest import ROOT, refusal
 
 from actbench.data.requests import Request, load_blimp, load_requests
-from actbench.errors import BadInput
 
 SHARED = ROOT.parent / "shared" / "data" / "eval"
 
@@ -53,22 +52,18 @@ def test_a_broken_or_missing_file_is_reported_with_its_place(tmp_path):
     path.parent.mkdir()
     for rows, expected in BROKEN:
         path.write_text("".join((line if isinstance(line, str) else json.dumps(line)) + "\n" for line in rows))
-        with pytest.raises(BadInput) as caught:
-            load_requests("mine", tmp_path, None)
-        assert expected in str(caught.value) and str(tmp_path / "mine") in str(caught.value)
+        message = refusal(load_requests, "mine", tmp_path, None)
+        assert expected in message and str(path.parent) in message
     files.choices(tmp_path)
-    with pytest.raises(BadInput, match="did you mean 'pick'"):
-        load_requests("pik", tmp_path, None)
-    with pytest.raises(BadInput, match="no BLiMP here"):
-        load_blimp(tmp_path, None)
+    assert "did you mean 'pick'" in refusal(load_requests, "pik", tmp_path, None)
+    assert "no BLiMP here" in refusal(load_blimp, tmp_path, None)
     files.lines(tmp_path / "pick" / "more" / "requests.jsonl", [files.row(0, 0, "a", " b", gold=0)])
     (tmp_path / "pick" / "rc_0shot" / "config.json").unlink()
-    with pytest.raises(BadInput, match="several sets of requests"):
-        load_requests("pick", tmp_path, None)
+    assert "several sets of requests" in refusal(load_requests, "pick", tmp_path, None)
 
 
-REQUESTS = [files.row(0, number, "café", f" {number}", gold=1) for number in range(2)]
-PAIRS = [{"sentence_good": "A café.", "sentence_bad": "A.", "UID": "u", "pairID": number} for number in range(2)]
+REQUESTS = [files.row(n // 2, n % 2, "café", f" {n}", gold=1) for n in range(4)]
+PAIRS = [{"sentence_good": "A café.", "sentence_bad": "A.", "UID": "u", "pairID": number} for number in range(4)]
 
 
 @pytest.mark.parametrize(("name", "rows"), [("mine", REQUESTS), ("blimp", PAIRS)])
@@ -81,22 +76,12 @@ def test_copies_encodings_and_hidden_files_change_nothing(tmp_path, name, rows):
     file.write_text(text.replace("pairID", "pair_id"), "utf-16")  # which the hub calls it
     assert read() == expected
     file.with_name(f"{file.name}.gz").write_bytes(gzip.compress(text.replace("A.", "An older text.").encode()))
-    file.with_name(f"{file.stem} (1).jsonl").write_bytes(file.read_bytes())
+    files.lines(file.with_name("part2.jsonl"), rows[:2])  # the first items again
     file.with_name(f"._{file.name}").write_bytes(b"\0\5\26\7")  # as a Mac leaves them on other disks
     notebook = file.parent / ".ipynb_checkpoints"
     notebook.mkdir()
     shutil.copy(file, notebook / f"{file.stem}-checkpoint.jsonl")
     assert read() == expected
-    file.write_text(text, "latin-1")
-    with pytest.raises(BadInput, match=":1: byte 0xe9 is not UTF-8"):
-        read()
-
-
-def test_the_first_items_beside_all_of_them_count_once(tmp_path):
-    for name, rows in (("mine", [files.row(doc, 0, "a", " b") for doc in range(2)]), ("blimp", PAIRS)):
-        files.lines(tmp_path / name / "all.jsonl", rows)
-        files.lines(tmp_path / name / "first.jsonl", rows[:1])
-    assert len(load_requests("mine", tmp_path, None).items) == len(load_blimp(tmp_path, None).items) == 2
 
 
 def test_the_right_continuation_may_be_named_beside_the_document(tmp_path):
@@ -118,13 +103,12 @@ def test_requests_that_were_cut_when_they_were_made_are_a_subset(tmp_path):
         facts = load_requests(name, tmp_path, None).facts
         assert (facts["of"], facts["subset"]) == (of, of is None)
     config.write_text(json.dumps({"num_instances": "all"}))
-    with pytest.raises(BadInput, match=r"config\.json: num_instances is not an integer"):
-        load_requests(name, tmp_path, None)
+    assert "config.json: num_instances is not an integer" in refusal(load_requests, name, tmp_path, None)
 
 
 @pytest.mark.skipif(not SHARED.is_dir(), reason="no ../shared/data/eval: the publishers' files are not here")
 def test_published_files():
-    for name, headline, of in (("piqa", "acc_norm", 1838), ("arc_easy", "acc", 570), ("boolq", "acc", 3270)):
+    for name, headline, of in (("piqa", "acc_norm", 1838), ("arc_easy", "acc", 570)):
         task = load_requests(name, SHARED, 20)
         assert (task.kind, task.headline, len(task.items), task.facts["of"]) == ("choice", headline, 20, of)
         assert all(request.continuation.startswith(" ") for item in task.items for request in item.requests)

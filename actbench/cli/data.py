@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -39,7 +38,7 @@ def prepare(
     loaded = load_recipe(recipe, overrides or [])
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     began = time.perf_counter()
-    with interruptible("stopped; the same command goes on from what was finished"):
+    with interruptible("stopped; the same command resumes from the finished shards"):
         corpus, texts = prepare_recipe(loaded, say, jobs or cores)
     seconds, splits = time.perf_counter() - began, corpus.facts["splits"]
     size = sum(split["bytes"] for split in splits.values())
@@ -67,28 +66,13 @@ def list_(as_json: JsonOption = False) -> None:
     """
     from actbench.data import cache
 
-    entries = [_entry(place) for place in cache.places()]
+    entries = [{"entry": name, **cache.describe(folder)} for name, folder in cache.folders().items()]
     if as_json:
         print_json({"cache": str(cache.root()), "entries": entries})
     elif not entries:
         print(f"nothing in {cache.root()}")
     else:
         print_rows(tuple(entries[0]), [[readable(key, value) for key, value in entry.items()] for entry in entries])
-
-
-def _entry(place: Path) -> dict[str, Any]:
-    from actbench.data import cache
-
-    entry = cache.open_entry(place)
-    facts = entry.facts if entry else {}
-    splits = facts.get("splits")
-    return {
-        "entry": f"{place.parent.name}/{place.name}",
-        "state": "whole" if entry else "unfinished",
-        "size_bytes": cache.size_bytes(place),
-        "tokens": sum(split["tokens"] for split in splits.values()) if splits else facts.get("tokens"),
-        "text": entry.title if entry else cache.unfinished_title(place),
-    }
 
 
 @app.command("rm")
@@ -102,11 +86,11 @@ def remove(
     """
     from actbench.data import cache
 
-    places = {"/".join(place.parts[-2:]): place for place in cache.places()}
-    if unknown := [word for word in entry if not word or not any(name.startswith(word) for name in places)]:
-        raise BadInput(Problem("no such entry", word, hint=nearest(word, [*places])) for word in unknown)
-    removed = [name for name in places if name.startswith(tuple(entry))]
-    freed = sum(cache.remove(places[name]) for name in removed)
+    folders = cache.folders()
+    if unknown := [word for word in entry if not word or not any(name.startswith(word) for name in folders)]:
+        raise BadInput(Problem("no such entry", word, hint=nearest(word, [*folders])) for word in unknown)
+    removed = [name for name in folders if name.startswith(tuple(entry))]
+    freed = sum(cache.remove(folders[name]) for name in removed)
     if as_json:
         print_json({"removed": removed, "bytes": freed})
         return

@@ -54,7 +54,7 @@ class Masking:
 class MaskedSequences:
     """[CLS] tokens [SEP], with masks: {"tokens" (B, T), "masked" (B, M) positions, "targets" (B, M)}.
 
-    `places` are the offsets in the packed tokens at which sequences start; with None, sequences are consecutive.
+    `offsets` are where sequences start in the packed tokens; with None, sequences are consecutive.
     """
 
     tokens: np.ndarray
@@ -62,13 +62,13 @@ class MaskedSequences:
     cls_id: int
     sep_id: int
     masking: Masking
-    places: np.ndarray | None = None
+    offsets: np.ndarray | None = None
 
     @cached_property
     def starts(self) -> np.ndarray:
         """The start offset of each sequence in the packed tokens."""
         size = self.length - 2
-        return np.arange(0, len(self.tokens) - size + 1, size) if self.places is None else self.places
+        return np.arange(0, len(self.tokens) - size + 1, size) if self.offsets is None else self.offsets
 
     def __len__(self) -> int:
         return len(self.starts)
@@ -90,7 +90,7 @@ class MaskedSequences:
 
 @dataclass(frozen=True)
 class CausalSequences:
-    """Each token predicts the next: {"tokens" (B, T), "targets" (B, T)}; `places` as in MaskedSequences.
+    """Each token predicts the next: {"tokens" (B, T), "targets" (B, T)}; `offsets` as in MaskedSequences.
 
     With a `separator`, the token between documents, a batch also has "documents" (B, T): the index of each token's
     document within its sequence. A separator belongs to the next document, whose first token it predicts.
@@ -99,12 +99,12 @@ class CausalSequences:
     tokens: np.ndarray
     length: int
     separator: int | None = None
-    places: np.ndarray | None = None
+    offsets: np.ndarray | None = None
 
     @cached_property
     def starts(self) -> np.ndarray:
         """The start offset of each sequence in the packed tokens."""
-        return np.arange(0, len(self.tokens) - self.length, self.length) if self.places is None else self.places
+        return np.arange(0, len(self.tokens) - self.length, self.length) if self.offsets is None else self.offsets
 
     def __len__(self) -> int:
         return len(self.starts)
@@ -129,9 +129,9 @@ class Shuffled:
         self._n, self._key = n, key
         self._epoch, self._order = -1, np.empty(0, dtype=np.int64)
 
-    def at(self, place: int) -> tuple[int, int]:
+    def at(self, position: int) -> tuple[int, int]:
         """Returns the epoch and the sample at a position in the order."""
-        epoch, index = divmod(place, self._n)
+        epoch, index = divmod(position, self._n)
         if epoch != self._epoch:
             self._epoch, self._order = epoch, keyed_generator("order", *self._key, epoch).permutation(self._n)
         return epoch, int(self._order[index])
@@ -146,7 +146,7 @@ class Mixed:
     """
 
     def __init__(self, lengths: Sequence[int], weights: Sequence[float], seed: int):
-        self.lengths, self.counts, self._seed = list(lengths), block_counts(weights), seed
+        self.lengths, self.counts, self._seed = list(lengths), _block_counts(weights), seed
         for number, (length, n) in enumerate(zip(lengths, self.counts, strict=True)):
             if not length:
                 raise _part_too_small(number, "its training text is shorter than one sequence")
@@ -156,17 +156,17 @@ class Mixed:
         self._parts = [Shuffled(length, seed, "part", number) for number, length in enumerate(lengths)]
         self._block = lru_cache(maxsize=2)(self._block_order)
 
-    def at(self, place: int) -> tuple[int, int]:
+    def at(self, position: int) -> tuple[int, int]:
         """Returns the part's epoch and the sample at a position in the order."""
-        block, index = divmod(place, BLOCK)
+        block, index = divmod(position, BLOCK)
         parts, ranks = self._block(block)
         part = int(parts[index])
         epoch, sample = self._parts[part].at(block * self.counts[part] + int(ranks[index]))
         return epoch, int(self._part_offsets[part]) + sample
 
-    def samples_before(self, place: int) -> list[int]:
+    def samples_before(self, position: int) -> list[int]:
         """Returns how many samples of each part precede a position."""
-        block, index = divmod(place, BLOCK)
+        block, index = divmod(position, BLOCK)
         in_block = np.bincount(self._block(block)[0][:index], minlength=len(self.counts))
         return [block * n + int(more) for n, more in zip(self.counts, in_block, strict=True)]
 
@@ -180,7 +180,7 @@ class Mixed:
         return parts, ranks
 
 
-def block_counts(weights: Sequence[float]) -> list[int]:
+def _block_counts(weights: Sequence[float]) -> list[int]:
     """Returns how many of BLOCK samples each part gives; weights add up to 1, and the largest remainders round up."""
     exact = [weight * BLOCK for weight in weights]
     counts = [int(n) for n in exact]
@@ -226,9 +226,9 @@ class TrainingStream:
 
     def batch(self, number: int) -> Batch:
         """Returns a batch by its number, in any order."""
-        places = [self.order.at(number * self.batch_size + row) for row in self._rows]
-        samples = np.array([sample for _, sample in places])
-        return self.sequences.batch(samples, [(self.seed, epoch, sample) for epoch, sample in places])
+        drawn = [self.order.at(number * self.batch_size + row) for row in self._rows]
+        samples = np.array([sample for _, sample in drawn])
+        return self.sequences.batch(samples, [(self.seed, epoch, sample) for epoch, sample in drawn])
 
 
 def fixed_batches(sequences: Sequences, batch_size: int, limit: int | None = None) -> Iterator[Batch]:
@@ -265,9 +265,9 @@ def sequences_for(recipe: Recipe, data: TokenData) -> Split:
     starts = _starts_by_part(train, data, "train")
     held_out = _starts_by_part(validation, data, "validation")
     counts = without_repeats([*map(len, held_out)], weights)
-    places = np.concatenate([part[:n] for part, n in zip(held_out, counts, strict=True)])
+    offsets = np.concatenate([part[:n] for part, n in zip(held_out, counts, strict=True)])
     order = Mixed([*map(len, starts)], weights, recipe.seed)
-    return Split(replace(train, places=np.concatenate(starts)), replace(validation, places=places), order)
+    return Split(replace(train, offsets=np.concatenate(starts)), replace(validation, offsets=offsets), order)
 
 
 def _starts_by_part(sequences: Sequences, data: TokenData, split: str) -> list[np.ndarray]:

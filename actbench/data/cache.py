@@ -13,7 +13,7 @@ import json
 import os
 import re
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -27,6 +27,8 @@ from actbench.store.run import data_sha256
 FORMAT = 1
 META = "meta.json"
 ENTRY = re.compile(r"(builtin|texts|tokens)/[0-9a-f]{16,}|builtin/text")
+
+Build = Callable[[Path, Path], dict[str, Any]]
 
 
 @dataclass(frozen=True)
@@ -43,122 +45,120 @@ def root() -> Path:
     """`$ACTBENCH_CACHE`, or `actbench` in `$XDG_CACHE_HOME`, or `~/.cache/actbench`."""
     if folder := os.environ.get("ACTBENCH_CACHE"):
         return Path(folder).expanduser()
-    shared = os.environ.get("XDG_CACHE_HOME")
-    return (Path(shared) if shared else Path.home() / ".cache") / "actbench"
+    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "actbench"
 
 
-def fetch(kind: str, key: str, build: Callable[[Path, Path], dict[str, Any]], say: Say, title: str) -> Entry:
-    """Returns the entry `kind`/`key`; builds it with `build(folder, work) -> facts` where the cache has none.
+def work_folder(folder: Path) -> Path:
+    """Returns the folder in which an entry is built."""
+    return folder.with_suffix(".work")
 
-    `build` fills the folder. It may keep intermediate results in `work`, marking each finished step with a JSON file.
-    Raises RunFailed when the cache cannot be written; errors of `build` pass through.
+
+def fetch(folder: Path, build: Build, say: Say, title: str) -> Entry:
+    """Returns the entry in a folder; builds it with `build(new_folder, work) -> facts` if it is missing or damaged.
+
+    `build` fills the new folder. It may keep intermediate results in `work`, marking each finished step with a JSON
+    file. Raises RunFailed when the cache cannot be written; errors of `build` pass through.
     """
-    place = root() / kind / key
-    entry = open_entry(place, verify=True)
+    entry = open_entry(folder, verify=True)
     if entry is None:
         try:
-            place.parent.mkdir(parents=True, exist_ok=True)
-            with _locked(place, lambda: say(f"{title}: waiting for another process that is packing it")):
-                entry = open_entry(place, verify=True)  # the process that held the lock may have built it
+            folder.parent.mkdir(parents=True, exist_ok=True)
+            lock = FileLock(folder.with_suffix(".lock"))
+            try:
+                locked = lock.acquire(timeout=0)
+            except Timeout:
+                say(f"{title}: waiting for another process that is packing it")
+                locked = lock.acquire()
+            with locked:
+                entry = open_entry(folder, verify=True)  # the process that held the lock may have built it
                 if entry is None:
-                    reason = "the cache entry is damaged" if place.exists() else "not in the cache yet"
+                    reason = "the cache entry is damaged" if folder.exists() else "not in the cache yet"
                     say(f"{title}: packing ({reason})")
-                    return _build(place, build, title)
+                    return _build(folder, build, title)
         except OSError as error:
             hint = "free some space or set ACTBENCH_CACHE to another folder"
-            raise RunFailed(f"{place.parent}: cannot write the cache: {error.strerror or error} ({hint})") from error
-    say(f"{title}: found in the cache ({place})")
+            raise RunFailed(f"{folder.parent}: cannot write the cache: {error.strerror or error} ({hint})") from error
+    say(f"{title}: found in the cache ({folder})")
     return entry
 
 
-@contextlib.contextmanager
-def _locked(place: Path, on_wait: Callable[[], None]) -> Iterator[None]:
-    """Holds an entry's lock; calls `on_wait` where another process has it."""
-    lock = FileLock(place.with_suffix(".lock"))
-    try:
-        lock.acquire(timeout=0)
-    except Timeout:
-        on_wait()
-        lock.acquire()
-    try:
-        yield
-    finally:
-        lock.release()
-
-
-def _build(place: Path, build: Callable[[Path, Path], dict[str, Any]], title: str) -> Entry:
-    work = place.with_suffix(".work")
-    folder = work / "entry"
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir(parents=True)
+def _build(folder: Path, build: Build, title: str) -> Entry:
+    work = work_folder(folder)
+    new = work / "entry"
+    shutil.rmtree(new, ignore_errors=True)
+    new.mkdir(parents=True)
     (work / "title").write_text(title, encoding="utf-8")
     try:
-        facts = build(folder, work)
-        files = {path.name: {"bytes": path.stat().st_size, "sha256": sha256(path)} for path in sorted(folder.iterdir())}
+        facts = build(new, work)
+        files = {path.name: {"bytes": path.stat().st_size, "sha256": sha256(path)} for path in sorted(new.iterdir())}
         meta = {"format": FORMAT, "what": title, "files": files, "facts": facts, "facts_sha256": data_sha256(facts)}
-        (folder / META).write_text(json.dumps(meta, indent=1) + "\n", encoding="utf-8")
-        for path in (*folder.iterdir(), folder):
+        (new / META).write_text(json.dumps(meta, indent=1) + "\n", encoding="utf-8")
+        for path in (*new.iterdir(), new):
             flush(path)
-        shutil.rmtree(place) if place.is_dir() else place.unlink(missing_ok=True)
-        folder.rename(place)
-        flush(place.parent)
+        shutil.rmtree(folder) if folder.is_dir() else folder.unlink(missing_ok=True)
+        new.rename(folder)
+        flush(folder.parent)
     except BaseException:
-        shutil.rmtree(folder, ignore_errors=True)
-        if next(work.rglob("*.json"), None) is None:  # nothing to resume from
-            shutil.rmtree(work, ignore_errors=True)
+        can_resume = any(path.parent != new for path in work.rglob("*.json"))
+        shutil.rmtree(new if can_resume else work, ignore_errors=True)
         raise
     for name, file in files.items():
-        remember(_version(place / name), str(file["sha256"]))
+        remember(_version(folder / name), str(file["sha256"]))
     shutil.rmtree(work, ignore_errors=True)
-    return Entry(place, facts, title, built=True)
+    return Entry(folder, facts, title, built=True)
 
 
-def open_entry(place: Path, *, verify: bool = False) -> Entry | None:
+def open_entry(folder: Path, *, verify: bool = False) -> Entry | None:
     """Returns the entry in a folder, if it is complete. `verify` rehashes files modified since the last check."""
     try:
-        meta = json.loads((place / META).read_text(encoding="utf-8"))
+        meta = json.loads((folder / META).read_text(encoding="utf-8"))
         if meta.get("facts_sha256") not in (None, data_sha256(meta["facts"])):  # older entries have none
             return None
         for name, file in meta["files"].items():
-            path = place / name
+            path = folder / name
             if path.stat().st_size != file["bytes"] or (verify and file_sha256(path) != file["sha256"]):
                 return None
-        return Entry(place, meta["facts"], meta.get("what", "")) if meta["format"] == FORMAT else None
+        return Entry(folder, meta["facts"], meta.get("what", "")) if meta["format"] == FORMAT else None
     except (OSError, ValueError, KeyError, TypeError, AttributeError):
         return None
 
 
-def places() -> list[Path]:
-    """Returns the folders of all entries, complete or not, sorted. Folders of other names are the user's."""
-    folders = {path.with_suffix("") for path in root().glob("*/*") if path.is_dir()}
-    return sorted(folder for folder in folders if ENTRY.fullmatch(f"{folder.parent.name}/{folder.name}"))
+def folders() -> dict[str, Path]:
+    """Returns the folders of all entries, complete or not, by name. Folders of other names are the user's."""
+    paths = sorted(path.with_suffix("") for path in root().glob("*/*") if path.is_dir())
+    return {name: path for path in paths if ENTRY.fullmatch(name := f"{path.parent.name}/{path.name}")}
 
 
-def unfinished_title(place: Path) -> str | None:
-    """Returns the title of an incomplete entry."""
-    return _read(place.with_suffix(".work") / "title")
+def describe(folder: Path) -> dict[str, Any]:
+    """Returns an entry's row in `actbench data list`."""
+    entry = open_entry(folder)
+    facts = entry.facts if entry else {}
+    splits = facts.get("splits")
+    return {
+        "state": "whole" if entry else "unfinished",
+        "size_bytes": sum(
+            file.stat().st_size for path in _on_disk(folder) for file in path.rglob("*") if file.is_file()
+        ),
+        "tokens": sum(split["tokens"] for split in splits.values()) if splits else facts.get("tokens"),
+        "text": entry.title if entry else _read(work_folder(folder) / "title"),
+    }
 
 
-def size_bytes(place: Path) -> int:
-    """Returns the size of an entry with its work folder."""
-    return sum(file.stat().st_size for folder in _folders(place) for file in folder.rglob("*") if file.is_file())
-
-
-def remove(place: Path) -> int:
+def remove(folder: Path) -> int:
     """Removes an entry, complete or not, and returns its size in bytes. Raises BadInput while it is being built."""
+    try:
+        with FileLock(folder.with_suffix(".lock"), timeout=0):
+            size = describe(folder)["size_bytes"]
+            for path in _on_disk(folder):
+                shutil.rmtree(path)
+    except Timeout:
+        raise BadInput(Problem("is being packed by another process", str(folder))) from None
+    return int(size)
 
-    def refuse() -> None:
-        raise BadInput(Problem("is being packed by another process", str(place)))
 
-    with _locked(place, refuse):
-        size = size_bytes(place)
-        for folder in _folders(place):
-            shutil.rmtree(folder)
-    return size
-
-
-def _folders(place: Path) -> list[Path]:
-    return [path for path in (place, *place.parent.glob(f"{place.name}.*")) if path.is_dir()]
+def _on_disk(folder: Path) -> list[Path]:
+    """Returns an entry's folder and its work folders, as far as they exist."""
+    return [path for path in (folder, *folder.parent.glob(f"{folder.name}.*")) if path.is_dir()]
 
 
 def file_sha256(path: Path) -> str:

@@ -9,31 +9,25 @@ import glob
 import hashlib
 import io
 import re
-from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from actbench.config.corpus import FilesCorpus, HubCorpus, PlainCorpus
 from actbench.data import builtin, cache
-from actbench.data.file_formats import ENDINGS, TEXT, Row, kind_of, read_rows
-from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, Say, nearest, silent
-from actbench.files import PACKED, open_bytes, open_text, unreadable, user_path
+from actbench.data.file_formats import EXTENSIONS, TEXT, Row, begins_as_json, kind_of, read_rows
+from actbench.data.split import validation_files
+from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, Say, nearest, retold, silent
+from actbench.files import COMPRESSED, open_bytes, open_text, unreadable, user_path
 
 BLOCK = 1 << 20  # characters that are read at a time
 
-_SPLIT_NAME = re.compile(
-    r"(?<![a-z])(?:(train)|valid|val|dev|eval|test|h[eo]ld[-_ ]?out)"
-    r"(?:ing|ation|uation)?(?:[-_ ]?(?:set|data))?(?![a-z])"
-)
-# What may differ between the names of two splits' files: endings, the hub's hashes, numbers, and sizes such as 10M.
-_NUMBERING = re.compile(r"\..*|[0-9a-f]{16}|-of-|\d+[kmb]?|part|shard|chunk|[-_ ]")
-_NO_REST = ("", "")
 # Files that `datasets` stores next to a data set's Arrow files: metadata, and cached results of `map` and `filter`.
 _DATASETS_SIDECARS = re.compile(r"(dataset_info|dataset_dict|state)\.json|cache-.*\.arrow")
-SPLITS_SHARE = 0.25  # if a smaller fraction of a folder's entries is named like splits, the names count as titles
 
 
 class Document(NamedTuple):
@@ -46,6 +40,9 @@ class Document(NamedTuple):
     blocks: Iterable[str]
     position: Any
     held_out: bool | None = None
+
+
+Documents = Callable[[Any], Iterator[Document]]
 
 
 @dataclass(frozen=True)
@@ -62,7 +59,7 @@ class Source:
     name: str
     key: dict[str, Any]
     facts: dict[str, Any]
-    documents: Callable[[Any], Iterator[Document]]
+    documents: Documents
     held_out: tuple[int, ...] = ()
 
     def has_carriage_returns(self) -> bool:
@@ -90,7 +87,12 @@ def open_source(corpus: PlainCorpus, say: Say) -> Source:
     return Source("the builtin corpus", facts, facts, numbered(lambda: builtin.cached_documents(say)))
 
 
-def numbered(read: Callable[[], Iterable[str]]) -> Callable[[Any], Iterator[Document]]:
+def under_key(key: str) -> AbstractContextManager[None]:
+    """Reports problems of the `corpus` section under another key, such as that of a mixture's part."""
+    return retold(lambda problem: replace(problem, key=problem.key.replace("corpus", key, 1)))
+
+
+def numbered(read: Callable[[], Iterable[str]]) -> Documents:
     """Returns the `documents` of a Source whose texts `read` yields; a document's position is its number."""
 
     def documents(position: int | None) -> Iterator[Document]:
@@ -109,9 +111,10 @@ def files_source(
     """
     paths = _without_copies(expand(patterns, say), say)
     if validation_first:
-        for_validation = {paths[number] for number in _for_validation(paths)}
+        for_validation = {paths[number] for number in validation_files(paths)}
         paths.sort(key=lambda path: path not in for_validation)
-    hashes, held_out = [_sha256(path) for path in paths], _for_validation(paths, say)
+    hashes, held_out = [_sha256(path) for path in paths], validation_files(paths, say)
+    _warn_of_json_in_text(paths, say)
 
     def documents(position: Any) -> Iterator[Document]:
         first, n_read = position or (0, 0)
@@ -136,13 +139,22 @@ def _sha256(path: Path) -> str:
         raise unreadable(path, error) from None
 
 
+def _warn_of_json_in_text(paths: list[Path], say: Say) -> None:
+    for path in paths:
+        with suppress(BadInput):  # an unreadable file is reported when it is read
+            if kind_of(path).startswith(TEXT) and begins_as_json(path):
+                hint = "name such files .jsonl to read the text of each object"
+                say(f"warning: {path} looks like JSON, but is read as plain text with all its keys and quotes ({hint})")
+                return
+
+
 def _without_copies(paths: list[Path], say: Say) -> list[Path]:
     """Skips compressed copies next to their originals, and warns about other files with identical text."""
     originals: dict[tuple[Path, str], Path] = {}
     for path, sha in zip(paths, _text_hashes(paths), strict=True):
         original = originals.setdefault((path.with_suffix("") if _is_compressed(path) else path, sha), path)
         if original != path:
-            say(f"{path} is a packed copy of {original}: the text is read once")
+            say(f"{path} is a compressed copy of {original}: the text is read once")
     commonest, times = Counter(sha for _, sha in originals).most_common(1)[0]
     if times > 1:
         first, second, *_ = (path for (_, sha), path in originals.items() if sha == commonest)
@@ -151,61 +163,21 @@ def _without_copies(paths: list[Path], say: Say) -> list[Path]:
 
 
 def _is_compressed(path: Path) -> bool:
-    return path.suffix.lower() in PACKED
+    return path.suffix.lower() in COMPRESSED
 
 
 def _text_hashes(paths: list[Path]) -> list[str]:
     """Returns hashes that are equal for equal texts. Only files with identical beginnings are fully decompressed."""
 
-    def unpacked(path: Path, *, whole: bool) -> str:
+    def decompressed(path: Path, *, whole: bool) -> str:
         with open_bytes(path) as file:
             return (hashlib.file_digest(file, "sha256") if whole else hashlib.sha256(file.read(1 << 16))).hexdigest()
 
     if not any(map(_is_compressed, paths)):
         return [_sha256(path) for path in paths]
-    starts = {path: unpacked(path, whole=False) for path in paths}
+    starts = {path: decompressed(path, whole=False) for path in paths}
     counts = Counter(starts.values())
-    return [unpacked(path, whole=True) if counts[start] > 1 else start for path, start in starts.items()]
-
-
-class _Split(NamedTuple):
-    """A split in the name of a file or folder, and the `rest` of that name: the text before and after it."""
-
-    entry: Path
-    is_training: bool
-    rest: tuple[str, str]
-
-
-def _for_validation(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...]:
-    """Returns the indices of files named like wiki.valid.tokens: a validation split beside a matching training split.
-
-    Two names match if their rests are equal, or if one has none, as valid.txt beside news_train.txt.
-    """
-    entries = {entry for path in paths for entry in (path, *path.parents)}  # files, and the folders above them
-    splits = [split for entry in entries for split in _splits_in(entry)]
-    trained: defaultdict[Path, set[tuple[str, str]]] = defaultdict(set)
-    for entry, _, rest in (split for split in splits if split.is_training):
-        trained[entry.parent] |= {rest, _NO_REST}
-    with_bare_train = {entry.parent for entry, is_training, rest in splits if is_training and rest == _NO_REST}
-    named = [split for split in splits if not split.is_training]
-    matched = {entry for entry, _, rest in named if rest in trained[entry.parent] or entry.parent in with_bare_train}
-    n_entries = Counter(entry.parent for entry in entries if entry.name)
-    n_named = Counter(split.entry.parent for split in splits)
-    held_out = {entry for entry in matched if n_named[entry.parent] >= SPLITS_SHARE * n_entries[entry.parent]}
-
-    files = set(paths) - {split.entry for split in splits if split.is_training}
-    doubtful = {entry for entry, _, rest in named if entry in files and (rest == _NO_REST or trained[entry.parent])}
-    missed = [entry for entry in matched | doubtful if held_out.isdisjoint((entry, *entry.parents))]
-    if missed and doubtful != set(paths):
-        hint = "to hold it out, put the texts into folders named train and valid"
-        say(f"warning: {min(missed)} is not held out, but read like the other texts ({hint})")
-    return tuple(number for number, path in enumerate(paths) if not held_out.isdisjoint((path, *path.parents)))
-
-
-def _splits_in(path: Path) -> Iterator[_Split]:
-    name = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", path.name).lower()  # myTrainData is my_train_data
-    for match in _SPLIT_NAME.finditer(name):
-        yield _Split(path, bool(match[1]), (name[: match.start()], _NUMBERING.sub("", name[match.end() :])))
+    return [decompressed(path, whole=True) if counts[start] > 1 else start for path, start in starts.items()]
 
 
 def read_file(path: Path, text_field: str, skipped: int = 0) -> Iterator[Iterable[str]]:
@@ -244,12 +216,13 @@ def row_text(row: dict[str, Any], text_field: str, where: str) -> str | None:
     return value
 
 
-def expand(patterns: list[str], say: Say = silent) -> list[Path]:
+def expand(patterns: list[str], say: Say) -> list[Path]:
     """Returns the files that paths, folders and globs (`**` descends) name: sorted, each once.
 
-    Raises BadInput for all patterns without a file.
+    A glob that matches files takes no folders, and warns of those. Raises BadInput for all patterns without a file.
     """
-    files: dict[Path, Path] = {}
+    paths: list[Path] = []
+    folders: list[Path] = []
     problems: list[Problem] = []
     for pattern in patterns:
         path = user_path(pattern)
@@ -257,17 +230,24 @@ def expand(patterns: list[str], say: Say = silent) -> list[Path]:
             root = next(part for part in (path, *path.parents) if part.exists())  # its brackets are literal
             # Path.glob would take hidden files too.
             names = glob.glob(str(path.relative_to(root)), root_dir=root, recursive=True)  # noqa: PTH207
-            found = [path] if root == path else [root / name for name in sorted(names)]
-            paths = [file for file in found if not file.is_dir()]
-            paths = paths or [file for folder in found for file in _files_in(folder, say)]
+            matches = [path] if root == path else [root / name for name in sorted(names)]
+            files = [match for match in matches if not match.is_dir()]
+            folders += [match for match in matches if match.is_dir()] if files else []
+            files = files or [file for folder in matches for file in _files_in(folder, say)]
         except OSError as error:
             problems.append(Problem(f"cannot be read: {error.strerror}", str(error.filename), "corpus.files"))
             continue
-        problems += [] if paths else [_no_match(path, pattern, suggest=len(problems) < MAX_FILE_PROBLEMS)]
-        files |= {real: path for path in paths if (real := path.resolve()) not in files}
+        problems += [] if files else [_no_match(path, pattern, suggest=len(problems) < MAX_FILE_PROBLEMS)]
+        paths += files
     if problems:
         raise BadInput(problems)
-    return sorted(files.values(), key=str)
+    unread = set(folders) - {
+        folder for parent in {path.parent for path in paths} for folder in (parent, *parent.parents)
+    }
+    if skipped := sorted(folder for folder in unread if any(folder.glob("[!.]*"))):
+        message = f"a glob that matches files takes no folders: {len(skipped):,} left out, first {skipped[0]}"
+        say(f"warning: {message} (name them too, or descend with **)")
+    return sorted({path.resolve(): path for path in reversed(paths)}.values(), key=str)
 
 
 def _walk(folder: Path, roots: tuple[Path, ...]) -> Iterator[Path]:
@@ -286,11 +266,11 @@ def _files_in(folder: Path, say: Say) -> list[Path]:
     files = list(_walk(folder, (folder.resolve(),)))
     if any(path.name == "dataset_info.json" for path in files):
         files = [path for path in files if not _DATASETS_SIDECARS.fullmatch(path.name)]
-    endings = tuple(ending + packed for ending in ENDINGS for packed in ("", *PACKED))
-    known = [path for path in files if path.name.lower().endswith(endings)] or files
+    extensions = tuple(extension + suffix for extension in EXTENSIONS for suffix in ("", *COMPRESSED))
+    known = [path for path in files if path.name.lower().endswith(extensions)] or files
     if others := set(files) - set(known):
-        left_out = f"{len(others):,} of {len(files):,} files are left out for their endings, first {min(others)}"
-        say(f"warning: {folder}: {left_out} (a glob takes files of any ending)")
+        left_out = f"{len(others):,} of {len(files):,} files are left out for their extensions, first {min(others)}"
+        say(f"warning: {folder}: {left_out} (a glob takes files of any extension)")
     return known
 
 

@@ -23,8 +23,7 @@ from actbench.data.keys import keyed_generator
 from actbench.data.tasks import Answer, Example, Question, T
 from actbench.data.tokenizer import ROBERTA_SPECIALS, check_specials, encoder_specials, load
 
-CHUNK = 4096  # examples tokenised at a time: the tokenizer's own objects are large
-
+_ENCODED = 4096  # examples tokenised at a time: the tokenizer's own objects are large
 _MULTIPLE = 8  # widths that suit a GPU's matrix units, and few different shapes to compile for
 
 
@@ -117,7 +116,7 @@ def windows_of(
     queries = _tokenised(tokenizer, [question.text for question in questions])
     texts = _tokenised(tokenizer, [question.context for question in questions])
     max_query_length = min(max_query_length, (length - 2 - len(layout.between)) // 2)
-    tokens, segments, labels, places = [], [], [], []
+    tokens, segments, labels, positions = [], [], [], []
     for owner, question in enumerate(questions):
         head = np.concatenate([[layout.cls], queries[question.text][0][:max_query_length], layout.between])
         text, characters = texts[question.context]
@@ -130,8 +129,8 @@ def windows_of(
             segments.append(layout.second * (np.arange(len(window)) >= len(head)))
             is_inside = begin <= first <= last < begin + room
             labels.append((first - begin + len(head), last - begin + len(head)) if is_inside else (0, 0))
-            places.append((owner, len(head), begin))
-    owners, starts, begins = np.array(places, dtype=np.int64).T
+            positions.append((owner, len(head), begin))
+    owners, starts, begins = np.array(positions, dtype=np.int64).T
     return Windows(
         tokens=np.concatenate(tokens).astype(np.int32),
         segments=np.concatenate(segments).astype(np.uint8),
@@ -157,9 +156,9 @@ def _tokenised(tokenizer: Tokenizer, texts: Iterable[str]) -> dict[str, tuple[np
 
 
 def _encodings(tokenizer: Tokenizer, texts: Sequence[Any], *, special: bool = False) -> Iterator[Any]:
-    """Yields the library's encodings of texts or pairs, a chunk at a time: they are large."""
-    for start in range(0, len(texts), CHUNK):
-        yield from tokenizer.encode_batch(texts[start : start + CHUNK], add_special_tokens=special)
+    """Yields the library's encodings of texts or pairs."""
+    for start in range(0, len(texts), _ENCODED):
+        yield from tokenizer.encode_batch(texts[start : start + _ENCODED], add_special_tokens=special)
 
 
 def _span(answer: Answer, characters: np.ndarray) -> tuple[int, int]:

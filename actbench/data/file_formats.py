@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 from actbench.errors import BadInput, Problem, bad_file
-from actbench.files import PACKED, open_bytes, open_text, parse_json, unreadable
+from actbench.files import COMPRESSED, open_bytes, open_text, parse_json, unreadable
 
 TEXT = (".txt", ".tokens", ".raw")  # the last two are how WikiText names its plain text
 JSON = (".jsonl", ".ndjson", ".json")  # C4's and Dolma's JSON lines end in .json.gz
 COLUMNS = (".parquet", ".arrow")
-ENDINGS = (*TEXT, *JSON, ".csv", ".tsv", *COLUMNS)
+EXTENSIONS = (*TEXT, *JSON, ".csv", ".tsv", *COLUMNS)
 
 T = TypeVar("T")
+Fields = tuple[int, list[str]]  # a table's row: the number of its first line, and its fields
 
 
 class Row(dict[str, Any]):
@@ -34,14 +34,20 @@ def kind_of(path: Path) -> str:
     Raises BadInput for a file that cannot be read.
     """
     name = path.name.lower()
-    packed = next((ending for ending in PACKED if name.endswith(ending)), "")
-    if ending := next((ending for ending in ENDINGS if name.removesuffix(packed).endswith(ending)), ""):
-        return ending + packed
+    compression = next((suffix for suffix in COMPRESSED if name.endswith(suffix)), "")
+    for extension in EXTENSIONS:
+        if name.endswith(extension + compression):
+            return extension + compression
     with open_bytes(path) as file:
         if file.peek(4).startswith(b"PAR1"):
             return ".parquet"
-    with open_text(path) as text:
-        return ".jsonl" if re.match(r'\s*(\[\s*)?\{\s*"', text.read(1000)) else ".txt"
+    return ".jsonl" if begins_as_json(path) else ".txt"
+
+
+def begins_as_json(path: Path) -> bool:
+    """Returns whether a file begins as a JSON object, or a list of them, does."""
+    with open_text(path) as file:
+        return re.match(r'\s*(\[\s*)?\{\s*"', file.read(1000)) is not None
 
 
 def read_rows(
@@ -57,7 +63,7 @@ def read_rows(
         return _json_rows(path)
     if kind in COLUMNS:
         return _arrow_rows(path, only)
-    return _table_rows(path, names, "," if kind.startswith(".csv") else "\t", doubled)
+    return _table_rows(path, _fields(path, kind.startswith(".csv"), doubled), names)
 
 
 def parse_rows(path: Path, parse: Callable[[Row], T], tolerance: float = 0, **options: Any) -> tuple[list[T], int]:
@@ -110,10 +116,10 @@ def _json_rows(path: Path) -> Iterator[Row]:
                 text = f"{text}\n{file.read()}".rstrip()
             is_first, value, where = False, parse_json(text, path, number), f"{path}:{number}"
             items = [(f"{path}: item {i}", item) for i, item in enumerate(value, 1)] if text[0] == "[" else ()
-            for place, item in items or [(where, value)]:
+            for location, item in items or [(where, value)]:
                 if not isinstance(item, dict):
-                    raise BadInput(Problem('expected an object, as in {"text": "..."}', place))
-                yield Row([*item], [*item.values()], place)
+                    raise BadInput(Problem('expected an object, as in {"text": "..."}', location))
+                yield Row([*item], [*item.values()], location)
     if is_first:
         raise BadInput(Problem("the file is empty", str(path)))
 
@@ -151,28 +157,10 @@ def _batches(path: Path, only: str | None) -> Iterator[Any]:
             yield from map(file.get_batch, range(file.num_record_batches))
 
 
-def _table_rows(path: Path, names: Sequence[str], separator: str, doubled: bool) -> Iterator[Row]:
-    """Yields the rows of a CSV or TSV file.
-
-    In a published TSV file, quotes are literal and only a newline ends a line: GLUE's sentences contain quotes, and
-    characters that a csv reader treats as line ends. Quoting added by pandas or a spreadsheet is removed.
-    """
-    with open_text(path, "\n") as file:
-        has_newlines = file.readline().endswith("\n")  # Excel for Mac ends lines with a carriage return alone
-    lines = partial(_lines, path, "\n" if separator == "\t" and has_newlines else None)
-    if separator == ",":
-        first = next((line for _, line in lines() if line.strip()), "")
-        separator = max(",;\t", key=first.count)  # spreadsheets use another separator in decimal-comma locales
-    split = re.compile(rf'(?:\A|{separator})("(?:[^"]|"")*+"(?={separator}|\Z)|[^{separator}]*)').findall
-    is_quoted = separator != "\t" or _is_quoted(_joined(lines(), separator), split, doubled)
-    is_escaped = not is_quoted and _is_escaped(lines())
+def _table_rows(path: Path, rows: Iterable[Fields], names: Sequence[str]) -> Iterator[Row]:
+    """Names the fields of a CSV or TSV file by its header or, if it has none, by `names`."""
     header: list[str] = []
-    for number, line in _joined(lines(), separator) if is_quoted else lines():
-        if not line.replace(separator, "").strip():
-            continue
-        if is_escaped:
-            line = re.sub(r'\\(["\\])', r"\1", line)
-        values = [_unquoted(text) for text in split(line)] if is_quoted else line.split(separator)
+    for number, values in rows:
         if not header:
             header = [name.strip().lower() for name in values]
             if not names or names[-1] in header:
@@ -183,43 +171,80 @@ def _table_rows(path: Path, names: Sequence[str], separator: str, doubled: bool)
         yield Row(header, values, f"{path}:{number}")
 
 
-def _lines(path: Path, newline: str | None) -> Iterator[tuple[int, str]]:
-    """Yields the number and text of each line; `newline` as in `open`."""
-    with open_text(path, newline) as file:
-        yield from ((number, line.rstrip("\r\n")) for number, line in enumerate(file, start=1))
+def _fields(path: Path, is_csv: bool, doubled: bool) -> Iterator[Fields]:
+    """Yields the rows that are not blank, without the quoting that pandas, R or a spreadsheet added to the whole file.
+
+    In a published TSV file, quotes are literal and only a newline ends a line: GLUE's sentences contain quotes, and
+    characters that a csv reader treats as line ends.
+    """
+    with open_text(path, "\n") as file:
+        has_newlines = file.readline().endswith("\n")  # Excel for Mac ends lines with a carriage return alone
+
+    def lines(quote: str = '\\"', backslash: str = "\\\\") -> Iterator[str]:
+        """Yields the lines, with these in place of an escaped quote and an escaped backslash."""
+        with open_text(path, "\n" if has_newlines and not is_csv else None) as file:
+            for line in file:
+                yield _ESCAPE.sub(lambda match: quote if match[1] == '"' else backslash, line.rstrip("\r\n"))
+
+    # Spreadsheets use another separator in decimal-comma locales.
+    separator = max(",;\t", key=next(filter(str.strip, lines()), "").count) if is_csv else "\t"
+    has_escapes = any('\\"' in line for line in lines())
+    text, is_quoted = lines(), separator != "\t" or _is_quoted(_split_quoted(lines(), separator), doubled)
+    if has_escapes and all(line.count('"') == line.count('\\"') for line in lines()):
+        text, is_quoted = lines('"', "\\"), False  # as pandas writes with QUOTE_NONE
+    elif has_escapes and (fault := _first_misquoted(_split_quoted(lines(), separator))):
+        if not _first_misquoted(_split_quoted(lines('""'), separator)):  # as R's write.table writes
+            has_bare_backslash = any("\\" in line for line in lines("", ""))  # R escapes none; other writers all
+            text, is_quoted = lines('""', "\\\\" if has_bare_backslash else "\\"), True
+        elif is_quoted and re.match(r'".*\\"', fault[1], re.DOTALL):
+            hint = 'save it with quotes doubled; in R: write.table(..., qmethod = "double")'
+            message = "some quotes are escaped with a backslash, but not throughout the file"
+            raise BadInput(Problem(message, f"{path}:{fault[0]}", hint=hint))
+    rows = _split_quoted(text, separator) if is_quoted else enumerate((line.split(separator) for line in text), start=1)
+    for number, fields in rows:
+        if "".join(fields).strip():
+            yield number, [*map(_unquoted, fields)] if is_quoted else fields
 
 
-def _joined(lines: Iterable[tuple[int, str]], separator: str) -> Iterator[tuple[int, str]]:
-    """Joins lines that a quoted field spans, and yields each row with the number of its first line."""
-    opened = '"(?:[^"]|"")*+'  # only at the start of a field; elsewhere a quote is text, as in: a 5" disk
-    field = f'(?:{opened}"|(?!"))[^{separator}]*+'
-    ends_in_quotes = re.compile(f"(?:{field}{separator})*+{opened}").fullmatch
-    parts: list[str] = []
-    first = 0
-    for number, line in lines:
-        first = first if parts else number
-        parts.append(line)
-        if not ends_in_quotes(line if number == first else f'"{line}'):
-            yield first, "\n".join(parts)
-            parts = []
-    if parts:
-        yield first, "\n".join(parts)
+_ESCAPE = re.compile(r'\\(["\\])')
+_OPEN_QUOTE = '"(?:[^"]|"")*+'  # only at the start of a field; elsewhere a quote is text, as in: a 5" disk
+_is_quoted_field = re.compile(f'{_OPEN_QUOTE}"').fullmatch
 
 
-def _is_quoted(lines: Iterable[tuple[int, str]], split: Callable[[str], list[str]], doubled: bool) -> bool:
+def _split_quoted(lines: Iterable[str], separator: str) -> Iterator[Fields]:
+    """Splits lines into rows in which a quoted field may hold separators and line ends. Fields keep their quotes."""
+    split = re.compile(rf'(?:\A|{separator})({_OPEN_QUOTE}"(?={separator}|\Z)|[^{separator}]*)').findall
+    ends_in_quotes = re.compile(f'(?:(?:{_OPEN_QUOTE}"|(?!"))[^{separator}]*+{separator})*+{_OPEN_QUOTE}').fullmatch
+    row: list[str] = []
+    first = 1
+    for line in lines:
+        row.append(line)
+        if not ends_in_quotes(line if len(row) == 1 else f'"{line}'):
+            yield first, split("\n".join(row)) if '"' in line else line.split(separator)
+            first, row = first + len(row), []
+    if row:
+        yield first, split("\n".join(row))
+
+
+def _first_misquoted(rows: Iterable[Fields]) -> tuple[int, str] | None:
+    """Returns the line and text of the first field that has quotes, but is not quoted as in a CSV file."""
+    fields = ((number, field) for number, row in rows for field in row if '"' in field)
+    return next(((number, field) for number, field in fields if not _is_quoted_field(field)), None)
+
+
+def _is_quoted(rows: Iterable[Fields], doubled: bool) -> bool:
     """Returns whether a TSV file's quotes are CSV-style quoting, either of all fields or of those that need it.
 
     Fields with quotes or line ends need it; spreadsheets also quote fields with a comma. `doubled` is for a published
     file whose fields already have doubled quotes, so that a re-exported copy is quoted twice.
     """
-    texts = (text for _, line in lines for text in (split(line) if '"' in line else [line]))
     has_quotes = has_bare_comma = has_quoted_comma = False
-    for number, text in enumerate(texts):
-        if '"' not in text:
-            has_bare_comma = has_bare_comma or "," in text
+    for number, field in enumerate(field for _, fields in rows for field in fields):
+        if '"' not in field:
+            has_bare_comma = has_bare_comma or "," in field
             continue
-        inner = _unquoted(text)
-        if text != '"' + inner.replace('"', '""') + '"' or (doubled and '"' in inner and _unquoted(inner) == inner):
+        inner = _unquoted(field)
+        if not _is_quoted_field(field) or (doubled and '"' in inner and _unquoted(inner) == inner):
             return False
         if number == 0:
             return True  # published files do not begin with a quote
@@ -231,11 +256,5 @@ def _is_quoted(lines: Iterable[tuple[int, str]], split: Callable[[str], list[str
     return has_quotes and not (has_bare_comma and has_quoted_comma)
 
 
-def _is_escaped(lines: Iterable[tuple[int, str]]) -> bool:
-    """Returns whether a file has quotes and a backslash before each, as pandas writes them with QUOTE_NONE."""
-    escaped = (line.count('"') == line.count('\\"') for _, line in lines if '"' in line)
-    return next(escaped, False) and all(escaped)
-
-
-def _unquoted(column: str) -> str:
-    return column[1:-1].replace('""', '"') if len(column) > 1 and column[0] == column[-1] == '"' else column
+def _unquoted(field: str) -> str:
+    return field[1:-1].replace('""', '"') if len(field) > 1 and field[0] == field[-1] == '"' else field

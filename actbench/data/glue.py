@@ -15,7 +15,7 @@ from typing import Any
 
 from actbench.data.file_formats import Row, find_columns, parse_rows, text_of
 from actbench.data.hub import download
-from actbench.data.tasks import Example, T, Task, TaskData, digest, sha256_of, split_files, task_data
+from actbench.data.tasks import Example, T, Task, TaskData, digest, file_facts, split_files, task_data
 from actbench.errors import BadInput, Problem, nearest
 from actbench.files import no_folder
 
@@ -150,11 +150,7 @@ def _read(
         parsed, skipped = parsed + rows, skipped + broken
     if not parsed:
         raise BadInput(Problem("the file has no rows", where=str(files[0])))
-    return parsed, {
-        "file": ", ".join(file.name for file in files),
-        "sha256": sha256_of(files),
-        "skipped_rows": skipped,
-    }
+    return parsed, file_facts(files) | {"skipped_rows": skipped}
 
 
 def _example(name: str, row: Row) -> Example:
@@ -162,18 +158,20 @@ def _example(name: str, row: Row) -> Example:
     columns = (*layout.texts, layout.label)
     *texts, label = (text_of(row, column) for column in find_columns(row, columns, (*layout.hub_texts, "label")))
     numbered = "idx" in row or layout.label not in row  # as on the hub
-    return Example(texts[0], texts[1] if len(texts) > 1 else None, label_of(label, classes_of(name, numbered=numbered)))
+    return Example(
+        texts[0], texts[1] if len(texts) > 1 else None, _label_of(label, _classes_of(name, numbered=numbered))
+    )
 
 
 @cache
-def classes_of(name: str, *, numbered: bool) -> dict[str, float]:
+def _classes_of(name: str, *, numbered: bool) -> dict[str, float]:
     """Returns the index of each class by its names in files, and with `numbered` also by its number on the hub."""
     words, labels = LAYOUTS[name].classes, TASKS[name].labels
     numbers = [str(index) for index in range(len(words))] if numbered else ()
     return {word: float(index) for known in (words, labels, numbers) for index, word in enumerate(known)}
 
 
-def label_of(text: str, classes: Mapping[str, float]) -> float:
+def _label_of(text: str, classes: Mapping[str, float]) -> float:
     """Returns a class index, or STS-B's score of 0 to 5. Raises ValueError, saying what is accepted."""
     if classes:
         word = text.strip().lower().removesuffix(".0")  # pandas writes integers as floats if values are missing
@@ -199,8 +197,8 @@ def read_nli(file: Path) -> tuple[list[Example], dict[str, Any]]:
     examples = [example for example in rows if example is not None]
     if not examples:
         raise BadInput(Problem("the file has no labelled rows", where=str(file)))
-    facts = {"file": file.name, "sha256": sha256_of([file]), "rows": len(examples)}
-    return examples, {**facts, "without_label": len(rows) - len(examples), "examples_sha256": digest(examples)}
+    facts = {"rows": len(examples), "without_label": len(rows) - len(examples), "examples_sha256": digest(examples)}
+    return examples, file_facts([file]) | facts
 
 
 def _nli_example(row: Row) -> Example | None:
@@ -208,7 +206,7 @@ def _nli_example(row: Row) -> Example | None:
     first, second, label = (text_of(row, column) for column in columns)
     if label.removesuffix(".0") in _NO_GOLD:
         return None
-    return Example(first, second, label_of(label, classes_of("mnli", numbered=columns == _HUB_COLUMNS)))
+    return Example(first, second, _label_of(label, _classes_of("mnli", numbered=columns == _HUB_COLUMNS)))
 
 
 @dataclass(frozen=True)

@@ -93,7 +93,7 @@ def _documents(corpus: HubCorpus, commit: str, position: Any) -> Iterator[Docume
     except Exception as error:  # a data set's own reader may raise anything
         if n_read and _class_names(error) & _LOST:
             message = f"the connection was lost after {n_read:,} rows: {first_line(error)}"
-            raise RunFailed(f"{corpus.dataset}: {message} (the same command goes on from there)") from error
+            raise RunFailed(f"{corpus.dataset}: {message} (the same command resumes from there)") from error
         raise _unusable(corpus, error) from error
 
 

@@ -1,9 +1,8 @@
-"""Packs a corpus into two files of tokens, once: training documents and held-out documents.
+"""Packs a corpus into two token files in the cache: train.bin and validation.bin.
 
-Documents are read into shards on the disk, a hash of their text chooses those that are held out, a tokenizer is loaded
-or learnt from the others, and the tokens of both splits are written one after the other. Neither the corpus nor a long
-document is ever in memory as a whole, and a stopped command resumes from its finished shards. Parts of a mixture follow
-one another, whatever their weights: batches choose among them (see batches.Mixed).
+The documents are read into shards (shards.py) and some are held out (split.py). A tokenizer is loaded, or trained on
+the others, and each split's tokens are streamed into its file. The parts of a mixture follow one another in both files,
+whatever their weights: batches choose among them (see batches.Mixed).
 """
 
 from __future__ import annotations
@@ -11,9 +10,10 @@ from __future__ import annotations
 import hashlib
 import json
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
+from itertools import compress, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -21,22 +21,20 @@ import numpy as np
 import tokenizers
 from tokenizers import Tokenizer
 
-from actbench.config.corpus import Corpus, FilesCorpus, HubCorpus, MixtureCorpus
+from actbench.config.corpus import CheckpointCorpus, Corpus, FilesCorpus, HubCorpus, MixtureCorpus, PlainCorpus
 from actbench.config.schema import Recipe, TokenizerSection
-from actbench.data import cache
+from actbench.data import cache, shards
 from actbench.data import tokenizer as tokenizing
-from actbench.data.documents import BLOCK
-from actbench.data.parts import LEARNT_BYTES, Part, open_parts
-from actbench.data.words import Encoder, token_type
+from actbench.data.documents import BLOCK, open_source, under_key
+from actbench.data.shards import ShardedCorpus
 from actbench.errors import BadInput, Problem, Say, retold
 from actbench.store.atomic import write_text
 
 FORMAT = 1  # part of a run's identity: raise with every change that alters the tokens of all unchanged corpora
-CACHED = 4  # raise with every change that alters the tokens of some
+CACHE_FORMAT = 4  # raise with every change that alters the tokens of some
 TOKENIZER_FILE = "tokenizer.json"
 TOLERATED_UNKNOWN = 0.01  # share of [UNK] among the tokens, above which the user is warned
-
-Build = Callable[[Path, Path], dict[str, Any]]
+SPLITS = ("train", "validation")
 
 
 @dataclass(frozen=True)
@@ -75,18 +73,18 @@ def prepare_recipe(recipe: Recipe, say: Say, jobs: int = 1) -> tuple[TokenData, 
             hint = f"max_tokens: {max_tokens} in its corpus section packs what the budget needs"
             say(f"{part.dataset}: all of it is packed; {hint}")
 
-    def problems(name: str) -> AbstractContextManager[None]:
+    def under_set(name: str) -> AbstractContextManager[None]:
         return retold(lambda problem: replace(problem, key=f"validation.sets.{name}"))
 
     for name, text in recipe.validation.sets.items():
         if isinstance(text, FilesCorpus):  # reports a missing file before the corpus takes its time
-            with problems(name):
-                open_parts(text, say)
+            with under_set(name):
+                open_source(text, say)
     corpus = prepare(recipe.corpus, recipe.tokenizer, recipe.validation.fraction, say, jobs)
     sets = {}
     for name, text in recipe.validation.sets.items():
-        with problems(name):
-            sets[name] = _prepare_set(text, corpus.tokenizer_file, say)
+        with under_set(name):
+            sets[name] = _prepare_set(text, tokenizing.load(corpus.tokenizer_file), say)
     return corpus, sets
 
 
@@ -98,48 +96,37 @@ def prepare(
     Raises BadInput when the corpus or tokenizer cannot be used, RunFailed when the cache cannot be written, a process
     dies or a connection is lost.
     """
-    parts, tokenizer = open_parts(corpus, say, validation_fraction, jobs), None
-    if settings.file is not None:
-        tokenizer = tokenizing.load(path := Path(settings.file), settings.lowercase)
-        tokenizing.check_kind(tokenizer, settings, path)
-        if tokenizing.loses_capitals(tokenizer):
-            hint = "with a vocab.txt, tokenizer.lowercase=false keeps them"
-            say(f"warning: {path} has tokens with capitals, but the text is lower-cased ({hint})")
+    parts = _open(corpus, say, validation_fraction, jobs)
+    loaded = None if settings.file is None else tokenizing.load_checked(Path(settings.file), settings, say)
     key = {
-        "tokenizer": _sha256(tokenizer.to_str()) if tokenizer else [settings.model_dump(mode="json"), LEARNT_BYTES],
+        "tokenizer": _sha256(loaded.to_str()) if loaded else [settings.model_dump(mode="json"), shards.TOKENIZER_BYTES],
         "validation_fraction": validation_fraction,
     }
 
     def build(folder: Path, work: Path) -> dict[str, Any]:
         for part in parts:
-            with part.problems():
-                part.hold_out(tokenizer)
-        if tokenizer:
-            return _write_splits(parts, tokenizer, folder, say) | {"tokenizer_learnt_from": None}
-        learnt, amounts = _learn_and_tokenise(settings, parts, work)
-        return _write_splits(parts, learnt, folder, say) | {"tokenizer_learnt_from": amounts}
+            part.hold_out(loaded)
+        tokenizer, amounts = (loaded, None) if loaded else _train_and_tokenise(settings, parts, work)
+        return _write_splits(parts, tokenizer, folder, say) | {"tokenizer_learnt_from": amounts}
 
-    entry = _fetch("tokens", parts, key, build, say, weighted=tokenizer is None and len(parts) > 1)
-    dtype = np.dtype(entry.facts["dtype"])
-    train, validation = (np.memmap(entry.folder / f"{split}.bin", dtype, "r") for split in ("train", "validation"))
-    file = entry.folder / TOKENIZER_FILE
-    return TokenData(train, validation, file, entry.facts["hash"], entry.facts, entry.built)
+    entry = _fetch("tokens", parts, key, build, say, weighted=loaded is None and len(parts) > 1)
+    train, validation = (np.memmap(entry.folder / f"{split}.bin", entry.facts["dtype"], "r") for split in SPLITS)
+    return TokenData(train, validation, entry.folder / TOKENIZER_FILE, entry.facts["hash"], entry.facts, entry.built)
 
 
-def _prepare_set(corpus: Corpus, tokenizer_file: Path, say: Say) -> ValidationSet:
-    """Packs all documents of a text. Raises as `prepare`."""
-    parts, tokenizer = open_parts(corpus, say), tokenizing.load(tokenizer_file)
-    key = {"tokenizer_sha256": _sha256(tokenizer.to_str())}
+def _prepare_set(corpus: Corpus, tokenizer: Tokenizer, say: Say) -> ValidationSet:
+    """Packs all documents of a text into one file, text.bin."""
+    parts, key = _open(corpus, say), {"tokenizer_sha256": _sha256(tokenizer.to_str())}
 
     def build(folder: Path, _: Path) -> dict[str, Any]:
         for part in parts:
             part.read(tokenizer)
-        sizes = _write_tokens(parts, tokenizer, folder / "text.bin", held_out=False)
+        sizes = _write_tokens(parts, tokenizer, folder / "text.bin")
         identity = {"text_sha256": _sha256([part.text_sha256() for part in parts]), **key}
         return {"hash": _sha256(identity), **identity, **_total(sizes), **_token_facts(tokenizer, folder / "text.bin")}
 
     entry = _fetch("texts", parts, key, build, say)
-    return ValidationSet(np.memmap(entry.folder / "text.bin", np.dtype(entry.facts["dtype"]), "r"), entry.facts)
+    return ValidationSet(np.memmap(entry.folder / "text.bin", entry.facts["dtype"], "r"), entry.facts)
 
 
 def pack_texts(tokenizer_file: Path, texts: Iterable[str], *, ends: bool = True) -> np.ndarray:
@@ -147,33 +134,45 @@ def pack_texts(tokenizer_file: Path, texts: Iterable[str], *, ends: bool = True)
 
     `ends=False` leaves out the end-of-text tokens, which a published RoBERTa never saw.
     """
-    encoder = Encoder(tokenizing.load(tokenizer_file), ends=ends)
-    blocks = ((text[start : start + BLOCK] for start in range(0, len(text), BLOCK)) for text in texts)
-    return np.frombuffer(b"".join(data for text in blocks for data in encoder.document(text)), encoder.dtype)
+    encoder = tokenizing.Encoder(tokenizing.load(tokenizer_file), ends=ends)
+    return np.frombuffer(b"".join(tokens for text in texts for tokens in encoder.document([text])), encoder.dtype)
+
+
+def _open(corpus: Corpus, say: Say, fraction: float = -math.inf, jobs: int = 1) -> list[ShardedCorpus]:
+    """Opens a corpus, or each part of a mixture. Raises BadInput when it cannot be found."""
+
+    def open_part(section: PlainCorpus, key: str, weight: float) -> ShardedCorpus:
+        with under_key(key):
+            source = open_source(section, say)
+        return ShardedCorpus(source, key, weight, getattr(section, "max_tokens", None), fraction, jobs, say)
+
+    if isinstance(corpus, CheckpointCorpus):
+        message = f"the text that {corpus.checkpoint} was trained on is not known"
+        raise BadInput(Problem(message, key="corpus.source", hint="actbench runs import-hf imports such a model"))
+    if isinstance(corpus, MixtureCorpus):
+        total = sum(part.weight for part in corpus.parts)
+        return [open_part(part, f"corpus.parts.{i}", part.weight / total) for i, part in enumerate(corpus.parts)]
+    return [open_part(corpus, "corpus", 1.0)]
 
 
 def _fetch(
-    kind: str, parts: list[Part], key: dict[str, Any], build: Build, say: Say, *, weighted: bool = False
+    kind: str, parts: list[ShardedCorpus], key: dict[str, Any], build: cache.Build, say: Say, *, weighted: bool = False
 ) -> cache.Entry:
-    """Returns the parts' tokens from the cache. Their weights count where a tokenizer learns from a mixture."""
+    """Returns the cache entry with the parts' tokens. Weights count only if a tokenizer is trained on a mixture."""
     listed = [
         [part.source.key, part.source.held_out, part.max_tokens, part.weight if weighted else None] for part in parts
     ]
-    key = {"format": CACHED, "parts": listed, "library": tokenizers.__version__, **key}
-    name = f"tokens of {_name(parts)}"
-
-    def build_in(folder: Path, work: Path) -> dict[str, Any]:
-        for number, part in enumerate(parts):
-            part.folder = work / f"part-{number}"
-        return build(folder, work)
-
-    entry = cache.fetch(kind, _sha256(key)[:32], build_in, say, name)
+    key = {"format": CACHE_FORMAT, "parts": listed, "library": tokenizers.__version__, **key}
+    folder, title = cache.root() / kind / _sha256(key)[:32], f"tokens of {_name(parts)}"
+    for number, part in enumerate(parts):
+        part.folder = cache.work_folder(folder) / f"part-{number}"
+    entry = cache.fetch(folder, build, say, title)
     if (share := entry.facts.get("unknown", 0.0)) > TOLERATED_UNKNOWN:
         hint = (
             "without a tokenizer.file, a larger tokenizer.vocab_size knows more characters, tokenizer.kind=byte_bpe all"
         )
-        say(f"warning: {name}: {share:.1%} are unknown to the tokenizer ({hint})")
-    # The entry may be of the same text in other files, or with other weights.
+        say(f"warning: {title}: {share:.1%} are unknown to the tokenizer ({hint})")
+    # The entry may have been packed from the same text in other files, or with other weights.
     sources = [part.source.facts | {"weight": part.weight} for part in parts]
     corpus = {"source": "mixture", "parts": sources} if len(parts) > 1 else parts[0].source.facts
     for part, facts in zip(parts, entry.facts.get("parts", ()), strict=False):
@@ -181,66 +180,58 @@ def _fetch(
     return replace(entry, facts=entry.facts | {"corpus": corpus})
 
 
-@dataclass(frozen=True)
-class _TrainingText:
-    """Every n-th piece of each part's training documents; a tokenizer iterates over them several times."""
+def _train_and_tokenise(settings: TokenizerSection, parts: list[ShardedCorpus], work: Path) -> tuple[Tokenizer, str]:
+    """Trains a tokenizer, tokenises the parts with it, and returns what `_train` does.
 
-    parts: list[Part]
-    steps: list[int]
-
-    def __iter__(self) -> Iterator[str]:
-        for part, step in zip(self.parts, self.steps, strict=True):
-            yield from part.training_pieces(step)
-
-
-def _learn_and_tokenise(settings: TokenizerSection, parts: list[Part], work: Path) -> tuple[Tokenizer, str]:
-    """Learns a tokenizer, tokenises the parts with it, and returns what `_learn` does.
-
-    Only a tokenizer can say where `max_tokens` ends a part. If the text up to there is badly split, it is split anew,
-    and a second tokenizer is learnt: the first has seen text that is now held out.
+    Only a tokenizer can say where `max_tokens` ends a part. If the text up to there is badly split, it is split again,
+    and a second tokenizer is trained: the first has seen text that is now held out.
     """
-    tokenizer, amounts = _learn(settings, parts, work / TOKENIZER_FILE)
-    is_split_anew = False
+    tokenizer, amounts = _train(settings, parts, work / TOKENIZER_FILE)
+    is_split_again = False
     for part in parts:
-        with part.problems():
-            part.tokenise(tokenizer)
-            if part.max_tokens and not part.is_split_well():
-                part.hold_out(tokenizer)
-                is_split_anew = True
-    if is_split_anew:
+        part.read(tokenizer)
+        if part.max_tokens and (part.index["rank"] < part.fraction).any():
+            part.threshold = min(part.threshold, part.fraction)  # with which the tokens were counted
+        if part.max_tokens and not part.is_split_well:
+            part.hold_out(tokenizer)
+            is_split_again = True
+    if is_split_again:
         for part in parts:
             part.read()
-        tokenizer, amounts = _learn(settings, parts, work / f"second-{TOKENIZER_FILE}")
+        tokenizer, amounts = _train(settings, parts, work / f"second-{TOKENIZER_FILE}")
         for part in parts:
             part.read(tokenizer)
     return tokenizer, amounts
 
 
-def _learn(settings: TokenizerSection, parts: list[Part], file: Path) -> tuple[Tokenizer, str]:
-    """Returns a tokenizer learnt from each part's training documents by its weight, and how much of them it read."""
+def _train(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -> tuple[Tokenizer, str]:
+    """Returns a tokenizer trained on each part's training documents by its weight, and how much of them it read."""
     steps, amounts = [], []
     for part in parts:
-        index = part.index()
-        n_bytes = int(index["bytes"][index["rank"] >= part.threshold].sum())
-        steps.append(1 if part.max_tokens else max(1, math.ceil(n_bytes / (part.weight * LEARNT_BYTES))))
+        n_bytes = int(part.index["bytes"][~part.held_out].sum())
+        steps.append(1 if part.max_tokens else max(1, math.ceil(n_bytes / (part.weight * shards.TOKENIZER_BYTES))))
         all_text = f"the first {n_bytes:,} bytes of training text" if part.max_tokens else "all training text"
         amounts.append(all_text if steps[-1] == 1 else f"one piece in {steps[-1]}")
+
+    def texts() -> Iterator[str]:
+        for part, step in zip(parts, steps, strict=True):
+            documents = compress(part.texts(), ~part.held_out)
+            blocks = (block for document in documents for block in tokenizing.cut_between_words(document))
+            yield from islice(blocks, 0, None, step)
+
     if not file.exists():
-        write_text(file, tokenizing.train(settings, _TrainingText(parts, steps)).to_str())
+        write_text(file, tokenizing.train(settings, texts).to_str())
     return Tokenizer.from_str(file.read_text(encoding="utf-8")), "; ".join(amounts)
 
 
-def _write_splits(parts: list[Part], tokenizer: Tokenizer, folder: Path, say: Say) -> dict[str, Any]:
+def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path, say: Say) -> dict[str, Any]:
     """Writes the tokenizer and both splits' tokens, and returns their facts."""
     for part in parts:
         part.check_split()
     (folder / TOKENIZER_FILE).write_text(tokenizer.to_str(), encoding="utf-8")
-    sizes = {
-        split: _write_tokens(parts, tokenizer, folder / f"{split}.bin", held_out=split == "validation")
-        for split in ("train", "validation")
-    }
-    splits = {split: _total(by_part) for split, by_part in sizes.items()}
-    for split, total in splits.items():
+    sizes = {split: _write_tokens(parts, tokenizer, folder / f"{split}.bin") for split in SPLITS}
+    totals = {split: _total(sizes[split]) for split in SPLITS}
+    for split, total in totals.items():
         say(f"tokens of {_name(parts)}: {total['tokens']:,} {split} tokens of {total['documents']:,} documents")
     texts, split_hashes = [part.text_sha256() for part in parts], [part.split_sha256() for part in parts]
     identity = {
@@ -251,7 +242,7 @@ def _write_splits(parts: list[Part], tokenizer: Tokenizer, folder: Path, say: Sa
         **({"split_sha256": split_hashes} if any(split_hashes) else {}),
     }
     by_part = [
-        {"weight": part.weight, "splits": {split: sizes[split][number] for split in sizes}}
+        {"weight": part.weight, "splits": {split: sizes[split][number] for split in SPLITS}}
         for number, part in enumerate(parts)
     ]
     return {
@@ -261,23 +252,23 @@ def _write_splits(parts: list[Part], tokenizer: Tokenizer, folder: Path, say: Sa
         "vocabulary_size": tokenizing.vocabulary_size(tokenizer),
         "tokenizers_version": tokenizers.__version__,
         "empty_documents": sum(shard.empty for part in parts for shard in part.shards),
-        "splits": splits,
+        "splits": totals,
         **({"parts": by_part} if len(parts) > 1 else {}),
     }
 
 
-def _write_tokens(parts: list[Part], tokenizer: Tokenizer, path: Path, *, held_out: bool) -> list[dict[str, int]]:
-    """Writes a split's tokens and returns each part's sizes. Raises BadInput where there are none."""
+def _write_tokens(parts: list[ShardedCorpus], tokenizer: Tokenizer, path: Path) -> list[dict[str, int]]:
+    """Writes the split that the file is named after, and returns each part's sizes. Raises BadInput if it is empty."""
+    dtype = tokenizing.token_type(tokenizer)
     with path.open("wb") as file:
-        sizes = [part.write_tokens(file, token_type(tokenizer), held_out=held_out) for part in parts]
+        sizes = [part.write_tokens(file, dtype, held_out=path.stem == "validation") for part in parts]
         if not file.tell():
             raise BadInput(Problem(f"the {path.stem} documents hold no tokens", _name(parts), "corpus"))
     return sizes
 
 
 def _token_facts(tokenizer: Tokenizer, file: Path) -> dict[str, Any]:
-    """The tokens' type, and the share of unknown ones in a file."""
-    dtype = token_type(tokenizer)
+    dtype = tokenizing.token_type(tokenizer)
     return {"dtype": dtype.name, "unknown": unknown_share(tokenizer, np.memmap(file, dtype, "r"))}
 
 
@@ -292,7 +283,7 @@ def _total(sizes: list[dict[str, int]]) -> dict[str, int]:
     return {name: sum(part[name] for part in sizes) for name in sizes[0]}
 
 
-def _name(parts: list[Part]) -> str:
+def _name(parts: list[ShardedCorpus]) -> str:
     return " + ".join(part.source.name for part in parts)
 
 

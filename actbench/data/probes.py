@@ -20,7 +20,7 @@ from actbench.config.corpus import MixtureCorpus
 from actbench.config.schema import Recipe
 from actbench.data.builtin import cached_documents
 from actbench.data.keys import keyed_generator
-from actbench.data.shards import split_hash
+from actbench.data.split import split_hash
 from actbench.data.tasks import Example, Task, TaskData, digest
 from actbench.errors import BadInput, Problem, say
 
@@ -44,6 +44,7 @@ HOW = {
 }
 
 BUILT_IN_FRACTION = 0.05  # of the built-in documents, as the shipped recipes hold out
+SEED = 0  # of the division into train and dev, and of the labels
 
 _WORDS = range(6, 13)  # in a passage
 _MAX_CHARACTERS = 4_000_000  # of text read: some 60,000 passages
@@ -62,8 +63,7 @@ Run = list[Passage]  # passages that follow one another without a gap
 
 def probes_for(recipe: Recipe) -> dict[str, TaskData]:
     """Returns the tasks from built-in text that a model trained by this recipe has not seen."""
-    corpus = recipe.corpus
-    parts = corpus.parts if isinstance(corpus, MixtureCorpus) else [corpus]
+    parts = recipe.corpus.parts if isinstance(recipe.corpus, MixtureCorpus) else [recipe.corpus]
     is_trained_on = any(part.source == "builtin" for part in parts)
     return built_in_probes(recipe.validation.fraction if is_trained_on else BUILT_IN_FRACTION)
 
@@ -75,24 +75,26 @@ def built_in_probes(fraction: float) -> dict[str, TaskData]:
     return build_probes(text for text in cached_documents(say) if split_hash(text) < share)
 
 
-def build_probes(documents: Iterable[str], seed: int = 0) -> dict[str, TaskData]:
+def build_probes(documents: Iterable[str]) -> dict[str, TaskData]:
     """Returns the tasks, by name, from `documents` that no model was trained on.
 
-    The same documents and seed give the same examples. `train` and `evaluation["dev"]` share no document and no
+    The same documents give the same examples. `train` and `evaluation["dev"]` share no document and no
     passage, even one that occurs in two documents. 250,000 characters give 1,500 to 3,000 training examples per task
     and a quarter as many for dev; reading stops after 4,000,000.
     Raises BadInput where there is too little text.
     """
-    train, dev = _split(documents, seed)
-    counts = Counter(word for run in train for passage in run for word in passage)
+    by_split = _split(documents)
+    counts = Counter(word for run in by_split["train"] for passage in run for word in passage)
     ranked = sorted(counts, key=lambda word: (-counts[word], word))
-    function_words = frozenset(ranked[:_N_FUNCTION_WORDS])
+    makers: dict[str, Callable[[list[Run], np.random.Generator], list[Example]]] = {
+        "probe_swap": partial(_altered, _swapped),
+        "probe_order": _order,
+        "probe_overlap": partial(_overlap, frozenset(ranked[:_N_FUNCTION_WORDS])),
+        "probe_shuffle": partial(_altered, _shuffled),
+    }
     tasks = {}
-    for name, make in _MAKERS.items():
-        splits = {
-            split: make(runs, function_words, keyed_generator(name, seed, split))
-            for split, runs in (("train", train), ("dev", dev))
-        }
+    for name, make in makers.items():
+        splits = {split: make(runs, keyed_generator(name, SEED, split)) for split, runs in by_split.items()}
         if any(len(splits[split]) < minimum for split, minimum in _MIN_EXAMPLES.items()):
             sizes = ", ".join(f"{len(examples)} {split}" for split, examples in splits.items())
             minimum = ", ".join(f"{n} {split}" for split, n in _MIN_EXAMPLES.items())
@@ -103,7 +105,7 @@ def build_probes(documents: Iterable[str], seed: int = 0) -> dict[str, TaskData]
             "task": name,
             "source": "stand-in made from held-out text, not a public benchmark",
             "how": HOW[name],
-            "seed": seed,
+            "seed": SEED,
             "subset": False,
             "splits": {split: {"rows": len(rows), "examples_sha256": digest(rows)} for split, rows in splits.items()},
         }
@@ -111,7 +113,7 @@ def build_probes(documents: Iterable[str], seed: int = 0) -> dict[str, TaskData]
     return tasks
 
 
-def _split(documents: Iterable[str], seed: int) -> tuple[list[Run], list[Run]]:
+def _split(documents: Iterable[str]) -> dict[str, list[Run]]:
     """Returns the passages of whole documents for training and for evaluation, each passage once."""
     characters, texts = 0, set()
     for text in documents:
@@ -119,7 +121,7 @@ def _split(documents: Iterable[str], seed: int) -> tuple[list[Run], list[Run]]:
         characters += len(text)
         if characters >= _MAX_CHARACTERS:
             break
-    ranked = sorted(texts, key=lambda text: hashlib.sha256(f"{seed}/{text}".encode()).digest())
+    ranked = sorted(texts, key=lambda text: hashlib.sha256(f"{SEED}/{text}".encode()).digest())
     by_document = [list(_runs(text)) for text in ranked]
     limit = _DEV_SHARE * sum(len(run) for runs in by_document for run in runs)
     train: list[Run] = []
@@ -133,7 +135,7 @@ def _split(documents: Iterable[str], seed: int) -> tuple[list[Run], list[Run]]:
         else:
             train += runs
     seen: set[Passage] = set()
-    return _unseen(train, seen), _unseen(dev, seen)
+    return {"train": _unseen(train, seen), "dev": _unseen(dev, seen)}
 
 
 def _unseen(runs: list[Run], seen: set[Passage]) -> list[Run]:
@@ -180,10 +182,7 @@ def _balanced(n: int, random: np.random.Generator) -> np.ndarray:
 
 
 def _altered(
-    alter: Callable[[Passage, np.random.Generator], Sequence[str]],
-    runs: list[Run],
-    _: frozenset[str],
-    random: np.random.Generator,
+    alter: Callable[[Passage, np.random.Generator], Sequence[str]], runs: list[Run], random: np.random.Generator
 ) -> list[Example]:
     """Returns every passage, half of them altered and labelled 1."""
     passages = [*chain.from_iterable(runs)]
@@ -212,13 +211,13 @@ def _shuffled(passage: Passage, random: np.random.Generator) -> Sequence[str]:
     return words
 
 
-def _order(runs: list[Run], _: frozenset[str], random: np.random.Generator) -> list[Example]:
+def _order(runs: list[Run], random: np.random.Generator) -> list[Example]:
     pairs = [(" ".join(a), " ".join(b)) for run in runs for a, b in pairwise(run)]
     labels = _balanced(len(pairs), random)
     return [Example(a, b, 1.0) if label else Example(b, a, 0.0) for (a, b), label in zip(pairs, labels, strict=True)]
 
 
-def _overlap(runs: list[Run], function_words: frozenset[str], random: np.random.Generator) -> list[Example]:
+def _overlap(function_words: frozenset[str], runs: list[Run], random: np.random.Generator) -> list[Example]:
     """Returns pairs of equally long texts with scores spread over 0 to 5, STS-B's scale."""
     passages = [*chain.from_iterable(runs)]
     shares = (random.permutation(len(passages)) + 0.5) / max(len(passages), 1)  # of words that stay
@@ -233,11 +232,3 @@ def _overlap(runs: list[Run], function_words: frozenset[str], random: np.random.
             common = 2 * len(contents[0] & contents[1]) / (len(contents[0]) + len(contents[1]))
             examples.append(Example(" ".join(passage), " ".join(mixed), 5 * common))
     return examples
-
-
-_MAKERS: dict[str, Callable[[list[Run], frozenset[str], np.random.Generator], list[Example]]] = {
-    "probe_swap": partial(_altered, _swapped),
-    "probe_order": _order,
-    "probe_overlap": _overlap,
-    "probe_shuffle": partial(_altered, _shuffled),
-}

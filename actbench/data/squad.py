@@ -11,7 +11,7 @@ from typing import Any
 
 from actbench.data.file_formats import read_rows, text_of
 from actbench.data.hub import download
-from actbench.data.tasks import Answer, Question, Task, TaskData, sha256_of, split_files, task_data
+from actbench.data.tasks import Answer, Question, Task, TaskData, file_facts, split_files, task_data
 from actbench.errors import BadInput, Problem, bad_file, nearest
 from actbench.files import no_folder
 
@@ -27,7 +27,7 @@ FORMAT = 'SQuAD\'s format is {"data": [{"paragraphs": [{"context": ..., "qas": [
 def load_squad(name: str, data: Path | None) -> TaskData[Question]:
     """Reads the task `name` from the folder `data` (train-v1.1.json and dev-v1.1.json), or from the hub for None.
 
-    Raises BadInput for an unknown task, a missing or broken file (with the place in it) and a hub that cannot be
+    Raises BadInput for an unknown task, a missing or broken file (with the location in it) and a hub that cannot be
     reached. In `squad`, training questions without an answer are left out and counted in the facts.
     """
     if name not in TASKS:
@@ -46,7 +46,7 @@ def load_squad(name: str, data: Path | None) -> TaskData[Question]:
     for split, published in files.items():
         paths = split_files(data, split, published, skip=OTHER_VERSION[name])
         splits[split] = [q for path in paths for q in read_questions(path, training=split == "train")[0]]
-        split_facts[split] = {"file": ", ".join(path.name for path in paths), "sha256": sha256_of(paths)}
+        split_facts[split] = file_facts(paths)
     if name == "squad":
         answered = [question for question in splits["train"] if question.answers]
         split_facts["train"]["without_answer"] = len(splits["train"]) - len(answered)
@@ -65,7 +65,7 @@ def read_questions(file: Path, *, training: bool) -> tuple[list[Question], dict[
     questions: list[Question] = []
     contexts: dict[str, str] = {}
     problems, ids = [], set()
-    for place, context, fields in _questions(file):
+    for location, context, fields in _questions(file):
         try:
             # One string for all questions about a text.
             question = _question(fields, contexts.setdefault(context, context), training)
@@ -74,14 +74,14 @@ def read_questions(file: Path, *, training: bool) -> tuple[list[Question], dict[
             ids.add(question.id)
             questions.append(question)
         except (KeyError, TypeError, AttributeError, OverflowError) as error:
-            problems.append(Problem(_fault(error), str(file), place, FORMAT))
+            problems.append(Problem(_fault(error), str(file), location, FORMAT))
         except ValueError as error:
-            problems.append(Problem(str(error), str(file), place))
+            problems.append(Problem(str(error), str(file), location))
     if problems:
         raise bad_file(problems, file)
     if not questions:
         raise BadInput(Problem("the file has no questions", where=str(file)))
-    return questions, {"file": file.name, "sha256": sha256_of([file])}
+    return questions, file_facts([file])
 
 
 def _questions(file: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:
@@ -89,17 +89,17 @@ def _questions(file: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:
     articles: Any = list(read_rows(file))
     if len(articles) == 1 and "data" in articles[0]:
         articles = articles[0]["data"]
-    place = "data"
+    location = "data"
     try:
         for i, article in enumerate(articles):
-            place = f"data[{i}]"
+            location = f"data[{i}]"
             is_question = "context" in article and "paragraphs" not in article  # a row of the hub
             for j, paragraph in enumerate([{**article, "qas": [article]}] if is_question else article["paragraphs"]):
-                place = f"data[{i}].paragraphs[{j}]"
+                location = f"data[{i}].paragraphs[{j}]"
                 context = text_of(paragraph, "context")
-                yield from ((f"{place}.qas[{k}]", context, fields) for k, fields in enumerate(paragraph["qas"]))
+                yield from ((f"{location}.qas[{k}]", context, fields) for k, fields in enumerate(paragraph["qas"]))
     except (KeyError, TypeError, ValueError) as error:
-        raise BadInput(Problem(_fault(error), str(file), place, FORMAT)) from None
+        raise BadInput(Problem(_fault(error), str(file), location, FORMAT)) from None
 
 
 def _question(fields: dict[str, Any], context: str, training: bool) -> Question:

@@ -125,17 +125,22 @@ def split_files(folder: Path, split: str, name: str, *, required: bool = True, s
     shards = f"{hub}-*-of-*.parquet"
     patterns = (name, shards, f"{hub}/[!.]*.parquet", f"{hub}.parquet", f"{split}.parquet")
     nested = sorted(file for file in folder.glob(f"*/{shards}") if file.parent.name != skip)
-    exports = [file for stem in (hub, split) for ending in EXPORTS for file in folder.glob(stem + ending)]
+    exports = [file for stem in (hub, split) for suffix in EXPORTS for file in folder.glob(stem + suffix)]
     files = next((files for pattern in patterns if (files := sorted(folder.glob(pattern)))), nested or exports[:1])
     if len(files) > 1:
-        files = list({sha256_of([file]): file for file in files}.values())
+        files = list({_sha256([file]): file for file in files}.values())
     if required and not files:
         present = ", ".join(sorted(path.name for path in folder.glob("[!.]*")))
         raise BadInput(Problem(f"no {name} here", where=str(folder), hint=f"found: {present or 'no file'}"))
     return files
 
 
-def sha256_of(files: Iterable[Path]) -> str:
+def file_facts(files: Sequence[Path]) -> dict[str, Any]:
+    """Returns the files' names and their sha256, for a run's manifest."""
+    return {"file": ", ".join(file.name for file in files), "sha256": _sha256(files)}
+
+
+def _sha256(files: Iterable[Path]) -> str:
     """Returns the sha256 of several files' bytes, one after the other, in hexadecimal."""
     total = hashlib.sha256()
     for file in files:

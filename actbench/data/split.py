@@ -1,0 +1,121 @@
+"""The rules that divide a corpus into training documents and held-out documents.
+
+Every document has a rank, and those below a threshold are held out. The rank is a hash of the text, so a document stays
+in its split whatever documents surround it. Files named like train.txt and valid.txt override the hash.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+
+from actbench.errors import Say, silent
+
+TOLERANCE = 2  # the held-out share of the text is half to twice the fraction
+NAMED_SHARE = 0.25  # if a smaller fraction of a folder's entries is named like splits, the names count as titles
+
+text_hash = partial(hashlib.blake2b, digest_size=6, key=b"actbench split")
+
+
+def rank(digest: hashlib.blake2b, held_out: bool | None = None) -> float:
+    """Returns the rank for a `text_hash`: uniform in [0, 1), 1 lower in a validation file, 1 higher in the others."""
+    return int.from_bytes(digest.digest(), "big") / 2**48 + {True: -1, None: 0, False: 1}[held_out]
+
+
+def split_hash(text: str) -> float:
+    """Returns the rank of a document in a corpus without validation files."""
+    return rank(text_hash(text.encode()))
+
+
+def is_near(share: float, fraction: float) -> bool:
+    """Returns whether a held-out share of the text is close enough to the requested fraction."""
+    return fraction / TOLERANCE <= share <= fraction * TOLERANCE
+
+
+def default_threshold(ranks: np.ndarray, fraction: float) -> float:
+    """Returns the fraction, which holds out about that fraction of the documents, or more if it would hold out none."""
+    return fraction if (ranks < fraction).any() else math.nextafter(ranks.min(), math.inf)
+
+
+def nearest_threshold(ranks: np.ndarray, sizes: np.ndarray, fraction: float) -> float:
+    """Returns the threshold that comes nearest to holding out the fraction of the sizes; not all ranks are equal."""
+    unique, positions = np.unique(ranks, return_inverse=True)
+    shares = np.cumsum(np.bincount(positions, sizes))[:-1] / sizes.sum()
+    return math.nextafter(unique[np.abs(np.log(shares / fraction)).argmin()], math.inf)
+
+
+def cut_size(n_bytes: int, fraction: float) -> int:
+    """Returns the size to which long documents are cut, so that about eight of them are held out."""
+    return int(np.clip(n_bytes * fraction / 8, 1 << 8, 1 << 20))
+
+
+def cut_document(blocks: Iterable[str], size: int) -> Iterator[str]:
+    """Cuts a document after `size` to twice `size` characters: at a paragraph's end, else a line's, else a word's."""
+    text = ""
+    for block in blocks:
+        text, start = text + block, 0
+        while len(text) - start > 2 * size:
+            first, last = start + size, start + 2 * size
+            ends = (text.find(mark, first, last) + len(mark) for mark in ("\n\n", "\n", " "))
+            end = next((end for end in ends if end > first), last)
+            yield text[start:end]
+            start = end
+        text = text[start:]
+    yield text
+
+
+_SPLIT_NAME = re.compile(
+    r"(?<![a-z])(?:(train)|valid|val|dev|eval|test|h[eo]ld[-_ ]?out)"
+    r"(?:ing|ation|uation)?(?:[-_ ]?(?:set|data))?(?![a-z])"
+)
+# What may differ between the names of two splits' files: extensions, the hub's hashes, numbers, and sizes such as 10M.
+_NUMBERING = re.compile(r"\..*|[0-9a-f]{16}|-of-|\d+[kmb]?|part|shard|chunk|[-_ ]")
+_NO_REST = ("", "")
+
+
+class _SplitName(NamedTuple):
+    """A split in the name of a file or folder, and the `rest` of that name: the text before and after it."""
+
+    entry: Path
+    is_training: bool
+    rest: tuple[str, str]
+
+
+def validation_files(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...]:
+    """Returns the indices of files named like wiki.valid.tokens: a validation split beside a matching training split.
+
+    Two names match if their rests are equal, or if one has none, as valid.txt beside news_train.txt.
+    """
+    entries = {entry for path in paths for entry in (path, *path.parents)}  # files, and the folders above them
+    splits = [split for entry in entries for split in _split_names(entry)]
+    trained: defaultdict[Path, set[tuple[str, str]]] = defaultdict(set)
+    for entry, _, rest in (split for split in splits if split.is_training):
+        trained[entry.parent] |= {rest, _NO_REST}
+    with_bare_train = {entry.parent for entry, is_training, rest in splits if is_training and rest == _NO_REST}
+    named = [split for split in splits if not split.is_training]
+    matched = {entry for entry, _, rest in named if rest in trained[entry.parent] or entry.parent in with_bare_train}
+    n_entries = Counter(entry.parent for entry in entries if entry.name)
+    n_named = Counter(split.entry.parent for split in splits)
+    held_out = {entry for entry in matched if n_named[entry.parent] >= NAMED_SHARE * n_entries[entry.parent]}
+
+    files = set(paths) - {split.entry for split in splits if split.is_training}
+    doubtful = {entry for entry, _, rest in named if entry in files and (rest == _NO_REST or trained[entry.parent])}
+    missed = [entry for entry in matched | doubtful if held_out.isdisjoint((entry, *entry.parents))]
+    if missed and doubtful != set(paths):
+        hint = "to hold it out, put the texts into folders named train and valid"
+        say(f"warning: {min(missed)} is not held out, but read like the other texts ({hint})")
+    return tuple(number for number, path in enumerate(paths) if not held_out.isdisjoint((path, *path.parents)))
+
+
+def _split_names(path: Path) -> Iterator[_SplitName]:
+    name = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", path.name).lower()  # myTrainData is my_train_data
+    for match in _SPLIT_NAME.finditer(name):
+        yield _SplitName(path, bool(match[1]), (name[: match.start()], _NUMBERING.sub("", name[match.end() :])))
