@@ -105,7 +105,7 @@ def test_a_stated_comparison_of_what_is_not_run(problems):
         (("raff", "silu"), "comparisons.0.activation: no run has the activation to compare, 'raff'"),
         (("raf", "mish"), "comparisons.0.against: no run has the activation to compare, 'mish'"),
         (("raf", "gelu"), "'gelu' is the baseline, which every activation is compared with anyway"),
-        (("raf", "raf"), "comparisons.0: 'raf' beside itself"),
+        (("raf", "raf"), "comparisons.0: 'raf' is compared with itself"),
         (("raf", "silu"), "comparisons.0: no model is trained with both"),
     ):
         stated = dict(zip(("activation", "against"), pair, strict=True))

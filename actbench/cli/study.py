@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import asdict, dataclass
+from itertools import chain
 from pathlib import Path
 from time import sleep
 from typing import TYPE_CHECKING, Annotated
@@ -35,9 +37,9 @@ app = typer.Typer(no_args_is_help=True, help="Many runs as one experiment.")
 
 COLUMNS = ("run", "state", "done", "loss", "tokens/s", "left")
 STYLES = {"finished": "green", "running": "cyan", "failed": "red", "interrupted": "yellow"}
-URGENT = ("running", "failed", "interrupted")  # listed first, in case not all rows fit
+URGENCY = {"running": 0, "failed": 1, "interrupted": 2}  # such models are listed first, in case not all rows fit
 ENDED = ("finished", "failed", "waiting")  # once nothing else is pending, a waiting follow-up has a failed parent
-EVERY_S = 2.0
+REFRESH_S = 2.0
 
 OnlyOption = Annotated[
     list[str] | None,
@@ -78,8 +80,7 @@ class Options:
 
     def open(self, only: list[str] | None = None) -> Graph:
         """Plans the study's runs, or the subset `only`. Raises BadInput for a study that cannot be planned."""
-        from actbench.study import open_study
-        from actbench.study.select import select
+        from actbench.study.graph import open_study, select
 
         return select(open_study(self.file, self.runs, say, self.changes()), only or ())
 
@@ -197,13 +198,8 @@ def status(
     graph = study.open(only)
     lines = _watch(graph) if watch else read_status(graph)
     if study.as_json:
-        print_json(
-            {
-                "study": graph.study.name,
-                "counts": Counter(line.state for line in lines),
-                "runs": [line.facts() for line in lines],
-            }
-        )
+        counts = Counter(line.state for line in lines)
+        print_json({"study": graph.study.name, "counts": counts, "runs": list(map(asdict, lines))})
         return
     if not watch:
         print_rows(COLUMNS, map(_row, lines))
@@ -218,41 +214,30 @@ def _watch(graph: Graph) -> list[Progress]:
     from rich.console import Console
     from rich.live import Live
 
-    from actbench.study.status import status as read_status
+    from actbench.study.status import status_by_node
 
-    lines = read_status(graph)
-    with Live(_table(lines), console=Console(file=sys.__stdout__), auto_refresh=False) as live:
-        while not all(line.state in ENDED for line in lines):
-            sleep(EVERY_S)
-            lines = read_status(graph)
-            live.update(_table(lines), refresh=True)
-    return lines
+    with Live(console=Console(file=sys.__stdout__), auto_refresh=False) as live:
+        while True:
+            groups = status_by_node(graph)
+            live.update(_table(groups), refresh=True)
+            lines = list(chain(*groups))
+            if all(line.state in ENDED for line in lines):
+                return lines
+            sleep(REFRESH_S)
 
 
-def _table(lines: list[Progress]) -> Table:
+def _table(groups: list[list[Progress]]) -> Table:
     from rich.table import Table
     from rich.text import Text
 
-    table = Table(box=None, title=_state_counts(lines), title_justify="left", title_style="", pad_edge=False)
+    table = Table(box=None, title=_state_counts(chain(*groups)), title_justify="left", title_style="", pad_edge=False)
     for column in COLUMNS:
         table.add_column(column, justify="left" if column in ("run", "state") else "right", no_wrap=True)
-    for line in _urgent_first(lines):
+    urgent_first = sorted(groups, key=lambda group: min(URGENCY.get(line.state, len(URGENCY)) for line in group))
+    for line in chain(*urgent_first):
         name, state, *rest = map(plain, _row(line))
         table.add_row(Text(name), Text(state, STYLES.get(line.state, "dim")), *map(Text, rest))
     return table
-
-
-def _urgent_first(lines: list[Progress]) -> list[Progress]:
-    """Groups the lines by model, putting models with running or failed runs first."""
-    models: list[list[Progress]] = []
-    for line in lines:
-        if line.is_follow_up:
-            models[-1].append(line)
-        else:
-            models.append([line])
-    ranks = {state: rank for rank, state in enumerate(URGENT)}
-    models.sort(key=lambda model: min(ranks.get(line.state, len(ranks)) for line in model))
-    return [line for model in models for line in model]
 
 
 def _row(line: Progress) -> list[str]:
@@ -267,5 +252,5 @@ def _row(line: Progress) -> list[str]:
     ]
 
 
-def _state_counts(lines: list[Progress]) -> str:
+def _state_counts(lines: Iterable[Progress]) -> str:
     return ", ".join(f"{n} {state}" for state, n in Counter(line.state for line in lines).items())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
@@ -22,12 +22,10 @@ from actbench.cli.options import (
     launcher_options,
 )
 from actbench.cli.output import print_json, terminal_width
-from actbench.errors import RunFailed, plain, redraws, say
+from actbench.errors import RunFailed, Say, plain, redraws, say
 from actbench.report.numbers import count, join
 
 if TYPE_CHECKING:
-    from rich.text import Text
-
     from actbench.study import Graph
 
 
@@ -62,11 +60,11 @@ def try_(
     from actbench.report.trial_table import results, tables
     from actbench.study import open_study, run_study
     from actbench.study.launchers import open_launcher
-    from actbench.study.launchers.local import usual_jobs
+    from actbench.study.launchers.local import default_jobs
     from actbench.study.trial import RECIPE, Trial, plan_trial, split_activations
 
     if launcher == "local":
-        jobs = jobs or usual_jobs()
+        jobs = jobs or default_jobs()
     make_launcher = partial(open_launcher, launcher, options=launcher_options(launcher_set, jobs))
     keys = tuple(changes or ())
     trial = Trial(tuple(activations), split_activations(against), recipe or RECIPE, keys, minutes, steps, seeds, sizes)
@@ -94,37 +92,28 @@ def try_(
 
 
 @contextmanager
-def _live_table(graph: Graph) -> Iterator[Callable[[str], None]]:
-    """Shows the results of finished pairs, refreshed whenever a run ends. Yields a callback for messages."""
+def _live_table(graph: Graph) -> Iterator[Say]:
+    """Shows a progress line above the results so far. Yields a callback that updates them at each message."""
     from rich.console import Console
     from rich.live import Live
+    from rich.text import Text
 
-    screen = _Screen(graph)
-    with Live(screen, console=Console(stderr=True), transient=True, refresh_per_second=1):
-        yield screen.update
+    from actbench.report.trial_table import results, tables
 
+    began, done, text = time.monotonic(), 0, ""
 
-class _Screen:
-    """A progress line above the table of results so far."""
-
-    def __init__(self, graph: Graph):
-        self.graph, self.began, self.done, self.text = graph, time.monotonic(), 0, ""
-
-    def update(self, message: str) -> None:
-        """Reads the finished runs, after each message of the study."""
-        from actbench.report.trial_table import results, tables
-
-        finished = self.graph.finished()
-        self.done = len(finished)
-        summaries = tables(results(finished, self.graph.study.baseline), self.graph.study.baseline) if finished else []
-        self.text = "\n".join(table.to_text(terminal_width()) for table in summaries)
+    def update(message: str) -> None:
+        nonlocal done, text
+        finished = graph.finished()
+        summaries = tables(results(finished, graph.study.baseline), graph.study.baseline)
+        done, text = len(finished), "\n".join(table.to_text(terminal_width()) for table in summaries)
         if "failed: " in message:
-            self.text += f"\n{message}"
+            text += f"\n{message}"
 
-    def __rich__(self) -> Text:
-        """What rich draws every second."""
-        from rich.text import Text
+    def screen() -> Text:
+        minutes, seconds = divmod(int(time.monotonic() - began), 60)
+        head = f"{done} of {len(graph.nodes)} runs finished after {minutes}:{seconds:02}"
+        return Text(plain(f"{head}; Ctrl-C stops, the same command goes on\n\n{text}"))
 
-        minutes, seconds = divmod(int(time.monotonic() - self.began), 60)
-        head = f"{self.done} of {len(self.graph.nodes)} runs finished after {minutes}:{seconds:02}"
-        return Text(plain(f"{head}; Ctrl-C stops, the same command goes on\n\n{self.text}"))
+    with Live(get_renderable=screen, console=Console(stderr=True), transient=True, refresh_per_second=1):
+        yield update

@@ -22,8 +22,8 @@ from typing import Any
 from actbench.activations.loading import NOT_ALLOWED
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.store.atomic import flush, replacing, sha256
-from actbench.store.index import READING, read_row
-from actbench.store.remove import ARRIVING, clean
+from actbench.store.index import READ_ERRORS, read_row
+from actbench.store.remove import IMPORTING, clean
 from actbench.store.run import FORMAT, LEFT_OUT, Run, lock_of
 from actbench.store.writer import UNRECORDED, files_in
 
@@ -74,8 +74,8 @@ def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | 
     if damaged := set(run.damaged_files()) & names:
         raise RunFailed(f"{run.id}: damaged, not exported: {', '.join(sorted(damaged))}")
     files: dict[str, Path | bytes] = {f"{run.id}/{name}": run.folder / name for name in sorted(names)}
-    if invalid := [name for name in files if not _is_plain(name)]:
-        raise BadInput(Problem("its name cannot stand in an archive", where=repr(invalid[0])))
+    if invalid := [name for name in files if not _is_safe_name(name)]:
+        raise BadInput(Problem("an archive cannot hold a file with this name", where=repr(invalid[0])))
     if without:
         files[f"{run.id}/{LEFT_OUT}"] = (json.dumps({"left_out": without}) + "\n").encode()
     return files
@@ -93,7 +93,7 @@ def import_archive(archive: Path, root: Path) -> dict[str, Any]:
     existed = root.exists()
     root.mkdir(parents=True, exist_ok=True)
     clean(root)
-    folder = root / f"{ARRIVING}{secrets.token_hex(4)}"
+    folder = root / f"{IMPORTING}{secrets.token_hex(4)}"
     folder.mkdir()
     try:
         with lock_of(folder):  # marks the folder as in use
@@ -161,7 +161,7 @@ def _read_sums(tar: tarfile.TarFile, member: tarfile.TarInfo, archive: Path) -> 
     sums: dict[str, str] = {}
     for number, line in enumerate(content.read().decode(errors="replace").split("\n")[:-1], start=1):
         digest, _, name = line.partition("  ")
-        if not re.fullmatch(r"[0-9a-f]{64}", digest) or name in sums or not _is_plain(name):
+        if not re.fullmatch(r"[0-9a-f]{64}", digest) or name in sums or not _is_safe_name(name):
             raise _bad(archive, f"line {number} of {SUMS} does not give a run's file its hash: {line[:120]!r}")
         sums[name] = digest
     return sums
@@ -173,7 +173,7 @@ def _check_run(run: Run, sums: dict[str, str], archive: Path) -> None:
         read_row(run)
         manifest: dict[str, Any] = dict(run.manifest or {})
         formats, recorded, left_out = {manifest["format"], run.info["format"]}, _recorded(run), run.left_out
-    except READING:
+    except READ_ERRORS:
         raise _bad(archive, f"{run.id} is not a finished run's folder") from None
     if formats != {FORMAT}:
         raise _bad(archive, f"{run.id} has another format than this actbench reads ({FORMAT})")
@@ -183,17 +183,17 @@ def _check_run(run: Run, sums: dict[str, str], archive: Path) -> None:
     flush(run.folder)
 
 
-def _exists(existing: Path, arrived: Path, archive: Path) -> bool:
+def _exists(existing: Path, unpacked: Path, archive: Path) -> bool:
     """Whether the same run is already present. Raises BadInput if something else has its name."""
     if not existing.exists() and not existing.is_symlink():
         return False
-    manifests = [folder / "manifest.json" for folder in (existing, arrived)]
+    manifests = [folder / "manifest.json" for folder in (existing, unpacked)]
     if not manifests[0].is_file() or sha256(manifests[0]) != sha256(manifests[1]):
         raise _bad(archive, f"{existing} exists and is not the same run", "nothing was imported")
     return True
 
 
-def _is_plain(name: str) -> bool:
+def _is_safe_name(name: str) -> bool:
     """Whether the name is `<run>/<file>`, cannot escape the folder, and fits on a line of SHA256SUMS."""
     parts = name.split("/")
     escapes = name.startswith(".") or {"", ".", ".."} & set(parts)

@@ -28,7 +28,7 @@ COLUMNS = (
 )  # fmt: skip
 ALIASES = {"val_loss": "loss", "validation_loss": "loss", "name": "model"}
 MISSING = object()
-READING = (BadInput, KeyError, TypeError, ValueError, AttributeError)  # what a damaged record raises
+READ_ERRORS = (BadInput, KeyError, TypeError, ValueError, AttributeError)  # what a damaged record raises
 
 
 @dataclass(frozen=True)
@@ -75,7 +75,7 @@ def records(root: Path) -> tuple[list[Record], dict[str, str]]:
         if row is None or row[0] != stamp:
             try:
                 row = (stamp, *read_row(Run(root / name)))
-            except READING as error:
+            except READ_ERRORS as error:
                 if _stamp(f"{root}/{name}/run.json") is not None:  # else it was removed at this moment
                     damaged[name] = str(error) if isinstance(error, BadInput) else f"damaged: {error!r}"
                 continue
@@ -86,7 +86,7 @@ def records(root: Path) -> tuple[list[Record], dict[str, str]]:
 
 
 def read_row(run: Run) -> tuple[dict[str, Any], dict[str, Any], dict[str, Any]]:
-    """A run's columns, results and recipe. Raises one of READING where the run is damaged."""
+    """A run's columns, results and recipe. Raises one of READ_ERRORS where the run is damaged."""
     info, recipe = run.info, run.info["recipe"]
     summary = run.manifest["summary"] if run.manifest is not None else {}
     headline = summary.get("headline") or {}

@@ -10,8 +10,9 @@ import ast
 import json
 import operator
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any
 
 from actbench.errors import BadInput, Problem, closest
@@ -26,9 +27,6 @@ WORD = r"[^\s()'\"=<>~!]+"
 COMPARISON = re.compile(rf"""({WORD})\s*(!=|<=|>=|==|[=<>~])\s*('[^']*'|"[^"]*"|{WORD})""")
 HINT = f"as in 'activation=raf and loss<4'; operators: {' '.join(OPERATORS)} ~"
 
-LOGIC = (ast.BoolOp, ast.UnaryOp, ast.Name, ast.boolop, ast.unaryop, ast.expr_context)  # the allowed AST nodes
-TOO_DEEP = Problem("nested too deeply", "--where")
-
 
 @dataclass(frozen=True)
 class Comparison:
@@ -38,12 +36,12 @@ class Comparison:
     sign: str
     typed: str
 
-    @property
+    @cached_property
     def text(self) -> str | None:
         """The value without quotes; None for null."""
         return self.typed[1:-1] if self.typed[0] in "'\"" else None if self.typed == "null" else self.typed
 
-    @property
+    @cached_property
     def number(self) -> float | None:
         """The value as a number, if it is one; in quotes it is text."""
         return float(self.typed) if NUMBER.fullmatch(self.typed) else None
@@ -59,43 +57,15 @@ class Comparison:
         pair = (value, self.number) if is_number(value) else (as_text(value), self.text)
         return self.sign == "!=" if pair[1] is None else bool(OPERATORS[self.sign](*pair))
 
-
-def parse(expression: str) -> tuple[Callable[[Callable[[str], Any]], bool], list[Comparison]]:
-    """Returns a predicate, which takes a run's key lookup, and the expression's comparisons. Raises BadInput."""
-    parts = COMPARISON.split(expression)  # text, key, operator, value, text, ...
-    comparisons = [Comparison(*parts[i : i + 3]) for i in range(1, len(parts), 4)]
-    between = [text.lower() for text in parts[::4]]
-    for word in re.findall(r"[^\s()]+", " ".join(between)):
-        if word not in ("and", "or", "not"):
-            hint = _did_you_mean(closest(word, ["and", "or", "not"])) or HINT
-            raise BadInput(Problem(f"'{word}' is not a comparison", "--where", hint=hint))
-    logic = between[0] + "".join(f" c{i} {text}" for i, text in enumerate(between[1:]))
-    try:
-        tree = ast.parse(" ".join(logic.split()), mode="eval").body
-        if not all(isinstance(node, LOGIC) for node in ast.walk(tree)):
-            raise SyntaxError("invalid syntax")
-    except SyntaxError as error:
-        raise BadInput(Problem(f"cannot be read: {error.msg}", f"--where {expression}", hint=HINT)) from None
-    except (RecursionError, MemoryError):
-        raise BadInput(TOO_DEEP) from None
-
-    def evaluate(node: ast.AST, value_of: Callable[[str], Any]) -> bool:
-        if isinstance(node, ast.BoolOp):
-            join = all if isinstance(node.op, ast.And) else any
-            return join(evaluate(part, value_of) for part in node.values)
-        if isinstance(node, ast.UnaryOp):
-            return not evaluate(node.operand, value_of)
-        assert isinstance(node, ast.Name)
-        comparison = comparisons[int(node.id[1:])]
-        return comparison.matches(value_of(comparison.key))
-
-    def condition(value_of: Callable[[str], Any]) -> bool:
-        try:
-            return evaluate(tree, value_of)
-        except RecursionError:
-            raise BadInput(TOO_DEEP) from None
-
-    return condition, comparisons
+    def rows(self, table: Sequence[Record]) -> set[int]:
+        """The indices of the matching runs. Raises BadInput if the key holds numbers and the value is text."""
+        values = [record.value(self.key) for record in table]
+        is_word = self.sign != "~" and self.text is not None and self.number is None
+        if is_word and {is_number(value) for value in values if value is not None} == {True}:
+            example = self.text if NUMBER.fullmatch(str(self.text)) else 4
+            message = f"'{self.key}' holds numbers, but '{self.text}' is not a number"
+            raise BadInput(Problem(message, "--where", hint=f"as in {self.key}{self.sign}{example}, without quotes"))
+        return {i for i, value in enumerate(values) if self.matches(value)}
 
 
 def matching(table: Sequence[Record], expression: str) -> list[Record]:
@@ -103,26 +73,50 @@ def matching(table: Sequence[Record], expression: str) -> list[Record]:
 
     Raises BadInput for a malformed expression, a key that no run has, or a numeric key compared with text.
     """
-    condition, comparisons = parse(expression)
-    check_keys([(comparison.key, "--where") for comparison in comparisons], table)
-    for comparison in comparisons:
-        if comparison.sign != "~" and comparison.text is not None and comparison.number is None:
-            values = [value for record in table if (value := record.value(comparison.key)) is not None]
-            if values and all(map(is_number, values)):
-                key, text = comparison.key, comparison.text
-                example = text if NUMBER.fullmatch(text) else 4
-                hint = f"as in {key}{comparison.sign}{example}, without quotes"
-                raise BadInput(Problem(f"'{key}' holds numbers, but '{text}' is not a number", "--where", hint=hint))
-    return [record for record in table if condition(record.value)]
+    logic, comparisons = _split(expression)
+
+    def rows(node: ast.expr) -> set[int]:
+        match node:
+            case ast.BoolOp(ast.And(), operands):
+                return set.intersection(*map(rows, operands))
+            case ast.BoolOp(ast.Or(), operands):
+                return set.union(*map(rows, operands))
+            case ast.UnaryOp(ast.Not(), operand):
+                return set(range(len(table))) - rows(operand)
+            case ast.Name(name):
+                return comparisons[name].rows(table)
+        raise SyntaxError("invalid syntax")
+
+    try:
+        tree = ast.parse(logic, mode="eval")
+        check_keys([(comparison.key, "--where") for comparison in comparisons.values()], table)
+        return [table[i] for i in sorted(rows(tree.body))]
+    except SyntaxError as error:
+        raise BadInput(Problem(f"cannot be read: {error.msg}", f"--where {expression}", hint=HINT)) from None
+    except (RecursionError, MemoryError):
+        raise BadInput(Problem("nested too deeply", "--where")) from None
+
+
+def _split(expression: str) -> tuple[str, dict[str, Comparison]]:
+    """Returns the expression with a name in place of each comparison, as in "c0 and not c1", and the comparisons."""
+    parts = COMPARISON.split(expression)  # text, key, operator, value, text, ...
+    comparisons = {f"c{i // 4}": Comparison(*parts[i : i + 3]) for i in range(1, len(parts), 4)}
+    between = [text.lower() for text in parts[::4]]
+    for word in re.findall(r"[^\s()]+", " ".join(between)):
+        if word not in ("and", "or", "not"):
+            hint = _did_you_mean(word, ["and", "or", "not"]) or HINT
+            raise BadInput(Problem(f"'{word}' is not a comparison", "--where", hint=hint))
+    logic = " ".join(f"{text} {name}" for text, name in zip(between, [*comparisons, ""], strict=True))
+    return " ".join(logic.split()), comparisons
 
 
 def suggestion(table: Sequence[Record], expression: str) -> str:
     """A hint for an expression that matches no run: the existing value closest to an unknown one, or ""."""
-    for comparison in parse(expression)[1]:
+    for comparison in _split(expression)[1].values():
         words = {in_file(value) for record in table if isinstance(value := record.value(comparison.key), str)}
         wrong = comparison.text if comparison.sign in ("=", "==") and comparison.text not in words else None
-        if wrong and (close := closest(in_file(wrong), sorted(words))):
-            return _did_you_mean(close)
+        if wrong and (hint := _did_you_mean(in_file(wrong), sorted(words))):
+            return hint
     return ""
 
 
@@ -143,18 +137,17 @@ def check_keys(keys: Iterable[tuple[str, str]], table: Sequence[Record]) -> None
     names, problems = (*COLUMNS, *ALIASES), []
     for key, where in keys:
         if table and key not in names and all(record.value(key, MISSING) is MISSING for record in table):
-            sections = [section for record in table for section in (record.recipe, record.results)]
-            close = closest(
-                key, dict.fromkeys([*names, *(known for section in sections for known, _ in flat(section))])
-            )
+            known = [*names, *(name for record in table for name, _ in (*flat(record.recipe), *flat(record.results)))]
             columns = f"columns: {', '.join(COLUMNS)}; or a key of the recipe or the results"
-            problems.append(Problem(f"no run has a key '{key}'", where, hint=_did_you_mean(close) or columns))
+            hint = _did_you_mean(key, dict.fromkeys(known)) or columns
+            problems.append(Problem(f"no run has a key '{key}'", where, hint=hint))
     if problems:
         raise BadInput(problems)
 
 
-def _did_you_mean(word: str | None) -> str:
-    return f"did you mean '{word}'?" if word else ""
+def _did_you_mean(word: str, known: Iterable[str]) -> str:
+    close = closest(word, known)
+    return f"did you mean '{close}'?" if close else ""
 
 
 def in_file(value: str) -> str:

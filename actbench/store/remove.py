@@ -19,7 +19,7 @@ from actbench.store.index import INDEX, records
 from actbench.store.run import Run, is_locked, lock_of
 
 REMOVED = ".removed-"  # prefix of a run being deleted
-ARRIVING = ".arriving-"  # prefix of an archive being imported
+IMPORTING = ".arriving-"  # prefix of an archive being imported
 ABANDONED_S = 3600.0  # a temporary index file older than this is abandoned
 
 
@@ -78,7 +78,7 @@ def clean(root: Path) -> None:
     with contextlib.suppress(FileNotFoundError):
         for entry in list(os.scandir(root)):
             path = Path(entry.path)
-            if entry.name.startswith((REMOVED, ARRIVING)) and not is_locked(path):
+            if entry.name.startswith((REMOVED, IMPORTING)) and not is_locked(path):
                 _delete(path)
             elif entry.name.startswith(f".{INDEX}.") and time.time() - entry.stat().st_mtime > ABANDONED_S:
                 path.unlink(missing_ok=True)

@@ -18,7 +18,7 @@ from actbench.store.atomic import append, flush, sha256, write_json, write_text
 from actbench.store.run import FORMAT, LEFT_OUT, Run, data_sha256, lock_of, read_rows
 
 JOURNALS = ("tensorboard", "trackio", "wandb", "mlflow")  # other tools' folders, which they may change later
-LOOK_S = 1.0  # lock timeout: a status check holds the run's lock briefly
+LOCK_TIMEOUT_S = 1.0  # a status check holds the run's lock briefly
 UNRECORDED = ("checkpoints", *JOURNALS, "manifest.json", "failure.json", LEFT_OUT)
 SEALED = ("run.json", "recipe.yaml", "tokenizer.json", "metrics.jsonl", "activation-*.py")
 START_OVER = "remove the run's folder to start over"
@@ -33,7 +33,7 @@ def claim(folder: Path) -> Iterator[RunWriter]:
     folder.mkdir(parents=True, exist_ok=True)
     lock = lock_of(folder)
     try:
-        lock.acquire(timeout=LOOK_S)
+        lock.acquire(timeout=LOCK_TIMEOUT_S)
     except Timeout:
         raise BadInput(Problem(f"another process is training {folder}", hint="wait for it, or stop it first")) from None
     try:
@@ -112,7 +112,7 @@ class RunWriter:
 
 
 def files_in(folder: Path, without: Collection[str]) -> list[str]:
-    """The names of a run's files, but for those in or named `without` and hidden ones, such as a Mac's .DS_Store."""
+    """The names of a run's files, except the files and folders in `without` and hidden ones, such as .DS_Store."""
     files = (path.relative_to(folder).parts for path in sorted(folder.rglob("*")) if path.is_file())
     return ["/".join(parts) for parts in files if parts[0] not in without and all(part[0] != "." for part in parts)]
 

@@ -11,16 +11,16 @@ from actbench.config import FinetuneSettings
 from actbench.config.placement import short_name
 from actbench.store import Run, environment
 from actbench.store.index import records
-from actbench.study.follow_ups import FinetuneFollowUp, FollowUp, expected_runs
+from actbench.study.follow_ups import FollowUp, expected_runs
 from actbench.study.graph import Graph, Node
-from actbench.study.status import Progress, status
+from actbench.study.status import Progress, status_by_node
 from actbench.training.import_model import ImportPlan
 
-BYTES_A_PARAMETER = 16  # the weights, and the checkpoint's weights and two moments, in fp32
-BYTES_A_WEIGHT = 4
+BYTES_PER_PARAMETER = 16  # the weights, and the checkpoint's weights and two moments, in fp32
+BYTES_PER_WEIGHT = 4
 SMALL_RUN_BYTES = 400_000  # a fine-tuning's or an evaluation's files
 MACHINE = ("processor", "cores", "gpu")
-ALIKE = 0.05  # models count as the same size if their FLOPs per token differ by less than this fraction
+SAME_SIZE = 0.05  # models count as the same size if their FLOPs per token differ by less than this fraction
 # The sources of a time estimate, from most to least reliable.
 BASES = {
     "measured": "as long as finished runs of a model of this size and activation took on this machine.",
@@ -45,11 +45,11 @@ def estimate(graph: Graph, jobs: int = 1) -> dict[str, Any]:
     does not depend on the number of parallel jobs. `basis` gives the sources of the estimates.
     """
     timings = _timings(graph.runs)
-    lines = iter(status(graph))
+    groups = status_by_node(graph)
     parts: list[dict[str, Any]] = []
-    for node in graph.nodes:
-        parts.append(_pretraining(node, next(lines), timings))
-        parts += [_follow_up(node, follow_up, next(lines), timings) for follow_up in node.follow_ups]
+    for node, (first, *lines) in zip(graph.nodes, groups, strict=False):
+        parts.append(_pretraining(node, first, timings))
+        parts += [_follow_up(node, *pair, timings) for pair in zip(node.follow_ups, lines, strict=True)]
     sums = {key: sum(part[key] for part in parts) for key in ("runs", "finished", "tokens", "disk_bytes")}
     hours = None
     if all(part["seconds"] is not None for part in parts):  # jobs share the cores, but not their budgets
@@ -57,12 +57,11 @@ def estimate(graph: Graph, jobs: int = 1) -> dict[str, Any]:
         hours = (sum(part["seconds"] for part in parts) - once + once / jobs) / 3600
     used = {part["basis"] for part in parts}
     basis = [f"{name}: {meaning}" for name, meaning in BASES.items() if name in used]
-    for line in lines:
-        if line.state != "finished":
-            basis.append(
-                f"{line.done} of {line.total} fits of smooth functions are there; the others follow the runs, one at a "
-                "time, and are not counted above."
-            )
+    if graph.study.approximation is not None and (fits := groups[-1][0]).state != "finished":
+        basis.append(
+            f"{fits.done} of {fits.total} fits of smooth functions are there; the others follow the runs, one at a "
+            "time, and are not counted above."
+        )
     return {**sums, "jobs": jobs, "hours": hours, "basis": basis, "parts": parts}
 
 
@@ -78,9 +77,9 @@ def _pretraining(node: Node, line: Progress, timings: Sequence[Timing]) -> dict[
     if line.state == "finished":
         return _part(line, 1, 1)
     if isinstance(plan, ImportPlan):
-        return _part(line, 1, 0, disk_bytes=BYTES_A_WEIGHT * parameters, basis="imported as it is")
+        return _part(line, 1, 0, disk_bytes=BYTES_PER_WEIGHT * parameters, basis="imported as it is")
     per_token, basis = _seconds(node, timings, "pretrain")
-    costs = {"disk_bytes": BYTES_A_PARAMETER * parameters, "basis": basis}
+    costs = {"disk_bytes": BYTES_PER_PARAMETER * parameters, "basis": basis}
     if recipe.budget.minutes is not None:
         seconds = 60 * recipe.budget.minutes
         tokens = int(seconds / per_token) if per_token else 0
@@ -97,8 +96,8 @@ def _follow_up(node: Node, follow_up: FollowUp, line: Progress, timings: Sequenc
         return _part(line, line.done, line.done)
     times, bases = zip(*(_seconds(node, timings, *run) for run in dict.fromkeys(expected)), strict=True)
     size = SMALL_RUN_BYTES
-    if isinstance(follow_up, FinetuneFollowUp) and follow_up.keeps_weights:
-        size += BYTES_A_WEIGHT * int(node.plan.model["parameters"])
+    if follow_up.keeps_weights:
+        size += BYTES_PER_WEIGHT * int(node.plan.model["parameters"])
     seconds = None if None in times else to_do * fmean(times)
     basis = max(bases, key=list(BASES).index)
     return _part(line, len(expected), line.done, seconds=seconds, disk_bytes=to_do * size, basis=basis)
@@ -126,7 +125,9 @@ def _seconds(
     """The median time of finished runs that did the same with a model of the node's size, and its basis."""
     hardware, flops = node.plan.hardware, node.plan.model["flops_per_token"]
     work = _work(hardware.device, kind, task, settings.model_dump() if settings else {})
-    alike = [timing for timing in timings if timing.work == work and abs(timing.flops_per_token / flops - 1) < ALIKE]
+    alike = [
+        timing for timing in timings if timing.work == work and abs(timing.flops_per_token / flops - 1) < SAME_SIZE
+    ]
     if not alike:
         return None, "unknown"
     activation = short_name(node.plan.recipe.model.activation.name)

@@ -1,9 +1,10 @@
-"""Reads a study file: base recipes, the axes to vary, what to do with each run, and the baseline."""
+"""Reads and validates a study file: base recipes, the axes to vary, what to do with each run, and the baseline."""
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import reduce
 from pathlib import Path
@@ -13,19 +14,24 @@ from pydantic import Field
 
 from actbench.analysis.claims import Claim
 from actbench.analysis.comparisons import Stated
+from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config import Recipe
 from actbench.config.approximation import ApproximationSection
+from actbench.config.finetuning import WITHOUT_COEFFICIENTS
+from actbench.config.placement import named_in, short_name
 from actbench.config.resolve import Source, apply_overrides, merge, override_source, read_chain, recipe_from, validate
 from actbench.config.section import PathText, Section, Several
 from actbench.config.shipped import find_file
 from actbench.data.pretrained import open_checkpoint
 from actbench.errors import BadInput, Problem, nearest
+from actbench.files import no_folder
 from actbench.store.index import flat
-from actbench.study.checks import study_problems
-from actbench.study.follow_ups import FinetuneFollowUp, FollowUp
+from actbench.study.follow_ups import HUB, KNOWN_TASKS, FinetuneFollowUp, FollowUp, ZeroShotFollowUp, expected_runs
 from actbench.training.import_model import PREFIX, checkpoint_recipe, checkpoint_source
 
 ZERO_SHOT = "zero-shot"
+Problems = Iterator[tuple[str, str, str]]  # the key, what is wrong there, and a hint
+Seeds = Mapping[str, set[int]]  # of one model's runs, by activation
 
 
 class Experiment(Section):
@@ -143,11 +149,8 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
                 jobs[-1].append(Job(first, experiment.follow_ups, places, tuple(others)))
             except BadInput as error:
                 problems += error.problems
-    chosen = sorted({key for experiment in study.experiments for key in experiment.grid})
-    for key in _ambiguous(jobs, chosen):
-        message = f"has runs that differ from others in {', '.join(chosen)} alone, which a grid chooses"
-        problems.append(Problem(message, source.place(key), key, "give them the same grid, or a study of their own"))
-    for key, message, hint in study_problems(study, [[job.recipe for job in experiment] for experiment in jobs]):
+    recipes = [[job.recipe for job in experiment] for experiment in jobs]
+    for key, message, hint in (*_pooling_problems(study, jobs), *_study_problems(study, recipes)):
         problems.append(Problem(message, source.place(key), key, hint))
     if problems:
         raise BadInput(list(dict.fromkeys(problems)))
@@ -164,8 +167,9 @@ def _overridden(changes: Source, study: Study) -> Iterator[str]:
                 yield f"warning: --set {key} has no effect in experiment {number}, which lists its own values of it"
 
 
-def _ambiguous(jobs: list[list[Job]], keys: list[str]) -> Iterator[str]:
-    """Yields experiments whose runs the report would pool with others, because it ignores the grid `keys`."""
+def _pooling_problems(study: Study, jobs: list[list[Job]]) -> Problems:
+    """Finds experiments whose runs the report would pool with others, because it ignores the keys of all grids."""
+    keys = sorted({key for experiment in study.experiments for key in experiment.grid})
     prefixes = tuple(f"{key}." for key in keys if ".activation" not in key)  # the others are part of labels
     tried: dict[str, set[str]] = {}  # the points of a grid, by the rest of the recipe
 
@@ -177,7 +181,8 @@ def _ambiguous(jobs: list[list[Job]], keys: list[str]) -> Iterator[str]:
         for job in experiment:
             points = {values(recipe, of_grid=True) for recipe in (job.recipe, *job.points)}
             if tried.setdefault(values(job.recipe, of_grid=False), points) != points:
-                yield f"experiments.{i}"
+                message = f"has runs that differ from others in {', '.join(keys)} alone, which a grid chooses"
+                yield f"experiments.{i}", message, "give them the same grid, or a study of their own"
 
 
 def _set(recipe: Source, change: tuple[str, Any, str]) -> Source:
@@ -249,3 +254,133 @@ def _mapping(value: Any) -> dict[str, Any]:
 
 def _list(value: Any) -> list[Any]:
     return value if isinstance(value, list) else []
+
+
+def _study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problems:
+    """Yields all problems except errors within the recipes. `recipes` holds one sequence per experiment."""
+    models: dict[str, dict[str, set[int]]] = defaultdict(lambda: defaultdict(set))
+    for recipe in itertools.chain(*recipes):
+        models[recipe.name][short_name(recipe.model.activation.name)].add(recipe.seed)
+    for i, experiment in enumerate(study.experiments):
+        key = f"experiments.{i}"
+        keys = [(f"{part}.{name}", name) for part in ("axes", "grid") for name in getattr(experiment, part)]
+        for (_, outer), (place, inner) in itertools.permutations(keys, 2):
+            if f"{inner}.".startswith(f"{outer}.") and (inner != outer or place.startswith("grid.")):
+                yield f"{key}.{place}", f"'{outer}' sets it too", "leave one of them out"
+        for name in experiment.grid:
+            if name == "seed":
+                yield f"{key}.grid.seed", "no seed is better than another", "axes.seed trains several"
+            elif name.startswith(("corpus", "tokenizer", "validation", "model.family")):
+                yield f"{key}.grid.{name}", "it changes what the loss measures, so none is best", "put it under axes"
+            elif "." not in name:
+                yield f"{key}.grid.{name}", "a grid tries single keys of a section", "as optimizer.lr"
+        if experiment.grid and experiment.recipe.startswith(PREFIX):
+            yield f"{key}.grid", "a published model is not trained, so nothing can be chosen", "leave it out"
+        for j, follow_up in enumerate(experiment.follow_ups):
+            yield from _follow_up_problems(follow_up, f"{key}.follow_ups.{j}", recipes[i])
+        here = {recipe.name: models[recipe.name] for recipe in recipes[i]}  # the baseline may be in another experiment
+        if here and not any(_seeds_of(study.baseline, model) for model in here.values()):
+            message = f"no run of experiment {i + 1} has the baseline's activation, '{study.baseline}'"
+            yield key, message, _nearest_activation(study.baseline, here)
+    if study.approximation is not None:
+        from actbench.analysis.approximation import check_request
+
+        try:
+            check_request(study.approximation)
+        except BadInput as error:
+            for problem in error.problems:
+                yield f"approximation.{problem.where.removeprefix('--')}", problem.message, problem.hint
+    if models:
+        yield from _comparison_problems(study, models)
+        yield from _claim_problems(study, models, recipes)
+
+
+def _seeds_of(label: str, model: Seeds) -> set[int]:
+    """The seeds of the model's runs with an activation, given by name or by label."""
+    return set().union(*(model.get(name, set()) for name in (short_name(label), named_in(label))))
+
+
+def _nearest_activation(label: str, models: Mapping[str, Seeds]) -> str:
+    return nearest(named_in(label), sorted(set().union(*models.values())))
+
+
+def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]) -> Problems:
+    families = {recipe.model.family for recipe in recipes}
+    if isinstance(follow_up, ZeroShotFollowUp) and families - {"gpt"}:
+        yield key, "zero-shot evaluation needs a decoder, a model of family gpt", ""
+    if not isinstance(follow_up, FinetuneFollowUp):
+        return
+    if families - {"bert"}:
+        yield key, "only a BERT can be fine-tuned", ""
+    mode = follow_up.settings.tune
+    if mode in WITHOUT_COEFFICIENTS and recipes and not any(expected_runs(follow_up, recipe) for recipe in recipes):
+        hint = f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"
+        yield f"{key}.settings.tune", f"'{mode}': no run has an activation with coefficients", hint
+    known = KNOWN_TASKS[follow_up.finetune]
+    for name in follow_up.task_names:
+        if name not in known:
+            yield f"{key}.tasks", f"unknown task '{name}'", nearest(name, known)
+    for k, test in enumerate(follow_up.transfer):
+        if not (file := Path(test.data)).is_file():
+            yield f"{key}.transfer.{k}.data", f"{'not a' if file.exists() else 'no such'} file: {test.data}", ""
+    if follow_up.data is not None and follow_up.data != HUB and not Path(follow_up.data).is_dir():
+        yield f"{key}.data", f"{no_folder(follow_up.data, hint='').problems[0].message}: {follow_up.data}", ""
+
+
+def _comparison_problems(study: Study, models: Mapping[str, Seeds]) -> Problems:
+    """Finds comparisons that are redundant, or name an activation that no run has."""
+    pairs = [(stated.activation, stated.against) for stated in study.comparisons]
+    for i, pair in enumerate(pairs):
+        key = f"comparisons.{i}"
+        missing = [name for name in pair if not any(_seeds_of(name, model) for model in models.values())]
+        for side, name in zip(("activation", "against"), pair, strict=True):
+            if name in missing:
+                message = f"no run has the activation to compare, '{name}'"
+                yield f"{key}.{side}", message, _nearest_activation(name, models)
+        if study.baseline in pair:
+            message = f"'{study.baseline}' is the baseline, which every activation is compared with anyway"
+            yield key, message, "leave the comparison out"
+        elif pair[0] == pair[1]:
+            yield key, f"'{pair[0]}' is compared with itself", ""
+        elif not missing and not any(all(_seeds_of(name, model) for name in pair) for model in models.values()):
+            yield key, "no model is trained with both", ""
+        if any(set(pair) == set(other) for other in pairs[:i]):
+            yield key, "the same two are compared already", "leave one of them out"
+
+
+def _claim_problems(study: Study, models: Mapping[str, Seeds], recipes: Sequence[Sequence[Recipe]]) -> Problems:
+    """Finds activations, models and tasks in the claim that no run has, and models with too few pairs to judge it."""
+    claim = study.claim
+    if claim is None:
+        return
+    claimed = {name: seeds for name, model in models.items() if (seeds := _seeds_of(claim.activation, model))}
+    if not claimed:
+        message = f"no run has the claim's activation, '{claim.activation}'"
+        yield "claim.activation", message, _nearest_activation(claim.activation, models)
+    if claim.model is not None and claim.model not in models:
+        yield "claim.model", f"no run has the claim's model, '{claim.model}'", nearest(claim.model, sorted(models))
+    if claim.activation == study.baseline:
+        yield "claim.activation", f"'{claim.activation}' is the baseline itself", ""
+    without = [name for name in models if name not in claimed]
+    if claimed and without and claim.model is None:
+        message = f"the claim is on all models, and {without[0]} has no {claim.activation}"
+        yield "claim", message, "name the one it is on, as claim.model"
+    pairs = {
+        name: len(seeds & _seeds_of(study.baseline, models[name]))
+        for name, seeds in claimed.items()
+        if claim.model in (None, name)
+    }
+    fewest = min(pairs, key=lambda name: pairs[name], default="")
+    if fewest and pairs[fewest] < ENOUGH_PAIRS:
+        message = f"a claim needs {ENOUGH_PAIRS} pre-training seeds to be judged, and {fewest} has {pairs[fewest]}"
+        yield "claim", f"{message}, with the baseline's among them", "leave the claim out or add seeds"
+    tasks = {
+        task
+        for experiment, experiment_recipes in zip(study.experiments, recipes, strict=True)
+        for follow_up in experiment.follow_ups
+        for _, task, _ in (expected_runs(follow_up, experiment_recipes[0]) if experiment_recipes else ())
+        if task is not None
+    }
+    if claim.task is not None and claim.task not in tasks:
+        message = f"no run is fine-tuned or scored on the claim's task, '{claim.task}'"
+        yield "claim.task", message, nearest(claim.task, sorted(tasks))

@@ -48,7 +48,21 @@ class TransferTest(Section):
         return task in squad.TASKS if self.task in QUESTIONS else task == "mnli"
 
 
-class FinetuneFollowUp(Section):
+class BaseFollowUp(Section):
+    """What a study asks of every kind of follow-up."""
+
+    @property
+    def task_names(self) -> list[str]:
+        """The tasks, each once."""
+        return []
+
+    @property
+    def keeps_weights(self) -> bool:
+        """Whether its runs keep their weights, which transfer tests need."""
+        return False
+
+
+class FinetuneFollowUp(BaseFollowUp):
     """Fine-tune each BERT on every task with each of these seeds."""
 
     finetune: str
@@ -80,12 +94,10 @@ class FinetuneFollowUp(Section):
 
     @property
     def task_names(self) -> list[str]:
-        """The tasks, each once."""
         return [self.finetune]
 
     @property
     def keeps_weights(self) -> bool:
-        """Whether its runs keep their weights, which transfer tests need."""
         return self.settings.keep_weights or bool(self.transfer)
 
 
@@ -97,7 +109,6 @@ class LabelsFollowUp(FinetuneFollowUp):
 
     @property
     def task_names(self) -> list[str]:
-        """The tasks, each once."""
         return glue.expand(self.tasks or KNOWN_TASKS[self.finetune])
 
 
@@ -109,7 +120,7 @@ class SquadFollowUp(FinetuneFollowUp):
     grid: SquadGrid = SquadGrid()
 
 
-class TextFollowUp(Section):
+class TextFollowUp(BaseFollowUp):
     """One run per model, on a text or on the model's own held-out documents."""
 
     # Text files or globs, relative to the working folder.
@@ -140,7 +151,7 @@ class AnalyzeFollowUp(TextFollowUp):
         return self
 
 
-class ZeroShotFollowUp(Section):
+class ZeroShotFollowUp(BaseFollowUp):
     """Score each decoder zero-shot, with one run per task."""
 
     eval: Literal["zero-shot"]
@@ -154,7 +165,6 @@ class ZeroShotFollowUp(Section):
 
     @property
     def task_names(self) -> list[str]:
-        """The tasks, each once."""
         return list(dict.fromkeys(self.tasks))
 
 

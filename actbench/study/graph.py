@@ -5,19 +5,20 @@ If an experiment has a grid, its grid-search runs come first. The others wait, a
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 from functools import cache, cached_property
 from pathlib import Path
 
 from actbench.analysis.grids import GRID_SEED
 from actbench.config import Recipe
+from actbench.config.placement import named_in, short_name
 from actbench.data.batches import TrainingStream
 from actbench.data.hub import Unreachable
-from actbench.errors import BadInput, Problem, Say
+from actbench.errors import BadInput, Problem, Say, nearest, retold
 from actbench.store import Run
-from actbench.study.file import Changes, Job, LoadedStudy, Study, load_study
-from actbench.study.follow_ups import FinetuneFollowUp, FollowUp, check_data, expected_runs, plan_follow_up
+from actbench.study.file import Changes, LoadedStudy, Study, load_study
+from actbench.study.follow_ups import FollowUp, check_data, expected_runs, plan_follow_up
 from actbench.study.labels import follow_up_titles
 from actbench.study.tasks import Task, plan_run
 from actbench.training.import_model import ImportPlan
@@ -54,6 +55,14 @@ class Node:
     def run(self) -> Run:
         """The run as it is now."""
         return Run(self.plan.folder)
+
+    @property
+    def activation(self) -> str:
+        return short_name(self.plans[0].recipe.model.activation.name)
+
+    @property
+    def model(self) -> str:
+        return self.plans[0].recipe.name
 
 
 @dataclass(frozen=True)
@@ -114,23 +123,17 @@ class Graph:
         def is_pending(run: Run) -> bool:
             return run.manifest is None and (retry or run.status != "failed")
 
-        def keeps_weights(follow_up: FollowUp) -> bool:
-            return isinstance(follow_up, FinetuneFollowUp) and follow_up.keeps_weights
-
         run = node.run
         if node.best is None or (run.id in self.trials and run.diverged):
             return []
         if run.manifest is None:
             verb = "import" if isinstance(node.plan, ImportPlan) else "pretrain"
             return [Task(f"{verb} {run.id}", (run.id,), recipe=node.plan.recipe)] if is_pending(run) else []
-        tasks: list[Task] = []
-        submitted: set[str] = set()
-        for follow_up in sorted(node.follow_ups, key=keeps_weights, reverse=True):  # these first: runs may be shared
-            pending = [each.id for each in self.follow_up_runs(node, follow_up) if is_pending(each)]
-            if run_ids := tuple(run_id for run_id in pending if run_id not in submitted):
-                submitted.update(run_ids)
-                title = f"{self.titles[follow_up]} {run.id}"
-                tasks.append(Task(title, run_ids, parent=run.id, follow_up=follow_up))
+        tasks = []
+        # A run that follow-ups share is made by the first task, so those that keep the weights come first.
+        for follow_up in sorted(node.follow_ups, key=lambda follow_up: not follow_up.keeps_weights):
+            if run_ids := tuple(child.id for child in self.follow_up_runs(node, follow_up) if is_pending(child)):
+                tasks.append(Task(f"{self.titles[follow_up]} {run.id}", run_ids, parent=run.id, follow_up=follow_up))
         return tasks
 
 
@@ -162,7 +165,8 @@ def plan_graph(loaded: LoadedStudy, runs: Path, say: Say) -> Graph:
         recipe, points = job.recipe, (job.recipe, *job.points)
         if (data_key := f"{_preparation_key(recipe)} {job.places}") not in checked:
             checked.add(data_key)
-            problems += _missing_data(job)
+            for follow_up, (place, key) in zip(job.follow_ups, job.places, strict=True):
+                problems += _missing_data(follow_up, recipe, place, key)
         try:
             plans = [prepare(point) for point in points]
             trials = [prepare(point.model_copy(update={"seed": GRID_SEED})) for point in points if job.points]
@@ -176,11 +180,11 @@ def plan_graph(loaded: LoadedStudy, runs: Path, say: Say) -> Graph:
             problems.append(Problem("a study gives each run one node", key="hardware.nodes", hint=hint))
         for trial in trials:
             nodes.setdefault((trial.folder,), Node((trial,), ()))
-        key = tuple(plan.folder for plan in plans)
-        others = nodes[key].follow_ups if key in nodes else ()
+        folders = tuple(plan.folder for plan in plans)
+        others = nodes[folders].follow_ups if folders in nodes else ()
         possible = (follow_up for follow_up in job.follow_ups if expected_runs(follow_up, recipe))
         follow_ups = tuple(dict.fromkeys([*others, *possible]))
-        nodes[key] = Node(tuple(plans), follow_ups, tuple(trial.folder for trial in trials))
+        nodes[folders] = Node(tuple(plans), follow_ups, tuple(trial.folder for trial in trials))
     if problems:
         raise BadInput(list(dict.fromkeys(problems)))
     return Graph(loaded.study, tuple(nodes.values()), runs)
@@ -204,22 +208,62 @@ def _replanned(plan: Plan | ImportPlan, recipe: Recipe, runs: Path) -> Plan | Im
     return replace(plan, recipe=recipe, folder=folder, stream=stream)
 
 
-def _missing_data(job: Job) -> Iterator[Problem]:
-    """Yields the follow-ups' missing data, with locations in the study file. Raises Unreachable immediately."""
-    for follow_up, (place, key) in zip(job.follow_ups, job.places, strict=True):
-        try:
-            if expected_runs(follow_up, job.recipe):
-                check_data(follow_up, job.recipe)
-        except BadInput as error:
-            problems = [
-                Problem(
-                    f"{problem.where}: {problem.message}" if problem.where else problem.message,
-                    place,
-                    key,
-                    problem.hint,
-                )
-                for problem in error.problems
-            ]
-            if isinstance(error, Unreachable):
-                raise Unreachable(problems) from None
-            yield from problems
+def _missing_data(follow_up: FollowUp, recipe: Recipe, place: str, key: str) -> list[Problem]:
+    """The problems with a follow-up's data, located in the study file. Raises Unreachable immediately."""
+
+    def located(problem: Problem) -> Problem:
+        message = f"{problem.where}: {problem.message}" if problem.where else problem.message
+        return Problem(message, place, key, problem.hint)
+
+    try:
+        with retold(located):
+            if expected_runs(follow_up, recipe):
+                check_data(follow_up, recipe)
+    except Unreachable:
+        raise
+    except BadInput as error:
+        return error.problems
+    return []
+
+
+def select(graph: Graph, names: Collection[str]) -> Graph:
+    """The part that `--only` names: the runs of these activations, models and tasks, with their baselines and trials.
+
+    If no activation is named, all are kept; likewise for models and tasks. Raises BadInput for a name that the study
+    lacks, and for names that have no run in common.
+    """
+    if not names:
+        return graph
+    nodes = [node for node in graph.nodes if node.run.id not in graph.trials]
+    all_tasks = {task for node in nodes for follow_up in node.follow_ups for task in follow_up.task_names}
+    known = ({node.activation for node in nodes}, {node.model for node in nodes}, all_tasks)
+    wanted, all_names = set(map(short_name, names)), set().union(*known)
+    if unknown := sorted(wanted - all_names):
+        message = "not the name of an activation, a recipe or a follow-up's task in this study"
+        raise BadInput([Problem(message, f"--only {name}", hint=nearest(name, all_names)) for name in unknown])
+    activations, models, tasks = (wanted & of_kind for of_kind in known)
+    if models:
+        nodes = [node for node in nodes if node.model in models]
+    if tasks:
+        nodes = [replace(node, follow_ups=kept) for node in nodes if (kept := _on_tasks(node.follow_ups, tasks))]
+    if activations:
+        models = {node.model for node in nodes if node.activation in activations}
+        stated = [pair for pair in graph.study.comparisons if short_name(named_in(pair.activation)) in activations]
+        baselines = [graph.study.baseline, *(pair.against for pair in stated)]
+        activations |= {short_name(named_in(label)) for label in baselines}
+        nodes = [node for node in nodes if node.model in models and node.activation in activations]
+    if not nodes:
+        raise BadInput(Problem(f"no run has {' and '.join(names)} together", "--only"))
+    folders = {folder for node in nodes for folder in node.trials}
+    trials = [node for node in graph.nodes if node.plan.folder in folders]
+    return Graph(graph.study.model_copy(update={"approximation": None}), (*trials, *nodes), graph.runs)
+
+
+def _on_tasks(follow_ups: tuple[FollowUp, ...], tasks: set[str]) -> tuple[FollowUp, ...]:
+    """The follow-ups that have any of the tasks, without their other tasks."""
+    kept = []
+    for follow_up in follow_ups:
+        if names := [name for name in follow_up.task_names if name in tasks]:
+            is_whole = names == follow_up.task_names
+            kept.append(follow_up if is_whole else follow_up.model_copy(update={"tasks": tuple(names)}))
+    return tuple(kept)

@@ -15,9 +15,9 @@ from actbench.config.finetuning import FULL
 from actbench.store.index import flat
 from actbench.study.follow_ups import FinetuneFollowUp, FollowUp, LabelsFollowUp, TextFollowUp, ZeroShotFollowUp
 
-MOST_WORDS = 3
-MOST_NAMED = 4  # maximum number of tasks listed in a title
-LONGEST = 24  # characters of a value
+MAX_WORDS = 3  # in a label
+MAX_TASKS = 4  # named in a title
+MAX_CHARACTERS = 24  # of a value
 
 
 def distinguish(settings: Sequence[Mapping[str, str]]) -> list[str]:
@@ -27,7 +27,7 @@ def distinguish(settings: Sequence[Mapping[str, str]]) -> list[str]:
     """
     keys = dict.fromkeys(key for words in settings for key in words)
     differing = [key for key in keys if len({words.get(key) for words in settings}) > 1]
-    sizes = range(min(MOST_WORDS, len(differing)) + 1)
+    sizes = range(min(MAX_WORDS, len(differing)) + 1)
     choices = (chosen for size in sizes for chosen in itertools.combinations(differing, size))
     labels = ([" ".join(words[key] for key in chosen if key in words) for words in settings] for chosen in choices)
     return max(labels, key=lambda labels: len(set(labels)))  # ties go to the first, which is the shortest
@@ -71,7 +71,7 @@ def _follow_up_words(follow_up: FollowUp) -> dict[str, str]:
     words = {}
     if isinstance(follow_up, LabelsFollowUp | ZeroShotFollowUp):
         names = follow_up.task_names
-        words["tasks"] = f"({', '.join(names)})" if len(names) <= MOST_NAMED else f"({len(names)} tasks)"
+        words["tasks"] = f"({', '.join(names)})" if len(names) <= MAX_TASKS else f"({len(names)} tasks)"
     special = {"finetune", "eval", "analyze", "tasks", "transfer", "corpus", "data"}
     others = follow_up.model_dump(mode="json", exclude=special)
     if isinstance(follow_up, TextFollowUp):
@@ -86,7 +86,9 @@ def _follow_up_words(follow_up: FollowUp) -> dict[str, str]:
 def _words(section: Mapping[str, Any]) -> dict[str, str]:
     """Maps dotted keys to "key=value" without the section name, for all short, non-empty values."""
     texts = {key: _text(value) for key, value in flat(dict(section))}
-    return {key: f"{key.partition('.')[2] or key}={text}" for key, text in texts.items() if 0 < len(text) <= LONGEST}
+    return {
+        key: f"{key.partition('.')[2] or key}={text}" for key, text in texts.items() if 0 < len(text) <= MAX_CHARACTERS
+    }
 
 
 def _text(value: Any) -> str:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 from pydantic import Field, ValidationError
 
@@ -17,15 +17,10 @@ from actbench.report.numbers import plural
 from actbench.report.page import StudyText, write_report
 from actbench.store import Run, claim
 from actbench.store.atomic import write_json
-from actbench.study.follow_ups import FinetuneFollowUp
-from actbench.study.graph import Graph, Node
+from actbench.study.graph import Graph, Node, select
 from actbench.study.launchers import Launcher, run_tasks
-from actbench.study.select import select
 from actbench.study.tasks import Task
 from actbench.training.signals import interruptible
-
-if TYPE_CHECKING:
-    from actbench.analysis.approximation import StoredFits
 
 STOPPED = "study stopped; the same command goes on from here"
 
@@ -66,8 +61,8 @@ def run_study(
     tasks = scheduler.first_tasks()
     say(f"finished runs: {finished}; tasks to do: {scheduler.total}")
     run_tasks(launcher, tasks, scheduler.ended, STOPPED)
-    if scheduler.waiting:
-        say(f"not begun: {plural(len(scheduler.waiting), 'run')}, since trials of the grid have failed")
+    if waiting := sum(node.best is None for node in part.nodes):
+        say(f"not begun: {plural(waiting, 'run')}, since trials of the grid have failed")
     with interruptible(STOPPED):
         failed = scheduler.unrecorded | _approximate(part, say)
     report, finished = report_study(graph, say)
@@ -91,7 +86,7 @@ def report_study(graph: Graph, say: Say) -> tuple[Path | None, int]:
     say(f"writing {report}")
     missing = sum(node.best is None or not (node.run.folder / "run.json").is_file() for node in graph.nodes)
     text = StudyText(study.title, study.about, study.claim, study.comparisons, _statements(graph, finished), missing)
-    fits: StoredFits | None = None
+    fits = None
     if study.approximation is not None:
         from actbench.analysis.approximation import stored_fits
 
@@ -149,61 +144,56 @@ def _approximate(graph: Graph, say: Say) -> dict[str, str]:
 
 
 class _Scheduler:
-    """Finds runnable tasks, at the start and whenever one ends, and reports each task's result."""
+    """Finds runnable tasks, at the start and whenever one ends, and reports each task's result.
+
+    Runs with a grid wait for the trials of all grids, so that they start in the study's order.
+    """
 
     def __init__(self, graph: Graph, say: Say, retry: bool):
         self.graph, self.say, self.retry = graph, say, retry
-        self.nodes: dict[str, Node] = {}  # by the id of its run, once that is submitted or finished
-        self.waiting = list(graph.nodes)
+        self.submitted: set[str] = set()  # run ids
+        self.trials: set[str] = set()  # submitted, and not yet ended
         self.unrecorded: dict[str, str] = {}  # failure reasons not stored in a run's folder, by run id
-        self.submitted: set[str] = set()  # runs
-        self.trying: set[str] = set()  # trials that were submitted and have not ended
         self.total = self.done = 0  # tasks
 
     def first_tasks(self) -> list[Task]:
-        """The tasks that are runnable at the start."""
-        tasks = self._ready_tasks(without_grid=True)
-        self.trying = self.submitted & self.graph.trials
-        tasks += [] if self.trying else self._ready_tasks()
-        waiting = [self.nodes[task.run_ids[0]] for task in tasks if task.recipe]
-        self.total = len(tasks) + sum(len(node.follow_ups) for node in waiting)
-        self.total += sum(1 + len(node.follow_ups) for node in self.waiting)
+        """The tasks that are runnable at the start. Also counts those that will follow."""
+        nodes = self.graph.nodes
+        tasks = self._new_tasks(node for node in nodes if not node.trials)
+        self.trials = self.submitted & self.graph.trials
+        tasks += self._after_trials()
+        self.total = len(tasks)
+        for node in nodes:
+            is_waiting = bool(node.trials and self.trials) or node.best is None
+            if is_waiting or node.run.id in self.submitted:
+                self.total += is_waiting + len(node.follow_ups)
         return tasks
 
     def ended(self, task: Task, reason: str) -> list[Task]:
         """Reports a task's result (`reason` is "" on success) and returns the newly runnable tasks."""
         self.done += 1
         self.say(f"[{self.done}/{self.total}] {task.title}: {self._result(task, reason)}")
-        node = self.nodes[task.parent or task.run_ids[0]]
-        if task.run_ids[0] in self.trying:  # all trials first, so that the other runs start in the study's order
-            self.trying.remove(task.run_ids[0])
-            return [] if self.trying else self._ready_tasks()
-        if task.follow_up is None:
-            return self._new_tasks(node, self.retry)
-        if not isinstance(task.follow_up, FinetuneFollowUp) or not task.follow_up.keeps_weights:
+        run_id = task.parent or task.run_ids[0]
+        if run_id in self.trials:
+            self.trials.remove(run_id)
+            return self._after_trials()
+        if task.follow_up is not None and not task.follow_up.keeps_weights:
             return []
-        tests = self._new_tasks(node, False)
-        self.total += len(tests)
-        return tests
-
-    def _ready_tasks(self, *, without_grid: bool = False) -> list[Task]:
-        """The tasks of the nodes that are no longer waiting for trials."""
-        nodes, self.waiting, tasks = self.waiting, [], []
-        for node in nodes:
-            if (without_grid and node.trials) or node.best is None:
-                self.waiting.append(node)
-            else:
-                self.nodes[node.run.id] = node
-                tasks += self._new_tasks(node, self.retry)
+        tasks = self._new_tasks(node for node in self.graph.nodes if run_id in (p.folder.name for p in node.plans))
+        self.total += len(tasks) if task.follow_up is not None else 0  # transfer tests were not counted
         return tasks
 
-    def _new_tasks(self, node: Node, retry: bool) -> list[Task]:
-        """A node's runnable tasks, excluding runs that were already submitted."""
+    def _after_trials(self) -> list[Task]:
+        return [] if self.trials else self._new_tasks(node for node in self.graph.nodes if node.trials)
+
+    def _new_tasks(self, nodes: Iterable[Node]) -> list[Task]:
+        """The nodes' runnable tasks, without the runs that were already submitted."""
         tasks = []
-        for task in self.graph.next_tasks(node, retry=retry):
-            if run_ids := tuple(run_id for run_id in task.run_ids if run_id not in self.submitted):
-                tasks.append(replace(task, run_ids=run_ids))
-                self.submitted.update(run_ids)
+        for node in nodes:
+            for task in self.graph.next_tasks(node, retry=self.retry):
+                if run_ids := tuple(run_id for run_id in task.run_ids if run_id not in self.submitted):
+                    tasks.append(replace(task, run_ids=run_ids))
+                    self.submitted.update(run_ids)
         return tasks
 
     def _result(self, task: Task, reason: str) -> str:
@@ -211,7 +201,7 @@ class _Scheduler:
         runs = [Run(self.graph.runs / run_id) for run_id in task.run_ids]
         failed = [run for run in runs if run.manifest is None]
         if not failed:
-            return f"{_in_words(runs)}; {reason}" if reason else _in_words(runs)
+            return f"{_summary(runs)}; {reason}" if reason else _summary(runs)
         reason = reason or "it ended without a result"
         begun = [run for run in failed if run.folder.exists()] or failed[:1]
         for run in failed:
@@ -227,8 +217,8 @@ class _Scheduler:
         return f"failed: {why}" if len(runs) == 1 else f"{len(failed)} of {len(runs)} failed: {why}"
 
 
-def _in_words(runs: list[Run]) -> str:
-    """The result of finished runs."""
+def _summary(runs: list[Run]) -> str:
+    """A few words on the results of a task whose runs are finished."""
     if len(runs) > 1:
         return f"{len(runs)} runs finished"
     summary = runs[0].summary

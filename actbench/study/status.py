@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
-from typing import Any, Literal
+from dataclasses import dataclass
+from typing import Literal
 
 from actbench.config import Recipe
 from actbench.store import Run
@@ -13,7 +13,6 @@ from actbench.study.graph import Graph, Node
 from actbench.study.labels import run_labels
 
 State = Literal["finished", "running", "failed", "interrupted", "to do", "waiting"]  # for a parent or trials
-INDENT = "  "  # before a follow-up's title
 
 
 @dataclass(frozen=True)
@@ -34,34 +33,30 @@ class Progress:
     failed: dict[str, str] | None = None
     label: str = ""
 
-    @property
-    def is_follow_up(self) -> bool:
-        """Whether it follows up the run of the line above it."""
-        return self.title.startswith(INDENT)
-
-    def facts(self) -> dict[str, Any]:
-        """JSON data."""
-        return asdict(self)
-
 
 def status(graph: Graph) -> list[Progress]:
     """Every pre-training run, each followed by its follow-ups; last the fits of smooth functions, if there are any."""
-    lines = []
+    return [line for group in status_by_node(graph) for line in group]
+
+
+def status_by_node(graph: Graph) -> list[list[Progress]]:
+    """The lines of `status` in groups: one per node, then one for the fits."""
+    groups = []
     labels = run_labels({node.run.id: node.plan.recipe for node in graph.nodes})
     for node in graph.nodes:
         if node.best is None:
-            lines.append(Progress(node.run.id.rpartition("-")[0], "waiting", 0, node.plan.recipe.total_steps))
+            line = Progress(node.run.id.rpartition("-")[0], "waiting", 0, node.plan.recipe.total_steps)
         else:
-            lines.append(_pretraining(node.run, node.plan.recipe, labels[node.run.id]))
-        finished = lines[-1].state == "finished"
-        lines += [_follow_up(graph, node, follow_up, finished) for follow_up in node.follow_ups]
+            line = _pretraining(node.run, node.plan.recipe, labels[node.run.id])
+        finished = line.state == "finished"
+        groups.append([line, *(_follow_up(graph, node, follow_up, finished) for follow_up in node.follow_ups)])
     if graph.study.approximation is not None:
         from actbench.analysis.approximation import stored_fits
 
         fits = stored_fits(graph.study.approximation, graph.runs)
         state: State = "finished" if len(fits.fits) == fits.requested else "to do"
-        lines.append(Progress("approximation", state, len(fits.fits), fits.requested))
-    return lines
+        groups.append([Progress("approximation", state, len(fits.fits), fits.requested)])
+    return groups
 
 
 def _pretraining(run: Run, recipe: Recipe, label: str) -> Progress:
@@ -84,7 +79,7 @@ def _pretraining(run: Run, recipe: Recipe, label: str) -> Progress:
 
 
 def _follow_up(graph: Graph, node: Node, follow_up: FollowUp, parent_finished: bool) -> Progress:
-    title, total = INDENT + graph.titles[follow_up], len(expected_runs(follow_up, node.plan.recipe))
+    title, total = f"  {graph.titles[follow_up]}", len(expected_runs(follow_up, node.plan.recipe))
     if not parent_finished:
         return Progress(title, "waiting", 0, total)
     states = {run: _state(run) for run in graph.follow_up_runs(node, follow_up)}
@@ -94,7 +89,6 @@ def _follow_up(graph: Graph, node: Node, follow_up: FollowUp, parent_finished: b
 
 
 def _combined_state(states: Sequence[State]) -> State:
-    """The combined state of several runs."""
     if "running" in states:
         return "running"
     if "interrupted" in states or {"finished", "to do"} <= set(states):

@@ -19,8 +19,8 @@ from actbench.training.import_model import ImportPlan, import_model, plan_import
 from actbench.training.memory import keep_freed_memory
 from actbench.training.plan import Plan, plan
 
-LONGEST_REASON = 2000  # characters
-LOOK_S = 1.0  # polling interval while another process holds a run
+MAX_REASON = 2000  # characters
+POLL_S = 1.0  # polling interval while another process holds a run
 
 
 @dataclass(frozen=True)
@@ -61,15 +61,15 @@ def perform(task: Task, runs: Path) -> str:
         except Interrupted:
             raise
         except ActbenchError as error:
-            reason = str(error)[:LONGEST_REASON]
+            reason = str(error)[:MAX_REASON]
         except Exception as error:
             traceback.print_exc()
-            reason = f"{type(error).__name__}: {error}"[:LONGEST_REASON]
+            reason = f"{type(error).__name__}: {error}"[:MAX_REASON]
         running = [run_id for run_id in task.run_ids if Run(runs / run_id).status == "running"]
         for run_id in running:
-            say(f"{run_id}: another process makes it; waiting for its result")
+            say(f"{run_id}: another process is working on it; waiting for its result")
             while Run(runs / run_id).status == "running":
-                time.sleep(LOOK_S)
+                time.sleep(POLL_S)
         unfinished = tuple(run_id for run_id in task.run_ids if Run(runs / run_id).status == "interrupted")
         if not unfinished or (reason and not running):
             return "" if running else reason

@@ -33,8 +33,8 @@ from actbench.study.launchers import Launcher, run_tasks
 from actbench.study.tasks import Task
 
 RECIPE = Path("nano/gpt")
-SPOILING = ("made", "shape", "repeatable", "state", "rows", "gradient", "nan")  # checks that a comparison needs
-TIMED_STEPS, FEWEST_STEPS, VALIDATIONS = 40, 100, 12
+CHECKS = ("made", "shape", "repeatable", "state", "rows", "gradient", "nan")  # those that a comparison needs
+TIMED_STEPS, MIN_STEPS, VALIDATIONS = 40, 100, 12
 START_S, REPORT_S = 3.0, 20.0  # to start and save a run; to write the report
 COMPILED_FROM = 60  # minutes: below this, compiling takes a large share of the budget that the timed steps miss
 PLANNED = 0.9  # fraction of the budget to plan for: a machine is not always as fast as measured
@@ -161,7 +161,7 @@ def _check(trial: Trial) -> None:
         raise BadInput("--minutes, --steps and --set budget all say how long to train: give one of them")
     for text, spec in trial.specs.items():
         options = {key: value for key, value in spec.items() if key != "name"}
-        failed = [verdict for verdict in check(spec["name"], options, SPOILING) if verdict.status == "fail"]
+        failed = [verdict for verdict in check(spec["name"], options, CHECKS) if verdict.status == "fail"]
         if failed:
             hint = f"actbench activations check {text.partition('(')[0]} tells more"
             raise BadInput(Problem(f"{failed[0].check}: {failed[0].words}", text, hint=hint))
@@ -218,8 +218,8 @@ def steps_that_fit(timed: Sequence[tuple[Recipe, float]], seeds: int, jobs: int,
     validation_steps = VALIDATIONS * recipe.validation.sequences / recipe.batch.sequences / 3  # without a backward pass
     other_s = spent_s + turns * START_S + validation_steps * step_s + REPORT_S
     steps = int((60 * minutes - other_s) / step_s) // 10 * 10
-    if steps < FEWEST_STEPS:
-        enough = math.ceil((other_s + FEWEST_STEPS * step_s) / 60) + 1
+    if steps < MIN_STEPS:
+        enough = math.ceil((other_s + MIN_STEPS * step_s) / 60) + 1
         message = f"too short to train {seeds * len(timed)} models on this machine"
         raise BadInput(Problem(message, "--minutes", hint=f"--minutes {enough}"))
     return steps

@@ -6,7 +6,6 @@ A launcher submits tasks, knows which have ended, and stops them. `run_tasks` wa
 from __future__ import annotations
 
 import importlib
-import pkgutil
 import signal
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -19,6 +18,7 @@ from actbench.errors import BadInput, Problem, nearest
 from actbench.study.tasks import Task
 from actbench.training.signals import Signalled, interruptible
 
+LAUNCHERS = ("local", "ray", "slurm")
 AGAIN = "again"  # the outcome of a job that did not fail, but whose task must be submitted again
 
 
@@ -58,18 +58,13 @@ def run_tasks(
             raise
 
 
-def launcher_names() -> list[str]:
-    """The names of all launchers."""
-    return sorted(module.name for module in pkgutil.iter_modules(__path__))
-
-
 def open_launcher(name: str, runs: Path, folder: Path, options: Mapping[str, str]) -> Launcher:
     """Opens the launcher `name` for the runs' folder `runs`. Its own files go to the study's `folder`.
 
     Raises BadInput for an unknown name or option, or if the launcher's requirements are missing.
     """
-    if name not in launcher_names():
-        raise BadInput(Problem(f"unknown launcher '{name}'", "--launcher", hint=nearest(name, launcher_names())))
+    if name not in LAUNCHERS:
+        raise BadInput(Problem(f"unknown launcher '{name}'", "--launcher", hint=nearest(name, LAUNCHERS)))
     try:
         module = importlib.import_module(f"{__name__}.{name}")
     except ModuleNotFoundError as error:

@@ -41,11 +41,12 @@ def open_launcher(runs: Path, folder: Path, options: Options) -> LocalLauncher:
 
 @dataclass(eq=False)
 class Job:
-    """A task and, once started, its process, the pipe for its failure reason, and its GPUs."""
+    """A task and its log file; once started, also its process, the pipe for its failure reason, and its GPUs."""
 
     task: Task
+    log: Path | None
     process: Any = None
-    reason: Connection | None = None
+    pipe: tuple[Connection, ...] = ()  # both ends stay open here, so that a killed process is no end of file
     gpus: list[str] = field(default_factory=list)
 
 
@@ -60,7 +61,7 @@ class LocalLauncher:
         self._context.set_forkserver_preload(PRELOADED)
 
     def submit(self, tasks: Sequence[Task]) -> list[Job]:
-        return [Job(task) for task in tasks]
+        return [Job(task, self.logs and self.logs / log_name(task)) for task in tasks]
 
     def outcome(self, job: Job) -> str | None:
         """Also starts a queued job as soon as a slot is free."""
@@ -69,18 +70,13 @@ class LocalLauncher:
         if job.process is None or job.process.is_alive():
             return None
         self.running.remove(job)
-        assert job.reason is not None
-        try:
-            reason = str(job.reason.recv()) if job.reason.poll(0) else ""
-        except EOFError:  # it was killed
-            reason = ""
-        job.reason.close()
+        with job.pipe[0] as receiver, job.pipe[1]:
+            reason = str(receiver.recv()) if receiver.poll() else ""
         code = job.process.exitcode
         if code and not reason:
             how = f"signal {signal.Signals(-code).name}" if code < 0 else f"exit code {code}"
             reason = f"the process ended with {how}"
-        log = self.logs and self.logs / log_name(job.task)
-        return f"{reason} (see {log})" if reason and log and log.exists() else reason
+        return f"{reason} (see {job.log})" if reason and job.log and job.log.exists() else reason
 
     def stop(self, signal_number: int) -> None:
         started = [job.process for job in self.running if job.process.pid is not None]
@@ -91,18 +87,17 @@ class LocalLauncher:
         self.running.clear()
 
     def _start(self, job: Job) -> None:
-        log = self.logs / log_name(job.task) if self.logs else None
-        if log:
-            log.parent.mkdir(parents=True, exist_ok=True)
+        if job.log:
+            job.log.parent.mkdir(parents=True, exist_ok=True)
         jobs_on = Counter(gpu for other in self.running for gpu in other.gpus)
         devices = job.task.recipe.hardware.devices if job.task.recipe else 1
         job.gpus = sorted(visible_gpus(), key=lambda gpu: jobs_on[gpu])[:devices]
-        job.reason, sender = self._context.Pipe(duplex=False)
+        job.pipe = self._context.Pipe(duplex=False)
         threads = max(1, torch.get_num_threads() // self.jobs)
-        job.process = self._context.Process(target=_work, args=(sender, job.task, self.runs, log, threads, job.gpus))
+        arguments = (job.pipe[1], job.task, self.runs, job.log, threads, job.gpus)
+        job.process = self._context.Process(target=_work, args=arguments)
         self.running.append(job)  # before starting it, so that a signal here leaves no orphan
         job.process.start()
-        sender.close()
 
 
 def log_name(task: Task) -> str:
@@ -115,7 +110,7 @@ def log_name(task: Task) -> str:
     return f"{name}.log" if name == words else f"{name}-{identity_hash({'title': task.title})}.log"
 
 
-def usual_jobs() -> int:
+def default_jobs() -> int:
     """How many runs to train at once: one on each GPU, or else on each core, up to four."""
     return len(visible_gpus()) or min(torch.get_num_threads(), 4)
 

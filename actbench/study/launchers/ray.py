@@ -41,7 +41,7 @@ def open_launcher(runs: Path, folder: Path, options: Options) -> RayLauncher:
     address, needs = options.address, options.model_dump(exclude={"address"}, exclude_none=True)
     host, colon, port = address.rpartition(":")
     try:
-        work = ray.remote(**needs, max_calls=1)(do)
+        remote = ray.remote(**needs, max_calls=1)(work)
         if colon and port.isdecimal() and "://" not in address:  # Ray itself takes a minute to time out
             socket.create_connection((host, int(port)), timeout=10).close()
         ray.init(address, log_to_driver=False, logging_level=logging.ERROR)
@@ -49,10 +49,10 @@ def open_launcher(runs: Path, folder: Path, options: Options) -> RayLauncher:
         hint = "`ray start --head` starts one, --launcher-set address=HOST:PORT names one"
         raise BadInput(Problem(f"no Ray cluster at {address}: {error}", "--launcher ray", hint=hint)) from None
     settings = {name: value for name, value in os.environ.items() if name.startswith("ACTBENCH_")}
-    return RayLauncher(work, (runs.resolve(), folder.resolve(), Path.cwd(), settings, max(1, int(options.num_cpus))))
+    return RayLauncher(remote, (runs.resolve(), folder.resolve(), Path.cwd(), settings, max(1, int(options.num_cpus))))
 
 
-def do(task: Task, runs: Path, folder: Path, working: Path, settings: dict[str, str], threads: int) -> str:
+def work(task: Task, runs: Path, folder: Path, working: Path, settings: dict[str, str], threads: int) -> str:
     """Runs the task in a Ray worker, in the study's working folder and on the GPUs that Ray assigned to it.
 
     Returns why it failed, or "". On SIGTERM (node shutdown) the process saves its state and exits, so that Ray retries
@@ -77,20 +77,20 @@ def do(task: Task, runs: Path, folder: Path, working: Path, settings: dict[str, 
 class RayLauncher:
     """Hands every task to Ray, which starts it when a node is free. A job is Ray's reference to its result."""
 
-    def __init__(self, work: Any, place: tuple[Any, ...]):
-        self.work, self.place = work, place  # the arguments of `do` after the task
-        self.living: set[Any] = set()
+    def __init__(self, remote: Any, arguments: tuple[Any, ...]):
+        self.remote, self.arguments = remote, arguments  # the arguments of `work` after the task
+        self.active: set[Any] = set()
 
     def submit(self, tasks: Sequence[Task]) -> list[Any]:
-        self.place[1].mkdir(parents=True, exist_ok=True)  # the study's folder
-        jobs = [self.work.options(name=task.title).remote(task, *self.place) for task in tasks]
-        self.living.update(jobs)
+        self.arguments[1].mkdir(parents=True, exist_ok=True)  # the study's folder
+        jobs = [self.remote.options(name=task.title).remote(task, *self.arguments) for task in tasks]
+        self.active.update(jobs)
         return jobs
 
     def outcome(self, job: Any) -> str | None:
         if not ray.wait([job], timeout=0)[0]:
             return None
-        self.living.discard(job)
+        self.active.discard(job)
         try:
             return str(ray.get(job))
         except ray.exceptions.RayError as error:
@@ -98,8 +98,8 @@ class RayLauncher:
 
     def stop(self, signal_number: int) -> None:
         """Cancels all jobs; a worker receives this as a Ctrl-C."""
-        for job in self.living:
+        for job in self.active:
             ray.cancel(job, recursive=False)
-        while self.living and len(ray.wait(list(self.living), num_returns=len(self.living), timeout=0)[1]):
+        while self.active and len(ray.wait(list(self.active), num_returns=len(self.active), timeout=0)[1]):
             time.sleep(0.1)  # poll in Python: Ray's blocking wait mishandles signals
-        self.living.clear()
+        self.active.clear()

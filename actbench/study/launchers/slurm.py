@@ -27,7 +27,7 @@ from actbench.study.launchers import AGAIN
 from actbench.study.tasks import Task, perform
 from actbench.training.hardware import use_threads
 
-PASSED_ON = (  # submitit's options, with the same names as in sbatch
+SBATCH_OPTIONS = (  # submitit's options, with the same names as in sbatch
     "account", "comment", "constraint", "cpus_per_gpu", "cpus_per_task", "exclude", "exclusive", "gpus_per_node",
     "gpus_per_task", "gres", "mail_type", "mail_user", "mem", "mem_per_cpu", "mem_per_gpu", "nodelist", "partition",
     "qos", "wckey",
@@ -36,9 +36,9 @@ ENDED = {
     "BOOT_FAIL", "CANCELLED", "COMPLETED", "DEADLINE", "FAILED", "NODE_FAIL", "OUT_OF_MEMORY", "PREEMPTED", "REVOKED",
     "TIMEOUT",
 }  # fmt: skip
-LARGEST_ARRAY = 1000  # Slurm's own limit is 1001 unless the cluster's says otherwise
-QUEUE_S = 10.0  # queue polling interval
-OPENING_S, SILENT_S, AGAIN_S = 20.0, 900.0, 3.0  # squeue timeout at start-up, timeout later, retry interval
+MAX_ARRAY = 1000  # Slurm's own limit is 1001 unless the cluster's says otherwise
+POLL_S = 10.0  # queue polling interval
+FIRST_TIMEOUT_S, TIMEOUT_S, RETRY_S = 20.0, 900.0, 3.0  # of squeue: at start-up, later, and between attempts
 
 
 def _minutes(value: Any) -> int:
@@ -72,7 +72,7 @@ class CheckedOptions(Section):
     additional_parameters: dict[str, Any] | None = None
 
 
-Options = create_model("Options", __base__=CheckedOptions, **dict.fromkeys(PASSED_ON, (Any, None)))  # type: ignore[call-overload]
+Options = create_model("Options", __base__=CheckedOptions, **dict.fromkeys(SBATCH_OPTIONS, (Any, None)))  # type: ignore[call-overload]
 
 
 def open_launcher(runs: Path, folder: Path, options: CheckedOptions) -> SlurmLauncher:
@@ -130,17 +130,17 @@ class SlurmLauncher:
 
     def __init__(self, runs: Path, executor: SlurmExecutor, keep_jobs: bool):
         self.runs, self.executor, self.keep_jobs = runs, executor, keep_jobs
-        self.living: set[str] = set()  # ids of jobs whose outcome is not known
+        self.active: set[str] = set()  # ids of jobs whose outcome is not known
         self.partial: set[str] = set()  # adopted jobs that make only some of their task's runs
-        self.ended_looks: Counter[str] = Counter()  # consecutive polls that found a job ended
-        self.states = self._queue(OPENING_S)
+        self.polls_ended: Counter[str] = Counter()  # consecutive polls that found a job ended
+        self.states = self._queue(FIRST_TIMEOUT_S)
         self._polled_at = time.monotonic()
-        self.former: dict[tuple[str, ...], str] = {}  # jobs of this study that another process submitted, by run ids
+        self.earlier: dict[tuple[str, ...], str] = {}  # jobs of this study that another process submitted, by run ids
         for job, state in self.states.items():
             pickle = self._paths(job).submitted_pickle
             if state not in ENDED and pickle.exists():
                 try:
-                    self.former[DelayedSubmission.load(pickle).function.task.run_ids] = job
+                    self.earlier[DelayedSubmission.load(pickle).function.task.run_ids] = job
                 except Exception as error:
                     problem = f"job {job} of this study was submitted by another version of actbench ({error})"
                     raise BadInput(Problem(problem, hint=f"scancel {job}, or wait for it")) from None
@@ -149,20 +149,20 @@ class SlurmLauncher:
         """Reuses an active job for a task if that job covers any of the task's runs."""
         jobs: dict[int, str] = {}  # by task index
         for i, task in enumerate(tasks):
-            former = next((ids for ids in self.former if not set(ids).isdisjoint(task.run_ids)), None)
-            if former is not None:
-                jobs[i] = self.former.pop(former)
-                if not set(task.run_ids) <= set(former):
+            run_ids = next((ids for ids in self.earlier if not set(ids).isdisjoint(task.run_ids)), None)
+            if run_ids is not None:
+                jobs[i] = self.earlier.pop(run_ids)
+                if not set(task.run_ids) <= set(run_ids):
                     self.partial.add(jobs[i])
         new = [i for i in range(len(tasks)) if i not in jobs]
-        for start in range(0, len(new), LARGEST_ARRAY):
-            part = new[start : start + LARGEST_ARRAY]
+        for start in range(0, len(new), MAX_ARRAY):
+            part = new[start : start + MAX_ARRAY]
             try:
                 submitted = self.executor.submit_array([Work(tasks[i], self.runs) for i in part])
             except FailedJobError as error:
                 raise BadInput(Problem(f"sbatch: {str(error).strip().splitlines()[-1]}", "--launcher slurm")) from None
             jobs |= {i: job.job_id for i, job in zip(part, submitted, strict=True)}
-        self.living.update(jobs.values())
+        self.active.update(jobs.values())
         return [jobs[i] for i in range(len(tasks))]
 
     def outcome(self, job: str) -> str | None:
@@ -174,20 +174,20 @@ class SlurmLauncher:
             message = result if outcome == "success" else result.strip().splitlines()[-1]
             reason = f"{message} {where}" if message else ""
         else:
-            if time.monotonic() > self._polled_at + QUEUE_S:
+            if time.monotonic() > self._polled_at + POLL_S:
                 self._poll()
-            if self.ended_looks[job] < 2:
+            if self.polls_ended[job] < 2:
                 return None
             state = self.states.get(job, "long ago")
             lines = paths.stderr.read_text(errors="replace").split("\n") if paths.stderr.exists() else []
             last = next((line.strip() for line in reversed(lines) if line.strip()), "nothing was written")
             reason = f"the job ended: {state}; {last} {where}" if state != "PREEMPTED" else AGAIN
-        self.living.discard(job)
+        self.active.discard(job)
         return AGAIN if job in self.partial and not reason else reason
 
     def stop(self, signal_number: int) -> None:
         """After Ctrl-C and without `keep_jobs`, makes all jobs save their state and exit. Otherwise they continue."""
-        if signal_number != signal.SIGINT or self.keep_jobs or not self.living:
+        if signal_number != signal.SIGINT or self.keep_jobs or not self.active:
             return
         self._cancel("--state=PENDING")  # first: else the end of one job starts the next
         self._cancel("--state=RUNNING", "--signal=INT")
@@ -195,29 +195,29 @@ class SlurmLauncher:
         while time.monotonic() < end:
             self._cancel("--state=PENDING")  # jobs that were being requeued
             self._poll()
-            if all(self.states.get(job, "COMPLETED") in ENDED for job in self.living):
+            if all(self.states.get(job, "COMPLETED") in ENDED for job in self.active):
                 break
             time.sleep(0.5)
         self._cancel()
-        self.living.clear()
+        self.active.clear()
 
     def _poll(self) -> None:
         try:
-            self.states = self._queue(SILENT_S)
+            self.states = self._queue(TIMEOUT_S)
         except BadInput as error:
-            raise RunFailed(f"{error}; the same command takes its jobs up again") from None
+            raise RunFailed(f"{error}; the same command reattaches to its jobs") from None
         self._polled_at = time.monotonic()
-        for job in self.living:
+        for job in self.active:
             ended = self.states.get(job, "COMPLETED") in ENDED
-            self.ended_looks[job] = self.ended_looks[job] + 1 if ended else 0
+            self.polls_ended[job] = self.polls_ended[job] + 1 if ended else 0
 
-    def _queue(self, patience: float) -> dict[str, str]:
+    def _queue(self, timeout_s: float) -> dict[str, str]:
         """The state of each of this study's jobs, including jobs that ended in the last few minutes.
 
-        Raises BadInput if Slurm does not respond within `patience` seconds: it may be busy or restarting.
+        Raises BadInput if Slurm does not respond within `timeout_s` seconds: it may be busy or restarting.
         """
         which = [f"--user={os.getuid()}", f"--name={self.executor.parameters['job_name']}", "--array", "--states=all"]
-        end = time.monotonic() + patience
+        end = time.monotonic() + timeout_s
         while True:
             command = ["squeue", "--noheader", "--format=%i %T", *which]
             try:
@@ -226,14 +226,14 @@ class SlurmLauncher:
                     return dict(line.split() for line in done.stdout.splitlines())
                 message = "; ".join(done.stderr.strip().splitlines()) or f"squeue ended with {done.returncode}"
             except subprocess.TimeoutExpired:
-                message = f"squeue waited {patience:.0f} s in vain"
-            if time.monotonic() + AGAIN_S >= end:
+                message = f"squeue timed out after {timeout_s:.0f} s"
+            if time.monotonic() + RETRY_S >= end:
                 hint = "`squeue` must answer here: is slurmctld up, and does SLURM_CONF name its slurm.conf?"
                 raise BadInput(Problem(f"Slurm does not answer: {message}", "--launcher slurm", hint=hint))
-            time.sleep(AGAIN_S)
+            time.sleep(RETRY_S)
 
     def _paths(self, job: str) -> JobPaths:
         return JobPaths(self.executor.folder, job_id=job)
 
     def _cancel(self, *which: str) -> None:
-        subprocess.run(["scancel", "--quiet", *which, *self.living], capture_output=True)
+        subprocess.run(["scancel", "--quiet", *which, *self.active], capture_output=True)
