@@ -65,8 +65,10 @@ def remove(run: Run) -> None:
         run.folder.unlink()
         return
     hidden = run.folder.with_name(f"{REMOVED}{run.id}-{secrets.token_hex(4)}")
+    lock = lock_of(run.folder)
+    is_usable = not Path(lock.lock_file).is_symlink() and not Path(lock.lock_file).is_dir()  # else training fails too
     try:
-        with lock_of(run.folder).acquire(timeout=0):  # no one can begin to train it now
+        with lock.acquire(timeout=0) if is_usable else contextlib.nullcontext():  # no one can begin to train it now
             run.folder.rename(hidden)
     except Timeout:
         raise BadInput(_running(run)) from None

@@ -261,9 +261,11 @@ def lock_of(folder: Path) -> FileLock:
 def is_locked(folder: Path) -> bool:
     """Whether a process is training into `folder`. Also works on a read-only disk and for another user's run.
 
-    A lock that cannot be opened counts as held.
+    A lock file that cannot be opened counts as held. Anything else in its place, such as a folder, is no lock.
     """
     try:
+        if not (folder / ".lock").is_file():
+            return False
         descriptor = os.open(folder / ".lock", os.O_RDONLY)
     except FileNotFoundError:
         return False
