@@ -170,10 +170,12 @@ def plan(
         )
     print_rows(["run", "state", "runs", "tokens", "min", "disk", "time"], rows)
     hours = total["hours"]
-    time = "unknown time" if hours is None else f"{hours:,.1f} hours" if hours >= 1 else f"{60 * hours:.0f} minutes"
+    time = "unknown time"
+    if hours is not None:
+        time = f"about {hours:,.1f} hours" if hours >= 1 else f"about {plural(round(60 * hours), 'minute')}"
     print(
         f"\n{plural(total['runs'], 'run')}, {total['finished']} of them finished. To do: {total['tokens']:,} tokens, "
-        f"{'' if hours is None else 'about '}{time}, {readable('disk_bytes', total['disk_bytes'])} of disk."
+        f"{time}, {readable('disk_bytes', total['disk_bytes'])} of disk."
     )
     for sentence in total["basis"]:
         print(f"- {sentence}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
@@ -57,12 +58,13 @@ def try_(
 
     Example: actbench try mine.py:SoftCube --minutes 10
     """
-    from actbench.report.trial_table import results, tables
+    from actbench.report.trial_table import tables
     from actbench.study import open_study, run_study
     from actbench.study.launchers import open_launcher
     from actbench.study.launchers.local import default_jobs
-    from actbench.study.trial import RECIPE, Trial, plan_trial, split_activations
+    from actbench.study.trial import RECIPE, Trial, plan_trial, split_activations, trial_results
 
+    site = _site_options(launcher, launcher_set or [], jobs, runs)
     if launcher == "local":
         jobs = jobs or default_jobs()
     make_launcher = partial(open_launcher, launcher, options=launcher_options(launcher_set, jobs))
@@ -78,7 +80,7 @@ def try_(
         say(f"{sized.name}: {sized.model.n_layers} layers of width {sized.model.d_model}{tokens}")
     with _live_table(graph) if redraws() else nullcontext(say) as notify:
         outcome = run_study(graph, make_launcher(runs, graph.folder), notify, retry=True)
-    rows = results(graph.finished(), graph.study.baseline)
+    rows = trial_results(graph.finished(), graph.study.baseline)
     summaries = tables(rows, graph.study.baseline, list(outcome.failed))
     if as_json:
         print_json({"results": rows, "command": trial.command, **outcome.facts()})
@@ -86,9 +88,18 @@ def try_(
         print(*(table.to_markdown() for table in summaries), f"`{trial.command}`", sep="\n")
     else:
         print(*(table.to_text(terminal_width()) for table in summaries), sep="\n")
-        print(f"To repeat it, or to add seeds: {trial.command}\nReport: {outcome.report}")
+        here = f"\nTo run it as it ran here, append: {site}" if site else ""
+        print(f"To repeat it, or to add seeds: {trial.command}{here}\nReport: {outcome.report}")
     if outcome.failed:
         raise RunFailed("\n".join(f"{name}: {reason}" for name, reason in outcome.failed.items()))
+
+
+def _site_options(launcher: str, launcher_set: list[str], jobs: int | None, runs: Path) -> str:
+    """The options that were given for this machine or cluster. They are kept out of the command that others repeat."""
+    words = [] if launcher == "local" else ["--launcher", launcher]
+    words += [word for option in launcher_set for word in ("--launcher-set", option)]
+    words += [] if jobs is None else ["--jobs", str(jobs)]
+    return shlex.join(words if runs == RUNS else [*words, "--runs", str(runs)])
 
 
 @contextmanager
@@ -98,14 +109,15 @@ def _live_table(graph: Graph) -> Iterator[Say]:
     from rich.live import Live
     from rich.text import Text
 
-    from actbench.report.trial_table import results, tables
+    from actbench.report.trial_table import tables
+    from actbench.study.trial import trial_results
 
     began, done, text = time.monotonic(), 0, ""
 
     def update(message: str) -> None:
         nonlocal done, text
         finished = graph.finished()
-        summaries = tables(results(finished, graph.study.baseline), graph.study.baseline)
+        summaries = tables(trial_results(finished, graph.study.baseline), graph.study.baseline)
         done, text = len(finished), "\n".join(table.to_text(terminal_width()) for table in summaries)
         if "failed: " in message:
             text += f"\n{message}"
