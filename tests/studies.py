@@ -1,9 +1,48 @@
-"""What tests of studies share: a launcher without processes, and one call from a file to its outcome."""
+"""What tests of studies and of the store share: a launcher and a command line without processes, and tiny data."""
 
+import gc
+import io
+import subprocess
+from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 
+from typer.main import get_command
+
+from actbench.cli.main import app
+from actbench.errors import ActbenchError
 from actbench.study import open_study, run_study
 from actbench.study.tasks import perform
+
+CLI = get_command(app)
+
+
+def command(*words, check=0):
+    """Runs a command in this process and in the working folder, and checks its exit code."""
+    code = 0
+    with redirect_stdout(io.StringIO()) as out, redirect_stderr(io.StringIO()) as err:
+        try:
+            CLI.main(list(map(str, words)), standalone_mode=False)
+        except ActbenchError as error:
+            code = error.exit_code
+            print(error, file=err)
+    gc.enable()  # `runs list` disables it
+    assert code == check, err.getvalue()
+    return subprocess.CompletedProcess(words, code, out.getvalue(), err.getvalue())
+
+
+def experiment(recipe="bert.yaml", activations=("gelu", "raf"), seeds=(0,), **more):
+    return {"recipe": recipe, "axes": {"model.activation.name": list(activations), "seed": list(seeds)}, **more}
+
+
+def finetuning(folder, seeds=(0,), tasks=("sst2",), **settings):
+    """A follow-up on a few made-up examples, which are written into `folder`."""
+    for task, head, row in (("SST-2", "sentence", "stone {}"), ("MRPC", "sentence1\tsentence2", "river {}\twind")):
+        (folder / task).mkdir(exist_ok=True)
+        for split, numbers in {"train": range(40), "dev": range(40, 48)}.items():
+            rows = "".join(f"{row.format(n)}\t{n % 2}\n" for n in numbers)
+            (folder / task / f"{split}.tsv").write_text(f"{head}\tlabel\n{rows}")
+    settings = {"train_size": 20, "epochs": 1, **settings}
+    return {"finetune": "glue", "data": str(folder), "tasks": list(tasks), "seeds": list(seeds), "settings": settings}
 
 
 class Here:

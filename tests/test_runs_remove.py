@@ -1,126 +1,93 @@
-"""`runs rm`: asks, spares what is needed or in use, and leaves each run whole or gone."""
+"""`runs rm` asks first, keeps what is needed or in use, and leaves each run whole or gone."""
 
 import json
 import os
 import pty
 import subprocess
-import time
+from pathlib import Path
+from unittest import mock
 
 import pytest
-from conftest import COMMAND
+from conftest import COMMAND, refusal
 from fake_runs import finetune, pretrain, transfer
+from studies import command
 
-from actbench.errors import BadInput
-from actbench.store import Run, claim
-from actbench.store import remove as removing
-from actbench.store.index import records
+from actbench.store import claim, list_runs
+from actbench.store.remove import remove
 
-
-@pytest.fixture
-def root(tmp_path):
-    return tmp_path / "runs"
+RUNS = Path("runs")
+pytestmark = pytest.mark.usefixtures("write")  # which makes tmp_path the working folder
 
 
-def ids(root):
-    return {path.name for path in root.iterdir() if path.name != ".index"}
+def rm(*words, check=0):
+    return command("runs", "rm", "--yes", *words, check=check)
 
 
-def check(root, *runs):
-    removing.check_removable(runs, root)
+def left():
+    return {path.name for path in RUNS.iterdir()} - {".index"}
 
 
-def with_children(root, run):
-    return [found.id for found in removing.with_children([run], root)]
+def test_nothing_is_removed_without_a_yes():
+    run, other = pretrain(RUNS, "gelu"), pretrain(RUNS, "raf")
+    assert "--yes removes without asking" in command("runs", "rm", run.id, check=2).stderr
+    assert json.loads(rm(run.id, "--dry-run", "--json").stdout)["would_remove"] == [run.id]
+    assert "which runs?" in rm(check=2).stderr and "not both" in rm(run.id, "--where", "seed=0", check=2).stderr
+    keyboard, terminal = pty.openpty()
+    for answer, expected in ((b"\n", {run.id, other.id}), (b"y\n", {other.id})):
+        os.write(keyboard, answer)
+        words = [COMMAND, "runs", "rm", "--where", "activation=gelu"]
+        subprocess.run(words, stdin=terminal, stderr=terminal, check=True, timeout=60)
+        assert run.id.encode() in os.read(keyboard, 4096) and left() == expected
+    os.close(terminal)
+    os.close(keyboard)
 
 
-def test_without_a_terminal_it_needs_a_yes_and_a_terminal_is_asked(actbench, root):
-    run, other, third = (pretrain(root, name) for name in ("gelu", "raf", "relu"))
-    assert "--yes removes without asking" in actbench("runs", "rm", run.id, check=2).stderr
-    assert json.loads(actbench("runs", "rm", run.id, "--dry-run", "--json", check=0).stdout)["would_remove"] == [run.id]
-    assert ids(root) == {run.id, other.id, third.id}
-    assert actbench("runs", "rm", run.id, "--yes", check=0).stdout == f"{run.id}\n"
-    assert "which runs?" in actbench("runs", "rm", "--yes", check=2).stderr
-    assert "not both" in actbench("runs", "rm", other.id, "--where", "seed=9", "--yes", check=2).stderr
-    for answer, left in (("\n", {other.id, third.id}), ("y\n", {other.id})):
-        ours, theirs = pty.openpty()
-        command = [COMMAND, "runs", "rm", "--where", f"run={third.id}"]
-        process = subprocess.Popen(command, cwd=root.parent, stdin=theirs, stdout=theirs, stderr=theirs)
-        asked = b""
-        while b"[y/N]" not in asked:
-            asked += os.read(ours, 4096)
-        assert third.id.encode() in asked and other.id.encode() not in asked
-        os.write(ours, answer.encode())
-        assert process.wait(timeout=60) == 0 and ids(root) == left
-        os.close(theirs)
-        os.close(ours)
-
-
-def test_an_unset_variable_names_no_run(actbench, root):
-    run = pretrain(root, "gelu")
-    assert "no run ''" in actbench("runs", "rm", "", "--yes", check=2).stderr and ids(root) == {run.id}
-
-
-def test_a_run_in_training_stays(root):
-    run = pretrain(root, "gelu", finished=False)
+def test_a_run_in_training_stays():
+    run = pretrain(RUNS, finished=False)
     with claim(run.folder):
-        with pytest.raises(BadInput, match="is being trained"):
-            check(root, run)
-        with pytest.raises(BadInput, match="is being trained"):  # begun after the check
-            removing.remove(run)
-    check(root, run)
-    removing.remove(run)
-    assert ids(root) == set()
+        assert "is being trained" in rm(run.id, "--dry-run", check=2).stderr
+        assert "is being trained" in refusal(remove, run), "training may begin after the check"
+    assert rm(run.id).stdout == f"{run.id}\n" and left() == set()
 
 
-def test_a_parent_stays_without_its_children(root):
-    """Be they damaged."""
-    parent, other = pretrain(root, "gelu"), pretrain(root, "raf")
-    child = finetune(root, parent)
-    test = transfer(root, child, 0.5)
-    assert with_children(root, parent) == [parent.id, child.id, test.id]
-    for file in (None, "manifest.json", "run.json"):
-        if file is not None:
-            (child.folder / file).write_text("{")
-        with pytest.raises(BadInput, match=rf"{child.id} was made from {parent.id} \(--with-children"):
-            check(root, parent)
-        assert with_children(root, parent) == [parent.id, child.id, test.id]
-        check(root, parent, child, test)
-        check(root, other)
+@pytest.mark.parametrize("target", [None, ".lock", "nowhere", "run.json"])
+def test_a_folder_or_a_symlink_in_place_of_the_lock_is_no_lock(target):
+    run = pretrain(RUNS, finished=False)
+    lock = run.folder / ".lock"
+    lock.unlink(missing_ok=True)
+    if target is None:
+        lock.mkdir()
+    else:
+        lock.symlink_to(target)
+    assert run.status == "interrupted" and rm(run.id) and left() == set()
 
 
-def test_a_run_elsewhere_and_what_links_lead_to_stay(root, tmp_path):
-    elsewhere, run = pretrain(tmp_path / "elsewhere", "gelu"), pretrain(root, "raf")
-    with pytest.raises(BadInput, match=r"is not in .*runs/ \(--runs "):
-        check(root, elsewhere)
-    link = root / "linked"
-    link.symlink_to(elsewhere.folder)
-    before = removing.size_bytes(run)
-    (run.folder / "data").symlink_to(elsewhere.folder)
-    assert removing.size_bytes(run) < before + 1000
-    check(root, Run(link), run)
-    removing.remove(Run(link))
-    removing.remove(run)
-    assert ids(root) == set() and elsewhere.damaged_files() == []
+@pytest.mark.parametrize("damaged", [[], ["run.json"]])
+def test_a_parent_is_removed_only_with_its_children(damaged):
+    parent, other = pretrain(RUNS, "gelu"), pretrain(RUNS, "raf")
+    child = finetune(RUNS, parent)
+    transfer(RUNS, child, 0.5)
+    for name in damaged:
+        (child.folder / name).write_text("{")
+    assert f"{child.id} was made from {parent.id} (--with-children" in rm(parent.id, check=2).stderr
+    assert rm(parent.id, "--with-children") and left() == {other.id}
 
 
-def test_a_kill_in_the_middle_leaves_no_half_of_a_run(actbench, root, monkeypatch):
-    run, other = pretrain(root, "gelu"), pretrain(root, "raf")
+def test_a_run_elsewhere_and_the_targets_of_symlinks_stay(tmp_path):
+    elsewhere, run = pretrain(tmp_path / "elsewhere", "gelu"), pretrain(RUNS, "raf")
+    assert "is not in runs/ (--runs " in rm(elsewhere.folder, check=2).stderr
+    for link in (RUNS / "linked", run.folder / "data"):
+        link.symlink_to(elsewhere.folder)
+    assert rm("linked", run.id) and left() == set() and elsewhere.damaged_files() == []
 
-    def killed(folder):
-        (folder / "manifest.json").unlink()
-        raise KeyboardInterrupt
 
-    monkeypatch.setattr(removing, "_delete", killed)
-    with pytest.raises(KeyboardInterrupt):
-        removing.remove(run)
-    monkeypatch.undo()
-    assert run.id not in ids(root) and [record.id for record in records(root)[0]] == [other.id]
-    old, new = root / "..index.a.partial", root / "..index.b.partial"
-    for path in (old, new):
-        path.touch()
-    os.utime(old, (time.time() - 7200,) * 2)
-    with claim(root / ".arriving-1"):  # another process's
-        actbench("runs", "rm", pretrain(root, "relu").id, "--yes", check=0)
-        assert ids(root) == {other.id, ".arriving-1", new.name}
-    removing.clean(root)
-    assert ids(root) == {other.id, new.name}
+def test_a_kill_leaves_no_half_of_a_run_and_the_next_removal_cleans_up():
+    run, other = pretrain(RUNS, "gelu"), pretrain(RUNS, "raf")
+    with mock.patch("shutil.rmtree", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+        remove(run)
+    assert list_runs(RUNS) == [other] and len(left()) == 2
+    for name in ("..index.old.partial", "..index.new.partial"):
+        (RUNS / name).touch()
+    os.utime(RUNS / "..index.old.partial", (0, 0))
+    with claim(RUNS / ".arriving-1"):  # another process's import
+        assert rm(other.id) and left() == {".arriving-1", "..index.new.partial"}

@@ -1,13 +1,19 @@
-"""Runs on disk: found by what a user types, told from unfinished ones, checked by their hashes."""
+"""Runs on disk: found by what a user types, checked by their hashes, and not trusted if an old bug affected them."""
 
 import errno
-import json
 import os
+import shutil
 
+import fake_runs
 import pytest
+from conftest import refusal
 
-from actbench.errors import BadInput
+from actbench.analysis.cohorts import cohorts
+from actbench.config import load_recipe
+from actbench.report.caveats import caveats
 from actbench.store import Run, claim, find_run, identity_hash
+from actbench.training.plan import plan
+from actbench.training.results import describe_run
 
 
 def make(root, name, finished=True):
@@ -17,82 +23,93 @@ def make(root, name, finished=True):
         return writer.commit({"validation_loss": 2.0}) if finished else Run(writer.folder)
 
 
-def test_a_run_is_found_by_folder_name_and_beginning(tmp_path, monkeypatch):
+def test_a_run_is_found_by_folder_name_and_prefix(tmp_path, monkeypatch):
     run, raf = make(tmp_path, "bert-gelu-s0-12345678"), make(tmp_path, "bert-raf-s0-abcdef01")
     make(tmp_path, f"{run.id}-cola-100-s0-00000000")  # fine-tuned from it: does not make its name ambiguous
-    for reference in (str(run.folder), run.id, "bert-gelu", "bert-g"):
-        assert find_run(reference, tmp_path).folder == run.folder
-    for reference, message in (("bert", "could be any of 3"), ("bert-raff-s0-abcdef01", raf.id)):
-        with pytest.raises(BadInput, match=message):
-            find_run(reference, tmp_path)
-    (run.folder / "checkpoints").mkdir()
-    for place, reference in (("", "."), ("checkpoints", "..")):
-        monkeypatch.chdir(run.folder / place)
-        assert find_run(reference, tmp_path).id == run.id
+    monkeypatch.chdir(run.folder)
+    for reference in (str(run.folder), run.id, "bert-g", "."):
+        assert find_run(reference, tmp_path) == run
+    for reference, message in {"bert": "could be any of 3", "bert-raff-s0-abcdef01": raf.id, "": "no run ''"}.items():
+        assert message in refusal(find_run, reference, tmp_path)
 
 
-def test_status_follows_the_folder(tmp_path):
-    run = make(tmp_path, "a", finished=False)
-    assert run.status == "interrupted"
-    with claim(run.folder) as writer:
-        assert run.status == "running"
-        with pytest.raises(BadInput, match="another process is training"), claim(run.folder):
-            pass
-        writer.fail("the loss is no longer finite")
-    assert run.status == "failed" and "finite" in run.failure
-    with claim(run.folder) as writer:
-        writer.commit({})
-    assert run.status == "finished" and not (run.folder / "failure.json").exists()
-
-
-def test_status_is_known_where_nothing_can_be_written(tmp_path, monkeypatch):
-    """On a read-only disk or in another user's folder; a folder in the lock's place hides no run either."""
-    runs = [make(tmp_path, name, finished=False) for name in ("interrupted", "folder", "running")]
-    (tmp_path / "folder" / ".lock").unlink(missing_ok=True)
-    (tmp_path / "folder" / ".lock").mkdir()
-    real_open = os.open
+def test_status_follows_the_folder_also_on_a_read_only_disk(tmp_path, monkeypatch):
+    run, real_open = make(tmp_path, "a", finished=False), os.open
 
     def read_only(path, flags, *rest, **options):
         if flags & (os.O_WRONLY | os.O_RDWR | os.O_CREAT):
             raise OSError(errno.EROFS, "Read-only file system", str(path))
         return real_open(path, flags, *rest, **options)
 
-    with claim(tmp_path / "running"):
-        monkeypatch.setattr(os, "open", read_only)
-        assert [run.status for run in runs] == ["interrupted", "interrupted", "running"]
-        monkeypatch.undo()
+    def status():
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "open", read_only)
+            return run.status
+
+    assert status() == "interrupted"
+    with claim(run.folder) as writer:
+        assert status() == "running" and "another process is training" in refusal(claim(run.folder).__enter__)
+        writer.fail("no room")
+    assert (status(), run.failure) == ("failed", "no room")
+    with claim(run.folder) as writer:
+        writer.commit({})
+    assert (status(), run.failure) == ("finished", "")
 
 
-def test_changed_and_missing_files_are_noticed(tmp_path):
-    run = make(tmp_path, "a")
-    assert run.damaged_files() == []
-    (run.folder / "metrics.jsonl").write_text('{"step": 1, "kind": "a"}\n{"st\n{"step": 3}\n')
-    with pytest.raises(BadInput, match=r"metrics\.jsonl:2: damaged"):
-        run.metrics()
-    (run.folder / "run.json").unlink()
-    assert sorted(run.damaged_files()) == ["metrics.jsonl", "run.json"]
+def test_changed_and_missing_files_are_noticed_and_hidden_ones_are_no_part_of_a_run(tmp_path):
+    folder = tmp_path / ".hidden" / "a"
+    (folder / ".ipynb_checkpoints").mkdir(parents=True)
+    (folder / ".ipynb_checkpoints" / "run.json").touch()
+    run = make(folder.parent, "a")
+    assert list(run.manifest["files"]) == ["metrics.jsonl", "run.json"] and run.damaged_files() == []
+    (folder / "metrics.jsonl").write_text('{"step": 1, "kind": "a"}\n{"st\n')
+    (folder / "run.json").unlink()
+    assert "metrics.jsonl:2: damaged" in refusal(run.metrics) and run.damaged_files() == list(run.manifest["files"])
 
 
 def test_a_torn_row_is_left_out_and_rows_past_the_checkpoint_are_dropped(tmp_path):
-    with claim(tmp_path / "a") as writer:
-        for step in range(1, 6):
-            writer.log({"step": step, "kind": "a"})
-        with writer.metrics_path.open("a") as file:
-            file.write('{"step": 6, "lo')
-        assert [row["step"] for row in Run(writer.folder).metrics()] == [1, 2, 3, 4, 5]
-        writer.keep_metrics_until(3)
-        assert [json.loads(line)["step"] for line in writer.metrics_path.read_text().splitlines()] == [1, 2, 3]
+    with claim(tmp_path) as writer:
+        writer.metrics_path.write_text('{"step": 1, "kind": "a"}\n{"step": 2, "kind": "a"}\n{"step": 3, "lo')
+        assert [row["step"] for row in Run(tmp_path).metrics()] == [1, 2]
+        writer.keep_metrics_until(1)
         with pytest.raises(ValueError):
             writer.log({"loss": float("nan")})  # not JSON
+        assert writer.metrics_path.read_text() == '{"step": 1, "kind": "a"}\n'
 
 
 def test_identity_does_not_depend_on_the_order_of_keys():
     assert identity_hash({"a": 1, "b": 2}) == identity_hash({"b": 2, "a": 1}) != identity_hash({"a": 1, "b": 3})
 
 
-def test_what_a_mac_or_jupyter_leaves_is_no_part_of_a_run(tmp_path):
-    folder = tmp_path / ".hidden" / "a"
-    (folder / ".ipynb_checkpoints").mkdir(parents=True)
-    for name in (".DS_Store", ".ipynb_checkpoints/run-checkpoint.json"):
-        (folder / name).write_text("it changes later")
-    assert list(make(folder.parent, "a").manifest["files"]) == ["metrics.jsonl", "run.json"]
+def finish(planned):
+    with claim(planned.folder) as writer:
+        describe_run(planned, writer)
+        return writer.commit(fake_runs.pretrain_summary(5.0, 12))
+
+
+def test_a_mixture_with_the_weights_of_another_recipe_is_trained_again(tiny_recipe, corpus_file, tmp_path):
+    parts = [{"source": "files", "files": [str(corpus_file)], "weight": weight} for weight in (1, 3)]
+    recipe, messages = load_recipe(tiny_recipe(), [f"corpus={{source: mixture, parts: {parts}}}"]), []
+    planned = plan(recipe, tmp_path, messages.append)
+    assert finish(planned).folder == plan(recipe, tmp_path, messages.append).folder
+    for part in planned.tokens.facts["parts"]:
+        part["weight"] = 0.5
+    old = finish(planned)
+    new = finish(plan(recipe, tmp_path, messages.append))
+    assert new != old and f"{old.id} was trained with the mixture weights of another recipe" in messages[-1]
+    assert len(cohorts([old, new, *(fake_runs.perplexity(tmp_path, run) for run in (old, new))])) == 4
+    shutil.rmtree(old.folder)
+    assert plan(recipe, tmp_path, messages.append).folder == new.folder
+
+
+def test_the_old_z_loss_and_initial_weights_are_not_pooled_with_the_new(tiny_recipe, tmp_path):
+    for family, model, is_faulty in (
+        ("gpt", {"d_ff": 16, "moe": {"experts": 4, "d_expert": 16, "top_k": 2, "router_z": 0.001}}, True),
+        ("gpt", {"d_ff": 16, "moe": {"experts": 4, "d_expert": 16, "top_k": 1, "router_z": 0.001}}, False),
+        ("bert", {"ffn_in_std": "as_released"}, True),
+    ):
+        path = tiny_recipe(family, model=model)
+        runs = [finish(plan(load_recipe(path, [f"seed={seed}"]), tmp_path, print)) for seed in (0, 1)]
+        del runs[0].info["recipe"]["start"]
+        assert len(cohorts(runs)) == 1 + is_faulty
+        assert ("An earlier version trained the model of 1 run" in caveats(runs, "gelu")[0]) == is_faulty
