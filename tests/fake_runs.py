@@ -2,6 +2,7 @@
 
 import json
 import math
+from unittest import mock
 
 import numpy as np
 from safetensors.numpy import save_file
@@ -42,7 +43,7 @@ def pretrain(
     full["model"]["activation_overrides"] = overrides or full["model"]["activation_overrides"]
     folder = root / f"{name}-{identity_hash({'recipe': full})}"
     final = loss if loss is not None else 5.0 + GAIN.get(activation, 0.0) + _luck(activation, seed)
-    with claim(folder) as writer:
+    with mock.patch("os.fsync"), claim(folder) as writer:  # waiting for the disk would double the time
         writer.describe(_pretrain_info(full, activation))
         if copy_of_own is not None:
             (folder / OWN).write_text(copy_of_own, encoding="utf-8")
@@ -64,16 +65,7 @@ def pairs(root, shift=-0.05, seeds=6, **more):
 
 
 def finetune(
-    root,
-    parent,
-    task="sst2",
-    finetune_seed=0,
-    *,
-    score=None,
-    stand_in=True,
-    settings=None,
-    scores=None,
-    selection=None,
+    root, parent, task="sst2", finetune_seed=0, *, score=None, stand_in=True, settings=None, scores=None, selection=None
 ):
     """One fine-tuning of `parent`; `score` sets the headline accuracy, `scores` more, by set and metric.
 
@@ -82,18 +74,15 @@ def finetune(
     settings = {"train_size": 300, "epochs": 5, "lr": 5e-5, "activation_lr": None, **(settings or {})}
     folder = root / f"{parent.id}-{task}-{identity_hash({'settings': settings, 'seed': finetune_seed})}"
     gain = -GAIN.get(parent.activation, 0.0) / 2
-    value = (
-        score if score is not None else 0.75 + gain + _luck(parent.activation + task, 3 * parent.seed + finetune_seed)
-    )
+    luck = _luck(parent.activation + task, 3 * parent.seed + finetune_seed)
+    value = score if score is not None else 0.75 + gain + luck
     facts = {"name": task, "kind": "classification", "metrics": ["accuracy"], "headline": "accuracy"}
     about = {"task": {**facts, "stand_in": stand_in}, "finetune": settings, "finetune_seed": finetune_seed}
     headline = {"metric": "accuracy", "value": value}
     result = {"task": task, "scores": scores or {"dev": {"accuracy": value}}, "headline": headline}
     trained = {"trained_parameters": 434_816, "trained_parameters_without_head": 434_686}
     work = {"epochs": 5, "best_epoch": 3, "seconds": 12.5, "train_examples": settings["train_size"], **trained}
-    return _follow_up(
-        folder, parent, {"kind": "finetune", "parent": parent.id}, about, {**result, "selection": selection, **work}
-    )
+    return _follow_up(folder, parent, {"kind": "finetune", **about}, {**result, "selection": selection, **work})
 
 
 def transfer(root, parent, score):
@@ -103,37 +92,33 @@ def transfer(root, parent, score):
     about["task"] = {**parent.info["task"], "name": name}
     headline = {"metric": "accuracy", "value": score}
     result = {"task": name, "scores": {"test": {"accuracy": score}}, "headline": headline, "examples": 100}
-    kind = {"kind": "evaluate", "measure": "transfer", "parent": parent.id}
-    return _follow_up(root / f"{parent.id}-other", parent, kind, about, {**result, "seconds": 1.0})
+    return _follow_up(root / f"{parent.id}-other", parent, {"kind": "evaluate", "measure": "transfer", **about}, result)
 
 
 def perplexity(root, parent):
     """A pre-trained run's loss on a text."""
     loss = parent.summary["validation_loss"] + 0.1
     headline = {"metric": "perplexity", "value": math.exp(loss)}
-    result = {"loss": loss, "perplexity": math.exp(loss), "bits_per_byte": None, "headline": headline, "seconds": 1.0}
-    about = {"kind": "evaluate", "parent": parent.id, "data": {"text": "some text", "hash": "c0ffee13"}}
-    return _follow_up(root / f"{parent.id}-perplexity", parent, about, {}, result)
+    result = {"loss": loss, "perplexity": math.exp(loss), "bits_per_byte": None, "headline": headline}
+    about = {"kind": "evaluate", "data": {"text": "some text", "hash": "c0ffee13"}}
+    return _follow_up(root / f"{parent.id}-perplexity", parent, about, result)
 
 
 def similarity(root, parent):
-    """A pre-training run's analysis of hidden states, in which those of neighbours are alike."""
+    """A pre-training run's analysis of hidden states, in which adjacent layers have a cosine of 0.8."""
     depths = range(parent.info["recipe"]["model"]["n_layers"] + 1)
     cosines = [[0.8 ** abs(i - j) for j in depths] for i in depths]
     folder, about = root / f"{parent.id}-similarity", {"analysis": {"name": "similarity", "sequences": 1}}
     folder.mkdir(parents=True, exist_ok=True)
     write_json(folder / FINDINGS, {"text": "a text", "sequences": 1, "tokens": 8, "cosines": cosines})
     headline = {"metric": "mean cosine of adjacent layers", "value": 0.8}
-    return _follow_up(
-        folder, parent, {"kind": "analyze", "parent": parent.id}, about, {"headline": headline, "seconds": 1.0}
-    )
+    return _follow_up(folder, parent, {"kind": "analyze", **about}, {"headline": headline})
 
 
-def _follow_up(folder, parent, kind, about, result):
-    shared = {key: parent.info[key] for key in SHARED if key not in kind}
-    with claim(folder) as writer:
-        writer.describe({**kind, **shared, **about})
-        return writer.commit(result)
+def _follow_up(folder, parent, about, result):
+    with mock.patch("os.fsync"), claim(folder) as writer:
+        writer.describe({"parent": parent.id, **{key: parent.info[key] for key in SHARED}, **about})
+        return writer.commit({"seconds": 1.0, **result})
 
 
 def reseal(run):
@@ -154,13 +139,6 @@ def log_coefficients(run, rows):
     return run
 
 
-def with_history(run, steps):
-    """The run with coefficients at each of `steps`, on the straight way from its first to its last ones."""
-    slots = json.loads((run.folder / "activations.json").read_text(encoding="utf-8"))["slots"]
-    ends = {slot["name"]: (slot["initial"], slot["final"]) for slot in slots if slot["final"]}
-    return log_coefficients(run, {n: {name: _between(*ends[name], n / steps[-1]) for name in ends} for n in steps})
-
-
 def finetuned(root, parent, task, move=0.1, finetune_seed=0, **settings):
     """A fine-tuning run that began with the parent's curves and added `move` to every coefficient."""
     run = finetune(root, parent, task, finetune_seed, settings=settings)
@@ -174,7 +152,7 @@ def finetuned(root, parent, task, move=0.1, finetune_seed=0, **settings):
 
 
 def _luck(who, seed):
-    """What a seed does to everyone, and a little that it does to one alone."""
+    """A seed's effect: mostly shared by all activations, a little specific to `who`."""
     return 0.01 * math.sin(7 * seed) + 0.004 * math.sin(len(who) * (seed + 1))
 
 
@@ -262,8 +240,3 @@ def _slot(folder, name, activation, depth, generator):
         for key, value in initial.items()
     }
     return {"name": name, "activation": activation, "width": width, "initial": initial, "final": final}
-
-
-def _between(first, last, share):
-    mixed = {name: (1 - share) * np.asarray(first[name]) + share * np.asarray(last[name]) for name in first}
-    return {name: value.tolist() for name, value in mixed.items()}

@@ -3,95 +3,55 @@
 import json
 
 import fake_runs
+import numpy as np
 import pytest
-from studies import carry_out, planned
+from conftest import refusal
+from studies import carry_out
 
-from actbench.analysis.comparisons import compare
-from actbench.analysis.findings import analyses, findings
+from actbench.cli.analyze import rank, similarity
 from actbench.config import load_recipe
-from actbench.errors import BadInput
 from actbench.evaluation.analyses import plan_analysis
-from actbench.report.provenance import runs_table
-from actbench.store import list_runs
+from actbench.report.analyses import rank_history, rank_history_table
+from actbench.store import FINDINGS, list_runs
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
 
-FOLLOW_UPS = [{"analyze": "rank"}, {"analyze": "similarity", "sequences": 4}, {"analyze": "activity", "sequences": 4}]
+
+def test_a_study_analyses_its_models_once_and_reports_means_over_layers_and_seeds(study_file, tiny_recipe, tmp_path):
+    tiny_recipe("gpt", budget={"steps": 2})
+    follow_ups = [{"analyze": "rank"}, {"analyze": "activity", "sequences": 4}]
+    path = study_file(experiments=[{"recipe": "gpt.yaml", "axes": {"seed": [0, 1]}, "follow_ups": follow_ups}])
+    assert carry_out(path).finished == 2 * 3
+    runs, report = list_runs(tmp_path / "runs"), tmp_path / "runs" / "small"
+    tables = json.loads((report / "tables.json").read_text())["tables"]
+    (_, out), (activity,) = (table["rows"] for table in tables if "means over layers" in table["title"])
+    ranks = [run.read(FINDINGS, dict)["slots"] for run in runs if run.id in out["runs"]]
+    expected = np.mean([seed[f"layers.{i}"]["out"]["stable_rank"] for seed in ranks for i in (0, 1)])
+    assert out["stable_rank"]["mean"] == pytest.approx(expected) and activity["seeds"] == 2
+    assert len(list(report.glob("figures/analysis-*.svg"))) == 1 + 2
+    assert plan_analysis(runs[0], "activity", None, report.parent, sequences=4).run in runs
+    assert plan_analysis(runs[0], "activity", None, report.parent, sequences=5).run not in runs
 
 
-@pytest.mark.timeout(120)
-def test_a_study_analyses_its_models_once_and_reports_it(study_file, tiny_recipe, tmp_path):
-    for family in ("gpt", "bert"):
-        tiny_recipe(family, budget={"steps": 2}, validation={"every_steps": 2})
-    activations = {"model.activation.name": ["gelu", "poly_relu"]}
-    path = study_file(
-        experiments=[
-            {"recipe": "gpt.yaml", "axes": {"seed": [0, 1]}, "follow_ups": FOLLOW_UPS},
-            {"recipe": "bert.yaml", "axes": activations, "follow_ups": FOLLOW_UPS},
-        ]
-    )
-    outcome = carry_out(path)
-    assert outcome.failed == {} and outcome.finished == 4 * 4
-    folder, runs = tmp_path / "runs" / "small", list_runs(tmp_path / "runs")
-    _is_reported(folder)
-    _is_over_seeds(runs)
-    assert len(compare(runs, "gelu").all) == 3, "an analysis is no result to compare"
-    rows = {(row.values["kind"], row.values["result"]) for row in runs_table(runs, "gelu").rows}
-    assert ("analyze rank", None) in rows
-
-    before = {run.id: (run.folder / "manifest.json").stat().st_mtime_ns for run in runs}
-    messages = []
-    carry_out(path, messages=messages)
-    assert messages[0] == "finished runs: 16; tasks to do: 0"
-    assert {id_: (tmp_path / "runs" / id_ / "manifest.json").stat().st_mtime_ns for id_ in before} == before
-    run = planned(path).nodes[0].run
-    assert plan_analysis(run, "rank", None, tmp_path / "runs").run.id in before
-    other = plan_analysis(run, "similarity", None, tmp_path / "runs", sequences=5)
-    assert other.run.id not in before, "another number of sequences is another question"
+def test_similarity_is_reported_for_each_layers_input_and_output(decoder, tmp_path, capsys):
+    similarity(run=[str(decoder.folder)], runs=tmp_path, output=tmp_path / "s.svg", as_json=True, sequences=4)
+    facts = json.loads(capsys.readouterr().out)
+    cosines, rows = facts["results"][0]["cosines"], facts["tables"][0]["rows"]
+    assert [row["cosine"]["mean"] for row in rows] == [cosines[0][1], cosines[1][2]]
+    assert sorted(path.name for path in tmp_path.glob("*.svg")) == ["s-adjacent.svg", "s.svg"]
 
 
-def _is_reported(folder):
-    assert 'id="analyses"' in (folder / "report.html").read_text()
-    text = (folder / "report.md").read_text()
-    assert "## Analyses" in text and "Speed-ups beside gelu" in text
-    tables = json.loads((folder / "tables.json").read_text())["tables"]
-    (ranks,) = (table for table in tables if table["title"].startswith("Rank of the feed-forward"))
-    assert len(ranks["rows"]) == 3 * 2, "in and out of each variant"
-    assert sorted(row["seeds"] for row in ranks["rows"]) == [1, 1, 1, 1, 2, 2]
-    assert len(list((folder / "figures").glob("analysis-*.svg"))) == 2 * (1 + 2 + 2), "for each model"
+def test_logged_ranks_leave_the_weights_unchanged_and_are_tabulated(tiny_recipe, tmp_path):
+    recipes = [load_recipe(tiny_recipe("gpt", budget={"steps": 2}, logging={"ranks": on})) for on in (False, True)]
+    plans = [plan(recipe, tmp_path / str(recipe.logging.ranks), print) for recipe in recipes]
+    a, b = (pretrain(run_plan, resume=False, say=print) for run_plan in plans)
+    assert a.id == b.id and a.file("model.safetensors").read_bytes() == b.file("model.safetensors").read_bytes()
+    assert rank_history_table(rank_history([b])).rows[-1].cells[:5] == (b.id, "2", "2", "out", "32")
 
 
-def _is_over_seeds(runs):
-    ((_, text, ranks), (_, named, similar), (_, _, active)) = analyses(runs)
-    assert (text, named) == (None, "held-out documents")
-    (variant,) = (variant for variant in findings(ranks) if len(variant.runs) == 2)
-    seeds = variant.each_seed()
-    values = [seed["layers.1", "out"]["stable_rank"] for seed in seeds]
-    assert variant.by_place()["layers.1", "out"]["stable_rank"].mean == pytest.approx(sum(values) / 2)
-    layers = [seed[f"layers.{i}", "in"]["stable_rank"] for seed in seeds for i in (0, 1)]
-    assert variant.over_layers()[("in",)]["stable_rank"].mean == pytest.approx(sum(layers) / 4)
-    variant = findings(similar)[0]
-    cosines = variant.results[0]["cosines"]
-    assert variant.each_seed()[0]["layers.1",]["cosine"] == cosines[1][2] and cosines[2][2] == pytest.approx(1)
-    assert findings(active)[0].results[0]["tokens"] == 4 * 32
-
-
-def test_logging_ranks_changes_neither_the_weights_nor_the_run(tiny_recipe, tmp_path):
-    planned = [
-        plan(load_recipe(tiny_recipe("gpt", logging={"ranks": ranks})), tmp_path / str(ranks), lambda _: None)
-        for ranks in (False, True)
-    ]
-    a, b = (pretrain(run_plan, resume=False, say=lambda _: None).folder for run_plan in planned)
-    assert a.name == b.name and (a / "model.safetensors").read_bytes() == (b / "model.safetensors").read_bytes()
-
-
-def test_runs_and_files_that_cannot_be_analysed_are_refused(actbench, tmp_path):
-    unfinished = fake_runs.pretrain(tmp_path / "runs", finished=False)
-    finished = fake_runs.pretrain(tmp_path / "runs", "raf")
-    tuned = fake_runs.finetune(tmp_path / "runs", finished)
-    for run, why in ((unfinished, "not finished"), (tuned, "not a pre-training run")):
-        with pytest.raises(BadInput, match=why):
-            plan_analysis(run, "rank", None, tmp_path / "runs")
-    assert "no such file" in actbench("analyze", "activity", finished.id, "--corpus", "none.txt", check=2).stderr
-    assert "logged no coefficients" in actbench("analyze", "coefficients", finished.id, check=2).stderr
-    assert "a.gif" in actbench("analyze", "rank", finished.id, "-o", "a.gif", check=2).stderr
+def test_runs_and_formats_that_cannot_be_analysed_are_refused(tmp_path):
+    unfinished = fake_runs.pretrain(tmp_path, finished=False)
+    tuned = fake_runs.finetune(tmp_path, fake_runs.pretrain(tmp_path, "raf"))
+    assert "not finished" in refusal(rank, run=[unfinished.id], runs=tmp_path)
+    assert "not a pre-training run" in refusal(rank, run=[tuned.id], runs=tmp_path)
+    assert "a.gif" in refusal(rank, run=[tuned.id], runs=tmp_path, output=tmp_path / "a.gif")

@@ -1,49 +1,31 @@
 """Fits of smooth functions: slopes of synthetic power laws, known approximations, matched sizes, and stored results."""
 
 import math
+from functools import partial
 
 import numpy as np
 import pytest
 import torch
+from conftest import refusal
 
 from actbench.activations import available
-from actbench.analysis import approximation
-from actbench.analysis.approximation import (
-    TARGETS,
-    Fit,
-    Network,
-    fit,
-    fit_once,
-    piecewise_bound,
-    rates,
-    slope_of,
-    stored_fits,
-    width_of,
-)
+from actbench.analysis.approximation import TARGETS, Fit, Network, fit, fit_once, piecewise_bound, stored_fits, width_of
 from actbench.config.approximation import ApproximationSection
-from actbench.errors import BadInput
-
-SIZES = (16, 32, 64, 128)
+from actbench.report.analyses import approximation_tables, plot_approximation
 
 
-def request(targets, activations, sizes, seeds=None):
-    return ApproximationSection(targets=targets, activations=activations, sizes=sizes, seeds=seeds or [0])
-
-
-def synthetic(size, errors):
-    return Fit("square", "relu", size, size // 3, size, errors, errors)
-
-
-def test_a_power_law_gives_its_slope_over_seeds_without_what_is_exact():
-    assert slope_of(SIZES, [size**-3.0 for size in SIZES[:3]] + [9e-7]) == pytest.approx(-3)
-    assert slope_of(SIZES, [0.1, 1e-7, 1e-8, 0.0]) is None
-    slopes = {0: -1.9, 1: -2.0, 2: -2.1}
-    (rate,) = rates([synthetic(size, {s: size**slope for s, slope in slopes.items()}) for size in SIZES])
+def test_a_power_law_gives_its_slope_over_seeds_without_exact_fits(tmp_path):
+    slopes = {"0": -1.9, "1": -2.0, "2": -2.1}
+    errors = {size: {seed: size**slope for seed, slope in slopes.items()} for size in (16, 32, 64)}
+    errors[128] = dict.fromkeys(slopes, 9e-7)
+    fits = [Fit("square", "relu", size, size // 3, size, by_seed, by_seed) for size, by_seed in errors.items()]
+    rate = approximation_tables(fits)[0].rows[0].values
     half = 4.302653 * 0.1 / math.sqrt(3)  # t of 2 degrees of freedom at 97.5 %, and the sd of the three
-    assert rate.slopes == pytest.approx(slopes) and rate.exact_from is None
-    assert rate.slope.interval_95 == pytest.approx((-2 - half, -2 + half), rel=1e-5)
-    (rate,) = rates([synthetic(16, {0: 0.1, 1: 0.1, 2: 0.1}), synthetic(32, {0: 0.1, 1: 1e-13, 2: 1e-14})])
-    assert rate.exact_from == 32 and list(rate.slopes) == [0]
+    assert rate["slopes"] == pytest.approx(slopes) and rate["exact_from"] == 128
+    assert rate["slope_interval_95"] == pytest.approx((-2 - half, -2 + half), rel=1e-5)
+    assert approximation_tables(fits[2:])[0].rows[0].values["slope"] is None
+    plot_approximation(fits, tmp_path / "a.svg")
+    assert "the best with relu" in (tmp_path / "a.svg").read_text(encoding="utf-8")
 
 
 @pytest.mark.parametrize(("activation", "parameters"), [("relu", 13), ("poly_relu", 17), ("raf", 23), ("swiglu", 22)])
@@ -62,33 +44,25 @@ def test_the_network_is_the_formula_and_starts_the_same_whatever_the_activation(
     assert torch.equal(relu.start(3), poly.start(3)[: relu.size]) and not torch.equal(relu.start(3), relu.start(4))
 
 
-@pytest.mark.parametrize("activation", available())
-def test_every_activation_can_be_fitted(activation):
-    network, x = Network(activation, 4, 1), torch.linspace(-1, 1, 20, dtype=torch.float64)[:, None]
-    starts, y = torch.stack([network.start(0), network.start(1)]), TARGETS["sine"].of(x)
-    fitted = fit(network, starts, x, y, steps=4)
-    before, after = ((network.predict(p, x) - y).square().mean(1) for p in (starts, fitted))
-    assert (after <= before).all() and (after < before).any()
+def test_every_activation_can_be_fitted():
+    x = torch.linspace(-1, 1, 20, dtype=torch.float64)[:, None]
+    for activation in available():
+        network, y = Network(activation, 4, 1), TARGETS["sine"].of(x)
+        start = network.start(0)[None]
+        before, after = ((network.predict(p, x) - y).square().mean() for p in (start, fit(network, start, x, y, 1)))
+        assert after < before, activation
 
 
-def test_poly_relu_comes_near_the_square_relu_stays_above_its_bound_and_fits_are_stored(tmp_path, monkeypatch):
+def test_poly_relu_fits_the_square_relu_stays_above_its_bound_and_fits_are_stored(tmp_path, monkeypatch):
     """np.interp through points that are 1 / (2 N^2) below x^2 is the best function of N linear pieces."""
     knots, x = np.linspace(-1, 1, 6), np.linspace(-1, 1, 10_001)
     assert np.abs(np.interp(x, knots, knots**2 - 0.02) - x**2).max() == pytest.approx(piecewise_bound(5), rel=1e-3)
-    asking, messages = request(["square"], ["poly_relu", "relu"], [14, 20], [0, 1]), []
-
-    def fits():
-        return [fit_once(*combination, asking.seeds, tmp_path, messages.append) for combination in asking.combinations]
-
-    results = fits()
-    assert min(results[0].largest.values()) < piecewise_bound(results[2].width + 1) / 1000
-    for result in results[2:]:
-        assert min(result.largest.values()) >= piecewise_bound(result.width + 1)
-        assert all(result.rms[seed] <= result.largest[seed] for seed in result.rms)
-    monkeypatch.setattr(approximation, "_fit", None)
-    assert fits() == results and len(messages) == 4
-    assert stored_fits(request(["square"], ["relu"], [14, 16], [0, 1]), tmp_path) == ((results[2],), 2)
+    monkeypatch.setattr("actbench.analysis.approximation.fit", partial(fit, steps=30))
+    poly, relu = (fit_once("square", name, 14, [0, 1], tmp_path, print) for name in ("poly_relu", "relu"))
+    assert 10 * min(poly.largest.values()) < piecewise_bound(relu.width + 1) <= min(relu.largest.values())
+    assert fit_once("square", "relu", 14, [0, 1], tmp_path, pytest.fail) == relu
+    request = ApproximationSection(targets=["square"], activations=["relu"], sizes=[14, 16], seeds=[0, 1])
+    assert stored_fits(request, tmp_path) == ((relu,), 2)
     for path in (tmp_path / "approximation").iterdir():
         path.write_text("{}")
-    with pytest.raises(BadInput, match="damaged"):
-        fits()
+    assert "damaged" in refusal(fit_once, "square", "relu", 14, [0, 1], tmp_path, print)

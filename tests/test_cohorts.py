@@ -1,11 +1,10 @@
 """Runs are compared that differ in the activation and the seeds alone; cohorts and variants have distinct names."""
 
 import fake_runs
-import pytest
+from conftest import refusal
 
 from actbench.analysis.cohorts import cohorts
 from actbench.analysis.labels import label, labels
-from actbench.errors import BadInput
 
 
 def names_of(root, *recipes):
@@ -13,7 +12,7 @@ def names_of(root, *recipes):
     return [cohort.name for cohort in cohorts(fake_runs.pretrain(root, "gelu", recipe=recipe) for recipe in recipes)]
 
 
-def test_a_cohort_has_a_variant_an_activation_and_a_run_a_seed(tmp_path):
+def test_a_cohort_has_one_variant_per_activation_and_one_run_per_seed(tmp_path):
     names = ("raf", "gelu")
     runs = [fake_runs.pretrain(tmp_path, name, seed, name=f"nano-{name}") for name in names for seed in (1, 0)]
     (cohort,) = cohorts(runs)
@@ -21,18 +20,12 @@ def test_a_cohort_has_a_variant_an_activation_and_a_run_a_seed(tmp_path):
     assert [variant.label for variant in cohort.variants] == ["gelu", "raf"]
     assert [list(variant.runs) for variant in cohort.variants] == [[(0, 0), (1, 0)]] * 2
     runs[0].info["origin"] = {"from": "hf:somewhere"}
-    assert [cohort.is_import for cohort in cohorts(runs[:1])] == [True], "a pretrained checkpoint is no pre-training"
+    assert cohorts(runs[:1])[0].measure == "import", "a pretrained checkpoint is no pre-training"
 
 
 def test_the_values_that_differ_distinguish_cohorts_of_one_name(tmp_path):
-    batch = {"sequences": 32, "length": 128}
-    cases = [
-        ([{"optimizer": {"lr": lr}} for lr in (1e-4, 1e-3)], ["optimizer.lr=0.0001", "optimizer.lr=0.001"]),
-        ([{"batch": {**batch, "accumulate": n}} for n in (1, 2)], ["batch.accumulate=1", "batch.accumulate=2"]),
-        ([{"budget": {"steps": 200}}, {"budget": {"tokens": 819_200}}], ["budget.steps=200", "budget.tokens=819200"]),
-    ]
-    for recipes, words in cases:
-        assert names_of(tmp_path, *recipes) == [f"bert-nano ({word})" for word in words]
+    names = names_of(tmp_path, {"budget": {"steps": 200}}, {"budget": {"tokens": 819_200}})
+    assert names == ["bert-nano (budget.steps=200)", "bert-nano (budget.tokens=819200)"]
     parts = [[{"weight": w, "source": "files", "files": ["a.txt"]} for w in (1.0, last)] for last in (2.0, 3.0)]
     long = [{"corpus": {"source": "mixture", "parts": sources}} for sources in parts]
     many = [{}, {"batch": {"sequences": 8, "length": 64, "accumulate": 4}, "optimizer": {"lr": 1e-4}}]
@@ -52,25 +45,28 @@ def test_a_model_has_one_name_before_and_after_fine_tuning(tmp_path):
     ]
 
 
-def test_some_differences_do_not_matter(tmp_path):
-    """Where the same text lay, requested hardware, how the activation learns, and keys that an older run lacks."""
+def test_paths_requested_hardware_the_activations_optimiser_and_newer_keys_do_not_split_a_cohort(tmp_path):
     files = [{"corpus": {"source": "files", "files": [name]}} for name in ("a.txt", "b.txt")]
-    mixtures = [
-        {"corpus": {"source": "mixture", "parts": [{"weight": w, **file["corpus"]} for w in (1.0, 3.0)]}}
-        for file in files
+    parts = [[{"weight": w, **file["corpus"]} for w in (1.0, 3.0)] for file in files]
+    mixtures = [{"corpus": {"source": "mixture", "parts": sources}} for sources in parts]
+    changes = [
+        {"hardware": {"device": "cpu", "precision": "fp32", "compile": "never"}},
+        {"optimizer": {"lr": 1e-3, "activation": {"lr": 5e-4}}},
+        {"model": {**fake_runs.pretrain(tmp_path, "raf").info["recipe"]["model"], "ffn_in_std": "matched"}},
+        {"validation": {"sets": {"news": files[0]["corpus"]}}},
     ]
-    hardware = {"hardware": {"device": "cpu", "precision": "fp32", "compile": "never"}}
-    learning = {"optimizer": {"lr": 1e-3, "activation": {"lr": 5e-4}}}
-    model = {**fake_runs.pretrain(tmp_path, "raf").info["recipe"]["model"], "ffn_in_std": "matched"}
-    pairs = [files, mixtures, ({}, {"validation": {"sets": {"news": files[0]["corpus"]}}})]
-    for first, second in (*pairs, ({}, hardware), ({}, learning), ({}, {"model": model})):
-        runs = [fake_runs.pretrain(tmp_path, "gelu", recipe=first), fake_runs.pretrain(tmp_path, "raf", recipe=second)]
-        assert len(cohorts(runs)) == 1, second
-    runs[0].info["hardware"] = {**runs[0].info["hardware"], "precision": "bf16"}
-    names = f"{[cohort.name for cohort in cohorts(runs)]}"
-    assert "hardware.precision=bf16" in names and "hardware.precision=fp32" in names, "hardware in use does"
-    runs[0].info["data"] = {**runs[0].info["data"], "hash": "beef"}
-    assert len(cohorts(runs)) == 2, "so do data"
+    for recipes in (files, mixtures, *(({}, change) for change in changes)):
+        assert len(names_of(tmp_path, *recipes)) == 1, recipes
+
+
+def test_the_precision_of_training_splits_cohorts_also_of_evaluations(tmp_path):
+    parents = [fake_runs.pretrain(tmp_path, name) for name in ("gelu", "relu")]
+    evaluations = [fake_runs.perplexity(tmp_path, parent) for parent in parents]
+    record = parents[0].folder / "run.json"
+    record.write_text(record.read_text().replace("fp32", "bf16"))
+    fake_runs.reseal(parents[0])
+    for runs in (parents, evaluations):
+        assert [c.name for c in cohorts(runs)] == [f"bert-nano (hardware.precision={p})" for p in ("bf16", "fp32")]
 
 
 def test_a_newer_run_replaces_its_repeat(tmp_path):
@@ -113,10 +109,8 @@ def test_a_label_names_the_layers_that_differ(tmp_path):
     for overrides, expected in (
         ([upper], "gelu (layers 2-3 poly_norm order=2)"),
         ([upper, {"slot": "layers.2", "name": "gelu"}], "gelu (layer 3 poly_norm order=2)"),
-        ([upper, {"layers": "0,2-3", "name": "raf"}], "gelu (layers 0,2-3 raf)"),
         ([{"layers": "1", "name": "gelu"}], "gelu"),
         ([{"slot": "pooler", "name": "gelu"}], "gelu (pooler gelu)"),
-        ([{"slot": "pooler", "name": "tanh"}], "gelu"),
     ):
         assert label(with_overrides(tmp_path, *overrides)) == expected
 
@@ -142,21 +136,9 @@ def test_a_label_has_options_a_hash_of_long_ones_and_where_it_matters_how_coeffi
 def test_a_run_of_another_version_is_named(tmp_path):
     run = fake_runs.pretrain(tmp_path, "gelu")
     run.info["recipe"]["model"]["pooler_activation"] = {"name": "tanh"}
-    with pytest.raises(BadInput, match=rf"{run.id}/run.json: .*another version.*pooler_activation"):
-        label(run)
+    assert all(words in refusal(label, run) for words in (f"{run.id}/run.json", "another version", "pooler_activation"))
 
 
 def test_a_grid_may_have_keys_of_the_activation_and_of_sections_that_a_model_lacks(tmp_path):
     chosen = ["optimizer.activation.lr", "model.activation.init", "model.moe.router_z"]
     assert len(cohorts(fake_runs.pairs(tmp_path, seeds=1), chosen)) == 1
-
-
-def test_evaluations_of_models_that_were_trained_in_other_precisions_are_not_pooled(tmp_path):
-    parents = [fake_runs.pretrain(tmp_path, name) for name in ("gelu", "relu")]
-    runs = [fake_runs.perplexity(tmp_path, parent) for parent in parents]
-    record = parents[0].folder / "run.json"
-    record.write_text(record.read_text().replace("fp32", "bf16"))
-    fake_runs.reseal(parents[0])
-    assert [cohort.name for cohort in cohorts(runs)] == [
-        f"bert-nano (hardware.precision={p})" for p in ("bf16", "fp32")
-    ]

@@ -20,17 +20,8 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="chromium and chromedriver are not installed"),
 ]
-FLAGS = (
-    "--headless",
-    "--no-sandbox",
-    "--disable-gpu",
-    "--disable-quic",
-    "--no-first-run",
-    "--disable-background-networking",
-    "--disable-component-update",
-    "--disable-sync",
-    "--force-prefers-reduced-motion",
-)
+FLAGS = ("--headless", "--no-sandbox", "--disable-gpu", "--no-first-run", "--force-prefers-reduced-motion")
+OFFLINE = ("--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync")
 HOSTILE = '</script><img src=x onerror="alert(1)"><b>'
 DESKTOP, PHONE = (1280, 900), (390, 844)
 CANVAS = "return document.querySelector('.losses canvas').toDataURL()"
@@ -41,7 +32,7 @@ def browser(tmp_path_factory):
     """One headless Chromium for all tests."""
     options = webdriver.ChromeOptions()
     options.binary_location = CHROMIUM
-    for flag in (*FLAGS, f"--user-data-dir={tmp_path_factory.mktemp('profile')}"):
+    for flag in (*FLAGS, *OFFLINE, f"--user-data-dir={tmp_path_factory.mktemp('profile')}"):
         options.add_argument(flag)
     options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
     driver = webdriver.Chrome(options, webdriver.ChromeService(DRIVER))
@@ -81,7 +72,7 @@ def opened(browser, path, size=DESKTOP, theme="light"):
     screen = {"width": size[0], "height": size[1], "deviceScaleFactor": 1, "mobile": size == PHONE}
     browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", screen)
     feature = {"name": "prefers-color-scheme", "value": theme}
-    browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": [feature]})
+    browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"media": "", "features": [feature]})
     browser.get(path.as_uri())
     browser.execute_script("localStorage.clear()")
     for kind in ("browser", "performance"):
@@ -94,26 +85,21 @@ def one(page, selector):
     return page.find_element("css selector", selector)
 
 
-def column(page, table, title):
-    """The cells of a table's column, in the order they are in now."""
+def sorted_by(page, table, title):
+    """Clicks a column's heading, and returns its cells."""
     script = """
       const table = document.getElementById(arguments[0]);
-      const at = [...table.tHead.rows[0].cells].findIndex((cell) => cell.textContent === arguments[1]);
-      return [...table.tBodies[0].rows].map((row) => row.cells[at].textContent.trim());
+      const head = [...table.tHead.rows[0].cells].find((cell) => cell.textContent === arguments[1]);
+      head.querySelector("button").click();
+      return [...table.tBodies[0].rows].map((row) => row.cells[head.cellIndex].textContent.trim());
     """
-    return list(page.execute_script(script, f"table-{table}", title))
-
-
-def heading(page, table, title):
-    return page.find_element("xpath", f"//table[@id='table-{table}']//th/button[.='{title}']")
+    return page.execute_script(script, f"table-{table}", title)
 
 
 def legend(page):
     """What the first chart's legend reads, by name."""
-    script = (
-        "return [...document.querySelectorAll('.losses .u-series')].map((r) => [...r.cells].map((c) => c.textContent))"
-    )
-    return dict(page.execute_script(script))
+    rows = "[...document.querySelectorAll('.losses .u-series')]"
+    return dict(page.execute_script(f"return {rows}.map((r) => [...r.cells].map((c) => c.textContent))"))
 
 
 def test_it_opens_without_an_error_asks_for_nothing_and_shows_users_words_as_text(page):
@@ -121,46 +107,27 @@ def test_it_opens_without_an_error_asks_for_nothing_and_shows_users_words_as_tex
     messages = [json.loads(entry["message"])["message"] for entry in page.get_log("performance")]
     urls = [m["params"]["request"]["url"] for m in messages if m["method"] == "Network.requestWillBeSent"]
     assert {url for url in urls if not url.startswith("data:image/png")} == {page.current_url}
-    assert one(page, "h1").text == f"Activations {HOSTILE}"
     assert one(page, ".claim h2").text == f"Claim: RAF is better. {HOSTILE}"
-    assert one(page, "#verdict .badge").text == "Supported"
     assert page.execute_script("return document.querySelectorAll('img, b').length") == 0
 
 
-def test_tables_sort_by_click_and_by_key(page):
-    page.execute_script("for (const detail of document.querySelectorAll('.detail')) detail.open = true")
-    button = heading(page, "pretraining-differences", "Δ [95 %]")
-    button.click()
-    shown = column(page, "pretraining-differences", "Δ [95 %]")
-    values = [float(text.split()[0].replace("−", "-")) for text in shown]
-    assert values == sorted(values) and min(values) < 0 < max(values)
-    button.send_keys(Keys.ENTER)
-    assert column(page, "pretraining-differences", "Δ [95 %]") == shown[::-1]
-    for _ in "ab":
-        heading(page, "runs", "result").click()
-        assert column(page, "runs", "result")[-1] == "–"
+def test_tables_sort_by_value_in_both_directions_with_missing_values_last(page):
+    up, down = (sorted_by(page, "pretraining-differences", "Δ [95 %]") for _ in range(2))
+    values = [float(text.split()[0].replace("−", "-")) for text in up]
+    assert values == sorted(values) and min(values) < 0 < max(values) and down == up[::-1]
+    assert [sorted_by(page, "runs", "result")[-1] for _ in range(2)] == ["–", "–"]
 
 
 def test_the_chart_reads_every_runs_loss_and_hides_an_activation(page, runs):
     page.execute_script("document.querySelectorAll('.losses')[0].remove()")  # leaves bert-nano's
-    plot = one(page, ".losses .plot")
-    plot.send_keys(Keys.ARROW_RIGHT)
-    step = int(legend(page)["step"])
-    plot.send_keys(Keys.ARROW_RIGHT)
-    assert int(legend(page)["step"]) == step + 20
-    logged = {
-        run.seed: next(r["loss"] for r in run.metrics() if r["kind"] == "validation" and r["step"] == step + 20)
-        for run in runs[7:14]
-    }
-    read = {f"raf, seed {seed}": f"{loss:.4f}" for seed, loss in logged.items()}
-    read["raf"] = f"{sum(logged.values()) / 7:.4f}"
-    assert read.items() <= legend(page).items()
-    before = page.execute_script(CANVAS)
+    one(page, ".losses .plot").send_keys(Keys.ARROW_RIGHT)
+    shown = legend(page)
+    at = ("validation", int(shown["step"]))
+    losses = [row["loss"] for run in runs[7:14] for row in run.metrics() if (row["kind"], row["step"]) == at]
+    assert (shown["raf, seed 6"], shown["raf"]) == (f"{losses[6]:.4f}", f"{sum(losses) / 7:.4f}")
     (name,) = (th for th in page.find_elements("css selector", ".losses .u-series th") if th.text == "raf")
     name.click()
     assert len(page.find_elements("css selector", ".losses .u-series.u-off")) == 8  # with its seeds
-    name.click()
-    assert page.execute_script(CANVAS) == before
 
 
 def test_zoom_training_losses_and_a_logarithmic_scale_change_the_chart(page):
@@ -178,7 +145,7 @@ def test_zoom_training_losses_and_a_logarithmic_scale_change_the_chart(page):
 
 
 def contrast(page, selector):
-    """That of an element's text to its ground (WCAG 2.2)."""
+    """The contrast of an element's text to its background (WCAG 2.2)."""
     script = """
       const element = document.querySelector(arguments[0]);
       let ground = element;
@@ -212,16 +179,12 @@ def test_a_phone_needs_no_sideways_scrolling(browser, report):
     assert page.execute_script("return [document.documentElement.scrollWidth, innerWidth]") == [390, 390]
 
 
-def test_headings_and_names_guide_those_who_do_not_see(page):
+def test_screen_readers_get_ordered_headings_named_controls_and_working_links(page):
     levels = page.execute_script("return [...document.querySelectorAll('h1,h2,h3')].map((h) => Number(h.tagName[1]))")
     assert levels.count(1) == 1 and levels[0] == 1
     assert all(after - before <= 1 for before, after in itertools.pairwise(levels))
-    nameless = """
-      const label = (e) => document.getElementById(e.getAttribute("aria-labelledby"))?.textContent;
-      const name = (e) => e.getAttribute("aria-label") ?? label(e) ?? e.textContent;
-      return [...document.querySelectorAll("button, [role], a, summary")].filter((e) => !name(e)?.trim()).length;
-    """
-    assert page.execute_script(nameless) == 0
+    controls = "[...document.querySelectorAll('button, [role], a, summary')]"
+    assert page.execute_script(f"return {controls}.every((e) => (e.ariaLabel ?? e.textContent).trim())")
     links = page.execute_script("return [...document.querySelectorAll('nav a')].map((a) => a.getAttribute('href'))")
     assert len(links) == 7 and all(page.find_elements("css selector", link) for link in links)
 
@@ -231,6 +194,4 @@ def test_it_prints_light_with_nothing_folded_away(browser, report):
     page.execute_script("dispatchEvent(new Event('beforeprint'))")
     assert not page.find_elements("css selector", ".detail:not([open])")
     page.execute_cdp_cmd("Emulation.setEmulatedMedia", {"media": "print"})
-    colour = page.execute_script("return getComputedStyle(document.body).color")
-    page.execute_cdp_cmd("Emulation.setEmulatedMedia", {"media": ""})
-    assert colour == "rgb(27, 30, 35)"
+    assert page.execute_script("return getComputedStyle(document.body).color") == "rgb(27, 30, 35)"

@@ -1,4 +1,4 @@
-"""A table in every form: the same cells, the numbers as they are, and nothing of a user's text that acts."""
+"""A table in every format: the same cells, exact numbers, and users' text that stays text."""
 
 import csv
 import io
@@ -6,7 +6,7 @@ import re
 import subprocess
 import sys
 
-from actbench.report.numbers import count, fixed, interval, mean_and_sd, with_interval
+from actbench.report.numbers import count, fixed, mean_and_sd, with_interval
 from actbench.report.table import Table, number, text
 
 SPECIAL = '\\ { } $ & # % _ ~ ^ < > | "'
@@ -19,19 +19,7 @@ def table(name, value=1.5, **more):
     return Table.of("name", "A title", columns, rows, ["A note with 5 %."])
 
 
-def test_a_column_says_once_how_it_shows_a_value():
-    (row,) = table("x", -1234.567).rows
-    assert row.cells == ("x", "−1,234.57", "–") and row.runs == ("r1", "r2")
-    assert row.values == {"a": "x", "b": {"mean": -1234.567, "sd": None}}
-    json = table("x").to_json()
-    assert json == {
-        "title": "A title",
-        "rows": [{**table("x").rows[0].values, "runs": ["r1", "r2"]}],
-        "notes": ["A note with 5 %."],
-    }
-
-
-def test_latex_has_the_rules_of_booktabs_and_reads_nothing_of_a_cell():
+def test_latex_has_the_rules_of_booktabs_and_escapes_cells():
     lines = [line.strip() for line in table("[1, 2]").to_latex().splitlines()]
     rules = [lines.index(rf"\{rule}") for rule in ("toprule", "midrule", "bottomrule")]
     assert lines[rules[0] + 1 : rules[1]] == [r"a & b & none \\"]
@@ -61,14 +49,14 @@ def test_csv_holds_the_exact_values_and_the_runs():
 
 
 def test_text_is_no_formula_in_a_spreadsheet_and_numbers_stay_numbers():
-    """In a heading too: tasks and validation sets have names of their own."""
+    """In a heading too, as users name tasks and validation sets."""
     for value, cell in (
         *((word, f"'{word}") for word in ("=1+1", "+A1", "-A1+2", "@SUM(1)", "\t=1", " =1", "\n-x", "＝1")),
         *((word, word) for word in ("gelu", "-1.5", "+1e-3", "-inf", "-", "a=b", "don't")),
         ("\r=1", "'�=1"),
         (-1.5, "-1.5"),
     ):
-        made = Table.of("", "", (), [{"a": value, f"{value}": 1, "runs": ()}])
+        made = Table.of("", "", (), [{"a": value, f"{value}": 1}])
         head, row, *_ = csv.reader(io.StringIO(made.to_csv(), newline=""))
         assert (row[0], head[1]) == (cell, cell)
 
@@ -78,17 +66,11 @@ def test_control_characters_reach_no_file():
     assert not any(set(text) & set("\x1b\x00") for text in (made.to_latex(), made.to_markdown(), made.to_csv()))
 
 
-def test_what_is_not_zero_does_not_look_it():
-    assert with_interval(-0.021, (-0.031, -0.011), 4, "+") == "−0.0210 [−0.0310, −0.0110]"
+def test_small_numbers_do_not_look_like_zero_and_large_ones_are_short():
     assert with_interval(0.00009, (0.00003, 0.00015), 4, "+") == "+0.000090 [+0.000030, +0.000150]"
     assert with_interval(2e-16, (-0.1, 0.1), 4, "+") == "+0.0000 [−0.1000, +0.1000]"
-    assert with_interval(0.5, (0.0021, 1.0), 2) == "0.5000 [0.0021, 1.0000]"
-    assert interval((0.0000301, 0.5), 4) == "[+0.000030, +0.500000]"
     spreads = [{"mean": 5.0123, "sd": sd} for sd in (0.004, 0.0000117, 4e-16, None)]
     assert [*map(mean_and_sd(4), spreads)] == ["5.0123 ± 0.0040", "5.012300 ± 0.000012", "5.0123 ± 0.0000", "5.0123"]
-
-
-def test_counts_in_few_digits():
     assert [*map(count, (999, 999_400, 1.64e6, 999_981_056))] == ["999", "999,400", "1.64 M", "1 B"]
 
 

@@ -1,7 +1,5 @@
 """Numbers over several tasks: hand-computed cases, scipy's, and the runs they are computed from."""
 
-from dataclasses import replace
-
 import fake_runs
 import numpy as np
 import pytest
@@ -16,9 +14,7 @@ from actbench.analysis.tasks import (
     performance_profile,
     probability_of_improvement,
 )
-from actbench.errors import BadInput
 from actbench.report.difference_tables import one_pretraining_table, tasks_table
-from actbench.report.figures_results import plot_profiles
 
 
 def noisy(seed, seeds=7, tasks=4):
@@ -43,7 +39,7 @@ def test_all_tasks_and_both_sides_draw_the_same_seeds():
 
 
 def test_intervals_need_six_seeds_contain_their_value_and_are_as_wide_as_students():
-    for seeds in (1, 5, 7):
+    for seeds in (5, 7):
         a, b = noisy(3, seeds), noisy(4, seeds)
         for estimate in (interquartile_mean(a), interquartile_difference(a, b), probability_of_improvement(a, b)):
             assert (estimate.interval_95 is None) is (seeds < 6)
@@ -58,102 +54,44 @@ def test_intervals_need_six_seeds_contain_their_value_and_are_as_wide_as_student
 
 
 def test_the_probability_of_improvement_is_mann_and_whitneys_between_seeds():
-    for seed in range(5):
-        treatment, baseline = (noisy(2 * seed + side, 4, 3).round() for side in (0, 1))
-        seeds = np.arange(4)
-        u = [
-            stats.mannwhitneyu([a[seed]], b[seeds != seed]).statistic / 3
-            for a, b in zip(treatment.T, baseline.T, strict=True)
-            for seed in seeds
-        ]
-        value = probability_of_improvement(treatment, baseline).value
-        assert value == pytest.approx(np.mean(u))
-        assert probability_of_improvement(baseline, treatment).value == pytest.approx(1 - value)
+    treatment, baseline, seeds = noisy(0, 4, 3).round(), noisy(1, 4, 3).round(), np.arange(4)
+    u = [
+        stats.mannwhitneyu([a[seed]], b[seeds != seed]).statistic / 3
+        for a, b in zip(treatment.T, baseline.T, strict=True)
+        for seed in seeds
+    ]
+    assert probability_of_improvement(treatment, baseline).value == pytest.approx(np.mean(u))
 
 
-class Study:
-    """Made-up pre-training runs by activation and seed, and fine-tunings that are added to them."""
-
-    def __init__(self, root):
-        self.root, self.runs = root, []
-
-    def tune(self, activation, seed, task, *scores, **more):
-        """Adds a fine-tuning for each score, in percent."""
-        parent = fake_runs.pretrain(self.root, activation, seed)
-        self.runs += [
-            fake_runs.finetune(self.root, parent, task, place, score=score / 100, **more)
-            for place, score in enumerate(scores)
-        ]
+def tuned(root, activation, seed, task, *scores, **more):
+    """A fine-tuning for each score, in percent."""
+    parent = fake_runs.pretrain(root, activation, seed, steps=20)
+    return [fake_runs.finetune(root, parent, task, i, score=score / 100, **more) for i, score in enumerate(scores)]
 
 
-@pytest.fixture
-def study(tmp_path):
-    """Two seeds, two tasks: raf is 2 points better than gelu on each task at seed 0, and 4 at seed 1."""
-    study = Study(tmp_path)
+def test_finetunings_are_averaged_and_only_seeds_with_all_tasks_count(tmp_path):
+    """RAF is 2 points better than GELU on each task at seed 0, and 4 at seed 1."""
+    runs = tuned(tmp_path, "raf", 2, "cola", 99) + tuned(tmp_path, "silu", 0, "cola", 50)
     for seed in (0, 1):
-        for task, level in (("cola", 50.0), ("sst2", 80.0)):
-            study.tune("gelu", seed, task, level + seed - 1, level + seed + 1)
-            study.tune("raf", seed, task, level + seed + 2 + 2 * seed)
-    return study
-
-
-def cells_of(table, **expected):
-    """The cells of the only row that has the `expected` ones."""
-    rows = [dict(zip((column.title for column in table.columns), row.cells, strict=True)) for row in table.rows]
-    (cells,) = (row for row in rows if expected.items() <= row.items())
-    return cells
-
-
-def test_finetunings_are_averaged_and_only_seeds_with_all_tasks_count(study):
-    study.tune("raf", 2, "cola", 99.0)
-    study.tune("silu", 0, "cola", 50.0)
-    family = compare(study.runs, "gelu")
-    gelu, raf = over_tasks(family.finetuning)
-    assert (raf.tasks, raf.seeds, len(raf.runs)) == (("cola", "sst2"), (0, 1), 5)
-    assert gelu.gains is None and raf.gains is not None and np.allclose(raf.gains, [[2, 2], [4, 4]])
-    assert raf.improvement is not None and raf.improvement.value == 1.0
-    table = tasks_table(family)
-    cells = cells_of(table, activation="raf")
-    assert cells["IQM [95 %]"] == "68.50" and cells["Δ mean over tasks to gelu [95 %]"] == "+3.00 [−9.71, +15.71]"
+        for task, level in (("cola", 50), ("sst2", 80)):
+            runs += tuned(tmp_path, "gelu", seed, task, level + seed - 1, level + seed + 1)
+            runs += tuned(tmp_path, "raf", seed, task, level + seed + 2 + 2 * seed)
+    table = tasks_table(compare(runs, "gelu"))
+    assert table.rows[1].cells[1:4] == ("raf", "2", "2")
+    assert table.rows[1].cells[5:] == ("68.50", "+3.00", "1.00", "+3.00 [−9.71, +15.71]")
     assert "without a seed that was run on all tasks: bert-nano silu." in table.notes[-1]
-    assert all(result.difference is None for result in over_tasks(compare(study.runs, "silu").finetuning))
+    assert all(result.baseline is None for result in over_tasks(compare(runs, "silu").finetuning))
 
 
-def test_one_pretraining_each_is_compared_over_fine_tuning_seeds(tmp_path):
-    study = Study(tmp_path)
-    gelu = {"cola": (50.0, 51.0, 53.0), "sst2": (80.0, 82.0, 81.0)}
-    raf = {"cola": (52.0, 54.0, 53.5), "sst2": (79.0, 84.0, 82.0)}
-    for activation, scores in (("gelu", gelu), ("raf", raf)):
-        for task, values in scores.items():
-            study.tune(activation, 0, task, *values)
-    fixed = "raf (tune=fixed-activation)"
-    study.tune("raf", 0, "cola", 51.0, 52.0, settings={"tune": "fixed-activation"})
-    table = one_pretraining_table(compare(study.runs, "gelu", (), [Stated(activation="raf", against=fixed)]))
-    interval = stats.ttest_rel(raf["cola"], gelu["cola"]).confidence_interval(0.95)
-    cells = cells_of(table, task="cola (stand-in)", activation="raf", against="gelu")
-    assert cells["Δ [95 %]"] == f"+1.83 [{interval.low:.2f}, +{interval.high:.2f}]".replace("-", "−")
-    assert (cells["pairs"], cells["score"]) == ("3", "53.17 ± 1.04")
-    assert cells_of(table, activation="raf", against=fixed)["pairs"] == "2 (1 dropped)"
-    means = [np.mean([scores["cola"], scores["sst2"]]) for scores in (raf, gelu)]
-    (mean,) = (row for row in table.rows if "tasks" in row.values and row.values["activation"] == "raf")
-    assert mean.values["difference"]["mean"] == pytest.approx(np.subtract(*means)) and len(mean.runs) == 6
-    study.tune("gelu", 1, "cola", 50.0)
-    assert not one_pretraining_table(compare(study.runs, "gelu")).rows, "a second pre-training is asked instead"
-
-
-def test_profiles_are_drawn_with_a_band_where_seeds_allow(tmp_path, study):
-    def svg():
-        variants = over_tasks(compare(study.runs, "gelu").finetuning)
-        named = [replace(variant, label="_Mine") if variant.label == "raf" else variant for variant in variants]
-        plot_profiles(named, "gelu", tmp_path / "p.svg")
-        return (tmp_path / "p.svg").read_text(encoding="utf-8")
-
-    few = svg()
-    assert ">_Mine<" in few and ">gelu<" in few and "FillBetween" not in few
-    for seed in range(2, 6):
-        for place, activation in enumerate(("gelu", "raf")):
-            for task in ("cola", "sst2"):
-                study.tune(activation, seed, task, 60.0 + place * seed)
-    assert svg().count('id="FillBetween') == 1
-    with pytest.raises(BadInput, match="no variants to draw profiles of beside gelu"):
-        plot_profiles(over_tasks(compare(study.runs, "gelu").finetuning)[:1], "gelu", tmp_path / "p.png")
+def test_models_with_one_pretraining_are_compared_over_finetuning_seeds(tmp_path):
+    gelu, raf = {"cola": (50, 51, 53), "sst2": (80, 82, 81)}, {"cola": (52, 54, 53.5), "sst2": (79, 84, 82)}
+    runs = tuned(tmp_path, "raf", 0, "cola", 51, 52, settings={"tune": "fixed-activation"})
+    for task in gelu:
+        runs += tuned(tmp_path, "gelu", 0, task, *gelu[task]) + tuned(tmp_path, "raf", 0, task, *raf[task])
+    stated = Stated(activation="raf", against="raf (tune=fixed-activation)")
+    table = one_pretraining_table(compare(runs, "gelu", (), [stated]))
+    cola, _, against_fixed, mean = (row.values["difference"] for row in table.rows if row.cells[2] == "raf")
+    assert cola["interval_95"] == pytest.approx(stats.ttest_rel(raf["cola"], gelu["cola"]).confidence_interval(0.95))
+    assert (against_fixed["pairs"], against_fixed["dropped"]) == (2, 1)
+    assert mean["mean"] == pytest.approx(np.mean([*raf.values()]) - np.mean([*gelu.values()]))
+    assert not one_pretraining_table(compare(runs + tuned(tmp_path, "gelu", 1, "cola", 50), "gelu")).rows

@@ -14,7 +14,7 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from statistics import linear_regression, median
+from statistics import linear_regression
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -23,8 +23,6 @@ from torch import Tensor, nn
 from torch.func import functional_call, grad, vmap
 
 from actbench.activations import code_hash, create, get
-from actbench.analysis.cohorts import grouped
-from actbench.analysis.statistics import Difference, paired_difference
 from actbench.config.approximation import ApproximationSection
 from actbench.errors import BadInput, Problem, nearest
 from actbench.store import identity_hash
@@ -65,22 +63,8 @@ class Fit:
     size: int
     width: int
     parameters: int
-    rms: dict[int, float]
-    largest: dict[int, float]
-
-
-@dataclass(frozen=True)
-class Rate:
-    """How the maximum error scales with the parameter count: error ~ parameters^slope, with one slope per seed.
-
-    `slope` has their mean and its t-interval over seeds; its mean is None where fewer than two sizes are above EXACT.
-    """
-
-    target: str
-    activation: str
-    slopes: dict[int, float]
-    slope: Difference
-    exact_from: int | None  # the parameters of the smallest network that is exact for most seeds
+    rms: dict[str, float]
+    largest: dict[str, float]
 
 
 class StoredFits(NamedTuple):
@@ -131,38 +115,29 @@ def fit_once(
             write_json(path, {**identity, **_fit(target, activation, size, seeds)})
         finally:
             torch.set_num_threads(threads)
-    return _read(path, target, activation, size, seeds)
+    return _read(path, identity)
 
 
 def stored_fits(request: ApproximationSection, runs: Path) -> StoredFits:
     """Returns the fits that are stored and can be read, and fits nothing."""
     fits = []
-    for target, activation, size in request.combinations:
-        path, _ = _locate(target, activation, size, request.seeds, runs)
-        with contextlib.suppress(BadInput):
-            fits += [_read(path, target, activation, size, request.seeds)] if path.exists() else []
+    for combination in request.combinations:
+        with contextlib.suppress(BadInput, FileNotFoundError):
+            fits.append(_read(*_locate(*combination, request.seeds, runs)))
     return StoredFits(tuple(fits), len(request.combinations))
 
 
-def rates(fits: Sequence[Fit]) -> list[Rate]:
-    """Returns the slopes of every target and activation."""
-    results = []
-    for (target, activation), group in grouped(fits, lambda fit: (fit.target, fit.activation)).items():
-        sizes = [fit.parameters for fit in group]
-        by_seed = {seed: slope_of(sizes, [fit.largest[seed] for fit in group]) for seed in group[0].largest}
-        slopes = {seed: slope for seed, slope in by_seed.items() if slope is not None}
-        exact = next((fit.parameters for fit in group if median(fit.largest.values()) <= EXACT), None)
-        mean = paired_difference(slopes, dict.fromkeys(slopes, 0.0))
-        results.append(Rate(target, activation, slopes, mean, exact))
-    return results
+def slopes(fits: Sequence[Fit]) -> dict[str, float]:
+    """Returns each seed's slope in: maximum error ~ parameters^slope, over fits of one target and activation.
 
-
-def slope_of(parameters: Sequence[float], errors: Sequence[float]) -> float | None:
-    """Returns the log-log slope of error against parameters, over errors above EXACT; None with under two sizes."""
-    points = [(math.log(p), math.log(e)) for p, e in zip(parameters, errors, strict=True) if e > EXACT]
-    if len({x for x, _ in points}) < 2:
-        return None
-    return linear_regression(*zip(*points, strict=True)).slope
+    Only errors above EXACT count, and a seed needs two sizes with such an error.
+    """
+    by_seed = {}
+    for seed in fits[0].largest:
+        points = [(math.log(fit.parameters), math.log(fit.largest[seed])) for fit in fits if fit.largest[seed] > EXACT]
+        if len({x for x, _ in points}) > 1:
+            by_seed[seed] = linear_regression(*zip(*points, strict=True)).slope
+    return by_seed
 
 
 def piecewise_bound(pieces: int) -> float:
@@ -181,11 +156,13 @@ def _locate(target: str, activation: str, size: int, seeds: Sequence[int], runs:
     return other if other.exists() and not path.exists() else path, identity
 
 
-def _read(path: Path, target: str, activation: str, size: int, seeds: Sequence[int]) -> Fit:
+def _read(path: Path, identity: dict[str, Any]) -> Fit:
     try:
         data = json.loads(path.read_text(encoding="utf-8"))
-        errors = [dict(zip(seeds, data[key], strict=True)) for key in ("rms", "largest")]
-        return Fit(target, activation, size, data["width"], data["parameters"], *errors)
+        errors = [dict(zip(map(str, identity["seeds"]), data[key], strict=True)) for key in ("rms", "largest")]
+        return Fit(
+            identity["target"], identity["activation"], identity["size"], data["width"], data["parameters"], *errors
+        )
     except (ValueError, KeyError, TypeError) as error:
         raise BadInput(Problem(f"damaged: {error}", where=str(path), hint="remove it")) from None
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from typing import Annotated, Any, Literal, NamedTuple
+from typing import Annotated, Any, Literal, NamedTuple, get_args
 
 from pydantic import AwareDatetime, Field
 from scipy import stats
@@ -19,10 +19,7 @@ from actbench.analysis.statistics import CONFIDENCE, ENOUGH_PAIRS, Difference, h
 from actbench.config.section import NonNegativeFloat, Section, Several
 from actbench.errors import nearest
 
-Verdict = Literal["refuted", "not supported", "cannot be judged", "supported"]
-GRAVEST: tuple[Verdict, ...] = ("refuted", "not supported", "cannot be judged", "supported")
-Part = Literal["claim", "comparisons", "baseline"]
-Way = Literal["stated", "changed", "withdrawn"]
+Verdict = Literal["refuted", "not supported", "cannot be judged", "supported"]  # the worst first
 
 
 class Claim(Section):
@@ -42,7 +39,7 @@ class Claim(Section):
     """the minimum difference, in nats or points"""
 
     @property
-    def towards(self) -> Literal["lower", "higher"]:
+    def expected_direction(self) -> Literal["lower", "higher"]:
         """The direction, with its default resolved."""
         return self.direction or ("lower" if self.task is None else "higher")
 
@@ -56,9 +53,9 @@ class Statement(Section):
     claim: Claim | None = None
     comparisons: Several[Stated] = ()
 
-    def parts(self) -> dict[Part, Any]:
+    def parts(self) -> dict[str, Any]:
         """Returns its parts, normalised so that equivalent spellings compare equal; None for a missing part."""
-        claim = self.claim and self.claim.model_copy(update={"direction": self.claim.towards})
+        claim = self.claim and self.claim.model_copy(update={"direction": self.claim.expected_direction})
         pairs = sorted((pair.activation, pair.against) for pair in self.comparisons)
         return {"claim": claim, "comparisons": pairs or None, "baseline": self.baseline}
 
@@ -66,8 +63,8 @@ class Statement(Section):
 class Change(NamedTuple):
     """The parts that were stated, changed or withdrawn since the previous statement."""
 
-    how: Way
-    parts: tuple[Part, ...]
+    how: str
+    parts: list[str]
     statement: Statement
 
 
@@ -86,50 +83,45 @@ class Finding(NamedTuple):
 
 def changes(statements: Sequence[Statement]) -> Iterator[Change]:
     """Yields all changes from one statement to the next, oldest first. The first one states claim and comparisons."""
-    before: dict[Part, Any] = {"baseline": statements[0].baseline} if statements else {}
+    before: dict[str, Any] = {"baseline": statements[0].baseline} if statements else {}
     for statement in statements:
         now = statement.parts()
-        ways: dict[Way, list[Part]] = {}
-        for part in now:
-            if now[part] != before.get(part):
-                way: Way = "stated" if before.get(part) is None else "withdrawn" if now[part] is None else "changed"
-                ways.setdefault(way, []).append(part)
-        yield from (Change(way, tuple(parts), statement) for way, parts in ways.items())
+        how = {
+            part: "stated" if before.get(part) is None else "withdrawn" if now[part] is None else "changed"
+            for part in now
+            if now[part] != before.get(part)
+        }
+        yield from (Change(verb, parts, statement) for verb, parts in grouped(how, how.__getitem__).items())
         before = now
 
 
 def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
     """Returns the worst verdict over all models that the claim covers, and each model's finding."""
     kind = family.pretraining if claim.task is None else family.on_tasks
-    comparisons = [c for c in kind if c.cohort.task == claim.task and _matches_model(claim.model, c.cohort)]
-    if not comparisons:
+    covered = dict.fromkeys(c.cohort for c in kind if _covers(claim, c.cohort))
+    if not covered:
         finding = Finding(claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, kind))
         return finding.verdict, (finding,)
-    claimed = {id(c) for c in comparisons if c.cohort.called(claim.activation) is c.variant}
-    p_values = [
-        None if c.difference is None else _p_value(claim, c.difference) if id(c) in claimed else c.difference.p_value
-        for c in family.all
+    claimed = {c.cohort: c for c in kind if c.cohort in covered and c.cohort.called(claim.activation) is c.variant}
+    p_values = {c: c.difference.p_value for c in family.all if c.difference}
+    p_values |= {c: _p_value(claim, c.difference) for c in claimed.values() if c.difference}
+    adjusted = dict(zip(p_values, holm(list(p_values.values())), strict=True))
+    findings = [
+        _finding(claim, claimed[cohort], family.baseline, adjusted.get(claimed[cohort]))
+        if cohort in claimed
+        else Finding(cohort.name, "cannot be judged", why=cohort.why_none_called(claim.activation))
+        for cohort in covered
     ]
-    adjusted = {id(c): p for c, p in zip(family.all, holm(p_values), strict=True)}
-    findings = []
-    for group in grouped(comparisons, lambda c: id(c.cohort)).values():
-        cohort, comparison = group[0].cohort, next((c for c in group if id(c) in claimed), None)
-        if comparison is None:
-            why = cohort.why_none_called(claim.activation)
-            findings.append(Finding(cohort.name, "cannot be judged", why=why))
-        else:
-            findings.append(_finding(claim, comparison, family.baseline, adjusted[id(comparison)]))
     for cohort in family.without_results:
-        if cohort.task == claim.task and _matches_model(claim.model, cohort):
+        if _covers(claim, cohort):
             findings.append(Finding(cohort.name, "cannot be judged", why="none of its runs is finished"))
-    verdicts = {finding.verdict for finding in findings}
-    return next(verdict for verdict in GRAVEST if verdict in verdicts), tuple(findings)
+    return min((finding.verdict for finding in findings), key=get_args(Verdict).index), tuple(findings)
 
 
-def _matches_model(model: str | None, cohort: Cohort) -> bool:
-    """Whether the cohort is of this model, by its name in the report or in a recipe."""
-    runs = (run for variant in cohort.variants for run in variant.runs.values())
-    return model in (None, cohort.name, *(run.info["recipe"]["name"] for run in runs))
+def _covers(claim: Claim, cohort: Cohort) -> bool:
+    """Whether the cohort has the claim's task and model, by the model's name in the report or in a recipe."""
+    names = (run.info["recipe"]["name"] for run in cohort.runs)
+    return cohort.task == claim.task and claim.model in (None, cohort.name, *names)
 
 
 def _why_no_comparison(claim: Claim, kind: Sequence[Comparison]) -> str:
@@ -159,7 +151,7 @@ def _finding(claim: Claim, comparison: Comparison, baseline: str, p: float | Non
 def _excess(claim: Claim, difference: Difference) -> float:
     """Returns by how much the mean difference exceeds the margin, in the claimed direction."""
     mean = difference.mean or 0.0
-    return (mean if claim.towards == "higher" else -mean) - claim.margin
+    return (mean if claim.expected_direction == "higher" else -mean) - claim.margin
 
 
 def _p_value(claim: Claim, difference: Difference) -> float | None:

@@ -32,10 +32,10 @@ SeedKey = tuple[int, int]  # (pre-training seed, fine-tuning seed); a pre-traini
 TUNE = "tune"  # the fine-tuning setting that is part of labels
 TREATMENT = {*OF_COEFFICIENTS, "compile", "keep_weights", TUNE}  # settings of fine-tuning that may differ in a cohort
 ANALYSIS = "analyze"  # the kind of run that inspects a model's internals and has no result to compare
-MOST_KEYS = 3  # maximum number of recipe keys in a cohort's name
+MAX_KEYS = 3  # maximum number of recipe keys in a cohort's name
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class Variant:
     """A cohort's runs with one activation, one per seed."""
 
@@ -49,37 +49,33 @@ class Variant:
         return tuple(run.id for run in self.runs.values())
 
     @property
-    def not_chosen(self) -> tuple[Run, ...]:
-        return tuple(run for choice in self.choices.values() for run in choice.not_chosen)
-
-    @property
     def first(self) -> Run:
         """The run of the lowest seed."""
         return next(iter(self.runs.values()))
 
+    def summary_values(self, key: str) -> list[Any]:
+        """Returns each run's value of a key of its summary; None where it has none."""
+        return [run.summary.get(key) for run in self.runs.values()]
 
-@dataclass(frozen=True)
+
+@dataclass(frozen=True, eq=False)
 class Cohort:
     """Runs that may be compared with each other."""
 
     name: str  # the recipe name, plus the values that distinguish cohorts with the same name
     task: str | None  # of fine-tuning, of a transfer or of a zero-shot evaluation
+    text: str | None  # the evaluation corpus
+    measure: str  # see `measure_of`
     variants: tuple[Variant, ...]
-    text: str | None = None  # the evaluation corpus
 
     @property
-    def measure(self) -> str:
-        """What its runs measured: see `measure_of`."""
-        return measure_of(self.variants[0].first)
+    def runs(self) -> list[Run]:
+        return [run for variant in self.variants for run in variant.runs.values()]
 
     @property
-    def is_pretraining(self) -> bool:
-        return self.measure == "pretrain"
-
-    @property
-    def is_import(self) -> bool:
-        """Whether its runs are pretrained checkpoints, which have no losses to compare."""
-        return self.measure == "import"
+    def title(self) -> list[str]:
+        """The name, and the task or text if there is one."""
+        return [part for part in (self.name, self.task, self.text) if part]
 
     def called(self, name: str) -> Variant | None:
         """Returns the variant labelled `name`, or else the only one with that activation.
@@ -138,10 +134,18 @@ def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
     groups = grouped(runs, lambda run: identity_hash(setups[run.id]))
     names = _names(groups, setups)
     unordered = [
-        Cohort(names[key], _task(group[0]), _variants(group, chosen, choices), _text(group[0]))
-        for key, group in groups.items()
+        Cohort(names[key], *_subject(runs[0]), _variants(runs, chosen, choices)) for key, runs in groups.items()
     ]
     return sorted(unordered, key=lambda cohort: (cohort.name, cohort.task or "", cohort.text or ""))
+
+
+def named_variants(groups: Sequence[Cohort]) -> dict[str, Variant]:
+    """Returns the cohorts' variants by label, which follows the cohort's name if there are several cohorts."""
+    return {
+        f"{cohort.name}: {variant.label}" if len(groups) > 1 else variant.label: variant
+        for cohort in groups
+        for variant in cohort.variants
+    }
 
 
 def setup(run: Run, chosen: Sequence[str] = ()) -> dict[str, Any]:
@@ -167,7 +171,7 @@ def setup(run: Run, chosen: Sequence[str] = ()) -> dict[str, Any]:
         "recipe": recipe,
         "data": data_hash(run),
         "hardware": {"device": run.info["hardware"]["device"], "precision": trained.info["hardware"]["precision"]},
-        "task": _task(run),
+        "task": run.info.get("task", {}).get("name"),
         "finetune": {key: x for key, x in finetune_settings(run).items() if key not in {*TREATMENT, *chosen}},
         **({"analysis": run.info["analysis"]} if run.kind == ANALYSIS else {}),
     }
@@ -188,13 +192,11 @@ def data_hash(run: Run) -> str | None:
     return None if value is None else str(value)
 
 
-def _task(run: Run) -> str | None:
-    name = run.info.get("task", {}).get("name")
-    return None if name is None else str(name)
-
-
-def _text(run: Run) -> str | None:
-    return str(run.info["data"].get("text", "")) if measure_of(run) == "evaluate" else None
+def _subject(run: Run) -> tuple[str | None, str | None, str]:
+    """Returns a run's task, evaluation corpus and measure."""
+    measure = measure_of(run)
+    text = run.info["data"].get("text", "") if measure == "evaluate" else None
+    return run.info.get("task", {}).get("name"), text, measure
 
 
 def _variants(runs: list[Run], chosen: Sequence[str], choices: Mapping[str, Choice | None]) -> tuple[Variant, ...]:
@@ -251,7 +253,7 @@ def _names(groups: Mapping[str, Sequence[Run]], setups: Mapping[str, Mapping[str
     models, places, values = {}, {}, {}
     for key, runs in groups.items():
         models[key] = " / ".join(sorted({str(run.info["recipe"]["name"]) for run in runs}))
-        places[key] = (models[key], _task(runs[0]), _text(runs[0]), measure_of(runs[0]))
+        places[key] = (models[key], *_subject(runs[0]))
         values[key] = dict(flat({part: setups[runs[0].id][part] for part in ("recipe", "hardware", "finetune")}))
     names = {}
     for key, facts in values.items():
@@ -259,7 +261,7 @@ def _names(groups: Mapping[str, Sequence[Run]], setups: Mapping[str, Mapping[str
         same_place = [values[other] for other in groups if places[other] == places[key]]
         keys = [*_differing(same_model, "recipe."), *_differing(same_place, "hardware.")]
         texts = [json.dumps(x) for name in keys for other in same_model if not isinstance(x := other.get(name), str)]
-        if len(keys) > MOST_KEYS or any(len(text) > LONG for text in texts):
+        if len(keys) > MAX_KEYS or any(len(text) > LONG for text in texts):
             keys = []
         keys = [name for name in keys if facts.get(name) is not None] or [n for n in keys if n != "recipe.outdated"]
         words = [f"{name.removeprefix('recipe.')}={_formatted(facts.get(name))}" for name in keys]

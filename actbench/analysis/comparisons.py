@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
 
 from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped
-from actbench.analysis.statistics import Difference, Spread, holm, mean_by_pretraining, paired_difference, spread
+from actbench.analysis.statistics import Difference, Spread, Unit, holm, mean_by_pretraining, paired_difference, spread
 from actbench.config.section import Section
 from actbench.store import Run
 
@@ -19,25 +18,20 @@ class Stated(Section):
     against: str
 
 
-@dataclass(frozen=True)
+@dataclass(eq=False)
 class Comparison:
-    """A variant compared with `partner`, which is the cohort's baseline unless `against` names another variant.
+    """A variant compared with `partner`, which is the cohort's baseline unless a study `stated` the pair.
 
     Results are losses in nats, or a task's headline scores in percent. `difference` is None without a partner.
     """
 
     cohort: Cohort
     variant: Variant
-    is_baseline: bool
+    partner: Variant | None
     value: Spread
     difference: Difference | None
-    partner: Variant | None = None
-    against: str = ""
-
-    @property
-    def runs(self) -> tuple[str, ...]:
-        """The variant's run ids, plus the partner's unless it is the baseline."""
-        return (*self.variant.ids, *(self.partner.ids if self.against and self.partner else ()))
+    is_baseline: bool = False
+    stated: bool = False
 
 
 @dataclass(frozen=True)
@@ -45,15 +39,16 @@ class Family:
     """All comparisons with `baseline`, plus the `stated` pairs; their p-values are adjusted together."""
 
     baseline: str
+    cohorts: Sequence[Cohort]  # of the runs with a result, and of pretrained checkpoints
     pretraining: tuple[Comparison, ...]
     finetuning: tuple[Comparison, ...]
     transfer: tuple[Comparison, ...]
     evaluation: tuple[Comparison, ...]  # on texts
     zero_shot: tuple[Comparison, ...]
-    unfinished: tuple[Run, ...]
-    chosen: tuple[str, ...] = ()  # settings chosen by grid search on the selection set
-    stated: tuple[tuple[Stated, tuple[Comparison, ...]], ...] = ()  # with a comparison for each cohort that has both
-    without_results: tuple[Cohort, ...] = ()  # training cohorts with no finished run
+    stated: Sequence[tuple[Stated, Sequence[Comparison]]]  # with a comparison for each cohort that has both
+    unfinished: Sequence[Run]
+    without_results: Sequence[Cohort]  # training cohorts with no finished run
+    chosen: Sequence[str]  # settings chosen by grid search on the selection set
 
     @property
     def all(self) -> tuple[Comparison, ...]:
@@ -84,38 +79,34 @@ def compare(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), stat
     """
     runs = [run for run in runs if run.kind != ANALYSIS]
     finished = cohorts([run for run in runs if run.status == "finished" and has_result(run)], chosen)
-    comparable = [cohort for cohort in finished if not cohort.is_import]
-    to_baseline = []
-    for cohort in comparable:
-        partner = cohort.called(baseline)
-        variants = sorted(cohort.variants, key=lambda variant: (variant is not partner, variant.label))
-        to_baseline += [_compare(cohort, variant, partner) for variant in variants]
-    others = [[c for cohort in comparable if (c := _stated(cohort, pair, baseline))] for pair in stated]
-    unadjusted = [*to_baseline, *(comparison for comparisons in others for comparison in comparisons)]
-    p_values = holm([c.difference.p_value if c.difference else None for c in unadjusted])
-    adjusted = iter(
-        replace(c, difference=replace(c.difference, holm_p=p)) if c.difference else c
-        for c, p in zip(unadjusted, p_values, strict=True)
-    )
-    by_measure = grouped([next(adjusted) for _ in to_baseline], lambda comparison: comparison.cohort.measure)
+    comparable = [cohort for cohort in finished if cohort.measure != "import"]
     trainings = [run for run in runs if run.kind in ("pretrain", "finetune")]
     begun = cohorts(trainings, chosen) if any(run.manifest is None for run in trainings) else []
-    return Family(
+
+    def to_baseline(measure: str) -> tuple[Comparison, ...]:
+        return tuple(c for cohort in comparable if cohort.measure == measure for c in _to_baseline(cohort, baseline))
+
+    family = Family(
         baseline,
-        pretraining=tuple(by_measure.get("pretrain", ())),
-        finetuning=tuple(by_measure.get("finetune", ())),
-        transfer=tuple(by_measure.get("transfer", ())),
-        evaluation=tuple(by_measure.get("evaluate", ())),
-        zero_shot=tuple(by_measure.get("zero-shot", ())),
-        unfinished=tuple(run for run in runs if run.status != "finished"),
-        chosen=tuple(key for key in chosen if "." not in key),
-        stated=tuple((pair, tuple(next(adjusted) for _ in group)) for pair, group in zip(stated, others, strict=True)),
-        without_results=tuple(cohort for cohort in begun if not any(map(_has_finished_run, cohort.variants))),
+        finished,
+        pretraining=to_baseline("pretrain"),
+        finetuning=to_baseline("finetune"),
+        transfer=to_baseline("transfer"),
+        evaluation=to_baseline("evaluate"),
+        zero_shot=to_baseline("zero-shot"),
+        stated=[(pair, [c for cohort in comparable if (c := _stated(cohort, pair, baseline))]) for pair in stated],
+        unfinished=[run for run in runs if run.status != "finished"],
+        without_results=[cohort for cohort in begun if not _has_finished_run(cohort)],
+        chosen=[key for key in chosen if "." not in key],
     )
+    p_values = holm([c.difference.p_value if c.difference else None for c in family.all])
+    for comparison, p in zip(family.all, p_values, strict=True):
+        comparison.difference = comparison.difference and replace(comparison.difference, holm_p=p)
+    return family
 
 
-def _has_finished_run(variant: Variant) -> bool:
-    return any(run.manifest for run in (*variant.runs.values(), *variant.repeats))
+def _has_finished_run(cohort: Cohort) -> bool:
+    return any(run.manifest for variant in cohort.variants for run in (*variant.runs.values(), *variant.repeats))
 
 
 def results(variant: Variant) -> dict[SeedKey, float]:
@@ -141,30 +132,30 @@ def of_one_pretraining(family: Family) -> list[Comparison]:
     As in RAFT (Fang et al. 2023). They hold only for these weights and do not generalise to other pre-training seeds,
     so they are excluded from significance tests.
     """
-    stated = (comparison for _, comparisons in family.stated for comparison in comparisons)
-    tuned = [c for c in (*family.finetuning, *family.transfer, *stated) if "finetune" in c.variant.first.info]
+    tuned = [comparison for comparison in family.all if "finetune" in comparison.variant.first.info]
     comparisons = []
     for group in grouped(tuned, lambda comparison: comparison.cohort.name).values():
         seeds = [list(variant.runs) for comparison in group for variant in comparison.cohort.variants]
         if len({seed for pairs in seeds for seed, _ in pairs}) == 1 and max(map(len, seeds)) > 1:
-            comparisons += [replace(c, **_measured(c.variant, c.partner, unit=dict)) for c in group]
+            for comparison in group:
+                value, difference = _measure(comparison.variant, comparison.partner, unit=dict)
+                comparisons.append(replace(comparison, value=value, difference=difference))
     return comparisons
 
 
-def _measured(
-    variant: Variant,
-    partner: Variant | None,
-    unit: Callable[[Mapping[Any, float]], Mapping[Any, float]] = mean_by_pretraining,
-) -> dict[str, Any]:
-    """Returns a comparison's `value` and `difference`; `unit` aggregates per-run results into independent samples."""
+def _measure(
+    variant: Variant, partner: Variant | None, unit: Unit = mean_by_pretraining
+) -> tuple[Spread, Difference | None]:
+    """Returns a comparison's `value` and `difference`."""
     treatment = results(variant)
-    difference = paired_difference(treatment, results(partner), unit) if partner else None
-    return {"value": spread(unit(treatment).values()), "difference": difference}
+    return spread(unit(treatment).values()), paired_difference(treatment, results(partner), unit) if partner else None
 
 
-def _compare(cohort: Cohort, variant: Variant, baseline: Variant | None) -> Comparison:
-    partner = None if variant is baseline else baseline
-    return Comparison(cohort, variant, variant is baseline, partner=partner, **_measured(variant, partner))
+def _to_baseline(cohort: Cohort, name: str) -> Iterator[Comparison]:
+    baseline = cohort.called(name)
+    for variant in sorted(cohort.variants, key=lambda variant: (variant is not baseline, variant.label)):
+        partner = None if variant is baseline else baseline
+        yield Comparison(cohort, variant, partner, *_measure(variant, partner), is_baseline=variant is baseline)
 
 
 def _stated(cohort: Cohort, pair: Stated, baseline: str) -> Comparison | None:
@@ -178,4 +169,4 @@ def _stated(cohort: Cohort, pair: Stated, baseline: str) -> Comparison | None:
     )
     if variant is None or partner is None or variant is partner or cohort.called(baseline) in (variant, partner):
         return None
-    return replace(_compare(cohort, variant, partner), against=partner.label)
+    return Comparison(cohort, variant, partner, *_measure(variant, partner), stated=True)

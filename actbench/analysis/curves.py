@@ -25,16 +25,8 @@ from actbench.store.schema import Activations
 
 Array = NDArray[np.float64]
 
-REACH, BINS = 4.0, 64  # curves are drawn on [-4, 4), and inputs counted there
-X: Array = -REACH + 0.01 * np.arange(800, dtype=np.float64)
-
-
-@dataclass(frozen=True)
-class Histogram:
-    """The fraction of all inputs that falls into each bin."""
-
-    edges: Array
-    fractions: Array
+X: Array = -4 + 0.01 * np.arange(800, dtype=np.float64)  # the points at which curves are drawn
+EDGES: Array = np.linspace(-4, 4, 65)  # of the histograms of inputs
 
 
 @dataclass(frozen=True)
@@ -46,18 +38,13 @@ class SlotCurve:
     learnable: bool
     initial: Array
     final: Array
-    inputs: Histogram | None = None  # None: the run has no sample of this slot's inputs
+    inputs: Array | None = None  # the fraction of inputs in each bin of EDGES; None if the run has no sample of them
     whole_row: bool = False  # evaluated with that sample's rows, or with Gaussian inputs if there is none
 
     def __post_init__(self) -> None:
         if not (np.isfinite(self.initial).all() and np.isfinite(self.final).all()):
             hint = "its coefficients may be too large"
             raise BadInput(Problem(f"the function of slot {self.slot} is infinite or undefined somewhere", hint=hint))
-
-    @property
-    def x(self) -> Array:
-        """The points at which all curves are drawn."""
-        return X
 
 
 def slot_curves(run: Run) -> list[SlotCurve]:
@@ -76,10 +63,7 @@ def curves_over_training(run: Run, max_steps: int) -> dict[int, list[SlotCurve]]
     `slot_curves` does, and when the run logged no coefficients or only their summary statistics.
     """
     slots, samples = recorded_slots(run), input_samples(run)
-    rows = {row["step"]: row["values"] for row in run.metrics() if row.get("kind") == "coefficients"}
-    if not rows:
-        raise BadInput(Problem(f"run {run.id} logged no coefficients", hint=_why_not_logged(run, slots)))
-    rows = {0: {}, **rows}
+    rows = {0: {}, **logged_coefficients(run)}
     steps = [list(rows)[i] for i in np.linspace(0, len(rows) - 1, min(max_steps, len(rows))).round().astype(int)]
     return {
         step: [
@@ -110,13 +94,17 @@ def input_samples(run: Run) -> dict[str, NDArray[np.float32]]:
         raise BadInput(Problem(f"damaged: {error}", where=str(path))) from None
 
 
-def _why_not_logged(run: Run, slots: list[dict[str, Any]]) -> str:
-    if not any(slot["final"] for slot in slots):
-        return "its activations have none"
+def logged_coefficients(run: Run) -> dict[int, dict[str, Any]]:
+    """Returns the coefficients in a run's metrics, by step and slot. Raises BadInput if it logged none."""
+    if rows := {row["step"]: row["values"] for row in run.metrics() if row["kind"] == "coefficients"}:
+        return rows
+    hint = "they are logged at every validation of pre-training, and after every epoch of fine-tuning"
     mode = run.info.get("finetune", {}).get("tune", FULL)
-    if "activation" not in moves(mode):
-        return f"tune={mode} leaves them as they were"
-    return "they are at every validation of pre-training, and after every epoch of fine-tuning"
+    if run.info["model"].get("activation_parameters") == 0:
+        hint = "its activations have none"
+    elif "activation" not in moves(mode):
+        hint = f"tune={mode} leaves them as they were"
+    raise BadInput(Problem(f"run {run.id} logged no coefficients", hint=hint))
 
 
 def _logged(run: Run, slot: Mapping[str, Any], values: Mapping[str, Any]) -> Any:
@@ -134,10 +122,7 @@ def _slot_curve(run: Run, slot: Mapping[str, Any], sample: NDArray[np.float32] |
     initial, final = (_rebuild(run, slot, slot[state]) for state in ("initial", "final"))
     with torch.no_grad():
         before, after = (curve(module, points, rows).double().numpy() for module in (initial, final))
-    inputs = None
-    if sample is not None:
-        counts, edges = np.histogram(sample, bins=BINS, range=(-REACH, REACH))
-        inputs = Histogram(edges, counts / max(1, sample.size))
+    inputs = None if sample is None else np.histogram(sample, EDGES)[0] / max(1, sample.size)
     name, learnable = slot["activation"]["name"], bool(slot["final"])
     return SlotCurve(slot["name"], name, learnable, before, after, inputs, final.whole_row)
 

@@ -1,4 +1,4 @@
-"""Collects the activation curves of several models for comparison, from runs or coefficient files."""
+"""Collects the activation curves of several models, from runs or coefficient files, and describes their shapes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+import numpy as np
 import torch
+from scipy.special import expit, ndtr
 
 from actbench.activations import Activation, create
 from actbench.activations.coefficients import Entry, matching, read
@@ -19,6 +21,9 @@ from actbench.errors import BadInput, Problem, nearest
 from actbench.store import Run
 
 BEFORE, PRETRAINED, LIKE_GELU = "before training", "pre-trained", "start, like GELU"
+COMPARED = np.abs(X) <= 3 + 1e-9  # curves are compared on [-3, 3]
+FLAT = 1e-6  # relative to a curve's largest value: smaller steps are rounding noise and count as flat
+REFERENCES = {"gelu": X * ndtr(X), "relu": np.maximum(X, 0.0), "silu": X * expit(X)}
 
 
 @dataclass(frozen=True)
@@ -36,10 +41,8 @@ class ModelCurves:
 def curves_of_runs(runs: Sequence[Run]) -> list[ModelCurves]:
     """Returns the runs' curves. Runs of one activation fine-tuned on different tasks are labelled by task.
 
-    Raises BadInput without runs, and for a run that recorded no activations.
+    Raises BadInput for a run that recorded no activations.
     """
-    if not runs:
-        raise BadInput("no runs to draw activations of")
     tasks = [str(run.info["task"]["name"]) if run.kind == "finetune" else "" for run in runs]
     by_task = len(set(labels(runs, OF_COEFFICIENTS))) == 1 and len(set(tasks)) > 1 and all(tasks)
     kinds = tasks if by_task else labels(runs)
@@ -132,6 +135,36 @@ def whole_row_notes(models: Sequence[ModelCurves]) -> list[str]:
         if names:
             notes.append(f"{' and '.join(names)}: a value depends on its whole row; the curve is that for {rows}.")
     return notes
+
+
+def distance(a: Array, b: Array) -> float:
+    """Returns the root mean square difference of two curves, or two stacks of curves, on [-3, 3]."""
+    return float(np.sqrt(np.mean((a - b)[..., COMPARED].ravel() ** 2)))
+
+
+def shape(curve: Array) -> dict[str, Any]:
+    """Returns the shape on [-3, 3] of a curve's values at the points X, as JSON data.
+
+    `rises` and `falls` are fractions of the interval; the rest is flat. `turns` counts the changes of direction.
+    `lowest` is the minimum, first reached at `lowest_at`. `nearest` is the closest of REFERENCES, and
+    `distance` holds the RMS and maximum difference from each of them.
+    """
+    x, y = X[COMPARED], curve[COMPARED]
+    steps = np.diff(y)
+    signs = np.where(np.abs(steps) > FLAT * np.abs(y).max(), np.sign(steps), 0.0)
+    distances = {
+        name: {"rms": distance(curve, reference), "max": float(np.abs(y - reference[COMPARED]).max())}
+        for name, reference in REFERENCES.items()
+    }
+    return {
+        "rises": float(np.mean(signs > 0)),
+        "falls": float(np.mean(signs < 0)),
+        "turns": int(np.count_nonzero(np.diff(signs[signs != 0]))),
+        "lowest": float(y.min()),
+        "lowest_at": float(x[y.argmin()]),
+        "nearest": min(distances, key=lambda name: distances[name]["rms"]),
+        "distance": distances,
+    }
 
 
 def _values(module: Activation) -> Array:

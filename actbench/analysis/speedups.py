@@ -8,10 +8,10 @@ logged loss a curve is unknown.
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Literal
+from typing import Any, Literal, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -26,21 +26,19 @@ Spent = Literal["tokens", "seconds", "flops"]
 Kind = Literal["validation", "train"]
 
 SPENT: tuple[Spent, ...] = ("tokens", "seconds", "flops")
-LARGEST = 700.0  # upper limit on a log ratio, to keep exp() from overflowing
+MAX_LOG_RATIO = 700.0  # upper limit on a log ratio, to keep exp() from overflowing
 SMOOTHED = 1 / 20  # smoothing window as a fraction of the logged training losses; validation is not smoothed
 
 
-@dataclass(frozen=True)
-class Arrival:
+class Arrival(NamedTuple):
     """The cost of reaching a loss; only an upper bound (not `exact`) if the first logged loss was already lower."""
 
     spent: float
     exact: bool = True
 
 
-@dataclass(frozen=True)
-class Curve:
-    """A run's smoothed loss against its cumulative cost; both (N,), N at least 1."""
+class Curve(NamedTuple):
+    """A run's loss against its cumulative cost; both (N,)."""
 
     spent: Array
     loss: Array
@@ -86,6 +84,11 @@ class Speedup:
     at_least: float | None = None
     caution: str = ""
 
+    @property
+    def reached(self) -> int:
+        """How many runs reached the baseline's final loss."""
+        return sum(arrival is not None for arrival in self.arrivals.values())
+
 
 def speedups(runs: Sequence[Run], baseline: str, kind: Kind = "validation") -> list[Speedup]:
     """Compares every variant with its cohort's baseline, in tokens, seconds and FLOPs.
@@ -98,14 +101,14 @@ def speedups(runs: Sequence[Run], baseline: str, kind: Kind = "validation") -> l
         raise BadInput(Problem("no finished pre-training run among these", hint=hint))
     if not any(cohort.called(baseline) for cohort in models):
         raise BadInput(Problem(models[0].why_none_called(baseline), where="--baseline"))
-    results = [speedup for cohort in models for speedup in of_cohort(cohort, baseline, kind)]
+    results = [speedup for cohort in models for speedup in cohort_speedups(cohort, baseline, kind)]
     if not results:
         hint = "name runs that differ in the activation alone"
         raise BadInput(Problem(f"no runs to compare with {baseline}", hint=hint))
     return results
 
 
-def of_cohort(cohort: Cohort, baseline: str, kind: Kind = "validation") -> list[Speedup]:
+def cohort_speedups(cohort: Cohort, baseline: str, kind: Kind = "validation") -> list[Speedup]:
     """Returns one cohort's speed-ups; none without the baseline, or for variants that share no seed with it."""
     partner = cohort.called(baseline)
     if partner is None:
@@ -120,15 +123,26 @@ def of_cohort(cohort: Cohort, baseline: str, kind: Kind = "validation") -> list[
     return results
 
 
+def in_tokens(cohort: Cohort, baseline: str) -> dict[Variant, Speedup]:
+    """Returns each variant's speed-up in tokens."""
+    return {speedup.variant: speedup for speedup in cohort_speedups(cohort, baseline) if speedup.spent == "tokens"}
+
+
 def curves_of(run: Run, kind: Kind = "validation") -> dict[Spent, Curve]:
-    """Returns the run's curves by each kind of cost. Raises BadInput when it logged no such loss."""
-    rows = [row for row in run.metrics() if row["kind"] == kind and math.isfinite(row["loss"])]
-    if not rows:
+    """Returns the run's curves by each kind of cost, smoothed for training. Raises BadInput without such a loss."""
+    rows = run.metrics()
+    (tokens, loss), (seconds, _) = logged(rows, kind, "tokens"), logged(rows, kind, "seconds")
+    if not len(loss):
         raise BadInput(Problem(f"run {run.id} logged no {kind} loss"))
-    loss, tokens, seconds = (np.array([row[key] for row in rows], dtype=float) for key in ("loss", "tokens", "seconds"))
     loss = smoothed(loss) if kind == "train" else loss
     flops = tokens * float(run.info["model"]["flops_per_token"])
     return {"tokens": Curve(tokens, loss), "seconds": Curve(seconds, loss), "flops": Curve(flops, loss)}
+
+
+def logged(rows: Iterable[Mapping[str, Any]], kind: str, spent: str) -> Curve:
+    """Returns the finite losses of one kind among a run's metrics, against the key `spent`."""
+    points = [(row[spent], row["loss"]) for row in rows if row["kind"] == kind and math.isfinite(row["loss"])]
+    return Curve(*np.array(points, dtype=float).reshape(-1, 2).T)
 
 
 def smoothed(loss: Array) -> Array:
@@ -170,4 +184,4 @@ def _at_equal_cost(pairs: Mapping[int, tuple[Curve, Curve]]) -> Difference:
 
 def _exp(interval: Interval | None) -> Interval | None:
     """Converts an interval of log ratios to ratios; None if a bound would overflow."""
-    return (math.exp(interval[0]), math.exp(interval[1])) if interval and max(interval) < LARGEST else None
+    return (math.exp(interval[0]), math.exp(interval[1])) if interval and max(interval) < MAX_LOG_RATIO else None

@@ -15,6 +15,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import groupby
 from statistics import fmean, stdev
 from typing import Any
 
@@ -22,14 +23,15 @@ import numpy as np
 from scipy import optimize, special, stats
 
 Interval = tuple[float, float]
+Unit = Callable[[Mapping[Any, float]], Mapping[Any, float]]  # aggregates values by seed into independent samples
 
 ENOUGH_PAIRS = 6  # the minimum for a permutation test to reach significance at 5 %: 2 / 2**6 = 0.031
 CONFIDENCE = 0.95
 TAIL = (1 - CONFIDENCE) / 2
 RESAMPLES = 9_999  # a permutation test is exact up to 13 pairs, 2**13 = 8192; above, it samples this many sign flips
 RANDOM_SEED = 0  # the same runs give the same numbers
-LARGEST_T = 1e4  # scipy's noncentral t fails for larger ones
-MOST_SEEDS = 10_000  # upper limit of the search in `seeds_needed`
+MAX_T = 1e4  # scipy's noncentral t fails for larger ones
+MAX_SEEDS = 10_000  # upper limit of the search in `seeds_needed`
 
 
 @dataclass(frozen=True)
@@ -64,11 +66,6 @@ class Difference:
     caution: str  # why the result is inconclusive, or empty
 
     @property
-    def excludes_zero(self) -> bool:
-        """Whether there is an interval and zero lies outside of it."""
-        return self.interval_95 is not None and not self.interval_95[0] <= 0 <= self.interval_95[1]
-
-    @property
     def is_shown(self) -> bool:
         """Whether the difference is significant: enough pairs, and an adjusted p of at most 5 %."""
         p = self.p_value if self.holm_p is None else self.holm_p
@@ -78,24 +75,16 @@ class Difference:
 def spread(values: Iterable[float]) -> Spread:
     """Returns mean, standard deviation and count of independent values. Raises ValueError without any, or for NaN."""
     numbers = _finite(values)
-    if not numbers:
-        raise ValueError("the spread of no values is undefined")
     return Spread(fmean(numbers), stdev(numbers) if len(numbers) > 1 else None, len(numbers))
 
 
 def mean_by_pretraining(values: Mapping[tuple[int, int], float]) -> dict[int, float]:
     """Averages {(pre-training seed, fine-tuning seed): value} within each pre-training seed."""
-    by_seed: dict[int, list[float]] = {}
-    for (seed, _), value in sorted(values.items()):
-        by_seed.setdefault(seed, []).append(value)
-    return {seed: fmean(group) for seed, group in by_seed.items()}
+    by_seed = groupby(sorted(values), key=lambda seeds: seeds[0])
+    return {seed: fmean(values[seeds] for seeds in group) for seed, group in by_seed}
 
 
-def paired_difference(
-    treatment: Mapping[Any, float],
-    baseline: Mapping[Any, float],
-    unit: Callable[[dict[Any, float]], Mapping[Any, float]] = dict,
-) -> Difference:
+def paired_difference(treatment: Mapping[Any, float], baseline: Mapping[Any, float], unit: Unit = dict) -> Difference:
     """Returns the difference between two activations, from their values by seed. Seeds that one side lacks are dropped.
 
     `unit` turns the pairs' differences into independent ones: `mean_by_pretraining` for fine-tuned runs.
@@ -168,7 +157,7 @@ def effect_size(mean: float, sd: float, n: int) -> tuple[float, Interval] | tupl
     of the mean does.
     """
     t = mean / sd * math.sqrt(n)
-    if n < 3 or abs(t) > LARGEST_T:
+    if n < 3 or abs(t) > MAX_T:
         return None, None
 
     def noncentrality(probability: float) -> float:
@@ -203,10 +192,8 @@ def power(difference: float, sd: float, n: int, tests: int = 1) -> float:
     """Returns the probability that the paired t-test over n seeds detects a true `difference` at 5 % / `tests`.
 
     `sd` is the standard deviation of paired differences (Cohen 1988, *Statistical Power Analysis for the Behavioral
-    Sciences*, ch. 2). Raises ValueError below two seeds or for sd <= 0.
+    Sciences*, ch. 2). It must be positive, and n at least 2.
     """
-    if n < 2 or not sd > 0:
-        raise ValueError("power needs two seeds and a positive standard deviation")
     critical = float(stats.t.isf(TAIL / tests, n - 1))
     center = abs(difference) / sd * math.sqrt(n)
     other_tail = np.nan_to_num(stats.nct.cdf(-critical, n - 1, center))  # scipy can return NaN near 0
@@ -215,8 +202,6 @@ def power(difference: float, sd: float, n: int, tests: int = 1) -> float:
 
 def sd_interval(sd: float, n: int) -> Interval:
     """Returns the 95 % interval of the true standard deviation when n normal values gave `sd`."""
-    if n < 2:
-        raise ValueError("a standard deviation needs two values")
     low, high = (sd * math.sqrt((n - 1) / float(stats.chi2.ppf(q, n - 1))) for q in (1 - TAIL, TAIL))
     return low, high
 
@@ -225,9 +210,9 @@ def seeds_needed(difference: float, sd: float, n: int, target: float = 0.8, test
     """Returns how many seeds detect `difference` with the power `target`, when `sd` was measured over `n` pairs.
 
     Three numbers: for `sd` and for the ends of its interval. Each is at least ENOUGH_PAIRS; None stands for more than
-    MOST_SEEDS. `tests` is the number of tests whose p-values are corrected together.
+    MAX_SEEDS. `tests` is the number of tests whose p-values are corrected together.
     """
-    numbers = range(ENOUGH_PAIRS, MOST_SEEDS + 1)
+    numbers = range(ENOUGH_PAIRS, MAX_SEEDS + 1)
     indices = (
         bisect_left(numbers, target, key=partial(power, difference, value, tests=tests))
         for value in (sd, *sd_interval(sd, n))
@@ -237,7 +222,5 @@ def seeds_needed(difference: float, sd: float, n: int, target: float = 0.8, test
 
 def smallest_visible(sd: float, n: int, target: float = 0.8) -> tuple[float, ...]:
     """Returns the smallest difference that `n` seeds detect with the power `target`, for `sd` and its interval."""
-    if not 1 - CONFIDENCE < target < 1:
-        raise ValueError("the power must lie between 0.05 and 1")
     ratio = float(optimize.brentq(lambda ratio: power(ratio, 1.0, n) - target, 0.0, 1000.0))
     return tuple(ratio * value for value in (sd, *sd_interval(sd, n)))

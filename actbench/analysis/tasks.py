@@ -12,9 +12,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from statistics import fmean
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -22,6 +22,7 @@ from numpy.typing import NDArray
 from scipy import stats
 
 from actbench.analysis.cohorts import grouped
+from actbench.analysis.comparisons import Comparison
 from actbench.analysis.statistics import (
     CONFIDENCE,
     ENOUGH_PAIRS,
@@ -30,13 +31,11 @@ from actbench.analysis.statistics import (
     Difference,
     Interval,
     Spread,
+    Unit,
     mean_by_pretraining,
     paired_difference,
     spread,
 )
-
-if TYPE_CHECKING:
-    from actbench.analysis.comparisons import Comparison
 
 Array = NDArray[np.float64]
 
@@ -48,43 +47,32 @@ class Estimate(NamedTuple):
     interval_95: Interval | None
 
 
-class Profile(NamedTuple):
-    """The fraction of scores above each threshold, and its 95 % band, which is None below ENOUGH_PAIRS seeds."""
-
-    share: Array
-    band: tuple[Array, Array] | None
-
-
 @dataclass(frozen=True)
 class OverTasks:
-    """One variant over all tasks of its model, at the seeds that it and the baseline have on every task.
-
-    `gains` are its scores minus the baseline's at the same seed, (S, T), in points. They and the comparisons are None
-    for the baseline itself, or if there is no baseline.
-    """
+    """One variant's scores in percent on all tasks of its model, at the seeds that it and the baseline have on all."""
 
     model: str
     label: str
-    activation: str
     tasks: tuple[str, ...]
     seeds: tuple[Any, ...]
-    mean: Spread  # of the plain mean over tasks
-    middle: Estimate  # the interquartile mean
     runs: tuple[str, ...]
-    gains: Array | None = None
-    difference: Estimate | None = None  # of interquartile means
-    improvement: Estimate | None = None
-    mean_difference: Difference | None = None
+    scores: Array  # (S, T)
+    baseline: Array | None  # the baseline's scores; None for the baseline itself, or if there is none
+
+    @property
+    def mean(self) -> Spread:
+        """The plain mean over tasks."""
+        return spread(self.scores.mean(1))
+
+    @property
+    def mean_difference(self) -> Difference | None:
+        if self.baseline is None:
+            return None
+        return paired_difference(dict(enumerate(self.scores.mean(1))), dict(enumerate(self.baseline.mean(1))))
 
 
-def over_tasks(
-    comparisons: Sequence[Comparison],
-    unit: Callable[[Mapping[tuple[int, int], float]], Mapping[Any, float]] = mean_by_pretraining,
-) -> list[OverTasks]:
-    """Aggregates each variant of every model with at least two tasks; skips it if no seed covers all tasks.
-
-    `unit` aggregates per-run scores into independent samples: by default, the mean per pre-training seed.
-    """
+def over_tasks(comparisons: Sequence[Comparison], unit: Unit = mean_by_pretraining) -> list[OverTasks]:
+    """Collects the scores of each variant of every model with at least two tasks, if a seed covers all tasks."""
     results = []
     for model, group in grouped(comparisons, lambda comparison: comparison.cohort.name).items():
         tasks = tuple(sorted({str(comparison.cohort.task) for comparison in group}))
@@ -93,35 +81,17 @@ def over_tasks(
             label: _table({str(c.cohort.task): unit(_task_numbers(c)) for c in variant}, tasks)
             for label, variant in variants.items()
         }
-        baseline = next((tables[label] for label, variant in variants.items() if variant[0].is_baseline), None)
+        baseline = next(
+            (tables[label] for label, variant in variants.items() if variant[0].is_baseline), pd.DataFrame()
+        )
         for label, variant in variants.items():
-            table, partner = tables[label], None if variant[0].is_baseline else baseline
-            if partner is not None and len(partner):
-                table = table.loc[table.index.intersection(partner.index)]
-            if len(tasks) < 2 or table.empty:
-                continue
-            scores, seeds = table.to_numpy(), tuple(table.index.tolist())
-            result = OverTasks(
-                model,
-                label,
-                variant[0].variant.first.activation,
-                tasks,
-                seeds,
-                spread(scores.mean(1)),
-                interquartile_mean(scores),
-                tuple(run for comparison in variant for run in comparison.variant.ids),
-            )
-            if partner is not None and len(partner):
-                base = partner.loc[table.index].to_numpy()
-                means, base_means = (dict(zip(seeds, side.mean(1).tolist(), strict=True)) for side in (scores, base))
-                result = replace(
-                    result,
-                    gains=scores - base,
-                    difference=interquartile_difference(scores, base),
-                    improvement=probability_of_improvement(scores, base),
-                    mean_difference=paired_difference(means, base_means),
-                )
-            results.append(result)
+            table, partner = tables[label], None
+            if not (variant[0].is_baseline or baseline.empty):
+                table = table.loc[table.index.intersection(baseline.index)]
+                partner = baseline.loc[table.index].to_numpy()
+            if len(tasks) > 1 and not table.empty:
+                seeds, runs = tuple(table.index.tolist()), tuple(run for c in variant for run in c.variant.ids)
+                results.append(OverTasks(model, label, tasks, seeds, runs, table.to_numpy(), partner))
     return results
 
 
@@ -187,10 +157,10 @@ def probability_of_improvement(treatment: Array, baseline: Array) -> Estimate:
     return _estimate(among, len(treatment))
 
 
-def performance_profile(scores: Array, thresholds: Array) -> Profile:
-    """Returns the fraction of (S, T) scores above each threshold; a higher curve is better."""
+def performance_profile(scores: Array, thresholds: Array) -> tuple[Array, tuple[Array, Array] | None]:
+    """Returns the fraction of (S, T) scores above each threshold, and its 95 % band; a higher curve is better."""
     above = (scores[:, :, None] > thresholds).mean(1)  # (S, thresholds)
-    return Profile(above.mean(0), None if len(scores) < ENOUGH_PAIRS else _bootstrap(above, np.mean))
+    return above.mean(0), None if len(scores) < ENOUGH_PAIRS else _bootstrap(above, np.mean)
 
 
 def expanded_confidence(n: int) -> float:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -24,7 +23,6 @@ from actbench.errors import BadInput, Problem, say
 
 if TYPE_CHECKING:
     from actbench.evaluation.analyses import Analysis
-    from actbench.store import Run
 
 app = typer.Typer(no_args_is_help=True, help="Inspect trained models.")
 
@@ -54,9 +52,7 @@ def rank(options: Options) -> None:
 
     Example: actbench analyze rank bert-nano-gelu-s0 bert-nano-raf-s0 -o rank.svg
     """
-    from actbench.report.analyses import plot_by_depth
-
-    _analyze("rank", options, {"": plot_by_depth})
+    _analyze("rank", options)
 
 
 @app.command()
@@ -66,9 +62,7 @@ def similarity(options: Options, corpus: CorpusOption = None, sequences: Sequenc
 
     Example: actbench analyze similarity gpt-nano-gelu-s0 gpt-nano-poly_norm-s0 -o similarity.svg
     """
-    from actbench.report.analyses import plot_by_depth, plot_similarity
-
-    _analyze("similarity", options, {"": plot_similarity, "adjacent": plot_by_depth}, corpus, sequences)
+    _analyze("similarity", options, corpus, sequences)
 
 
 @app.command()
@@ -78,9 +72,7 @@ def activity(options: Options, corpus: CorpusOption = None, sequences: Sequences
 
     Example: actbench analyze activity gpt-nano-relu-s0 gpt-nano-poly_relu-s0 -o activity.svg
     """
-    from actbench.report.analyses import plot_by_depth, plot_histograms
-
-    _analyze("activity", options, {"": plot_by_depth, "histograms": plot_histograms}, corpus, sequences)
+    _analyze("activity", options, corpus, sequences)
 
 
 @app.command()
@@ -90,14 +82,14 @@ def coefficients(options: Options) -> None:
 
     Example: actbench analyze coefficients bert-nano-raf-s0 -o coefficients.svg
     """
-    from actbench.report import coefficients_report as report
+    from actbench.report.figures_activations import coefficients_table, plot_coefficients, trajectories
 
     output = options.output or Path("coefficients.svg")
-    trajectories = report.trajectories(find_runs(options.run, options.runs))
-    report.plot_coefficients(trajectories, output)
-    table = report.coefficients_table(trajectories)
+    paths = trajectories(find_runs(options.run, options.runs))
+    plot_coefficients(paths, output)
+    table = coefficients_table(paths)
     write_table(table, options.table)
-    print_tables([table], [output], options.as_json, {"trajectories": list(map(vars, trajectories))})
+    print_tables([table], [output], options.as_json, {"trajectories": [path._asdict() for path in paths]})
 
 
 @app.command()
@@ -122,9 +114,9 @@ def approximation(
 
     Example: actbench analyze approximation --targets square --activations relu,poly_relu --sizes 16,32,64 --seeds 0-4
     """
-    from actbench.analysis.approximation import check_request, fit_once, rates
+    from actbench.analysis.approximation import check_request, fit_once
     from actbench.config.approximation import MOST_PARAMETERS, ApproximationSection
-    from actbench.report.approximation_report import errors_table, plot_approximation, rates_table
+    from actbench.report.analyses import approximation_tables, plot_approximation
     from actbench.report.figures import figure_format
 
     def words(text: str) -> tuple[str, ...]:
@@ -143,62 +135,38 @@ def approximation(
     check_request(request)
     fits = [fit_once(*combination, request.seeds, runs, say) for combination in request.combinations]
     plot_approximation(fits, output)
-    slopes, errors = rates_table(rates(fits)), errors_table(fits)
+    slopes, errors = approximation_tables(fits)
     write_table(slopes, table)
     write_table(errors, table and beside(table, "errors"))
     print_tables([slopes, errors], [output], as_json)
 
 
-def _analyze(
-    analysis: Analysis,
-    options: Options,
-    plots: Mapping[str, Callable[[Any, Path], None]],
-    corpus: list[str] | None = None,
-    sequences: int = 1,
-) -> None:
+def _analyze(analysis: Analysis, options: Options, corpus: list[str] | None = None, sequences: int = 1) -> None:
     """Analyses the runs, draws the figures (additional ones as FILE-name), and prints the tables."""
-    from actbench.analysis.findings import findings
+    from actbench.analysis.cohorts import cohorts, named_variants
     from actbench.evaluation.analyses import plan_analysis
     from actbench.evaluation.evaluate import evaluate
-    from actbench.report.analyses import analysis_table, rank_history_table
-    from actbench.report.figures import figure_format
+    from actbench.report import analyses
+    from actbench.report.figures import figure_format, variant_colours
 
     output = options.output or Path(f"{analysis}.svg")
     figure_format(output)
     parents = find_runs(options.run, options.runs)
     plans = [plan_analysis(parent, analysis, corpus, options.runs, sequences) for parent in parents]
-    variants = findings(list(evaluate(plans, say)))
-    figures = [beside(output, name) if name else output for name in plots]
-    for plot, path in zip(plots.values(), figures, strict=True):
-        plot(variants, path)
+    variants, figures = named_variants(cohorts(evaluate(plans, say))), []
+    for suffix, (plot, _) in analyses.ANALYSES[analysis].figures.items():
+        figures.append(output.with_stem(output.stem + suffix))
+        plot(variants, variant_colours(variants.items()), figures[-1])
     results = [
-        {"activation": variant.name, "run": run, **result}
-        for variant in variants
-        for run, result in zip(variant.runs, variant.results, strict=True)
+        {"activation": name, "run": run, **result}
+        for name, variant in variants.items()
+        for run, result in zip(variant.ids, analyses.results(variant), strict=True)
     ]
-    more = {"results": results}
-    if analysis == "rank":
-        more["training"] = _rank_history(parents, beside(output, "training"))
-        if more["training"]:
-            figures.append(beside(output, "training"))
-            write_table(rank_history_table(more["training"]), options.table and beside(options.table, "training"))
-    table = analysis_table(variants, by_layer=True)
+    more = {"results": results, **({"training": analyses.rank_history(parents)} if analysis == "rank" else {})}
+    if history := more.get("training"):
+        figures.append(beside(output, "training"))
+        analyses.plot_rank_history(history, parents, figures[-1])
+        write_table(analyses.rank_history_table(history), options.table and beside(options.table, "training"))
+    table = analyses.analysis_table(variants, by_layer=True)
     write_table(table, options.table)
     print_tables([table], figures, options.as_json, more)
-
-
-def _rank_history(runs: list[Run], path: Path) -> list[dict[str, Any]]:
-    """Draws the ranks that runs logged over training, and returns them as JSON data; nothing where there are none."""
-    from actbench.analysis.findings import ranks
-    from actbench.report.analyses import plot_rank_history
-
-    history = [
-        {"run": run.id, "step": row["step"], "layer": layer, "matrix": matrix, **numbers}
-        for run in runs
-        for row in run.metrics()
-        if row["kind"] == "ranks"
-        for (layer, matrix), numbers in ranks(row).items()
-    ]
-    if history:
-        plot_rank_history(history, runs, path)
-    return history

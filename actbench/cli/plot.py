@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal
+from typing import Annotated, Any, Literal
 
 import typer
 
@@ -19,9 +19,6 @@ from actbench.cli.options import (
 )
 from actbench.cli.output import print_json
 from actbench.errors import BadInput, Problem, nearest, say
-
-if TYPE_CHECKING:
-    from actbench.analysis.shapes import DistanceMap
 
 app = typer.Typer(no_args_is_help=True, help="Draw finished runs.")
 
@@ -63,29 +60,25 @@ def activations(
 
     Example: actbench plot activations bert-nano-raf-s0 bert-nano-raf-s1 -o raf.svg
     """
-    from actbench.report.figures_activations import (
-        plot_by_layer,
-        plot_by_model,
-        plot_distances,
-        plot_drift,
-        plot_over_training,
-    )
+    from actbench.report import figures_activations as figures
 
     if by is not None and by not in PANELS[form]:
         hint = nearest("", PANELS[form]) if PANELS[form] else "leave it out"
         raise BadInput(Problem(f"--form {form} has no panels by {by}", where="--by", hint=hint))
-    maps: list[DistanceMap] = []
+    facts: dict[str, Any] = {}
     if form == "training":
-        plot_over_training(models.only_run("--form training"), output, "step" if by == "step" else "layer", models.slot)
-    elif form == "drift":
-        maps = [plot_drift(models.curves(), output, models.slot)]
-    elif form == "distances":
-        curves = models.curves()
-        between_models = by == "layer" or (by is None and len(curves) > 1)
-        maps = plot_distances(curves, output, "layer" if between_models else "model", models.slot)
+        run = models.only_run("--form training")
+        figures.plot_over_training(run, output, "step" if by == "step" else "layer", models.slot)
+    elif form == "curves":
+        (figures.plot_by_model if by == "model" else figures.plot_by_layer)(models.curves(), output, models.slot)
     else:
-        (plot_by_model if by == "model" else plot_by_layer)(models.curves(), output, models.slot)
-    _report_output(output, as_json, {"maps": list(map(_map_json, maps))} if maps else {})
+        curves = models.curves()
+        by = by or ("layer" if len(curves) > 1 else "model")
+        measure = (
+            figures.drift if form == "drift" else figures.between_models if by == "layer" else figures.between_slots
+        )
+        facts["maps"] = [heat.to_json() for heat in figures.plot_distances(measure, curves, output, models.slot)]
+    _report_output(output, as_json, facts)
 
 
 @app.command()
@@ -107,9 +100,3 @@ def _report_output(output: Path, as_json: bool, more: dict[str, Any]) -> None:
         print_json({"output": str(output), **more})
     else:
         say(f"wrote {output}")
-
-
-def _map_json(distances: DistanceMap) -> dict[str, Any]:
-    """Returns the map as JSON data; null where a model lacks the slot."""
-    values = [[None if value != value else value for value in row] for row in distances.values.tolist()]
-    return {"title": distances.title, "rows": distances.rows, "columns": distances.columns, "values": values}

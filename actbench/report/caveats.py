@@ -1,4 +1,4 @@
-"""What to bear in mind when reading a report's numbers: one sentence per fact, from what the runs recorded."""
+"""The caveats of a report: one sentence for each limitation that the runs' records reveal."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from actbench.analysis.cohorts import Cohort, Variant, cohorts, grouped, measure_of
-from actbench.analysis.comparisons import results
 from actbench.report.numbers import fixed, join, plural
 from actbench.store import Run
 from actbench.store.outdated import corrected_faults
@@ -16,7 +15,7 @@ from actbench.store.outdated import corrected_faults
 PAPER_PARAMETERS, PAPER_TOKENS = 100e6, 1e9
 MATCHED = 0.01  # sizes that differ by less are called matched
 
-# What may differ between runs of one comparison, which have device and precision in common.
+# Hardware and software that may differ within a cohort; device and precision may not.
 MACHINE = {
     "processor": ("environment", "processor"),
     "number of cores": ("environment", "cores"),
@@ -32,10 +31,7 @@ MACHINE = {
 
 
 def caveats(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = ()) -> list[str]:
-    """What is missing, small, uneven or a stand-in; an empty list where nothing is.
-
-    `chosen` are the keys and settings of grids.
-    """
+    """Returns caveats on missing runs, small scale, stand-in data and unequal treatment; `chosen` are grid keys."""
     finished = [run for run in runs if run.status == "finished"]
     compared = cohorts(finished, chosen)
     return [
@@ -134,10 +130,10 @@ def _part(run: Run) -> str:
 
 
 def _same_scores(compared: Sequence[Cohort]) -> Iterator[str]:
-    scores: dict[str, list[float]] = {}
+    scores: dict[str, list[float | None]] = {}
     for cohort in compared:
         if cohort.measure == "finetune":
-            scores.setdefault(str(cohort.task), []).extend(s for v in cohort.variants for s in results(v).values())
+            scores.setdefault(str(cohort.task), []).extend(run.summary["headline"]["value"] for run in cohort.runs)
     if alike := [f"on {task}" for task, values in scores.items() if len(values) > 2 and len(set(values)) == 1]:
         yield (
             f"All runs have the same score {join(alike)}: they give one answer to every question, or nearly so. "
@@ -148,7 +144,7 @@ def _same_scores(compared: Sequence[Cohort]) -> Iterator[str]:
 def _sizes(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
     for cohort in compared:
         partner = cohort.called(baseline)
-        if cohort.is_pretraining and partner is not None:
+        if cohort.measure == "pretrain" and partner is not None:
             sizes = {variant.label: variant.first.info["model"]["parameters"] for variant in cohort.variants}
             more = {label: size / sizes[partner.label] - 1 for label, size in sizes.items()}
             if uneven := [f"{label} {fixed(1, '+')(100 * x)} %" for label, x in more.items() if abs(x) > MATCHED]:
@@ -162,11 +158,10 @@ def machine_caveats(compared: Iterable[Cohort]) -> Iterator[str]:
     """Names the hardware and software that differ between runs that are compared."""
     places: dict[tuple[str, ...], list[str]] = {}
     for cohort in compared:
-        infos = [run.info for variant in cohort.variants for run in variant.runs.values()]
+        infos = [run.info for run in cohort.runs]
         values = {name: {repr(info.get(part, {}).get(key)) for info in infos} for name, (part, key) in MACHINE.items()}
         if differing := tuple(name for name, different in values.items() if len(different) > 1):
-            where = " ".join(filter(None, (cohort.name, cohort.task, cohort.text)))
-            places.setdefault(differing, []).append(where)
+            places.setdefault(differing, []).append(" ".join(cohort.title))
     for differing, names in places.items():
         yield (
             f"Runs that are compared differ in {join(differing)}: sums round differently there, and speeds do not "
@@ -177,7 +172,7 @@ def machine_caveats(compared: Iterable[Cohort]) -> Iterator[str]:
 def _rates(compared: Sequence[Cohort]) -> Iterator[str]:
     rates: dict[str, set[float]] = {}
     for cohort in compared:
-        if cohort.is_pretraining and len(cohort.variants) > 1:
+        if cohort.measure == "pretrain" and len(cohort.variants) > 1:
             recipes = [variant.first.info["recipe"] for variant in cohort.variants]
             rates.setdefault(recipes[0]["name"], set()).update(float(recipe["optimizer"]["lr"]) for recipe in recipes)
     if single := sorted({rate for of_model in rates.values() if len(of_model) == 1 for rate in of_model}):

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from statistics import fmean
 from typing import Any
 
 from actbench.analysis.cohorts import Cohort
-from actbench.analysis.comparisons import Comparison, Family
-from actbench.analysis.speedups import Kind, Speedup, of_cohort
-from actbench.analysis.statistics import Spread, spread
+from actbench.analysis.comparisons import Family
+from actbench.analysis.speedups import Kind, Speedup, cohort_speedups
 from actbench.errors import BadInput
 from actbench.report.caveats import machine_caveats
-from actbench.report.numbers import LOSS_DIGITS, count, duration, fixed, join, mean_and_sd, plural, with_interval
+from actbench.report.numbers import LOSS, count, duration, fixed, join, mean_and_sd, mean_sd, plural, with_interval
 from actbench.report.table import Table, number, text
-from actbench.report.tables import ACTIVATION, MODEL, place
+from actbench.report.tables import ACTIVATION, MODEL, row_of
 
 UNITS = {"tokens": "tokens", "seconds": "seconds", "flops": "FLOPs"}
 COST = (
@@ -34,27 +34,20 @@ BOUNDS = {  # the meaning of words in cells, for the notes of tables that have t
 
 def cost_table(family: Family) -> Table:
     """A row for each activation and model: its pre-training runs' speed, memory and time, beside the baseline's."""
-    baselines = {id(comparison.cohort): comparison for comparison in family.pretraining if comparison.is_baseline}
-
-    def measured(comparison: Comparison, key: str) -> Spread:
-        return spread(run.summary[key] for run in comparison.variant.runs.values())
-
-    rows = []
+    rows, keys = [], ("tokens_per_second", "peak_memory_bytes", "seconds")
     for comparison in family.pretraining:
-        speed, memory, seconds = (
-            measured(comparison, key) for key in ("tokens_per_second", "peak_memory_bytes", "seconds")
-        )
-        baseline = baselines.get(id(comparison.cohort))
+        variant, baseline = comparison.variant, comparison.cohort.called(family.baseline)
+        speed, memory, seconds = (mean_sd(variant.summary_values(key)) for key in keys)
         rows.append(
             {
-                **place(comparison),
-                "run_count": speed.seeds,
-                "tokens_per_second": {"mean": speed.mean, "sd": speed.sd},
-                "speed_ratio": baseline and speed.mean / measured(baseline, "tokens_per_second").mean,
-                "peak_memory_bytes": {"mean": memory.mean, "sd": memory.sd},
-                "memory_ratio": baseline and memory.mean / measured(baseline, "peak_memory_bytes").mean,
-                "flops_per_token": float(comparison.variant.first.info["model"]["flops_per_token"]),
-                "seconds": {"mean": seconds.mean, "sd": seconds.sd},
+                **row_of(comparison),
+                "run_count": len(variant.runs),
+                "tokens_per_second": speed,
+                "speed_ratio": baseline and speed["mean"] / fmean(baseline.summary_values("tokens_per_second")),
+                "peak_memory_bytes": memory,
+                "memory_ratio": baseline and memory["mean"] / fmean(baseline.summary_values("peak_memory_bytes")),
+                "flops_per_token": float(variant.first.info["model"]["flops_per_token"]),
+                "seconds": seconds,
             }
         )
     columns = [
@@ -71,13 +64,13 @@ def cost_table(family: Family) -> Table:
     return Table.of("cost", "Speed and memory of pre-training, mean ± sd over runs", columns, rows, [COST])
 
 
-def speedup_tables(models: Sequence[Cohort], baseline: str) -> list[Table]:
+def speedups_of_report(models: Sequence[Cohort], baseline: str) -> list[Table]:
     """The speed-ups of all models that have the baseline, in one table; an empty list where there are none."""
     speedups: list[Speedup] = []
     unread = []
     for cohort in models:
         try:
-            speedups += of_cohort(cohort, baseline)
+            speedups += cohort_speedups(cohort, baseline)
         except BadInput as error:  # a damaged run costs the report these rows only
             unread.append(f"Left out: {cohort.name}: {error}.")
     if not speedups:
@@ -104,7 +97,7 @@ def speedup_table(speedups: Sequence[Speedup], kind: Kind = "validation") -> Tab
         "took to reach its final loss and stay there, divided by what the other took; above 1 is "
         "sooner; geometric mean over seeds.",
         "FLOPs count matrix products alone; seconds are affected by other load on the machine.",
-        *machine_caveats({id(speedup.cohort): speedup.cohort for speedup in speedups}.values()),
+        *machine_caveats(dict.fromkeys(speedup.cohort for speedup in speedups)),
     ]
     table = Table.of("speedups", f"Speed-ups beside {baseline}", columns, map(_speedup, speedups), notes)
     cells = " ".join(cell for row in table.rows for cell in row.cells[4:])
@@ -121,16 +114,14 @@ def _ratio(speedup: Mapping[str, Any]) -> str:
 
 def _speedup(speedup: Speedup) -> dict[str, Any]:
     pairs, difference = len(speedup.arrivals), speedup.difference
-    arrived = {seed: arrival for seed, arrival in speedup.arrivals.items() if arrival is not None}
-    shown = with_interval(difference.mean, difference.interval_95, LOSS_DIGITS, "+")
+    shown = with_interval(difference.mean, difference.interval_95, LOSS.digits, "+")
     if too_early := pairs - difference.pairs:
         caution = difference.caution if difference.pairs and difference.caution != speedup.caution else ""
         remarks = [f"no loss so early in {too_early} of {plural(pairs, 'pair')}", caution]
         shown += f" ({', '.join(filter(None, remarks))})"
 
     def spent(exact: bool) -> dict[str, float | None]:
-        costs = {seed: arrival.spent for seed, arrival in arrived.items() if arrival.exact is exact}
-        return {str(seed): costs.get(seed) for seed in speedup.arrivals}
+        return {str(seed): at.spent if at and at.exact == exact else None for seed, at in speedup.arrivals.items()}
 
     return {
         "model": speedup.cohort.name,
@@ -139,7 +130,7 @@ def _speedup(speedup: Speedup) -> dict[str, Any]:
         "spent": speedup.spent,
         "pairs": pairs,
         "loss_difference": {"mean": difference.mean, "interval_95": difference.interval_95, "pairs": difference.pairs},
-        "reached": len(arrived),
+        "reached": speedup.reached,
         "speedup": {
             "ratio": speedup.ratio,
             "interval_95": speedup.interval,

@@ -1,37 +1,35 @@
-"""The tables of differences: how an activation's results differ from the baseline's, and how sure that is."""
+"""The tables of differences to the baseline: intervals, tests, aggregates over tasks, and the seeds needed."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
+from actbench.analysis import tasks
 from actbench.analysis.comparisons import Comparison, Family, of_one_pretraining
-from actbench.analysis.statistics import ENOUGH_PAIRS, MOST_SEEDS, seeds_needed, smallest_visible
-from actbench.analysis.tasks import OverTasks, how_counted, over_tasks
-from actbench.report.numbers import LOSS_DIGITS, SCORE_DIGITS, digits_for, fixed, interval, p_value, plural
-from actbench.report.numbers import with_interval as shown_with
-from actbench.report.table import Column, Table, estimate, number, text
-from actbench.report.tables import (
-    ACTIVATION,
-    MODEL,
+from actbench.analysis.statistics import ENOUGH_PAIRS, MAX_SEEDS, Difference, Spread, seeds_needed, smallest_visible
+from actbench.report import tables
+from actbench.report.numbers import (
     SCORE,
-    TASK,
-    evaluation_table,
-    finetuning_table,
-    grid_table,
-    place,
-    pretraining_table,
-    transfer_table,
-    validation_sets_table,
-    zero_shot_table,
+    digits_for,
+    fixed,
+    interval,
+    p_value,
+    plural,
+    scale_of,
+    significant,
+    with_interval,
 )
+from actbench.report.table import Column, Table, estimate, number, text
+from actbench.report.tables import ACTIVATION, MEAN_SCORE, MODEL, TASK, row_of, task_name
 
-FEWEST_TO_PLAN = 3  # pairs: the true spread may be 32 times that of two
+MIN_PAIRS_TO_PLAN = 3  # pairs: the true spread may be 32 times that of two
 D_Z = (
     "d_z: the mean difference in standard deviations of the paired differences, after Hedges. p: paired t-test; "
     "permutation p: sign-flip test of the mean, in brackets the smallest p that this number of pairs allows."
 )
+NOT_FOUND = "no model has finished runs of both, or one of them is the baseline"
 BOOTSTRAP = "Δ has a t-interval. With 6 pairs or more, a studentised bootstrap interval is given too."
 ONE_PRETRAINING = (
     "Of these pre-trained models alone: another pre-training may reverse a difference, so none of them is tested. "
@@ -45,50 +43,45 @@ OVER_TASKS = (
 
 def result_tables(family: Family, difference: float | None = None, power: float = 0.8) -> list[Table]:
     """All tables of results that have rows, each followed by its details. For the last two see `seeds_table`."""
-
-    def details(comparisons: Sequence[Comparison], name: str, result: str) -> list[Table]:
-        return [differences_table(family, comparisons, name, result), seeds_table(comparisons, difference, power)]
-
-    tables = [
-        pretraining_table(family),
-        *details(family.pretraining, "pretraining", "validation loss"),
-        validation_sets_table(family),
-        finetuning_table(family),
-        *details(family.finetuning, "finetuning", "score"),
-        one_pretraining_table(family),
-        grid_table(family),
-        tasks_table(family),
-        transfer_table(family),
-        *details(family.transfer, "transfer", "score"),
-        evaluation_table(family),
-        *details(family.evaluation, "evaluation", "loss"),
-        zero_shot_table(family),
-        *details(family.zero_shot, "zero-shot", "score"),
-        tasks_table(family, zero_shot=True),
-        stated_differences(family),
-    ]
-    return [table for table in tables if table.rows]
+    of_kinds = [table for _, of_kind in tables_by_kind(family, difference, power) for table in of_kind]
+    return [table for table in (*of_kinds, stated_differences(family)) if table.rows]
 
 
-def differences_table(family: Family, comparisons: Sequence[Comparison], name: str, result: str) -> Table:
-    """A row for each paired difference to the baseline."""
-    where = [text("text")] if name == "evaluation" else [TASK] if result == "score" else []
+def tables_by_kind(
+    family: Family, difference: float | None = None, power: float = 0.8
+) -> Iterator[tuple[Sequence[Comparison], list[Table]]]:
+    """Yields the comparisons and tables of each kind of result, pre-training first. Tables may have no rows."""
+    of_finetuning = [one_pretraining_table(family), tables.grid_table(family), tasks_table(family)]
+    for comparisons, results, others in (
+        (family.pretraining, tables.pretraining_table(family), [tables.validation_sets_table(family)]),
+        (family.finetuning, tables.finetuning_table(family), of_finetuning),
+        (family.transfer, tables.transfer_table(family), []),
+        (family.evaluation, tables.evaluation_table(family), []),
+        (family.zero_shot, tables.zero_shot_table(family), [tasks_table(family, zero_shot=True)]),
+    ):
+        differences = differences_table(family, comparisons, results)
+        yield comparisons, [results, differences, seeds_table(comparisons, difference, power), *others]
+
+
+def differences_table(family: Family, comparisons: Sequence[Comparison], results: Table) -> Table:
+    """A row for each paired difference to the baseline; it is named after the table of these `results`."""
+    columns = _name_columns(comparisons)
+    result = {"pretraining": "validation loss", "evaluation": "loss"}.get(results.name, "score")
     better = ", in points; above zero is better" if result == "score" else "; below zero is better"
-    kind = {"pretraining": "Pre-training", "finetuning": "Fine-tuning"}.get(name, name.capitalize())
-    title = f"{kind}: paired difference of {result} to {family.baseline}{better}"
-    rows = [_difference(comparison) for comparison in comparisons if comparison.difference]
-    return _differences(family, f"{name}-differences", title, [MODEL, *where, ACTIVATION], rows)
+    title = f"{results.title.partition(':')[0]}: paired difference of {result} to {family.baseline}{better}"
+    rows = [{**row_of(c), "difference": asdict(c.difference)} for c in comparisons if c.difference]
+    return _differences(family, f"{results.name}-differences", title, columns, rows)
 
 
 def stated_differences(family: Family) -> Table:
     """A row for each model, task and text of the comparisons that a study states, or a row saying why not."""
     rows = []
     for stated, comparisons in family.stated:
-        for comparison in comparisons:
-            rows.append({**_difference(comparison), "against": comparison.against})
-        if not comparisons:
-            reason = "no model has finished runs of both, so called and neither its baseline"
-            rows.append({**stated.model_dump(), "difference": None, "_pairs": reason, "runs": ()})
+        rows += [
+            {**row_of(c), "difference": asdict(c.difference), "against": c.partner.label}
+            for c in comparisons
+            if c.difference and c.partner
+        ] or [{**stated.model_dump(), "difference": None}]
     title = "Stated comparisons: paired differences; below zero is better for a loss (nats), above for a score (points)"
     columns = [
         text("model"),
@@ -102,83 +95,90 @@ def one_pretraining_table(family: Family) -> Table:
     """A row for each comparison on a task, and each mean over tasks, of models with a single pre-training seed."""
     comparisons = of_one_pretraining(family)
     tuned = [comparison for comparison in comparisons if comparison.cohort.measure == "finetune"]
-    means = over_tasks([comparison for comparison in tuned if not comparison.against], unit=dict)
-    baselines = {mean.model: mean.label for mean in means if mean.mean_difference is None}
-    rows = []
-    for comparison in comparisons:
-        against = comparison.partner.label if comparison.partner else None
-        rows.append({**place(comparison), "against": against, "_of": (comparison.value, comparison.difference)})
-    for mean in means:
-        where = {"model": mean.model, "tasks": mean.tasks, "_task": f"mean of {len(mean.tasks)}"}
-        against = baselines.get(mean.model) if mean.mean_difference else None
-        values = {"activation": mean.label, "runs": mean.runs, "against": against}
-        rows.append({**where, **values, "_of": (mean.mean, mean.mean_difference)})
-    for row in rows:  # these differences are not tested
-        value, difference = row["_of"]
-        row["score_percent"] = {"mean": value.mean, "sd": value.sd, "finetuning_seeds": value.seeds}
+    means = tasks.over_tasks([comparison for comparison in tuned if not comparison.stated], unit=dict)
+    baselines = {mean.model: mean.label for mean in means if mean.baseline is None}
+
+    def untested(against: str | None, value: Spread, difference: Difference | None) -> dict[str, Any]:
         keys = ("mean", "sd", "interval_95", "pairs", "dropped")
-        row["difference"] = difference and {key: getattr(difference, key) for key in keys}
+        return {
+            "against": against if difference else None,
+            "score_percent": {"mean": value.mean, "sd": value.sd, "finetuning_seeds": value.seeds},
+            "difference": difference and {key: getattr(difference, key) for key in keys},
+        }
+
+    rows = [row_of(c) | untested(c.partner.label if c.partner else None, c.value, c.difference) for c in comparisons]
+    for mean in means:
+        row = {
+            "model": mean.model,
+            "tasks": mean.tasks,
+            "_task": f"mean of {len(mean.tasks)}",
+            "activation": mean.label,
+        }
+        rows.append({**row, "runs": mean.runs, **untested(baselines.get(mean.model), mean.mean, mean.mean_difference)})
     columns = [
         MODEL,
         TASK,
         ACTIVATION,
         text("against"),
         number("fine-tuning seeds", "score_percent.finetuning_seeds"),
-        number("score", "score_percent", SCORE),
-        estimate("Δ [95 %]", "difference", "mean", SCORE_DIGITS, "+"),
+        MEAN_SCORE,
+        estimate("Δ [95 %]", "difference", "mean", SCORE.digits, "+"),
         text("pairs", "difference", _pairs),
     ]
     title = "One pre-trained model each: score in percent, mean ± sd over fine-tuning seeds; higher is better"
-    notes = [ONE_PRETRAINING, *_counted(tuned, means), *_missing(tuned, means)]
+    notes = [ONE_PRETRAINING, *_task_notes(tuned, means), *_missing(tuned, means)]
     return Table.of("one-pretraining", title, columns, rows, notes)
 
 
 def tasks_table(family: Family, *, zero_shot: bool = False) -> Table:
     """A row for each activation and model with several tasks: interquartile mean, P of improvement, mean."""
     comparisons = family.zero_shot if zero_shot else family.finetuning
-    variants = over_tasks(comparisons)
-    rows = [
-        {
-            "model": variant.model,
-            "activation": variant.label,
-            "tasks": variant.tasks,
-            "pretraining_seeds": variant.seeds,
-            "mean": asdict(variant.mean),
-            "interquartile_mean": variant.middle._asdict(),
-            "interquartile_difference": variant.difference and variant.difference._asdict(),
-            "probability_of_improvement": variant.improvement and variant.improvement._asdict(),
-            "mean_difference": mean and {"value": mean.mean, "interval_95": mean.interval_95},
-            "runs": variant.runs,
+    variants, rows = tasks.over_tasks(comparisons), []
+    for variant in variants:
+        scores, baseline, mean = variant.scores, variant.baseline, variant.mean_difference
+        comparing = {
+            "interquartile_difference": tasks.interquartile_difference,
+            "probability_of_improvement": tasks.probability_of_improvement,
         }
-        for variant in variants
-        for mean in [variant.mean_difference]
-    ]
+        rows.append(
+            {
+                "model": variant.model,
+                "activation": variant.label,
+                "tasks": variant.tasks,
+                "pretraining_seeds": variant.seeds,
+                "mean": asdict(variant.mean),
+                "interquartile_mean": tasks.interquartile_mean(scores)._asdict(),
+                **{key: None if baseline is None else of(scores, baseline)._asdict() for key, of in comparing.items()},
+                "mean_difference": mean and {"value": mean.mean, "interval_95": mean.interval_95},
+                "runs": variant.runs,
+            }
+        )
     columns = [
         MODEL,
         ACTIVATION,
-        number("tasks", show=lambda tasks: str(len(tasks))),
+        number("tasks", lambda row: len(row["tasks"])),
         number("seeds", "mean.seeds"),
-        number("mean", show=SCORE),
-        estimate("IQM [95 %]", "interquartile_mean", "value", SCORE_DIGITS),
-        estimate(f"Δ IQM to {family.baseline} [95 %]", "interquartile_difference", "value", SCORE_DIGITS, "+"),
+        number("mean", show=MEAN_SCORE.show),
+        estimate("IQM [95 %]", "interquartile_mean", "value", SCORE.digits),
+        estimate(f"Δ IQM to {family.baseline} [95 %]", "interquartile_difference", "value", SCORE.digits, "+"),
         estimate(f"P(better than {family.baseline}) [95 %]", "probability_of_improvement", "value", 2),
-        estimate(f"Δ mean over tasks to {family.baseline} [95 %]", "mean_difference", "value", SCORE_DIGITS, "+"),
+        estimate(f"Δ mean over tasks to {family.baseline} [95 %]", "mean_difference", "value", SCORE.digits, "+"),
     ]
     name, title = "zero-shot-over-tasks", "Zero-shot over all tasks: headline scores in percent; higher is better"
     notes = [OVER_TASKS]
     if not zero_shot:
         name, title = "over-tasks", "Fine-tuning over all tasks: one number a task, in percent; higher is better"
-        notes = [f"{note} Mean ± sd over pre-training seeds." for note in _counted(comparisons, variants)] + notes
+        notes = [f"{note} Mean ± sd over pre-training seeds." for note in _task_notes(comparisons, variants)] + notes
     if any(len(variant.seeds) < ENOUGH_PAIRS for variant in variants):
         notes.append(f"Bootstrap intervals over fewer than {ENOUGH_PAIRS} seeds are too narrow, and are not given.")
     return Table.of(name, title, columns, rows, [*notes, *_missing(comparisons, variants)], detail=True)
 
 
 def seeds_table(comparisons: Sequence[Comparison], difference: float | None, power: float) -> Table:
-    """The smallest difference that the seeds of each comparison of one kind show, and the seeds that one needs.
+    """For each comparison of one kind, the smallest detectable difference and the seeds that a difference needs.
 
-    `difference` is the one to see; None means each comparison's own. Comparisons without a spread are left out; one
-    of fewer than FEWEST_TO_PLAN pairs has no number of seeds.
+    `difference` is the one to detect; None means the measured one. Comparisons without a standard deviation are left
+    out; one of fewer than MIN_PAIRS_TO_PLAN pairs has no number of seeds.
     """
     rows = []
     for comparison in comparisons:
@@ -188,64 +188,55 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
         sd, pairs = measured.sd, measured.pairs
         target = abs(measured.mean) if difference is None else difference
         visible = smallest_visible(sd, pairs, power) if pairs >= ENOUGH_PAIRS else None
-        seeds = seeds_needed(target, sd, pairs, power) if pairs >= FEWEST_TO_PLAN else None
+        seeds = seeds_needed(target, sd, pairs, power) if pairs >= MIN_PAIRS_TO_PLAN else None
         rows.append(
             {
-                **place(comparison),
+                **row_of(comparison),
                 "pairs": pairs,
                 "sd": sd,
                 "power": power,
                 "visible": visible and dict(zip(("difference", "low", "high"), visible, strict=True)),
                 "seeds_needed": seeds
                 and {"difference": target, **dict(zip(("seeds", "low", "high"), seeds, strict=True))},
-                "runs": comparison.variant.ids,
             }
         )
-    on_task, on_text = (any(getattr(c.cohort, kind) is not None for c in comparisons) for kind in ("task", "text"))
-    digits = SCORE_DIGITS if on_task else LOSS_DIGITS
+    scale = scale_of(comparisons[0].cohort.task if comparisons else None)
 
     def visible_range(visible: Mapping[str, float]) -> str:
-        return "{} [{} to {}]".format(*map(fixed(digits_for(visible.values(), digits)), visible.values()))
+        return "{} [{} to {}]".format(*map(fixed(digits_for(visible.values(), scale.digits)), visible.values()))
 
     columns = [
-        MODEL,
-        *([TASK] if on_task else []),
-        *([text("text")] if on_text else []),
-        ACTIVATION,
+        *_name_columns(comparisons),
         number("pairs"),
-        number("sd of differences", "sd", lambda sd: fixed(digits_for([sd], digits))(sd)),
+        number("sd of differences", "sd", lambda sd: significant(sd, scale.digits)),
         number("visible with these", "visible", visible_range),
-        number(
-            "seeds for the measured one" if difference is None else f"seeds for {difference:g}",
-            "seeds_needed",
-            seeds_range,
-        ),
+        number(f"seeds for {'the measured one' if difference is None else f'{difference:g}'}", "seeds_needed", _seeds),
     ]
     notes = [
         f"Visible: the smallest true difference that these seeds detect in {100 * power:g} % of studies. It and the "
         "number of seeds are for the paired t-test at 5 %, before correction for many comparisons. In brackets: what "
         f"the measured spread allows (95 %). Fewer than {ENOUGH_PAIRS} seeds show nothing, and are never enough; the "
-        f"spread of fewer than {FEWEST_TO_PLAN} is too uncertain to plan with."
+        f"spread of fewer than {MIN_PAIRS_TO_PLAN} is too uncertain to plan with."
     ]
     if difference is None:
         notes.append("The measured difference is itself uncertain: it is better to name one that would matter.")
-    title = f"How many seeds it takes to see a difference, in {'points' if on_task else 'nats'}"
+    title = f"How many seeds it takes to see a difference, in {scale.unit}"
     name = f"{comparisons[0].cohort.measure}-seeds" if comparisons else ""
     return Table.of(name, title, columns, rows, notes, detail=True)
 
 
-def seeds_range(needed: Mapping[str, int | None]) -> str:
+def _seeds(needed: Mapping[str, int | None]) -> str:
     """34 [14 to 262]: the seeds needed, and the range that the uncertain spread allows; None is beyond all tried."""
     seeds, low, high = (
-        f"> {MOST_SEEDS:,}" if needed[key] is None else f"{needed[key]:,}" for key in ("seeds", "low", "high")
+        f"> {MAX_SEEDS:,}" if needed[key] is None else f"{needed[key]:,}" for key in ("seeds", "low", "high")
     )
     return low if needed["low"] is None else f"{seeds} [{low} to {high}]"
 
 
-def _difference(comparison: Comparison) -> dict[str, Any]:
-    """The row of a difference."""
-    assert comparison.difference is not None
-    return {**place(comparison), "difference": asdict(comparison.difference)}
+def _name_columns(comparisons: Sequence[Comparison]) -> list[Column]:
+    """The columns that identify comparisons of one kind."""
+    on_task, on_text = (any(getattr(c.cohort, key) is not None for c in comparisons) for key in ("task", "text"))
+    return [MODEL, *([TASK] if on_task else []), *([text("text")] if on_text else []), ACTIVATION]
 
 
 def _pairs(difference: Mapping[str, Any]) -> str:
@@ -256,10 +247,6 @@ def _pairs(difference: Mapping[str, Any]) -> str:
     return f"{difference['pairs']} ({remarks})" if remarks else str(difference["pairs"])
 
 
-def _digits(row: Mapping[str, Any]) -> int:
-    return SCORE_DIGITS if "task" in row else LOSS_DIGITS
-
-
 def _differences(
     family: Family, name: str, title: str, names: Sequence[Column], rows: Sequence[Mapping[str, Any]]
 ) -> Table:
@@ -268,12 +255,12 @@ def _differences(
     resampled = any(difference["bootstrap_interval_95"] for _, difference in compared)
 
     def change(row: Mapping[str, Any]) -> str | None:
-        difference = row["difference"]
-        return difference and shown_with(difference["mean"], difference["interval_95"], _digits(row), "+")
+        difference, digits = row["difference"], scale_of(row.get("task")).digits
+        return difference and with_interval(difference["mean"], difference["interval_95"], digits, "+")
 
     def bootstrap(row: Mapping[str, Any]) -> str | None:
         ends = row["difference"] and row["difference"]["bootstrap_interval_95"]
-        return ends and interval(ends, _digits(row))
+        return ends and interval(ends, scale_of(row.get("task")).digits)
 
     def permutation(difference: Mapping[str, Any]) -> str:
         p = difference["permutation_p"]
@@ -287,7 +274,7 @@ def _differences(
         number("p", "difference.p_value", p_value),
         number(f"p, Holm of {family.tested}" if family.tested else "p, Holm", "difference.holm_p", p_value),
         number("permutation p (least)", "difference", permutation),
-        text("pairs", lambda row: _pairs(row["difference"]) if row["difference"] else row["_pairs"]),
+        text("pairs", lambda row: _pairs(row["difference"]) if row["difference"] else NOT_FOUND),
     ]
     notes = [D_Z, *([BOOTSTRAP] if resampled else [])]
     for row, difference in compared:
@@ -303,20 +290,17 @@ def _differences(
     return Table.of(name, title, columns, rows, notes, detail=True)
 
 
-def _counted(comparisons: Sequence[Comparison], variants: Sequence[OverTasks]) -> list[str]:
+def _task_notes(comparisons: Sequence[Comparison], variants: Sequence[tasks.OverTasks]) -> list[str]:
     """For every model, its tasks and the score that represents each task."""
     notes = []
     for model in dict.fromkeys(variant.model for variant in variants):
-        tasks = {
-            str(comparison.cohort.task): comparison for comparison in comparisons if comparison.cohort.name == model
-        }
-        sets = {task: list(comparison.variant.first.summary["scores"]) for task, comparison in tasks.items()}
-        names = ", ".join(place(comparison)["_task"] for comparison in tasks.values())
-        notes.append(f"{model}: over {names}. {how_counted(sets)}")
+        by_task = {str(c.cohort.task): c for c in comparisons if c.cohort.name == model}
+        sets = {task: list(comparison.variant.first.summary["scores"]) for task, comparison in by_task.items()}
+        notes.append(f"{model}: over {', '.join(map(task_name, by_task.values()))}. {tasks.how_counted(sets)}")
     return notes
 
 
-def _missing(comparisons: Sequence[Comparison], variants: Sequence[OverTasks]) -> list[str]:
+def _missing(comparisons: Sequence[Comparison], variants: Sequence[tasks.OverTasks]) -> list[str]:
     """Names the variants that have no seed with all tasks."""
     models = {variant.model for variant in variants}
     missing = {(c.cohort.name, c.variant.label) for c in comparisons if c.cohort.name in models}

@@ -1,4 +1,4 @@
-"""What all figures share: type, colours, files stable to the byte, and panels of lines or of heat maps.
+"""The parts of all figures: style, colours, reproducible files, and panels of lines or of heat maps.
 
 Figures are built from matplotlib's objects; nothing here or in the figures touches pyplot's global state.
 """
@@ -12,7 +12,7 @@ import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import numpy as np
 from matplotlib import colormaps
@@ -28,7 +28,7 @@ from actbench.errors import BadInput, Problem, nearest, plain
 from actbench.store.atomic import replacing
 
 if TYPE_CHECKING:
-    from actbench.analysis.curves import Histogram
+    from actbench.analysis.cohorts import Variant
 
 Array = NDArray[np.float64]
 
@@ -105,6 +105,11 @@ def colours(names: Iterable[tuple[str, str]]) -> dict[str, str]:
     }
 
 
+def variant_colours(variants: Iterable[tuple[str, Variant]]) -> dict[str, str]:
+    """A colour for each (name, variant)."""
+    return colours((name, variant.first.activation) for name, variant in variants)
+
+
 def shades(colour: str, count: int) -> list[str]:
     """The colour itself and lighter ones after it, for lines of one activation."""
     lighter = LinearSegmentedColormap.from_list("", [colour, "white"])
@@ -134,7 +139,7 @@ class Line:
 class LinePanel:
     """Lines on one pair of axes. A `counted` x axis has whole numbers; `log` names the logarithmic ones: "xy".
 
-    `inputs` are histograms along the x axis, each in its colour.
+    `inputs` are histograms along the x axis: their x are the bins' edges.
     """
 
     title: str
@@ -144,17 +149,23 @@ class LinePanel:
     log: str = ""
     counted: bool = False
     limits: tuple[float | None, float | None] = (None, None)  # of y
-    inputs: Sequence[tuple[Histogram, str]] = ()
+    inputs: Sequence[Line] = ()
 
 
-@dataclass(frozen=True)
-class HeatMap:
+class HeatMap(NamedTuple):
     """Values (rows, columns) with their labels. NaN is left white."""
 
     title: str
     rows: Sequence[str]
     columns: Sequence[str]
     values: Array
+
+    def to_json(self) -> dict[str, Any]:
+        """JSON data, with null for NaN."""
+        return {
+            **self._asdict(),
+            "values": [[None if math.isnan(x) else x for x in row] for row in self.values.tolist()],
+        }
 
 
 def mean_line(label: str, colour: str, x: Array, seeds: Array, width: float = 1.5) -> Line:
@@ -233,10 +244,10 @@ def _draw_lines(axes: Axes, panel: LinePanel) -> None:
     axes.set_ylim(*panel.limits)
     low, high = axes.get_ylim()
     strip = STRIP * (high - low)
-    for histogram, colour in panel.inputs:  # in a strip beneath the lines, the highest bin as high as the strip
-        heights = low - strip + strip * histogram.fractions / (histogram.fractions.max() or 1.0)
-        alone = len(panel.inputs) == 1  # overlaid fills would mix to a colour of none of the lines
-        axes.stairs(heights, histogram.edges, baseline=low - strip, fill=alone, color=colour, alpha=0.4 if alone else 1)
+    alone = len(panel.inputs) == 1  # overlaid fills would mix to a colour of none of the lines
+    for bins in panel.inputs:  # in a strip beneath the lines, the highest bin as high as the strip
+        heights = low - strip + strip * bins.y / (bins.y.max() or 1.0)
+        axes.stairs(heights, bins.x, baseline=low - strip, fill=alone, color=bins.colour, alpha=0.4 if alone else 1)
         axes.set_ylim(low - 1.05 * strip, high)
     axes.set(title=panel.title, xlabel=panel.x_label, ylabel=panel.y_label)
 

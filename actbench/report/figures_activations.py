@@ -1,25 +1,26 @@
-"""The learned activations as in RAFT's figures: by layer, by model with its layers overlaid, and over training."""
+"""Figures of learned activations, as in RAFT's paper: their curves, distances, and coefficients over training."""
 
 from __future__ import annotations
 
 import io
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal, NamedTuple
 
 import numpy as np
 from matplotlib.figure import Figure
 from PIL import Image
 
-from actbench.analysis.curves import SlotCurve, curves_over_training
-from actbench.analysis.model_curves import BEFORE, PRETRAINED, ModelCurves, chosen_slots, whole_row_notes
-from actbench.analysis.shapes import DistanceMap, between_models, between_slots, drift
+from actbench.analysis.cohorts import cohorts, grouped, named_variants
+from actbench.analysis.curves import EDGES, SlotCurve, X, curves_over_training, logged_coefficients, recorded_slots
+from actbench.analysis.model_curves import BEFORE, PRETRAINED, ModelCurves, chosen_slots, distance, whole_row_notes
 from actbench.config.placement import LAYER, POOLER
 from actbench.errors import BadInput, Problem
 from actbench.report.figures import (
     MUTED,
+    PALETTE,
     HeatMap,
     Line,
     LinePanel,
@@ -32,6 +33,8 @@ from actbench.report.figures import (
     shades,
     style,
 )
+from actbench.report.numbers import join, mean_and_sd, mean_sd
+from actbench.report.table import Table, number, text
 from actbench.store import Run
 from actbench.store.atomic import replacing
 
@@ -41,6 +44,7 @@ LINES, COLUMNS, FRAMES = 40, 6, 60  # steps drawn at most in a panel, in a strip
 FRAME_MS, LAST_MS, FRAME_DPI = 150, 2000, 90  # how long an animation shows a step, and the last one
 
 Limits = tuple[float, float]
+Measure = Callable[[Sequence[ModelCurves], Sequence[str]], list[HeatMap]]  # of models at slots
 
 
 def plot_by_layer(models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None) -> None:
@@ -90,26 +94,49 @@ def plot_over_training(
 
 
 def plot_distances(
-    models: Sequence[ModelCurves], path: Path, by: Literal["layer", "model"], slots: Sequence[str] | None = None
-) -> list[DistanceMap]:
-    """Draws and returns the distances between each model's layers, or between the models at each layer.
-
-    Raises BadInput for an unknown slot, and for models that cannot be compared.
-    """
+    measure: Measure, models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None
+) -> list[HeatMap]:
+    """Draws and returns the maps of `between_slots`, `between_models` or `drift`. Raises BadInput as above."""
     slots = chosen_slots(models, slots)
-    if by == "layer":
-        maps = between_models(models, slots)
-    else:
-        maps = [between_slots(model, slots) for model in models if not model.slots.keys().isdisjoint(slots)]
-    _plot_maps(maps, "RMS difference on [−3, 3]", models, path)
+    maps = measure(models, slots)
+    # The layers set the scale, as the pooler's distances can be far larger.
+    darkest = _largest(measure(models, _layers(slots))) or _largest(maps) or 1.0
+    heat = [HeatMap(_name(m.title), [*map(_name, m.rows)], [*map(_name, m.columns)], m.values) for m in maps]
+    title = "RMS difference on [−3, 3]" + (f" to: {starts(models)}" if measure is drift else "")
+    save(heat_figure(heat, title, darkest, whole_row_notes(models)), path)
     return maps
 
 
-def plot_drift(models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None) -> DistanceMap:
-    """Draws and returns how far each model's (row) layers (columns) are from their start. Raises as above."""
-    distances = drift(models, chosen_slots(models, slots))
-    _plot_maps([distances], f"RMS difference on [−3, 3] to: {starts(models)}", models, path)
-    return distances
+def between_slots(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[HeatMap]:
+    """Returns for each model the pairwise distances between those of `slots` that it has."""
+    curves = [
+        (model.label, {slot: model.slots[slot].final for slot in slots if slot in model.slots}) for model in models
+    ]
+    return [_pairwise(label, by_slot) for label, by_slot in curves if by_slot]
+
+
+def between_models(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[HeatMap]:
+    """Returns the pairwise distances between models: first over all layers, if there are several, then per slot.
+
+    Raises BadInput for fewer than two models, and where they do not have the same layers.
+    """
+    if len(models) < 2:
+        raise BadInput("distances between models need at least two of them")
+    layers = _layers(slots)
+    if any(slot not in model.slots for model in models for slot in layers):
+        raise BadInput("distances between models need models of as many layers")
+    groups = ({"All layers": layers} if len(layers) > 1 else {}) | {slot: [slot] for slot in slots}
+    return [
+        _pairwise(title, {m.label: np.array([m.slots[s].final for s in group]) for m in models if group[0] in m.slots})
+        for title, group in groups.items()
+    ]
+
+
+def drift(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[HeatMap]:
+    """Returns one map of the distances from the initial curve, by model and slot; NaN where a model lacks the slot."""
+    curves = [[model.slots.get(slot) for slot in slots] for model in models]
+    values = np.array([[distance(curve.final, curve.initial) if curve else np.nan for curve in row] for row in curves])
+    return [HeatMap("", [model.label for model in models], slots, values)]
 
 
 def panel_title(slot: str) -> str:
@@ -117,8 +144,7 @@ def panel_title(slot: str) -> str:
     match = re.fullmatch(r"layers\.(\d+)(?:\.(.+))?", slot)
     if match is None:
         return slot.capitalize()
-    number, rest = int(match[1]) + 1, match[2]
-    return f"Layer {number}, {rest}" if rest else f"Layer {number}"
+    return f"Layer {int(match[1]) + 1}" + (f", {match[2]}" if match[2] else "")
 
 
 def starts(models: Sequence[ModelCurves]) -> str:
@@ -133,14 +159,16 @@ def _by_layer(
     for slot in slots:
         shown = [(model, colour) for model, colour in zip(models, colour_of, strict=True) if slot in model.slots]
         curves = [(model.label, colour, model.slots[slot]) for model, colour in shown]
-        inputs = {c.inputs.fractions.tobytes(): (c.inputs, colour) for _, colour, c in curves if c.inputs is not None}
+        inputs = {
+            c.inputs.tobytes(): Line("", colour, EDGES, c.inputs) for _, colour, c in curves if c.inputs is not None
+        }
         panel = _panel(panel_title(slot), curves, starts(models), limits[slot])
         panels.append(replace(panel, inputs=list(inputs.values())))
     return line_figure(panels)
 
 
 def _by_model(models: Sequence[ModelCurves], slots: Sequence[str], per_row: int | None = None) -> Figure:
-    layers = [slot for slot in slots if slot.startswith(LAYER)]
+    layers = _layers(slots)
     colour_of = dict(zip(layers, progress_colours(len(layers)), strict=True))
     limits = _limits(models, slots)[(layers or slots)[0]]
     panels = []
@@ -157,20 +185,20 @@ def _panel(title: str, curves: Sequence[tuple[str, str, SlotCurve]], start: str,
     for _, colour, curve in curves:
         if curve.learnable:
             key = curve.initial.tobytes()
-            dotted[key] = Line(start, MUTED if key in dotted else colour, curve.x, curve.initial, style=":", width=1.1)
-    learned = [Line(label, colour, curve.x, curve.final, width=1.3) for label, colour, curve in curves]
+            dotted[key] = Line(start, MUTED if key in dotted else colour, X, curve.initial, style=":", width=1.1)
+    learned = [Line(label, colour, X, curve.final, width=1.3) for label, colour, curve in curves]
     shown = dotted.values() if len(dotted) <= MAX_STARTS else ()
     return LinePanel(title, "input", "", [*learned, *shown], limits=limits)
 
 
 def _limits(models: Sequence[ModelCurves], slots: Sequence[str]) -> dict[str, Limits]:
     """Each slot's vertical range. Layers share one, so that they compare."""
-    layers = [slot for slot in slots if slot.startswith(LAYER)]
+    layers = _layers(slots)
     return {slot: _range(models, layers if slot in layers else [slot]) for slot in slots}
 
 
 def _range(models: Sequence[ModelCurves], slots: Sequence[str]) -> Limits:
-    """Holds the learned curves wherever 99 % of the inputs fall, and elsewhere their part in the usual range."""
+    """Returns limits that show the curves where 99 % of the inputs fall; elsewhere they are clipped to USUAL."""
     curves = [model.slots[slot] for model in models for slot in slots if slot in model.slots]
     values = np.concatenate([part for c in curves for part in (c.final[_frequent(c)], c.final.clip(*USUAL))])
     margin = 0.06 * (float(np.ptp(values)) or 1.0)
@@ -179,21 +207,27 @@ def _range(models: Sequence[ModelCurves], slots: Sequence[str]) -> Limits:
 
 def _frequent(curve: SlotCurve) -> slice:
     """The points among which 99 % of the inputs fall; all where no inputs are known."""
-    if curve.inputs is None or not curve.inputs.fractions.any():
+    if curve.inputs is None or not curve.inputs.any():
         return slice(None)
-    reached = np.cumsum(curve.inputs.fractions) / curve.inputs.fractions.sum()
-    low, high = np.searchsorted(curve.x, np.interp((0.005, 0.995), reached, curve.inputs.edges[1:]))
+    low, high = np.searchsorted(X, np.interp((0.005, 0.995), np.cumsum(curve.inputs) / curve.inputs.sum(), EDGES[1:]))
     return slice(int(low), int(high) + 1)
 
 
-def _plot_maps(maps: Sequence[DistanceMap], measure: str, models: Sequence[ModelCurves], path: Path) -> None:
-    def name(slot_or_label: str) -> str:
-        is_slot = slot_or_label.startswith(LAYER) or slot_or_label == POOLER
-        return panel_title(slot_or_label) if is_slot else slot_or_label
+def _layers(slots: Sequence[str]) -> list[str]:
+    return [slot for slot in slots if slot.startswith(LAYER)]
 
-    heat = [HeatMap(name(m.title), [*map(name, m.rows)], [*map(name, m.columns)], m.values) for m in maps]
-    darkest = max(m.of_layers for m in maps) or max(float(np.nanmax(m.values, initial=0.0)) for m in maps)
-    save(heat_figure(heat, measure, darkest or 1.0, whole_row_notes(models)), path)
+
+def _name(slot_or_label: str) -> str:
+    return panel_title(slot_or_label) if slot_or_label.startswith(LAYER) or slot_or_label == POOLER else slot_or_label
+
+
+def _pairwise(title: str, curves: Mapping[str, Any]) -> HeatMap:
+    values = np.array([[distance(a, b) for b in curves.values()] for a in curves.values()])
+    return HeatMap(title, list(curves), list(curves), values)
+
+
+def _largest(maps: Sequence[HeatMap]) -> float:
+    return max((float(np.nanmax(heat.values, initial=0.0)) for heat in maps), default=0.0)
 
 
 def _animate(figures: Sequence[Figure], path: Path) -> None:
@@ -208,3 +242,92 @@ def _animate(figures: Sequence[Figure], path: Path) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     with replacing(path) as temporary:
         frames[0].save(temporary, "gif", save_all=True, append_images=frames[1:], duration=durations, loop=0)
+
+
+class Trajectory(NamedTuple):
+    """One coefficient of one slot of a run: its value at every step it was logged, the first before training.
+
+    `activation` is the variant's unique name. Where a slot has several sets of coefficients, a value is their mean.
+    """
+
+    activation: str
+    run: str
+    slot: str
+    coefficient: str
+    steps: list[int]
+    values: list[float]
+
+
+def trajectories(runs: Sequence[Run]) -> list[Trajectory]:
+    """Returns the runs' coefficients, in the order of variants, seeds and slots.
+
+    Raises BadInput for a run that logged none, or different ones at different steps.
+    """
+    paths: list[Trajectory] = []
+    for name, variant in named_variants(cohorts(runs)).items():
+        for run in variant.runs.values():
+            try:
+                paths += _trajectories_of(name, run)
+            except (KeyError, TypeError, ValueError) as error:
+                message = f"damaged: the coefficients of one step do not fit those of another ({error!r})"
+                raise BadInput(Problem(message, str(run.folder / "metrics.jsonl"))) from None
+    return paths
+
+
+def plot_coefficients(paths: Sequence[Trajectory], file: Path) -> None:
+    """Draws one panel per variant and slot, with one colour per coefficient and one line per seed."""
+    panels = []
+    for variant, of_variant in grouped(paths, lambda path: path.activation).items():
+        names = list(dict.fromkeys(path.coefficient for path in of_variant))
+        colour_of = dict(
+            zip(names, PALETTE if len(names) <= len(PALETTE) else progress_colours(len(names)), strict=False)
+        )
+        for slot, of_slot in grouped(of_variant, lambda path: path.slot).items():
+            lines = [
+                Line(
+                    path.coefficient,
+                    colour_of[path.coefficient],
+                    np.array(path.steps),
+                    np.array(path.values),
+                    width=1.1,
+                )
+                for path in of_slot
+            ]
+            panels.append(LinePanel(f"{variant}, {panel_title(slot).lower()}", "step", "value", lines))
+    save(line_figure(panels), file)
+
+
+def coefficients_table(paths: Sequence[Trajectory]) -> Table:
+    """One row per variant, slot and coefficient: its value before and after training, and the change, over seeds."""
+    rows, groups = [], grouped(paths, lambda path: (path.activation, path.slot, path.coefficient))
+    for (variant, slot, name), seeds in groups.items():
+        first, last = ([path.values[end] for path in seeds] for end in (0, -1))
+        where = {"activation": variant, "slot": slot, "coefficient": name, "seeds": len(seeds)}
+        values = {"first": mean_sd(first), "last": mean_sd(last), "moved": mean_sd(np.subtract(last, first))}
+        rows.append({**where, **values, "runs": [path.run for path in seeds]})
+    ends = join(f"{step:,}" for step in sorted({path.steps[-1] for path in paths}))
+    note = f"First: before training, or where it was logged first; last: after {ends} steps."
+    columns = [text("activation"), text("slot"), text("coefficient"), number("seeds")]
+    columns += [number(title, show=mean_and_sd(4)) for title in ("first", "last", "moved")]
+    return Table.of("coefficients", "Coefficients over training, mean ± sd over seeds", columns, rows, [note])
+
+
+def _trajectories_of(variant: str, run: Run) -> Iterator[Trajectory]:
+    rows = logged_coefficients(run)
+    slots = {slot["name"]: slot for slot in recorded_slots(run)} if run.manifest is not None else {}
+    for slot, parameters in next(iter(rows.values())).items():
+        recorded: Mapping[str, Any] = slots.get(slot, {"activation": run.info["recipe"]["model"]["activation"]})
+        several_sets = recorded["activation"].get("sharing", "layer") != "layer"  # they lie along the first axis
+        for name, first in parameters.items():
+            shape = () if isinstance(first, Mapping) else np.shape(first)[several_sets:]
+            size = shape[-1] if shape else 1
+            logged = {step: values[slot][name] for step, values in rows.items()}
+            if name in recorded.get("initial", {}):
+                logged = {0: recorded["initial"][name], **logged}
+            history = [  # a set of many coefficients is logged by its mean
+                [value["mean"]] if isinstance(value, Mapping) else np.reshape(value, (-1, size)).mean(0)
+                for value in logged.values()
+            ]
+            for index, values in enumerate(np.array(history, dtype=float).T):
+                indexed = f"{name}[{index}]" if size > 1 else name
+                yield Trajectory(variant, run.id, slot, indexed, list(logged), values.tolist())

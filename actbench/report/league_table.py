@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from functools import partial
 from typing import Any
 
-from actbench.analysis.cohorts import Variant, grouped
+from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
-from actbench.analysis.speedups import Speedup, of_cohort
+from actbench.analysis.speedups import in_tokens
 from actbench.errors import BadInput
 from actbench.report.numbers import fixed, p_value
 from actbench.report.table import Table, estimate, number, text, value_at
-from actbench.report.tables import ACTIVATION, MODEL, place
+from actbench.report.tables import ACTIVATION, MODEL, row_of
 from actbench.report.words import loss_verdict
 
-FEWEST = 4  # activations of a model; of fewer, the report's first sentences say it all
+MIN_ACTIVATIONS = 4  # of a model; with fewer, the report's findings say it all
 GROUPS = ("better", "baseline", "not shown", "worse", "too few seeds")
 NOTES = (
     "Within a group the names are in alphabetical order: each is tested against the baseline, not against the others.",
@@ -31,7 +30,7 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
     rows = [
         row
         for comparisons in models
-        if len(comparisons) >= FEWEST and comparisons[0].is_baseline
+        if len(comparisons) >= MIN_ACTIVATIONS and comparisons[0].is_baseline
         for row in sorted(_rows(comparisons, family.baseline, keys), key=lambda row: GROUPS.index(row["group"]))
     ]
     columns = [
@@ -40,7 +39,7 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
         ACTIVATION,
         estimate("Δ loss [95 %]", "difference", "mean", 3, "+"),
         number("p, Holm", "difference.holm_p", p_value),
-        *(number(key, partial(lambda key, row: row["chosen"][key], key)) for key in keys),
+        *(number(key, f"_recipe.{key}") for key in keys),
         number(f"best speed × {family.baseline}", "speed_ratio", fixed(2)),
         number("tokens", show=_cost),
         number("seconds, estimated", "seconds_percent", "{:.0f} %".format),
@@ -51,31 +50,25 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
 def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str]) -> Iterator[dict[str, Any]]:
     """The rows of one model, whose baseline comes first."""
     try:
-        speedups = {s.variant.label: s for s in of_cohort(comparisons[0].cohort, baseline) if s.spent == "tokens"}
+        speedups = in_tokens(comparisons[0].cohort, baseline)
     except BadInput:  # a damaged log, which the table of speed-ups names
         speedups = {}
+    baseline_speed = max(comparisons[0].variant.summary_values("tokens_per_second"))
     for comparison in comparisons:
         variant, difference = comparison.variant, comparison.difference
-        speed, speedup = _speed(variant) / _speed(comparisons[0].variant), speedups.get(variant.label)
+        speed, speedup = max(variant.summary_values("tokens_per_second")) / baseline_speed, speedups.get(variant)
+        percent = 100 / speedup.ratio if speedup and speedup.ratio else None
         yield {
-            **place(comparison),
+            **row_of(comparison),
             "group": loss_verdict(difference) if difference else "baseline",
             "validation_loss": comparison.value.mean,
             "difference": difference and {key: getattr(difference, key) for key in ("mean", "interval_95", "holm_p")},
             "chosen": {key: value_at(variant.first.info["recipe"], key) for key in keys},
             "speed_ratio": speed,
-            "tokens": speedup and _arrival(speedup),
-            "seconds_percent": speedup and speedup.ratio and 100 / speedup.ratio / speed,
+            "tokens": speedup and {"percent": percent, "reached": speedup.reached, "pairs": len(speedup.arrivals)},
+            "seconds_percent": percent and percent / speed,
+            "_recipe": variant.first.info["recipe"],
         }
-
-
-def _speed(variant: Variant) -> float:
-    return max(float(run.summary["tokens_per_second"]) for run in variant.runs.values())
-
-
-def _arrival(speedup: Speedup) -> dict[str, Any]:
-    reached = sum(arrival is not None for arrival in speedup.arrivals.values())
-    return {"percent": speedup.ratio and 100 / speedup.ratio, "reached": reached, "pairs": len(speedup.arrivals)}
 
 
 def _cost(arrival: dict[str, Any]) -> str:

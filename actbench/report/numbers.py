@@ -4,13 +4,27 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
-
-Interval = tuple[float, float]
+from statistics import fmean, stdev
+from typing import Any, NamedTuple
 
 MINUS, NOTHING = "\N{MINUS SIGN}", "\N{EN DASH}"
 SIGNIFICANT, MAX_DIGITS = 2, 10  # a number that needs more digits than the maximum is rounding, and shown as zero
-LOSS_DIGITS, SCORE_DIGITS = 4, 2
+
+
+class Scale(NamedTuple):
+    """How one kind of result is shown."""
+
+    unit: str
+    digits: int  # in tables; sentences and figures have one fewer
+    better: int  # the sign of an improvement
+
+
+LOSS, SCORE = Scale("nats", 4, -1), Scale("points", 2, +1)
+
+
+def scale_of(task: str | None) -> Scale:
+    """A task has scores; without one, results are losses."""
+    return LOSS if task is None else SCORE
 
 
 def digits_for(values: Iterable[float], usual: int) -> int:
@@ -26,6 +40,17 @@ def digits_for(values: Iterable[float], usual: int) -> int:
 def fixed(digits: int, sign: str = "") -> Callable[[float], str]:
     """Formats a number with `digits` decimals: 0.021 or −0.021; with the sign "+", +0.021."""
     return lambda value: f"{value:{sign},.{digits}f}".replace("-", MINUS)
+
+
+def significant(value: float, digits: int, sign: str = "") -> str:
+    """The number with `digits` decimals, or more if it would look like zero."""
+    return fixed(digits_for([value], digits), sign)(value)
+
+
+def mean_sd(values: Iterable[float]) -> dict[str, Any]:
+    """The mean and sample standard deviation as JSON data; one value has no deviation."""
+    numbers = [float(value) for value in values]
+    return {"mean": fmean(numbers), "sd": stdev(numbers) if len(numbers) > 1 else None}
 
 
 def mean_and_sd(digits: int, factor: float = 1) -> Callable[[Mapping[str, Any]], str]:

@@ -10,29 +10,24 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from importlib.resources import files
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
+from actbench.analysis.approximation import StoredFits
 from actbench.analysis.claims import Claim, Statement
-from actbench.analysis.cohorts import ANALYSIS, cohorts, seed_key
+from actbench.analysis.cohorts import ANALYSIS, seed_key
 from actbench.analysis.comparisons import Stated, compare
 from actbench.analysis.labels import label
 from actbench.errors import BadInput, plain
 from actbench.report.caveats import caveats
-from actbench.report.figures import colours
 from actbench.report.numbers import plural
-from actbench.report.provenance import FACTS, facts_table, hashes_table, runs_table
-from actbench.report.sections import Contents, Picture, Section, report_sections
+from actbench.report.sections import Contents, Picture, Section
 from actbench.report.table import Table, markdown
 from actbench.report.tables import frequency_notes
-from actbench.report.words import PROVISIONAL, ClaimText, claim_text, findings, statement, too_late
+from actbench.report.words import PROVISIONAL, ClaimText, claim_text, findings, late_changes, statement
 from actbench.store import Run
 from actbench.store.atomic import write_json, write_text
-
-if TYPE_CHECKING:
-    from actbench.analysis.approximation import StoredFits
 
 SCRIPTS = ("vendor/uplot/uPlot.iife.min.js", "page.js")
 STYLES = ("vendor/uplot/uPlot.min.css", "page.css")
@@ -43,7 +38,7 @@ MAIN_BYTES = 6000  # of the Markdown before its appendix
 class StudyText:
     """The title, introduction, claim and comparisons of a study. An empty line in `about` starts a paragraph.
 
-    `statements` are what it claimed and compared from when on, oldest first; none where that is not known.
+    `statements` are the history of its claim and comparisons, oldest first; empty where it is not known.
     """
 
     title: str
@@ -80,42 +75,35 @@ def write_report(
 ) -> None:
     """Writes report.html, report.md with figures/*.svg, tables/*.csv and *.tex, and tables.json into `folder`.
 
-    `chosen` are the keys and settings of grids: the selection set decides a fine-tuning's (see analysis/grids.py), and
-    runs that `tried` them a recipe's. `fitted` are fits of smooth functions. The same runs and fits give the same
-    bytes. Raises BadInput when none of the runs is finished.
+    `chosen` are the keys of grid searches: fine-tuning settings (see analysis/grids.py), and recipe keys, whose trials
+    are `tried`. `fitted` are fits of smooth functions. The same runs and fits give the same bytes. Raises BadInput when
+    none of the runs is finished.
     """
     runs = sorted(runs, key=_order)
     finished = [run for run in runs if run.status == "finished"]
     if not finished:
         raise BadInput("nothing to report: none of the runs is finished")
-    setups = cohorts([run for run in finished if run.kind != ANALYSIS], chosen)
-    colour_of = colours((variant.label, variant.first.activation) for setup in setups for variant in setup.variants)
-    compared = [run for run in runs if run.kind != ANALYSIS]
-    family = compare(compared, baseline, chosen, text.comparisons)
-    contents = Contents(folder, colour_of, chosen)
-    provenance = [runs_table(runs, baseline, chosen), hashes_table(runs), *(facts_table(name, runs) for name in FACTS)]
+    family = compare(runs, baseline, chosen, text.comparisons)
+    contents = Contents(folder, family, chosen)
     missing = f"Not begun: {plural(text.not_begun, 'pre-training run')} of the study. {PROVISIONAL}"
     report = Report(
         title=text.title,
         claim=claim_text(text.claim, family, text.statements, text.not_begun) if text.claim else None,
         findings=findings(family),
-        overview=contents.overview(family),
-        frequencies=frequency_notes(setups),
+        overview=contents.overview(),
+        frequencies=frequency_notes(family.cohorts),
         about=[" ".join(paragraph.split()) for paragraph in re.split(r"\n\s*\n", text.about) if paragraph.strip()],
         statement=statement(finished),
         caveats=[
             *([missing] if text.not_begun else []),
-            *too_late(text.statements),
-            *caveats(compared, baseline, chosen),
+            *late_changes(text.statements),
+            *caveats([run for run in runs if run.kind != ANALYSIS], baseline, chosen),
         ],
-        sections=[
-            *report_sections(contents, finished, setups, family, fitted, tried),
-            Section("runs", "Runs, data and environment", provenance),
-        ],
+        sections=contents.sections(runs, fitted, tried),
     )
     earlier_files = _files_of_report(folder)
     (folder / "tables").mkdir(parents=True, exist_ok=True)
-    write_text(folder / "report.html", _html(report, folder, colour_of))
+    write_text(folder / "report.html", _html(report, folder, contents.colour_of))
     write_text(folder / "report.md", _markdown(report))
     tables = [item for section in report.sections for item in section.items if isinstance(item, Table)]
     tables.sort(key=lambda table: table.name == "league")  # last: scripts find the others in tables.json by position

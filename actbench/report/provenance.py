@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from functools import partial
 from typing import Any
 
 from actbench.analysis.cohorts import ANALYSIS, cohorts, data_hash, grouped, seed_key
 from actbench.analysis.compare import differing, settings_of_run
 from actbench.analysis.comparisons import has_result, result_of
 from actbench.analysis.labels import labels
-from actbench.report.numbers import LOSS_DIGITS, NOTHING, SCORE_DIGITS, duration, plural
-from actbench.report.table import Table, number, text
+from actbench.report.numbers import NOTHING, duration, plural, scale_of
+from actbench.report.table import Column, Table, number, text
 from actbench.store import Run
 from actbench.store.index import flat
 
@@ -22,13 +21,18 @@ FACTS = ("data", "hardware", "environment")  # parts of run.json, each with a ta
 HASHED = ("model.safetensors", "metrics.jsonl", "activations.json")
 
 
+def provenance_tables(runs: Sequence[Run], baseline: str, chosen: Sequence[str]) -> list[Table]:
+    return [runs_table(runs, baseline, chosen), hashes_table(runs), *(facts_table(name, runs) for name in FACTS)]
+
+
 def runs_table(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = ()) -> Table:
     """Every run, finished or not, its result, and how its recipe differs from the baseline run's of the same seeds."""
     partners: dict[str, Run | None] = {}
     for cohort in cohorts(runs, chosen):
         if partner := cohort.called(baseline):
             for variant in cohort.variants:
-                members = (*variant.runs.values(), *variant.repeats, *variant.not_chosen)
+                not_chosen = (run for choice in variant.choices.values() for run in choice.not_chosen)
+                members = (*variant.runs.values(), *variant.repeats, *not_chosen)
                 partners |= {run.id: partner.runs.get(seed_key(run)) for run in members}
     rows = [_run(run, activation, partners.get(run.id)) for run, activation in zip(runs, labels(runs), strict=True)]
     columns = [
@@ -46,21 +50,24 @@ def runs_table(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = ()) -
 
 
 def hashes_table(runs: Sequence[Run]) -> Table:
-    """The hashes to check a run by: of all that decides its result, of its data, and of its files."""
+    """Each run's hashes: of its identity, its data and its files."""
+
+    def file_column(name: str) -> Column:
+        return text(name, "files", lambda files: (files[name] or NOTHING)[:HASH])
 
     rows = []
     for run in runs:
         files = run.manifest["files"] if run.manifest else {}
         hashes = {"data": data_hash(run), "files": {name: files.get(name) for name in HASHED}}
         rows.append({"run": run.id, "identity": run.id.rpartition("-")[2], **hashes, "runs": (run.id,)})
-    columns = [text("run"), text("identity"), text("data", show=lambda digest: digest[:HASH])]
-    columns += [text(name, "files", partial(_file_hash, name)) for name in HASHED]
+    columns = [
+        text("run"),
+        text("identity"),
+        text("data", show=lambda digest: digest[:HASH]),
+        *map(file_column, HASHED),
+    ]
     note = f"sha256, the first {HASH} digits. actbench runs show RUN --verify compares the files with them."
     return Table.of("hashes", "Hashes", columns, rows, [note], detail=True)
-
-
-def _file_hash(name: str, files: Mapping[str, str | None]) -> str:
-    return (files[name] or NOTHING)[:HASH]
 
 
 def facts_table(name: str, runs: Sequence[Run]) -> Table:
@@ -91,10 +98,8 @@ def _run(run: Run, activation: str, partner: Run | None) -> dict[str, Any]:
         "result": result,
         "seconds": run.summary["seconds"] if finished else None,
         "baseline_run": partner and partner.id,
-        "recipe_difference": [
-            {"key": change["key"], "baseline": change["a"], "run": change["b"]} for change in changes
-        ],
-        "_result": None if result is None else f"{result:.{SCORE_DIGITS if 'task' in run.info else LOSS_DIGITS}f}",
+        "recipe_difference": [{"key": row["key"], "baseline": row["a"], "run": row["b"]} for row in changes],
+        "_result": None if result is None else f"{result:.{scale_of(run.info.get('task')).digits}f}",
         "runs": (run.id,),
     }
 

@@ -3,67 +3,42 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any, NamedTuple
 
-from actbench.analysis.cohorts import Cohort, grouped
+from actbench.analysis.approximation import StoredFits
+from actbench.analysis.cohorts import ANALYSIS, Cohort, cohorts, grouped, named_variants
 from actbench.analysis.comparisons import Comparison, Family
-from actbench.analysis.findings import analyses, findings
 from actbench.analysis.model_curves import curves_of_runs
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.analysis.tasks import over_tasks
 from actbench.errors import BadInput
-from actbench.report.analyses import (
-    TITLES,
-    analysis_table,
-    plot_by_depth,
-    plot_histograms,
-    plot_similarity,
-)
-from actbench.report.cost_tables import cost_table, speedup_tables
-from actbench.report.difference_tables import result_tables
-from actbench.report.figures import colours
+from actbench.report.analyses import ANALYSES, BAND, analysis_table, approximation_tables, plot_approximation
+from actbench.report.cost_tables import cost_table, speedups_of_report
+from actbench.report.difference_tables import stated_differences, tables_by_kind
+from actbench.report.figures import variant_colours
 from actbench.report.figures_activations import plot_by_layer, plot_by_model
 from actbench.report.figures_results import loss_chart, plot_curves, plot_differences, plot_profiles
 from actbench.report.league_table import league_table
+from actbench.report.provenance import provenance_tables
 from actbench.report.table import Table
 from actbench.report.tables import tried_table
 from actbench.store import Run, identity_hash
 
-if TYPE_CHECKING:
-    from actbench.analysis.approximation import StoredFits
-
-Colours = Mapping[str, str]
-
-LOSSES = ("pretraining", "pretrain-seeds", "pretraining-differences", "validation-sets", "stated-differences")
 FULL_DOT = (
     "Bars are 95 % intervals. A hollow dot may be chance. A full dot is a significant difference: "
     f"{ENOUGH_PAIRS} seeds or more, and p ≤ 0.05 after correction for the number of comparisons."
 )
-BAND = "Several seeds: their mean, in a band from the lowest to the highest."
-# By analysis: the ending of a figure's file name, its caption, and the function that draws it.
-FIGURES: dict[str, list[tuple[str, str, Callable[..., None]]]] = {
-    "rank": [("", BAND, plot_by_depth)],
-    "similarity": [
-        ("", "Cosine of a token's states at two depths; 0 is the first block's input.", plot_similarity),
-        ("-adjacent", f"Of each block's input and output. {BAND}", plot_by_depth),
-    ],
-    "activity": [
-        ("", BAND, plot_by_depth),
-        ("-histograms", "How often values of each size occur; means over seeds.", plot_histograms),
-    ],
-}
 
 
 @dataclass(frozen=True)
 class Picture:
     """A figure of the report: a file under figures/, or in its place the reason why it could not be drawn.
 
-    `chart` is the data of an interactive one, which the page shows in its place. A page shows the `detail` of the item
-    before it only on request.
+    `chart` is the data of an interactive one, which the page shows in its place. The page collapses a `detail`.
     """
 
     file: str
@@ -74,8 +49,7 @@ class Picture:
     detail: bool = False
 
 
-@dataclass(frozen=True)
-class Section:
+class Section(NamedTuple):
     """Tables and figures under a heading; `name` is the target of the page's links."""
 
     name: str
@@ -83,17 +57,41 @@ class Section:
     items: Sequence[Table | Picture]
 
 
-@dataclass(frozen=True)
 class Contents:
-    """Makes the tables and figures of a report: figures are drawn into its folder, in these colours by label."""
+    """Makes the tables of a report, and draws its figures into `folder`. `chosen` are the keys of grid searches."""
 
-    folder: Path
-    colour_of: Colours
-    chosen: Sequence[str] = ()  # keys of grids, in which the runs of one model may differ
+    def __init__(self, folder: Path, family: Family, chosen: Sequence[str]):
+        self.folder, self.family, self.chosen = folder, family, chosen
+        self.colour_of = variant_colours((v.label, v) for cohort in family.cohorts for v in cohort.variants)
+        kinds = (family.pretraining, family.finetuning, family.evaluation, family.transfer, family.zero_shot)
+        self.headline = next((kind for kind in kinds if any(comparison.difference for comparison in kind)), ())
 
-    def draw(
-        self, name: str, title: str, caption: str, plot: Callable[[Path], object], *, detail: bool = False
-    ) -> Picture:
+    def overview(self) -> Picture | None:
+        """Every difference to the baseline in the first kind of result that has any."""
+        plot = partial(plot_differences, self.headline, self.colour_of)
+        return self._draw("overview", f"Beside {self.family.baseline}", FULL_DOT, plot) if self.headline else None
+
+    def sections(self, runs: Sequence[Run], fitted: StoredFits | None, grids: Sequence[Sequence[Run]]) -> list[Section]:
+        """The sections that have something to show. `grids` are the runs that tried each grid's points."""
+        family = self.family
+        models = [cohort for cohort in family.cohorts if cohort.measure == "pretrain"]
+        with_curves = [cohort for cohort in family.cohorts if cohort.measure in ("pretrain", "import")]
+        recipe_keys = [key for key in self.chosen if "." in key]  # fine-tuning settings have no section
+        (_, losses), *tasks = tables_by_kind(family)
+        losses += [stated_differences(family), tried_table(grids, recipe_keys)]
+        items: dict[tuple[str, str], Sequence[Table | Picture]] = {
+            ("league", "League"): [league_table(family, recipe_keys)],
+            ("loss", "Losses"): [*map(self._losses, models), *losses],
+            ("tasks", "Tasks and texts"): [item for kind in tasks for item in self._results(*kind)],
+            ("activations", "Learned activations"): [p for cohort in with_curves for p in self._activations(cohort)],
+            ("cost", "Speed and memory"): [cost_table(family), *speedups_of_report(models, family.baseline)],
+            ("analyses", "Analyses"): [*self._analyses(runs), *self._approximation(fitted)],
+            ("runs", "Runs, data and environment"): provenance_tables(runs, family.baseline, self.chosen),
+        }
+        shown = {key: [item for item in items[key] if isinstance(item, Picture) or item.rows] for key in items}
+        return [Section(*key, shown[key]) for key in shown if shown[key]]
+
+    def _draw(self, name: str, title: str, caption: str, plot: Callable[[Path], None], detail: bool = False) -> Picture:
         """Draws figures/`name`.svg; an error costs the report this figure only."""
         file, problem = f"figures/{name}.svg", ""
         try:
@@ -102,89 +100,77 @@ class Contents:
             problem = f"Not drawn: {error}"
         return Picture(file, title, caption, problem, detail=detail)
 
-    def overview(self, family: Family) -> Picture | None:
-        """Every difference to the baseline in the first kind of result that has any."""
-        comparisons = _headline(family)
-        return self._differences("overview", f"Beside {family.baseline}", comparisons) if comparisons else None
-
-    def _differences(
-        self, name: str, title: str, comparisons: Sequence[Comparison], *, detail: bool = False
-    ) -> Picture:
-        return self.draw(name, title, FULL_DOT, partial(plot_differences, comparisons, self.colour_of), detail=detail)
-
-    def results(self, family: Family) -> Iterator[Table | Picture]:
-        """The tables of results, those of tasks and texts with their figures."""
-        kinds = {"finetuning": family.finetuning, "transfer": family.transfer, "evaluation": family.evaluation}
-        kinds["zero-shot"] = family.zero_shot
-        profiles = {"over-tasks": family.finetuning, "zero-shot-over-tasks": family.zero_shot}
-        for table in result_tables(family):
-            yield table
-            comparisons = kinds.get(table.name, ())
-            if comparisons is not _headline(family) and any(comparison.difference for comparison in comparisons):
-                title = f"{table.title.partition(':')[0]}: difference to {family.baseline}"
-                yield self._differences(f"{table.name}-differences", title, comparisons, detail=True)
-            variants = [v for v in over_tasks(profiles.get(table.name, ())) if v.gains is not None]
-            for model, of_model in grouped(variants, lambda variant: variant.model).items():
-                caption = (
-                    f"For every τ, the share of tasks and seeds at which a score is more than τ points above that of "
-                    f"{family.baseline}. Of curves that do not cross, the upper is better. Bands (95 %, over "
-                    f"pre-training seeds) are drawn from {ENOUGH_PAIRS} seeds on."
-                )
-                plot = partial(plot_profiles, of_model, family.baseline, colour_of=self.colour_of)
-                title = f"{model}: performance profiles{', zero-shot' if 'zero' in table.name else ''}"
-                yield self.draw(f"{slug(model)}-{table.name}", title, caption, plot, detail=True)
-
-    def losses(self, cohort: Cohort) -> Picture:
-        """The losses of one model's runs."""
-        runs = [run for variant in cohort.variants for run in variant.runs.values()]
+    def _losses(self, cohort: Cohort) -> Picture:
         caption = f"Thick: validation loss; thin: training loss. {BAND} The first fall of the loss is left out."
-        picture = self.draw(f"{slug(cohort.name)}-loss", f"{cohort.name}: loss", caption, partial(plot_curves, runs))
+        plot = partial(plot_curves, cohort.runs)
+        picture = self._draw(f"{slug(cohort.name)}-loss", f"{cohort.name}: loss", caption, plot)
         return picture if picture.problem else replace(picture, chart=loss_chart(cohort, self.colour_of))
 
-    def activations(self, cohort: Cohort) -> Iterator[Picture]:
+    def _results(self, comparisons: Sequence[Comparison], tables: Sequence[Table]) -> Iterator[Table | Picture]:
+        """The tables of one kind of result, with the figure of its differences and its performance profiles."""
+        baseline, (results, *details) = self.family.baseline, tables
+        yield results
+        if comparisons is not self.headline and any(comparison.difference for comparison in comparisons):
+            title = f"{results.title.partition(':')[0]}: difference to {baseline}"
+            plot = partial(plot_differences, comparisons, self.colour_of)
+            yield self._draw(f"{results.name}-differences", title, FULL_DOT, plot, detail=True)
+        yield from details
+        if not (name := details[-1].name).endswith("over-tasks"):
+            return
+        caption = (
+            f"For every τ, the share of tasks and seeds at which a score is more than τ points above that of "
+            f"{baseline}. Of curves that do not cross, the upper is better. Bands (95 %, over pre-training seeds) are "
+            f"drawn from {ENOUGH_PAIRS} seeds on."
+        )
+        variants = [variant for variant in over_tasks(comparisons) if variant.baseline is not None]
+        for model, of_model in grouped(variants, lambda variant: variant.model).items():
+            title = f"{model}: performance profiles{', zero-shot' if 'zero' in name else ''}"
+            plot = partial(plot_profiles, of_model, baseline, self.colour_of)
+            yield self._draw(f"{slug(model)}-{name}", title, caption, plot, detail=True)
+
+    def _activations(self, cohort: Cohort) -> Iterator[Picture]:
         """The learned activations of a model, by its runs of the lowest seed: all in one figure, then each by layer."""
-        runs = {variant.label: variant.first for variant in cohort.variants}
         # Older runs do not record the number; 0 means that there is nothing to learn.
-        runs = {label: run for label, run in runs.items() if run.info["model"].get("activation_parameters", 1)}
+        runs = {v.label: v.first for v in cohort.variants if v.first.info["model"].get("activation_parameters", 1)}
         if not runs:
             return
         name, title = f"{slug(cohort.name)}-activations", f"{cohort.name}: learned activations"
         caption = "One line per layer, after training; dotted: before. Runs of the lowest seed."
-        yield self.draw(name, title, caption, lambda path: plot_by_model(curves_of_runs([*runs.values()]), path))
+        yield self._draw(name, title, caption, lambda path: plot_by_model(curves_of_runs([*runs.values()]), path))
         for label, run in runs.items():
             caption = (
                 f"Run {run.id}, seed {run.seed}. Solid: after training; dotted: before; beneath: how often inputs "
                 "of that size reach the layer. A tail that few inputs reach may run off the panel."
             )
             plot = partial(_plot_by_layer, run)
-            yield self.draw(f"{name}-{slug(label)}", f"{cohort.name}: {label} by layer", caption, plot, detail=True)
+            yield self._draw(f"{name}-{slug(label)}", f"{cohort.name}: {label} by layer", caption, plot, detail=True)
 
-    def analyses(self, runs: Sequence[Run]) -> Iterator[Table | Picture]:
+    def _analyses(self, runs: Sequence[Run]) -> Iterator[Table | Picture]:
         """A table of means over layers for each analysis and text, and figures of each model."""
-        for number, (analysis, text, analysed) in enumerate(analyses(runs), start=1):
-            name, title = f"analysis-{number}-{analysis}", TITLES[analysis] + (f" on {text}" if text else "")
+        finished = [run for run in runs if run.kind == ANALYSIS and run.status == "finished"]
+        groups = grouped(finished, lambda run: (run.info["analysis"]["name"], run.info["data"].get("text") or ""))
+        ordered = sorted(groups, key=lambda key: (list(ANALYSES).index(key[0]), key[1]))
+        for number, (kind, text) in enumerate(ordered, start=1):
+            name, title = f"analysis-{number}-{kind}", ANALYSES[kind].title + (f" on {text}" if text else "")
             try:
-                variants = findings(analysed, self.chosen)
+                models = cohorts(groups[kind, text], self.chosen)
+                yield replace(analysis_table(named_variants(models), by_layer=False), name=name, detail=True)
             except BadInput as error:
                 yield Picture(f"figures/{name}.svg", title, "", problem=f"Not drawn: {error}", detail=True)
                 continue
-            yield replace(analysis_table(variants, by_layer=False), name=name, detail=True)
-            for model, of_model in grouped(variants, lambda variant: variant.model).items():
-                named = [replace(variant, name=variant.label) for variant in of_model]
-                shown = colours((variant.label, variant.activation) for variant in named) | dict(self.colour_of)
-                for ending, caption, function in FIGURES[analysis]:
-                    about = f"{model}: {title[0].lower()}{title[1:]}{ending.replace('-', ', ')}"
-                    plot = partial(function, named, colour_of=shown)
-                    yield self.draw(f"{name}{ending}-{slug(model)}", about, caption, plot, detail=True)
+            for model in models:
+                variants = named_variants([model])
+                colour_of = variant_colours(variants.items()) | self.colour_of
+                for suffix, (function, caption) in ANALYSES[kind].figures.items():
+                    about = f"{model.name}: {title[0].lower()}{title[1:]}{suffix.replace('-', ', ')}"
+                    plot = partial(function, variants, colour_of)
+                    yield self._draw(f"{name}{suffix}-{slug(model.name)}", about, caption, plot, detail=True)
 
-    def approximation(self, fitted: StoredFits | None) -> Iterator[Table | Picture]:
+    def _approximation(self, fitted: StoredFits | None) -> Iterator[Table | Picture]:
         """The slopes and errors of fits of smooth functions, if there are any."""
         if fitted is None or not fitted.fits:
             return
-        from actbench.analysis.approximation import rates
-        from actbench.report.approximation_report import errors_table, plot_approximation, rates_table
-
-        slopes = rates_table(rates(fitted.fits))
+        slopes, errors = approximation_tables(fitted.fits)
         if len(fitted.fits) < fitted.requested:
             missing = f"{len(fitted.fits)} of {fitted.requested} fits are there: the rest may change the slopes."
             slopes = replace(slopes, notes=(*slopes.notes, missing))
@@ -192,46 +178,7 @@ class Contents:
             "Networks of one hidden layer: the largest error by their parameters. Medians over seeds, and their range."
         )
         plot = partial(plot_approximation, fitted.fits)
-        yield from (slopes, errors_table(fitted.fits))
-        yield self.draw("approximation", "How fast functions are approximated", caption, plot)
-
-
-def report_sections(
-    contents: Contents,
-    runs: Sequence[Run],
-    compared: Sequence[Cohort],
-    family: Family,
-    fitted: StoredFits | None,
-    trials: Sequence[Sequence[Run]],
-) -> list[Section]:
-    """The sections from losses to analyses that have something to show.
-
-    `compared` are the cohorts of finished runs, `trials` the runs that tried each grid's points.
-    """
-    models = [cohort for cohort in compared if cohort.is_pretraining]
-    results = list(contents.results(family))
-    losses = [item for item in results if isinstance(item, Table) and item.name in LOSSES]
-    costs = [table for table in (cost_table(family), *speedup_tables(models, family.baseline)) if table.rows]
-    with_curves = [cohort for cohort in compared if cohort.is_pretraining or cohort.is_import]
-    recipe_keys = [key for key in contents.chosen if "." in key]  # fine-tuning settings have no section
-    league, tried = league_table(family, recipe_keys), tried_table(trials, recipe_keys)
-    sections = [
-        Section("league", "League", [league] if league.rows else []),
-        Section("loss", "Losses", [*map(contents.losses, models), *losses, *([tried] if tried.rows else [])]),
-        Section("tasks", "Tasks and texts", [item for item in results if item not in losses]),
-        Section(
-            "activations", "Learned activations", [p for cohort in with_curves for p in contents.activations(cohort)]
-        ),
-        Section("cost", "Speed and memory", costs),
-        Section("analyses", "Analyses", [*contents.analyses(runs), *contents.approximation(fitted)]),
-    ]
-    return [section for section in sections if section.items]
-
-
-def _headline(family: Family) -> Sequence[Comparison]:
-    """The first kind of result that has a difference."""
-    kinds = (family.pretraining, family.finetuning, family.evaluation, family.transfer, family.zero_shot)
-    return next((kind for kind in kinds if any(comparison.difference for comparison in kind)), ())
+        yield from (slopes, errors, self._draw("approximation", "How fast functions are approximated", caption, plot))
 
 
 def _plot_by_layer(run: Run, path: Path) -> None:
@@ -239,6 +186,6 @@ def _plot_by_layer(run: Run, path: Path) -> None:
 
 
 def slug(name: str) -> str:
-    """A name as part of a file's name that no other name has."""
+    """Returns a unique part of a file name for any name."""
     words = re.sub(r"[^a-z0-9._]+", "-", name.lower()).strip("-.")
     return words if words == name else f"{words}-{identity_hash({'label': name})[:4]}"

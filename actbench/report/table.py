@@ -44,7 +44,7 @@ LATEX: dict[str, str | int | None] = {
 
 
 def value_at(row: Mapping[str, Any], key: Key) -> Any:
-    """The row's value at a key, with dots for nested ones, or what a function makes of the row; None without one."""
+    """Returns the row's value at a dotted key, None if it has none; a callable key is applied to the row."""
     if callable(key):
         return key(row)
     value: Any = row
@@ -99,7 +99,7 @@ class Row:
 class Table:
     """Rows under columns. Cells and notes are plain text, which each output escapes in its own way.
 
-    `name` is the name of the table's files. A page shows the `detail` of the table before it only on request.
+    `name` is the name of the table's files. The page collapses a table that is a `detail`.
     """
 
     title: str
@@ -119,12 +119,12 @@ class Table:
         notes: Iterable[str] = (),
         detail: bool = False,
     ) -> Table:
-        """The table of rows of JSON data, each with its `runs`. A key that begins with _ is for columns alone."""
+        """Makes a table from rows of JSON data, with run ids under `runs`. Keys that begin with _ are not exported."""
         made = tuple(
             Row(
                 tuple(column.cell(row) for column in columns),
                 {key: value for key, value in row.items() if key != "runs" and not key.startswith("_")},
-                tuple(row["runs"]),
+                tuple(row.get("runs", ())),
             )
             for row in rows
         )
@@ -135,10 +135,7 @@ class Table:
         numeric = [column.numeric for column in self.columns]
         lines = aligned([column.title for column in self.columns], (row.cells for row in self.rows), width, numeric)
         notes = [textwrap.fill(f"- {plain(note)}", width, subsequent_indent="  ") for note in self.notes]
-        return (
-            "\n".join([*([plain(self.title), ""] if self.title else []), *lines, *([""] if notes else []), *notes])
-            + "\n"
-        )
+        return _paragraphs([plain(self.title)], lines, notes)
 
     def to_json(self) -> dict[str, Any]:
         """JSON data: each row's unrounded values, with the runs they come from."""
@@ -150,9 +147,8 @@ class Table:
         heads = [markdown(column.title) for column in self.columns]
         rules = ["---:" if column.numeric else "---" for column in self.columns]
         rows = [heads, rules, *(map(markdown, row.cells) for row in self.rows)]
-        lines = [f"**{markdown(self.title)}**", "", *(f"| {' | '.join(cells)} |" for cells in rows)]
-        notes = [f"- {markdown(note)}" for note in self.notes]
-        return "\n".join([*lines, *([""] if notes else []), *notes]) + "\n"
+        lines = [f"| {' | '.join(cells)} |" for cells in rows]
+        return _paragraphs([f"**{markdown(self.title)}**"], lines, [f"- {markdown(note)}" for note in self.notes])
 
     def to_latex(self) -> str:
         """A floating table with the rules of booktabs, the only package it needs."""
@@ -231,6 +227,10 @@ def markdown(text: str) -> str:
 def latex(text: str) -> str:
     """Text that LaTeX sets as it is, on one line."""
     return plain(" ".join(text.split())).translate(str.maketrans(LATEX))
+
+
+def _paragraphs(*paragraphs: Iterable[str]) -> str:
+    return "\n\n".join(filter(None, map("\n".join, paragraphs))) + "\n"
 
 
 def _latex_row(cells: Iterable[str]) -> str:

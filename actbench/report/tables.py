@@ -1,10 +1,10 @@
-"""The tables of results: what each activation reached. difference_tables.py says how sure a difference is."""
+"""The tables of each activation's losses and scores. difference_tables.py has their differences and tests."""
 
 from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from statistics import fmean
 from typing import Any
@@ -13,13 +13,13 @@ from actbench.analysis.cohorts import Cohort, cohorts, grouped, measure_of
 from actbench.analysis.comparisons import Comparison, Family, results
 from actbench.analysis.statistics import spread
 from actbench.config.finetuning import FULL
-from actbench.report.numbers import LOSS_DIGITS, SCORE_DIGITS, count, fixed, join, mean_and_sd, plural
+from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural
 from actbench.report.table import Column, Table, number, text, value_at
 from actbench.store import Run
 
-LOSS, SCORE = mean_and_sd(LOSS_DIGITS), mean_and_sd(SCORE_DIGITS)
 MODEL, TASK, ACTIVATION = text("model"), text("task", "_task"), text("activation")
-PERPLEXITY = number("perplexity", show=fixed(2))
+MEAN_LOSS, PERPLEXITY = number("loss", show=mean_and_sd(LOSS.digits)), number("perplexity", show=fixed(2))
+MEAN_SCORE = number("score", "score_percent", mean_and_sd(SCORE.digits))
 ZERO_SHOT = (
     "acc: the right continuation is the likeliest, or a last word is what greedy decoding gives. acc_norm, acc_bytes: "
     "likelihoods divided by the continuation's characters or bytes. BLiMP: mean over paradigms. se: the standard error "
@@ -27,27 +27,32 @@ ZERO_SHOT = (
 )
 
 
-def place(comparison: Comparison) -> dict[str, Any]:
-    """The model, the task or text if there is one, the activation and its runs. `_task` marks stand-ins and subsets."""
-    cohort, info = comparison.cohort, comparison.variant.first.info
-    values: dict[str, Any] = {"model": cohort.name}
+def row_of(comparison: Comparison) -> dict[str, Any]:
+    """Starts a comparison's row: model, task or text if there is one, activation and runs."""
+    cohort, variant = comparison.cohort, comparison.variant
+    row: dict[str, Any] = {"model": cohort.name}
     if cohort.task is not None:
-        remark = " (stand-in)" if info["task"]["stand_in"] else ""
-        if cohort.measure == "zero-shot" and info["data"].get("subset"):
-            remark = " (subset)"
-        values |= {"task": cohort.task, "_task": f"{cohort.task}{remark}"}
+        row |= {"task": cohort.task, "_task": task_name(comparison)}
     if cohort.text is not None:
-        values["text"] = cohort.text
-    return {**values, "activation": comparison.variant.label, "runs": comparison.runs}
+        row["text"] = cohort.text
+    partner_ids = comparison.partner.ids if comparison.stated and comparison.partner else ()
+    return {**row, "activation": variant.label, "runs": (*variant.ids, *partner_ids)}
+
+
+def task_name(comparison: Comparison) -> str:
+    """Returns the task's name, marked if its data is a stand-in or a subset."""
+    cohort, info = comparison.cohort, comparison.variant.first.info
+    if cohort.measure == "zero-shot" and info["data"].get("subset"):
+        return f"{cohort.task} (subset)"
+    return f"{cohort.task} (stand-in)" if info["task"]["stand_in"] else str(cohort.task)
 
 
 def frequency_notes(compared: Iterable[Cohort]) -> list[str]:
     """The unigram loss as a yardstick: a sentence for each pre-trained model whose runs recorded it."""
     notes = []
     for cohort in compared:
-        losses = [run.summary.get("unigram_loss") for variant in cohort.variants for run in variant.runs.values()]
-        guessing = next((loss for loss in losses if loss is not None), None)
-        if cohort.is_pretraining and guessing is not None:
+        guessing = next((run.summary["unigram_loss"] for run in cohort.runs if "unigram_loss" in run.summary), None)
+        if cohort.measure == "pretrain" and guessing is not None:
             best = min(fmean(results(variant).values()) for variant in cohort.variants)
             reached = f"the best activation reaches {best:.2f}" if best < guessing else "no activation does better yet"
             notes.append(
@@ -64,12 +69,12 @@ def pretraining_table(family: Family) -> Table:
         model = comparison.variant.first.info["model"]
         rows.append(
             {
-                **place(comparison),
+                **row_of(comparison),
                 "parameters": model["parameters"],
                 "active_parameters": model.get("active_parameters", model["parameters"]),
                 "parameters_ratio_to_gelu": model["parameters_ratio_to_gelu"],
                 "validation_loss": asdict(comparison.value),
-                "validation_perplexity": _mean(comparison, lambda run: run.summary["validation_perplexity"]),
+                "validation_perplexity": _mean(comparison.variant.summary_values("validation_perplexity")),
             }
         )
     sparse = any(row["active_parameters"] != row["parameters"] for row in rows)
@@ -80,14 +85,13 @@ def pretraining_table(family: Family) -> Table:
         *([number("active", "active_parameters", count)] if sparse else []),
         number("× gelu", "parameters_ratio_to_gelu", fixed(4)),
         number("seeds", "validation_loss.seeds"),
-        number("validation loss", "validation_loss", LOSS),
-        number("perplexity", "validation_perplexity", fixed(2)),
+        number("validation loss", "validation_loss", MEAN_LOSS.show),
+        number("perplexity", "validation_perplexity", PERPLEXITY.show),
     ]
-    notes = frequency_notes({id(c.cohort): c.cohort for c in family.pretraining}.values())
+    notes = frequency_notes(family.cohorts)
     notes += ["Active: the parameters that take part in the prediction of a token."] if sparse else []
     title = "Pre-training: loss on held-out text, mean ± sd over seeds; lower is better"
-    notes += _omissions(family, "pretrain", family.pretraining)
-    return Table.of("pretraining", title, columns, rows, notes)
+    return Table.of("pretraining", title, columns, rows, [*notes, *_omissions(family, "pretrain")])
 
 
 def tried_table(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> Table:
@@ -96,19 +100,25 @@ def tried_table(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> Table:
     def loss(run: Run) -> float | None:
         return run.summary["validation_loss"] if run.manifest else None
 
+    def show(point: Mapping[str, Any]) -> str:
+        result = "diverged" if point["validation_loss"] is None else fixed(LOSS.digits)(point["validation_loss"])
+        return f"{' '.join(str(point[key]) for key in keys)}: {result}"
+
     ranked = [sorted(trials, key=lambda run: (loss(run) is None, loss(run))) for trials in grids]
     by_best = {trials[0]: trials for trials in ranked}
     rows, edges = [], []
     for cohort in cohorts(by_best, keys):
         for variant in cohort.variants:
-            points, words = [], []
-            for run in by_best[variant.first]:
-                point = {key: value_at(run.info["recipe"], key) for key in keys}
-                result = "diverged" if (nats := loss(run)) is None else fixed(LOSS_DIGITS)(nats)
-                points.append({**point, "validation_loss": nats, "run": run.id})
-                words.append(f"{' '.join(map(str, point.values()))}: {result}")
-            row = {"model": cohort.name, "activation": variant.label, "points": points, "_tried": ", ".join(words)}
-            rows.append({**row, "runs": [point["run"] for point in points]})
+            points = [
+                {
+                    **{key: value_at(run.info["recipe"], key) for key in keys},
+                    "validation_loss": loss(run),
+                    "run": run.id,
+                }
+                for run in by_best[variant.first]
+            ]
+            runs = [point["run"] for point in points]
+            rows.append({"model": cohort.name, "activation": variant.label, "points": points, "runs": runs})
             for key in keys:
                 values = sorted({point[key] for point in points if isinstance(point[key], int | float)})
                 if len(values) > 2 and points[0][key] in (values[0], values[-1]):
@@ -116,9 +126,9 @@ def tried_table(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> Table:
     notes = ["The first was taken. These runs have a seed of their own, and no part in any comparison."]
     if edges:
         notes.append(f"The best of {join(dict.fromkeys(edges))} is at the end of the grid: a wider grid may do better.")
-    columns = [MODEL, ACTIVATION, text(f"{' '.join(keys)}: validation loss", "_tried")]
+    tried = text(f"{' '.join(keys)}: validation loss", "points", lambda points: ", ".join(map(show, points)))
     title = f"Values of {', '.join(keys)} tried for each activation, and the loss on held-out text"
-    return Table.of("tried", title, columns, rows, notes, detail=True)
+    return Table.of("tried", title, [MODEL, ACTIVATION, tried], rows, notes, detail=True)
 
 
 def validation_sets_table(family: Family) -> Table:
@@ -129,7 +139,7 @@ def validation_sets_table(family: Family) -> Table:
             finite = None not in [values["loss"] for values in measured]
             rows.append(
                 {
-                    **place(comparison),
+                    **row_of(comparison),
                     "set": name,
                     "loss": asdict(spread(values["loss"] for values in measured)) if finite else None,
                     "perplexity": fmean(values["perplexity"] for values in measured) if finite else None,
@@ -137,36 +147,35 @@ def validation_sets_table(family: Family) -> Table:
                 }
             )
     title = "Pre-training: loss on named validation sets, mean ± sd over seeds; lower is better"
-    columns = [MODEL, text("set"), ACTIVATION, number("seeds", "_seeds"), number("loss", show=LOSS), PERPLEXITY]
+    columns = [MODEL, text("set"), ACTIVATION, number("seeds", "_seeds"), MEAN_LOSS, PERPLEXITY]
     return Table.of("validation-sets", title, columns, rows, detail=True)
 
 
 def finetuning_table(family: Family) -> Table:
     """A row for each activation, model and task: the headline score over pre-training seeds."""
-    rows = [
-        {
-            **_scores(comparison),
-            "stand_in": bool(run.info["task"]["stand_in"]),
-            "train_examples": run.summary["train_examples"],
-            "trained_parameters": run.summary.get("trained_parameters"),  # None in runs of older versions
-        }
-        for comparison in family.finetuning
-        for run in [comparison.variant.first]
-    ]
-    notes = []
+    rows, trained, notes = [], set(), []
+    for comparison in family.finetuning:
+        run = comparison.variant.first
+        rows.append(
+            {
+                **_scores(comparison),
+                "stand_in": bool(run.info["task"]["stand_in"]),
+                "train_examples": run.summary["train_examples"],
+                "trained_parameters": run.summary.get("trained_parameters"),  # None in runs of older versions
+            }
+        )
+        if run.info["finetune"].get("tune", FULL) != FULL:
+            trained.add((comparison.variant.label, count(run.summary["trained_parameters_without_head"])))
     if family.chosen:
         how = "chosen on the selection set where several were tried"
         how = how if family.searched else "as given for each activation and mode"
         notes.append(f"{join(family.chosen)}: {how}, see the table of settings.")
-    partly = [c.variant for c in family.finetuning if c.variant.first.info["finetune"].get("tune", FULL) != FULL]
-    trained = {(variant.label, count(variant.first.summary["trained_parameters_without_head"])) for variant in partly}
     if trained:
         counts = ", ".join(f"{label} {number}" for label, number in sorted(trained))
         notes.append(f"Numbers trained besides the head: {counts}.")
     title = "Fine-tuning: headline score in percent, mean ± sd over pre-training seeds; higher is better"
     columns = _score_columns(number("examples", "train_examples", fixed(0)))
-    notes += _omissions(family, "finetune", family.finetuning)
-    return Table.of("finetuning", title, columns, rows, notes)
+    return Table.of("finetuning", title, columns, rows, [*notes, *_omissions(family, "finetune")])
 
 
 def grid_table(family: Family) -> Table:
@@ -181,7 +190,7 @@ def grid_table(family: Family) -> Table:
         selection = fmean(choice.chosen.selection for choice in choices.values())
         rows.append(
             {
-                **place(comparison),
+                **row_of(comparison),
                 "points": points[-1],
                 "selection_percent": 100 * selection if math.isfinite(selection) else None,
                 "by_pretraining_seed": {str(seed): choice.facts() for seed, choice in choices.items()},
@@ -198,13 +207,13 @@ def grid_table(family: Family) -> Table:
             "Test scores were not used to choose. All other tables show only the chosen points.",
         ]
     columns = [MODEL, TASK, ACTIVATION, number("points", "_points"), text("settings (models)", "_settings")]
-    columns.append(number("selection score", "selection_percent", fixed(SCORE_DIGITS)))
+    columns.append(number("selection score", "selection_percent", fixed(SCORE.digits)))
     return Table.of("grid", title, columns, rows, notes, detail=True)
 
 
 def transfer_table(family: Family) -> Table:
     """A row for each activation, model, learnt task and test data: the headline score over pre-training seeds."""
-    rows, notes = [], list(_omissions(family, "transfer", family.transfer))
+    rows, notes = [], list(_omissions(family, "transfer"))
     for comparison in family.transfer:
         run = comparison.variant.first
         data = run.info["data"]
@@ -232,38 +241,36 @@ def evaluation_table(family: Family) -> Table:
     """A row for each activation, model and text: the loss over seeds."""
     rows = [
         {
-            **place(comparison),
+            **row_of(comparison),
             "loss": asdict(comparison.value),
-            "perplexity": _mean(comparison, lambda run: run.summary["perplexity"]),
-            "bits_per_byte": _mean(comparison, lambda run: run.summary["bits_per_byte"]),
+            **{key: _mean(comparison.variant.summary_values(key)) for key in ("perplexity", "bits_per_byte")},
         }
         for comparison in family.evaluation
     ]
-    loss = [number("seeds", "loss.seeds"), number("loss", show=LOSS)]
-    columns = [MODEL, text("text"), ACTIVATION, *loss, PERPLEXITY, number("bits a byte", "bits_per_byte", fixed(4))]
+    bits = number("bits a byte", "bits_per_byte", fixed(4))
+    columns = [MODEL, text("text"), ACTIVATION, number("seeds", "loss.seeds"), MEAN_LOSS, PERPLEXITY, bits]
     title = "Evaluation: loss on whole texts, mean ± sd over seeds; lower is better"
-    return Table.of("evaluation", title, columns, rows, _omissions(family, "evaluate", family.evaluation))
+    return Table.of("evaluation", title, columns, rows, _omissions(family, "evaluate"))
 
 
 def zero_shot_table(family: Family) -> Table:
     """A row for each activation, model and task: the headline score over seeds."""
     rows = []
     for comparison in family.zero_shot:
-        scores, first = _scores(comparison), comparison.variant.first
-        errors = [run.summary["standard_errors"][scores["metric"]] for run in comparison.variant.runs.values()]
-        perplexity = _mean(comparison, lambda run: run.summary.get("perplexity"))
+        scores, variant = _scores(comparison), comparison.variant
+        mean_error = _mean([errors[scores["metric"]] for errors in variant.summary_values("standard_errors")])
         rows.append(
             {
                 **scores,
-                "subset": bool(first.info["data"]["subset"]),
-                "items": first.summary["items"],
-                "standard_error_percent": None if None in errors else 100 * fmean(errors),
-                "perplexity": perplexity,
+                "subset": bool(variant.first.info["data"]["subset"]),
+                "items": variant.first.summary["items"],
+                "standard_error_percent": mean_error and 100 * mean_error,
+                "perplexity": _mean(variant.summary_values("perplexity")),
             }
         )
-    error = number("se", "standard_error_percent", fixed(SCORE_DIGITS))
+    error = number("se", "standard_error_percent", fixed(SCORE.digits))
     title = "Zero-shot: headline score in percent, mean ± sd over seeds; higher is better"
-    notes = [ZERO_SHOT, *_omissions(family, "zero-shot", family.zero_shot)]
+    notes = [ZERO_SHOT, *_omissions(family, "zero-shot")]
     return Table.of("zero-shot", title, _score_columns(number("items", show=fixed(0)), error), rows, notes)
 
 
@@ -278,11 +285,10 @@ def _scores(comparison: Comparison) -> dict[str, Any]:
                 if (name, metric) != (next(iter(sets)), headline):
                     values.setdefault(metric if len(sets) == 1 else f"{name} {metric}", []).append(100 * value)
     return {
-        **place(comparison),
+        **row_of(comparison),
         "metric": headline,
         "score_percent": asdict(comparison.value),
         "other_scores_percent": {name: fmean(scores) for name, scores in values.items()},
-        "_runs": len(comparison.variant.runs),
     }
 
 
@@ -290,20 +296,18 @@ def _score_columns(examples: Column, error: Column | None = None) -> list[Column
     """The columns of a table of scores; zero-shot ones have an error, and one run for each seed."""
 
     def others(row: Mapping[str, Any]) -> str | None:
-        scores = [f"{name} {fixed(SCORE_DIGITS)(score)}" for name, score in row["other_scores_percent"].items()]
+        scores = [f"{name} {fixed(SCORE.digits)(score)}" for name, score in row["other_scores_percent"].items()]
         scores += [f"perplexity {row['perplexity']:.4g}"] if row.get("perplexity") else []
         return ", ".join(scores) or None
 
-    seeds, score = number("seeds", "score_percent.seeds"), number("score", "score_percent", SCORE)
-    columns = [seeds, score, error] if error else [seeds, number("runs", "_runs"), score]
-    return [MODEL, TASK, ACTIVATION, text("metric"), examples, *columns, text("other scores", others)]
+    score = [MEAN_SCORE, error] if error else [number("runs", lambda row: len(row["runs"])), MEAN_SCORE]
+    seeds = number("seeds", "score_percent.seeds")
+    return [MODEL, TASK, ACTIVATION, text("metric"), examples, seeds, *score, text("other scores", others)]
 
 
-def _mean(comparison: Comparison, value_of: Callable[[Run], float | None]) -> float | None:
-    """The mean over a variant's runs; None if a run has no value."""
-    values = [value_of(run) for run in comparison.variant.runs.values()]
-    numbers = [value for value in values if value is not None]
-    return fmean(numbers) if len(numbers) == len(values) else None
+def _mean(values: Sequence[Any]) -> float | None:
+    """The mean over runs; None if a run has no value."""
+    return None if None in values else fmean(values)
 
 
 def _validation_sets(comparison: Comparison) -> dict[str, list[dict[str, Any]]]:
@@ -318,10 +322,10 @@ def _validation_sets(comparison: Comparison) -> dict[str, list[dict[str, Any]]]:
     return sets
 
 
-def _omissions(family: Family, measure: str, comparisons: Sequence[Comparison]) -> Iterator[str]:
+def _omissions(family: Family, measure: str) -> Iterator[str]:
     """Notes on a missing baseline, on runs that newer ones replace, and on unfinished runs."""
-    for cohort in {id(comparison.cohort): comparison.cohort for comparison in comparisons}.values():
-        where = ", ".join(part for part in (cohort.name, cohort.task, cohort.text) if part)
+    for cohort in (cohort for cohort in family.cohorts if cohort.measure == measure):
+        where = ", ".join(cohort.title)
         if cohort.called(family.baseline) is None:
             yield f"{where}: {cohort.why_none_called(family.baseline)}."
         if repeats := [run.id for variant in cohort.variants for run in variant.repeats]:

@@ -1,4 +1,4 @@
-"""What a report says in sentences: what differs, the verdict on the study's claim, and what the runs are."""
+"""The report's sentences: its findings, a description of the runs, and the verdict on the study's claim."""
 
 from __future__ import annotations
 
@@ -12,18 +12,8 @@ from actbench.analysis.cohorts import grouped, measure_of
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.statistics import ENOUGH_PAIRS, Difference
 from actbench.config.placement import short_name
-from actbench.report.numbers import (
-    LOSS_DIGITS,
-    SCORE_DIGITS,
-    count,
-    digits_for,
-    fixed,
-    join,
-    p_value,
-    plural,
-    with_interval,
-)
-from actbench.report.tables import place
+from actbench.report.numbers import count, join, p_value, plural, scale_of, significant, with_interval
+from actbench.report.tables import task_name
 from actbench.store import Run
 
 PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
@@ -45,7 +35,7 @@ def loss_verdict(difference: Difference) -> str:
 
 
 def findings(family: Family) -> dict[str, list[str]]:
-    """By model: a sentence for each difference that is shown, then one for each reason why others are not."""
+    """By model: a sentence for each significant difference, then one for each reason why others are not."""
     by_model = grouped(family.all, lambda comparison: comparison.cohort.name)
     return {
         model: [*_shown(comparisons), *_not_shown(comparisons, family.baseline)]
@@ -54,20 +44,17 @@ def findings(family: Family) -> dict[str, list[str]]:
     }
 
 
-def _shown(comparisons: Sequence[Comparison]) -> Iterator[str]:
-    """A sentence for each difference that is shown: losses before scores, the best first."""
-    gains = []
+def _shown(comparisons: Sequence[Comparison]) -> list[str]:
+    """A sentence for each significant difference: losses before scores, the best first."""
+    sentences = []
     for comparison in comparisons:
-        difference = comparison.difference
-        if difference and difference.is_shown and difference.mean is not None:
-            on_task = comparison.cohort.task is not None
-            gains.append((on_task, difference.mean if on_task else -difference.mean, comparison))
-    for on_task, gain, comparison in sorted(gains, key=lambda item: (item[0], -item[1])):
-        size, unit, digits = abs(gain), "points" if on_task else "nats", 1 if on_task else 3
-        amount = f"{fixed(digits_for([size], digits))(size)} {unit} {'better' if gain > 0 else 'worse'}"
-        where = _where(comparison)
-        partner = comparison.partner.label if comparison.partner else ""
-        yield f"{f'On {where}, ' if where else ''}{comparison.variant.label} is {amount} than {partner}."
+        difference, partner, scale = comparison.difference, comparison.partner, scale_of(comparison.cohort.task)
+        if partner and difference and difference.is_shown and difference.mean is not None:
+            gain, where = scale.better * difference.mean, _where(comparison)
+            amount = f"{significant(abs(gain), scale.digits - 1)} {scale.unit} {'better' if gain > 0 else 'worse'}"
+            sentence = f"{f'On {where}, ' if where else ''}{comparison.variant.label} is {amount} than {partner.label}."
+            sentences.append((scale.better, -gain, sentence))
+    return [sentence for *_, sentence in sorted(sentences, key=lambda item: item[:2])]
 
 
 def _not_shown(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str]:
@@ -82,8 +69,8 @@ def _not_shown(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str
         if difference:
             is_few = 0 < difference.pairs < ENOUGH_PAIRS
             reason = f"it takes {ENOUGH_PAIRS} {seeds} to tell" if is_few else difference.caution
-        key = (_where(comparison), comparison.against or baseline, reason)
-        reasons.setdefault(key, []).append(comparison.variant.label)
+        against = comparison.partner.label if comparison.stated and comparison.partner else baseline
+        reasons.setdefault((_where(comparison), against, reason), []).append(comparison.variant.label)
     for (labels, against, reason), keys in grouped(reasons, lambda key: (join(reasons[key]), *key[1:])).items():
         places = [place for place, *_ in keys]
         where = join([place or "held-out text" for place in places]) if any(places) else ""
@@ -93,12 +80,12 @@ def _not_shown(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str
 
 def _where(comparison: Comparison) -> str:
     """The task or text; empty for pre-training."""
-    where = str(place(comparison).get("_task") or comparison.cohort.text or "")
+    where = task_name(comparison) if comparison.cohort.task else comparison.cohort.text or ""
     return f"zero-shot {where}" if comparison.cohort.measure == "zero-shot" else where
 
 
 def statement(runs: Sequence[Run]) -> list[str]:
-    """What the finished runs are, a sentence each, from the facts they recorded."""
+    """Describes the finished runs: their number, sizes, corpus and tasks."""
     by_measure = grouped(runs, measure_of)
     sentences = [_imported(run) for run in by_measure.get("import", [])]
     if pretrained := by_measure.get("pretrain"):
@@ -163,12 +150,13 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
     """The verdict on a claim, in words. `statements` tell when it was stated, if that is known."""
     verdict, results = judge(claim, family)
     what = "validation loss after pre-training" if claim.task is None else f"score on {claim.task}"
-    margin = f" by more than {claim.margin:g} {_unit(claim)}" if claim.margin else ""
+    margin = f" by more than {claim.margin:g} {scale_of(claim.task).unit}" if claim.margin else ""
     models = "every model" if claim.model is None else claim.model
-    tested = f"Tested: {claim.activation} has a {claim.towards} {what} than {family.baseline}{margin}, in {models}."
+    than = f"than {family.baseline}{margin}"
+    tested = f"Tested: {claim.activation} has a {claim.expected_direction} {what} {than}, in {models}."
     data = {
         **claim.model_dump(mode="json"),
-        "direction": claim.towards,
+        "direction": claim.expected_direction,
         "verdict": verdict,
         "findings": [
             {
@@ -182,14 +170,14 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
         ],
     }
     reasons = tuple(f"{result.model}: {result.verdict}, {_reason(result, claim, family)}." for result in results)
-    tested = " ".join(filter(None, (tested, in_time(statements))))
+    tested = " ".join(filter(None, (tested, preregistration(statements))))
     meaning = MEANING[verdict]
     if missing := len(family.unfinished) + not_begun:
         meaning += f" This leaves out {plural(missing, 'failed or unfinished run')} of the study. {PROVISIONAL}"
     return ClaimText(claim.text, tested, verdict, meaning, reasons, data)
 
 
-def in_time(statements: Sequence[Statement]) -> str:
+def preregistration(statements: Sequence[Statement]) -> str:
     """The date since which the claim is unchanged, if no run was finished then; else, or if unknown, empty."""
     of_claim = [change.statement for change in changes(statements) if {"claim", "baseline"} & {*change.parts}]
     if not of_claim or any(statement.finished for statement in of_claim):
@@ -197,14 +185,14 @@ def in_time(statements: Sequence[Statement]) -> str:
     return f"Stated on {of_claim[-1].time.astimezone(UTC).date()}, before the first run was finished."
 
 
-def too_late(statements: Sequence[Statement]) -> list[str]:
+def late_changes(statements: Sequence[Statement]) -> list[str]:
     """A sentence for each change that was made when runs were finished."""
     return list(dict.fromkeys(_late(change) for change in changes(statements) if change.statement.finished))
 
 
 def _late(change: Change) -> str:
     n, parts = change.statement.finished, join(f"the {part}" for part in change.parts)
-    be = "was" if change.parts in (("claim",), ("baseline",)) else "were"
+    be = "was" if change.parts in (["claim"], ["baseline"]) else "were"
     runs = f"{n} of the study's runs {'was' if n == 1 else 'were'} finished"
     return f"{parts.capitalize()} {be} {change.how} after {runs}."
 
@@ -213,20 +201,13 @@ def _reason(finding: Finding, claim: Claim, family: Family) -> str:
     difference = finding.difference
     if difference is None or difference.mean is None:
         return finding.why
-    digits = LOSS_DIGITS if claim.task is None else SCORE_DIGITS
-    measured = with_interval(difference.mean, difference.interval_95, digits, "+")
-    over = f"{measured} {_unit(claim)} over {plural(difference.pairs, 'seed')}"
+    scale = scale_of(claim.task)
+    measured = with_interval(difference.mean, difference.interval_95, scale.digits, "+")
+    over = f"{measured} {scale.unit} over {plural(difference.pairs, 'seed')}"
     if finding.why == "too few seeds":
         return f"{over}; it takes {ENOUGH_PAIRS} to conclude"
     if finding.why or finding.p_value is None:
         return f"{over}; {finding.why}"
     against = f" against the margin of {claim.margin:g}" if claim.margin else ""
-    p = p_value(finding.p_value)
-    comparisons = plural(family.tested, "comparison")
-    return (
-        f"{over}; paired t-test{against}, p {'' if p[0] == '<' else '= '}{p} after Holm's correction for {comparisons}"
-    )
-
-
-def _unit(claim: Claim) -> str:
-    return "nats" if claim.task is None else "points"
+    p = f"p = {p_value(finding.p_value)}".replace("= <", "<")
+    return f"{over}; paired t-test{against}, {p} after Holm's correction for {plural(family.tested, 'comparison')}"
