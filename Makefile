@@ -45,7 +45,7 @@ docs: $(INSTALLED)  ## Write the manual's generated parts: activations, keys, co
 test: $(TOOLS)  ## Run the tests
 	$(BIN)/python -m pytest -m 'not slow'
 
-test-slow: $(TOOLS)  ## Run the other tests: Slurm, Ray, a browser, and every command of the manual
+test-slow: $(TOOLS)  ## Run the other tests: Slurm, Ray, a browser, compiled kernels, scale, and every command of the manual
 	$(BIN)/python -m pytest -m slow
 
 lint: $(TOOLS)  ## Check style and types

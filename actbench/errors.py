@@ -112,7 +112,7 @@ class Interrupted(ActbenchError):
 
 
 @contextlib.contextmanager
-def retold(change: Callable[[Problem], Problem]) -> Iterator[None]:
+def rewriting_problems(change: Callable[[Problem], Problem]) -> Iterator[None]:
     """Applies `change` to every problem of a BadInput that the body raises."""
     try:
         yield

@@ -81,9 +81,12 @@ def test_a_baseline_is_named_by_its_label_or_by_an_activation_that_one_variant_h
     runs = [fake_runs.pretrain(tmp_path, "raf", options={"init": init}) for init in ("relu", "tanh")]
     runs.append(fake_runs.pretrain(tmp_path, "gelu", options={"approximate": "tanh"}))
     (cohort,) = cohorts(runs)
-    assert cohort.called("gelu") is cohort.variants[0] and cohort.called("raf (init=relu)") is cohort.variants[1]
-    assert cohort.called("raf") is None and "raf (init=relu), raf (init=tanh)" in cohort.why_none_called("raf")
-    assert "did you mean 'gelu (approximate=tanh)'" in cohort.why_none_called("gelu (approximate=erf)")
+    assert (
+        cohort.find_variant("gelu") is cohort.variants[0]
+        and cohort.find_variant("raf (init=relu)") is cohort.variants[1]
+    )
+    assert cohort.find_variant("raf") is None and "raf (init=relu), raf (init=tanh)" in cohort.why_not_found("raf")
+    assert "did you mean 'gelu (approximate=tanh)'" in cohort.why_not_found("gelu (approximate=erf)")
 
 
 def test_a_users_activation_is_called_by_its_class_and_distinguished_by_the_files_content(tmp_path):
@@ -93,7 +96,7 @@ def test_a_users_activation_is_called_by_its_class_and_distinguished_by_the_file
         run.info["code"] = {"layers.0": f"the file's hash {run.seed}"}
     (cohort,) = cohorts(runs[:1])
     assert cohort.variants[0].label == "Cube (scale=2)"
-    assert cohort.called("some/where/mine.py:Cube") is cohort.variants[0]
+    assert cohort.find_variant("some/where/mine.py:Cube") is cohort.variants[0]
     assert all(variant.label.startswith("Cube (scale=2) #") for variant in cohorts(runs)[0].variants)
 
 

@@ -62,8 +62,8 @@ def test_each_tuning_mode_has_its_own_choice_and_may_be_the_baseline(tune):
     full, bitfit = tune("gelu", 0.6, lr=1e-4), tune("gelu", 0.9, lr=1e-3, tune="bitfit")
     on_text, on_task = cohorts([full.pretraining, full, bitfit, tune("gelu", 0.5, lr=1e-3)], AXES)
     assert {v.label: v.ids for v in on_task.variants} == {"gelu": (full.id,), "gelu (tune=bitfit)": (bitfit.id,)}
-    assert on_text.called("gelu (tune=bitfit)").label == "gelu", "in pre-training it means the activation"
-    assert cohorts([full])[0].called("gelu (tune=bitfit)") is None, "another mode does not stand in for it"
+    assert on_text.find_variant("gelu (tune=bitfit)").label == "gelu", "in pre-training it means the activation"
+    assert cohorts([full])[0].find_variant("gelu (tune=bitfit)") is None, "another mode does not stand in for it"
 
 
 def test_without_a_grid_runs_that_differ_in_a_rate_stand_side_by_side(tune):

@@ -1,4 +1,4 @@
-"""Decoders equal Hugging Face's (for BERTs see test_known_model), and no optimisation changes a result."""
+"""Decoders equal Hugging Face's (for BERTs see test_import_model), and no optimisation changes a result."""
 
 import math
 

@@ -8,7 +8,7 @@ from recipe_text import GOOD
 
 from actbench.config import load_recipe
 from actbench.config.model import ActivationOverride
-from actbench.config.placement import learning, slot_names
+from actbench.config.placement import coefficient_settings, slot_names
 from actbench.config.schema import ActivationOptimizer, OptimizerSection, ScheduleSection
 from actbench.nn.bert import BertClassifier
 from actbench.nn.build import activation_slots, build
@@ -22,7 +22,7 @@ def recipe(write, base, *overrides):
 
 
 def settings(write, base, *overrides):
-    return learning(recipe(write, base, *overrides).optimizer, slot_names("bert", 2))
+    return coefficient_settings(recipe(write, base, *overrides).optimizer, slot_names("bert", 2))
 
 
 def test_an_override_changes_what_it_names_and_the_last_one_wins(write):

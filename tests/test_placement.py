@@ -6,7 +6,7 @@ import pytest
 from recipe_text import GOOD, changed, the_problem
 
 from actbench.config import dump, load_recipe
-from actbench.config.placement import in_short, placement, spelled
+from actbench.config.placement import activation_tag, format_slots, placement
 
 
 @pytest.fixture
@@ -67,11 +67,11 @@ def test_a_runs_name_lists_the_activations_of_its_layers(with_overrides, write):
         (several, "mixed"),
         (["{layers: 0-3, name: 'mine.py:soft/2'}"], "soft-2"),  # a run is one folder
     ):
-        assert in_short(with_overrides(*overrides).model) == name
+        assert activation_tag(with_overrides(*overrides).model) == name
 
 
 def test_slots_are_formatted_as_ranges():
-    assert spelled(["layers.0", "layers.5", "layers.4", "pooler"]) == "layers 0,4-5, pooler"
+    assert format_slots(["layers.0", "layers.5", "layers.4", "pooler"]) == "layers 0,4-5, pooler"
 
 
 def from_file(write, count, slot=None):

@@ -19,7 +19,7 @@ from actbench.activations import registry
 from actbench.activations.base import Activation, ElementwiseActivation
 from actbench.activations.loading import error_text
 from actbench.activations.options import construct, one_set, suitable_width, typed
-from actbench.errors import BadInput, Problem, retold
+from actbench.errors import BadInput, Problem, rewriting_problems
 
 Status = Literal["pass", "fail", "note"]
 
@@ -94,7 +94,7 @@ def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[
     Raises BadInput when there is no such activation or it does not take the options.
     """
     cls = registry.get(name)
-    with retold(lambda problem: replace(problem, key=f"{name}.{problem.key}")):
+    with rewriting_problems(lambda problem: replace(problem, key=f"{name}.{problem.key}")):
         subject = Subject(cls, typed(cls, one_set(name, options or {})))
     start = _verdict("made", subject)
     if start.status == "fail":

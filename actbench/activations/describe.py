@@ -100,10 +100,10 @@ def describe(name: str, options: Mapping[str, Any] | None = None) -> Description
 def graph(name: str, options: Mapping[str, Any] | None = None) -> tuple[Tensor, Tensor]:
     """The function's graph on [-4, 4], x and y (401,). A row-wise function is given standard normal rows."""
     x = torch.linspace(-LIMIT, LIMIT, POINTS)
-    return x, curve(example(name, options or {}, WIDTH), x, stand_in_inputs())
+    return x, curve(example(name, options or {}, WIDTH), x, normal_inputs())
 
 
-def stand_in_inputs() -> Tensor:
+def normal_inputs() -> Tensor:
     """A row (1, QUANTILES) of standard normal quantiles, for `curve` when the real inputs are unknown."""
     return torch.special.ndtri((torch.arange(QUANTILES) + 0.5) / QUANTILES)[None]
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 USER_MODULE = "actbench_user_activation_"
 NAME_HINT = "an activation in a file is named path/to/file.py:its_name"
-NOT_ALLOWED = ".code-not-allowed"  # in the folder of a run that was imported with code
+UNTRUSTED_MARKER = ".code-not-allowed"  # in the folder of a run that was imported with code
 DISPLAY_ONLY = {"formula", "source", "symbols"}  # class attributes that change nothing but how an activation is shown
 
 
@@ -39,7 +39,7 @@ def from_file(path: Path, name: str) -> type[Activation]:
     if not path.is_file():
         raise BadInput(Problem(f"no such file: {path}", hint=NAME_HINT))
     for folder in path.resolve().parents:
-        if (folder / NOT_ALLOWED).exists():
+        if (folder / UNTRUSTED_MARKER).exists():
             hint = f"read it, then allow it with: actbench runs trust {folder}"
             raise BadInput(Problem("came with an imported run and is not allowed to run", str(path), hint=hint))
     values = _file_globals(path)

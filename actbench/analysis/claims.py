@@ -102,14 +102,16 @@ def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
     if not covered:
         finding = Finding(claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, kind))
         return finding.verdict, (finding,)
-    claimed = {c.cohort: c for c in kind if c.cohort in covered and c.cohort.called(claim.activation) is c.variant}
+    claimed = {
+        c.cohort: c for c in kind if c.cohort in covered and c.cohort.find_variant(claim.activation) is c.variant
+    }
     p_values = {c: c.difference.p_value for c in family.all if c.difference}
     p_values |= {c: _p_value(claim, c.difference) for c in claimed.values() if c.difference}
     adjusted = dict(zip(p_values, holm(list(p_values.values())), strict=True))
     findings = [
         _finding(claim, claimed[cohort], family.baseline, adjusted.get(claimed[cohort]))
         if cohort in claimed
-        else Finding(cohort.name, "cannot be judged", why=cohort.why_none_called(claim.activation))
+        else Finding(cohort.name, "cannot be judged", why=cohort.why_not_found(claim.activation))
         for cohort in covered
     ]
     for cohort in family.without_results:
@@ -138,7 +140,7 @@ def _why_no_comparison(claim: Claim, kind: Sequence[Comparison]) -> str:
 def _finding(claim: Claim, comparison: Comparison, baseline: str, p: float | None) -> Finding:
     model, difference = comparison.cohort.name, comparison.difference
     if difference is None:
-        missing = comparison.cohort.why_none_called(baseline)
+        missing = comparison.cohort.why_not_found(baseline)
         why = "it is the baseline itself" if comparison.is_baseline else missing
         return Finding(model, "cannot be judged", why=why)
     if p is None or difference.pairs < ENOUGH_PAIRS:

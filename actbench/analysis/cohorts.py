@@ -17,9 +17,9 @@ from typing import Any, TypeVar
 from actbench.analysis.grids import Choice, choose
 from actbench.analysis.labels import LONG, label, labels
 from actbench.config import FinetuneSettings, SquadSettings
-from actbench.config.finetuning import OF_COEFFICIENTS, UNCLIPPED
-from actbench.config.placement import named_in, recorded_code, short_name
-from actbench.config.schema import WHERE_DATA_IS
+from actbench.config.finetuning import COEFFICIENT_SETTINGS, UNCLIPPED
+from actbench.config.placement import activation_in_label, recorded_code, short_name
+from actbench.config.schema import DATA_PATH_KEYS
 from actbench.errors import nearest
 from actbench.store import Run, identity_hash
 from actbench.store.index import flat
@@ -30,7 +30,7 @@ Key = TypeVar("Key", bound=Hashable)
 SeedKey = tuple[int, int]  # (pre-training seed, fine-tuning seed); a pre-training run has 0 for the second
 
 TUNE = "tune"  # the fine-tuning setting that is part of labels
-TREATMENT = {*OF_COEFFICIENTS, "compile", "keep_weights", TUNE}  # settings of fine-tuning that may differ in a cohort
+TREATMENT = {*COEFFICIENT_SETTINGS, "compile", "keep_weights", TUNE}  # fine-tuning settings that may vary in a cohort
 ANALYSIS = "analyze"  # the kind of run that inspects a model's internals and has no result to compare
 MAX_KEYS = 3  # maximum number of recipe keys in a cohort's name
 
@@ -77,7 +77,7 @@ class Cohort:
         """The name, and the task or text if there is one."""
         return [part for part in (self.name, self.task, self.text) if part]
 
-    def called(self, name: str) -> Variant | None:
+    def find_variant(self, name: str) -> Variant | None:
         """Returns the variant labelled `name`, or else the only one with that activation.
 
         Where nothing was fine-tuned, "raf (tune=bitfit)" means raf.
@@ -86,8 +86,8 @@ class Cohort:
         candidates = exact or self._with_activation(name)
         return candidates[0] if len(candidates) == 1 else None
 
-    def why_none_called(self, name: str) -> str:
-        """Returns the reason why `called` returns None."""
+    def why_not_found(self, name: str) -> str:
+        """Returns the reason why `find_variant` returns None."""
         known = [variant.label for variant in self.variants]
         if self._with_activation(name):
             return f"several variants of {name}: choose one of {', '.join(known)}"
@@ -95,7 +95,7 @@ class Cohort:
 
     def _with_activation(self, name: str) -> list[Variant]:
         is_tuned = "finetune" in self.variants[0].first.info
-        activation = named_in(name) if f"{TUNE}=" in name and not is_tuned else short_name(name)
+        activation = activation_in_label(name) if f"{TUNE}=" in name and not is_tuned else short_name(name)
         return [variant for variant in self.variants if short_name(variant.first.activation) == activation]
 
 
@@ -151,7 +151,7 @@ def named_variants(groups: Sequence[Cohort]) -> dict[str, Variant]:
 def setup(run: Run, chosen: Sequence[str] = ()) -> dict[str, Any]:
     """Returns everything that the runs of a cohort share, including the data hash and the hardware actually used."""
     excluded = dict.fromkeys(("name", "seed", "hardware", "logging", "checkpoint"), True)
-    recipe = run.recipe.model_dump(mode="json", exclude={**excluded, **WHERE_DATA_IS})
+    recipe = run.recipe.model_dump(mode="json", exclude={**excluded, **DATA_PATH_KEYS})
     for section in (recipe["model"], recipe["optimizer"]):
         section.pop("activation")
         section.pop("activation_overrides")

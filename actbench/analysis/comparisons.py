@@ -152,7 +152,7 @@ def _measure(
 
 
 def _to_baseline(cohort: Cohort, name: str) -> Iterator[Comparison]:
-    baseline = cohort.called(name)
+    baseline = cohort.find_variant(name)
     for variant in sorted(cohort.variants, key=lambda variant: (variant is not baseline, variant.label)):
         partner = None if variant is baseline else baseline
         yield Comparison(cohort, variant, partner, *_measure(variant, partner), is_baseline=variant is baseline)
@@ -164,9 +164,9 @@ def _stated(cohort: Cohort, pair: Stated, baseline: str) -> Comparison | None:
     Here a label with a tuning mode matches only the fine-tuned model.
     """
     variant, partner = (
-        named if (named := cohort.called(name)) and (f"{TUNE}=" not in name or named.label == name) else None
+        named if (named := cohort.find_variant(name)) and (f"{TUNE}=" not in name or named.label == name) else None
         for name in (pair.activation, pair.against)
     )
-    if variant is None or partner is None or variant is partner or cohort.called(baseline) in (variant, partner):
+    if variant is None or partner is None or variant is partner or cohort.find_variant(baseline) in (variant, partner):
         return None
     return Comparison(cohort, variant, partner, *_measure(variant, partner), stated=True)

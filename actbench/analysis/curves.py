@@ -16,8 +16,8 @@ from safetensors import SafetensorError
 from safetensors.numpy import load_file
 
 from actbench.activations import Activation, create, curve
-from actbench.activations.describe import stand_in_inputs
-from actbench.config.finetuning import FULL, moves
+from actbench.activations.describe import normal_inputs
+from actbench.config.finetuning import FULL, trained_kinds
 from actbench.config.placement import find_copy
 from actbench.errors import BadInput, Problem
 from actbench.store import Run
@@ -102,7 +102,7 @@ def logged_coefficients(run: Run) -> dict[int, dict[str, Any]]:
     mode = run.info.get("finetune", {}).get("tune", FULL)
     if run.info["model"].get("activation_parameters") == 0:
         hint = "its activations have none"
-    elif "activation" not in moves(mode):
+    elif "activation" not in trained_kinds(mode):
         hint = f"tune={mode} leaves them as they were"
     raise BadInput(Problem(f"run {run.id} logged no coefficients", hint=hint))
 
@@ -118,7 +118,7 @@ def _logged(run: Run, slot: Mapping[str, Any], values: Mapping[str, Any]) -> Any
 
 def _slot_curve(run: Run, slot: Mapping[str, Any], sample: NDArray[np.float32] | None) -> SlotCurve:
     points = torch.from_numpy(X).float()
-    rows = stand_in_inputs() if sample is None else torch.from_numpy(sample)
+    rows = normal_inputs() if sample is None else torch.from_numpy(sample)
     initial, final = (_rebuild(run, slot, slot[state]) for state in ("initial", "final"))
     with torch.no_grad():
         before, after = (curve(module, points, rows).double().numpy() for module in (initial, final))

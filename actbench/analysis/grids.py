@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from statistics import fmean
 from typing import Any
 
-from actbench.config.finetuning import FULL, OF_COEFFICIENTS, moves
+from actbench.config.finetuning import COEFFICIENT_SETTINGS, FULL, trained_kinds
 from actbench.store import Run
 
 GRID_SEED = 10**6  # seed of grid-search runs, distinct from the seeds used in comparisons
@@ -69,7 +69,7 @@ def choose(runs: Sequence[Run], axes: Sequence[str]) -> Choice:
 
     The coefficients' learning rates are ignored if no coefficients are trained.
     """
-    axes = [axis for axis in axes if coefficients_learn(runs[0]) or axis not in OF_COEFFICIENTS]
+    axes = [axis for axis in axes if coefficients_learn(runs[0]) or axis not in COEFFICIENT_SETTINGS]
     groups: dict[tuple[float | None, ...], list[Run]] = {}
     for run in sorted(runs, key=lambda run: (run.info["created"], run.id)):
         groups.setdefault(tuple(run.info["finetune"].get(axis) for axis in axes), []).append(run)
@@ -83,7 +83,7 @@ def choose(runs: Sequence[Run], axes: Sequence[str]) -> Choice:
 def coefficients_learn(run: Run) -> bool:
     """Whether fine-tuning updated the run's activation coefficients."""
     mode = run.info.get("finetune", {}).get("tune", FULL)
-    return run.info["model"].get("activation_parameters") != 0 and "activation" in moves(mode)
+    return run.info["model"].get("activation_parameters") != 0 and "activation" in trained_kinds(mode)
 
 
 def _selection(runs: Sequence[Run]) -> float:

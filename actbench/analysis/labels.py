@@ -7,22 +7,22 @@ from collections.abc import Collection, Sequence
 from typing import Any
 
 from actbench.analysis.grids import coefficients_learn
-from actbench.config.finetuning import FULL, OF_COEFFICIENTS
-from actbench.config.placement import POOLER, POOLER_DEFAULT, placement, short_name, spelled
+from actbench.config.finetuning import COEFFICIENT_SETTINGS, FULL
+from actbench.config.placement import POOLER, POOLER_DEFAULT, format_slots, placement, short_name
 from actbench.config.schema import ActivationOptimizer, ActivationSpec, BertSection, GptSection, Selector
 from actbench.store import Run, identity_hash
 
 LONG = 16  # a value whose JSON has more characters than this is replaced by a hash
 
 
-def label(run: Run, chosen: Collection[str] = (), *, learning: bool = True) -> str:
+def label(run: Run, chosen: Collection[str] = (), *, optimizer: bool = True) -> str:
     """Returns the activation with its treatment, as in "raf (init=relu, lr=0.01)".
 
-    Omits fine-tuning settings `chosen` by a grid and, unless `learning` is set, the coefficients' optimiser settings.
+    Omits fine-tuning settings `chosen` by a grid and, unless `optimizer` is set, the coefficients' optimiser settings.
     """
     mode = run.info.get("finetune", {}).get("tune", FULL)
     words = [] if mode == FULL else [f"tune={mode}"]
-    return activation_label(run.recipe.model, words + (_optimizer_words(run, chosen) if learning else []))
+    return activation_label(run.recipe.model, words + (_optimizer_words(run, chosen) if optimizer else []))
 
 
 def activation_label(model: BertSection | GptSection, more: Sequence[str] = ()) -> str:
@@ -33,7 +33,7 @@ def activation_label(model: BertSection | GptSection, more: Sequence[str] = ()) 
 
 def labels(runs: Sequence[Run], chosen: Collection[str] = ()) -> list[str]:
     """Returns a label per run, with the coefficients' optimiser settings only where needed to disambiguate."""
-    pairs = [(label(run, learning=False), label(run, chosen)) for run in runs]
+    pairs = [(label(run, optimizer=False), label(run, chosen)) for run in runs]
     variants: dict[str, set[str]] = {}
     for short, full in pairs:
         variants.setdefault(short, set()).add(full)
@@ -48,7 +48,7 @@ def treatment(model: BertSection | GptSection) -> list[str]:
         if slot != POOLER:
             slots_of.setdefault(_words(spec), []).append(slot)
     words = [f"{key}={value}" for key, value in _options(model.activation, long=False).items()]
-    words += [f"{spelled(slots)} {name}" for name, slots in slots_of.items() if name != _words(model.activation)]
+    words += [f"{format_slots(slots)} {name}" for name, slots in slots_of.items() if name != _words(model.activation)]
     if placed.get(POOLER, POOLER_DEFAULT) != POOLER_DEFAULT:
         words.append(f"{POOLER} {_words(placed[POOLER])}")
     if isinstance(model, GptSection) and model.moe and model.moe.activation_sharing == "expert":
@@ -78,6 +78,6 @@ def _optimizer_words(run: Run, chosen: Collection[str]) -> list[str]:
         where = selector.slot or f"layers {selector.layers}"
         words += [f"{where} {key}={override[key]}" for key in sorted(override.keys() - Selector.model_fields.keys())]
     if coefficients_learn(run):
-        rates = {key: run.info.get("finetune", {}).get(key) for key in OF_COEFFICIENTS if key not in chosen}
+        rates = {key: run.info.get("finetune", {}).get(key) for key in COEFFICIENT_SETTINGS if key not in chosen}
         words += [f"{key}={value:g}" for key, value in rates.items() if value is not None]
     return words

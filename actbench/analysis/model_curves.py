@@ -15,8 +15,8 @@ from actbench.activations.coefficients import Entry, matching, read
 from actbench.analysis.cohorts import seed_key
 from actbench.analysis.curves import Array, SlotCurve, X, slot_curves
 from actbench.analysis.labels import labels
-from actbench.config.finetuning import OF_COEFFICIENTS
-from actbench.config.placement import LAYER, POOLER, short_name, spelled
+from actbench.config.finetuning import COEFFICIENT_SETTINGS
+from actbench.config.placement import LAYER, POOLER, format_slots, short_name
 from actbench.errors import BadInput, Problem, nearest
 from actbench.store import Run
 
@@ -44,7 +44,7 @@ def curves_of_runs(runs: Sequence[Run]) -> list[ModelCurves]:
     Raises BadInput for a run that recorded no activations.
     """
     tasks = [str(run.info["task"]["name"]) if run.kind == "finetune" else "" for run in runs]
-    by_task = len(set(labels(runs, OF_COEFFICIENTS))) == 1 and len(set(tasks)) > 1 and all(tasks)
+    by_task = len(set(labels(runs, COEFFICIENT_SETTINGS))) == 1 and len(set(tasks)) > 1 and all(tasks)
     kinds = tasks if by_task else labels(runs)
     seeds_differ = len({seed_key(run) for run in runs}) > 1
     names = []
@@ -86,7 +86,7 @@ def curves_of_files(references: Sequence[str], pretrained: str | None = None) ->
         label, curves = (name if names.count(name) == 1 else reference), coefficient_curves(entries)
         if start:
             if missing := [curve.slot for curve in curves if curve.slot not in initial]:
-                raise BadInput(Problem(f"{start[0]} lacks {spelled(missing)} of {label}", where="--pretrained"))
+                raise BadInput(Problem(f"{start[0]} lacks {format_slots(missing)} of {label}", where="--pretrained"))
             curves = [replace(curve, initial=initial[curve.slot]) for curve in curves]
         slots = {curve.slot: curve for curve in curves}
         results.append(ModelCurves(slots, label, label, "raf", PRETRAINED if start else LIKE_GELU))

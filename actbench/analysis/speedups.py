@@ -99,8 +99,8 @@ def speedups(runs: Sequence[Run], baseline: str, kind: Kind = "validation") -> l
     if not models:
         hint = "actbench runs list shows what there is"
         raise BadInput(Problem("no finished pre-training run among these", hint=hint))
-    if not any(cohort.called(baseline) for cohort in models):
-        raise BadInput(Problem(models[0].why_none_called(baseline), where="--baseline"))
+    if not any(cohort.find_variant(baseline) for cohort in models):
+        raise BadInput(Problem(models[0].why_not_found(baseline), where="--baseline"))
     results = [speedup for cohort in models for speedup in cohort_speedups(cohort, baseline, kind)]
     if not results:
         hint = "name runs that differ in the activation alone"
@@ -110,7 +110,7 @@ def speedups(runs: Sequence[Run], baseline: str, kind: Kind = "validation") -> l
 
 def cohort_speedups(cohort: Cohort, baseline: str, kind: Kind = "validation") -> list[Speedup]:
     """Returns one cohort's speed-ups; none without the baseline, or for variants that share no seed with it."""
-    partner = cohort.called(baseline)
+    partner = cohort.find_variant(baseline)
     if partner is None:
         return []
     baseline_curves = {seed: curves_of(run, kind) for (seed, _), run in partner.runs.items()}

@@ -115,7 +115,7 @@ def approximation(
     Example: actbench analyze approximation --targets square --activations relu,poly_relu --sizes 16,32,64 --seeds 0-4
     """
     from actbench.analysis.approximation import check_request, fit_once
-    from actbench.config.approximation import MOST_PARAMETERS, ApproximationSection
+    from actbench.config.approximation import MAX_PARAMETERS, ApproximationSection
     from actbench.report.analyses import approximation_tables, plot_approximation
     from actbench.report.figures import figure_format
 
@@ -123,7 +123,7 @@ def approximation(
         return tuple(dict.fromkeys(word.strip() for word in text.split(",")))
 
     figure_format(output)
-    wrong = [word for word in words(sizes) if not word.isdecimal() or not 0 < int(word) <= MOST_PARAMETERS]
+    wrong = [word for word in words(sizes) if not word.isdecimal() or not 0 < int(word) <= MAX_PARAMETERS]
     if wrong:
         raise BadInput([Problem(f"'{word}' is not a valid size", "--sizes", hint="1 to 2000") for word in wrong])
     request = ApproximationSection(

@@ -102,12 +102,12 @@ def _expanded(word: str, previous: str) -> str:
 def _translation(name: str, command: list[str]) -> str:
     """The equivalent of another tool's option, as in "--set optimizer.lr={}" for lr; "" if there is none."""
     from actbench.config import FinetuneSettings, Recipe
-    from actbench.config.problems import key_named
+    from actbench.config.problems import find_key
 
     if "activations" in command:  # its --set has the activation's options
         return ""
     finetunes = "finetune" in command
-    key = key_named(name, FinetuneSettings if finetunes else Recipe)
+    key = find_key(name, FinetuneSettings if finetunes else Recipe)
     return OTHER_TOOLS.get(name, ("", ""))[finetunes] or (f"--set {key}={{}}" if key else "")
 
 

@@ -249,11 +249,11 @@ def trust(
 
     Example: actbench runs trust bert-nano-softcube-s0
     """
-    from actbench.activations.loading import NOT_ALLOWED
+    from actbench.activations.loading import UNTRUSTED_MARKER
 
     trusted = find_runs(run, runs)
     for imported in trusted:
-        (imported.folder / NOT_ALLOWED).unlink(missing_ok=True)
+        (imported.folder / UNTRUSTED_MARKER).unlink(missing_ok=True)
         say(f"{imported.id}: its code may run")
     if as_json:
         print_json({"trusted": [imported.id for imported in trusted]})
@@ -372,7 +372,7 @@ def test(
             message = f"none of {len(chosen)} runs is finished"
         raise BadInput(message)
     if baseline is not None and not any(comparison.is_baseline for comparison in family.all):
-        raise BadInput(Problem(family.all[0].cohort.why_none_called(baseline), "--baseline"))
+        raise BadInput(Problem(family.all[0].cohort.why_not_found(baseline), "--baseline"))
     if difference is not None and family.on_tasks and (family.pretraining or family.evaluation):
         message = "is ambiguous: the runs have both losses (nats) and task scores (points)"
         raise BadInput(Problem(message, "--difference", hint="--where kind=pretrain, or finetune or evaluate"))

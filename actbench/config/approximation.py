@@ -8,7 +8,7 @@ from pydantic import Field, field_validator
 
 from actbench.config.section import Positive, Section, Seed, Several
 
-MOST_PARAMETERS = 2000  # per network: fitting time is cubic in it
+MAX_PARAMETERS = 2000  # per network: fitting time is cubic in it
 
 
 class ApproximationSection(Section):
@@ -16,7 +16,7 @@ class ApproximationSection(Section):
 
     targets: Annotated[Several[str], Field(min_length=1)] = ("square", "sine", "ripple")
     activations: Annotated[Several[str], Field(min_length=1)] = ("relu", "gelu", "poly_relu", "poly_norm", "raf")
-    sizes: Annotated[Several[Annotated[Positive, Field(le=MOST_PARAMETERS)]], Field(min_length=1)] = (16, 32, 64, 128)
+    sizes: Annotated[Several[Annotated[Positive, Field(le=MAX_PARAMETERS)]], Field(min_length=1)] = (16, 32, 64, 128)
     seeds: Annotated[Several[Seed], Field(min_length=1)] = (0, 1, 2, 3, 4)
 
     @field_validator("seeds")

@@ -10,7 +10,7 @@ from typing import Annotated, Any, Literal, TypeVar
 from pydantic import AfterValidator, Field, model_validator
 
 from actbench.config.resolve import validate
-from actbench.config.section import Fraction, NonNegativeFloat, Positive, PositiveFloat, Section, Several, Whole
+from actbench.config.section import Fraction, Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several
 from actbench.config.yaml_source import Source, parse_value
 from actbench.errors import BadInput, Problem, nearest
 
@@ -35,11 +35,11 @@ WITHOUT_COEFFICIENTS: Mapping[str, str] = {
     "bitfit+activation": "bitfit",
 }
 RANDOM_BIAS, EXAMPLE = re.compile(r"random-bias:([1-9][0-9]{0,17})"), "random-bias:117"  # as in RAFT's code
-OF_COEFFICIENTS = ("activation_lr", "activation_weight_decay")  # settings that matter where coefficients learn
+COEFFICIENT_SETTINGS = ("activation_lr", "activation_weight_decay")  # settings that matter where coefficients learn
 UNCLIPPED = {"clip_norm": None}  # the value for runs whose record lacks this setting
 
 
-def moves(mode: str) -> frozenset[str]:
+def trained_kinds(mode: str) -> frozenset[str]:
     """Which of "bias", "activation" and "weight" a mode trains besides the head; random-bias trains some biases."""
     return TRAINED[mode] if mode in TRAINED else frozenset({"bias"})
 
@@ -76,7 +76,7 @@ class FinetuneSettings(Section):
     accumulate: Positive | None = None
     """micro-batches per step; null: one on a GPU, on a CPU as many as keep memory low. Another number gives other
     dropout masks"""
-    length: Annotated[Whole, Field(ge=8)] = 128
+    length: Annotated[Integer, Field(ge=8)] = 128
     """tokens; at most as many as the model was pre-trained on"""
     lr: PositiveFloat = 5e-5
     """peak learning rate of the weights"""
@@ -105,7 +105,7 @@ class FinetuneSettings(Section):
 class SquadSettings(FinetuneSettings):
     """How a pre-trained BERT is fine-tuned on SQuAD: rates and epochs are RAFT's, windows and answers BERT's."""
 
-    length: Annotated[Whole, Field(ge=16)] = 384
+    length: Annotated[Integer, Field(ge=16)] = 384
     """tokens of a window; a longer text is read in several"""
     lr: PositiveFloat = 1e-4
     """peak learning rate of the weights"""
@@ -142,7 +142,7 @@ class FinetuneGrid(Section):
 
     epochs: Values[Positive] = None
     batch_size: Values[Positive] = None
-    length: Values[Annotated[Whole, Field(ge=8)]] = None
+    length: Values[Annotated[Integer, Field(ge=8)]] = None
     lr: Values[PositiveFloat] = None
     activation_lr: Values[PositiveFloat] = None
     weight_decay: Values[NonNegativeFloat] = None
@@ -161,7 +161,7 @@ class FinetuneGrid(Section):
 
         Settings of the coefficients are not varied if no coefficients are trained.
         """
-        axes = [name for name in self.axes if coefficients_learn or name not in OF_COEFFICIENTS]
+        axes = [name for name in self.axes if coefficients_learn or name not in COEFFICIENT_SETTINGS]
         combinations = itertools.product(*(getattr(self, name) for name in axes))
         points = (settings.model_copy(update=dict(zip(axes, values, strict=True))) for values in combinations)
         return list(dict.fromkeys(points))
@@ -170,7 +170,7 @@ class FinetuneGrid(Section):
 class SquadGrid(FinetuneGrid):
     """The same for SQuAD's settings."""
 
-    length: Values[Annotated[Whole, Field(ge=16)]] = None
+    length: Values[Annotated[Integer, Field(ge=16)]] = None
     max_query_length: Values[Positive] = None
     doc_stride: Values[Positive] = None
     n_best_size: Values[Positive] = None

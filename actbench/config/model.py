@@ -19,7 +19,7 @@ from pydantic import (
     model_validator,
 )
 
-from actbench.config.section import NonNegativeFloat, Positive, PositiveFloat, Section, Several, Whole, numbers_in
+from actbench.config.section import Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several, numbers_in
 
 MAX_LAYERS = 10_000
 
@@ -113,7 +113,7 @@ class MoeSection(Section):
 class ModelSection(Section):
     """What BERT- and GPT-style models have in common."""
 
-    n_layers: Annotated[Whole, Field(gt=0, le=MAX_LAYERS)]
+    n_layers: Annotated[Integer, Field(gt=0, le=MAX_LAYERS)]
     """number of layers"""
     d_model: Positive
     """width; a multiple of `n_heads`"""

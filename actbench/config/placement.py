@@ -45,7 +45,7 @@ def placement(model: BertSection | GptSection) -> dict[str, ActivationSpec]:
     return placed
 
 
-def learning(section: OptimizerSection, slots: Sequence[str]) -> dict[str, ActivationOptimizer]:
+def coefficient_settings(section: OptimizerSection, slots: Sequence[str]) -> dict[str, ActivationOptimizer]:
     """The optimiser settings of every slot's coefficients. Raises BadInput when an override names no slot."""
     by_slot = dict.fromkeys(slots, section.activation)
     for override in section.activation_overrides:
@@ -81,7 +81,7 @@ def recipe_slot(slot: str) -> str:
     return slot.partition(EXPERT)[0]
 
 
-def spelled(slots: Iterable[str]) -> str:
+def format_slots(slots: Iterable[str]) -> str:
     """Formats slots briefly: "layers 0,4-6, pooler"."""
     names = list(dict.fromkeys(map(recipe_slot, slots)))
     numbers = [int(name.removeprefix(LAYER)) for name in names if name.startswith(LAYER)]
@@ -94,18 +94,18 @@ def short_name(activation: str) -> str:
     return activation.rpartition(":")[2]
 
 
-def named_in(label: str) -> str:
+def activation_in_label(label: str) -> str:
     """The activation's name in a report label such as "raf (tune=bitfit)" or "mine #1a2b"."""
     return re.split(r" [(#]", label, maxsplit=1)[0]
 
 
-def in_short(model: BertSection | GptSection) -> str:
+def activation_tag(model: BertSection | GptSection) -> str:
     """The layers' activations for a run's name: "gelu", "gelu+raf", or "mixed" for four or more."""
     names = dict.fromkeys(short_name(spec.name) for slot, spec in placement(model).items() if slot != POOLER)
     return "+".join(names).lower().replace("/", "-") if len(names) <= 3 else "mixed"  # a run is one folder
 
 
-def copies(recipe: Recipe) -> dict[str, Path]:
+def user_files(recipe: Recipe) -> dict[str, Path]:
     """The user files that the recipe refers to, keyed by the name of their copy in the run's folder."""
     names = [recipe.model.activation.name, *(override.name for override in recipe.model.activation_overrides)]
     files = {name: source_file(name) for name in names}
@@ -145,7 +145,7 @@ def as_recorded(recipe: Recipe) -> Recipe:
     return _with_specs(recipe, recorded)
 
 
-def finding_copies(recipe: Recipe, copy: Callable[[str], Path]) -> Recipe:
+def with_copied_files(recipe: Recipe, copy: Callable[[str], Path]) -> Recipe:
     """Points a recorded recipe at the run's copies of user files; `copy` maps a file name to its path."""
     return _with_specs(recipe, lambda spec: spec.model_copy(update={"name": find_copy(spec.name, copy)}))
 

@@ -92,7 +92,7 @@ def _nearest_key(path: Key, known: list[Key]) -> str:
     return f"known here: {', '.join(siblings)}" if siblings else ""
 
 
-def key_named(name: str, section: type[BaseModel]) -> str:
+def find_key(name: str, section: type[BaseModel]) -> str:
     """The first dotted key of a section that ends in this name; "" if there is none."""
     keys = list(_known_keys(section, {}))
     sections = {key[:-1] for key in keys}

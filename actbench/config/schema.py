@@ -22,8 +22,8 @@ from pydantic import (
 from actbench.activations import canonical, has_coefficients
 from actbench.config.corpus import CheckpointCorpus, Corpus, PlainCorpus
 from actbench.config.model import ActivationSpec, BertSection, GptSection, Model, Selector
-from actbench.config.placement import learning, placement, short_name, slot_names
-from actbench.config.section import Fraction, NonNegativeFloat, Positive, PositiveFloat, Section, Several, Whole
+from actbench.config.placement import coefficient_settings, placement, short_name, slot_names
+from actbench.config.section import Fraction, Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several
 
 __all__ = ["ActivationSpec", "BertSection", "GptSection", "Model", "Recipe"]
 
@@ -33,7 +33,7 @@ class TokenizerSection(Section):
 
     kind: Literal["wordpiece", "byte_bpe"] = "byte_bpe"
     """a BERT needs `wordpiece`"""
-    vocab_size: Annotated[Whole, Field(ge=300)] = 8192
+    vocab_size: Annotated[Integer, Field(ge=300)] = 8192
     """of a tokenizer that is trained"""
     lowercase: bool = True
     """`wordpiece` only"""
@@ -58,7 +58,7 @@ class BatchSection(Section):
 
     sequences: Positive = 64
     """sequences per step"""
-    length: Annotated[Whole, Field(ge=8)] = 128
+    length: Annotated[Integer, Field(ge=8)] = 128
     """tokens per sequence"""
     accumulate: Positive = 1
     """equal-sized micro-batches per step, to save memory"""
@@ -247,7 +247,7 @@ class LoggingSection(Section):
 
 
 # Keys that locate data. A run's identity uses hashes of the data instead.
-WHERE_DATA_IS: dict[str, Any] = {
+DATA_PATH_KEYS: dict[str, Any] = {
     "corpus": {"files": True, "checkpoint": True, "parts": {"__all__": {"files"}}},
     "tokenizer": {"file"},
     "validation": {"sets"},
@@ -262,7 +262,7 @@ class Recipe(Section):
 
     name: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9._-]{0,60}$")]
     """begins the run's name"""
-    seed: Annotated[Whole, Field(ge=0, lt=2**31)] = 0
+    seed: Annotated[Integer, Field(ge=0, lt=2**31)] = 0
     """decides weights, order, masks and dropout"""
     model: Model
     corpus: Corpus
@@ -326,7 +326,7 @@ class Recipe(Section):
         the text, the tokenizer and the activation's code replace them. Activations and their optimiser settings are
         listed per slot, however the recipe writes them.
         """
-        without = {"name": True, "logging": True, "hardware": set(EXECUTION_KEYS), **WHERE_DATA_IS}
+        without = {"name": True, "logging": True, "hardware": set(EXECUTION_KEYS), **DATA_PATH_KEYS}
         data = self.model_dump(mode="json", exclude_defaults=True, exclude=without)
         if not data.get("hardware"):
             data.pop("hardware", None)
@@ -336,9 +336,10 @@ class Recipe(Section):
         data["model"]["activation"] = {
             slot: {**canonical(spec.name, spec.options), "name": short_name(spec.name)} for slot, spec in placed.items()
         }
+        slots = slot_names(self.model.family, self.model.n_layers)
         data["optimizer"]["activation"] = {
             slot: section.model_dump(mode="json", exclude_defaults=True)
-            for slot, section in learning(self.optimizer, slot_names(self.model.family, self.model.n_layers)).items()
+            for slot, section in coefficient_settings(self.optimizer, slots).items()
         }
         _keep_identities(
             data["model"], self, any(has_coefficients(spec.name, spec.options) for spec in placed.values())

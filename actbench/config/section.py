@@ -18,9 +18,9 @@ def _integer(value: Any) -> Any:
     return int(value) if isinstance(value, float) and value.is_integer() and abs(value) <= 2**53 else value
 
 
-Whole = Annotated[int, BeforeValidator(_integer)]
-Positive = Annotated[Whole, Field(gt=0)]
-Seed = Annotated[Whole, Field(ge=0)]
+Integer = Annotated[int, BeforeValidator(_integer)]
+Positive = Annotated[Integer, Field(gt=0)]
+Seed = Annotated[Integer, Field(ge=0)]
 PathText = Annotated[str, AfterValidator(os.path.expanduser)]  # a ~ is the home folder
 Fraction = Annotated[float, Field(ge=0, le=1)]
 PositiveFloat = Annotated[float, Field(gt=0, allow_inf_nan=False)]

@@ -21,7 +21,7 @@ from actbench.config.corpus import FilesCorpus, HubCorpus, PlainCorpus
 from actbench.data import builtin, cache
 from actbench.data.file_formats import EXTENSIONS, TEXT, Row, begins_as_json, kind_of, read_rows
 from actbench.data.split import validation_files
-from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, Say, nearest, retold, silent
+from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, Say, nearest, rewriting_problems, silent
 from actbench.files import COMPRESSED, open_bytes, open_text, unreadable, user_path
 
 BLOCK = 1 << 20  # characters that are read at a time
@@ -89,7 +89,7 @@ def open_source(corpus: PlainCorpus, say: Say) -> Source:
 
 def under_key(key: str) -> AbstractContextManager[None]:
     """Reports problems of the `corpus` section under another key, such as that of a mixture's part."""
-    return retold(lambda problem: replace(problem, key=problem.key.replace("corpus", key, 1)))
+    return rewriting_problems(lambda problem: replace(problem, key=problem.key.replace("corpus", key, 1)))
 
 
 def numbered(read: Callable[[], Iterable[str]]) -> Documents:

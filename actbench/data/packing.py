@@ -27,11 +27,11 @@ from actbench.data import cache, shards
 from actbench.data import tokenizer as tokenizing
 from actbench.data.documents import BLOCK, open_source, under_key
 from actbench.data.shards import ShardedCorpus
-from actbench.errors import BadInput, Problem, Say, retold
+from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.store.atomic import write_text
 
 FORMAT = 1  # part of a run's identity: raise with every change that alters the tokens of all unchanged corpora
-CACHE_FORMAT = 4  # raise with every change that alters the tokens of some
+CACHE_FORMAT = 5  # raise with every change that alters the tokens of some
 TOKENIZER_FILE = "tokenizer.json"
 TOLERATED_UNKNOWN = 0.01  # share of [UNK] among the tokens, above which the user is warned
 SPLITS = ("train", "validation")
@@ -74,7 +74,7 @@ def prepare_recipe(recipe: Recipe, say: Say, jobs: int = 1) -> tuple[TokenData, 
             say(f"{part.dataset}: all of it is packed; {hint}")
 
     def under_set(name: str) -> AbstractContextManager[None]:
-        return retold(lambda problem: replace(problem, key=f"validation.sets.{name}"))
+        return rewriting_problems(lambda problem: replace(problem, key=f"validation.sets.{name}"))
 
     for name, text in recipe.validation.sets.items():
         if isinstance(text, FilesCorpus):  # reports a missing file before the corpus takes its time

@@ -16,7 +16,7 @@ import numpy as np
 from tokenizers import AddedToken, Tokenizer, decoders, models, normalizers, pre_tokenizers, trainers
 
 from actbench.config.schema import TokenizerSection
-from actbench.errors import BadInput, Problem, Say, retold
+from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.files import read_json, read_text, user_path
 
 END_OF_TEXT = "<|endoftext|>"
@@ -162,7 +162,7 @@ def load(path: Path, lowercase: bool = True) -> Tokenizer:
             raise _problem(path, "holds no tokenizer", f"looked for {', '.join(FILES)}")
         path = files[0]
     try:
-        with retold(lambda problem: replace(problem, key="tokenizer.file")):
+        with rewriting_problems(lambda problem: replace(problem, key="tokenizer.file")):
             return _from_vocab_txt(path, lowercase) if path.suffix == ".txt" else _from_json(path)
     except BadInput:
         raise

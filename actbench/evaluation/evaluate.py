@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache, partial
@@ -14,35 +13,11 @@ import torch
 
 from actbench.errors import ActbenchError, BadInput, Interrupted, RunFailed, Say
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, device_of, load_on_device
-from actbench.store import Run, RunWriter, claim, environment, identity_hash
+from actbench.store import Run, RunWriter, environment, identity_hash
 from actbench.store.atomic import write_json, write_text
+from actbench.store.writer import PlannedRun
 
 INHERITED = ("recipe", "code", "model", "finetune", "finetune_seed")  # copied from the parent's run.json
-
-
-class PlannedRun(ABC):
-    """A run that may not exist yet."""
-
-    @property
-    @abstractmethod
-    def folder(self) -> Path:
-        """Its folder, whose name ends in a hash of everything that the result depends on."""
-
-    @property
-    def run(self) -> Run:
-        """The run in its current state, finished or not."""
-        return Run(self.folder)
-
-    def write_once(self, write: Callable[[RunWriter], object]) -> Run:
-        """Locks the folder and calls `write`, which describes and commits the run, unless the run is finished.
-
-        Raises BadInput if another process holds the lock.
-        """
-        if self.run.manifest is None:
-            with claim(self.folder) as writer:
-                if self.run.manifest is None:  # another process may have finished it meanwhile
-                    write(writer)
-        return self.run
 
 
 @dataclass(frozen=True)

@@ -10,7 +10,7 @@ from safetensors.torch import load_model
 from torch import nn
 
 from actbench.config import FinetuneSettings, Recipe, SquadSettings
-from actbench.config.placement import finding_copies
+from actbench.config.placement import with_copied_files
 from actbench.config.resolve import read_recorded_settings
 from actbench.data.encoding import encoder_tokenizer
 from actbench.data.tasks import Task
@@ -32,7 +32,7 @@ WEIGHTS, TOKENIZER = "model.safetensors", "tokenizer.json"
 
 def recipe_of(run: Run) -> Recipe:
     """Returns the run's recipe, with user-defined activations pointing to the run's own copies of their files."""
-    return finding_copies(run.recipe, run.file)
+    return with_copied_files(run.recipe, run.file)
 
 
 def tokenizer_of(run: Run) -> PreTrainedTokenizerFast:

@@ -14,8 +14,7 @@ from actbench.data import cache
 from actbench.data.batches import Sequences, cut
 from actbench.data.documents import Source, files_source, unix_lines
 from actbench.data.packing import TOLERATED_UNKNOWN, prepare, unknown_share
-from actbench.data.tokenizer import load
-from actbench.data.words import Encoder
+from actbench.data.tokenizer import Encoder, load
 from actbench.errors import BadInput, Problem, Say, silent
 from actbench.evaluation.load import TOKENIZER, recipe_of
 from actbench.store import Run, identity_hash

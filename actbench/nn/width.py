@@ -59,7 +59,7 @@ def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
         d_ff = 3 * fixed // 2 if activations.get(spec.name).gated else fixed
         hint = f"set model.d_ff={d_ff}, or take `width` in __init__"
         raise BadInput(
-            Problem(f"works at a width of {fixed} alone, and the block needs another", key=spec.name, hint=hint)
+            Problem(f"works only at a width of {fixed}, and the block needs another", key=spec.name, hint=hint)
         )
     groups = activations.groups(spec.options)
     low = groups * config.d_ff  # both costs are affine in F

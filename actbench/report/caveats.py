@@ -143,7 +143,7 @@ def _same_scores(compared: Sequence[Cohort]) -> Iterator[str]:
 
 def _sizes(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
     for cohort in compared:
-        partner = cohort.called(baseline)
+        partner = cohort.find_variant(baseline)
         if cohort.measure == "pretrain" and partner is not None:
             sizes = {variant.label: variant.first.info["model"]["parameters"] for variant in cohort.variants}
             more = {label: size / sizes[partner.label] - 1 for label, size in sizes.items()}
@@ -190,7 +190,7 @@ def _searches(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
 
     uneven: dict[tuple[str, str], dict[str, None]] = {}
     for cohort in compared:
-        few = points(cohort.called(baseline))
+        few = points(cohort.find_variant(baseline))
         for variant in cohort.variants:
             if 0 < few < points(variant):
                 between = plural(few, "point"), f"{variant.label} among {points(variant)}"

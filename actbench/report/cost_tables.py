@@ -36,7 +36,7 @@ def cost_table(family: Family) -> Table:
     """A row for each activation and model: its pre-training runs' speed, memory and time, beside the baseline's."""
     rows, keys = [], ("tokens_per_second", "peak_memory_bytes", "seconds")
     for comparison in family.pretraining:
-        variant, baseline = comparison.variant, comparison.cohort.called(family.baseline)
+        variant, baseline = comparison.variant, comparison.cohort.find_variant(family.baseline)
         speed, memory, seconds = (mean_sd(variant.summary_values(key)) for key in keys)
         rows.append(
             {

@@ -29,7 +29,7 @@ def runs_table(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = ()) -
     """Every run, finished or not, its result, and how its recipe differs from the baseline run's of the same seeds."""
     partners: dict[str, Run | None] = {}
     for cohort in cohorts(runs, chosen):
-        if partner := cohort.called(baseline):
+        if partner := cohort.find_variant(baseline):
             for variant in cohort.variants:
                 not_chosen = (run for choice in variant.choices.values() for run in choice.not_chosen)
                 members = (*variant.runs.values(), *variant.repeats, *not_chosen)

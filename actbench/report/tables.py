@@ -326,8 +326,8 @@ def _omissions(family: Family, measure: str) -> Iterator[str]:
     """Notes on a missing baseline, on runs that newer ones replace, and on unfinished runs."""
     for cohort in (cohort for cohort in family.cohorts if cohort.measure == measure):
         where = ", ".join(cohort.title)
-        if cohort.called(family.baseline) is None:
-            yield f"{where}: {cohort.why_none_called(family.baseline)}."
+        if cohort.find_variant(family.baseline) is None:
+            yield f"{where}: {cohort.why_not_found(family.baseline)}."
         if repeats := [run.id for variant in cohort.variants for run in variant.repeats]:
             yield f"{where}: a newer run of the same recipe and seed stands for {', '.join(repeats)}."
     if unfinished := grouped(family.unfinished, measure_of).get(measure):

@@ -65,7 +65,7 @@ def _not_shown(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str
         difference = comparison.difference
         if comparison.is_baseline or (difference and difference.is_shown):
             continue
-        reason = comparison.cohort.why_none_called(baseline)
+        reason = comparison.cohort.why_not_found(baseline)
         if difference:
             is_few = 0 < difference.pairs < ENOUGH_PAIRS
             reason = f"it takes {ENOUGH_PAIRS} {seeds} to tell" if is_few else difference.caution

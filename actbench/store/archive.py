@@ -19,7 +19,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from actbench.activations.loading import NOT_ALLOWED
+from actbench.activations.loading import UNTRUSTED_MARKER
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.store.atomic import flush, replacing, sha256
 from actbench.store.index import READ_ERRORS, read_row
@@ -105,7 +105,7 @@ def import_archive(archive: Path, root: Path) -> dict[str, Any]:
             left_out = {name: missing for name in new if (missing := Run(folder / name).left_out)}
             with_code = [name for name in new if any((folder / name).rglob("*.py"))]
             for name in with_code:
-                (folder / name / NOT_ALLOWED).touch()
+                (folder / name / UNTRUSTED_MARKER).touch()
             for name in new:
                 (folder / name).rename(root / name)
             flush(root)

@@ -7,7 +7,8 @@ import hashlib
 import json
 import os
 import platform
-from collections.abc import Collection, Iterator, Mapping
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -109,6 +110,31 @@ class RunWriter:
     def _flush_metrics(self) -> None:
         if self.metrics_path.exists():
             flush(self.metrics_path)
+
+
+class PlannedRun(ABC):
+    """A run that may not exist yet."""
+
+    @property
+    @abstractmethod
+    def folder(self) -> Path:
+        """Its folder, whose name ends in a hash of everything that the result depends on."""
+
+    @property
+    def run(self) -> Run:
+        """The run in its current state, finished or not."""
+        return Run(self.folder)
+
+    def write_once(self, write: Callable[[RunWriter], object]) -> Run:
+        """Locks the folder and calls `write`, which describes and commits the run, unless the run is finished.
+
+        Raises BadInput if another process holds the lock.
+        """
+        if self.run.manifest is None:
+            with claim(self.folder) as writer:
+                if self.run.manifest is None:  # another process may have finished it meanwhile
+                    write(writer)
+        return self.run
 
 
 def files_in(folder: Path, without: Collection[str]) -> list[str]:

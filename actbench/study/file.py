@@ -18,7 +18,7 @@ from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config import Recipe
 from actbench.config.approximation import ApproximationSection
 from actbench.config.finetuning import WITHOUT_COEFFICIENTS
-from actbench.config.placement import named_in, short_name
+from actbench.config.placement import activation_in_label, short_name
 from actbench.config.resolve import Source, apply_overrides, merge, override_source, read_chain, recipe_from, validate
 from actbench.config.section import PathText, Section, Several
 from actbench.config.shipped import find_file
@@ -297,11 +297,11 @@ def _study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Proble
 
 def _seeds_of(label: str, model: Seeds) -> set[int]:
     """The seeds of the model's runs with an activation, given by name or by label."""
-    return set().union(*(model.get(name, set()) for name in (short_name(label), named_in(label))))
+    return set().union(*(model.get(name, set()) for name in (short_name(label), activation_in_label(label))))
 
 
 def _nearest_activation(label: str, models: Mapping[str, Seeds]) -> str:
-    return nearest(named_in(label), sorted(set().union(*models.values())))
+    return nearest(activation_in_label(label), sorted(set().union(*models.values())))
 
 
 def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]) -> Problems:

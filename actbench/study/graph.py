@@ -12,10 +12,10 @@ from pathlib import Path
 
 from actbench.analysis.grids import GRID_SEED
 from actbench.config import Recipe
-from actbench.config.placement import named_in, short_name
+from actbench.config.placement import activation_in_label, short_name
 from actbench.data.batches import TrainingStream
 from actbench.data.hub import Unreachable
-from actbench.errors import BadInput, Problem, Say, nearest, retold
+from actbench.errors import BadInput, Problem, Say, nearest, rewriting_problems
 from actbench.store import Run
 from actbench.study.file import Changes, LoadedStudy, Study, load_study
 from actbench.study.follow_ups import FollowUp, check_data, expected_runs, plan_follow_up
@@ -216,7 +216,7 @@ def _missing_data(follow_up: FollowUp, recipe: Recipe, place: str, key: str) -> 
         return Problem(message, place, key, problem.hint)
 
     try:
-        with retold(located):
+        with rewriting_problems(located):
             if expected_runs(follow_up, recipe):
                 check_data(follow_up, recipe)
     except Unreachable:
@@ -248,9 +248,11 @@ def select(graph: Graph, names: Collection[str]) -> Graph:
         nodes = [replace(node, follow_ups=kept) for node in nodes if (kept := _on_tasks(node.follow_ups, tasks))]
     if activations:
         models = {node.model for node in nodes if node.activation in activations}
-        stated = [pair for pair in graph.study.comparisons if short_name(named_in(pair.activation)) in activations]
+        stated = [
+            pair for pair in graph.study.comparisons if short_name(activation_in_label(pair.activation)) in activations
+        ]
         baselines = [graph.study.baseline, *(pair.against for pair in stated)]
-        activations |= {short_name(named_in(label)) for label in baselines}
+        activations |= {short_name(activation_in_label(label)) for label in baselines}
         nodes = [node for node in nodes if node.model in models and node.activation in activations]
     if not nodes:
         raise BadInput(Problem(f"no run has {' and '.join(names)} together", "--only"))

@@ -28,7 +28,7 @@ from torch.distributed.tensor import DTensor, distribute_tensor
 from torch.nn.utils import clip_grads_with_norm_, get_total_norm
 
 from actbench.config import Recipe
-from actbench.config.placement import learning, slot_names
+from actbench.config.placement import coefficient_settings, slot_names
 from actbench.errors import ActbenchError, BadInput, Problem
 from actbench.nn.build import activation_parameters
 from actbench.training.hardware import Hardware
@@ -160,7 +160,7 @@ def _strategy(recipe: Recipe, hardware: Hardware) -> Strategy:
     if hardware.strategy == "fsdp":
         return ModelParallelStrategy(_shard, data_parallel_size=hardware.processes, tensor_parallel_size=1)
     # Some parameters get no gradient in some steps: BERT's pooler, and frozen coefficients.
-    settings = learning(recipe.optimizer, slot_names(recipe.model.family, recipe.model.n_layers)).values()
+    settings = coefficient_settings(recipe.optimizer, slot_names(recipe.model.family, recipe.model.n_layers)).values()
     unused = recipe.model.family == "bert" or any(slot.frozen or slot.unfreeze_after for slot in settings)
     return DDPStrategy(find_unused_parameters=unused, broadcast_buffers=False)
 

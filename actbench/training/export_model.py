@@ -20,7 +20,7 @@ from torch import Tensor, nn
 from actbench import __version__
 from actbench.activations import Activation, canonical, get
 from actbench.activations.loading import error_text
-from actbench.config.placement import POOLER, in_short, placement
+from actbench.config.placement import POOLER, activation_tag, placement
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import WEIGHTS, check_pretrained, load, recipe_of, tokenizer_of
@@ -264,7 +264,7 @@ def _card(run: Run, auto: str, *, trust: bool) -> str:
         header=f"---\n{yaml.safe_dump(header)}---\n",
         name=recipe.name,
         family="BERT" if recipe.model.family == "bert" else "GPT",
-        activation=in_short(recipe.model),
+        activation=activation_tag(recipe.model),
         version=__version__,
         auto=auto,
         trust=", trust_remote_code=True" if trust else "",

@@ -18,7 +18,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from actbench.config import Recipe, schema
-from actbench.config.finetuning import moves
+from actbench.config.finetuning import trained_kinds
 from actbench.data.batches import Batch
 from actbench.data.encoding import EncodedExamples, batches, epoch_order, longest_first
 from actbench.errors import BadInput, RunFailed, Say
@@ -33,7 +33,7 @@ from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row, save_activations
 from actbench.training.distributed import fabric_on
 from actbench.training.finetune_plan import HOW_TO_RESUME, FinetunePlan, predates_clipping
-from actbench.training.hardware import Hardware, choose, compile_pieces, forget_graphs, meet_first_shapes
+from actbench.training.hardware import Hardware, choose, compile_for_any_shape, reset_compiler, warm_up_compiler
 from actbench.training.loop import Loop, TrainingModule
 from actbench.training.memory import return_freed_memory
 from actbench.training.signals import Stop
@@ -57,7 +57,7 @@ def finetune(plans: Iterable[FinetunePlan], say: Say) -> Iterator[Run]:
             hardware = _hardware(plan)
             if hardware.compiled and plan.parent.id != parent:
                 parent = plan.parent.id
-                forget_graphs(plan.parent.recipe.model.n_layers)
+                reset_compiler(plan.parent.recipe.model.n_layers)
             return_freed_memory()  # of the last model, before the next one is read
             _warn(plan, warn)
             say(f"{plan.run.id}: {_finetune(plan, hardware, say)}")
@@ -68,7 +68,7 @@ def _warn(plan: FinetunePlan, say: Say) -> None:
     settings = plan.settings
     if settings.clip_norm is None and predates_clipping(plan.runs.resolve()):
         say("gradients are not clipped, as in this folder's earlier fine-tunings (--set clip_norm=1 clips them)")
-    if plan.parent.imported and "activation" in moves(settings.tune):
+    if plan.parent.imported and "activation" in trained_kinds(settings.tune):
         warn_of_raf_rate(plan.parent.recipe, settings.activation_lr or settings.lr, "activation_lr", say)
     examples = next(iter(plan.data.evaluation.values()))  # the same for every seed
     warn_of_unknown(encode_examples(plan.parent, settings, examples).tokens, plan.data.task.name, plan.parent, say)
@@ -118,10 +118,10 @@ class Finetuning(Loop):
         self.best_score = -math.inf
         self.null_threshold: float | None = None  # SQuAD 2.0's, of the best epoch
         if hardware.compiled:
-            compile_pieces(encoder)
+            compile_for_any_shape(encoder)
             first_and_last = (*self.micro_batches(0), *self.micro_batches(recipe.validation.every_steps - 1))
             with self.fabric.autocast():
-                meet_first_shapes(self.model, {len(batch["tokens"]) for batch in first_and_last})
+                warm_up_compiler(self.model, {len(batch["tokens"]) for batch in first_and_last})
 
     def describe(self) -> None:
         (self.writer.folder / WEIGHTS).unlink(missing_ok=True)

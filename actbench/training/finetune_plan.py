@@ -10,14 +10,14 @@ from pathlib import Path
 from typing import Any
 
 from actbench.config import FinetuneSettings
-from actbench.config.finetuning import UNCLIPPED, WITHOUT_COEFFICIENTS, FinetuneGrid, moves, random_biases
-from actbench.config.placement import in_short
+from actbench.config.finetuning import UNCLIPPED, WITHOUT_COEFFICIENTS, FinetuneGrid, random_biases, trained_kinds
+from actbench.config.placement import activation_tag
 from actbench.config.schema import BertSection
 from actbench.data.tasks import TaskData, sample, shuffled
-from actbench.errors import BadInput, Problem, retold
-from actbench.evaluation.evaluate import PlannedRun
+from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.evaluation.load import WEIGHTS, check_pretrained, recipe_of
 from actbench.store import Run, identity_hash
+from actbench.store.writer import PlannedRun
 from actbench.training.loggers import check_installed
 from actbench.training.trainable import tunable
 
@@ -146,7 +146,7 @@ def points(
     """The settings at each grid point for this model and task kind; without a grid, just `settings`."""
     if grid is None or not grid.axes:
         return [settings]
-    learn = "activation" in moves(settings.tune) and tunable(model, pools=not spans)["activation"] > 0
+    learn = "activation" in trained_kinds(settings.tune) and tunable(model, pools=not spans)["activation"] > 0
     return grid.points(settings, coefficients_learn=learn)
 
 
@@ -157,7 +157,7 @@ def has_coefficients_for(mode: str, model: BertSection, *, spans: bool) -> bool:
 
 def check_request(tasks: Sequence[TaskData], settings: FinetuneSettings, model: BertSection) -> None:
     """Raises BadInput for a missing logger, a task with too few examples, and a mode that the model does not allow."""
-    with retold(lambda problem: replace(problem, key="logger")):
+    with rewriting_problems(lambda problem: replace(problem, key="logger")):
         check_installed([settings.logger] if settings.logger else [])
     raft, mode = settings.protocol == "raft", settings.tune
     for data in tasks:
@@ -170,7 +170,7 @@ def check_request(tasks: Sequence[TaskData], settings: FinetuneSettings, model: 
             raise BadInput(Problem(f"{too_few} for {settings.train_size} to learn from{others}", hint=hint))
         spans, count = data.task.kind == "spans", random_biases(mode)
         if not has_coefficients_for(mode, model, spans=spans):
-            message = f"'{mode}' is about the coefficients of activations, and {in_short(model)} has none"
+            message = f"'{mode}' is about the coefficients of activations, and {activation_tag(model)} has none"
             raise BadInput(Problem(message, key="tune", hint=f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"))
         if count is not None and count > (biases := tunable(model, pools=not spans)["bias"]):
             message = f"the model has fewer biases than {count:,}"

@@ -98,7 +98,7 @@ def has_compiler(device: str) -> bool:
 
 def compile_blocks(model: Bert | Gpt) -> None:
     """Compiles `embedded`, each block and the loss in place, keeping parameter names. Equal layers share graphs."""
-    forget_graphs(len(model.layers))
+    reset_compiler(len(model.layers))
     _compile_method(model, "embedded", dynamic=False)
     for module in (*model.layers, *(part for part in model.modules() if isinstance(part, CrossEntropyPart))):
         compile_module(module)
@@ -109,7 +109,7 @@ def compile_module(module: nn.Module) -> None:
     module.compile(dynamic=False, options=COMPILER)
 
 
-def compile_pieces(encoder: Bert) -> None:
+def compile_for_any_shape(encoder: Bert) -> None:
     """Compiles in place the parts of blocks that work token by token, and attention, for batches of any shape.
 
     Not whole blocks: removing and restoring padding depends on the batch.
@@ -121,7 +121,7 @@ def compile_pieces(encoder: Bert) -> None:
             _compile_method(block.attention, "attend", dynamic=True)
 
 
-def meet_first_shapes(model: Finetuned, batch_sizes: Collection[int]) -> None:
+def warm_up_compiler(model: Finetuned, batch_sizes: Collection[int]) -> None:
     """Triggers compilation of a new model with a fixed warm-up batch.
 
     The compiler lays out loops for the sizes of its first inputs. Without this, a run's rounding would depend on what
@@ -137,7 +137,7 @@ def meet_first_shapes(model: Finetuned, batch_sizes: Collection[int]) -> None:
     model.zero_grad()
 
 
-def forget_graphs(n_layers: int) -> None:
+def reset_compiler(n_layers: int) -> None:
     """Clears compiled graphs, which would otherwise count against the next model's recompile limit."""
     torch.compiler.reset()
     config = torch.compiler.config

@@ -29,7 +29,6 @@ from actbench.data.builtin import documents
 from actbench.data.packing import pack_texts
 from actbench.data.pretrained import Checkpoint, open_checkpoint
 from actbench.errors import BadInput, Problem, Say
-from actbench.evaluation.evaluate import PlannedRun
 from actbench.evaluation.load import TOKENIZER, WEIGHTS
 from actbench.files import read_json
 from actbench.nn.bert import Bert
@@ -39,6 +38,7 @@ from actbench.nn.hugging_face import Weights
 from actbench.nn.size import size
 from actbench.store import Run, RunWriter, identity_hash
 from actbench.store.atomic import replacing
+from actbench.store.writer import PlannedRun
 from actbench.training.activation_record import coefficients, save_activations
 from actbench.training.hardware import Hardware, choose
 from actbench.training.plan import names_by_identity, run_folder, write_description

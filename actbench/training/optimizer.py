@@ -9,7 +9,7 @@ import torch
 from torch import nn
 
 from actbench.activations import Activation
-from actbench.config.placement import learning, recipe_slot, spelled
+from actbench.config.placement import coefficient_settings, format_slots, recipe_slot
 from actbench.config.schema import ActivationOptimizer, OptimizerSection, ScheduleSection
 from actbench.nn.build import activation_parameters, activation_slots
 
@@ -45,7 +45,7 @@ def unfreeze(optimizer: torch.optim.Optimizer, step: int) -> None:
 
 def _activation_groups(model: nn.Module, section: OptimizerSection) -> list[dict[str, Any]]:
     activations = activation_slots(model)
-    settings = learning(section, list(dict.fromkeys(map(recipe_slot, activations))))
+    settings = coefficient_settings(section, list(dict.fromkeys(map(recipe_slot, activations))))
     learnable: dict[str, list[nn.Parameter]] = {}
     slots_by_settings: dict[tuple[Any, ...], list[str]] = {}
     for slot, activation in activations.items():
@@ -57,7 +57,7 @@ def _activation_groups(model: nn.Module, section: OptimizerSection) -> list[dict
             slots_by_settings.setdefault(_resolved(activation, setting, section), []).append(slot)
     return [
         _group(
-            "activation" if len(slots_by_settings) == 1 else f"activation of {spelled(slots)}",
+            "activation" if len(slots_by_settings) == 1 else f"activation of {format_slots(slots)}",
             [parameter for slot in slots for parameter in learnable[slot]],
             *resolved,
         )

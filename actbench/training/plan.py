@@ -12,7 +12,7 @@ from actbench.activations import create
 from actbench.activations.options import MIXES_TOKENS, mixes_tokens
 from actbench.activations.registry import is_built_in
 from actbench.config import Recipe
-from actbench.config.placement import as_recorded, code_hashes, copies, in_short, placement
+from actbench.config.placement import activation_tag, as_recorded, code_hashes, placement, user_files
 from actbench.data.batches import Batch, Mixed, Sequences, TrainingStream, cut, fixed_batches, sequences_for
 from actbench.data.packing import TokenData, ValidationSet, prepare_recipe
 from actbench.errors import BadInput, Problem, Say
@@ -153,7 +153,7 @@ def names_by_identity(recipe: Recipe, identity: dict[str, Any]) -> list[str]:
 
     Earlier versions hashed the whole source file; that name comes second.
     """
-    start = f"{recipe.name}-{in_short(recipe.model)}-s{recipe.seed}"
+    start = f"{recipe.name}-{activation_tag(recipe.model)}-s{recipe.seed}"
     codes = (code_hashes(recipe, whole_file) for whole_file in (False, True))
     return [f"{start}-{identity_hash({**identity, 'code': code})}" for code in codes]
 
@@ -165,7 +165,7 @@ def run_folder(runs: Path, names: Sequence[str]) -> Path:
 
 def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: dict[str, Any]) -> None:
     """Writes the tokenizer's JSON, the code of the user's activations, and run.json with the recipe and `facts`."""
-    for name, file in copies(recipe).items():
+    for name, file in user_files(recipe).items():
         write_bytes(writer.folder / name, file.read_bytes())
     write_text(writer.folder / "tokenizer.json", tokenizer)
     recorded = as_recorded(recipe).model_dump(mode="json")

@@ -10,7 +10,7 @@ import functools
 import torch
 from torch import nn
 
-from actbench.config.finetuning import moves, random_biases
+from actbench.config.finetuning import random_biases, trained_kinds
 from actbench.config.schema import BertSection
 from actbench.data.keys import keyed_generator
 from actbench.nn.bert import Bert, BertClassifier, Finetuned
@@ -25,7 +25,7 @@ def tune(model: Finetuned, mode: str, seed: int) -> int:
     then leaves them alone, because biases have no weight decay.
     """
     parts = encoder_parts(model.encoder, pools=isinstance(model, BertClassifier))
-    trained = [parameter for part in sorted(moves(mode)) for parameter in parts[part]]
+    trained = [parameter for part in sorted(trained_kinds(mode)) for parameter in parts[part]]
     head = [parameter for name, parameter in model.named_parameters() if not name.startswith("encoder.")]
     model.requires_grad_(False)
     for parameter in (*trained, *head):

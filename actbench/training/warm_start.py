@@ -11,10 +11,10 @@ import torch
 
 from actbench.config import Recipe
 from actbench.config.model import ActivationSpec
-from actbench.config.placement import as_recorded, placement, recipe_slot, spelled
+from actbench.config.placement import as_recorded, format_slots, placement, recipe_slot
 from actbench.config.resolve import apply_overrides, read_chain, recipe_from
 from actbench.config.yaml_source import Source
-from actbench.errors import BadInput, Problem, Say, retold
+from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of
 from actbench.nn.bert import Bert
 from actbench.nn.build import activation_slots
@@ -41,7 +41,7 @@ def find_start(reference: str, runs: Path, say: Say) -> Run:
 def find_parent(reference: str, runs: Path) -> Run:
     """The run that `reference` names. Raises BadInput, which also says how to name a pretrained checkpoint."""
     checkpoint = f"a pretrained checkpoint is {PREFIX}{reference}"
-    with retold(lambda problem: replace(problem, hint="; ".join(filter(None, (problem.hint, checkpoint))))):
+    with rewriting_problems(lambda problem: replace(problem, hint="; ".join(filter(None, (problem.hint, checkpoint))))):
         return find_run(reference, runs)
 
 
@@ -93,7 +93,7 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say)
     if parent.imported:
         _warn_of_rates(recipe, say)
     if slots := [slot for slot, spec in _swapped(recipe, before).items() if not (fits_raf and _is_raf(spec))]:
-        say(f"warning: {parent.id} was trained with another activation in {spelled(slots)}: it has to recover first")
+        say(f"warning: {parent.id} was trained with another activation in {format_slots(slots)}: it must recover first")
     return recipe
 
 

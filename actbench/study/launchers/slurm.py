@@ -21,7 +21,7 @@ from submitit import JobEnvironment, SlurmExecutor
 from submitit.core.utils import FailedJobError, JobPaths, pickle_load
 from submitit.helpers import Checkpointable, DelayedSubmission
 
-from actbench.config.section import Positive, Section, Whole
+from actbench.config.section import Integer, Positive, Section
 from actbench.errors import BadInput, Interrupted, Problem, RunFailed
 from actbench.study.launchers import AGAIN
 from actbench.study.tasks import Task, perform
@@ -64,7 +64,7 @@ class CheckedOptions(Section):
     time: Annotated[int, BeforeValidator(_minutes)] = 240
     signal_delay_s: Positive = 90
     array_parallelism: Positive = 256
-    max_num_timeout: Whole = 1000
+    max_num_timeout: Integer = 1000
     keep_jobs: bool = False
     setup: Lines | None = None
     teardown: Lines | None = None
