@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import yaml
 from conftest import COMMAND, ROOT
 from typer.main import get_command
 
@@ -168,14 +169,12 @@ def test_what_init_writes_runs(actbench, corpus_file, tmp_path):
     assert "new/study.yaml: exists already" in actbench("init", "new", check=2).stderr
     for file in written:
         (tmp_path / file).rename(tmp_path / Path(file).name)
-    corpus = f"corpus={{source: files, files: [{corpus_file}]}}"
-    quick = [f"--set={key}" for key in (corpus, "budget.steps=2", "batch.length=16", "validation.sequences=8")]
+    recipe = tmp_path / "recipe.yaml"
+    small = {"corpus": {"source": "files", "files": [str(corpus_file)]}, "budget": {"steps": 2}, "batch": {"length": 8}}
+    recipe.write_text(yaml.safe_dump(yaml.safe_load(recipe.read_text()) | small))
     actbench("activations", "check", "mine.py:SoftCube", check=0)
-    actbench("pretrain", "--recipe", "recipe.yaml", *quick, check=0)
-    assert "12 runs" in actbench("study", "plan", "study.yaml", *quick, check=0).stdout
-    study = tmp_path / "study.yaml"
-    study.write_text(study.read_text().replace("[0, 1, 2, 3, 4, 5]", "[0]"))
-    assert "2 finished runs, 0 failed" in actbench("study", "run", "study.yaml", *quick, check=0).stderr
+    actbench("pretrain", "--recipe", "recipe.yaml", check=0)
+    assert "12 runs" in actbench("study", "plan", "study.yaml", check=0).stdout
 
 
 def test_a_shell_completes_subcommands_and_options(installed):

@@ -211,7 +211,8 @@ def test_commands_on_studies_work_as_they_stand(actbench, tiny_recipe, tmp_path)
     file.write_text(yaml.safe_dump(study))
     found = commands("docs/studies.md")
     assert {shlex.split(command)[2] for command in found} > {"plan", "run", "status", "report"}
-    actbench("init", check=0)  # mine.py
+    actbench("init", check=0)  # mine.py, and a study of it
+    actbench("study", "run", "study.yaml", *CHEAP["pretrain"], check=0)
     for command in found:
         actbench(*cheaply(command, tmp_path), check=0)
     assert (tmp_path / "runs" / study["name"] / "report.html").exists()
