@@ -10,7 +10,7 @@ from fake_runs import finetuned, log_coefficients
 from safetensors.numpy import load_file
 
 from actbench.analysis.curves import X, curves_over_training, slot_curves
-from actbench.analysis.model_curves import REFERENCES, curves_of_files, curves_of_runs, shape
+from actbench.analysis.model_curves import REFERENCES, chosen_slots, curves_of_files, curves_of_runs, shape
 from actbench.report.analyses import shapes_table
 from actbench.report.figures_activations import between_models, between_slots, coefficients_table, drift, trajectories
 
@@ -67,6 +67,8 @@ def test_missing_or_unfitting_coefficients_are_refused(tmp_path):
     log_coefficients(run, {10: {"layers.0": {"numerator": {"mean": 0.0, "std": 1.0}}}, 11: {}})
     assert "not logged one by one" in refusal(curves_over_training, run, 9)
     assert "metrics.jsonl: damaged" in refusal(trajectories, [run])
+    (run.folder / "activation_inputs.safetensors").write_bytes(b"no tensors")
+    assert "activation_inputs.safetensors: damaged" in refusal(slot_curves, run)
 
 
 def test_models_are_labelled_by_their_differences(tmp_path):
@@ -78,6 +80,12 @@ def test_models_are_labelled_by_their_differences(tmp_path):
         (parents, [f"raf, {run.id}" for run in parents]),
     ):
         assert [model.label for model in curves_of_runs(runs)] == labels
+
+
+def test_a_pooler_is_shown_only_if_it_learns(tmp_path):
+    for overrides, pooler in (([], []), ([{"slot": "pooler", "name": "raf"}], ["pooler"])):
+        models = curves_of_runs([fake_runs.pretrain(tmp_path, layers=1, overrides=overrides)])
+        assert chosen_slots(models) == ["layers.0", *pooler]
 
 
 def rational(shift):
@@ -139,6 +147,13 @@ def test_every_coefficient_goes_from_its_start_to_its_end(tmp_path):
     assert (paths[2].coefficient, paths[2].steps) == ("weight[2]", [0, 1, 2])
     assert paths[2].values == pytest.approx([1 / 3, 3, 6])
     assert coefficients_table(paths).rows[-1].values["last"] == {"mean": 1.5, "sd": pytest.approx(2**0.5)}
+
+
+def test_coefficients_of_other_tasks_are_neither_dropped_nor_pooled(tmp_path):
+    parent = fake_runs.pretrain(tmp_path, "prelu", layers=1)
+    runs = [parent, *(finetuned(tmp_path, parent, task) for task in ("cola", "rte"))]
+    paths = trajectories([log_coefficients(run, {1: {"layers.0": {"slope": 0.5}}}) for run in runs])
+    assert [path.activation for path in paths] == [f"bert-nano{task}: prelu" for task in ("", " cola", " rte")]
 
 
 def test_several_sets_of_coefficients_are_averaged(tmp_path):

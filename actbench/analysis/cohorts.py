@@ -140,9 +140,9 @@ def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
 
 
 def named_variants(groups: Sequence[Cohort]) -> dict[str, Variant]:
-    """Returns the cohorts' variants by label, which follows the cohort's name if there are several cohorts."""
+    """Returns the cohorts' variants by label, which follows the cohort's title if there are several cohorts."""
     return {
-        f"{cohort.name}: {variant.label}" if len(groups) > 1 else variant.label: variant
+        f"{' '.join(cohort.title)}: {variant.label}" if len(groups) > 1 else variant.label: variant
         for cohort in groups
         for variant in cohort.variants
     }
