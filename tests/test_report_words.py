@@ -90,12 +90,14 @@ def test_findings_state_each_significant_difference_and_why_others_are_not(tmp_p
         "On cola (stand-in) and rte (stand-in), no difference to gelu is shown for mish "
         "(it takes 6 pre-training seeds to tell).",
     ]
+    assert findings(compare(runs[:1], "gelu")) == {"bert-nano": ["Only gelu was run: there is nothing to compare."]}
 
 
 def test_a_score_that_is_not_finite_is_left_out(tmp_path):
-    runs = [fake_runs.finetune(tmp_path, run) for run in pairs(tmp_path, seeds=1)]
-    runs[0].summary["headline"]["value"] = None
-    assert len(compare(runs, "gelu").all) == 1 and caveats(runs, "gelu")
+    runs = [fake_runs.finetune(tmp_path, run) for run in pairs(tmp_path, seeds=2)]
+    for run in runs[:3]:
+        run.summary["headline"]["value"] = None
+    assert len(compare(runs, "gelu").all) == 1 and "same score" not in " ".join(caveats(runs[:3], "gelu"))
 
 
 def test_the_runs_are_described_by_size_and_text(tmp_path):
@@ -126,6 +128,8 @@ def test_each_limitation_has_its_caveat(tmp_path):
         *("same score on sst2", "saw 300 training examples", "differ in processor", "beside gelu: raf +50.0 %"),
     ):
         assert text.count(expected) == 1, expected
+    real = [fake_runs.finetune(tmp_path, parent, "rte", stand_in=False) for parent in runs[:2] + runs[3:4]]
+    assert not any(word in " ".join(caveats(real, "gelu")) for word in ("same score", "stand-in"))
 
 
 def test_provenance_has_each_runs_changes_to_the_baseline_its_hashes_and_its_machine(tmp_path):

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from actbench.analysis.cohorts import Cohort, Variant, cohorts, grouped, measure_of
+from actbench.analysis.comparisons import has_result, result_of
 from actbench.report.numbers import fixed, join, plural
 from actbench.store import Run
 from actbench.store.outdated import corrected_faults
@@ -130,10 +131,10 @@ def _part(run: Run) -> str:
 
 
 def _same_scores(compared: Sequence[Cohort]) -> Iterator[str]:
-    scores: dict[str, list[float | None]] = {}
+    scores: dict[str, list[float]] = {}
     for cohort in compared:
         if cohort.measure == "finetune":
-            scores.setdefault(str(cohort.task), []).extend(run.summary["headline"]["value"] for run in cohort.runs)
+            scores.setdefault(str(cohort.task), []).extend(map(result_of, filter(has_result, cohort.runs)))
     if alike := [f"on {task}" for task, values in scores.items() if len(values) > 2 and len(set(values)) == 1]:
         yield (
             f"All runs have the same score {join(alike)}: they give one answer to every question, or nearly so. "
