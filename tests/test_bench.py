@@ -92,10 +92,25 @@ def test_a_process_that_fails_says_why(fails, reason):
         harness.take_turns_in_processes(("bench_sides:work", {"log": None, "fails": fails}), rounds=2)
 
 
+def test_a_side_that_cannot_be_imported_says_why():
+    with pytest.raises(RunFailed, match="No module named 'no_such_peer'"):
+        harness.take_turns_in_processes(("no_such_peer:work", {}), rounds=2)
+
+
+@pytest.mark.parametrize(("seconds", "memory", "marked"), [(1.1, 100, []), (1.2, 100, ["time"]), (1, 110, ["memory"])])
+def test_the_ratio_that_misses_its_target_is_marked(monkeypatch, seconds, memory, marked):
+    measured = [harness.Measured([1, 1], 100), harness.Measured([seconds] * 2, memory)]
+    monkeypatch.setattr(activations, "compare", lambda *_, **__: harness.Comparison(*measured))
+    cell = activations._alone("function", "raf", [8, 16], "fp32", "compiled", rounds=2)
+    assert [key for key, text in activations._row(cell).items() if "✗" in text] == marked
+    assert cell["met"] is (not marked)
+
+
 def test_a_failure_stops_no_other_measurement_and_a_page_keeps_its_text(tmp_path):
     (tmp_path / "bad.py").write_text("def bad(x):\n    assert len(x) != 8, 'no eights'\n    return x\n")
     begin, end = "<!-- actbench bench activations eager -->", "<!-- end of actbench bench activations eager -->"
-    (tmp_path / "page.md").write_text(f"Before.\n{begin}\nold\n{end}\nAfter.\n")
+    before = f"The tables go between `{begin}` and `{end}`."
+    (tmp_path / "page.md").write_text(f"{before}\n{begin}\nold\n{end}\nAfter.\n")
     options = "--shapes 8x16 --rounds 2 --dtypes fp32 --modes eager -o page.md -o data.json"
     for names in ("bad.py:bad", "bad.py:bad raf"):
         assert "old" in (tmp_path / "page.md").read_text(), "where nothing was measured, earlier results stay"
@@ -105,7 +120,7 @@ def test_a_failure_stops_no_other_measurement_and_a_page_keeps_its_text(tmp_path
     assert (cell["name"], cell["against"], cell["target"]) == ("raf", "nn.GELU", {"time": 4.0, "memory": None})
     assert [key for key in cell if f"`{key}`" not in DOCUMENTED] == []
     page = (tmp_path / "page.md").read_text()
-    assert page.startswith(f"Before.\n{begin}\n") and page.endswith(f"{end}\nAfter.\n")
+    assert page.startswith(f"{before}\n{begin}\n") and page.endswith(f"{end}\nAfter.\n")
     assert "| raf |" in page and "old" not in page
 
 
@@ -131,11 +146,11 @@ def test_benchmarks_share_a_page_as_in_make_bench(tmp_path):
         ("tricks masked-only --models gpt", "for bert alone"),
         ("peers -o a.mdd", "cannot write '.mdd' files"),
         ("peers -o no/a.md", "no such folder"),
-        ("peers -o other.md", "has no place for the results"),
+        ("peers glue-rte -o other.md", "has no place for the results"),
     ],
 )
 def test_bad_input_is_refused_before_anything_is_measured(tmp_path, command, message):
-    (tmp_path / "other.md").write_text("A page about something else.\n")
+    (tmp_path / "other.md").write_text("A page that only mentions `<!-- actbench bench peers -->`.\n")
     assert message in refusal(bench, command)
 
 

@@ -205,13 +205,14 @@ def _cell(about: Json, comparison: Comparison, activation: Activation) -> Json:
 
 
 def _row(cell: Json) -> dict[str, str]:
+    missed = {key: " ✗" for key, limit in (cell["target"] or {}).items() if limit and cell[f"{key}_ratio"] > limit}
     return {
         "activation": cell["name"] + (" (gated)" if cell["gated"] else ""),
         "kind": cell["kind"],
         "input": "{dtype} {shape[0]}x{shape[1]}".format_map(cell),
         "baseline": "{against}, {baseline_milliseconds:,.2f} ms".format_map(cell),
-        "time": with_quartiles(cell["time_ratio"], cell["time_quartiles"]),
-        "memory": f"{cell['memory_ratio']:.2f}" + (" ✗" if cell["met"] is False else ""),
+        "time": with_quartiles(cell["time_ratio"], cell["time_quartiles"]) + missed.get("time", ""),
+        "memory": f"{cell['memory_ratio']:.2f}" + missed.get("memory", ""),
     }
 
 

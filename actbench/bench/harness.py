@@ -236,8 +236,8 @@ class Results:
         for section, tables in self.tables.items():
             begin, end = f"<!-- actbench bench {section} -->", f"<!-- end of actbench bench {section} -->"
             body = "\n".join([f"{head}\n\n```bash\n{m['command']}\n```\n", *(t.to_markdown() for t in tables), *notes])
-            before, has_end, after = page.partition(end)
-            before, has_begin, _ = before.rpartition(begin)
+            before, has_begin, rest = page.rpartition(f"{begin}\n")  # within a line, a marker is only mentioned
+            _, has_end, after = rest.partition(end)
             if not (has_begin and has_end):
                 before, after = page, "\n"
             page = f"{before}{begin}\n\n{body}{end}{after}"

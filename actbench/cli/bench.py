@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import re
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -26,7 +27,7 @@ def _writable(paths: list[Path] | None) -> list[Path] | None:
             problems.append(Problem(f"cannot write '{path.suffix}' files", str(path), hint="use .md or .json"))
         elif not path.parent.is_dir():
             problems.append(Problem(f"no such folder: {path.parent}", str(path)))
-        elif path.suffix == ".md" and (page := _page(path)) and "<!-- actbench bench " not in page:
+        elif path.suffix == ".md" and (page := _page(path)) and not re.search(r"<!-- actbench bench .* -->\n", page):
             hint = "add the lines <!-- actbench bench peers --> and <!-- end of actbench bench peers -->, or the like"
             problems.append(Problem("has no place for the results", str(path), hint=hint))
     if problems:
