@@ -92,12 +92,31 @@ def test_an_animation_shows_every_step_and_holds_the_last(run, tmp_path):
     assert durations == [150, 2000]
 
 
-def test_a_map_shows_its_numbers_and_notes_activations_of_whole_rows(tmp_path, capsys):
-    run = fake_runs.pretrain(tmp_path, "poly_norm", layers=2)
+@pytest.mark.parametrize("layers", [2, 17])
+def test_a_small_map_shows_its_numbers_and_each_notes_activations_of_whole_rows(tmp_path, capsys, layers):
+    run = fake_runs.pretrain(tmp_path, "poly_norm", layers=layers)
     activations(run=[run.id], runs=tmp_path, form="distances", output=tmp_path / "f.svg", as_json=True)
     (distances,) = json.loads(capsys.readouterr().out)["maps"]
-    text = " ".join(words(tmp_path / "f.svg"))
-    assert f"{distances['values'][0][1]:.2f}" in text and "poly_norm: a value depends on its" in text
+    texts = words(tmp_path / "f.svg")
+    assert (f"{distances['values'][0][1]:.2f}" in texts) is (layers == 2) and f"Layer {layers}" in texts
+    assert "poly_norm: a value depends on its" in " ".join(texts)
+
+
+def test_the_commands_read_their_options_and_write_their_files(run, tmp_path, actbench):
+    fake_runs.pretrain(tmp_path, layers=2)
+    models = {"mine": [{"num": [shift, 1], "den": [0]} for shift in (0, 1, 5)]}  # two layers and a pooler
+    (tmp_path / "c.json").write_text(json.dumps({"models": models}))
+    results = [
+        json.loads(actbench(*command.split(), "--runs", ".", "--json", check=0).stdout)
+        for command in (
+            "plot activations --coefficients c.json --form distances --slot layers.1 --slot pooler -o plot.svg",
+            f"analyze coefficients {run.id} -o analyze.svg --table analyze.csv",
+            "compare --baseline raf --curve train -o compare.svg",
+        )
+    ]
+    assert results[0]["maps"][0]["values"][0] == pytest.approx([0, 4], abs=1e-5)
+    assert results[1]["trajectories"][0]["steps"] == [0, 10] and results[2]["tables"][0]["title"].endswith("raf")
+    assert all((tmp_path / name).exists() for name in ("plot.svg", "analyze.svg", "analyze.csv", "compare.svg"))
 
 
 def test_options_that_do_not_fit_together_are_refused(run, tmp_path):

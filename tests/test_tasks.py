@@ -7,6 +7,7 @@ from scipy import stats
 
 from actbench.analysis.comparisons import Stated, compare
 from actbench.analysis.tasks import (
+    OverTasks,
     expanded_confidence,
     interquartile_difference,
     interquartile_mean,
@@ -15,6 +16,7 @@ from actbench.analysis.tasks import (
     probability_of_improvement,
 )
 from actbench.report.difference_tables import one_pretraining_table, tasks_table
+from actbench.report.figures_results import plot_profiles
 
 
 def noisy(seed, seeds=7, tasks=4):
@@ -51,6 +53,13 @@ def test_intervals_need_six_seeds_contain_their_value_and_are_as_wide_as_student
     means, tail = x[np.random.default_rng(0).integers(0, 12, (40_000, 12))].mean(1), (1 - expanded_confidence(12)) / 2
     expected = stats.ttest_1samp(x, 0.0).confidence_interval(0.95)
     assert np.ptp(np.quantile(means, [tail, 1 - tail])) == pytest.approx(expected.high - expected.low, rel=0.05)
+
+
+def test_profiles_are_drawn_with_a_band_from_six_seeds_on(tmp_path):
+    for seeds in (5, 6):
+        raf = OverTasks("bert", "raf", tuple("abcd"), tuple(range(seeds)), (), noisy(3, seeds), noisy(4, seeds))
+        plot_profiles([raf], "gelu", {"raf": "red"}, tmp_path / "p.svg")
+        assert (tmp_path / "p.svg").read_text(encoding="utf-8").count('id="FillBetween') == (seeds == 6)
 
 
 def test_the_probability_of_improvement_is_mann_and_whitneys_between_seeds():
