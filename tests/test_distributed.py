@@ -52,11 +52,11 @@ def experts(over):
 
 
 @pytest.mark.parametrize(
-    ("family", "model", "strategy", "n_validated"),
+    ("family", "model", "strategy", "n_validated"),  # three validation batches, or too few for the second process
     [
-        ("bert", {"activation": {"name": "raf"}}, "ddp", 9),  # an odd number of validation batches
-        ("gpt", experts("step"), "fsdp", 8),
-        ("gpt", experts("micro_batch"), "ddp", 8),
+        ("bert", {"activation": {"name": "raf"}}, "ddp", 9),
+        ("gpt", experts("step"), "fsdp", 9),
+        ("gpt", experts("micro_batch"), "ddp", 2),
     ],
 )
 def test_two_processes_train_as_one_does(tiny_recipe, tmp_path, family, model, strategy, n_validated):
@@ -67,7 +67,7 @@ def test_two_processes_train_as_one_does(tiny_recipe, tmp_path, family, model, s
         batch={"accumulate": 2},
         budget={"steps": 4},
         validation={"sequences": n_validated},
-        logging={"every_steps": 2},
+        logging={"every_steps": 2, "ranks": True},
         hardware={"precision": "fp32", "strategy": strategy, "devices": 2, "checkpoint_activations": family == "gpt"},
     )
     run, single = train(recipe, tmp_path / "two"), train(recipe, tmp_path / "one", ALONE)
@@ -75,7 +75,9 @@ def test_two_processes_train_as_one_does(tiny_recipe, tmp_path, family, model, s
     for row, expected in zip(run.metrics(), single.metrics(), strict=True):
         for key in ("loss", "grad_norm", "load_balance", "router_z", "router_entropy", "busiest_expert"):
             assert row.get(key, 0) == pytest.approx(expected.get(key, 0), rel=1e-6 if key == "loss" else 1e-5)
-    if strategy == "fsdp":
+        for slot, matrices in expected.get("slots", {}).items():
+            assert row["slots"][slot]["in"] == pytest.approx(matrices["in"], rel=1e-3)
+    if strategy == "fsdp" or family == "bert":
         stopped = tmp_path / "stopped"
         with pytest.raises(Interrupted, match="at step 3; --resume"):
             processes.spawn(TWO, partial(train_until_the_second_process_gets_a_signal, recipe, stopped))

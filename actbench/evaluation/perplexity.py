@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from pathlib import Path
@@ -39,10 +39,12 @@ def likelihood(
     autocast: AbstractContextManager[None] | None = None,
     rank: int = 0,
     world_size: int = 1,
+    before_repeat: Callable[[], object] = lambda: None,
 ) -> Likelihood:
     """Returns the model's negative log-likelihood, dropout off. Tokens are weighted equally regardless of batching.
 
-    Processes can share the work: their results add up to that of all batches.
+    Processes can share the work: their results add up to that of all batches. One that is a batch short ends by
+    repeating another's, which does not count. It calls `before_repeat` first, so that hooks can stop counting too.
     """
     device, was_training = next(model.parameters()).device, model.training
     model.eval()
@@ -50,6 +52,8 @@ def likelihood(
     # A second compiled graph for evaluation costs more than it saves at the sizes validation has.
     with torch.compiler.set_stance("force_eager"), autocast or nullcontext():
         for batch, counts in _batches_of_rank(batches, rank, world_size):
+            if not counts:
+                before_repeat()
             count = batch["targets"].numel() if counts else 0
             nats += model(**{key: value.to(device) for key, value in batch.items()}).double().item() * count
             tokens += count

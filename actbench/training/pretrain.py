@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from contextlib import ExitStack, nullcontext
 from functools import partial
 from pathlib import Path
@@ -146,11 +147,14 @@ class Pretraining(Loop):
 
         Raises RunFailed if the held-out loss is not finite; a named set's is null then.
         """
-        with watch_routers(self.model) as routed:
-            loss = self._validation_loss()
+        with ExitStack() as hooks:
+            routed = hooks.enter_context(watch_routers(self.model))
+            loss = self._validation_loss(before_repeat=hooks.close)
         if not math.isfinite(loss):
             self.fail(f"the validation loss is no longer finite at step {self.step}", self._validation_loss)
-        layers = {name: layer_statistics(torch.stack(self.world.all(sums)).sum(0)) for name, sums in routed.items()}
+        first, *others = self.world.all(routed)  # a process without a batch has no sums
+        totals = {name: sums + sum(part.get(name, 0) for part in others) for name, sums in first.items()}
+        layers = {name: layer_statistics(sums) for name, sums in totals.items()}
         experts = model_statistics(list(layers.values())) if layers else {}
         set_losses = {name: self._validation_loss(name) for name in self.recipe.validation.sets}
         self._record("validation", {**_with_perplexity(loss), **experts})
@@ -169,9 +173,9 @@ class Pretraining(Loop):
             first_step, first_seconds = 0, 0.0
         return (self.step - first_step) * self.recipe.tokens_per_step / max(1e-9, self.seconds - first_seconds)
 
-    def _validation_loss(self, name: str | None = None) -> float:
+    def _validation_loss(self, name: str | None = None, before_repeat: Callable[[], object] = lambda: None) -> float:
         batches, autocast = self.planned.validation_batches(name=name), self.fabric.autocast()
-        part = likelihood(self.model, batches, autocast, self.world.rank, self.world.size)
+        part = likelihood(self.model, batches, autocast, self.world.rank, self.world.size, before_repeat)
         nats, tokens = zip(*self.world.all((part.nats, part.tokens)), strict=True)
         return sum(nats) / sum(tokens)
 
