@@ -17,6 +17,7 @@ from actbench.cli import evaluate as command
 from actbench.data.glue import load_glue
 from actbench.data.squad import load_squad
 from actbench.errors import RunFailed
+from actbench.evaluation import predict
 from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.transfer import plan_transfer, write_predictions
 
@@ -75,12 +76,16 @@ def test_outputs_that_are_not_finite_are_not_submitted(tuned, glue, tmp_path, mo
         write_predictions([tuned], glue, tmp_path / "submission")
 
 
-def test_questions_are_answered_with_the_threshold_that_fine_tuning_chose(encoder, tmp_path, monkeypatch):
+@pytest.mark.parametrize(("name", "version", "unanswerable"), [("squad", "1.1", 0), ("squad_v2", "2.0", 5)])
+def test_questions_are_answered_as_in_fine_tuning(encoder, tmp_path, monkeypatch, name, version, unanswerable):
+    """With the threshold that it chose, if any. The windows of each run would fill the memory if they were cached."""
     monkeypatch.setattr("actbench.evaluation.predict.choose_threshold", Mock(side_effect=[100.0]))  # only once
-    folder = squad_files.made_up(tmp_path / "squad", "2.0")
-    tuned = finetuned(encoder, tmp_path, data=load_squad("squad_v2", folder), keep_weights=True)
-    (run,) = evaluate([plan_transfer(tuned, "triviaqa", folder / "dev-v2.0.json", tmp_path)], print)
-    assert run.summary["scores"]["test"] == tuned.summary["scores"]["dev"] and run.info["data"]["without_answer"] == 5
+    folder = squad_files.made_up(tmp_path / "squad", version)
+    tuned = finetuned(encoder, tmp_path, data=load_squad(name, folder), keep_weights=True)
+    predict._windows_of.cache_clear()
+    (run,) = evaluate([plan_transfer(tuned, "triviaqa", folder / f"dev-v{version}.json", tmp_path)], print)
+    assert run.summary["scores"]["test"] == tuned.summary["scores"]["dev"]
+    assert run.info["data"]["without_answer"] == unanswerable and not predict._windows_of.cache_info().currsize
     assert run.file("predictions.json").read_text() == tuned.file("predictions.json").read_text()
 
 
@@ -100,10 +105,13 @@ def test_a_study_tests_its_fine_tuned_runs_and_repeats_only_what_is_missing(stud
     relu = compare(graph.finished(), "gelu").transfer[-1]
     assert relu.difference.pairs == 1
     test = relu.variant.first
-    (graph.runs / test.info["parent"] / "model.safetensors").unlink()
+    weights = graph.runs / test.info["parent"] / "model.safetensors"
+    moved = weights.rename(tmp_path / "moved")
     test.folder.rename(tmp_path / "gone")
     outcome = carry_out(path)
     assert list(outcome.failed) == [test.id] and "is not here" in outcome.failed[test.id] and outcome.finished == 7
+    moved.rename(weights)
+    assert carry_out(path).failed == outcome.failed and carry_out(path, retry=True).finished == 8
 
 
 def test_a_study_that_tests_on_unsuitable_data_is_refused(study_file, tiny_recipe, glue):

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import lru_cache
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -24,7 +24,7 @@ from actbench.data.encoding import (
     in_original_order,
     windows_of,
 )
-from actbench.data.tasks import AnyExample, Question, Task
+from actbench.data.tasks import Question, Task
 from actbench.evaluation.load import TOKENIZER
 from actbench.evaluation.metrics import f1_v2, score, squad_v1, squad_v2
 from actbench.nn.bert import Finetuned
@@ -51,12 +51,15 @@ class Span(NamedTuple):
     null_margin: float
 
 
-def encode_examples(run: Run, settings: FinetuneSettings, examples: Sequence[AnyExample]) -> EncodedExamples:
+def encode_examples(
+    run: Run, settings: FinetuneSettings, examples: Sequence[Any], *, cached: bool = True
+) -> EncodedExamples:
     """Returns the examples as inputs of the run's model; questions are cut into windows."""
     tokenizer, length = run.file(TOKENIZER), min(settings.length, run.recipe.batch.length)
     if isinstance(settings, SquadSettings):
-        return _windows_of(tokenizer, tuple(examples), length, settings.max_query_length, settings.doc_stride)
-    return _encode(tokenizer, tuple(examples), length)
+        cut = _windows_of if cached else windows_of
+        return cut(tokenizer, tuple(examples), length, settings.max_query_length, settings.doc_stride)
+    return (_encode if cached else encode)(tokenizer, tuple(examples), length)
 
 
 @torch.no_grad()

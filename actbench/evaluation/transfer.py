@@ -125,7 +125,7 @@ def _by_glue_task(runs: Sequence[Run]) -> dict[str, Run]:
 
 def _outputs(model: Any, run: Run, examples: Sequence[AnyExample]) -> tuple[EncodedExamples, list[np.ndarray]]:
     """Returns the examples as inputs of the run's model, and its outputs. Raises RunFailed if they are not finite."""
-    encoded = encode_examples(run, settings_of(run), examples)
+    encoded = encode_examples(run, settings_of(run), examples, cached=False)  # no other run could use them
     outputs = predict(model, encoded)
     if not are_finite(outputs):
         raise RunFailed(f"{run.id}: an output is not a number")
