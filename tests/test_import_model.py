@@ -84,7 +84,7 @@ def test_settings_that_contradict_the_checkpoint_or_do_nothing_are_refused(bert,
     for change, expected in {
         "model.activation.name=swiglu": "'swiglu' is gated",
         "model.d_model=64": "model.d_model: the checkpoint has 32, not 64",
-        "model={family: gpt, n_layers: 2, d_model: 32, n_heads: 4, d_ff: 64, activation: {name: gelu}}": "not a gpt",
+        "model={family: gpt, n_layers: 2, d_model: 32, n_heads: 4, d_ff: 64}": "not a gpt",
         "budget.steps=10": "has no budget",
         "corpus.source=builtin": "not trained on a text",
         "corpus=3": "corpus: ",

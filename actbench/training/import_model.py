@@ -130,7 +130,7 @@ def with_raf_init(model: Mapping[str, Any]) -> dict[str, Any]:
         like = LIKE_TANH if spec.get("slot") == POOLER else LIKE_GELU
         return _with_default_init(spec, like) if spec.get("name") == "raf" else spec
 
-    changed = {**model, "activation": initialised(model.get("activation"))}
+    changed = {key: initialised(value) if key == "activation" else value for key, value in model.items()}
     if isinstance(overrides := model.get("activation_overrides"), list):
         changed["activation_overrides"] = [initialised(spec) for spec in overrides]
     return changed
