@@ -106,6 +106,15 @@ def test_a_robertas_inputs_are_the_librarys(tmp_path, change):
     assert windows.tokens.tolist() == library(question.text, question.context)["input_ids"]
     first, last = windows.labels[0].astype(int) - windows.texts[0]
     assert question.context[windows.characters[0][first, 0] : windows.characters[0][last, 1]] == "house"
+    short = windows_of(file, [Question("q", "b c d f g k", "x y z " * 30, ())], 17, 64, 128)
+    assert max(short.lengths) == 17 and set(short.texts) == {9}, "<s>, 6 of the question, and two </s>"
+
+
+def test_a_roberta_gets_a_prefix_space_where_its_settings_say_so(tmp_path):
+    folder = with_two_tokenizer_files(save(reference("roberta"), tmp_path / "model"))
+    (folder / "tokenizer_config.json").write_text(json.dumps({"add_prefix_space": True}))
+    encoded = encode(imported(folder).file("tokenizer.json"), [Example("the", None, 0.0)], 16)
+    assert encoded.tokens.tolist() == [BPE_IDS[token] for token in ("<s>", "\u0120the", "</s>")]
 
 
 def test_the_files_content_decides_which_run_it_is(tmp_path):

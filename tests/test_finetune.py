@@ -213,6 +213,7 @@ def test_bad_input_is_named_and_nothing_is_made(glue, tmp_path):
         ({"train_size": "few"}, "--train-size: 'few' is not a number"),
         ({"seeds": "4-0"}, "'4-0'"),
         ({"settings": ["learning_rate=1"]}, "unknown key"),
+        ({"settings": ["logger=trackio"]}, "not 'trackio'"),  # it keeps one folder per process
         ({"protocol": "oficial"}, "--protocol: "),
         ({"protocol": "official", "grid": ["lr=1e-4,1e-3"]}, "chosen on the set that is"),
         ({"tune": "bitfti"}, "did you mean 'bitfit'?"),
@@ -243,13 +244,14 @@ def test_jobs_share_the_runs_and_change_none(glue, tmp_path):
         assert first["loss"] == pytest.approx(second["loss"], rel=1e-4)
 
 
-def test_a_signal_stops_all_jobs_with_their_state_saved(glue, tmp_path):
+@pytest.mark.parametrize(("number", "jobs", "code"), [(signal.SIGINT, 1, 130), (signal.SIGTERM, 2, 143)])
+def test_a_signal_stops_all_jobs_with_their_state_saved(glue, tmp_path, number, jobs, code):
     def stop_after_an_epoch():
         while not any(file.stat().st_size for file in tmp_path.glob("runs/*/metrics.jsonl")):
             time.sleep(0.05)
-        os.kill(os.getpid(), signal.SIGTERM)
+        os.kill(os.getpid(), number)
 
     threading.Thread(target=stop_after_an_epoch, daemon=True).start()
     with pytest.raises(Interrupted, match="the same command goes on") as caught:
-        glue(seeds="0-1", jobs=2, epochs=100_000, settings=["patience=null"])
-    assert caught.value.exit_code == 143 and list(tmp_path.glob("runs/*/checkpoints/last.ckpt"))
+        glue(seeds="0-1", jobs=jobs, epochs=100_000, settings=["patience=null"])
+    assert caught.value.exit_code == code and list(tmp_path.glob("runs/*/checkpoints/last.ckpt"))

@@ -2,6 +2,7 @@
 
 import functools
 import os
+import re
 import subprocess
 import sys
 from unittest.mock import Mock
@@ -31,8 +32,9 @@ def test_bf16_is_chosen_where_it_is_faster_or_asked_for(monkeypatch, bf16, compi
     assert hardware.choose(HardwareSection(device="cpu", precision="bf16"), width).precision == "bf16"
 
 
-def test_compiled_layers_of_different_kinds_learn_as_uncompiled_ones(monkeypatch):
-    """With dropout, and coefficients that are unfrozen after a step. The graphs are traced and run as they are."""
+@pytest.mark.parametrize("backend", ["eager", pytest.param("aot_eager", marks=pytest.mark.slow)])
+def test_compiled_layers_of_different_kinds_learn_as_uncompiled_ones(monkeypatch, backend):
+    """With dropout, and coefficients that are unfrozen after a step. The graphs are traced and run without C++."""
 
     def gradients(compiled):
         overrides = [{"layers": 1, "name": "swiglu"}]
@@ -47,7 +49,7 @@ def test_compiled_layers_of_different_kinds_learn_as_uncompiled_ones(monkeypatch
             model(ids(), ids(seed=2)).backward()
         return [parameter.grad for parameter in model.parameters()]
 
-    monkeypatch.setattr(torch, "compile", functools.partial(torch.compile, backend="eager", fullgraph=True))
+    monkeypatch.setattr(torch, "compile", functools.partial(torch.compile, backend=backend, fullgraph=True))
     with torch._dynamo.config.patch(fail_on_recompile_limit_hit=True, recompile_limit=1):
         torch.testing.assert_close(gradients(compiled=True), gradients(compiled=False))
     torch.compiler.reset()
@@ -111,3 +113,12 @@ def test_threads_sleep_while_they_wait_unless_the_user_says_otherwise(monkeypatc
     monkeypatch.setenv("OMP_WAIT_POLICY", "active")
     memory.let_threads_sleep()
     assert os.environ["OMP_WAIT_POLICY"] == "active"
+
+
+@on_linux
+@pytest.mark.slow
+def test_openmp_takes_the_wait_policy(installed, tiny_recipe, monkeypatch):
+    """GNU OpenMP shows PASSIVE by default too, but spins first."""
+    monkeypatch.delenv("OMP_WAIT_POLICY", raising=False)
+    shown = installed("pretrain", "-r", tiny_recipe(), "--dry-run", check=0, OMP_DISPLAY_ENV="verbose").stderr
+    assert set(re.findall(r"GOMP_SPINCOUNT = '(\d+)'", shown)) == {"0"}

@@ -105,6 +105,18 @@ def test_greedy_means_the_likeliest_token_every_time_and_generation_agrees(score
     assert scorer.generate("The old river", [text[6:9]], 40) == text[: text.index(text[6:9])]
 
 
+def test_equal_inputs_share_a_row_and_keep_their_own_scores(scorer):
+    shapes, equal = [], [Request([5, 6, 7], [8]), Request([5, 6, 7], [9]), Request([5, 6], [7, 8])]
+    scorer.model.tokens.register_forward_hook(lambda _, inputs, output: shapes.append(inputs[0].shape))
+    together = [nats for nats, _ in scorer.score(equal)]
+    assert shapes == [(1, 3)] and together == pytest.approx([scorer.score([one])[0][0] for one in equal], rel=1e-5)
+
+
+def test_a_tokenizer_without_end_of_text_is_refused(decoder, monkeypatch):
+    monkeypatch.setattr("actbench.data.tokenizer.ENDS_OF_TEXT", ("[END]",))
+    assert "byte_bpe" in refusal(Scorer, decoder, load(decoder), 5)
+
+
 def test_spaces_at_the_end_of_a_context_belong_to_the_continuation(scorer):
     assert scorer.encode("the river  ", "stone") == scorer.encode("the river", "  stone")
     assert scorer.encode("  ", "the") == Request([scorer.end_of_text], scorer.tokens("  the"))
