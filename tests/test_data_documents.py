@@ -112,6 +112,9 @@ ROWS = [
     ("readr.tsv", 'id\ttext\n1\t"Say \\"no\\""\n2\tplain\n', ['Say "no"', "plain"]),
     ("spark.csv", 'id,text\n1,"\\"No\\", he said"\n2,"C:\\\\"\n', ['"No", he said', "C:\\"]),
     ("doubled.csv", 'id,text\n1,"C:\\"\n2,"a \\""b\\"""\n', ["C:\\", 'a \\"b\\"']),
+    ("latex.csv", 'id,text\n1,G\\"odel \\\\ Escher\n', ['G\\"odel \\\\ Escher']),
+    ("latex.tsv", 'id\ttext\n1\tG\\"odel \\\\ $\\alpha$\n', ['G\\"odel \\\\ $\\alpha$']),
+    ("windows.csv", 'id,text\n1,"C:\\a\\" is a folder\n', ['"C:\\a\\" is a folder']),
     ("published.tsv", 'id\ttext\n1\tprint("a \\"b")\n', ['print("a \\"b")']),
 ]
 
@@ -288,5 +291,7 @@ def test_linked_folders_are_read_and_a_broken_link_is_reported():
     for link, target in (("a", "../elsewhere"), ("again", "z"), ("up", ".."), ("a/loop", "."), ("a/back", "../texts")):
         Path("texts", link).symlink_to(target)
     assert read("texts") == ["elsewhere/a.txt", "texts/b.txt", "texts/z/c.txt"]
+    Path("texts/zb.txt").symlink_to("b.txt")
+    assert read("texts")[1:] == ["texts/z/c.txt", "texts/b.txt"], "stored runs have a linked file under its last name"
     Path("texts/d.txt").symlink_to("gone.txt")
     assert "texts/d.txt: cannot be read: No such file" in refusal(read, "texts")

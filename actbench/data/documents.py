@@ -221,7 +221,7 @@ def expand(patterns: list[str], say: Say) -> list[Path]:
 
     A glob that matches files takes no folders, and warns of those. Raises BadInput for all patterns without a file.
     """
-    paths: list[Path] = []
+    named: dict[Path, Path] = {}  # by real path
     folders: list[Path] = []
     problems: list[Problem] = []
     for pattern in patterns:
@@ -238,16 +238,15 @@ def expand(patterns: list[str], say: Say) -> list[Path]:
             problems.append(Problem(f"cannot be read: {error.strerror}", str(error.filename), "corpus.files"))
             continue
         problems += [] if files else [_no_match(path, pattern, suggest=len(problems) < MAX_FILE_PROBLEMS)]
-        paths += files
+        named |= {real: file for file in files if (real := file.resolve()) not in named}
     if problems:
         raise BadInput(problems)
-    unread = set(folders) - {
-        folder for parent in {path.parent for path in paths} for folder in (parent, *parent.parents)
-    }
+    parents = {path.parent for path in named.values()}
+    unread = set(folders).difference(parents, *(parent.parents for parent in parents))
     if skipped := sorted(folder for folder in unread if any(folder.glob("[!.]*"))):
         message = f"a glob that matches files takes no folders: {len(skipped):,} left out, first {skipped[0]}"
         say(f"warning: {message} (name them too, or descend with **)")
-    return sorted({path.resolve(): path for path in reversed(paths)}.values(), key=str)
+    return sorted(named.values(), key=str)
 
 
 def _walk(folder: Path, roots: tuple[Path, ...]) -> Iterator[Path]:

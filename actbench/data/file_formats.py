@@ -188,15 +188,16 @@ def _fields(path: Path, is_csv: bool, doubled: bool) -> Iterator[Fields]:
 
     # Spreadsheets use another separator in decimal-comma locales.
     separator = max(",;\t", key=next(filter(str.strip, lines()), "").count) if is_csv else "\t"
-    has_escapes = any('\\"' in line for line in lines())
     text, is_quoted = lines(), separator != "\t" or _is_quoted(_split_quoted(lines(), separator), doubled)
-    if has_escapes and all(line.count('"') == line.count('\\"') for line in lines()):
-        text, is_quoted = lines('"', "\\"), False  # as pandas writes with QUOTE_NONE
+    has_escapes = any('\\"' in line for line in lines())
+    if has_escapes and not is_quoted and not any(map(_UNESCAPED.search, lines("", ""))):
+        text = lines('"', "\\")  # as pandas writes with QUOTE_NONE
     elif has_escapes and (fault := _first_misquoted(_split_quoted(lines(), separator))):
-        if not _first_misquoted(_split_quoted(lines('""'), separator)):  # as R's write.table writes
+        fault_if_escaped = _first_misquoted(_split_quoted(lines('""'), separator))
+        if not fault_if_escaped:  # as R's write.table writes
             has_bare_backslash = any("\\" in line for line in lines("", ""))  # R escapes none; other writers all
             text, is_quoted = lines('""', "\\\\" if has_bare_backslash else "\\"), True
-        elif is_quoted and re.match(r'".*\\"', fault[1], re.DOTALL):
+        elif is_quoted and fault[0] != fault_if_escaped[0] and re.match(r'".*\\"', fault[1], re.DOTALL):
             hint = 'save it with quotes doubled; in R: write.table(..., qmethod = "double")'
             message = "some quotes are escaped with a backslash, but not throughout the file"
             raise BadInput(Problem(message, f"{path}:{fault[0]}", hint=hint))
@@ -207,6 +208,7 @@ def _fields(path: Path, is_csv: bool, doubled: bool) -> Iterator[Fields]:
 
 
 _ESCAPE = re.compile(r'\\(["\\])')
+_UNESCAPED = re.compile(r'"|\\[^\t\r]')  # a quote, or a backslash that escapes nothing, as in LaTeX
 _OPEN_QUOTE = '"(?:[^"]|"")*+'  # only at the start of a field; elsewhere a quote is text, as in: a 5" disk
 _is_quoted_field = re.compile(f'{_OPEN_QUOTE}"').fullmatch
 
