@@ -8,9 +8,7 @@ import subprocess
 import sys
 import time
 import tracemalloc
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from queue import Queue
 
 import numpy as np
 import pytest
@@ -110,6 +108,14 @@ def test_memory_does_not_grow_with_the_text(monkeypatch, name):
 
     peak(1000)  # what is imported and made once
     assert peak(40_000) < 1.1 * peak(10_000) + 100 * 600
+
+
+def test_a_long_text_in_memory_is_encoded_in_blocks(monkeypatch):
+    """As one block it takes quadratic time."""
+    cut, blocks = tokenizing.cut_between_words, []
+    monkeypatch.setattr(packing, "BLOCK", 6)
+    monkeypatch.setattr(tokenizing, "cut_between_words", lambda text: cut(blocks.append(b) or b for b in text))
+    assert len(packing.pack_texts(Path("encoder.json"), [" the the the"])) == 4 and blocks == [" the t", "he the"]
 
 
 def test_each_text_decides_its_split_and_the_tokenizer_sees_training_text(seen):
@@ -242,14 +248,23 @@ def test_a_full_disk_is_reported_and_finished_shards_stay(monkeypatch):
     assert {path.suffix for path in pack(corpus).tokenizer_file.parents[1].iterdir()} == {".lock", ""}
 
 
-def test_two_that_wait_for_an_entry_pack_it_once():
-    folder, messages = pack(corpus := corpus_of(LINES)).tokenizer_file.parent, Queue()
-    cache.remove(folder)
-    with ThreadPoolExecutor() as pool, FileLock(folder.with_suffix(".lock")):
-        both = [pool.submit(pack, corpus, say=messages.put) for _ in range(2)]
-        assert all("waiting for another process" in messages.get(timeout=60) for _ in both)
+PACK = """
+from actbench.config.corpus import FilesCorpus
+from actbench.config.schema import TokenizerSection
+from actbench.data.packing import prepare
+prepare(FilesCorpus(source="files", files=["a.jsonl"]), TokenizerSection(file="encoder.json"), 0.1, print)
+"""
+
+
+def test_two_processes_that_wait_for_an_entry_pack_it_once():
+    cache.remove(folder := pack(corpus_of(LINES)).tokenizer_file.parent)
+    with FileLock(folder.with_suffix(".lock")):
+        both = [subprocess.Popen([sys.executable, "-uc", PACK], stdout=subprocess.PIPE, text=True) for _ in range(2)]
+        assert all("waiting for another process" in process.stdout.readline() for process in both)
         assert "is being packed by another process" in refusal(cache.remove, folder)
-    assert sorted(future.result().built for future in both) == [False, True]
+    outputs = [process.communicate(timeout=60)[0] for process in both]
+    assert sorted("found in the cache" in output for output in outputs) == [False, True]
+    assert [process.returncode for process in both] == [0, 0]
 
 
 def test_processes_and_shards_change_nothing(monkeypatch):

@@ -135,7 +135,9 @@ def pack_texts(tokenizer_file: Path, texts: Iterable[str], *, ends: bool = True)
     `ends=False` leaves out the end-of-text tokens, which a published RoBERTa never saw.
     """
     encoder = tokenizing.Encoder(tokenizing.load(tokenizer_file), ends=ends)
-    return np.frombuffer(b"".join(tokens for text in texts for tokens in encoder.document([text])), encoder.dtype)
+    # In one block, the rest of a long text would be copied at every cut.
+    blocks = ((text[start : start + BLOCK] for start in range(0, len(text), BLOCK)) for text in texts)
+    return np.frombuffer(b"".join(tokens for text in blocks for tokens in encoder.document(text)), encoder.dtype)
 
 
 def _open(corpus: Corpus, say: Say, fraction: float = -math.inf, jobs: int = 1) -> list[ShardedCorpus]:
