@@ -136,6 +136,7 @@ def test_list_shows_plug_ins_such_as_that_of_the_docs_and_skips_broken_or_shadow
     install("mine", points["actbench.activations"], re.findall(r"```python\n(# mine.py.*?)```", page, re.DOTALL)[0])
     install("cubes", {"cube": "cubes:Cube", "gelu": "cubes:Cube"})
     install("torn", {"torn": "torn:Cube"}, "import nowhere")
+    install("garbled", {"no equals sign\nhere": "garbled:Cube"})
     result = CliRunner().invoke(app, ["activations", "list", "--json"])
     rows = {row["name"]: (row["from"], row["coefficients"]) for row in json.loads(result.stdout)["activations"]}
     assert (rows["softcube"], rows["cube"], rows["gelu"]) == (("mine 1.2", 1), ("cubes 1.2", 0), (None, 0))

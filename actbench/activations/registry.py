@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import hashlib
 import importlib
 import inspect
 import pkgutil
 from collections.abc import Callable
-from importlib.metadata import EntryPoints, entry_points
+from importlib.metadata import EntryPoint, EntryPoints, distributions
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
@@ -100,7 +101,12 @@ def clashes() -> dict[str, str]:
 @functools.cache
 def plugins() -> EntryPoints:
     """The activations that installed distributions declare; none is loaded."""
-    return entry_points(group=PACKAGE)
+    points: dict[tuple[str, str], EntryPoint] = {}
+    for installed in distributions():
+        with contextlib.suppress(Exception):  # `entry_points()` would fail on any package's unreadable metadata
+            for point in installed.entry_points.select(group=PACKAGE):
+                points.setdefault((installed.name, point.name), point)  # it may be on the path twice
+    return EntryPoints(points.values())
 
 
 def _providers(name: str) -> str:
