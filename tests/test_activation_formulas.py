@@ -167,9 +167,11 @@ def assert_close_to_fp64(activation, definition, x, tolerance):
 def test_rbfs_fast_sum_matches_the_direct_sum_and_is_zero_far_out(count):
     activation = create("rbf", count=count)
     activation.weight.data *= 1e4 * torch.linspace(1, 3, count).cos()  # large, and of both signs
-    weight = activation.weight.detach().double()
+    weight = activation.weight.detach().double().requires_grad_()
     assert_close_to_fp64(activation, lambda x: gaussians(x, weight), torch.linspace(-30, 30, 5001), 2e-5)
-    assert not activation(torch.tensor([1e2, -3e38, torch.inf])).any()
+    assert (activation.weight.grad - weight.grad).abs().max() < 2e-5 * weight.grad.abs().max()
+    y = activation(far := torch.tensor([1e2, -1e2, 1e30, -3e38, torch.inf, -torch.inf], requires_grad=True))
+    assert not any(values.any() for values in (y, *torch.autograd.grad(y.sum(), [far, activation.weight])))
 
 
 @pytest.mark.parametrize("order", [3, 4, 16])

@@ -69,8 +69,10 @@ def test_endless_nesting_is_refused(write):
 def test_a_long_file_is_read_in_linear_time(write, monkeypatch):
     monkeypatch.setattr("actbench.config.yaml_source.MAX_REPEATS", 100)  # which limits aliases, not entries
     start = time.process_time()
-    message = refusal(load, write("".join(f"key{number}: 1\n" for number in range(4000))), FinetuneSettings)
-    assert message.endswith("and 3,900 more problems") and time.process_time() - start < 5
+    with pytest.raises(BadInput, match=r"and 3,900 more problems$") as caught:
+        load(write("".join(f"key{number}: 1\n" for number in range(4000))), FinetuneSettings)
+    assert time.process_time() - start < 5
+    assert sum(bool(problem.hint) for problem in caught.value.problems) == 100, "hints are slow: only those shown"
 
 
 def test_extends_merges_over_a_chain_of_relative_paths(write):

@@ -2,7 +2,10 @@
 
 import importlib.metadata
 import json
+import os
 import re
+import subprocess
+import sys
 import tomllib
 from itertools import islice
 from pathlib import Path
@@ -64,8 +67,12 @@ def test_a_text_of_an_earlier_release_is_taken_over(install):
         cache.remove(cache.root() / "builtin/text")
 
 
-def test_it_reads_as_english_and_no_paragraph_comes_twice():
+def test_it_reads_as_english_without_repeats_and_is_the_same_in_another_process():
     text = "\n\n".join(islice(builtin.documents(), 200))
+    code = "import itertools, json; from actbench.data.builtin import documents\n"
+    code += "print(json.dumps([*itertools.islice(documents(), 200)]))"
+    other = subprocess.check_output([sys.executable, "-c", code], env=os.environ | {"PYTHONHASHSEED": "1"})
+    assert "\n\n".join(json.loads(other)) == text
     paragraphs, words = text.split("\n\n"), re.findall(r"[a-z]+", text.lower())
     assert len(text) > 200_000 and len(paragraphs) == len(set(paragraphs))
     assert 0.05 < words.count("the") / len(words) < 0.10  # about 0.06 in English

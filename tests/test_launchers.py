@@ -205,6 +205,15 @@ def test_a_slurm_that_does_not_answer_is_asked_again_and_then_reported(tmp_path,
     assert "does not answer: error: no config; fatal: none" in refusal(open_launcher, "slurm", tmp_path, tmp_path, {})
 
 
+def test_a_slurm_job_that_makes_more_runs_than_a_task_is_reattached_to(tmp_path, monkeypatch):
+    slurm = pytest.importorskip("actbench.study.launchers.slurm")
+    monkeypatch.setattr(slurm.SlurmLauncher, "_queue", lambda *_: {"7": "RUNNING"})
+    launcher = slurm.SlurmLauncher(tmp_path, executor := mock.Mock(folder=tmp_path), keep_jobs=False)
+    slurm.DelayedSubmission(slurm.Work(Task("both", ("a", "b")), tmp_path)).dump(launcher._paths("7").submitted_pickle)
+    later = slurm.SlurmLauncher(tmp_path, executor, keep_jobs=False)
+    assert later.submit([Task("the rest", ("b",))]) == ["7"] and not later.partial
+
+
 def test_times_are_read_as_slurm_reads_them():
     slurm = pytest.importorskip("actbench.study.launchers.slurm")
     times = {"90": 90, "1:30": 2, "2:00:00": 120, "1-0": 1440, "1-12:30": 2190, "0-0:0:1": 1, "1-2:3:4": 1564, "0": 0}

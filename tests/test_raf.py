@@ -52,9 +52,18 @@ def test_outside_linear_follows_the_tangents(version):
 
 
 @pytest.mark.parametrize("init", ["gelu", "relu", "tanh"])
-def test_fp32_is_accurate_for_large_inputs(init):
-    module, x = create("raf", init=init), torch.tensor([50.0, -1234.5, 1e4, -1e4])
-    torch.testing.assert_close(module(x).double(), module.double()(x.double()), rtol=1e-5, atol=0)
+@pytest.mark.parametrize("outside", ["extrapolate", "linear"])
+@pytest.mark.parametrize("side", [1, -1])
+def test_fp32_outputs_and_gradients_are_accurate_for_large_inputs(init, outside, side):
+    def results(dtype):
+        module = create("raf", init=init, outside=outside).to(dtype)
+        y = module(x := (side * tensor([50.0, 1234.5, 1e4])).to(dtype).requires_grad_())
+        return [values.double() for values in (y, *torch.autograd.grad(y.sum(), [x, *module.parameters()]))]
+
+    (y, *gradients), (exact_y, *exact_gradients) = results(torch.float32), results(torch.float64)
+    torch.testing.assert_close(y, exact_y, rtol=1e-5, atol=0)
+    for gradient, exact in zip(gradients, exact_gradients, strict=True):
+        torch.testing.assert_close(gradient, exact, rtol=0, atol=2e-5 * exact.abs().max().item())
 
 
 @pytest.mark.parametrize("version", VERSIONS)

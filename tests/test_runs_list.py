@@ -162,6 +162,20 @@ def test_expressions_match_as_they_read():
     assert matches(" and ".join(["(loss<4)"] * 2000)), "side by side is not deep"
 
 
+CONDITIONS = st.recursive(
+    st.sampled_from([f"{key} {sign} 1" for key in "ab" for sign in ("==", "!=", "<", ">=")]),
+    lambda inner: st.builds(str.format, st.sampled_from(["not {}", "({})", "{} and {}", "{} or {}"]), inner, inner),
+    max_leaves=8,
+)
+
+
+@settings(max_examples=60, deadline=None)
+@given(CONDITIONS)
+def test_nested_conditions_mean_what_they_do_in_python(condition):
+    table = [Record(Path("run"), "", {"a": a, "b": b}, {}, {}) for a in range(3) for b in range(3)]
+    assert matching(table, condition) == [record for record in table if eval(condition, {}, record.columns)]
+
+
 def test_an_expression_that_cannot_be_read_is_refused():
     for expression, message in {
         "": "cannot be read",
