@@ -11,6 +11,7 @@ import pytest
 from conftest import refusal
 from studies import Here, carry_out, command, experiment, finetuning, planned
 
+from actbench.data.probes import build_probes
 from actbench.errors import Interrupted
 from actbench.store import Run, claim, list_runs
 from actbench.study import tasks
@@ -63,6 +64,15 @@ def test_a_study_trains_follows_up_reports_and_does_nothing_twice(study, launche
     assert carry_out(path, launcher, retry=True) == first
     assert launcher.submitted == [] and first.report.read_text() == page
     assert len(planned(study(ONE_RUN, name="other")).finished()) == 1, "runs are found by their content"
+
+
+def test_the_report_calls_probes_a_stand_in(study, monkeypatch):
+    probes = {"finetune": "probes", "tasks": ["probe_swap"], "seeds": [0], "settings": {"train_size": 20, "epochs": 1}}
+    texts = [f"The old river froze on day {n} of the year {n + 1000}." for n in range(1000)]
+    texts = [" ".join(texts[start::50]) for start in range(50)]
+    monkeypatch.setattr("actbench.data.probes.built_in_probes", lambda fraction: build_probes(texts))
+    page = carry_out(study(experiment(activations=["gelu"], follow_ups=[probes]))).report.read_text()
+    assert "probe_swap (stand-in)" in page and "The data of probe_swap is a stand-in" in page
 
 
 def test_a_failing_run_stops_no_other_and_is_retried_only_on_request(study, launcher, no_report):
