@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -179,28 +180,12 @@ def _fields(path: Path, is_csv: bool, doubled: bool) -> Iterator[Fields]:
     """
     with open_text(path, "\n") as file:
         has_newlines = file.readline().endswith("\n")  # Excel for Mac ends lines with a carriage return alone
-
-    def lines(quote: str = '\\"', backslash: str = "\\\\") -> Iterator[str]:
-        """Yields the lines, with these in place of an escaped quote and an escaped backslash."""
-        with open_text(path, "\n" if has_newlines and not is_csv else None) as file:
-            for line in file:
-                yield _ESCAPE.sub(lambda match: quote if match[1] == '"' else backslash, line.rstrip("\r\n"))
-
+    lines = partial(_lines, path, "\n" if has_newlines and not is_csv else None)
     # Spreadsheets use another separator in decimal-comma locales.
     separator = max(",;\t", key=next(filter(str.strip, lines()), "").count) if is_csv else "\t"
     text, is_quoted = lines(), separator != "\t" or _is_quoted(_split_quoted(lines(), separator), doubled)
-    has_escapes = any('\\"' in line for line in lines())
-    if has_escapes and not is_quoted and not any(map(_UNESCAPED.search, lines("", ""))):
-        text = lines('"', "\\")  # as pandas writes with QUOTE_NONE
-    elif has_escapes and (fault := _first_misquoted(_split_quoted(lines(), separator))):
-        fault_if_escaped = _first_misquoted(_split_quoted(lines('""'), separator))
-        if not fault_if_escaped:  # as R's write.table writes
-            has_bare_backslash = any("\\" in line for line in lines("", ""))  # R escapes none; other writers all
-            text, is_quoted = lines('""', "\\\\" if has_bare_backslash else "\\"), True
-        elif is_quoted and fault[0] != fault_if_escaped[0] and re.match(r'".*\\"', fault[1], re.DOTALL):
-            hint = 'save it with quotes doubled; in R: write.table(..., qmethod = "double")'
-            message = "some quotes are escaped with a backslash, but not throughout the file"
-            raise BadInput(Problem(message, f"{path}:{fault[0]}", hint=hint))
+    if any('\\"' in line for line in lines()):
+        text, is_quoted = _without_escapes(path, lines, separator, is_quoted)
     rows = _split_quoted(text, separator) if is_quoted else enumerate((line.split(separator) for line in text), start=1)
     for number, fields in rows:
         if "".join(fields).strip():
@@ -211,6 +196,38 @@ _ESCAPE = re.compile(r'\\(["\\])')
 _UNESCAPED = re.compile(r'"|\\[^\t\r]')  # a quote, or a backslash that escapes nothing, as in LaTeX
 _OPEN_QUOTE = '"(?:[^"]|"")*+'  # only at the start of a field; elsewhere a quote is text, as in: a 5" disk
 _is_quoted_field = re.compile(f'{_OPEN_QUOTE}"').fullmatch
+
+
+def _lines(path: Path, newline: str | None, quote: str = r"\"", backslash: str = r"\\") -> Iterator[str]:
+    """Yields the lines, with `quote` in place of each escaped quote and `backslash` of each escaped backslash."""
+    with open_text(path, newline) as file:
+        for line in file:
+            yield _ESCAPE.sub(lambda match: quote if match[1] == '"' else backslash, line.rstrip("\r\n"))
+
+
+def _without_escapes(
+    path: Path, lines: Callable[..., Iterator[str]], separator: str, is_quoted: bool
+) -> tuple[Iterator[str], bool]:
+    """Returns the lines of a file that has a backslash before a quote, and whether their fields are quoted.
+
+    Such backslashes are escapes only if the whole file agrees; LaTeX and Windows paths keep theirs.
+    Raises BadInput for a quoted file that is invalid both with escapes and without.
+    """
+    remainder = partial(lines, quote="", backslash="")
+    if not is_quoted and not any(map(_UNESCAPED.search, remainder())):  # as pandas writes with QUOTE_NONE
+        return lines(quote='"', backslash="\\"), False
+    if (fault := _first_misquoted(_split_quoted(lines(), separator))) is None:
+        return lines(), is_quoted
+    if (fault_if_escaped := _first_misquoted(_split_quoted(lines(quote='""'), separator))) is None:
+        if any("\\" in line for line in remainder()):  # R's write.table escapes quotes, but not backslashes
+            return lines(quote='""'), True
+        return lines(quote='""', backslash="\\"), True
+    number, field = fault
+    if is_quoted and number != fault_if_escaped[0] and re.match(r'".*\\"', field, re.DOTALL):
+        message = "some quotes are escaped with a backslash, but not throughout the file"
+        hint = 'save it with quotes doubled; in R: write.table(..., qmethod = "double")'
+        raise BadInput(Problem(message, f"{path}:{number}", hint=hint))
+    return lines(), is_quoted
 
 
 def _split_quoted(lines: Iterable[str], separator: str) -> Iterator[Fields]:
