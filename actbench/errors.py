@@ -134,9 +134,14 @@ def closest(word: str, known: Iterable[str]) -> str | None:
     return by_folded[matches[0]] if matches else None
 
 
+def did_you_mean(word: str, known: Iterable[str]) -> str:
+    """A hint naming the closest of `known`; "" if none is close."""
+    close = closest(word, known)
+    return "" if close is None else f"did you mean '{close}'?"
+
+
 def nearest(word: str, known: Collection[str]) -> str:
     """A hint naming what the user may have meant: the closest of `known`, or else all, if they are few."""
-    close = closest(word, known)
-    if close is not None:
-        return f"did you mean '{close}'?"
+    if hint := did_you_mean(word, known):
+        return hint
     return f"known: {', '.join(sorted(known))}" if 0 < len(known) <= MAX_NAMES else ""

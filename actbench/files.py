@@ -47,8 +47,12 @@ def user_path(name: str | Path) -> Path:
 
 def no_folder(name: str | Path, hint: str) -> BadInput:
     """Returns the error for a path that should be a folder."""
-    message = "is a file, not a folder" if user_path(name).exists() else "no such folder"
-    return BadInput(Problem(message, str(name), hint=hint))
+    return BadInput(Problem(why_no_folder(name), str(name), hint=hint))
+
+
+def why_no_folder(name: str | Path) -> str:
+    """Says what is at a path that is not a folder."""
+    return "is a file, not a folder" if user_path(name).exists() else "no such folder"
 
 
 def read_text(path: Path) -> str:

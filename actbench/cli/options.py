@@ -46,8 +46,9 @@ def _existing(context: typer.Context, parameter: typer.CallbackParam, folder: Pa
     """The folder. Raises BadInput when it was named on the command line and does not exist."""
     source = context.get_parameter_source(str(parameter.name))
     if source is not None and source.name == "COMMANDLINE" and not folder.is_dir():
-        message = "is a file, not a folder" if folder.exists() else "no such folder"
-        raise BadInput(Problem(message, f"--runs {folder}", hint="give the folder that holds the runs"))
+        from actbench.files import why_no_folder
+
+        raise BadInput(Problem(why_no_folder(folder), f"--runs {folder}", hint="give the folder that holds the runs"))
     return folder
 
 

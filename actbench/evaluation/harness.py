@@ -17,7 +17,7 @@ from lm_eval.tasks import TaskManager
 from lm_eval.utils import get_rolling_token_windows, make_disjoint_window
 
 from actbench.data.tokenizer import END_OF_TEXT
-from actbench.errors import BadInput, Problem, RunFailed, closest, first_line
+from actbench.errors import BadInput, Problem, RunFailed, did_you_mean, first_line
 from actbench.evaluation.evaluate import Result
 from actbench.evaluation.load import load_on_device
 from actbench.evaluation.scoring import Request, Scorer
@@ -97,8 +97,8 @@ def manager() -> TaskManager:
 def check_name(name: str) -> None:
     """Raises BadInput for a task that the harness does not have, suggesting the closest name."""
     if name not in manager().all_tasks:
-        close = closest(name, [*LOCAL, *manager().all_tasks])
-        hint = f"did you mean '{close}'?" if close else f"here: {', '.join(LOCAL)}; in the harness: lm_eval ls tasks"
+        listed = f"here: {', '.join(LOCAL)}; in the harness: lm_eval ls tasks"
+        hint = did_you_mean(name, [*LOCAL, *manager().all_tasks]) or listed
         raise BadInput(Problem(f"unknown task '{name}', to lm-evaluation-harness too", "--tasks", hint=hint))
 
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
-from actbench.errors import BadInput, Problem, closest
+from actbench.errors import BadInput, Problem, did_you_mean
 from actbench.store.index import ALIASES, COLUMNS, MISSING, Record, flat
 
 OPERATORS = {
@@ -104,7 +104,7 @@ def _split(expression: str) -> tuple[str, dict[str, Comparison]]:
     between = [text.lower() for text in parts[::4]]
     for word in re.findall(r"[^\s()]+", " ".join(between)):
         if word not in ("and", "or", "not"):
-            hint = _did_you_mean(word, ["and", "or", "not"]) or HINT
+            hint = did_you_mean(word, ["and", "or", "not"]) or HINT
             raise BadInput(Problem(f"'{word}' is not a comparison", "--where", hint=hint))
     logic = " ".join(f"{text} {name}" for text, name in zip(between, [*comparisons, ""], strict=True))
     return " ".join(logic.split()), comparisons
@@ -115,7 +115,7 @@ def suggestion(table: Sequence[Record], expression: str) -> str:
     for comparison in _split(expression)[1].values():
         words = {in_file(value) for record in table if isinstance(value := record.value(comparison.key), str)}
         wrong = comparison.text if comparison.sign in ("=", "==") and comparison.text not in words else None
-        if wrong and (hint := _did_you_mean(in_file(wrong), sorted(words))):
+        if wrong and (hint := did_you_mean(in_file(wrong), sorted(words))):
             return hint
     return ""
 
@@ -139,15 +139,10 @@ def check_keys(keys: Iterable[tuple[str, str]], table: Sequence[Record]) -> None
         if table and key not in names and all(record.value(key, MISSING) is MISSING for record in table):
             known = [*names, *(name for record in table for name, _ in (*flat(record.recipe), *flat(record.results)))]
             columns = f"columns: {', '.join(COLUMNS)}; or a key of the recipe or the results"
-            hint = _did_you_mean(key, dict.fromkeys(known)) or columns
+            hint = did_you_mean(key, dict.fromkeys(known)) or columns
             problems.append(Problem(f"no run has a key '{key}'", where, hint=hint))
     if problems:
         raise BadInput(problems)
-
-
-def _did_you_mean(word: str, known: Iterable[str]) -> str:
-    close = closest(word, known)
-    return f"did you mean '{close}'?" if close else ""
 
 
 def in_file(value: str) -> str:

@@ -24,7 +24,7 @@ from actbench.config.section import PathText, Section, Several
 from actbench.config.shipped import find_file
 from actbench.data.pretrained import open_checkpoint
 from actbench.errors import BadInput, Problem, nearest
-from actbench.files import no_folder
+from actbench.files import why_no_folder
 from actbench.store.index import flat
 from actbench.study.follow_ups import HUB, KNOWN_TASKS, FinetuneFollowUp, FollowUp, ZeroShotFollowUp, expected_runs
 from actbench.training.import_model import PREFIX, checkpoint_recipe, checkpoint_source
@@ -324,7 +324,7 @@ def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]
         if not (file := Path(test.data)).is_file():
             yield f"{key}.transfer.{k}.data", f"{'not a' if file.exists() else 'no such'} file: {test.data}", ""
     if follow_up.data is not None and follow_up.data != HUB and not Path(follow_up.data).is_dir():
-        yield f"{key}.data", f"{no_folder(follow_up.data, hint='').problems[0].message}: {follow_up.data}", ""
+        yield f"{key}.data", f"{why_no_folder(follow_up.data)}: {follow_up.data}", ""
 
 
 def _comparison_problems(study: Study, models: Mapping[str, Seeds]) -> Problems:
