@@ -67,6 +67,7 @@ class Cohort:
     text: str | None  # the evaluation corpus
     measure: str  # see `measure_of`
     variants: tuple[Variant, ...]
+    unfinished: frozenset[str] = frozenset()  # labels of runs that have no result yet
 
     @property
     def runs(self) -> list[Run]:
@@ -80,7 +81,8 @@ class Cohort:
     def find_variant(self, name: str) -> Variant | None:
         """Returns the variant labelled `name`, or else the only one with that activation.
 
-        Where nothing was fine-tuned, "raf (tune=bitfit)" means raf.
+        No other variant stands in for one that is unfinished. Where nothing was fine-tuned, "raf (tune=bitfit)" means
+        raf.
         """
         exact = [variant for variant in self.variants if variant.label == name]
         candidates = exact or self._with_activation(name)
@@ -94,6 +96,8 @@ class Cohort:
         return f"no finished run with {name} here to compare with ({nearest(name, known)})"
 
     def _with_activation(self, name: str) -> list[Variant]:
+        if name in self.unfinished:
+            return []
         is_tuned = "finetune" in self.variants[0].first.info
         activation = activation_in_label(name) if f"{TUNE}=" in name and not is_tuned else short_name(name)
         return [variant for variant in self.variants if short_name(variant.first.activation) == activation]

@@ -78,10 +78,14 @@ def compare(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), stat
     `chosen` are the fine-tuning settings of a grid, see `cohorts`.
     """
     runs = [run for run in runs if run.kind != ANALYSIS]
-    finished = cohorts([run for run in runs if run.status == "finished" and has_result(run)], chosen)
-    comparable = [cohort for cohort in finished if cohort.measure != "import"]
     trainings = [run for run in runs if run.kind in ("pretrain", "finetune")]
     begun = cohorts(trainings, chosen) if any(run.manifest is None for run in trainings) else []
+    unfinished = {run.id: labels for cohort in begun if (labels := _unfinished_labels(cohort)) for run in cohort.runs}
+    finished = [
+        replace(cohort, unfinished=frozenset().union(*(unfinished.get(run.id, ()) for run in cohort.runs)))
+        for cohort in cohorts([run for run in runs if run.status == "finished" and has_result(run)], chosen)
+    ]
+    comparable = [cohort for cohort in finished if cohort.measure != "import"]
 
     def to_baseline(measure: str) -> tuple[Comparison, ...]:
         return tuple(c for cohort in comparable if cohort.measure == measure for c in _to_baseline(cohort, baseline))
@@ -96,7 +100,7 @@ def compare(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), stat
         zero_shot=to_baseline("zero-shot"),
         stated=[(pair, [c for cohort in comparable if (c := _stated(cohort, pair, baseline))]) for pair in stated],
         unfinished=[run for run in runs if run.status != "finished"],
-        without_results=[cohort for cohort in begun if not _has_finished_run(cohort)],
+        without_results=[cohort for cohort in begun if not any(map(_has_finished_run, cohort.variants))],
         chosen=[key for key in chosen if "." not in key],
     )
     p_values = holm([c.difference.p_value if c.difference else None for c in family.all])
@@ -105,8 +109,12 @@ def compare(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), stat
     return family
 
 
-def _has_finished_run(cohort: Cohort) -> bool:
-    return any(run.manifest for variant in cohort.variants for run in (*variant.runs.values(), *variant.repeats))
+def _has_finished_run(variant: Variant) -> bool:
+    return any(run.manifest for run in (*variant.runs.values(), *variant.repeats))
+
+
+def _unfinished_labels(cohort: Cohort) -> set[str]:
+    return {variant.label for variant in cohort.variants if not _has_finished_run(variant)}
 
 
 def results(variant: Variant) -> dict[SeedKey, float]:

@@ -75,7 +75,7 @@ def report_study(graph: Graph, say: Say) -> tuple[Path | None, int]:
     The report names runs that were begun and are not finished. Raises BadInput where the record of the claim is
     damaged.
     """
-    study, begun = graph.study, [run for run in graph.known() if (run.folder / "run.json").is_file()]
+    study, begun = graph.study, graph.begun()
     finished = sum(run.manifest is not None for run in begun)
     compared = [run for run in begun if run.id not in graph.trials]
     grids = dict.fromkeys(node.trials for node in graph.nodes if node.trials and node.best is not None)
