@@ -131,6 +131,12 @@ def test_generation_is_the_librarys_and_sampling_follows_the_seed(decoder, tmp_p
     assert continuation(temperature=2) == continuation(temperature=2) != continuation(temperature=2, seed=1)
 
 
+def test_a_tilde_is_the_home_folder_in_a_runs_path_and_text_in_a_prompt(decoder, actbench, monkeypatch):
+    monkeypatch.setenv("HOME", str(decoder.folder.parent))
+    done = actbench("generate", f"~/{decoder.id}", "~/notes", "--max-tokens", "1", "--json", check=0)
+    assert json.loads(done.stdout)["prompt"] == "~/notes"
+
+
 def test_tables_for_notebooks(decoder):
     folder = decoder.folder.parent
     assert actbench.runs("activation=gelu", folder)["run"].tolist() == [decoder.id]

@@ -79,7 +79,8 @@ class Command(TyperCommand):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Reads the arguments. Raises BadInput for an option that has another name here, or is a key of --set."""
-        args = [_expanded(word, previous) for previous, word in pairwise(["", *args])]
+        typed, args = args, [_expanded(word, previous) for previous, word in pairwise(["", *args])]
+        as_typed = dict(zip(args, typed, strict=True))
         options = {name for parameter in self.params for name in (*parameter.opts, *parameter.secondary_opts)}
         for word, following in zip(args, [*args, ""][1:], strict=True):
             option, _, value = word.partition("=")
@@ -88,7 +89,10 @@ class Command(TyperCommand):
                 hint = _translation(option[2:].replace("-", "_"), ctx.command_path.split()).format(value)
                 if hint.partition(" ")[0] in options:
                     raise BadInput(Problem("no such option", option, hint=hint))
-        return super().parse_args(ctx, args)
+        rest = super().parse_args(ctx, args)
+        if prompt := ctx.params.get("prompt"):  # text, not a path
+            ctx.params["prompt"] = as_typed[prompt]
+        return rest
 
 
 def _expanded(word: str, previous: str) -> str:
