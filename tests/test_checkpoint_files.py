@@ -193,8 +193,10 @@ for line in sys.stdin:
 def test_a_supported_model_is_downloaded_at_its_commit_and_then_works_offline(tmp_path, monkeypatch):
     """The hub's client reads its address on import, so the downloads need a new process."""
     files = {path.name: path.read_bytes() for path in save(reference(), tmp_path / "model").iterdir()}
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    log = (tmp_path / "stderr").open("w")
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log, "text": True}
     with (
+        log,
         HubStandIn({**files, "config.json": b'{"model_type": "t5"}'}, commit="f" * 40, kind="models") as hub,
         subprocess.Popen([sys.executable, "-c", OPEN_EACH_LINE], env=hub.environment(tmp_path), **pipes) as client,
     ):
@@ -206,6 +208,9 @@ def test_a_supported_model_is_downloaded_at_its_commit_and_then_works_offline(tm
         assert "'t5' is not supported" in download("org/name") and "safetensors" not in str(hub.requests)
         hub.files, hub.commit = {**files, "pytorch_model.bin": b"not needed"}, COMMIT
         assert download("org/name") == f"org/name@{COMMIT}" and "pytorch_model" not in str(hub.requests)
+        progress = (tmp_path / "stderr").read_text()
+        assert "100%" in progress and download("org/name") == f"org/name@{COMMIT}"
+        assert (tmp_path / "stderr").read_text() == progress, "cached files have no progress bar"
         assert "not found on the hub" in download("org/other") and "no revision 'v9'" in download("org/name@v9")
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(tmp_path / "hf" / "hub"))
     facts = open_checkpoint("org/name").facts()

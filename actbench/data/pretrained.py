@@ -273,7 +273,9 @@ def open_checkpoint(reference: str) -> Checkpoint:
 
 def _from_hub(name: str, revision: str | None) -> Checkpoint:
     from huggingface_hub import HfApi, snapshot_download
+    from huggingface_hub.constants import HF_HUB_DISABLE_PROGRESS_BARS
     from huggingface_hub.constants import HF_HUB_OFFLINE as OFFLINE
+    from huggingface_hub.utils.tqdm import disable_progress_bars, enable_progress_bars
 
     def download(*files: str) -> Checkpoint:
         folder = Path(snapshot_download(name, revision=revision, allow_patterns=list(files), local_files_only=OFFLINE))
@@ -281,10 +283,13 @@ def _from_hub(name: str, revision: str | None) -> Checkpoint:
 
     # This call fails fast, whereas a download keeps retrying.
     siblings = [] if OFFLINE else HfApi().model_info(name, revision=revision, timeout=TIMEOUT_S).siblings or []
+    disable_progress_bars()  # the library shows them even for cached files
     checkpoint = download("config.json", "README.md", *TOKENIZER_FILES)
     if OFFLINE or not checkpoint.architecture:  # reading it raises for what is not supported
         return checkpoint
     names = {sibling.rfilename for sibling in siblings}
     first = next((file for file in WEIGHTS if file in names), WEIGHTS[0])
+    if not (checkpoint.folder / first).exists() and not HF_HUB_DISABLE_PROGRESS_BARS:
+        enable_progress_bars()
     stem, _, ending = first.removesuffix(".index.json").rpartition(".")
     return download(first, *([f"{stem}-*.{ending}"] if first.endswith(".json") else []))
