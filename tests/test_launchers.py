@@ -158,15 +158,15 @@ def test_slurm_jobs_are_reattached_requeued_and_stopped(slurm_cluster, task, run
 def test_a_ray_task_has_its_gpus_and_survives_a_lost_node_and_ctrl_c(ray_cluster, task, runs, tmp_path):
     import ray
 
-    def visible_gpus(*arguments):
+    def visible_gpus(site):
         from actbench.study.launchers import ray as worker
 
         worker.perform = lambda task, runs: os.environ["CUDA_VISIBLE_DEVICES"]
-        return worker.work(Task("look", ()), *arguments)
+        return worker.work(Task("look", ()), site)
 
     launcher = open_launcher("ray", runs, tmp_path, {"address": ray_cluster.address})
     look = ray.remote(num_cpus=0, max_calls=1)(visible_gpus)
-    assert ray.get([look.options(num_gpus=n).remote(*launcher.arguments) for n in (0, 1)]) == ["", "0"]
+    assert ray.get([look.options(num_gpus=n).remote(launcher.site) for n in (0, 1)]) == ["", "0"]
     long = task("checkpoint.every_steps=5")
     run, jobs = Run(runs / long.title), launcher.submit([long])
     wait_for_progress([run], launcher, jobs)

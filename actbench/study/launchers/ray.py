@@ -9,7 +9,7 @@ import socket
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from actbench.config.section import Section
 from actbench.errors import BadInput, Interrupted, Problem
@@ -36,6 +36,16 @@ class Options(Section):
     scheduling_strategy: str | None = None
 
 
+class Site(NamedTuple):
+    """What a worker takes over from the process that runs the study."""
+
+    runs: Path
+    study_folder: Path
+    working_folder: Path
+    environment: dict[str, str]
+    threads: int
+
+
 def open_launcher(runs: Path, folder: Path, options: Options) -> RayLauncher:
     """Connects to the cluster at `address`. Raises BadInput where there is none, and for options that Ray refuses."""
     address, needs = options.address, options.model_dump(exclude={"address"}, exclude_none=True)
@@ -49,25 +59,25 @@ def open_launcher(runs: Path, folder: Path, options: Options) -> RayLauncher:
         hint = "`ray start --head` starts one, --launcher-set address=HOST:PORT names one"
         raise BadInput(Problem(f"no Ray cluster at {address}: {error}", "--launcher ray", hint=hint)) from None
     settings = {name: value for name, value in os.environ.items() if name.startswith("ACTBENCH_")}
-    return RayLauncher(remote, (runs.resolve(), folder.resolve(), Path.cwd(), settings, max(1, int(options.num_cpus))))
+    return RayLauncher(remote, Site(runs.resolve(), folder.resolve(), Path.cwd(), settings, int(options.num_cpus) or 1))
 
 
-def work(task: Task, runs: Path, folder: Path, working: Path, settings: dict[str, str], threads: int) -> str:
+def work(task: Task, site: Site) -> str:
     """Runs the task in a Ray worker, in the study's working folder and on the GPUs that Ray assigned to it.
 
     Returns why it failed, or "". On SIGTERM (node shutdown) the process saves its state and exits, so that Ray retries
     the task elsewhere.
     """
     Stop.repeats = True
-    for path in (folder, working):
+    for path in (site.study_folder, site.working_folder):
         if not path.is_dir():
             return f"{path} is not there on {socket.gethostname()}: all nodes must share it"
     gpus = ray.get_runtime_context().get_accelerator_ids()["GPU"]  # Ray leaves GPUs visible to CPU-only tasks
-    os.environ.update(settings, CUDA_VISIBLE_DEVICES=",".join(gpus))
-    os.chdir(working)
-    use_threads(threads)
+    os.environ.update(site.environment, CUDA_VISIBLE_DEVICES=",".join(gpus))
+    os.chdir(site.working_folder)
+    use_threads(site.threads)
     try:
-        return perform(task, runs)
+        return perform(task, site.runs)
     except Interrupted as stopped:
         if stopped.signal_number == signal.SIGTERM:
             os._exit(stopped.exit_code)
@@ -77,13 +87,13 @@ def work(task: Task, runs: Path, folder: Path, working: Path, settings: dict[str
 class RayLauncher:
     """Hands every task to Ray, which starts it when a node is free. A job is Ray's reference to its result."""
 
-    def __init__(self, remote: Any, arguments: tuple[Any, ...]):
-        self.remote, self.arguments = remote, arguments  # the arguments of `work` after the task
+    def __init__(self, remote: Any, site: Site):
+        self.remote, self.site = remote, site
         self.active: set[Any] = set()
 
     def submit(self, tasks: Sequence[Task]) -> list[Any]:
-        self.arguments[1].mkdir(parents=True, exist_ok=True)  # the study's folder
-        jobs = [self.remote.options(name=task.title).remote(task, *self.arguments) for task in tasks]
+        self.site.study_folder.mkdir(parents=True, exist_ok=True)
+        jobs = [self.remote.options(name=task.title).remote(task, self.site) for task in tasks]
         self.active.update(jobs)
         return jobs
 
