@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from actbench.config import load_recipe
-from actbench.data import builtin, cache
+from actbench.data import builtin, cache, prose
 from actbench.errors import silent
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
@@ -125,7 +125,7 @@ PARAGRAPHS = [
 
 def test_only_prose_is_taken_from_documentation():
     for text, count in PARAGRAPHS:
-        assert list(builtin.paragraphs(text)) == [PROSE] * count, text
+        assert list(prose.paragraphs(text)) == [PROSE] * count, text
 
 
 def test_docstrings_and_comments_come_in_source_order():
@@ -143,4 +143,4 @@ attach(f, """
     Handed over.
     """)
 '''
-    assert list(builtin.texts_in(source)) == ["Module.", "One\ntwo.", "Raw \\d.", "don't stop at a quote"]
+    assert list(prose.texts_in(source)) == ["Module.", "One\ntwo.", "Raw \\d.", "don't stop at a quote"]

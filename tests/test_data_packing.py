@@ -18,7 +18,7 @@ from tokenizers import pre_tokenizers
 
 from actbench.config.corpus import FilesCorpus
 from actbench.config.schema import TokenizerSection
-from actbench.data import cache, documents, packing, shards
+from actbench.data import cache, document_encoder, documents, packing, shards
 from actbench.data import tokenizer as tokenizing
 from actbench.data.split import split_hash
 from actbench.errors import RunFailed, silent
@@ -93,7 +93,7 @@ def test_the_tokens_of_a_text_never_change():
 def test_memory_does_not_grow_with_the_text(monkeypatch, name):
     """Neither with a long document nor with new words, and with many documents by some bytes of each."""
     sizes = {"documents.BLOCK": 12, "shards.BLOCK": 12, "shards.SHARD_BYTES": 16}
-    sizes |= {"tokenizer.ENCODED_BLOCK": 12, "tokenizer.SEARCHED": 14, "tokenizer._MAX_WORDS": 10}
+    sizes |= {"document_encoder.ENCODED_BLOCK": 12, "document_encoder.SEARCHED": 14, "document_encoder._MAX_WORDS": 10}
     for constant, bits in sizes.items():
         monkeypatch.setattr(f"actbench.data.{constant}", 1 << bits)
     section = wordpiece("w", "##w", *"0123456789")
@@ -112,9 +112,9 @@ def test_memory_does_not_grow_with_the_text(monkeypatch, name):
 
 def test_a_long_text_in_memory_is_encoded_in_blocks(monkeypatch):
     """As one block it takes quadratic time."""
-    cut, blocks = tokenizing.cut_between_words, []
+    cut, blocks = document_encoder.cut_between_words, []
     monkeypatch.setattr(packing, "BLOCK", 6)
-    monkeypatch.setattr(tokenizing, "cut_between_words", lambda text: cut(blocks.append(b) or b for b in text))
+    monkeypatch.setattr(document_encoder, "cut_between_words", lambda text: cut(blocks.append(b) or b for b in text))
     assert len(packing.pack_texts(Path("encoder.json"), [" the the the"])) == 4 and blocks == [" the t", "he the"]
 
 
@@ -296,9 +296,9 @@ def test_a_killed_command_leaves_no_process_and_resumes_from_its_shards(monkeypa
         process.communicate(timeout=60)  # the pipe closes when its workers have ended too
     (folder,) = cache.folders().values()
     assert cache.describe(folder).items() >= {"state": "unfinished", "text": "tokens of a.jsonl"}.items()
-    read, encode, skipped, encoded = documents.read_file, tokenizing.Encoder.document, [], []
+    read, encode, skipped, encoded = documents.read_file, document_encoder.Encoder.document, [], []
     monkeypatch.setattr(documents, "read_file", lambda *args: skipped.append(args[2]) or read(*args))
-    monkeypatch.setattr(tokenizing.Encoder, "document", lambda *args: encoded.append(1) or encode(*args))
+    monkeypatch.setattr(document_encoder.Encoder, "document", lambda *args: encoded.append(1) or encode(*args))
     resumed = files_of(pack(corpus))
     assert skipped[0] > 100 and len(encoded) < 300, "finished shards are neither read nor tokenised again"
     cache.remove(folder)

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from tokenizers import AddedToken, Tokenizer, models, normalizers, pre_tokenizers
 
 from actbench.config.schema import TokenizerSection
+from actbench.data import document_encoder
 from actbench.data import tokenizer as tokenizing
 from actbench.errors import silent
 
@@ -129,19 +130,19 @@ def test_an_unusable_file_is_named(tmp_path):
 @given(st.lists(st.sampled_from([*ODD, *"ab1 \n\t\r\v.,'\"-_", "’", "ß", "漢", "[SEP]"]) | st.text(), max_size=30))
 @pytest.mark.parametrize("kind", TOKENIZERS)
 def test_words_and_blocks_have_the_tokens_of_the_whole_text(kind, parts):
-    encoder, text = tokenizing.Encoder(TOKENIZERS[kind], ends=False), "".join(parts)
+    encoder, text = document_encoder.Encoder(TOKENIZERS[kind], ends=False), "".join(parts)
     expected = np.array(TOKENIZERS[kind].encode(text, add_special_tokens=False).ids, encoder.dtype).tobytes()
     assert encoder.encode(text) == expected
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(tokenizing, "ENCODED_BLOCK", 3)
-        patch.setattr(tokenizing, "SEARCHED", 6)
+        patch.setattr(document_encoder, "ENCODED_BLOCK", 3)
+        patch.setattr(document_encoder, "SEARCHED", 6)
         assert b"".join(encoder.document(filter(None, parts))) == expected
 
 
 @pytest.mark.parametrize("tokenizer", TOKENIZERS.values(), ids=TOKENIZERS)
 def test_every_kind_of_character_is_on_the_right_side_of_a_cut(tokenizer):
     """All of Unicode's separators, controls, marks, punctuation and symbols, and the first letters."""
-    pattern = tokenizing.word_pattern(tokenizer)
+    pattern = document_encoder.word_pattern(tokenizer)
 
     def split(text):
         text = tokenizer.normalizer.normalize_str(text) if tokenizer.normalizer else text
@@ -169,4 +170,4 @@ def test_a_tokenizer_with_other_rules_encodes_whole_texts():
         if normalizer:
             tokenizer.normalizer = normalizer
         tokenizer.add_tokens(list(added))
-        assert tokenizing.word_pattern(tokenizer) is None
+        assert document_encoder.word_pattern(tokenizer) is None

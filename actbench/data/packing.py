@@ -25,6 +25,7 @@ from actbench.config.corpus import CheckpointCorpus, Corpus, FilesCorpus, HubCor
 from actbench.config.schema import Recipe, TokenizerSection
 from actbench.data import cache, shards
 from actbench.data import tokenizer as tokenizing
+from actbench.data.document_encoder import Encoder, cut_between_words
 from actbench.data.documents import BLOCK, open_source, under_key
 from actbench.data.shards import ShardedCorpus
 from actbench.errors import BadInput, Problem, Say, rewriting_problems
@@ -134,7 +135,7 @@ def pack_texts(tokenizer_file: Path, texts: Iterable[str], *, ends: bool = True)
 
     `ends=False` leaves out the end-of-text tokens, which a published RoBERTa never saw.
     """
-    encoder = tokenizing.Encoder(tokenizing.load(tokenizer_file), ends=ends)
+    encoder = Encoder(tokenizing.load(tokenizer_file), ends=ends)
     # In one block, the rest of a long text would be copied at every cut.
     blocks = ((text[start : start + BLOCK] for start in range(0, len(text), BLOCK)) for text in texts)
     return np.frombuffer(b"".join(tokens for text in blocks for tokens in encoder.document(text)), encoder.dtype)
@@ -218,7 +219,7 @@ def _train(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -
     def texts() -> Iterator[str]:
         for part, step in zip(parts, steps, strict=True):
             documents = compress(part.texts(), ~part.held_out)
-            blocks = (block for document in documents for block in tokenizing.cut_between_words(document))
+            blocks = (block for document in documents for block in cut_between_words(document))
             yield from islice(blocks, 0, None, step)
 
     if not file.exists():

@@ -29,8 +29,8 @@ import numpy as np
 from tokenizers import Tokenizer
 
 from actbench.data import split
+from actbench.data.document_encoder import Encoder
 from actbench.data.documents import BLOCK, Document, Documents, Source, numbered, under_key, unix_lines
-from actbench.data.tokenizer import Encoder
 from actbench.errors import BadInput, Problem, RunFailed, Say
 from actbench.store.atomic import flush, write_bytes, write_json
 

@@ -12,9 +12,10 @@ import numpy as np
 
 from actbench.data import cache
 from actbench.data.batches import Sequences, cut
+from actbench.data.document_encoder import Encoder
 from actbench.data.documents import Source, files_source, unix_lines
 from actbench.data.packing import TOLERATED_UNKNOWN, prepare, unknown_share
-from actbench.data.tokenizer import Encoder, load
+from actbench.data.tokenizer import load
 from actbench.errors import BadInput, Problem, Say, silent
 from actbench.evaluation.load import TOKENIZER, recipe_of
 from actbench.store import Run, identity_hash
