@@ -54,7 +54,7 @@ def test_runs_without_losses_are_refused_and_the_old_file_stays(run, tmp_path):
     assert "not a pre-training run" in first and "no losses" in second and (tmp_path / "c.svg").read_text() == "old"
 
 
-@pytest.mark.parametrize("suffix", ["svg", "pdf"])
+@pytest.mark.parametrize("suffix", ["svg", "pdf", "png"])
 def test_the_same_runs_give_the_same_bytes_whatever_the_users_style(run, tmp_path, suffix):
     a, b = (tmp_path / folder / f"c.{suffix}" for folder in "ab")
     with matplotlib.rc_context({"font.size": 23}):

@@ -118,6 +118,14 @@ def test_tables_sort_by_value_in_both_directions_with_missing_values_last(page):
     assert [sorted_by(page, "runs", "result")[-1] for _ in range(2)] == ["–", "–"]
 
 
+def test_tables_sort_by_keyboard(page):
+    heading = one(page, "#table-runs th")
+    for key, order in ((Keys.ENTER, "ascending"), (Keys.SPACE, "descending")):
+        page.execute_script("arguments[0].closest('details')?.setAttribute('open', '')", heading)
+        heading.find_element("css selector", "button").send_keys(key)
+        assert heading.get_attribute("aria-sort") == order
+
+
 def test_the_chart_reads_every_runs_loss_and_hides_an_activation(page, runs):
     page.execute_script("document.querySelectorAll('.losses')[0].remove()")  # leaves bert-nano's
     one(page, ".losses .plot").send_keys(Keys.ARROW_RIGHT)
