@@ -1,4 +1,4 @@
-"""Writes the manual's tables of keys and of results, and the commands at the end of a page."""
+"""Writes the manual's tables of keys, costs and results, and the commands at the end of a page."""
 
 from __future__ import annotations
 
@@ -17,9 +17,11 @@ from pydantic import BaseModel
 
 from actbench.analysis.claims import Claim
 from actbench.cli.main import app
-from actbench.config import corpus, finetuning, model, schema
+from actbench.config import corpus, finetuning, load_recipe, model, schema
 from actbench.config.resolve import read_chain
 from actbench.config.shipped import FOLDER
+from actbench.nn.size import size
+from actbench.report.numbers import count, duration
 from actbench.study import follow_ups
 from actbench.study.file import Experiment, Study
 
@@ -57,12 +59,15 @@ KEYS: dict[str, type[BaseModel]] = {  # by the heading of a table's first column
     "with `finetune`": follow_ups.FinetuneFollowUp,
     "with `eval: zero-shot`": follow_ups.ZeroShotFollowUp,
 }
+LARGE_RECIPES = ("small/bert", "small/gpt", "raft/paper/pretrain-bert-raf", "polycom/dense-paper", "polycom/moe-paper")
+BERT_VOCABULARY = 30522  # of the vocab.txt that RAFT's recipe names
+PEAK_TFLOPS, UTILISATION = {"A100": 312, "H100": 989}, 0.4  # as scaling-out.md states them
 
 
 def pages() -> dict[Path, str]:
     """The text that each page should have."""
-    tables = {heading: _keys(section) for heading, section in KEYS.items()} | {"study": _studies()}
-    tables |= result_tables.tables()
+    tables = {heading: _keys(section) for heading, section in KEYS.items()} | result_tables.tables()
+    tables |= {"study": _studies(), "pre-training": _costs()}
     texts = {}
     for path in DOCS.glob("*.md"):
         text = path.read_text(encoding="utf-8")
@@ -82,6 +87,21 @@ def _studies() -> str:
         for path in sorted(FOLDER.glob("studies/*.yaml"), key=lambda path: path.stem)
     ]
     return "".join(["| title |\n|---|---|\n", *rows])
+
+
+def _costs() -> str:
+    text = f"| parameters | tokens | FLOPs | {' | '.join(PEAK_TFLOPS)} |\n|---|---:|---:|---:|---:|---:|\n"
+    for name in LARGE_RECIPES:
+        recipe = load_recipe(FOLDER / f"{name}.yaml")
+        vocabulary = BERT_VOCABULARY if recipe.tokenizer.file else recipe.tokenizer.vocab_size
+        counts = size(recipe.model, vocabulary, recipe.batch.length)
+        tokens = recipe.total_steps * recipe.tokens_per_step
+        flops = tokens * counts["flops_per_token"]
+        active = f", {count(counts['active_parameters'])} active" if "active_parameters" in counts else ""
+        cells = [f"`{name}`", count(counts["parameters"]) + active, count(tokens), f"{flops:.1e}".replace("+", "")]
+        times = [duration(flops / (UTILISATION * peak * 1e12)) for peak in PEAK_TFLOPS.values()]
+        text += f"| {' | '.join([*cells, *times])} |\n"
+    return text
 
 
 def _commands(names: tuple[str, ...]) -> Iterator[str]:
