@@ -95,6 +95,7 @@ def _costs() -> str:
         recipe = load_recipe(FOLDER / f"{name}.yaml")
         vocabulary = BERT_VOCABULARY if recipe.tokenizer.file else recipe.tokenizer.vocab_size
         counts = size(recipe.model, vocabulary, recipe.batch.length)
+        assert recipe.total_steps is not None
         tokens = recipe.total_steps * recipe.tokens_per_step
         flops = tokens * counts["flops_per_token"]
         active = f", {count(counts['active_parameters'])} active" if "active_parameters" in counts else ""
