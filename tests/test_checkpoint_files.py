@@ -206,6 +206,7 @@ def test_a_supported_model_is_downloaded_at_its_commit_and_then_works_offline(tm
             return client.stdout.readline().strip()
 
         assert "'t5' is not supported" in download("org/name") and "safetensors" not in str(hub.requests)
+        assert "100%" not in (tmp_path / "stderr").read_text(), "only weights have a progress bar"
         hub.files, hub.commit = {**files, "pytorch_model.bin": b"not needed"}, COMMIT
         assert download("org/name") == f"org/name@{COMMIT}" and "pytorch_model" not in str(hub.requests)
         progress = (tmp_path / "stderr").read_text()
