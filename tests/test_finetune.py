@@ -230,8 +230,11 @@ def test_bad_input_is_named_and_nothing_is_made(glue, tmp_path):
     assert not (tmp_path / "runs").exists()
 
 
-def test_a_failed_run_fails_the_command(glue):
+def test_the_command_fails_and_says_whether_a_run_failed_or_is_trained_elsewhere(glue, tmp_path):
     with pytest.raises(RunFailed, match=r"failed: .*-mnli-all-s0-"):
+        glue(settings=["lr=1e38"])
+    (folder,) = (tmp_path / "runs").glob("*-mnli-all-s0-*")
+    with claim(folder), pytest.raises(RunFailed, match=f"^left to another process: {folder.name}$"):
         glue(settings=["lr=1e38"])
 
 

@@ -187,8 +187,10 @@ def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
         print_json({"results": results, "over_tasks": over_tasks, **({"grid": tried} if grid.axes else {})})
     else:
         _print_scores(tasks, results, over_tasks, choices)
-    if failed := [plan.run.id for plan in plans if plan.run.manifest is None]:
-        raise RunFailed(f"failed: {', '.join(failed)}")
+    unfinished = [plan.run for plan in plans if plan.run.manifest is None]
+    by_reason = grouped(unfinished, lambda run: "left to another process" if run.status == "running" else "failed")
+    if lines := [f"{reason}: {', '.join(run.id for run in group)}" for reason, group in by_reason.items()]:
+        raise RunFailed("\n".join(lines))
 
 
 def _follow_up(options: Options, task_keys: dict[str, Any]) -> LabelsFollowUp | SquadFollowUp:
