@@ -1,4 +1,4 @@
-"""The league's tables and figure and RAFT's table in results.md, from the measurements in results/."""
+"""The league's tables and figure and RAFT's tables in results.md, from the measurements in results/."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from actbench.config.resolve import read_chain
 from actbench.config.shipped import FOLDER
 from actbench.report.figures import save, style
 from actbench.report.league_table import GROUPS as ORDER
-from actbench.report.numbers import fixed, p_value, with_interval
+from actbench.report.numbers import fixed, p_value
 from actbench.report.words import loss_verdict
 
 DOCS = Path(__file__).parent
@@ -37,13 +37,21 @@ CAPTION = (
     "At 1.8 M the learning rate of swiglu and geglu is probably too high.\n"
     "500 steps, best of 3 learning rates each, 6 paired seeds; verdicts are corrected for multiple tests. By actbench."
 )
-nats = fixed(3, "+")
+PUBLISHED = {"bert-base-uncased": "BERT-base", "distilbert-base-uncased": "DistilBERT"}
+TASKS = {  # name, metric, and the score of the majority answer on the development set
+    "sst2": ("SST-2", "accuracy", "50.9"),
+    "stsb": ("STS-B", "mean of Pearson and Spearman", "no correlation"),
+    "mrpc": ("MRPC", "mean of accuracy and F1", "74.8"),
+    "rte": ("RTE", "accuracy", "52.7"),
+}
+nats, points = fixed(3, "+"), fixed(1, "+")
 
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
     leagues = {"decoder": "league", "wider decoder": "league-wider", "BERT": "league-bert"}
-    return {heading: _league(name) for heading, name in leagues.items()} | {"DistilBERT with": _raft()}
+    raft = {"accuracy on SST-2": _raft(), "DistilBERT with GELU": _tasks()}
+    return {heading: _league(name) for heading, name in leagues.items()} | raft
 
 
 def _read(name: str) -> pd.DataFrame:
@@ -93,15 +101,38 @@ def _league(name: str) -> str:
 
 
 def _raft() -> str:
-    runs = _read("raft-distilbert-runs").fillna({"activation_lr": 0})
-    scores = 100 * runs.pivot(index="seed", columns=["activation", "activation_lr"], values="accuracy")
-    text = "| accuracy, mean ± sd | difference to GELU [95 %] |\n|---|---:|---:|\n"
-    for (activation, rate), of_seeds in sorted(scores.items()):
-        difference = paired_difference(dict(of_seeds), dict(scores["gelu", 0]))
-        name = "GELU" if activation == "gelu" else f"RAF, learning at {rate:g}" if rate else "RAF, fixed"
-        change = "" if activation == "gelu" else with_interval(difference.mean, difference.interval_95, 1, "+")
-        text += f"| {name} | {of_seeds.mean():.1f} ± {of_seeds.std():.1f} | {change} |\n"
+    """SST-2's accuracy by activation and rate, with a pair of columns for each published model."""
+    runs = _read("raft-runs").query("task == 'sst2'").fillna({"activation_lr": 0})
+    scores = 100 * runs.pivot(index="seed", columns=["model", "activation", "activation_lr"], values="score")
+    text = "".join(f"| {title} | Δ [95 %] " for title in PUBLISHED.values()) + "|\n|---|---:|---:|---:|---:|\n"
+    for activation, rate in sorted({column[1:] for column in scores}):
+        cells = ["GELU" if activation == "gelu" else f"RAF, learning at {rate:g}" if rate else "RAF, fixed"]
+        for model in PUBLISHED:
+            of_seeds = scores[model, activation, rate]
+            cells += [_mean_and_sd(of_seeds), "" if activation == "gelu" else _gain(of_seeds, scores[model, "gelu", 0])]
+        text += f"| {' | '.join(cells)} |\n"
     return text
+
+
+def _tasks() -> str:
+    """What DistilBERT with GELU learns of each task."""
+    runs = _read("raft-runs").query("model == 'distilbert-base-uncased' and activation == 'gelu'")
+    text = "| metric | seeds | score | a constant answer |\n|---|---|---:|---:|---:|\n"
+    for task, (title, metric, constant) in TASKS.items():
+        scores = 100 * runs[runs["task"] == task]["score"]
+        text += f"| {title} | {metric} | {len(scores)} | {_mean_and_sd(scores)} | {constant} |\n"
+    return text
+
+
+def _gain(scores: pd.Series, baseline: pd.Series) -> str:
+    difference = paired_difference(dict(scores), dict(baseline))
+    assert difference.mean is not None and difference.interval_95 is not None
+    low, high = difference.interval_95
+    return f"{points(difference.mean)} [{points(low)}, {points(high)}]"
+
+
+def _mean_and_sd(scores: pd.Series) -> str:
+    return f"{scores.mean():.1f} ± {scores.std():.1f}"
 
 
 def draw_league() -> None:
