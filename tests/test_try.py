@@ -13,7 +13,7 @@ from studies import Here, command, experiment, planned
 from actbench.config import load_recipe
 from actbench.report.trial_table import results, tables
 from actbench.study import load_study, trial
-from actbench.study.trial import Trial, activation_spec, plan_trial, split_activations, steps_that_fit
+from actbench.study.trial import Trial, activation_spec, plan_trial, split_activations, steps_that_fit, trial_results
 
 FUNCTIONS = "def broken(x):\n    return x.clamp(min=0) / 0\n\ndef squared(x):\n    return x.relu() ** 2\n"
 
@@ -41,6 +41,7 @@ def test_pairs_are_trained_as_a_study_does_and_the_printed_command_repeats_them(
     monkeypatch.setattr("actbench.cli.try_.redraws", lambda: True)
     monkeypatch.setenv("FORCE_COLOR", "1")  # rich then draws the live table
     monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setenv("COLUMNS", "200")  # or a verdict may wrap, depending on the width of the measured speed
     recipe = tiny_recipe("gpt", budget={"steps": 3})
     first = command("try", "mine.py:squared", "--against", "gelu", "--recipe", recipe, "--seeds", 2, "--json")
     assert "4 of 4 runs finished" in first.stderr and "too few seeds" in first.stderr
@@ -58,7 +59,7 @@ def test_pairs_are_trained_as_a_study_does_and_the_printed_command_repeats_them(
 
 def test_the_table_says_what_is_shown_and_how_many_seeds_would_show_the_rest(tmp_path):
     losses = {"gelu": [4.0] * 6, "relu": [3.9 + seed / 1000 for seed in range(6)], "silu": [4.015, 3.955] * 3}
-    (table,) = tables(results(fake_runs.over_seeds(tmp_path, losses), "gelu"), "gelu")
+    (table,) = tables(trial_results(fake_runs.over_seeds(tmp_path, losses), "gelu"), "gelu")
     relu, silu = (line.strip() for line in table.to_text(200).splitlines() if line.startswith(("relu ", "silu ")))
     assert relu.endswith("better") and "−0.098 [−0.099, −0.096]" in relu and "1.00x" in relu
     assert silu.endswith("not shown; needs about 49 seeds"), "it is one of two comparisons; alone it would take 40"
@@ -66,11 +67,22 @@ def test_the_table_says_what_is_shown_and_how_many_seeds_would_show_the_rest(tmp
 
 def test_failed_runs_are_named_and_means_over_other_seeds_are_not_shown(tmp_path):
     runs = fake_runs.over_seeds(tmp_path, {"gelu": [4.0, 4.1, 4.5], "relu": [3.9, 4.05]})
-    text = tables(results(runs, "gelu"), "gelu", ["relu-s2"])[0].to_markdown()
+    text = tables(trial_results(runs, "gelu"), "gelu", ["relu-s2"])[0].to_markdown()
     assert "| relu | – | −0.075" in text and "(2 pairs)" in text and "Failed and left out: relu-s2" in text
 
 
 def test_no_variant_stands_in_for_a_baseline_that_has_no_finished_run(tmp_path):
+    runs = [fake_runs.pretrain(tmp_path, options={"approximate": "tanh"}, name=name) for name in ("narrow", "wide")]
+    runs += [fake_runs.pretrain(tmp_path, "gelu", name="narrow"), fake_runs.pretrain(tmp_path, "relu", name="wide")]
+    assert [row["verdict"] for row in trial_results(runs, "gelu")] == [
+        "baseline",
+        "too few seeds",
+        "no pair",
+        "no pair",
+    ]
+
+
+def test_no_variant_stands_in_for_an_unfinished_baseline_in_any_comparison(tmp_path):
     runs = [fake_runs.pretrain(tmp_path, options={"approximate": "tanh"}), fake_runs.pretrain(tmp_path, "relu")]
     assert [row["verdict"] for row in results(runs, "gelu")] == ["baseline", "too few seeds"]
     runs.append(fake_runs.pretrain(tmp_path, "gelu", finished=False))

@@ -58,11 +58,11 @@ def try_(
 
     Example: actbench try mine.py:SoftCube --minutes 10
     """
-    from actbench.report.trial_table import results, tables
+    from actbench.report.trial_table import tables
     from actbench.study import open_study, run_study
     from actbench.study.launchers import open_launcher
     from actbench.study.launchers.local import default_jobs
-    from actbench.study.trial import RECIPE, Trial, plan_trial, split_activations
+    from actbench.study.trial import RECIPE, Trial, plan_trial, split_activations, trial_results
 
     site = _site_options(launcher, launcher_set or [], jobs, runs)
     if launcher == "local":
@@ -80,7 +80,7 @@ def try_(
         say(f"{sized.name}: {sized.model.n_layers} layers of width {sized.model.d_model}{tokens}")
     with _live_table(graph) if redraws() else nullcontext(say) as notify:
         outcome = run_study(graph, make_launcher(runs, graph.folder), notify, retry=True)
-    rows = results(graph.begun(), graph.study.baseline)
+    rows = trial_results(graph.finished(), graph.study.baseline)
     summaries = tables(rows, graph.study.baseline, list(outcome.failed))
     if as_json:
         print_json({"results": rows, "command": trial.command, **outcome.facts()})
@@ -109,14 +109,16 @@ def _live_table(graph: Graph) -> Iterator[Say]:
     from rich.live import Live
     from rich.text import Text
 
-    from actbench.report.trial_table import results, tables
+    from actbench.report.trial_table import tables
+    from actbench.study.trial import trial_results
 
     began, done, text = time.monotonic(), 0, ""
 
     def update(message: str) -> None:
         nonlocal done, text
-        summaries = tables(results(graph.begun(), graph.study.baseline), graph.study.baseline)
-        done, text = len(graph.finished()), "\n".join(table.to_text(terminal_width()) for table in summaries)
+        finished = graph.finished()
+        summaries = tables(trial_results(finished, graph.study.baseline), graph.study.baseline)
+        done, text = len(finished), "\n".join(table.to_text(terminal_width()) for table in summaries)
         if "failed: " in message:
             text += f"\n{message}"
 

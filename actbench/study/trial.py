@@ -26,7 +26,8 @@ from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config import Recipe, dump, load_recipe
 from actbench.config.placement import short_name
 from actbench.errors import BadInput, Problem, RunFailed, Say
-from actbench.store import identity_hash
+from actbench.report.trial_table import results
+from actbench.store import Run, identity_hash
 from actbench.store.atomic import write_text
 from actbench.study.graph import open_study
 from actbench.study.launchers import Launcher, run_tasks
@@ -223,3 +224,13 @@ def steps_that_fit(timed: Sequence[tuple[Recipe, float]], seeds: int, jobs: int,
         message = f"too short to train {seeds * len(timed)} models on this machine"
         raise BadInput(Problem(message, "--minutes", hint=f"--minutes {enough}"))
     return steps
+
+
+def trial_results(runs: Sequence[Run], baseline: str) -> list[dict[str, Any]]:
+    """The rows of `results`. A model without a finished run of the baseline has no baseline.
+
+    `results` alone would take "gelu (approximate=tanh)" for "gelu" there, as the only variant of that activation.
+    """
+    models = {run.recipe.name for run in runs if activation_label(run.recipe.model) == baseline}
+    with_baseline = [run for run in runs if run.recipe.name in models]
+    return results(with_baseline, baseline) + results([run for run in runs if run.recipe.name not in models], "")
