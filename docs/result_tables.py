@@ -17,7 +17,7 @@ from actbench.config.resolve import read_chain
 from actbench.config.shipped import FOLDER
 from actbench.report.figures import save, style
 from actbench.report.league_table import GROUPS as ORDER
-from actbench.report.numbers import fixed, p_value
+from actbench.report.numbers import fixed, mean_and_sd, mean_sd, p_value
 from actbench.report.words import loss_verdict
 
 DOCS = Path(__file__).parent
@@ -132,7 +132,7 @@ def _gain(scores: pd.Series, baseline: pd.Series) -> str:
 
 
 def _mean_and_sd(scores: pd.Series) -> str:
-    return f"{scores.mean():.1f} ± {scores.std():.1f}"
+    return mean_and_sd(1)(mean_sd(scores))
 
 
 def draw_league() -> None:
