@@ -7,11 +7,13 @@ import shutil
 import fake_runs
 import pytest
 from conftest import refusal
+from safetensors.numpy import save_file
 
 from actbench.analysis.cohorts import cohorts
 from actbench.config import load_recipe
 from actbench.report.caveats import caveats
 from actbench.store import Run, claim, find_run, identity_hash
+from actbench.store.atomic import replacing
 from actbench.training.plan import plan
 from actbench.training.results import describe_run
 
@@ -26,11 +28,28 @@ def make(root, name, finished=True):
 def test_a_run_is_found_by_folder_name_and_prefix(tmp_path, monkeypatch):
     run, raf = make(tmp_path, "bert-gelu-s0-12345678"), make(tmp_path, "bert-raf-s0-abcdef01")
     make(tmp_path, f"{run.id}-cola-100-s0-00000000")  # fine-tuned from it: does not make its name ambiguous
+    for seed in range(12):  # these sort before the run that a typo should suggest
+        make(tmp_path, f"albert-raf-s{seed}-00000000")
     monkeypatch.chdir(run.folder)
     for reference in (str(run.folder), run.id, "bert-g", "."):
         assert find_run(reference, tmp_path) == run
     for reference, message in {"bert": "could be any of 3", "bert-raff-s0-abcdef01": raf.id, "": "no run ''"}.items():
         assert message in refusal(find_run, reference, tmp_path)
+
+
+@pytest.mark.parametrize(("umask", "mode"), [(0o077, 0o600), (0o002, 0o664)])
+def test_new_files_follow_the_umask_and_replaced_ones_keep_their_mode(tmp_path, umask, mode):
+    new, old = tmp_path / "new", tmp_path / "old"
+    old.touch()
+    old.chmod(0o640)
+    before = os.umask(umask)
+    try:
+        for path in (new, old):
+            with replacing(path) as temporary:
+                save_file({}, temporary)
+    finally:
+        os.umask(before)
+    assert [path.stat().st_mode & 0o777 for path in (new, old)] == [mode, 0o640]
 
 
 def test_status_follows_the_folder_also_on_a_read_only_disk(tmp_path, monkeypatch):

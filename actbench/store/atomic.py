@@ -7,6 +7,7 @@ import hashlib
 import json
 import os
 import re
+import secrets
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,15 +18,18 @@ from actbench.errors import BadInput, Problem
 
 @contextlib.contextmanager
 def replacing(path: Path) -> Iterator[Path]:
-    """Yields a temporary path in the same folder; on success it becomes `path`, on any error it is removed."""
-    handle, name = tempfile.mkstemp(prefix=f".{path.name}.", suffix=".partial", dir=path.parent)
-    os.close(handle)
-    temporary = Path(name)
+    """Yields a temporary path in the same folder; on success it becomes `path`, on any error it is removed.
+
+    A replaced file keeps its permissions, and a new one follows the umask.
+    """
+    temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}.partial")
+    temporary.touch(exist_ok=False)
     try:
         with _naming(path):
+            mode = (path if path.is_file() else temporary).stat().st_mode
             yield temporary
             flush(temporary)
-            temporary.chmod(0o644)
+            temporary.chmod(mode)  # last, because safetensors makes its files private
             temporary.replace(path)
             flush(path.parent)
     finally:

@@ -18,7 +18,7 @@ from functools import cached_property, lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, did_you_mean
 from actbench.files import read_json
 from actbench.store import schema
 from actbench.store.atomic import sha256
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 FORMAT = 1  # of a run's folder; part of every run's identity
 FINDINGS = "analysis.json"  # in the folder of a run that is an analysis
 LEFT_OUT = "left_out.json"  # in an imported run's folder: what its archive came without
+LISTED = 6  # runs in a hint
 
 Status = Literal["finished", "running", "failed", "interrupted"]
 
@@ -84,7 +85,7 @@ class Run:
         if digest is None:
             return path
         if not path.is_file():
-            hint = "its archive came without it" if name in self.left_out else self._restore
+            hint = "the archive did not include it" if name in self.left_out else self._restore
             raise BadInput(Problem(f"this file of {self.id} is not here", str(path), hint=hint))
         state = path.stat()
         if _sha256(path, state.st_mtime_ns, state.st_size, state.st_ino) != digest:
@@ -246,8 +247,9 @@ def find_run(reference: str, root: Path) -> Run:
     if matches and all(id_.startswith(matches[0]) for id_ in matches):  # sorted: a parent precedes its children
         return Run(root / matches[0])
     if matches:
-        raise BadInput(Problem(f"'{reference}' could be any of {len(matches)} runs", hint=", ".join(matches[:6])))
-    hint = nearest(reference, ids[:12]) if ids else f"there are no runs in {root}/"
+        raise BadInput(Problem(f"'{reference}' could be any of {len(matches)} runs", hint=", ".join(matches[:LISTED])))
+    known = ", ".join(ids[:LISTED]) + (", ..." if len(ids) > LISTED else "")
+    hint = did_you_mean(reference, ids) or (f"known: {known}" if ids else f"there are no runs in {root}/")
     raise BadInput(Problem(f"no run '{reference}' in {root}/", hint=hint))
 
 

@@ -164,7 +164,7 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
         tokenizer.save_pretrained(work)
         contiguous = {name: tensor.detach().clone().contiguous() for name, tensor in tensors.items()}
         save_file(contiguous, work / WEIGHTS, {"format": "pt"})
-        (work / WEIGHTS).chmod(0o644)  # safetensors lets only its writer read it
+        (work / WEIGHTS).chmod((work / "config.json").stat().st_mode)  # safetensors makes its files private
         if code:
             (work / f"{MODULE}.py").write_text(code, encoding="utf-8")
         (work / "README.md").write_text(_card(run, auto, trust=bool(code)), encoding="utf-8")
