@@ -125,7 +125,7 @@ def open_bytes(path: Path) -> Iterator[io.BufferedReader]:
             start = file.peek(_START)
             if start.startswith(_LFS_POINTER):
                 hint = "fetch it with: git lfs pull"
-                raise BadInput(Problem("is a pointer of Git LFS, not the file itself", str(path), hint=hint))
+                raise BadInput(Problem("is a Git LFS pointer, not the file itself", str(path), hint=hint))
             for (offset, magic), kind in _NO_TEXT.items():
                 if start.startswith(magic, offset):
                     hint = "unpack it, or save its text as .txt in UTF-8"
@@ -152,7 +152,7 @@ def unreadable(path: Path, error: OSError) -> BadInput:
 def _undecodable(path: Path, error: UnicodeDecodeError) -> BadInput:
     """Returns an error that names the first line that cannot be decoded."""
     if error.encoding.lower() != "utf-8":
-        return BadInput(Problem(f"not the text that its byte-order mark says: {error}", str(path)))
+        return BadInput(Problem(f"does not match its byte-order mark: {error}", str(path)))
     with open_bytes(path) as file:
         for number, line in enumerate(cast(IO[bytes], file), start=1):
             try:

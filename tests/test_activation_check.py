@@ -61,33 +61,33 @@ def computes(function, **attributes):
 
 
 VERDICTS = [
-    (UnseededStart, "made", "fail self.a starts from other random numbers each time"),
+    (UnseededStart, "made", "fail self.a is initialised differently each time"),
     (LooseTensor, "made", "fail self.c is a tensor, but neither"),
     (computes(lambda self, x: x[..., :1]), "shape", "fail turns (8,) float32 into (1,) float32"),
     (computes(lambda self, x: sys.exit(3)), "shape", "fail SystemExit: 3"),
     (computes(lambda self, x: x.double()), "shape", "fail turns (8,) float32 into (8,) float64"),
     (computes(lambda self, x: x - x.mean(), whole_row=True), "rows", "fail a row's output depends on another row"),
-    (computes(lambda self, x: x - x.mean(-1, keepdim=True)), "rows", "fail an element's output depends on others"),
-    (computes(lambda self, x: x + torch.rand_like(x)), "repeatable", "fail the same input gives another output"),
+    (computes(lambda self, x: x - x.mean(-1, keepdim=True)), "rows", "fail an element's output depends on the rest"),
+    (computes(lambda self, x: x + torch.rand_like(x)), "repeatable", "fail two calls in evaluation mode differ"),
     (computes(lambda self, x: x + self.training * torch.rand_like(x)), "repeatable", "fail compute draws random"),
     (computes(lambda self, x: x + 0 * self.calls.add_(1)), "repeatable", "fail it changes the buffer calls"),
-    (UnsavedState, "state", "fail a copy made from the state dict is"),
+    (UnsavedState, "state", "fail a copy loaded from the state dict differs"),
     (computes(lambda self, x: x.log()), "curve", "fail curve() turns (81,) into (81,), 40 of it finite"),
-    (computes(lambda self, x: x + (x * x).detach()), "gradient", "fail the gradient by x is not that of finite"),
-    (computes(lambda self, x: x + (x * x).detach(), surrogate_gradient=True), "gradient", "note the gradient by x"),
-    (computes(lambda self, x: x + self.a.detach() * x), "gradient", "fail the gradient by a is not"),
-    (computes(lambda self, x: (x.float() + (x.float() ** 2).detach()).to(x)), "gradient", "fail the gradient by x"),
-    (computes(lambda self, x: x.float().tanh().to(x)), "gradient", "pass that of finite differences"),
-    (computes(lambda self, x: x, forward=lambda self, x: 1.1 * x), "backward", "fail the gradient by x is"),
-    (computes(lambda self, x: Halved.apply(x, self.a)), "backward", "fail the gradient by x is 1.8e-01 from"),
+    (computes(lambda self, x: x + (x * x).detach()), "gradient", "fail the gradient of x does not match finite"),
+    (computes(lambda self, x: x + (x * x).detach(), surrogate_gradient=True), "gradient", "note the gradient of x"),
+    (computes(lambda self, x: x + self.a.detach() * x), "gradient", "fail the gradient of a does not"),
+    (computes(lambda self, x: (x.float() + (x.float() ** 2).detach()).to(x)), "gradient", "fail the gradient of x"),
+    (computes(lambda self, x: x.float().tanh().to(x)), "gradient", "pass matches finite differences"),
+    (computes(lambda self, x: x, forward=lambda self, x: 1.1 * x), "backward", "fail the gradient of x is"),
+    (computes(lambda self, x: Halved.apply(x, self.a)), "backward", "fail the gradient of x is 1.8e-01 from"),
     (computes(lambda self, x: ((0.1 * x + 0.3) * x - 0.7) * x + 1.1, native_low_precision=True), "bf16", "fail "),
     (computes(lambda self, x: x**4 / (1 + x**4), native_low_precision=True), "fp16", "fail "),
     (computes(lambda self, x: (2 * x).exp()), "range", "fail f(50) = inf"),
-    (computes(lambda self, x: x.abs().sqrt()), "range", "fail f(0) = 0, with a gradient by x that is not finite"),
-    (computes(lambda self, x: x * x.exp().tanh()), "range", "note f(10000) = 1e+04, with a gradient by x that is not"),
-    (computes(lambda self, x: torch.where(x > 0, x, 0.0)), "nan", "fail nan comes out as 0"),
+    (computes(lambda self, x: x.abs().sqrt()), "range", "fail f(0) = 0, with a non-finite gradient of x"),
+    (computes(lambda self, x: x * x.exp().tanh()), "range", "note f(10000) = 1e+04, with a non-finite gradient of x"),
+    (computes(lambda self, x: torch.where(x > 0, x, 0.0)), "nan", "fail maps nan to 0"),
     (computes(lambda self, x: x + 0 * x.max()), "nan", "fail a nan spreads to other outputs"),
-    (computes(lambda self, x: x.relu() if x.sum().item() > 0 else x), "compile", "note not one graph"),
+    (computes(lambda self, x: x.relu() if x.sum().item() > 0 else x), "compile", "note has graph breaks"),
     (computes(lambda self, x: x * 1.001 if torch.compiler.is_compiling() else x), "compile", "fail the output is"),
 ]
 
@@ -102,7 +102,9 @@ def test_each_check_catches_its_fault(cls, key, expected, monkeypatch):
 def test_options_are_used_and_validated():
     assert check("swish_beta", {"sharing": 3}, ())[0].words.startswith("3 coefficients")
     assert "poly_relu.order: input should be a valid integer" in refusal(check, "poly_relu", {"order": "2"})
-    assert "cannot be made with these options: ValueError: range must" in refusal(check, "raf", {"range": [0, 3]})
+    assert "cannot be constructed with these options: ValueError: range must" in refusal(
+        check, "raf", {"range": [0, 3]}
+    )
 
 
 def test_the_command_prints_a_verdict_per_line_and_the_speed(write):

@@ -81,7 +81,11 @@ def test_a_class_in_a_file_is_found_by_either_name_and_reloaded_after_a_change(w
         (CUBE.replace("cube", "gelu"), "mine.py:Cube", "an activation named 'gelu' is already registered"),
         (SUBCLASS + "def forward(self, x): return x", "mine.py:Mine", "Mine has no compute(self, x)"),
         (SUBCLASS + "def compute(self, x): return x.double()", "mine.py:Mine", "into torch.float64"),
-        (SUBCLASS + "def compute(self, x): return x[..., :100]", "mine.py:Mine", "into (2, 100); it must keep it"),
+        (
+            SUBCLASS + "def compute(self, x): return x[..., :100]",
+            "mine.py:Mine",
+            "into (2, 100); shape and dtype must not change",
+        ),
         (SUBCLASS + "def compute(self, x): return x.nonsense()", "mine.py:Mine", "mine.py:4: AttributeError"),
         (SUBCLASS + "def __init__(self, a: 'Missing'): pass", "mine.py:Mine", "name 'Missing' is not defined"),
     ],

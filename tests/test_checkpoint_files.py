@@ -144,7 +144,7 @@ def test_the_files_content_decides_which_run_it_is(tmp_path):
         ({"layer_norm_eps": None}, "layer_norm_eps"),
         ({"model_type": "roberta", "pad_token_id": None}, "pad_token_id: null"),
         ({"num_hidden_layers": 3}, "layer.2.attention.output.LayerNorm.bias is missing"),
-        ({"intermediate_size": 96}, "has shape (64,), config.json makes it (96,)"),
+        ({"intermediate_size": 96}, "has shape (64,), but config.json implies (96,)"),
         ({"vocab_size": 20}, "the model embeds 20"),
     ],
 )
@@ -159,7 +159,7 @@ class RunsCode:
 
 def test_unusable_weights_are_refused_and_nothing_is_made(tmp_path):
     for name, value, expected in (
-        ("cls.predictions.transform.dense.bias", torch.full((32,), torch.nan), "has numbers that are not finite"),
+        ("cls.predictions.transform.dense.bias", torch.full((32,), torch.nan), "has non-finite values"),
         ("cls.predictions.decoder.weight", torch.ones(len(WORDS), 32), "decoder has weights of its own"),
     ):
         folder = save(reference(), tmp_path / name)

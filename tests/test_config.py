@@ -42,7 +42,7 @@ def test_a_bad_override_is_reported_as_it_was_typed(good):
         ("a..b=1", "", "expected key=value"),
         ("seed=[1", "seed", "expected ',' or ']'"),
         ("seed.x=1", "seed", "valid integer"),
-        ("budget=[a]", "budget", "input should be keys and values"),
+        ("budget=[a]", "budget", "input should be a mapping"),
         ("budget.tokens=5", "budget", "exactly one of steps, tokens, minutes"),
         ("budget.steps=null", "budget", "exactly one of steps, tokens, minutes"),
         ("batch.accumulate=3", "batch", "must be a multiple of accumulate"),

@@ -36,7 +36,7 @@ def test_byte_order_marks_and_windows_line_ends_change_nothing(write, encoding):
 def test_malformed_yaml_is_reported_at_its_line(write):
     for text, message in (
         ("", "r.yaml: the file is empty"),
-        ("- a\n- b\n", "r.yaml:1: expected keys and values"),
+        ("- a\n- b\n", "r.yaml:1: expected a mapping"),
         ("seed: 0\nmodel:\n\tfamily: bert\n", "r.yaml:3: found character '\\t'"),
         ("seed: 0\n? [a, b]\n: 1\n", "r.yaml:2: a key must be a word"),
         ("seed: !!timestamp now\n", "r.yaml:1: seed: 'now' is not a valid timestamp"),

@@ -65,7 +65,7 @@ def test_missing_or_unfitting_coefficients_are_refused(tmp_path):
     assert f"{unfinished.id} recorded no activations" in refusal(slot_curves, unfinished)
     assert "logged no coefficients (its activations have none)" in refusal(trajectories, [unfinished])
     log_coefficients(run, {10: {"layers.0": {"numerator": {"mean": 0.0, "std": 1.0}}}, 11: {}})
-    assert "not logged one by one" in refusal(curves_over_training, run, 9)
+    assert "individual coefficients were not logged" in refusal(curves_over_training, run, 9)
     assert "metrics.jsonl: damaged" in refusal(trajectories, [run])
     (run.folder / "activation_inputs.safetensors").write_bytes(b"no tensors")
     assert "activation_inputs.safetensors: damaged" in refusal(slot_curves, run)

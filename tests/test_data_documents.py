@@ -133,7 +133,7 @@ def test_patterns_name_each_file_once_and_a_folder_the_texts_in_it():
     write_names(*texts, *(f"texts [2024]/{name}" for name in (*hidden, "README.md")))
     assert read("texts [2024]") == read("texts *") == read("texts [2024]/**/*.[tT]*") == texts
     assert read(texts[0]) == texts[:1] and read("plain") == ["plain/1"]
-    assert "1 of 3 files are left out for their extensions, first texts [2024]/README.md" in said("texts [2024]")
+    assert "1 of 3 files are skipped for their extensions, first texts [2024]/README.md" in said("texts [2024]")
 
 
 def test_every_pattern_without_a_file_is_named():
@@ -148,7 +148,7 @@ def test_every_pattern_without_a_file_is_named():
 
 def test_folders_that_a_glob_matches_beside_files_are_reported():
     write_names("texts/a.txt", "texts/more/b.txt", "texts/none/.DS_Store")
-    assert read("texts/*") == ["texts/a.txt"] and "1 left out, first texts/more" in said("texts/*")
+    assert read("texts/*") == ["texts/a.txt"] and "1 skipped, first texts/more" in said("texts/*")
     assert said("texts/**") == said("texts/*", "texts/more") == ""
 
 
@@ -187,8 +187,8 @@ GZIP, ZSTD = gzip.compress(CONTENT), zstd(CONTENT)
 LONG_WINDOW = b"\x28\xb5\x2f\xfd" + bytes([0, 21 << 3]) + b"\x01\x00\x00"  # of a frame with a window of 2 GiB
 POINTER = b"version https://git-lfs.github.com/spec/v1\noid sha256:4d7a\nsize 12345\n"
 BAD = [
-    ("a.txt", POINTER, "a.txt: is a pointer of Git LFS, not the file itself (fetch it with: git lfs pull)"),
-    ("a.parquet", POINTER, "a.parquet: is a pointer of Git LFS"),
+    ("a.txt", POINTER, "a.txt: is a Git LFS pointer, not the file itself (fetch it with: git lfs pull)"),
+    ("a.parquet", POINTER, "a.parquet: is a Git LFS pointer"),
     ("texts.tar.gz", tar(b""), "texts.tar.gz: is a tar archive (unpack it"),
     ("a.txt", b"PK\x03\x04\0\0", "a.txt: is a zip archive or an office document"),
     ("a.pdf", b"%PDF-1.7\n\xff", "a.pdf: is a PDF"),

@@ -65,7 +65,7 @@ def test_a_vocabulary_holds_the_characters_that_a_text_needs(monkeypatch, size, 
 
 def test_a_vocabulary_without_room_for_the_characters_is_refused():
     alphabet = ["".join(chr(code) for code in range(0x400, 0x530))]
-    assert "300 tokens have no room" in refusal(train, "wordpiece", alphabet, 300, lowercase=False)
+    assert "a vocabulary of 300 cannot hold" in refusal(train, "wordpiece", alphabet, 300, lowercase=False)
 
 
 @pytest.mark.parametrize(("encoding", "line_end"), [("utf-8", "\n"), ("utf-16", "\r\n")])
@@ -109,7 +109,7 @@ BAD = [
     ("tokenizer.json", '{"some": "thing"}', "neither a tokenizer.json nor a vocabulary"),
     ("encoder.json", '{"a": 0}', "put vocab.bpe or merges.txt beside it"),
     ("vocab.txt", "a\nb\n", "has no [UNK]"),
-    ("vocab.txt", "[UNK]\na\na\n", "a token comes twice: 'a' in lines 2 and 3"),
+    ("vocab.txt", "[UNK]\na\na\n", "duplicate token 'a' in lines 2 and 3"),
     ("vocab.txt", "[PAD]\n[UNK]\n[CLS]\n[SEP]\nfox\n", "has no [MASK]"),
     ("bpe.json", TOKENIZERS["byte_bpe"].to_str(), "set tokenizer.kind=byte_bpe"),
     ("vocab.model", "", "not a tokenizer"),

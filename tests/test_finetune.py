@@ -53,7 +53,7 @@ def test_an_interrupted_run_resumes_to_the_same_bits(encoder, tmp_path, monkeypa
     """Stopped in the first step, in the middle of the third epoch, while it is validated, and while it is tested."""
     steps, evaluations = (training.Finetuning, "micro_batches"), (training, "predict")
     for (owner, name), number in ((steps, 1), (steps, 7), (evaluations, 1), (evaluations, 3)):
-        with monkeypatch.context() as patch, pytest.raises(Interrupted, match="the same command goes on"):
+        with monkeypatch.context() as patch, pytest.raises(Interrupted, match="the same command resumes"):
             patch.setattr(owner, name, signal_at_call(number, getattr(owner, name)))
             finetuned(encoder, tmp_path, epochs=4)
     run = finetuned(encoder, tmp_path, epochs=4)
@@ -255,6 +255,6 @@ def test_a_signal_stops_all_jobs_with_their_state_saved(glue, tmp_path, number, 
         os.kill(os.getpid(), number)
 
     threading.Thread(target=stop_after_an_epoch, daemon=True).start()
-    with pytest.raises(Interrupted, match="the same command goes on") as caught:
+    with pytest.raises(Interrupted, match="the same command resumes") as caught:
         glue(seeds="0-1", jobs=jobs, epochs=100_000, settings=["patience=null"])
     assert caught.value.exit_code == code and list(tmp_path.glob("runs/*/checkpoints/last.ckpt"))

@@ -74,7 +74,7 @@ def test_a_bare_encoder_gets_a_new_head_that_is_not_taken_for_a_trained_one(tmp_
     torch.testing.assert_close(model.pooler(model.encode(TOKENS)), original(TOKENS).pooler_output, **CLOSE)
     again = imported(tmp_path / "model", "name=again")
     assert again.manifest["files"]["model.safetensors"] == run.manifest["files"]["model.safetensors"]
-    assert "came without a head" in refusal(plan_perplexity, run, ["text.txt"], tmp_path)
+    assert "was imported without a masked-LM head" in refusal(plan_perplexity, run, ["text.txt"], tmp_path)
     (text := tmp_path / "text.txt").write_text(TEXT)
     list(evaluate([plan_analysis(run, "activity", [str(text)], tmp_path, 1)], messages.append))
     assert "gradient norms come from a random one" in messages[-1]

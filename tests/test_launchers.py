@@ -202,7 +202,7 @@ def test_a_slurm_that_does_not_answer_is_asked_again_and_then_reported(tmp_path,
     monkeypatch.setattr(subprocess, "run", mock.Mock(side_effect=answers))
     assert open_launcher("slurm", tmp_path, tmp_path, {}).states == {"7": "FAILED"}
     monkeypatch.setattr(slurm, "FIRST_TIMEOUT_S", 0)
-    assert "does not answer: error: no config; fatal: none" in refusal(open_launcher, "slurm", tmp_path, tmp_path, {})
+    assert "does not respond: error: no config; fatal: none" in refusal(open_launcher, "slurm", tmp_path, tmp_path, {})
 
 
 def test_a_slurm_job_that_makes_more_runs_than_a_task_is_reattached_to(tmp_path, monkeypatch):

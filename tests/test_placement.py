@@ -46,7 +46,7 @@ def test_a_bad_override_is_reported_at_its_line(write):
         ("{slot: pooler, name: swiglu}", ".name: 'swiglu' is gated, the pooler has no gate"),
         ("{layers: 0, name: raf, int: relu}", ".int: unknown option (did you mean 'init'?)"),
         ("{layers: 1, slot: pooler, name: gelu}", ": give exactly one of layers and slot"),
-        ("gelu", ": input should be keys and values"),
+        ("gelu", ": input should be a mapping"),
     ):
         problem = the_problem(write(changed("corpus:", f"  activation_overrides:\n    - {override}\ncorpus:")))
         assert str(problem).startswith(f"r.yaml:11: model.activation_overrides.0{message}")

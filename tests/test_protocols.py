@@ -53,7 +53,7 @@ def test_mnli_counts_with_the_mean_of_its_sets_and_a_seed_only_with_all_tasks():
     average = mean_over_tasks([mnli, result("rte", 0, dev=0.3), result("rte", 1, dev=0.9)], ["mnli", "rte"])
     assert (average.mean, average.seeds) == (pytest.approx(0.5), 1)
     assert mean_over_tasks([mnli], ["mnli"]) is None and mean_over_tasks([mnli], ["mnli", "rte"]) is None
-    assert "dev_mismatched is absent" in how_counted({"mnli": ["dev_matched"]})
+    assert "dev_mismatched is missing" in how_counted({"mnli": ["dev_matched"]})
 
 
 def test_protocols_are_never_compared_and_a_report_says_which_score_chose_the_epoch(tmp_path):

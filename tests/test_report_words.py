@@ -74,7 +74,7 @@ def test_losses_are_set_beside_the_unigram_loss(tmp_path):
     run = fake_runs.pretrain(tmp_path, loss=4.95)
     for unigram, reached in ((6.0, "the best activation reaches 4.95"), (4.9, "no activation does better yet")):
         run.summary["unigram_loss"] = unigram
-        assert tables([run])["pretraining"].notes[0].endswith(f"gives a loss of {unigram:.2f} nats; {reached}.")
+        assert tables([run])["pretraining"].notes[0].endswith(f"has a loss of {unigram:.2f} nats; {reached}.")
 
 
 def test_findings_state_each_significant_difference_and_why_others_are_not(tmp_path):

@@ -164,7 +164,7 @@ BAD_WITH_ITS_SUMS = [
 ]
 BAD_AGAINST_ITS_SUMS = [
     (add("{run}/more"), "is not in its SHA256SUMS"),
-    (lambda members: [*members, members[-1]], "is in it twice"),
+    (lambda members: [*members, members[-1]], "occurs twice"),
     (lambda members: members[1:], "does not begin with SHA256SUMS"),
     (lambda members: members[:1], "is missing"),
     (lambda members: [(members[0][0], b"")], "holds no runs"),

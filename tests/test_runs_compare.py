@@ -26,7 +26,7 @@ def test_a_pair_differs_in_the_activation_alone(tmp_path):
 
 def test_the_reason_why_runs_are_no_pair(tmp_path):
     for other, why in (
-        ({"activation": "raf", "seed": 1}, "other activations, but other seeds too"),
+        ({"activation": "raf", "seed": 1}, "the seeds differ too"),
         ({"seed": 1}, "one activation, with other seeds"),
         ({"name": "twin"}, "one activation, trained twice"),
         ({"activation": "raf", "recipe": {"optimizer": {"lr": 2e-3}}}, "they also differ in optimizer.lr"),
@@ -36,7 +36,7 @@ def test_the_reason_why_runs_are_no_pair(tmp_path):
     runs = [pretrain(tmp_path, activation, seed=2) for activation in ("gelu", "raf")]
     for run in runs:
         run.info["recipe"]["model"]["ffn_in_std"] = "as_released"
-    assert "start at other sizes, as RAFT released them" in compare(*runs)["why"]
+    assert "initialised at different scales, as in RAFT's code" in compare(*runs)["why"]
     assert any(sentence.startswith("bert-nano: the weights into the feed") for sentence in caveats(runs, "gelu"))
 
 

@@ -60,7 +60,7 @@ def test_a_study_trains_follows_up_reports_and_does_nothing_twice(study, launche
     points = {row["activation"]: row["points"] for row in rows(first, "chosen on the selection set")}
     assert points == {"gelu": 1, "raf": 2, "raf (tune=bitfit+activation)": 1}
     page = first.report.read_text()
-    assert "A small study" in page and "Numbers trained besides the head: raf (tune=bitfit+activation)" in page
+    assert "A small study" in page and "Parameters trained besides the head: raf (tune=bitfit+activation)" in page
     assert carry_out(path, launcher, retry=True) == first
     assert launcher.submitted == [] and first.report.read_text() == page
     assert len(planned(study(ONE_RUN, name="other")).finished()) == 1, "runs are found by their content"
@@ -106,7 +106,7 @@ def test_a_trial_that_was_killed_is_not_taken_for_the_worst_point(study, launche
     path = study({**ONE_RUN, "grid": {"optimizer.lr": [1e-9, 1e-2]}})
     launcher.outcome = lambda job: "SIGKILL" if job == 1 else Here.outcome(launcher, job)
     outcome = carry_out(path, launcher, messages := [])
-    assert [*outcome.failed.values()] == ["SIGKILL"] and "not begun: 1 run" in messages[-1]
+    assert [*outcome.failed.values()] == ["SIGKILL"] and "not started: 1 run" in messages[-1]
     assert carry_out(path, retry=True).finished == 3 and planned(path).nodes[-1].run.recipe.optimizer.lr == 1e-2
 
 
@@ -124,7 +124,7 @@ def test_only_selects_runs_with_their_baselines_and_trials(study, tmp_path):
 
 def test_the_report_of_a_part_says_what_is_missing(study):
     outcome = carry_out(study(experiment("gpt.yaml", ["gelu", "relu", "silu"])), only=["gelu"])
-    assert outcome.finished == 1 and "Not begun: 2 pre-training runs" in outcome.report.read_text()
+    assert outcome.finished == 1 and "Not started: 2 pre-training runs" in outcome.report.read_text()
 
 
 def test_shared_runs_are_made_once_and_those_that_a_dead_job_never_began_did_not_fail(
@@ -170,7 +170,7 @@ def test_a_run_that_another_process_holds_is_waited_for(study, monkeypatch):
 
 def test_a_machine_whose_recipe_leads_to_another_run_refuses_the_task(study, tmp_path):
     task = tasks.Task("pretrain other", ("other",), recipe=planned(study(ONE_RUN)).nodes[0].plan.recipe)
-    assert "this machine has another text" in tasks.perform(task, tmp_path / "elsewhere")
+    assert "it has a different text" in tasks.perform(task, tmp_path / "elsewhere")
 
 
 def test_a_result_that_is_not_finite_is_printed_as_such(tmp_path):

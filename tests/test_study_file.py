@@ -33,7 +33,7 @@ def test_problems_of_all_experiments_come_at_once(problems, tmp_path):
 
 def test_a_grid_that_cannot_choose_is_refused(problems):
     for grid, expected in (
-        ({"seed": [1, 2]}, "grid.seed: no seed is better than another"),
+        ({"seed": [1, 2]}, "grid.seed: seeds are not tuned"),
         ({"model.activation.name": ["relu"]}, "grid.model.activation.name: 'model.activation.name' sets it too"),
         ({"tokenizer.vocab_size": [300, 400]}, "it changes what the loss measures"),
         ({"optimizer": [{"lr": 1e-3}, {"lr": 1e-2}]}, "a grid tries single keys of a section"),
@@ -84,7 +84,7 @@ def test_a_claim_that_the_runs_cannot_judge_is_refused(problems):
         ({"activation": "gelu"}, [SIX], "is the baseline itself"),
         ({}, [SIX, TWO], "needs 6 pre-training seeds to be judged, and tiny-gpt has 2"),
         ({}, [TWO, experiment("gpt.yaml", ["raf"], range(6))], "and tiny-gpt has 2"),
-        ({}, [SIX, experiment("gpt.yaml", ["gelu", "silu"])], "on all models, and tiny-gpt has no raf"),
+        ({}, [SIX, experiment("gpt.yaml", ["gelu", "silu"])], "about all models, and tiny-gpt has no raf"),
     ):
         assert expected in problems(*experiments, claim={"text": "A claim.", "activation": "raf", **claim})
 
@@ -95,7 +95,7 @@ def test_a_comparison_without_runs_or_purpose_is_refused(problems):
         ([("raf", "gelu")], "comparisons.0: 'gelu' is the baseline"),
         ([("raf", "raf")], "comparisons.0: 'raf' is compared with itself"),
         ([("raf", "silu")], "comparisons.0: no model is trained with both"),
-        ([("raf", "silu"), ("silu", "raf")], "comparisons.1: the same two are compared already"),
+        ([("raf", "silu"), ("silu", "raf")], "comparisons.1: duplicate comparison"),
     ):
         stated = [{"activation": activation, "against": against} for activation, against in pairs]
         assert expected in problems(experiment(), experiment("gpt.yaml", ["gelu", "silu"]), comparisons=stated)

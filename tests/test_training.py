@@ -105,7 +105,7 @@ def rows(run, kind):
 def test_a_stopped_run_resumes_to_the_same_bits(planned, stop, resumes_exactly, family, sections):
     """With dropout and unlogged losses; stopped by the first release, before a validation, and during one."""
     writer = RunWriter(stop(2, family, **sections).folder)
-    assert "--resume goes on" in refusal(pretrain.pretrain, planned(family, **sections), resume=False, say=silent)
+    assert "--resume continues" in refusal(pretrain.pretrain, planned(family, **sections), resume=False, say=silent)
     torch.save(as_trainer_saved(torch.load(writer.checkpoint)), writer.checkpoint)
     stop(3, family, **sections)
     assert not rows(stop(3, family, validating=True, **sections), "validation"), "a long validation is not waited for"

@@ -104,7 +104,7 @@ def test_a_changed_recipe_or_activation_is_read_again(write, tiny_recipe):
         request = Trial(("mine.py:squared",), recipe=tiny_recipe("gpt", optimizer={"lr": lr}))
         assert {job.recipe.optimizer.lr for job in plan(request)[1].jobs} == {lr}
     write(FUNCTIONS.replace("** 2", "/ 0"), "mine.py")
-    assert "tells more" in refusal(plan, request)
+    assert "for details: actbench activations check" in refusal(plan, request)
 
 
 def test_the_baseline_keeps_its_options_and_others_may_share_a_name():

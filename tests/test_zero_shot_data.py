@@ -38,7 +38,7 @@ BROKEN = [
     ([{"doc_id": 0}], "requests.jsonl:1: no key 'request'"),
     ([files.row(0, 0, "a", " ", gold=0)], "must not be empty"),
     ([files.row(0, 1, "a", " b", gold=0)], "continuation 1 where 0 should come"),
-    ([files.row(0, 0, "a", " b"), files.row(0, 1, "a", " c")], "no doc.gold"),
+    ([files.row(0, 0, "a", " b"), files.row(0, 1, "a", " c")], "neither doc.gold"),
     ([files.row(0, 0, "a", " b", gold=2), files.row(0, 1, "a", " c", gold=2)], "gold is 2 of 2"),
     ([files.row(0, 0, "a", " b", gold=float("inf"))], "requests.jsonl:1: "),
     ([files.row(n // 2, n % 2, "a", " b", gold=0) for n in range(3)], "item 1: one continuation, where others have"),

@@ -99,7 +99,7 @@ def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[
     start = _verdict("made", subject)
     if start.status == "fail":
         if options:
-            raise BadInput(Problem(f"it cannot be made with these options: {start.words}", key=name))
+            raise BadInput(Problem(f"cannot be constructed with these options: {start.words}", key=name))
         return [start]
     verdicts = [start, *(_verdict(key, subject) for key in CHECKS if key != "made" and (only is None or key in only))]
     missing = [attribute for attribute in ("formula", "source") if not getattr(cls, attribute)]
@@ -126,9 +126,9 @@ def _initialisation(subject: Subject) -> str:
             raise Finding(f"self.{key} is a tensor, but neither an nn.Parameter nor a buffer: make it {hint}")
     for key, value in module.state_dict().items():
         if not torch.equal(value, second_state[key]):
-            raise Finding(f"self.{key} starts from other random numbers each time: draw them by torch, without a seed")
+            raise Finding(f"self.{key} is initialised differently each time: use torch's generator, without a seed")
     count = sum(parameter.numel() for parameter in module.parameters())
-    return f"{count} coefficient{'s' * (count != 1)}, the same start each time"
+    return f"{count} coefficient{'s' * (count != 1)}, initialised reproducibly"
 
 
 def _shape(subject: Subject) -> str:
@@ -154,8 +154,8 @@ def _rows(subject: Subject) -> str:
     if any(row != 1 for row, _ in changed):
         raise Finding("a row's output depends on another row")
     if any(column != 5 for _, column in changed) and not module.whole_row:
-        raise Finding("an element's output depends on others of its row: set whole_row = True")
-    return "each row by itself" if module.whole_row else "each element by itself"
+        raise Finding("an element's output depends on the rest of its row: set whole_row = True")
+    return "row-wise" if module.whole_row else "element-wise"
 
 
 def _repeatable(subject: Subject) -> str:
@@ -164,7 +164,7 @@ def _repeatable(subject: Subject) -> str:
     first = module(*inputs)
     module(*subject.inputs(3, subject.width, amplitude=9.0))
     if distance := _distance(module(*inputs), first):
-        raise Finding(f"the same input gives another output, {distance:.1e} away, in evaluation mode")
+        raise Finding(f"two calls in evaluation mode differ by {distance:.1e}")
     module.train()
     before = {name: value.clone() for name, value in module.state_dict().items()}
     outputs = []
@@ -173,13 +173,13 @@ def _repeatable(subject: Subject) -> str:
             torch.manual_seed(seed)
             outputs.append(module.compute(*inputs))
     if not module.draws and _distance(*outputs) != 0:
-        raise Finding("compute draws random numbers in training: say so by a property `draws` that is then True")
+        raise Finding("compute draws random numbers in training: define a property `draws` that returns True then")
     for name, value in module.state_dict().items():
         if not torch.equal(value, before[name]):
             raise Finding(
                 f"it changes the buffer {name}, and it may be called several times a step, each with some rows"
             )
-    return "the same output each time"
+    return "deterministic"
 
 
 def _state(subject: Subject) -> str:
@@ -190,8 +190,8 @@ def _state(subject: Subject) -> str:
     copy.load_state_dict(module.state_dict())
     inputs = subject.inputs(5, subject.width, dtype=torch.float64)
     if distance := _distance(module(*inputs), copy(*inputs)):
-        raise Finding(f"a copy made from the state dict is {distance:.1e} away: some state is outside it")
-    return "a copy made from the state dict is equal"
+        raise Finding(f"a copy loaded from the state dict differs by {distance:.1e}: some state is not in it")
+    return "a copy loaded from the state dict is equal"
 
 
 def _curve(subject: Subject) -> str:
@@ -218,10 +218,10 @@ def _gradient(subject: Subject) -> str:
             if gradcheck(function, leaf.requires_grad_(), raise_exception=False, **steps):
                 continue
             if module.surrogate_gradient:
-                raise Finding(f"{prefix}the gradient by {name} is a surrogate, as declared", "note")
-            hint = f"if a surrogate is the idea, declare it: {subject.cls.__name__}.surrogate_gradient = True"
-            raise Finding(f"{prefix}the gradient by {name} is not that of finite differences; {hint}")
-    return "that of finite differences in fp64"
+                raise Finding(f"{prefix}the gradient of {name} is a surrogate, as declared", "note")
+            hint = f"if this is a surrogate gradient, set {subject.cls.__name__}.surrogate_gradient = True"
+            raise Finding(f"{prefix}the gradient of {name} does not match finite differences; {hint}")
+    return "matches finite differences in fp64"
 
 
 def _backward(subject: Subject) -> str:
@@ -265,7 +265,7 @@ def _range(subject: Subject) -> str:
         text = f"f({x:g}) = {output:.3g}"
         bad = [name for name, grad in _gradients(module, module, inputs).items() if not torch.isfinite(grad).all()]
         if not abs(output) < torch.inf or bad:
-            text += f", with a gradient by {bad[0]} that is not finite" if bad else ""
+            text += f", with a non-finite gradient of {bad[0]}" if bad else ""
             if abs(x) == HUGE:
                 raise Finding(f"{text}: such an input would end training", "note")
             raise Finding(text)
@@ -281,11 +281,11 @@ def _nan(subject: Subject) -> str:
         inputs[index][1, 5] = torch.nan
         output = module(*inputs)
         if not output[1, 5].isnan():
-            raise Finding(f"nan comes out as {output[1, 5].item():.3g}, which would hide that training has failed")
+            raise Finding(f"maps nan to {output[1, 5].item():.3g}, which would hide a diverged run")
         output[1, slice(None) if module.whole_row else 5] = 0
         if output.isnan().any():
             raise Finding("a nan spreads to other outputs")
-    return "nan comes out as nan"
+    return "propagates nan"
 
 
 def _compiled(subject: Subject) -> str:
@@ -299,7 +299,7 @@ def _compiled(subject: Subject) -> str:
         module.eval()
         compiled(*inputs)
     except Exception as error:
-        broken = f"not one graph, so a little slower: {error_text(error)}"
+        broken = f"has graph breaks, so it is a little slower: {error_text(error)}"
         compiled = torch.compile(module, backend="aot_eager")
     with torch.no_grad():
         worst = _within(COMPILE_TOLERANCE, {"the output": compiled(*inputs)}, {"the output": module(*inputs)}, "eager")
@@ -368,6 +368,6 @@ def _within(limit: float, values: dict[str, Tensor], expected: dict[str, Tensor]
     worst = {name: value.nan_to_num(nan=torch.inf).max().item() for name, value in errors.items()}
     name = max(worst, key=lambda key: worst[key])
     if worst[name] > limit:
-        by = name if name.startswith("the ") else f"the gradient by {name}"
+        by = name if name.startswith("the ") else f"the gradient of {name}"
         raise Finding(f"{by} is {worst[name]:.1e} from {reference}")
     return worst[name]

@@ -69,7 +69,7 @@ def read(reference: str) -> tuple[str, list[Entry]]:
     """The model's name and its entries. Raises ValueError for a missing or damaged file or an unknown model."""
     match = REFERENCE.fullmatch(reference)
     if match is None:
-        raise ValueError(f"'{reference}' names no coefficient file: it is FILE.json or FILE.json:MODEL")
+        raise ValueError(f"'{reference}' is not a coefficient file: expected FILE.json or FILE.json:MODEL")
     file, models = match["file"], load(match["file"])
     if match["model"] is None and len(models) > 1:
         raise ValueError(f"{file} holds several models: name one as {file}:MODEL ({nearest('', models)})")

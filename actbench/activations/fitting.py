@@ -57,7 +57,7 @@ def function_of(name: str) -> Function:
         raise ValueError(str(error).removeprefix(f"{name}: ")) from None
     if module.gated or module.whole_row:
         kind = "gated" if module.gated else "a function of whole rows"
-        raise ValueError(f"'{name}' is {kind}: only a function of one number can be fitted")
+        raise ValueError(f"'{name}' is {kind}: only a scalar function can be fitted")
 
     def function(x: Array) -> Array:
         with torch.device("cpu"), torch.no_grad():
@@ -84,7 +84,7 @@ def fit(
     if not (0 <= m <= MAX_DEGREE and 1 <= n <= MAX_DEGREE):
         raise ValueError(f"degrees {degrees} must be from (0, 1) to ({MAX_DEGREE}, {MAX_DEGREE})")
     if not -np.inf < low < high < np.inf:
-        raise ValueError(f"the range must go from a number to a larger one, not from {low:g} to {high:g}")
+        raise ValueError(f"the range must be increasing, not from {low:g} to {high:g}")
     x = np.linspace(low, high, POINTS)
     values: Array = np.asarray(target(x), dtype=np.float64)
     if not np.isfinite(values).all():

@@ -212,7 +212,7 @@ def _smoke_test(cls: type[Activation], options: Mapping[str, Any], width: int) -
     y = activation(*inputs)
     for kind, before, after in (("shape", tuple(x.shape), tuple(shape)), ("dtype", x.dtype, y.dtype)):
         if before != after:
-            raise ValueError(f"{cls.__name__} turns {kind} {before} into {after}; it must keep it")
+            raise ValueError(f"{cls.__name__} turns {kind} {before} into {after}; shape and dtype must not change")
     if _is_plain(cls) and mixes_tokens(lambda: activation, width):
         raise ValueError(f"{cls.__name__} {MIXES_TOKENS}")
     if y.requires_grad:

@@ -63,9 +63,9 @@ def _pair(a: Run, b: Run) -> tuple[bool, str]:
     if len(groups[0].variants) == 1:
         return False, f"not a pair: one activation, {'trained twice' if same_seeds else 'with other seeds'}"
     if not same_seeds:
-        return False, "not a pair: other activations, but other seeds too"
+        return False, "not a pair: the seeds differ too"
     if a.info["recipe"]["model"].get("ffn_in_std") == "as_released":
-        return False, "not a pair: the weights into their blocks start at other sizes, as RAFT released them"
+        return False, "not a pair: their feed-forward weights are initialised at different scales, as in RAFT's code"
     if len({finetune_settings(run).get("tune", FULL) for run in (a, b)}) == 1:
         return True, "a pair: they differ in the activation alone"
     same_model = a.info["parent"] == b.info["parent"]

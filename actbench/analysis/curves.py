@@ -111,8 +111,8 @@ def _logged(run: Run, slot: Mapping[str, Any], values: Mapping[str, Any]) -> Any
     """Returns a slot's coefficients in a metrics row; the initial ones where the row lacks the slot."""
     coefficients = values.get(slot["name"], slot["initial"])
     if any(isinstance(numbers, dict) for numbers in coefficients.values()):
-        message = f"run {run.id}, slot {slot['name']}: coefficients were not logged one by one"
-        raise BadInput(Problem(message, hint="a set of more than a thousand is logged by its mean and spread"))
+        message = f"run {run.id}, slot {slot['name']}: individual coefficients were not logged"
+        raise BadInput(Problem(message, hint="above a thousand, only their mean and standard deviation are logged"))
     return coefficients
 
 

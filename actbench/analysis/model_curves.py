@@ -128,8 +128,8 @@ def whole_row_notes(models: Sequence[ModelCurves]) -> list[str]:
     drawn = [curve for model in models for curve in model.slots.values() if curve.whole_row]
     notes = []
     for sampled, rows in (
-        (True, "the mean norms of what each layer received on one batch"),
-        (False, "the norms of normal numbers, since no inputs were kept"),
+        (True, "the mean norms of each layer's inputs on one batch"),
+        (False, "the norms of standard normal inputs, since no inputs were recorded"),
     ):
         names = sorted({short_name(curve.activation) for curve in drawn if (curve.inputs is not None) == sampled})
         if names:

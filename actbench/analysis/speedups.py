@@ -97,7 +97,7 @@ def speedups(runs: Sequence[Run], baseline: str, kind: Kind = "validation") -> l
     """
     models = cohorts([run for run in runs if run.kind == "pretrain" and run.status == "finished" and not run.imported])
     if not models:
-        hint = "actbench runs list shows what there is"
+        hint = "see actbench runs list"
         raise BadInput(Problem("no finished pre-training run among these", hint=hint))
     if not any(cohort.find_variant(baseline) for cohort in models):
         raise BadInput(Problem(models[0].why_not_found(baseline), where="--baseline"))

@@ -127,7 +127,7 @@ def how_counted(sets: Mapping[str, Collection[str]]) -> str:
     """Returns a sentence on which score represents each task; `sets` are the scored evaluation sets per task."""
     several = [f"{task} with the mean of {' and '.join(names)}" for task, names in sets.items() if len(names) > 1]
     if "mnli" in sets and len(sets["mnli"]) == 1:
-        several = [f"mnli with {next(iter(sets['mnli']))} alone, for dev_mismatched is absent"]
+        several = [f"mnli with {next(iter(sets['mnli']))} only, since dev_mismatched is missing"]
     return "; ".join(["Each task counts with one number, its headline score", *several]) + "."
 
 

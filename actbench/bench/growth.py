@@ -142,7 +142,7 @@ def _text_growth(results: Results, megabytes: Sequence[float]) -> None:
 
 def _exponents_note(growth: Json) -> str:
     powers = ", ".join(f"{name.replace('_', ' ')} {exponent['whole']:.2f}" for name, exponent in growth.items())
-    return f"Each grows with this power of the size: {powers}."
+    return f"Scaling exponents: {powers}."
 
 
 def _study_growth(results: Results, counts: Sequence[int]) -> None:

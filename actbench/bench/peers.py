@@ -86,7 +86,7 @@ def run(names: Sequence[str], *, rounds: int, glue: Path | None) -> Results:
                 load_glue(peer.subject, glue)
             jobs[f"{peer.name}, {peer.title}"] = partial(_measure, peer, Path(folder), glue, rounds)
         results.data["comparisons"] = comparisons = results.measure(jobs, lambda each: _row(each)["times faster"])
-    results.table("actbench beside its peers", [_row(each) for each in comparisons], LEGEND)
+    results.table("actbench against its peers", [_row(each) for each in comparisons], LEGEND)
     return results
 
 

@@ -176,7 +176,7 @@ def run(recipe: Recipe, *, steps: int, tflops: float | None, began: float) -> Re
         "kernels": kernels,
     }
     if flops > peak.flops:
-        results.note("warnings", "the step beat the peak: state a higher one, or run again on an idle machine")
+        results.note("warnings", "the step exceeded the peak FLOP/s: give a higher one, or rerun on an idle machine")
     _add_tables(results, peak)
     return results
 

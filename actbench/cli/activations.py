@@ -285,7 +285,7 @@ def _properties(description: Description) -> Iterator[tuple[str, str]]:
         "inputs",
         ("a gate and a value" if description.gated else "one") + (", whole rows" if description.whole_row else ""),
     )
-    yield "cost", f"{description.flops_per_element:g} FLOPs an element"
+    yield "cost", f"{description.flops_per_element:g} FLOPs per element"
     for parameter in description.coefficients:
         symbol = f" ({parameter.symbol})" if parameter.symbol else ""
         values = [f"{value:.6g}" for value in parameter.start[:MAX_VALUES]]

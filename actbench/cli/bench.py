@@ -40,7 +40,7 @@ OutputOption = Annotated[
     typer.Option("-o", "--output", help="Also write a .md page's section, or a .json file.", callback=_writable),
 ]
 
-app = typer.Typer(no_args_is_help=True, help="Measure what things cost on this machine.")
+app = typer.Typer(no_args_is_help=True, help="Benchmark time and memory on this machine.")
 
 
 @app.command()
@@ -143,7 +143,7 @@ def growth(
 
 @app.command()
 def tricks(
-    name: Annotated[list[str] | None, typer.Argument(help="Tricks, as in loss-by-parts. Default: all.")] = None,
+    name: Annotated[list[str] | None, typer.Argument(help="Optimisations, as in loss-by-parts. Default: all.")] = None,
     models: Annotated[str, typer.Option(help="Model families: bert, gpt.")] = "bert,gpt",
     layers: Annotated[int, typer.Option(min=1, help="Model depth.")] = 4,
     width: Annotated[int, typer.Option(min=8, help="Model width, a multiple of 8.")] = 256,

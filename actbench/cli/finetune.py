@@ -34,7 +34,7 @@ class Options:
         typer.Option(
             "--from",
             metavar="RUN|hf:MODEL",
-            help="The pre-trained run: a folder, name, or beginning of a name. "
+            help="The pre-trained run: a folder, name, or name prefix. "
             "Or hf: and the folder or hub ID of a BERT, RoBERTa or DistilBERT.",
         ),
     ]
@@ -261,7 +261,7 @@ def _parent(options: Options) -> Run | ImportPlan:
             raise BadInput(Problem("is not a BERT", options.from_run, hint="fine-tuning starts from one"))
         return plan
     if activation is not None:
-        hint = f"--from {PREFIX}MODEL takes another; a run keeps what it was trained with"
+        hint = f"--from {PREFIX}MODEL allows a swap; a run keeps the activation it was trained with"
         raise BadInput(Problem("only a pretrained checkpoint can change its activation", "--activation", hint=hint))
     return find_parent(options.from_run, options.runs)
 

@@ -63,7 +63,7 @@ experiments:
 
 
 def init(
-    folder: Annotated[Path, typer.Argument(help="Where to write them; it is made if it does not exist.")] = Path(),
+    folder: Annotated[Path, typer.Argument(help="Folder to write the files to; created if missing.")] = Path(),
     as_json: JsonOption = False,
 ) -> None:
     """Write a recipe, a study and an activation of your own to begin with: commented, and ready to run.

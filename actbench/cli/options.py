@@ -182,7 +182,7 @@ class Models:
         if sum(map(bool, (self.run, self.where, self.coefficients))) != 1:
             raise BadInput("give runs, --where or --coefficients: one of the three")
         if self.pretrained is not None and not self.coefficients:
-            raise BadInput(Problem("only --coefficients need it: a run knows where it began", where="--pretrained"))
+            raise BadInput(Problem("needs --coefficients: a run records its own initial ones", where="--pretrained"))
         if self.where is None:
             return find_runs(self.run or [], self.runs)
         runs = matching_runs(self.runs, self.where)

@@ -39,7 +39,7 @@ def list_(
     sort: Annotated[
         str, typer.Option(metavar="KEY", help="Order by a column, or a key of the recipe or results.")
     ] = "run",
-    descending: Annotated[bool, typer.Option("--descending", help="The greatest first.")] = False,
+    descending: Annotated[bool, typer.Option("--descending", help="Sort in descending order.")] = False,
     limit: Annotated[int | None, typer.Option(min=1, help="Maximum runs to list.")] = None,
     columns: Annotated[
         str | None, typer.Option(help="Comma-separated: columns, keys of the recipe or results.")
@@ -99,7 +99,7 @@ def show(
         for section in ("model", "hardware", "environment"):
             print_facts(info[section], title=section)
     if verify and shown.left_out:
-        say(f"not here and not checked, as its archive came without: {', '.join(shown.left_out)}")
+        say(f"not checked, because the archive did not include them: {', '.join(shown.left_out)}")
     if damaged:
         raise RunFailed(f"{shown.id}: damaged: {', '.join(damaged)}")
     if verify:
@@ -111,7 +111,7 @@ def remove(
     run: OptionalRunsArgument = None,
     where: WhereOption = None,
     children: Annotated[
-        bool, typer.Option("--with-children", help="Remove what was fine-tuned from these runs too.")
+        bool, typer.Option("--with-children", help="Also remove the runs fine-tuned from these.")
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list what would be removed.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Remove without asking.")] = False,
@@ -151,7 +151,7 @@ def _confirmed(names: list[str], summary: str) -> bool:
         raise BadInput(Problem("no terminal to ask for confirmation on", hint="--yes removes without asking"))
     for name in names:
         say(name)
-    print(f"runs to remove for good: {summary}. Go on? [y/N] ", end="", file=sys.stderr, flush=True)
+    print(f"runs to delete permanently: {summary}. Continue? [y/N] ", end="", file=sys.stderr, flush=True)
     return sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
@@ -204,7 +204,7 @@ def export(
         if (parent.folder / "run.json").is_file() and parent.id not in [other.id for other in chosen]:
             chosen.append(parent)
     facts = archive.export(chosen, output, weights=not no_weights, checkpoints=with_checkpoints)
-    hint = "" if parents else " (--with-parents takes it too)"
+    hint = "" if parents else " (--with-parents includes it)"
     for orphan in facts["orphans"]:
         say(f"note: {orphan} was made from a run that is not in the archive{hint}")
     if as_json:
@@ -229,12 +229,12 @@ def import_(
     if as_json:
         print_json(facts)
     for name, missing in facts["already_here"].items():
-        lacking = f", without {', '.join(missing)}; remove it to import it anew" if missing else ""
+        lacking = f", without {', '.join(missing)}; remove it to import it again" if missing else ""
         say(f"{name} is here already{lacking}")
     for name, left_out in facts["left_out"].items():
         say(f"{name} came without {', '.join(left_out)}")
     for name in facts["with_code"]:
-        say(f"{name} brings Python code: read its activation-*.py, then allow it with: actbench runs trust {name}")
+        say(f"{name} contains Python code: read its activation-*.py, then allow it with: actbench runs trust {name}")
     for name in facts["imported"] if not as_json else ():
         print(name)
 

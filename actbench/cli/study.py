@@ -128,7 +128,7 @@ def report(study: Options) -> None:
 
     path, finished = report_study(study.open(), say)
     if path is None:
-        hint = "actbench study run makes them"
+        hint = "start them with: actbench study run"
         raise BadInput(Problem("none of its runs is finished", where=str(study.file), hint=hint))
     if study.as_json:
         print_json({"report": str(path), "finished": finished})
@@ -185,7 +185,7 @@ def plan(
 @shared_options
 def status(
     study: Options,
-    watch: Annotated[bool, typer.Option("--watch", help="Keep showing it while anything is left to do.")] = False,
+    watch: Annotated[bool, typer.Option("--watch", help="Refresh until the study is finished.")] = False,
     *,
     only: OnlyOption = None,
 ) -> None:
@@ -196,7 +196,7 @@ def status(
     from actbench.study.status import status as read_status
 
     if watch and study.as_json:
-        raise BadInput("--watch is for people, --json for programs: give one of them")
+        raise BadInput("--watch cannot be combined with --json")
     graph = study.open(only)
     lines = _watch(graph) if watch else read_status(graph)
     if study.as_json:

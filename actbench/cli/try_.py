@@ -125,7 +125,7 @@ def _live_table(graph: Graph) -> Iterator[Say]:
     def screen() -> Text:
         minutes, seconds = divmod(int(time.monotonic() - began), 60)
         head = f"{done} of {len(graph.nodes)} runs finished after {minutes}:{seconds:02}"
-        return Text(plain(f"{head}; Ctrl-C stops, the same command goes on\n\n{text}"))
+        return Text(plain(f"{head}; Ctrl-C stops, the same command resumes\n\n{text}"))
 
     with Live(get_renderable=screen, console=Console(stderr=True), transient=True, refresh_per_second=1):
         yield update

@@ -185,7 +185,7 @@ def read_grid(axes: Iterable[str], section: type[G]) -> G:
         if not equals or not key:
             raise BadInput(Problem("expected key=value,value", f"--grid {axis}", hint="as in --grid lr=5e-5,1e-4"))
         if key in source.data:
-            raise BadInput(Problem("given twice", f"--grid {axis}", key, hint="one option has all values of a setting"))
+            raise BadInput(Problem("given twice", f"--grid {axis}", key, hint="list all its values in one --grid"))
         try:
             source.data[key] = parse_value(f"[{values}]").data["value"]
         except BadInput as error:

@@ -48,7 +48,7 @@ def _problem(item: Any, source: Source, known: list[Key]) -> Problem:
         return Problem(message, source.place(f"{key}.{tag}"), f"{key}.{tag}", f"one of {expected}")
     message = item["msg"].removeprefix("Value error, ").replace("valid tuple", "valid list")
     if item["type"] in ("dict_type", "model_type", "model_attributes_type"):
-        message = "input should be keys and values"
+        message = "input should be a mapping"
     message = message[0].lower() + message[1:]
     value = item.get("input")
     if not isinstance(value, dict | list | BaseModel) and item["type"] != "value_error":

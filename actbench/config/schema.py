@@ -116,7 +116,7 @@ class ActivationOptimizerOverride(Selector, ActivationOptimizer):
     @model_validator(mode="after")
     def _not_empty(self) -> ActivationOptimizerOverride:
         if not self.model_fields_set & set(ActivationOptimizer.model_fields):
-            raise ValueError(f"says nothing: give one of {', '.join(ActivationOptimizer.model_fields)}")
+            raise ValueError(f"has no effect: give one of {', '.join(ActivationOptimizer.model_fields)}")
         return self
 
     def over(self, base: ActivationOptimizer) -> ActivationOptimizer:
@@ -291,12 +291,12 @@ class Recipe(Section):
     def _sections_fit_together(self) -> Recipe:
         for section in (self.optimizer.activation, *self.optimizer.activation_overrides):
             if section.unfreeze_after and self.total_steps and section.unfreeze_after >= self.total_steps:
-                rest = f"leaves none of {self.total_steps} steps to learn"
+                rest = f"leaves none of {self.total_steps} steps for training"
                 raise ValueError(f"optimizer: unfreeze_after {section.unfreeze_after} {rest}")
         micro_batch, processes = self.batch.sequences // self.batch.accumulate, self.hardware.processes
         if micro_batch % processes:
             shared = f"{micro_batch} sequences (batch.sequences / accumulate)"
-            raise ValueError(f"hardware: {processes} processes cannot share {shared} equally")
+            raise ValueError(f"hardware: {processes} processes cannot split {shared} evenly")
         if self.batch.separate_documents and self.model.family != "gpt":
             raise ValueError("batch.separate_documents needs a GPT: no token separates a BERT's documents")
         return self

@@ -90,7 +90,7 @@ def parse(text: str, name: str) -> Source:
         raise BadInput(Problem(f"not YAML: {error}", where=name)) from None
     if node is None:
         raise BadInput(Problem("the file is empty", where=name))
-    raise BadInput(Problem("expected keys and values, as in 'seed: 0'", where=f"{name}:1"))
+    raise BadInput(Problem("expected a mapping, as in 'seed: 0'", where=f"{name}:1"))
 
 
 def read(path: Path) -> Source:

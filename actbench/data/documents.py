@@ -244,7 +244,7 @@ def expand(patterns: list[str], say: Say) -> list[Path]:
     parents = {path.parent for path in named.values()}
     unread = set(folders).difference(parents, *(parent.parents for parent in parents))
     if skipped := sorted(folder for folder in unread if any(folder.glob("[!.]*"))):
-        message = f"a glob that matches files takes no folders: {len(skipped):,} left out, first {skipped[0]}"
+        message = f"a glob that matches files skips folders: {len(skipped):,} skipped, first {skipped[0]}"
         say(f"warning: {message} (name them too, or descend with **)")
     return sorted(named.values(), key=str)
 
@@ -268,7 +268,7 @@ def _files_in(folder: Path, say: Say) -> list[Path]:
     extensions = tuple(extension + suffix for extension in EXTENSIONS for suffix in ("", *COMPRESSED))
     known = [path for path in files if path.name.lower().endswith(extensions)] or files
     if others := set(files) - set(known):
-        left_out = f"{len(others):,} of {len(files):,} files are left out for their extensions, first {min(others)}"
+        left_out = f"{len(others):,} of {len(files):,} files are skipped for their extensions, first {min(others)}"
         say(f"warning: {folder}: {left_out} (a glob takes files of any extension)")
     return known
 

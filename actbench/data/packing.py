@@ -171,9 +171,7 @@ def _fetch(
         part.folder = cache.work_folder(folder) / f"part-{number}"
     entry = cache.fetch(folder, build, say, title)
     if (share := entry.facts.get("unknown", 0.0)) > TOLERATED_UNKNOWN:
-        hint = (
-            "without a tokenizer.file, a larger tokenizer.vocab_size knows more characters, tokenizer.kind=byte_bpe all"
-        )
+        hint = "without a tokenizer.file, raise tokenizer.vocab_size or set tokenizer.kind=byte_bpe"
         say(f"warning: {title}: {share:.1%} are unknown to the tokenizer ({hint})")
     # The entry may have been packed from the same text in other files, or with other weights.
     sources = [part.source.facts | {"weight": part.weight} for part in parts]

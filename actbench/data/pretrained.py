@@ -204,7 +204,7 @@ class Checkpoint:
                 message = f"the weights do not load as tensors alone: {first_line(error)}"
                 raise BadInput(Problem(message, str(next(filter(_is_unreadable, self.weights), path)))) from None
         for name, shape, expected in sorted(report["mismatched_keys"]):
-            raise BadInput(Problem(f"{name} has shape {tuple(shape)}, config.json makes it {tuple(expected)}", path))
+            raise BadInput(Problem(f"{name} has shape {tuple(shape)}, but config.json implies {tuple(expected)}", path))
         missing = set(report["missing_keys"])
         weights = {name: tensor for name, tensor in model.state_dict().items() if name not in missing}
         if kind == "distilbert":  # DistilBERT has no token type embeddings
@@ -213,7 +213,7 @@ class Checkpoint:
         if needed := sorted(name for name in missing if not name.startswith(NOT_NEEDED)):
             raise BadInput(Problem(f"{needed[0]} is missing", path))
         if damaged := next((name for name, tensor in weights.items() if not tensor.isfinite().all()), None):
-            raise BadInput(Problem(f"{damaged} has numbers that are not finite", path))
+            raise BadInput(Problem(f"{damaged} has non-finite values", path))
         return from_transformers(weights, layout_of(architecture.model), architecture.model["n_layers"])
 
     def _first(self, names: tuple[str, ...], message: str) -> Path:

@@ -191,7 +191,7 @@ def _items(path: Path) -> tuple[Item, ...]:
     for doc, number, request, gold in parse_rows(path, _continuation)[0]:
         if doc < UNCONDITIONAL:
             if number != len(requests[doc]):
-                message = f"item {doc}: continuation {number} where {len(requests[doc])} should come"
+                message = f"item {doc}: found continuation {number}, expected {len(requests[doc])}"
                 raise BadInput(Problem(message, where=str(path)))
             requests[doc].append(request)
             right.setdefault(doc, gold)
@@ -203,7 +203,7 @@ def _items(path: Path) -> tuple[Item, ...]:
         gold = right[doc] if is_choice else 0  # with a single continuation, the label means something else
         if gold is None or not 0 <= gold < len(texts):
             message = f"gold is {gold} of {len(texts)} continuations"
-            message = "no doc.gold and no label says which continuation is right" if gold is None else message
+            message = "neither doc.gold nor label gives the correct continuation" if gold is None else message
             raise BadInput(Problem(f"item {doc}: {message}", where=str(path)))
         items.append(Item(str(doc), tuple(texts), gold))
     return tuple(items)

@@ -152,7 +152,7 @@ class ShardedCorpus:
             hint = "give more tokens, a larger validation.fraction, or a tokenizer.file"
             raise BadInput(Problem(message, name, f"{self.key}.max_tokens", hint))
         if not self.is_split_well:
-            reason = "it has too few documents to choose among"
+            reason = "it has too few documents for a closer split"
             self.say(f"warning: {share:.0%} of {name} is held out, not {self.fraction:.0%}: {reason}")
 
     def texts(self) -> Iterator[Iterator[str]]:

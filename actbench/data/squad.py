@@ -70,7 +70,7 @@ def read_questions(file: Path, *, training: bool) -> tuple[list[Question], dict[
             # One string for all questions about a text.
             question = _question(fields, contexts.setdefault(context, context), training)
             if question.id in ids:
-                raise ValueError(f"the id '{question.id}' comes twice")
+                raise ValueError(f"duplicate id '{question.id}'")
             ids.add(question.id)
             questions.append(question)
         except (KeyError, TypeError, AttributeError, OverflowError) as error:
@@ -109,11 +109,11 @@ def _question(fields: dict[str, Any], context: str, training: bool) -> Question:
         rows = [dict(zip(rows, values, strict=False)) for values in zip(*rows.values(), strict=False)]
     answers = tuple(Answer(text_of(row, "text"), int(row["answer_start"])) for row in rows)
     if fields.get("is_impossible") and answers:
-        raise ValueError("is_impossible, and yet it has answers")
+        raise ValueError("is_impossible is true, but it has answers")
     for answer in answers if training else ():
         text = context[max(0, answer.start) : max(0, answer.start + len(answer.text))]
         if answer.start < 0 or not answer.text or text.lower() != answer.text.lower():
-            raise ValueError(f"answer_start {answer.start} leads to '{text}' instead of '{answer.text}'")
+            raise ValueError(f"answer_start {answer.start} points at '{text}' instead of '{answer.text}'")
     return Question(text_of(fields, "id"), text_of(fields, "question"), context, answers)
 
 

@@ -88,7 +88,7 @@ def _train_wordpiece(size: int, lowercase: bool, texts: Callable[[], Iterable[st
     inner = [_PREFIX + character for character in alphabet if _continues_word(learner, character)]
     declared = [*BERT_SPECIALS, *inner]
     if len(declared) + len(alphabet) > size:
-        message = f"{size} tokens have no room for the corpus' {len(alphabet)} characters"
+        message = f"a vocabulary of {size} cannot hold the corpus' {len(alphabet)} characters"
         hint = f"at least {len(declared) + len(alphabet)}, or kind: byte_bpe"
         raise BadInput(Problem(message, key="tokenizer.vocab_size", hint=hint))
     trainer = trainers.WordPieceTrainer(
@@ -173,11 +173,11 @@ def _from_vocab_txt(path: Path, lowercase: bool) -> Tokenizer:
     for index, line in enumerate(read_text(path).split("\n")):
         token = line.strip(" \t")
         if token in vocabulary:
-            raise _problem(path, f"a token comes twice: '{token}' in lines {vocabulary[token] + 1} and {index + 1}")
+            raise _problem(path, f"duplicate token '{token}' in lines {vocabulary[token] + 1} and {index + 1}")
         if token:
             vocabulary[token] = index
     if "[UNK]" not in vocabulary:
-        raise _problem(path, "has no [UNK]", "one token a line is expected, as in BERT's vocab.txt")
+        raise _problem(path, "has no [UNK]", "expected one token per line, as in BERT's vocab.txt")
     return _wordpiece(models.WordPiece(vocabulary, unk_token="[UNK]"), lowercase)
 
 

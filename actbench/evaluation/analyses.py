@@ -60,7 +60,7 @@ def plan_analysis(
         length, count = parent.recipe.batch.length, min(sequences, len(available))
         say(f"{parent.id}: {analysis} on {count} sequences of {text.name}")
         if analysis == "activity" and has_untrained_head(parent):
-            say(f"warning: {parent.id} came without a head for masked tokens: gradient norms come from a random one")
+            say(f"warning: {parent.id} has no masked-LM head: gradient norms come from a random one")
         batches = fixed_batches(available, max(1, BATCH_TOKENS // length), sequences)
         sample = {"text": text.name, "sequences": count, "tokens": count * length}
         if analysis == "similarity":

@@ -99,7 +99,7 @@ def check_name(name: str) -> None:
     if name not in manager().all_tasks:
         listed = f"here: {', '.join(LOCAL)}; in the harness: lm_eval ls tasks"
         hint = did_you_mean(name, [*LOCAL, *manager().all_tasks]) or listed
-        raise BadInput(Problem(f"unknown task '{name}', to lm-evaluation-harness too", "--tasks", hint=hint))
+        raise BadInput(Problem(f"unknown task '{name}', also in lm-evaluation-harness", "--tasks", hint=hint))
 
 
 def score_task(task: HarnessTask, scorer: Scorer) -> Result:
@@ -159,7 +159,7 @@ def _load(name: str) -> Any:
     tasks = loaded["tasks"]
     if name not in tasks and not getattr(loaded["groups"].get(name), "has_aggregation", False):
         hint = f"name those you want, as in {','.join(list(tasks)[:6])}"
-        raise BadInput(Problem(f"a set of {len(tasks)} tasks, of which the harness takes no mean", name, hint=hint))
+        raise BadInput(Problem(f"a set of {len(tasks)} tasks, for which the harness reports no mean", name, hint=hint))
     for task in tasks.values():
         task.set_config(key="num_fewshot", value=0)
     return loaded

@@ -84,7 +84,7 @@ def plan_perplexity(parent: Run, files: Sequence[str] | None, runs: Path) -> Eva
     """Plans to measure a finished run on files or its held-out documents. Raises BadInput for what cannot be used."""
     check_pretrained(parent)
     if has_untrained_head(parent):
-        message = f"{parent.id} came without a head for masked tokens, and its new one has learned nothing"
+        message = f"{parent.id} was imported without a masked-LM head, and its new one is untrained"
         raise BadInput(Problem(message, hint="train it further first: actbench pretrain --from"))
     text = Text(parent, tuple(files or ()))
     identity = {"measure": "perplexity", **text.identity}

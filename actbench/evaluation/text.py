@@ -111,7 +111,7 @@ class Text:
         recipe = recipe_of(self.parent)
         data = prepare(recipe.corpus, recipe.tokenizer, recipe.validation.fraction, say)
         if data.hash != self.parent.info["data"]["hash"]:
-            changed = "has changed since it was trained, or is read or divided in another way now"
+            changed = "has changed since it was trained, or is now read or split differently"
             raise BadInput(Problem(f"the corpus of {self.parent.id} {changed}", hint="name a text with --corpus"))
         return Tokens(data.validation, data.facts["splits"]["validation"]["bytes"], None)
 

@@ -142,7 +142,7 @@ def _unsupported(settings: Mapping[str, Any], config: Any, kind: str) -> Iterato
     for key, value in {**REQUIRED, **more}.items():
         actual = settings.get(key, getattr(config, key, None))
         if actual not in (None, value):
-            yield key, "a model with code of its own" if key == "auto_map" else f"{actual!r} is not supported"
+            yield key, "a model with custom code" if key == "auto_map" else f"{actual!r} is not supported"
     known = [name for name in ACTIVATIONS if kind not in ENCODERS or ACTIVATIONS[name]["name"] == "gelu"]
     if kind in GATED:
         known = [name for name in known if ACTIVATIONS[name]["name"] in GLUS]
@@ -152,13 +152,13 @@ def _unsupported(settings: Mapping[str, Any], config: Any, kind: str) -> Iterato
     if len(rates) > 1:
         yield keys.dropout[0], f"different dropout rates are not supported: {', '.join(map(str, sorted(rates)))}"
     if kind in ("bert", "roberta") and config.type_vocab_size not in (1, 2):
-        yield "type_vocab_size", f"{config.type_vocab_size} types of tokens are not supported"
+        yield "type_vocab_size", f"{config.type_vocab_size} token types are not supported"
     if kind == "roberta" and config.pad_token_id is None:
         yield "pad_token_id", "null, and the positions are counted from it"
     if keys is _LLAMA:
         if (rope := config.rope_parameters["rope_type"]) != "default":
             key = "rope_scaling" if "rope_scaling" in settings else "rope_parameters"
-            yield key, f"{rope!r} is not supported, only positions that are not scaled"
+            yield key, f"{rope!r} is not supported, only unscaled rotary positions"
         if config.head_dim not in (None, config.hidden_size // config.num_attention_heads):
             yield "head_dim", f"{config.head_dim} is not hidden_size / num_attention_heads"
 

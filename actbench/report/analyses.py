@@ -189,7 +189,7 @@ SIMILARITY = Analysis(
     },
 )
 ACTIVITY = Analysis(
-    "What the activations do",
+    "Activation statistics",
     _activities,
     [
         number("dead units (%)", "dead_share", mean_and_sd(2, 100)),
@@ -212,7 +212,7 @@ ACTIVITY = Analysis(
     },
     {
         "": (plot_by_depth, BAND),
-        "-histograms": (plot_histograms, "How often values of each size occur; means over seeds."),
+        "-histograms": (plot_histograms, "Distribution of magnitudes; means over seeds."),
     },
 )
 ANALYSES = {"rank": RANK, "similarity": SIMILARITY, "activity": ACTIVITY}

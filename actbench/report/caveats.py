@@ -83,7 +83,7 @@ def _of_runs(by_measure: dict[str, list[Run]]) -> Iterator[str]:
     sizes = sorted({int(run.summary["train_examples"]) for run in tuned if run.info["finetune"].get("train_size")})
     if sizes:
         numbers = " to ".join(dict.fromkeys(f"{size:,}" for size in (sizes[0], sizes[-1])))
-        yield f"Fine-tuning saw {numbers} training examples of a task, by choice, not all there are."
+        yield f"Fine-tuning used a subset of {numbers} training examples per task."
 
     def tasks(runs: Sequence[Run], is_concerned: Callable[[Run], Any]) -> list[str]:
         return sorted({str(run.info["task"]["name"]) for run in runs if is_concerned(run)})
@@ -97,11 +97,11 @@ def _of_runs(by_measure: dict[str, list[Run]]) -> Iterator[str]:
         ),
         (
             tasks([*tuned, *transfers], lambda run: run.info["data"].get("subset")),
-            "The data of {} is a part of the published set: scores cannot be compared with published ones.",
+            "The data of {} is a subset of the published set: scores cannot be compared with published ones.",
         ),
         (
             sorted({_part(run) for run in scored if run.info["data"]["subset"]}),
-            "Zero-shot scores of a part of the published items cannot be compared with published ones: {}.",
+            "Zero-shot scores on a subset of the published items cannot be compared with published ones: {}.",
         ),
         (
             tasks(scored, lambda run: run.summary.get("cut_contexts")),
@@ -109,8 +109,8 @@ def _of_runs(by_measure: dict[str, list[Run]]) -> Iterator[str]:
         ),
         (
             tasks(tuned, lambda run: run.info["finetune"].get("protocol") == "official"),
-            "The score on {} chose its own epoch (protocol official): it is the best of as many looks at the "
-            "development set as there were epochs, which flatters every activation, and the noisier one most.",
+            "The score on {} is that of the best epoch on the development set itself (protocol official). "
+            "That inflates the score of every activation, and of the noisiest one most.",
         ),
         (
             sorted(released),
@@ -165,8 +165,8 @@ def machine_caveats(compared: Iterable[Cohort]) -> Iterator[str]:
             places.setdefault(differing, []).append(" ".join(cohort.title))
     for differing, names in places.items():
         yield (
-            f"Runs that are compared differ in {join(differing)}: sums round differently there, and speeds do not "
-            f"compare. This is so for {join(names)}."
+            f"Runs that are compared differ in {join(differing)}: rounding differs, and speeds are not comparable. "
+            f"This applies to {join(names)}."
         )
 
 

@@ -167,7 +167,7 @@ def tasks_table(family: Family, *, zero_shot: bool = False) -> Table:
     name, title = "zero-shot-over-tasks", "Zero-shot over all tasks: headline scores in percent; higher is better"
     notes = [OVER_TASKS]
     if not zero_shot:
-        name, title = "over-tasks", "Fine-tuning over all tasks: one number a task, in percent; higher is better"
+        name, title = "over-tasks", "Fine-tuning over all tasks: one number per task, in percent; higher is better"
         notes = [f"{note} Mean ± sd over pre-training seeds." for note in _task_notes(comparisons, variants)] + notes
     if any(len(variant.seeds) < ENOUGH_PAIRS for variant in variants):
         notes.append(f"Bootstrap intervals over fewer than {ENOUGH_PAIRS} seeds are too narrow, and are not given.")

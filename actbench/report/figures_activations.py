@@ -75,7 +75,7 @@ def plot_over_training(
     """
     moving = figure_format(path, moving=True) == "gif"
     if moving and by == "step":
-        raise BadInput(Problem("a .gif shows one step after another, a panel a layer", where=str(path)))
+        raise BadInput(Problem("a .gif shows one step after another, with one panel per layer", where=str(path)))
     start = PRETRAINED if run.kind == "finetune" else BEFORE
     models = [
         ModelCurves({curve.slot: curve for curve in curves}, f"step {step:,}", "", run.activation, start, run.id)

@@ -62,7 +62,7 @@ def plot_differences(comparisons: Sequence[Comparison], colour_of: Mapping[str, 
         axes = figure.subplots(len(panels), 1, squeeze=False, gridspec_kw={"height_ratios": [n + 0.4 for n in rows]})
         for place, group in zip(axes[:, 0], panels, strict=True):
             _draw_intervals(place, group, colour_of)
-        better = "points; right is better" if comparisons[0].cohort.task else "nats a token; left is better"
+        better = "points; right is better" if comparisons[0].cohort.task else "nats per token; left is better"
         axes[-1, 0].set_xlabel(f"difference to the baseline, in {better}")
     save(figure, path)
 
@@ -218,4 +218,4 @@ def _panel(title: str, spent: str, lines: Sequence[Line]) -> LinePanel:
     # Seeds that logged a loss or two may have no time in common.
     longest = max((float(line.x[-1]) for line in lines if len(line.x)), default=1.0)
     unit, name = next((unit, name) for unit, name in UNITS[spent] if longest >= 3 * unit or unit == 1)
-    return LinePanel(title, name, "loss (nats a token)", [replace(line, x=line.x / unit) for line in lines])
+    return LinePanel(title, name, "loss (nats per token)", [replace(line, x=line.x / unit) for line in lines])

@@ -18,9 +18,9 @@ MIN_ACTIVATIONS = 4  # of a model; with fewer, the report's findings say it all
 GROUPS = ("better", "baseline", "not shown", "worse", "too few seeds")
 NOTES = (
     "Within a group the names are in alphabetical order: each is tested against the baseline, not against the others.",
-    "Tokens, seconds: what it took to reach the baseline's final loss, in percent of what the baseline took. Where "
-    "that is not known of every seed: how many seeds reached it.",
-    "Speed and seconds go by each activation's fastest run, since other work on the machine only slows a run down.",
+    "Tokens, seconds: what it took to reach the baseline's final loss, in percent of what the baseline took. If that "
+    "is not known for every seed: how many seeds reached it.",
+    "Speed and seconds are those of each activation's fastest run, since other load on the machine only slows a run.",
 )
 
 

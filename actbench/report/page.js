@@ -49,7 +49,7 @@
     const chart = new uPlot({
       width: box.clientWidth, height: 380,
       scales: { x: { time: false }, y: { distr: log ? 3 : 1 } },
-      axes: [{ label: "step" }, { label: "loss (nats a token)", size: 60, filter: (_, ticks) => ticks }],
+      axes: [{ label: "step" }, { label: "loss (nats per token)", size: 60, filter: (_, ticks) => ticks }],
       series: [{ label: "step" }, ...series],
       // An activation's mean takes its seeds along.
       hooks: { setSeries: [(_, place, { show }) => {

@@ -85,7 +85,7 @@ def write_report(
         raise BadInput("nothing to report: none of the runs is finished")
     family = compare(runs, baseline, chosen, text.comparisons)
     contents = Contents(folder, family, chosen)
-    missing = f"Not begun: {plural(text.not_begun, 'pre-training run')} of the study. {PROVISIONAL}"
+    missing = f"Not started: {plural(text.not_begun, 'pre-training run')} of the study. {PROVISIONAL}"
     report = Report(
         title=text.title,
         claim=claim_text(text.claim, family, text.statements, text.not_begun) if text.claim else None,

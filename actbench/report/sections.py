@@ -172,7 +172,7 @@ class Contents:
             return
         slopes, errors = approximation_tables(fitted.fits)
         if len(fitted.fits) < fitted.requested:
-            missing = f"{len(fitted.fits)} of {fitted.requested} fits are there: the rest may change the slopes."
+            missing = f"{len(fitted.fits)} of {fitted.requested} fits are finished: the rest may change the slopes."
             slopes = replace(slopes, notes=(*slopes.notes, missing))
         caption = (
             "Networks of one hidden layer: the largest error by their parameters. Medians over seeds, and their range."

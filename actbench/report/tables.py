@@ -55,10 +55,7 @@ def frequency_notes(compared: Iterable[Cohort]) -> list[str]:
         if cohort.measure == "pretrain" and guessing is not None:
             best = min(fmean(results(variant).values()) for variant in cohort.variants)
             reached = f"the best activation reaches {best:.2f}" if best < guessing else "no activation does better yet"
-            notes.append(
-                f"{cohort.name}: guessing words by how common they are, without reading the text, gives a loss of "
-                f"{guessing:.2f} nats; {reached}."
-            )
+            notes.append(f"{cohort.name}: a unigram model has a loss of {guessing:.2f} nats; {reached}.")
     return notes
 
 
@@ -172,7 +169,7 @@ def finetuning_table(family: Family) -> Table:
         notes.append(f"{join(family.chosen)}: {how}, see the table of settings.")
     if trained:
         counts = ", ".join(f"{label} {number}" for label, number in sorted(trained))
-        notes.append(f"Numbers trained besides the head: {counts}.")
+        notes.append(f"Parameters trained besides the head: {counts}.")
     title = "Fine-tuning: headline score in percent, mean ± sd over pre-training seeds; higher is better"
     columns = _score_columns(number("examples", "train_examples", fixed(0)))
     return Table.of("finetuning", title, columns, rows, [*notes, *_omissions(family, "finetune")])
@@ -329,6 +326,6 @@ def _omissions(family: Family, measure: str) -> Iterator[str]:
         if cohort.find_variant(family.baseline) is None:
             yield f"{where}: {cohort.why_not_found(family.baseline)}."
         if repeats := [run.id for variant in cohort.variants for run in variant.repeats]:
-            yield f"{where}: a newer run of the same recipe and seed stands for {', '.join(repeats)}."
+            yield f"{where}: a newer run of the same recipe and seed replaces {', '.join(repeats)}."
     if unfinished := grouped(family.unfinished, measure_of).get(measure):
         yield "Left out, not finished: " + ", ".join(f"{run.id} ({run.status})" for run in unfinished) + "."

@@ -87,7 +87,7 @@ def _table(rows: Sequence[dict[str, Any]], baseline: str, notes: Sequence[str]) 
 def _notes(rows: Sequence[dict[str, Any]], baseline: str, failed: Sequence[str]) -> list[str]:
     unigram = rows[0]["unigram_loss"]
     notes = [
-        "Loss: on held-out text, in nats a token."
+        "Loss: on held-out text, in nats per token."
         + (f" Word frequencies alone give {unigram:.2f}." if unigram else ""),
         f"Δ loss: the mean difference to {baseline} with the same seed, and its interval. Below 0 is better.",
         f"To {baseline}'s loss: the tokens that it took to reach {baseline}'s last loss, if it did with every seed.",

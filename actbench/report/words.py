@@ -18,7 +18,7 @@ from actbench.store import Run
 
 PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
 MEANING: dict[Verdict, str] = {
-    "supported": "The difference goes as claimed, and is too large to be put down to chance.",
+    "supported": "The difference has the claimed sign and is statistically significant.",
     "not supported": "The runs neither confirm the claim nor rule it out.",
     "refuted": "The runs show that the claim is wrong.",
     "cannot be judged": "These runs cannot tell.",
@@ -91,7 +91,7 @@ def statement(runs: Sequence[Run]) -> list[str]:
     if pretrained := by_measure.get("pretrain"):
         models = [run.info["model"] for run in pretrained]
         active = [model["active_parameters"] for model in models if "active_parameters" in model]
-        per_token = f" ({_range(active)} a token in mixtures of experts)" if active else ""
+        per_token = f" ({_range(active)} per token in mixtures of experts)" if active else ""
         activations = {short_name(run.activation) for run in pretrained}
         sentences += [
             f"{plural(len(pretrained), 'finished pre-training run')} with {plural(len(activations), 'activation')}: "

@@ -132,7 +132,7 @@ def _unpack(archive: Path, folder: Path) -> dict[str, str]:
                 if not member.isreg() or member.sparse is not None:
                     raise _bad(archive, f"{member.name!r} is not a regular file")
                 if member.name in seen or member.name not in sums:  # `sums` has no path that escapes the folder
-                    where = "is in it twice" if member.name in seen else f"is not in its {SUMS}"
+                    where = "occurs twice" if member.name in seen else f"is not in its {SUMS}"
                     raise _bad(archive, f"{member.name!r} {where}")
                 seen.add(member.name)
                 path, source = folder / member.name, tar.extractfile(member)
@@ -157,7 +157,7 @@ def _unpack(archive: Path, folder: Path) -> dict[str, str]:
 def _read_sums(tar: tarfile.TarFile, member: tarfile.TarInfo, archive: Path) -> dict[str, str]:
     content = tar.extractfile(member) if member.isreg() and member.name == SUMS else None
     if content is None or member.size > MAX_SUMS:
-        raise _bad(archive, f"does not begin with {SUMS}", "is it one that 'actbench runs export' made?")
+        raise _bad(archive, f"does not begin with {SUMS}", "expected an archive from 'actbench runs export'")
     sums: dict[str, str] = {}
     for number, line in enumerate(content.read().decode(errors="replace").split("\n")[:-1], start=1):
         digest, _, name = line.partition("  ")

@@ -59,7 +59,7 @@ def estimate(graph: Graph, jobs: int = 1) -> dict[str, Any]:
     basis = [f"{name}: {meaning}" for name, meaning in BASES.items() if name in used]
     if graph.study.approximation is not None and (fits := groups[-1][0]).state != "finished":
         basis.append(
-            f"{fits.done} of {fits.total} fits of smooth functions are there; the others follow the runs, one at a "
+            f"{fits.done} of {fits.total} fits of smooth functions are finished; the others follow the runs, one at a "
             "time, and are not counted above."
         )
     return {**sums, "jobs": jobs, "hours": hours, "basis": basis, "parts": parts}

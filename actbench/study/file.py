@@ -208,7 +208,7 @@ def _apply(changes: Changes, study: Source) -> Source:
             continue
         settings, place = recipe_changes.data[name], recipe_changes.place(name)
         if not isinstance(settings, dict):
-            hint = f"a setting of it is meant, as in --set {name}.train_size=300"
+            hint = f"name one of its settings, as in --set {name}.train_size=300"
             raise BadInput(Problem(f"'{name}' is a follow-up", place, hint=hint))
         section["settings"] = {**_mapping(section.get("settings")), **settings}
         grid = _mapping(section.get("grid"))
@@ -269,7 +269,7 @@ def _study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Proble
                 yield f"{key}.{place}", f"'{outer}' sets it too", "leave one of them out"
         for name in experiment.grid:
             if name == "seed":
-                yield f"{key}.grid.seed", "no seed is better than another", "axes.seed trains several"
+                yield f"{key}.grid.seed", "seeds are not tuned", "axes.seed trains several"
             elif name.startswith(("corpus", "tokenizer", "validation", "model.family")):
                 yield f"{key}.grid.{name}", "it changes what the loss measures, so none is best", "put it under axes"
             elif "." not in name:
@@ -345,7 +345,7 @@ def _comparison_problems(study: Study, models: Mapping[str, Seeds]) -> Problems:
         elif not missing and not any(all(_seeds_of(name, model) for name in pair) for model in models.values()):
             yield key, "no model is trained with both", ""
         if any(set(pair) == set(other) for other in pairs[:i]):
-            yield key, "the same two are compared already", "leave one of them out"
+            yield key, "duplicate comparison", "leave one of them out"
 
 
 def _claim_problems(study: Study, models: Mapping[str, Seeds], recipes: Sequence[Sequence[Recipe]]) -> Problems:
@@ -363,8 +363,8 @@ def _claim_problems(study: Study, models: Mapping[str, Seeds], recipes: Sequence
         yield "claim.activation", f"'{claim.activation}' is the baseline itself", ""
     without = [name for name in models if name not in claimed]
     if claimed and without and claim.model is None:
-        message = f"the claim is on all models, and {without[0]} has no {claim.activation}"
-        yield "claim", message, "name the one it is on, as claim.model"
+        message = f"the claim is about all models, and {without[0]} has no {claim.activation}"
+        yield "claim", message, "name its model in claim.model"
     pairs = {
         name: len(seeds & _seeds_of(study.baseline, models[name]))
         for name, seeds in claimed.items()

@@ -22,7 +22,7 @@ from actbench.study.launchers import Launcher, run_tasks
 from actbench.study.tasks import Task
 from actbench.training.signals import interruptible
 
-STOPPED = "study stopped; the same command goes on from here"
+STOPPED = "study stopped; the same command resumes from here"
 
 
 @dataclass
@@ -62,7 +62,7 @@ def run_study(
     say(f"finished runs: {finished}; tasks to do: {scheduler.total}")
     run_tasks(launcher, tasks, scheduler.ended, STOPPED)
     if waiting := sum(node.best is None for node in part.nodes):
-        say(f"not begun: {plural(waiting, 'run')}, since trials of the grid have failed")
+        say(f"not started: {plural(waiting, 'run')}, since trials of the grid have failed")
     with interruptible(STOPPED):
         failed = scheduler.unrecorded | _approximate(part, say)
     report, finished = report_study(graph, say)
@@ -110,7 +110,7 @@ def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[S
             return ()
     except (OSError, ValidationError) as error:
         why = error.errors()[0]["msg"] if isinstance(error, ValidationError) else error
-        hint = "bring it back, or remove it: the claim then counts as stated when 'study run' begins next"
+        hint = "restore it, or remove it: the claim is then dated by the next 'study run'"
         raise BadInput(Problem(f"damaged: {why}", where=str(path), hint=hint)) from None
     now = Statement(
         time=datetime.now(UTC).replace(microsecond=0),

@@ -80,7 +80,7 @@ def _pretrain(recipe: Recipe, run_ids: Sequence[str], runs: Path) -> None:
     planned = plan_run(recipe, runs, silent)
     if planned.folder.name not in run_ids:
         raise ActbenchError(
-            f"here the recipe leads to {planned.folder.name}, not to {run_ids[0]}: this machine has another text, "
+            f"on this machine the recipe gives run {planned.folder.name}, not {run_ids[0]}: it has a different text, "
             "tokenizer or activation code than the one that runs the study"
         )
     if isinstance(planned, ImportPlan):
@@ -98,7 +98,7 @@ def _follow_up(follow_up: FollowUp, parent: Run, run_ids: Sequence[str], runs: P
     plans = [planned for planned in plan_follow_up(parent, follow_up, runs) if planned.run.id in run_ids]
     if len(plans) < len(run_ids):
         raise ActbenchError(
-            "here the follow-up leads to other runs: this machine has another text or task data than the one that runs "
+            "on this machine the follow-up gives other runs: it has different text or task data than the one that runs "
             "the study"
         )
     for _ in finetune([planned for planned in plans if isinstance(planned, FinetunePlan)], say):

@@ -159,12 +159,12 @@ def _check(trial: Trial) -> None:
     if len(trial.specs) < 2:
         raise BadInput(Problem(f"{trial.against[0]} is the baseline itself", hint="--against names another baseline"))
     if sum((trial.minutes is not None, trial.steps is not None, trial.sets_budget)) > 1:
-        raise BadInput("--minutes, --steps and --set budget all say how long to train: give one of them")
+        raise BadInput("--minutes, --steps and --set budget all set the training length: give one of them")
     for text, spec in trial.specs.items():
         options = {key: value for key, value in spec.items() if key != "name"}
         failed = [verdict for verdict in check(spec["name"], options, CHECKS) if verdict.status == "fail"]
         if failed:
-            hint = f"actbench activations check {text.partition('(')[0]} tells more"
+            hint = f"for details: actbench activations check {text.partition('(')[0]}"
             raise BadInput(Problem(f"{failed[0].check}: {failed[0].words}", text, hint=hint))
     baseline, *others = dict.fromkeys(spec["name"] for spec in trial.specs.values())
     for name in others:

@@ -107,5 +107,5 @@ def check(writer: RunWriter, hardware: Hardware) -> None:
     before, now = SINGLE | run.info["hardware"], SINGLE | hardware.facts()
     for key in ("device", "precision", "compiled", *SINGLE):
         if before[key] != now[key]:
-            message = f"{run.id} was begun with {key} {before[key]}, this is {now[key]}"
+            message = f"{run.id} was started with {key} {before[key]}, this is {now[key]}"
             raise BadInput(Problem(message, key=f"hardware.{key}"))

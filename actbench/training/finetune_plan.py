@@ -24,7 +24,7 @@ from actbench.training.trainable import tunable
 SPLIT_SEED, TRAIN_FRACTION = 96, 0.75  # of RAFT's code
 SAMPLING = "2022-RAFT"  # hashed, to distinguish earlier runs that sampled 2 N examples from one order
 MIN_EXAMPLES = 4  # leaves one example for epoch selection
-HOW_TO_RESUME = "the same command goes on from there, and keeps finished runs"
+HOW_TO_RESUME = "the same command resumes from there, and keeps finished runs"
 
 
 @dataclass(frozen=True)
@@ -163,14 +163,14 @@ def check_request(tasks: Sequence[TaskData], settings: FinetuneSettings, model: 
     for data in tasks:
         too_few = f"{data.task.name} has {len(data.train)} training examples: too few"
         if raft and len(data.train) < MIN_EXAMPLES:
-            raise BadInput(Problem(f"{too_few} to learn from and to choose the epoch with"))
+            raise BadInput(Problem(f"{too_few} for a training and a selection set"))
         if (settings.train_size or 0) > (max_size := max_train_size(data, settings)):
-            others = " with a quarter left to choose the epoch with" if raft else ""
+            others = " when a quarter is held out for selection" if raft else ""
             hint = f"a train size of at most {max_size}"
-            raise BadInput(Problem(f"{too_few} for {settings.train_size} to learn from{others}", hint=hint))
+            raise BadInput(Problem(f"{too_few} for a train size of {settings.train_size}{others}", hint=hint))
         spans, count = data.task.kind == "spans", random_biases(mode)
         if not has_coefficients_for(mode, model, spans=spans):
-            message = f"'{mode}' is about the coefficients of activations, and {activation_tag(model)} has none"
+            message = f"'{mode}' needs activation coefficients, and {activation_tag(model)} has none"
             raise BadInput(Problem(message, key="tune", hint=f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"))
         if count is not None and count > (biases := tunable(model, pools=not spans)["bias"]):
             message = f"the model has fewer biases than {count:,}"

@@ -65,7 +65,7 @@ def choose(section: HardwareSection, width: int | None = None, *, compile_key: s
     """
     device = _device(section.device)
     if device == "mps" and section.processes > 1:
-        raise BadInput(Problem("mps is one device", key="hardware.strategy", hint="single"))
+        raise BadInput(Problem("mps supports only one device", key="hardware.strategy", hint="single"))
     if device == "cuda" and section.devices > (gpus := torch.cuda.device_count()):
         raise BadInput(Problem(f"{section.devices} devices, but {gpus} GPUs are here", key="hardware.devices"))
     if section.compile == "always" and not has_compiler(device):

@@ -221,7 +221,7 @@ def import_model(plan: ImportPlan, say: Say) -> Run:
         }
         write_description(writer, recipe, plan.checkpoint.tokenizer().to_str(), facts)
         if new:
-            say(f"{plan.run.id}: the checkpoint has no {' and no '.join(new)}: initialised anew")
+            say(f"{plan.run.id}: the checkpoint has no {' and no '.join(new)}: randomly initialised")
         batch, swap = _sample(recipe, writer.folder / TOKENIZER), None
         if placement(recipe.model) != placement(plan.original.model):
             original, _ = _model(recipe.model_copy(update={"model": plan.original.model}), vocab_size, weights)

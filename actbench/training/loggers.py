@@ -69,7 +69,7 @@ class Trackio(Logger):
         place = str(folder.resolve())
         if "trackio" in sys.modules and os.environ.get("TRACKIO_DIR") != place:
             hint = "train each run in a process of its own"
-            raise BadInput(Problem("trackio keeps one folder a process", key="logging.trackio", hint=hint))
+            raise BadInput(Problem("trackio supports one folder per process", key="logging.trackio", hint=hint))
         os.environ["TRACKIO_DIR"] = place  # read once, when it is imported
         for name in ("SERVER_URL", "SPACE_ID", "BUCKET_ID", "DATASET_ID"):  # these would send the log elsewhere
             os.environ.pop(f"TRACKIO_{name}", None)

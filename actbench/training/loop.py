@@ -85,7 +85,7 @@ class Loop(ABC):
     """
 
     saves_regularly = True  # and not only after a signal
-    how_to_resume = "--resume goes on from there"
+    how_to_resume = "--resume continues from there"
     loggers: Sequence[Logger] = ()
 
     def __init__(self, module: TrainingModule, fabric: Fabric, writer: RunWriter):

@@ -72,8 +72,8 @@ def _claim(planned: Plan, resume: bool, lock: ExitStack) -> bool:
         return False
     if writer.checkpoint.exists():
         if not resume:
-            hint = "--resume goes on, or remove the folder"
-            raise BadInput(Problem(f"{planned.folder} was begun and not finished", hint=hint))
+            hint = "continue with --resume, or remove the folder"
+            raise BadInput(Problem(f"{planned.folder} was started but not finished", hint=hint))
         checkpoint.check(writer, planned.hardware)
     return True
 

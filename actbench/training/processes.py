@@ -34,7 +34,7 @@ def spawn(hardware: Hardware, train: Callable[[], object]) -> None:
     Raises the error of the first of them to fail, RunFailed if one was killed, Interrupted after a signal.
     """
     if hardware.nodes > 1:
-        message = f"{hardware.nodes} nodes: each must be told to start its processes"
+        message = f"{hardware.nodes} nodes need an external launcher"
         hint = "start actbench by torchrun or srun, see docs/scaling-out.md"
         raise BadInput(Problem(message, key="hardware.nodes", hint=hint))
     context = multiprocessing.get_context("forkserver")
@@ -49,7 +49,7 @@ def spawn(hardware: Hardware, train: Callable[[], object]) -> None:
         arguments = (train, reports, streams, {**variables, "LOCAL_RANK": str(rank)}, n_threads)
         processes.append(context.Process(target=_worker, args=arguments, name=f"process {rank} of {size}"))
     try:
-        with stoppable("stopped; --resume goes on") as stop:
+        with stoppable("stopped; --resume continues") as stop:
             _start_server()
             for worker in processes:
                 worker.start()
@@ -102,7 +102,7 @@ def _error(failed: Sequence[BaseProcess], reports: Sequence[Report]) -> Actbench
     for process in failed:
         if (process.exitcode or 0) < 0:
             name = signal.Signals(-(process.exitcode or 0)).name
-            return RunFailed(f"{process.name} was ended by {name}; --resume goes on from the last checkpoint")
+            return RunFailed(f"{process.name} was ended by {name}; --resume continues from the last checkpoint")
     return RunFailed(next((message for _, message in reports), f"{failed[0].name} exited without an error message"))
 
 

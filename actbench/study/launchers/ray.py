@@ -71,7 +71,7 @@ def work(task: Task, site: Site) -> str:
     Stop.repeats = True
     for path in (site.study_folder, site.working_folder):
         if not path.is_dir():
-            return f"{path} is not there on {socket.gethostname()}: all nodes must share it"
+            return f"{path} is missing on {socket.gethostname()}: all nodes must share it"
     gpus = ray.get_runtime_context().get_accelerator_ids()["GPU"]  # Ray leaves GPUs visible to CPU-only tasks
     os.environ.update(site.environment, CUDA_VISIBLE_DEVICES=",".join(gpus))
     os.chdir(site.working_folder)

@@ -228,8 +228,8 @@ class SlurmLauncher:
             except subprocess.TimeoutExpired:
                 message = f"squeue timed out after {timeout_s:.0f} s"
             if time.monotonic() + RETRY_S >= end:
-                hint = "`squeue` must answer here: is slurmctld up, and does SLURM_CONF name its slurm.conf?"
-                raise BadInput(Problem(f"Slurm does not answer: {message}", "--launcher slurm", hint=hint))
+                hint = "`squeue` must work here: is slurmctld up, and does SLURM_CONF name its slurm.conf?"
+                raise BadInput(Problem(f"Slurm does not respond: {message}", "--launcher slurm", hint=hint))
             time.sleep(RETRY_S)
 
     def _paths(self, job: str) -> JobPaths:
