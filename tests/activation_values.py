@@ -32,7 +32,7 @@ def with_coefficients(name, coefficients, **options):
 
 
 def inputs_of(name, *shape, seed=1, dtype=torch.float32):
-    """Normal numbers with a standard deviation of 3: one tensor, or a gate and a value."""
+    """Normally distributed inputs with a standard deviation of 3: one tensor, or a gate and a value."""
     generator = torch.Generator().manual_seed(seed)
     count = 1 + get(name).gated
     return tuple((3 * torch.randn(count, *shape, generator=generator, dtype=torch.float64)).to(dtype))

@@ -6,7 +6,7 @@ import time
 
 
 def work(gate, *, log, name="a", fails=""):
-    """Takes six steps, slower ones as "b". `fails` says how it goes wrong."""
+    """Takes six steps, slower ones as "b". `fails` selects a failure."""
     if fails == "error":
         raise ArithmeticError("no steps")
     if fails == "killed":

@@ -84,7 +84,7 @@ def tiny_recipe(tmp_path, corpus_file):
 
 @pytest.fixture(scope="session")
 def decoder(tmp_path_factory, corpus_file):
-    """A finished tiny GPT that has begun to learn which words there are."""
+    """A finished tiny GPT that has begun to learn the word frequencies."""
     from actbench.config import load_recipe
     from actbench.training.plan import plan
     from actbench.training.pretrain import pretrain
@@ -109,7 +109,7 @@ def encoder(tmp_path_factory, corpus_file):
 
 
 def refusal(call, *arguments, **options):
-    """Returns what a user reads of the bad input that the call refuses."""
+    """Returns the message of the BadInput that the call raises."""
     from actbench.errors import BadInput
 
     with pytest.raises(BadInput) as caught:
@@ -184,7 +184,7 @@ def write(tmp_path, monkeypatch):
 
 @pytest.fixture(scope="session")
 def slurm_cluster(tmp_path_factory):
-    """A real Slurm of one node and two cores, as the environment in which its commands find it."""
+    """A real Slurm of one node and two cores, as the environment variables that its commands need."""
     import slurm_service
 
     if reason := slurm_service.missing():
@@ -195,7 +195,7 @@ def slurm_cluster(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def ray_cluster(tmp_path_factory):
-    """A real Ray with one node that works; it can be lost."""
+    """A real Ray cluster with one worker node, which a test can kill."""
     import ray_service
 
     if reason := ray_service.missing():

@@ -1,4 +1,4 @@
-"""Runs made up for tests, written through the store: losses, coefficients and inputs look real."""
+"""Synthetic runs, written through the store, with plausible losses, coefficients and inputs."""
 
 import json
 import math

@@ -30,7 +30,7 @@ PRELOADED = [
 
 
 class Forked:
-    """A command that runs, with what tests need of subprocess.Popen."""
+    """A running command, with the part of subprocess.Popen's interface that tests need."""
 
     def __init__(self, arguments: list[str], folder: Path):
         self.args = ["actbench", *arguments]
@@ -75,7 +75,7 @@ def run(arguments: list[str], folder: Path, timeout: float) -> subprocess.Comple
 
 
 def _run(arguments: list[str], folder: Path, environment: dict[str, str], files: list[Path]) -> None:
-    """In the forked process: becomes what the shell would have started."""
+    """Sets the forked process up as a shell would, and runs the command."""
     os.chdir(folder)
     os.environ.clear()
     os.environ.update(environment)

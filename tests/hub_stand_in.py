@@ -17,7 +17,7 @@ COMMIT = "0123456789abcdef0123456789abcdef01234567"
 class HubStandIn:
     """Serves `files` (path: content) as the data set, or the model, `org/name` at one commit, within a `with` block.
 
-    It hangs up on whoever asks for the content of a file in `unreachable`.
+    It drops the connection when a file in `unreachable` is downloaded.
     """
 
     def __init__(self, files, commit=COMMIT, kind="datasets"):

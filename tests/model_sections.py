@@ -28,7 +28,7 @@ def gpt_section(**changes: Any) -> GptSection:
 
 
 def randomized(model: Any, seed: int = 0) -> Any:
-    """Every parameter drawn anew, norms and biases too, so that none can be forgotten unnoticed."""
+    """Randomises every parameter, also norms and biases, so that an unused one changes the output."""
     generator = torch.Generator().manual_seed(seed)
     with torch.no_grad():
         for parameter in model.parameters():

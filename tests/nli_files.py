@@ -11,7 +11,7 @@ SNLI = "gold_label\tsentence1_binary_parse\tsentence1\tsentence2\tcaptionID\tpai
 
 
 def pairs(rows, seed):
-    """Sentences and their label, which the second sentence's first word tells."""
+    """Sentence pairs whose label is given away by the second sentence's first word."""
     random = np.random.default_rng(seed)
     words = ("the", "small", "old", "child", "sees", "holds", "finds", "under", "near", "with")
     first = {"contradiction": "no", "entailment": "a", "neutral": "one"}

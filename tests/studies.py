@@ -46,7 +46,7 @@ def finetuning(folder, seeds=(0,), tasks=("sst2",), **settings):
 
 
 class Here:
-    """Does one task after the other in this process. A job is a task's place among those submitted."""
+    """A launcher that runs tasks one by one in this process. A job is a task's index."""
 
     def __init__(self, runs: Path):
         self.runs = runs

@@ -30,7 +30,7 @@ def test_a_power_law_gives_its_slope_over_seeds_without_exact_fits(tmp_path):
 
 @pytest.mark.parametrize(("activation", "parameters"), [("relu", 13), ("poly_relu", 17), ("raf", 23), ("swiglu", 22)])
 def test_networks_have_as_many_parameters_as_whole_units_allow(activation, parameters):
-    """Of three units in two dimensions: 6 + 3 weights and biases, twice in a gated one, 3 + 1 out, coefficients."""
+    """Three units on two inputs have 6 + 3 parameters in (twice if gated), 3 + 1 out, and the coefficients."""
     assert Network(activation, 3, 2).size == parameters
     width = width_of(activation, 50, 2)
     assert Network(activation, width, 2).size <= 50 < Network(activation, width + 1, 2).size

@@ -44,7 +44,7 @@ def sharded(tmp_path):
 
 
 def test_old_and_sharded_files_give_the_same_weights(sharded, tmp_path):
-    """The old ones are pickled, have gamma and beta in their norms, and no model_type."""
+    """Old checkpoints are pickled, call their norms' parameters gamma and beta, and have no model_type."""
     old, index = save(reference(), tmp_path / "old", model_type=None), sharded / "model.safetensors.index.json"
     weights = load_file(old / "model.safetensors")
     for new, former in (("Norm.weight", "Norm.gamma"), ("Norm.bias", "Norm.beta")):

@@ -1,4 +1,4 @@
-"""The installed command answers fast, explains itself, and tells bad input by file, line and key."""
+"""The installed command starts fast, has help, and reports bad input with file, line and key."""
 
 import json
 import resource
@@ -22,7 +22,7 @@ NANO = ROOT / "recipes" / "nano" / "bert.yaml"
 
 
 def subcommands(command=None, path=()):
-    """Every command that does something, with its words after `actbench`."""
+    """Every leaf command, with its arguments after `actbench`."""
     command = command or get_command(app)
     for name, inner in getattr(command, "commands", {}).items():
         yield from subcommands(inner, (*path, name))
@@ -31,7 +31,7 @@ def subcommands(command=None, path=()):
 
 
 def only_object(stdout):
-    """The one JSON object that stdout is."""
+    """Parses stdout, which must be a single JSON object."""
     assert len(stdout.splitlines()) == 1, stdout
     data = json.loads(stdout)
     assert isinstance(data, dict)
@@ -39,7 +39,7 @@ def only_object(stdout):
 
 
 def test_help_takes_little_more_than_typer():
-    """Of the processor, the best of five in turns: neither the machine nor what else it does is counted."""
+    """Compares CPU time, the best of five alternating runs, so that the machine and its load do not matter."""
 
     def seconds(*words):
         before = resource.getrusage(resource.RUSAGE_CHILDREN)

@@ -1,4 +1,4 @@
-"""Runs are compared that differ in the activation and the seeds alone; cohorts and variants have distinct names."""
+"""Compared runs differ only in the activation and the seeds; cohorts and variants have distinct names."""
 
 import fake_runs
 from conftest import refusal

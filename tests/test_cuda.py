@@ -1,4 +1,4 @@
-"""On a GPU all is as on the CPU: values, gradients, masks, losses, resuming, every kind of run. Skipped without one."""
+"""A GPU matches the CPU: values, gradients, masks, losses, resuming, every kind of run. Skipped without one."""
 
 import json
 from pathlib import Path
@@ -83,7 +83,7 @@ def test_all_experts_at_once_are_the_loop_over_them(monkeypatch, experts):
 
 
 def test_a_compiled_mixture_has_the_gradients_of_an_uncompiled_one():
-    """At a size at which torch 2.11 compiled other gradients into all layers but the last."""
+    """At this size, torch 2.11 compiled wrong gradients for all layers but the last."""
     section = MoeSection(experts=16, top_k=4, d_expert=256)
     config = gpt_section(n_layers=4, d_model=256, d_ff=None, moe=section, activation=act("swiglu"))
     tokens = torch.randint(8192, (64, 129), generator=torch.Generator().manual_seed(0)).cuda()
@@ -134,7 +134,7 @@ def test_a_run_killed_and_resumed_ends_with_the_same_bits(actbench, tiny_recipe,
 @pytest.mark.parametrize("compile_", ["never", "always"])
 @pytest.mark.parametrize("kind", MODELS)
 def test_the_losses_are_the_cpus(actbench, tiny_recipe, tmp_path, kind, compile_, precision, close):
-    """Gradient norms too: a wrong gradient shows there first."""
+    """Also compares gradient norms, where a wrong gradient shows first."""
     family, model = MODELS[kind]
     results = []
     for device in ("cpu", "cuda"):

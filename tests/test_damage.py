@@ -1,4 +1,4 @@
-"""Damaged runs: no number comes of a file that is not what the run wrote, and no record ends in a traceback."""
+"""Damaged runs: a modified file never yields a result, and a malformed record never causes a traceback."""
 
 from __future__ import annotations
 

@@ -80,14 +80,14 @@ def test_it_reads_as_english_without_repeats_and_is_the_same_in_another_process(
 
 
 def test_paragraphs_keep_their_order(monkeypatch):
-    """A set would give another text in every process."""
+    """A set's order would differ between processes."""
     page = [PROSE.replace("lazy", f"lazy {word}") for word in "abcdefghij"]
     monkeypatch.setattr(builtin, "_pages", lambda: [page + page])
     assert [*builtin.documents()] == ["\n\n".join(page)]
 
 
 def test_every_package_is_a_dependency():
-    """Of ours, directly or through another: tools for development are not installed everywhere."""
+    """Only direct and transitive dependencies count: development tools are not installed everywhere."""
     pyproject = tomllib.loads((Path(__file__).parents[1] / "pyproject.toml").read_text(encoding="utf-8"))
     waiting, names = pyproject["project"]["dependencies"], set()
     while waiting:

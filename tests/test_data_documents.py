@@ -1,4 +1,4 @@
-"""Documents come out of files as they went in, whatever saved them, and a fault is named by file and line."""
+"""Documents are read unchanged, whichever program saved them, and errors name the file and line."""
 
 import csv
 import gzip
@@ -29,7 +29,7 @@ def _in_new_folder(tmp_path, monkeypatch):
 
 
 def zstd(data):
-    """Two frames, as of two programs that wrote one after the other."""
+    """Compresses the data as two concatenated frames."""
     return b"".join(pyarrow.compress(part, codec="zstd", asbytes=True) for part in (data[:30], data[30:]))
 
 
@@ -64,7 +64,7 @@ WINDOWS = TEXT.replace("\n", "\r\n")
 
 @pytest.mark.parametrize("suffix", ["", ".gz", ".zst"])
 def test_a_text_file_is_one_document_whatever_saved_it(suffix, monkeypatch):
-    """Under every usual name, with every system's line ends, in every encoding that the file itself names."""
+    """Covers the usual extensions, all line endings, and every encoding with a byte-order mark."""
     monkeypatch.setattr(documents, "BLOCK", 5)  # also with a line end across blocks
     for name in ("a.txt", "A.TXT", "wiki.valid.tokens", "notes.md", "51060"):
         write(name + suffix, TEXT)
@@ -77,7 +77,7 @@ def test_a_text_file_is_one_document_whatever_saved_it(suffix, monkeypatch):
 
 @pytest.mark.parametrize("suffix", [".jsonl", ".json.gz", ".json.zst"])
 def test_a_json_object_is_one_document(suffix):
-    """In a line, in a list of all, or alone, also without a name that says so."""
+    """Covers JSON lines, a JSON list and a single object, also without a matching extension."""
     rows = ['{"text": "one\\ntwo"}', '{"text": null}', '{"id": 3, "text": "three"}']
     for content in ("\n\n".join(rows), f"[{', '.join(rows)}]", "[\n" + ",\n".join(rows) + "\n]\n"):
         for name in (f"a{suffix}", "part-0"):
@@ -227,7 +227,7 @@ def test_an_unreadable_file_is_reported_with_the_place(monkeypatch):
 
 
 def test_equal_keys_mean_equal_documents():
-    """Also of a file that was replaced by another one of its size and time."""
+    """This holds even if a file is replaced by another with the same size and mtime."""
     write("a.txt", "one")
     write("moved/b.txt", "one")
     first, stat = files_source(["a.txt"]).key, Path("a.txt").stat()

@@ -1,4 +1,4 @@
-"""Texts and tasks' examples from the hub: without a connection from a copy, or one clear error, at once and once."""
+"""Data from the hub: offline, it is read from a local copy, or there is one prompt, clear error."""
 
 import contextlib
 import json
@@ -111,7 +111,7 @@ def test_without_a_connection_a_copy_is_read_or_the_error_comes_at_once(online, 
 
 
 def test_packing_resumes_after_a_lost_connection(online, tmp_path):
-    """From the stream, or from a download, in which the stream's position means nothing."""
+    """It resumes from the stream, or from a download, where the stream's position does not apply."""
     hub, ask, _ = online
     unbroken = ask("pack", cache=str(tmp_path / "unbroken"))
     for streaming in (True, False):

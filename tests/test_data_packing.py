@@ -1,4 +1,4 @@
-"""A corpus is packed once, losslessly, split by each document's text alone, and never half."""
+"""A corpus is packed once, losslessly and atomically, and is split by each document's text alone."""
 
 import errno
 import hashlib
@@ -78,7 +78,7 @@ def book(number, size):
 
 
 def test_the_tokens_of_a_text_never_change():
-    """Or every finished run would be trained again: other tokens need another FORMAT."""
+    """Otherwise every finished run would be trained again. A change of the tokens needs a new FORMAT."""
     texts = [f"Chapter {n}.\n\nThe old river's stones, {n} by {n}, \u2014 don't move!\n" * 3 for n in range(40)]
     letters = [chr(code) for code in range(33, 127)]
     hashes = []
@@ -91,7 +91,7 @@ def test_the_tokens_of_a_text_never_change():
 
 @pytest.mark.parametrize("name", ["a.txt", "a.jsonl"])
 def test_memory_does_not_grow_with_the_text(monkeypatch, name):
-    """Neither with a long document nor with new words, and with many documents by some bytes of each."""
+    """Memory is constant in a document's length and in new words, and grows by a few bytes per document."""
     sizes = {"documents.BLOCK": 12, "shards.BLOCK": 12, "shards.SHARD_BYTES": 16}
     sizes |= {"document_encoder.ENCODED_BLOCK": 12, "document_encoder.SEARCHED": 14, "document_encoder._MAX_WORDS": 10}
     for constant, bits in sizes.items():
@@ -111,7 +111,7 @@ def test_memory_does_not_grow_with_the_text(monkeypatch, name):
 
 
 def test_a_long_text_in_memory_is_encoded_in_blocks(monkeypatch):
-    """As one block it takes quadratic time."""
+    """Tokenising it as one block would take quadratic time."""
     cut, blocks = document_encoder.cut_between_words, []
     monkeypatch.setattr(packing, "BLOCK", 6)
     monkeypatch.setattr(document_encoder, "cut_between_words", lambda text: cut(blocks.append(b) or b for b in text))

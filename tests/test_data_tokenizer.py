@@ -33,7 +33,7 @@ TOKENIZERS = {kind: train(kind, [*TEXTS, *(text * 200 for text in ODD)]) for kin
 
 
 def test_a_corpus_of_few_characters_always_has_the_same_tokenizer():
-    """Or its runs would not be found again."""
+    """Otherwise its finished runs would not be found."""
     words = ["the", "old", "river", "froze", "and", "nobody", "came", "to", "the", "stone", "house"]
     text = " ".join(f"{words[i % 7]}{words[i % 11]} {chr(0x400 + i % 200)}{chr(0x4E00 + i % 300)}" for i in range(999))
     digests = [hashlib.sha256(train(kind, [text]).to_str().encode()).hexdigest()[:12] for kind in TOKENIZERS]

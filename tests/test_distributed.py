@@ -1,4 +1,4 @@
-"""Runs in two processes on CPUs: the same numbers as in one, all stop together, and resume to the same bits."""
+"""Two CPU processes give the same results as one, stop together, and resume bit-identically."""
 
 import json
 import os

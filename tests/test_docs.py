@@ -46,7 +46,7 @@ def blocks(page, language):
 
 
 def commands(page):
-    """Those in ```bash blocks, then those in sentences and tables."""
+    """The commands in ```bash blocks, then those in sentences and tables."""
     lines = [
         line.partition(" #")[0].strip()
         for block in blocks(page, "bash")
@@ -136,7 +136,7 @@ def test_commands_work_as_they_stand(actbench, trained, tmp_path, page):
 
 
 def expanded(word, folder):
-    """What the shell makes of a pattern."""
+    """Expands a glob as the shell does."""
     return sorted(map(str, folder.glob(word))) if word.startswith("runs/") else [word]
 
 

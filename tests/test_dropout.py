@@ -1,4 +1,4 @@
-"""Dropout is a function of seed, step and place alone, and as random as it should be."""
+"""Dropout masks depend only on seed, step and position, and are statistically sound."""
 
 import math
 
@@ -53,7 +53,7 @@ def test_every_step_seed_and_place_has_its_mask_and_the_same_again():
 
 
 def test_the_mask_of_a_key_never_changes():
-    """A run that was stopped resumes in a later version."""
+    """A stopped run must resume identically in a later version."""
     dropped = keyed(0.3, 5)(torch.ones(40)) == 0
     assert dropped.nonzero()[:, 0].tolist() == [2, 3, 9, 11, 15, 19, 24, 25, 35, 38, 39]
 

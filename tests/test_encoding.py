@@ -37,7 +37,7 @@ def row(encoded, i):
 
 
 def test_inputs_are_those_of_the_reference_tokenizer(tokenizer_file):
-    """Of a pair that is too long, the longer text is cut first."""
+    """If a pair is too long, its longer text is truncated first."""
     from transformers import BertTokenizerFast
 
     reference, long = BertTokenizerFast(tokenizer_file=str(tokenizer_file)), " ".join(LETTERS)

@@ -42,7 +42,7 @@ def branching(x):
 
 
 def exported(run, folder):
-    """The model as anybody loads it, from what the folder holds."""
+    """Loads the exported folder with `transformers`, as a user would."""
     facts = export_model(run, folder)
     auto = getattr(transformers, facts["class"])
     return auto.from_pretrained(folder, trust_remote_code=facts["trust_remote_code"]).eval()

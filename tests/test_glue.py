@@ -33,7 +33,7 @@ def write(folder, *splits, content="", **files):
 @pytest.mark.skipif(not REAL.is_dir(), reason=f"needs GLUE's files in {REAL}")
 @pytest.mark.parametrize("name", ["cola", "mrpc", "stsb", "qqp", "mnli", "rte", "wnli"])
 def test_published_files_give_every_row_and_label(name):
-    """Of QQP and MNLI that folder has subsets."""
+    """That folder has only subsets of QQP and MNLI."""
     data, is_subset = load_glue(name, REAL), name in ("qqp", "mnli")
     assert data.facts["subset"] == is_subset
     for facts in data.facts["splits"].values():
@@ -128,7 +128,7 @@ def test_a_missing_task_folder_or_file_is_named_with_those_that_exist(tmp_path):
 
 
 def test_only_the_float32_of_a_score_counts():
-    """In which the hub stores it."""
+    """The hub stores scores as float32."""
     exact, rounded, other = (digest([Example("a", "b", score)]) for score in (3.8, 3.799999952316284, 3.6))
     assert exact == rounded != other
 

@@ -1,4 +1,4 @@
-"""A command imports what it needs: to read the store takes no torch, and no command but training takes Lightning."""
+"""Commands import only what they need: reading the store needs no torch, and only training needs Lightning."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ for words in commands:
 def test_a_command_imports_nothing_that_it_does_not_need(
     tmp_path: Path, tiny_recipe: Callable[..., Path], which: str
 ) -> None:
-    """One after the other in one process: what the first imports, the next would be told of."""
+    """The commands share one process, so an import by one also fails those after it."""
     tiny_recipe("bert")
     heavy, commands = COMMANDS[which]
     a, b = (fake_runs.pretrain(tmp_path / "runs", name).id for name in ("gelu", "raf"))

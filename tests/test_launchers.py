@@ -1,4 +1,4 @@
-"""Tasks on this machine, on a real Slurm and on a real Ray: signals, kills and lost nodes cost nothing but time."""
+"""Tasks run locally, on a real Slurm and on a real Ray, and survive signals, kills and lost nodes."""
 
 import multiprocessing
 import os

@@ -1,4 +1,4 @@
-"""The cross-entropy that never holds all logits is the plain one, in value and gradient."""
+"""The chunked cross-entropy equals the plain one, in value and gradient."""
 
 from unittest.mock import Mock
 

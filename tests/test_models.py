@@ -18,7 +18,7 @@ from actbench.nn.heads import Classifier, Spans
 
 
 def assert_same(output, expected, model):
-    """Equal values, and equal gradients by all parameters."""
+    """Asserts equal outputs, and equal gradients of all parameters."""
     torch.testing.assert_close(output, expected, **CLOSE)
     upstream, parameters = torch.randn(output.shape, generator=torch.Generator().manual_seed(6)), [*model.parameters()]
     gradients = (
@@ -142,7 +142,7 @@ def test_activation_checkpointing_gives_the_same_bits_and_keeps_less(family):
 
 
 def assert_equal(reference, names, **section):
-    """Of logits, loss and size, in both ways to compute attention: with gradients and without."""
+    """Compares logits, loss and size, with and without gradients, since attention is computed differently."""
     model = Gpt(gpt_section(ffn_width="fixed", **section), VOCABULARY, LENGTH)
     model_sections.with_weights_of(randomized(reference), model, names)
     tokens, targets = ids(), ids(seed=2)

@@ -34,7 +34,7 @@ def rows(count=40, seed=2):
 
 
 def by_a_loop(layer, x):
-    """Expert after expert: the tokens that go to it, through its two or three matrices, added up by their weights."""
+    """The reference: loops over the experts, and sums their outputs with the router's weights."""
     weights, chosen = F.softmax(x @ layer.router.weight.T, dim=-1).topk(layer.router.top_k, dim=-1)
     if layer.router.normalize:
         weights = weights / weights.sum(-1, keepdim=True)
@@ -60,7 +60,7 @@ def by_a_loop(layer, x):
     ],
 )
 def test_values_and_gradients_are_those_of_a_loop_over_experts(monkeypatch, name, changes):
-    """Also by torch's own kernel, which is for GPUs, where this torch has it."""
+    """Also tests torch's own GPU kernel, if this version has it."""
     layer, x = block(name, **changes), rows(7 if "experts" in changes else 40)
     inputs, results = [x, *layer.parameters()], []
     for has_kernel in (False, True) if hasattr(F, "grouped_mm") else (False,):
@@ -179,7 +179,7 @@ def test_a_key_makes_another_run_only_where_it_changes_the_training(write, overr
 
 
 def test_the_identity_of_older_runs_stays_only_where_their_losses_were_the_same(write):
-    """They balanced the load over a micro-batch, and did not divide the z-loss by top_k."""
+    """Older runs balanced the load over a micro-batch, and did not divide the z-loss by top_k."""
 
     def keys(change):
         return load_recipe(write(MOE), ["batch.accumulate=2", f"model.moe.{change}"]).identity()["model"]["moe"]

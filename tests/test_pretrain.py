@@ -33,7 +33,7 @@ def the_run(runs):
 
 
 def results(folder):
-    """All that must be equal between two runs of the same recipe: every number but the clock's."""
+    """What must be equal between two runs of the same recipe: every number except the times."""
     clock = ("seconds", "tokens_per_second")
     rows = [{key: value for key, value in row.items() if key not in clock} for row in rows_of(folder)]
     return rows, (folder / "model.safetensors").read_bytes(), (folder / "activations.json").read_bytes()
@@ -131,7 +131,7 @@ def test_what_cannot_run_is_refused_before_a_folder_is_made(tiny_recipe, tmp_pat
 
 @pytest.mark.parametrize("writes", ["checkpoint", "safetensors", "json", "rows"])
 def test_a_full_disk_names_the_file_and_leaves_what_was_there(tmp_path, writes):
-    """No file may grow past some size here, which libraries see as a full disk."""
+    """A limit on file size simulates the full disk."""
     writer, large = RunWriter(tmp_path), torch.zeros(100_000)
     path = {"checkpoint": writer.checkpoint, "rows": writer.metrics_path}.get(writes, tmp_path / "file")
     path.parent.mkdir(exist_ok=True)

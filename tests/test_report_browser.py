@@ -1,4 +1,4 @@
-"""The report's page in a real browser: nothing from outside, no error, and all that can be clicked does something."""
+"""The report in a real browser: no external requests, no errors, and every control works."""
 
 import itertools
 import json
@@ -68,7 +68,7 @@ def page(browser, report):
 
 
 def opened(browser, path, size=DESKTOP, theme="light"):
-    """Loads a page anew, with nothing left of an earlier one."""
+    """Loads a page with fresh state."""
     screen = {"width": size[0], "height": size[1], "deviceScaleFactor": 1, "mobile": size == PHONE}
     browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", screen)
     feature = {"name": "prefers-color-scheme", "value": theme}

@@ -115,7 +115,7 @@ def test_a_run_that_is_removed_while_it_is_listed_is_not_called_damaged(runs):
 
 @pytest.mark.slow
 def test_ten_thousand_runs_are_listed_within_a_second(tmp_path):
-    """Of processor time, the best of three; on a slow machine, within the time of three empty lists."""
+    """Compares CPU time, the best of three. A slow machine may take as long as for three empty listings."""
 
     def seconds(folder, lines, *options):
         before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
