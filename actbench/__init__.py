@@ -6,6 +6,7 @@ From Python: `runs()`, `Run(name).metrics()`, `load(name)` and `activations.crea
 from __future__ import annotations
 
 import importlib
+import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -20,14 +21,16 @@ if TYPE_CHECKING:
 __version__ = "0.1.0"
 __all__ = ["Run", "activations", "load", "runs"]
 
+Folder = str | Path | None  # that holds the runs; None: as for the commands, $ACTBENCH_RUNS or `runs`
+
 
 class Run:
     """A run, given by its folder, its name or a prefix of its name. `info` is its record: recipe, data, machine."""
 
-    def __init__(self, name: str | Path, folder: str | Path = "runs"):
+    def __init__(self, name: str | Path, folder: Folder = None):
         from actbench.store import find_run
 
-        self.stored = find_run(str(name), Path(folder))
+        self.stored = find_run(str(name), _runs_folder(folder))
         self.info = self.stored.info
 
     def metrics(self) -> pd.DataFrame:
@@ -37,20 +40,20 @@ class Run:
         return pd.DataFrame(self.stored.metrics())
 
 
-def runs(where: str | None = None, folder: str | Path = "runs") -> pd.DataFrame:
+def runs(where: str | None = None, folder: Folder = None) -> pd.DataFrame:
     """Returns the table of `actbench runs list`: all runs in a folder, or those that match an expression."""
     import pandas as pd
 
     from actbench.store.index import COLUMNS, records
     from actbench.store.query import in_file, matching
 
-    table, _ = records(Path(folder))
+    table, _ = records(_runs_folder(folder))
     selected = table if where is None else matching(table, where)
     frame = pd.DataFrame([{key: record.value(key) for key in COLUMNS} for record in selected], columns=[*COLUMNS])
     return frame.assign(activation=frame["activation"].map(in_file, na_action="ignore"))
 
 
-def load(run: str | Path | Run, folder: str | Path = "runs") -> tuple[Bert | Gpt | Finetuned, PreTrainedTokenizerFast]:
+def load(run: str | Path | Run, folder: Folder = None) -> tuple[Bert | Gpt | Finetuned, PreTrainedTokenizerFast]:
     """Returns a run's model and tokenizer. The model is on the CPU and in evaluation mode.
 
     `model(ids)` maps token ids (B, T) to logits: (B, T, V) for a pre-trained model, task logits for a fine-tuned one.
@@ -59,6 +62,12 @@ def load(run: str | Path | Run, folder: str | Path = "runs") -> tuple[Bert | Gpt
 
     stored = (run if isinstance(run, Run) else Run(run, folder)).stored
     return loading.load_any(stored).eval(), loading.tokenizer_of(stored)
+
+
+def _runs_folder(folder: Folder) -> Path:
+    from actbench.files import user_path
+
+    return user_path(folder or os.environ.get("ACTBENCH_RUNS") or "runs")
 
 
 def __getattr__(name: str) -> Any:

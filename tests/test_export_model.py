@@ -137,10 +137,11 @@ def test_a_tilde_is_the_home_folder_in_a_runs_path_and_text_in_a_prompt(decoder,
     assert json.loads(done.stdout)["prompt"] == "~/notes"
 
 
-def test_tables_for_notebooks(decoder):
+def test_tables_for_notebooks(decoder, monkeypatch):
     folder = decoder.folder.parent
     assert actbench.runs("activation=gelu", folder)["run"].tolist() == [decoder.id]
-    metrics = actbench.Run(decoder.id, folder).metrics()
+    monkeypatch.setenv("ACTBENCH_RUNS", str(folder))
+    metrics = actbench.Run(decoder.id).metrics()
     assert metrics[metrics["kind"] == "validation"]["loss"].iloc[-1] == decoder.summary["validation_loss"]
 
 
