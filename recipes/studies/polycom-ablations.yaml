@@ -8,7 +8,7 @@ about: >-
 baseline: poly_norm            # of order 3, with the root mean square, learned
 
 experiments:
-  - recipe: ../polycom/dense-nano.yaml
+  - recipe: ../polycom/dense-nano-short.yaml
     axes:
       model.activation:
         - {name: poly_norm}
@@ -25,18 +25,15 @@ experiments:
         - {name: poly_prelu}
         - {name: poly_relu_norm}
       seed: [0, 1, 2]
-      budget.steps: [200]
 
-  - recipe: ../polycom/dense-nano.yaml             # fixed coefficients
+  - recipe: ../polycom/dense-nano-short.yaml       # fixed coefficients
     axes:
       model.activation.name: [poly_norm, poly_relu]
       optimizer.activation.frozen: [true]
       seed: [0, 1, 2]
-      budget.steps: [200]
 
-  - recipe: ../polycom/moe-nano.yaml               # one set of coefficients a layer, or one an expert
+  - recipe: ../polycom/moe-nano-short.yaml         # one set of coefficients a layer, or one an expert
     axes:
       model.activation.name: [poly_norm]
       model.moe.activation_sharing: [layer, expert]
       seed: [0, 1, 2]
-      budget.steps: [200]
