@@ -18,6 +18,7 @@ from pydantic import BaseModel
 from actbench.analysis.claims import Claim
 from actbench.cli.main import app
 from actbench.config import corpus, finetuning, load_recipe, model, schema
+from actbench.config.approximation import ApproximationSection
 from actbench.config.resolve import read_chain
 from actbench.config.shipped import FOLDER
 from actbench.nn.size import size
@@ -35,6 +36,10 @@ COMMANDS = {  # by page
     "scaling-out": ("bench",),
 }
 KEYS: dict[str, type[BaseModel]] = {  # by the heading of a table's first column
+    "key of a recipe": schema.Recipe,
+    "key of an override": model.Selector,
+    "with `source: mixture`": corpus.MixtureCorpus,
+    "key of `approximation`": ApproximationSection,
     "key of `model`": model.ModelSection,
     "with `family: bert`": model.BertSection,
     "with `family: gpt`": model.GptSection,
@@ -83,7 +88,7 @@ def pages() -> dict[Path, str]:
 
 def _studies() -> str:
     rows = [
-        f"| [`{path.stem}`](../recipes/studies/{path.name}) | {read_chain(path).data['title']} |\n"
+        f"| `{path.stem}` | {read_chain(path).data['title']} |\n"
         for path in sorted(FOLDER.glob("studies/*.yaml"), key=lambda path: path.stem)
     ]
     return "".join(["| title |\n|---|---|\n", *rows])
@@ -108,6 +113,7 @@ def _costs() -> str:
 def _commands(names: tuple[str, ...]) -> Iterator[str]:
     """A section for each command. An option is explained where it first stands on the page."""
     yield "\n## Commands\n"
+    yield "With `--json`, each prints its result as one JSON object.\n"
     root: Any = typer.main.get_command(app)
     explained = set()
     for name in names:
@@ -116,11 +122,12 @@ def _commands(names: tuple[str, ...]) -> Iterator[str]:
             yield f"### {name} {word}".strip() + "\n"
             yield " ".join(command.help.partition("Example:")[0].split()) + "\n"
             parameters = {_typed(parameter, typer.Context(command)): parameter for parameter in command.params}
-            rows = {typed: _option(typed, parameter) for typed, parameter in parameters.items()}
-            if new := [row for row in rows.values() if row not in explained]:
-                yield "".join(["| option | default | meaning |\n|---|---|---|\n", *new])
-            if again := [f"`{typed.split()[0].rstrip(',')}`" for typed, row in rows.items() if row in explained]:
-                yield f"As above: {', '.join(again)}.\n"
+            del parameters["--json"]
+            items = {typed: _option(typed, parameter) for typed, parameter in parameters.items()}
+            new = [item for item in items.values() if item not in explained]
+            again = [f"`{typed.split(', ')[-1].split()[0]}`" for typed, item in items.items() if item in explained]
+            if items:
+                yield "".join(new) + (f"- As above: {', '.join(again)}\n" if again else "")
             explained.update(new)
 
 
@@ -133,9 +140,8 @@ def _typed(parameter: Any, context: typer.Context) -> str:
 
 def _option(typed: str, parameter: Any) -> str:
     value = parameter.show_default if isinstance(parameter.show_default, str) else parameter.default
-    default = "" if value in (None, "") or value is False else f"`{value}`"
-    cells = (f"`{typed}`", "required" if parameter.required else default, parameter.help)
-    return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |\n"
+    default = "" if value in (None, "") or value is False else f" (default `{value}`)"
+    return f"- `{typed}`{' (required)' if parameter.required else default}: {parameter.help}\n"
 
 
 def _keys(section: type[BaseModel]) -> str:

@@ -59,39 +59,38 @@ def _read(name: str) -> pd.DataFrame:
 
 
 @cache
-def _corrected() -> dict[tuple[str, str, str], Difference]:
-    """The league's differences by model, activation and partner, corrected together as league.yaml states it.
-
-    Each model was trained on another machine, so its own table is corrected for its own comparisons only.
-    """
+def _differences_by_test(study: str, *models: str) -> dict[tuple[str, str, str], Difference]:
+    """A study's differences by model, activation and partner, with p-values corrected for all of them together."""
     runs, differences = _read("league-runs").query(f"seed != {GRID_SEED}"), {}
-    study = read_chain(FOLDER / "studies" / "league.yaml").data
-    stated = [(pair["activation"], pair["against"]) for pair in study["comparisons"]]
-    for model in ("gpt-nano", "bert-short"):
+    stated = read_chain(FOLDER / "studies" / f"{study}.yaml").data.get("comparisons", ())
+    pairs = [(pair["activation"], pair["against"]) for pair in stated]
+    for model in models:
         losses = runs[runs["model"] == model].pivot(index="seed", columns="activation", values="validation_loss")
-        for name, partner in [*((name, "gelu") for name in losses if name != "gelu"), *stated]:
+        for name, partner in [*((name, "gelu") for name in losses if name != "gelu"), *pairs]:
             differences[model, name, partner] = paired_difference(dict(losses[name]), dict(losses[partner]))
     adjusted = zip(differences, holm([difference.p_value for difference in differences.values()]), strict=True)
     return {key: replace(differences[key], holm_p=p) for key, p in adjusted}
 
 
 def _rows(name: str) -> pd.DataFrame:
-    """A league's table, by group and then by name."""
-    rows = _read(name)
+    """A league's table with each activation's `group` and corrected `p`, by group and then by name."""
+    rows = _read(name).assign(group="baseline", p=float("nan"))
+    tests = _differences_by_test("league", "gpt-nano", "bert-short")
+    tests = tests | _differences_by_test("league-wider", "gpt-nano-256")
     for index, row in rows.iterrows():
-        if difference := _corrected().get((row["model"], row["activation"], "gelu")):
-            rows.loc[index, ["group", "difference.holm_p"]] = loss_verdict(difference), difference.holm_p
+        if difference := tests.get((row["model"], row["activation"], "gelu")):
+            rows.loc[index, ["group", "p"]] = loss_verdict(difference), difference.holm_p
     return rows.assign(rank=rows["group"].map(ORDER.index)).sort_values(["rank", "activation"])
 
 
 def _league(name: str) -> str:
-    text = "| group | Δ loss [95 %] | p | rate | speed | tokens | seconds |\n|---|---|---:|---:|---:|---:|---:|---:|\n"
+    text = "| group | Δ loss [95 %] | p | lr | speed | tokens | seconds |\n|---|---|---:|---:|---:|---:|---:|---:|\n"
     for _, row in _rows(name).iterrows():
         mean, low, high = row[DIFFERENCE]
         if row["group"] == "baseline":
             result, cost = f"(loss {row['validation_loss']:.3f}) |", "100 % | 100 %"
         else:
-            result = f"{nats(mean)} [{nats(low)}, {nats(high)}] | {p_value(row['difference.holm_p'])}"
+            result = f"{nats(mean)} [{nats(low)}, {nats(high)}] | {p_value(row['p'])}"
             cost = f"{row['tokens.percent']:.0f} % | {row['seconds_percent']:.0f} %"
             if pd.isna(row["tokens.percent"]):
                 cost = f"{row['tokens.reached']:.0f} of {row['tokens.pairs']:.0f} |"

@@ -51,8 +51,10 @@ def test_show_prints_formula_curve_initial_values_options_and_source(monkeypatch
     monkeypatch.setenv("COLUMNS", "44")
     text = command("activations", "show", "poly_norm", "--set", "order=2")
     assert max(map(len, text.splitlines())) <= 44 and text.count("⠀") > 100
-    for part in (r"\frac{u}{\sqrt{", "at first 0.5, 0.5", "order = 3 (integer at least 1 at most 16)", "2411.03884"):
+    for part in (r"\frac{u}{\sqrt{", "initially 0.5, 0.5", "order = 3 (integer from 1 to 16)", "2411.03884"):
         assert part in " ".join(text.split())
+    details = " ".join(command("activations", "show", "glu").split())
+    assert "`inner` is its name" in details and "Raises" not in details
     shown = json.loads(command("activations", "show", "swiglu", "--json"))
     assert shown["gated"] and shown["citation"] == "Shazeer 2020"
     assert shown["curve"]["y"][-1] == pytest.approx(4 / (1 + np.exp(-4)), abs=1e-5)

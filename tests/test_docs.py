@@ -206,7 +206,7 @@ def test_commands_on_studies_work_as_they_stand(actbench, tiny_recipe, tmp_path)
     del study["claim"]  # which one seed cannot show
     (experiment,) = study["experiments"]
     experiment["recipe"] = tiny_recipe("bert").name
-    experiment["axes"]["seed"] = [0]
+    experiment["axes"]["seed"], experiment["grid"] = [0], {}
     experiment["follow_ups"][0] |= {"seeds": [0], "tasks": ["probe_swap"], "settings": {"train_size": 20, "epochs": 1}}
     file.write_text(yaml.safe_dump(study))
     found = commands("docs/studies.md")

@@ -48,6 +48,7 @@ class Description:
 
     name: str
     about: str
+    details: str  # the rest of the docstring
     family: str
     formula: str
     source: str
@@ -76,9 +77,11 @@ def describe(name: str, options: Mapping[str, Any] | None = None) -> Description
     """Describes the activation `name` with these options. Raises BadInput as `create` does."""
     module = example(name, options or {}, WIDTH)
     cls = type(module)
+    about, _, details = (cls.__doc__ or "").partition("\n\n")
     return Description(
         name=name,
-        about=" ".join((cls.__doc__ or "").split("\n\n")[0].split()),
+        about=" ".join(about.split()),
+        details=" ".join(details.split()).partition(" Raises ")[0],
         family=re.split(r"[.:(]", sys.modules[cls.__module__].__doc__ or "")[0].strip(),
         formula=module.formula,
         source=module.source,
@@ -127,7 +130,7 @@ def _options(cls: type[Activation]) -> list[Option]:
 
 
 def _allowed(schema: Mapping[str, Any]) -> str:
-    """A JSON schema in words: "integer from 1 to 16", "rms or l2", "2 integers"."""
+    """A JSON schema in words: "integer from 1 to 16", "rms or l2", "[number, number]"."""
     if "anyOf" in schema:
         return " or ".join(_allowed(part) for part in schema["anyOf"])
     if "enum" in schema or "const" in schema:
@@ -135,8 +138,9 @@ def _allowed(schema: Mapping[str, Any]) -> str:
     kind = schema.get("type", "anything")
     kind = {"string": "text", "boolean": "true or false", "object": "mapping"}.get(kind, kind)
     if kind == "array":
-        parts = schema.get("prefixItems", [schema.get("items", {})])
-        words = " and ".join(dict.fromkeys(_allowed(part) for part in parts))
-        return f"list of {len(parts)}: {words}" if "prefixItems" in schema else f"list: {words}"
+        parts = [_allowed(part) for part in schema.get("prefixItems", ())] or [_allowed(schema.get("items", {})), "..."]
+        return f"[{', '.join(parts)}]"
+    if "minimum" in schema and "maximum" in schema:
+        return f"{kind} from {schema['minimum']:g} to {schema['maximum']:g}"
     limits = {"minimum": "at least", "exclusiveMinimum": "above", "maximum": "at most", "exclusiveMaximum": "below"}
     return " ".join([kind, *(f"{word} {schema[key]}" for key, word in limits.items() if key in schema)])

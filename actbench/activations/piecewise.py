@@ -88,8 +88,8 @@ class Splash(ElementwiseActivation):
     """Hinges at fixed places, symmetric about zero, with a learned change of slope at each; it starts as ReLU.
 
     `hinges` are the positions b_s >= 0, ascending from 0; 0, 1, 2 and 2.5, mirrored, give the paper's S = 7 (the
-    positions are not checked against its text). They suit unit-variance inputs; `hinges_from` derives them from data.
-    Raises ValueError for hinges that do not ascend from 0.
+    positions are not checked against its text). They suit unit-variance inputs; `activations hinges` derives them from
+    data. Raises ValueError for hinges that do not ascend from 0.
     """
 
     formula = r"\sum_{s} a^{+}_s \max(0, x - b_s) + \sum_{s} a^{-}_s \max(0, -x - b_s)"

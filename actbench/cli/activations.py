@@ -281,6 +281,8 @@ def _page(description: Description, x: list[float], y: list[float]) -> str:
 def _properties(description: Description) -> Iterator[tuple[str, str]]:
     yield "formula", description.formula or "-"
     yield "source", description.source or "-"
+    if description.details:
+        yield "details", description.details
     yield (
         "inputs",
         ("a gate and a value" if description.gated else "one") + (", whole rows" if description.whole_row else ""),
@@ -290,7 +292,7 @@ def _properties(description: Description) -> Iterator[tuple[str, str]]:
         symbol = f" ({parameter.symbol})" if parameter.symbol else ""
         values = [f"{value:.6g}" for value in parameter.start[:MAX_VALUES]]
         more = [f"... ({len(parameter.start)} values)"] if len(parameter.start) > MAX_VALUES else []
-        yield "learns", f"{parameter.name}{symbol}, at first {', '.join(values + more)}"
+        yield "learns", f"{parameter.name}{symbol}, initially {', '.join(values + more)}"
     if description.coefficients:
         yield (
             "trained with",

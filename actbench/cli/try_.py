@@ -47,7 +47,9 @@ def try_(
         Path | None, typer.Option("--recipe", "-r", help="Train this instead of a small decoder.")
     ] = None,
     changes: SetOption = None,
-    jobs: Annotated[int | None, typer.Option(min=1, help="Runs in parallel.")] = None,
+    jobs: Annotated[
+        int | None, typer.Option(min=1, help="Runs in parallel. Default: one per GPU, or per core up to four.")
+    ] = None,
     launcher: LauncherOption = "local",
     launcher_set: LauncherSetOption = None,
     markdown: Annotated[bool, typer.Option("--markdown", help="Print a table for a pull request.")] = False,

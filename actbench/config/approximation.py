@@ -15,9 +15,13 @@ class ApproximationSection(Section):
     """Every target is fitted by every activation at every size from every seed: see docs/runs.md."""
 
     targets: Annotated[Several[str], Field(min_length=1)] = ("square", "sine", "ripple")
+    """the functions to fit; also `runge` and `product`"""
     activations: Annotated[Several[str], Field(min_length=1)] = ("relu", "gelu", "poly_relu", "poly_norm", "raf")
+    """of the networks"""
     sizes: Annotated[Several[Annotated[Positive, Field(le=MAX_PARAMETERS)]], Field(min_length=1)] = (16, 32, 64, 128)
+    """their numbers of parameters"""
     seeds: Annotated[Several[Seed], Field(min_length=1)] = (0, 1, 2, 3, 4)
+    """of their initial weights"""
 
     @field_validator("seeds")
     @classmethod

@@ -80,10 +80,12 @@ class MixtureCorpus(Section):
     """Several corpora, which contribute training tokens in proportion to their weights."""
 
     source: Literal["mixture"]
+    """several corpora"""
     parts: Annotated[
         list[Annotated[BuiltinPart | FilesPart | HubPart, Field(discriminator="source")]], Field(min_length=2)
     ]
-    """corpora as above, each with a `weight`"""
+    """corpora as above, each with a `weight`, its share of the training tokens: `[{source: builtin, weight: 1},
+    {source: files, files: [texts], weight: 3}]`"""
 
 
 class CheckpointCorpus(Section):

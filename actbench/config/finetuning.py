@@ -59,7 +59,7 @@ def _known_mode(mode: str) -> str:
 
 
 class FinetuneSettings(Section):
-    """Settings to fine-tune a BERT on one task. Epochs, batch, rates and patience follow RAFT's low-data setup."""
+    """Settings to fine-tune a BERT on one task. Epochs, batch, `lr` and patience follow RAFT's low-data setup."""
 
     train_size: Positive | None = None
     """training examples; null: all"""

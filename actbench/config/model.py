@@ -160,8 +160,8 @@ class BertSection(ModelSection):
     mask_fraction: Annotated[float, Field(gt=0, lt=1)] = 0.15
     """share of the tokens that are predicted"""
     ffn_in_std: PositiveFloat | Literal["matched", "as_released"] = "matched"
-    """of the weights into the feed-forward blocks: as all others, or a number; `as_released`: linear layers start as in
-    RAFT's code, smaller before `raf` than before anything else, so that a pair differs in more than the activation"""
+    """initial standard deviation of the feed-forward input weights. `matched`: as for the other weights. `as_released`:
+    linear layers start as in RAFT's code, smaller before `raf`, so a pair differs in more than the activation"""
     embedding_norm: bool = True
     """LayerNorm after the embeddings; RAFT's released code has none"""
     head_gelu: Literal["erf", "tanh"] = "erf"

@@ -261,21 +261,33 @@ class Recipe(Section):
     """The full configuration of a pre-training run: model, data, budget, optimiser and activation."""
 
     name: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9._-]{0,60}$")]
-    """begins the run's name"""
+    """the prefix of the run's name"""
     seed: Annotated[Integer, Field(ge=0, lt=2**31)] = 0
-    """decides weights, order, masks and dropout"""
+    """of initial weights, data order, masks and dropout"""
     model: Model
+    """[architecture and activation](#the-model)"""
     corpus: Corpus
+    """[the text](#text)"""
     tokenizer: TokenizerSection
+    """[to train or to load](#text); `{}` takes the defaults"""
     batch: BatchSection
+    """[its size](#batches-budget-and-optimiser); `{}` takes the defaults"""
     budget: BudgetSection
+    """how long to train"""
     optimizer: OptimizerSection = OptimizerSection()
+    """AdamW's settings"""
     schedule: ScheduleSection = ScheduleSection()
+    """of the learning rate"""
     validation: ValidationSection = ValidationSection()
+    """[held-out text](#validation)"""
     checkpoint: CheckpointSection = CheckpointSection()
+    """[when the state is saved](#logging-and-checkpoints)"""
     hardware: HardwareSection = HardwareSection()
+    """[device, precision, compilation](#hardware)"""
     logging: LoggingSection = LoggingSection()
+    """what is logged, and where"""
     start: StartSection | None = None
+    """written by `--from`: the folder (`run`) and hash (`weights`) of the run to start from"""
 
     @field_validator("budget")
     @classmethod
