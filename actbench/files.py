@@ -98,7 +98,7 @@ def open_text(path: Path, newline: str | None = None) -> Iterator[TextIO]:
             raise BadInput(Problem("damaged: it begins with nothing but zero bytes", str(path)))
         n_odd = len(_NO_LETTER.findall(start.decode(errors="replace"))) if 0 in start else 0
         if encoding == "utf-8" and n_odd * 50 > len(start):  # more than a stray NUL
-            kind = "UTF-16BE" if start[::2].count(0) > start[1::2].count(0) else "UTF-16LE"
+            kind = max("UTF-16LE", "UTF-16BE", key=lambda kind: _ascii_counts(start.decode(kind, "replace")))
             message = "holds NUL characters, as UTF-16 without a byte-order mark does, or a binary file"
             raise BadInput(Problem(message, f"{path}:1", hint=_save_as_utf8(kind)))
         try:
@@ -107,13 +107,19 @@ def open_text(path: Path, newline: str | None = None) -> Iterator[TextIO]:
             raise _undecodable(path, error) from None
 
 
+def _ascii_counts(text: str) -> tuple[int, int]:
+    """Counts ASCII white space, and all ASCII characters. UTF-16 read in the wrong byte order has few of either."""
+    return text.count(" ") + text.count("\n"), sum(map(str.isascii, text))
+
+
 @contextlib.contextmanager
 def open_bytes(path: Path) -> Iterator[io.BufferedReader]:
     """Opens a file as bytes, decompressing it if needed. Raises BadInput as `open_text` does."""
     try:
         with contextlib.ExitStack() as stack:
             file = stack.enter_context(path.open("rb"))
-            start, name = file.peek(4), path.name.lower()
+            start = file.peek(4)
+            name = "" if start.startswith(b"PAR1") else path.name.lower()  # a .parquet.gz is compressed inside
             kinds = [kind for kind, magic in COMPRESSED.items() if name.endswith(kind) or start.startswith(magic)]
             if kinds == [".gz"]:
                 file = io.BufferedReader(gzip.GzipFile(fileobj=file))

@@ -12,6 +12,7 @@ from conftest import ROOT, refusal
 from typer.testing import CliRunner
 
 from actbench.activations import code_hash, create, get, option_problems, registry
+from actbench.activations.options import canonical
 from actbench.cli.main import app
 
 CUBE = """
@@ -146,3 +147,8 @@ def test_list_shows_plug_ins_such_as_that_of_the_docs_and_skips_broken_or_shadow
     assert (rows["softcube"], rows["cube"], rows["gelu"]) == (("mine 1.2", 1), ("cubes 1.2", 0), (None, 0))
     assert "left out: activation 'torn'" in result.stderr and "left out: the 'gelu' of cubes 1.2" in result.stderr
     assert code_hash("cube") is not None and code_hash("gelu") is None
+
+
+def test_a_whole_number_may_be_written_with_an_exponent():
+    assert canonical("apl", {"hinges": 1e1}) == {"hinges": 10} and create("apl", hinges=1e1).slopes.shape == (10,)
+    assert "integer" in refusal(create, "apl", hinges=2.5)

@@ -82,7 +82,7 @@ def test_a_berts_texts_are_tokenised_as_by_the_library(tmp_path, words, settings
     expected = BertTokenizer(
         vocab={word: i for i, word in enumerate(words)}, **{"do_lower_case": lowercase, **settings}
     )
-    (folder / "vocab.txt").write_text("\ufeff" + "\r\n".join([*words, "", ""]), encoding="utf-8")
+    (folder / "vocab.txt").write_text("\ufeff" + "\r\n".join([*words, "", " "]), encoding="utf-8")
     for _ in ("vocab.txt", "tokenizer.json"):
         (folder / "tokenizer_config.json").write_text(json.dumps(settings))
         tokenizer = Tokenizer.from_str(open_checkpoint(str(folder)).tokenizer().to_str())

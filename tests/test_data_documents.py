@@ -14,11 +14,15 @@ import pyarrow.parquet
 import pytest
 from conftest import refusal
 
+from actbench.config import load_recipe
 from actbench.data import documents
 from actbench.data.documents import files_source
 from actbench.data.split import validation_files
+from actbench.errors import silent
 from actbench.evaluation.text import Text
 from actbench.store import Run, identity_hash
+from actbench.training.plan import plan
+from actbench.training.pretrain import pretrain
 
 
 @pytest.fixture(autouse=True)
@@ -90,6 +94,7 @@ def test_a_json_object_is_one_document(suffix):
 def test_a_row_of_a_table_is_one_document():
     table = pandas.DataFrame({"id": [1, 2, 3], "story": ['one, "two"', None, "three\nfour"]})
     table.to_parquet("a.parquet")
+    table.to_parquet("a.parquet.gz", compression="gzip")
     table.dropna().to_csv("a.csv", index=False)
     table.dropna().to_csv("b.csv", index=False, sep=";", quoting=csv.QUOTE_ALL)
     table.dropna().to_csv("a.tsv.gz", sep="\t")
@@ -97,7 +102,7 @@ def test_a_row_of_a_table_is_one_document():
     for name, new in (("a.arrow", pyarrow.ipc.new_stream), ("b.arrow", pyarrow.ipc.new_file)):
         with new(name, arrow.schema) as file:
             file.write_table(arrow)
-    for name in ("a.parquet", "a.csv", "b.csv", "a.tsv.gz", "a.arrow", "b.arrow"):
+    for name in ("a.parquet", "a.parquet.gz", "a.csv", "b.csv", "a.tsv.gz", "a.arrow", "b.arrow"):
         assert read(name, field="story") == ['one, "two"', "three\nfour"], name
     assert "a.parquet: row 1: corpus.text_field: no field 'text'" in refusal(read, "a.parquet")
 
@@ -115,6 +120,8 @@ ROWS = [
     ("latex.csv", 'id,text\n1,G\\"odel \\\\ Escher\n', ['G\\"odel \\\\ Escher']),
     ("latex.tsv", 'id\ttext\n1\tG\\"odel \\\\ $\\alpha$\n', ['G\\"odel \\\\ $\\alpha$']),
     ("windows.csv", 'id,text\n1,"C:\\a\\" is a folder\n', ['"C:\\a\\" is a folder']),
+    ("texts.tsv", 'id\ttext\n1\t"a"\n2\t"b, c"\n\n3\t"d ""e"""\n', ["a", "b, c", 'd "e"']),
+    ("quotations.tsv", 'id\ttext\n1\t"a"\n2\t"b"\n3\t"c"\n4\td\n', ['"a"', '"b"', '"c"', "d"]),
     ("published.tsv", 'id\ttext\n1\tprint("a \\"b")\n', ['print("a \\"b")']),
 ]
 
@@ -167,6 +174,18 @@ def test_a_compressed_copy_is_read_once_and_equal_texts_are_reported():
     assert "b.jsonl and backup.gz hold the same text" in said("b*")
     write("a.jsonl.gz", line + line)
     assert read("a.*") == ["one"] * 3, "another text under such a name is no copy"
+    write("c.txt", WINDOWS)
+    write("c.txt.gz", TEXT)
+    pandas.DataFrame({"text": ["one"]}).to_parquet("b.parquet")
+    assert read("c.*") == [TEXT] and "b.jsonl and b.parquet are both read" in said("b.*")
+
+
+def test_a_file_name_need_not_be_utf_8(tiny_recipe, corpus_file):
+    name = os.fsdecode(b"caf\xe9" + corpus_file.suffix.encode())
+    write(name, corpus_file.read_bytes())
+    recipe = load_recipe(tiny_recipe("gpt"), ["corpus.files=[caf*]", "budget.steps=1"])
+    run = pretrain(plan(recipe, Path("runs"), silent), resume=False, say=silent)
+    assert run.info["data"]["corpus"]["files"][0]["path"] == name
 
 
 def test_unknown_tokens_of_an_evaluated_text_are_reported(encoder):
@@ -204,6 +223,8 @@ BAD = [
     ("a.jsonl", ("漢字仮名交じり文\n" * 9).encode("utf-16-be"), "iconv -f UTF-16BE"),
     ("a.txt", ("ภาษาไทย" * 20 + "\n").encode("utf-16-le") * 9, "iconv -f UTF-16LE"),
     ("a.txt", ("春眠不觉晓。处处闻啼鸟" * 20 + "\n").encode("utf-16-le") * 9, "iconv -f UTF-16LE"),
+    ("a.txt", "\u3000\u3000一一去二三里\n".encode("utf-16-le") * 9, "iconv -f UTF-16LE"),
+    ("a.txt", b"one\n" * 2000 + ("two " * 20).encode("utf-16-le"), "a.txt:2001: the text continues in UTF-16"),
     ("a.txt", bytes(300), "a.txt: damaged: it begins with nothing but zero bytes"),
     ("a.csv", b"text,id\none,2\ntwo\n", "a.csv:3: 1 columns instead of 2"),
     ("a.tsv", b'"text"\n"a \\"b\\""\n"C:\\"\n', "a.tsv:2: some quotes are escaped with a backslash"),
@@ -270,10 +291,12 @@ HELD_OUT = [  # the last file of each
     "eval-a.train.txt more.txt eval-a.valid.txt",
     "news_train.txt train_part1.txt valid.txt",
     "train.txt valid_small.txt",
+    "trainset/a.txt devtest/a.txt",
 ]
 TITLES = [*"ABCDEFGH", "Training", "Test"]
 REPORTED = [
     *("corpus.txt valid.txt", "a/train.txt b/valid.txt", "train_a.txt valid_b.txt"),
+    *("corpus/a.txt valid/b.txt", "train/a.txt held/valid/b.txt", "input.txt input_val.txt"),
     *(" ".join(map(pattern.format, TITLES)) for pattern in ("{}.txt", "stories/The{}.txt", "manual/{}/index.txt")),
 ]
 ORDINARY = ["dev/Emma.txt dev/The_Acid_Test.txt", "test.txt valid.txt"]

@@ -9,6 +9,7 @@ import sys
 import time
 import tracemalloc
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -20,7 +21,7 @@ from actbench.config.corpus import FilesCorpus
 from actbench.config.schema import TokenizerSection
 from actbench.data import cache, document_encoder, documents, packing, shards
 from actbench.data import tokenizer as tokenizing
-from actbench.data.split import split_hash
+from actbench.data.split import is_near, split_hash
 from actbench.errors import RunFailed, silent
 
 LINES = [f"Document {n}. " + " ".join(f"word{(7 * n + k) % 97}" for k in range(30)) + "." for n in range(400)]
@@ -107,15 +108,17 @@ def test_memory_does_not_grow_with_the_text(monkeypatch, name):
         return peak_bytes
 
     peak(1000)  # what is imported and made once
-    assert peak(40_000) < 1.1 * peak(10_000) + 100 * 600
+    assert peak(60_000) < 1.1 * peak(20_000) + 100 * 800
 
 
-def test_a_long_text_in_memory_is_encoded_in_blocks(monkeypatch):
-    """Tokenising it as one block would take quadratic time."""
-    cut, blocks = document_encoder.cut_between_words, []
-    monkeypatch.setattr(packing, "BLOCK", 6)
-    monkeypatch.setattr(document_encoder, "cut_between_words", lambda text: cut(blocks.append(b) or b for b in text))
-    assert len(packing.pack_texts(Path("encoder.json"), [" the the the"])) == 4 and blocks == [" the t", "he the"]
+def test_one_long_block_is_cut_in_linear_time(monkeypatch):
+    """No text that is searched for a cut, and then copied, may be much longer than a piece."""
+    pattern, lengths = document_encoder._CUT, []
+    monkeypatch.setattr(document_encoder, "ENCODED_BLOCK", 10)
+    monkeypatch.setattr(document_encoder, "SEARCHED", 20)
+    spy = SimpleNamespace(search=lambda text, *ends: lengths.append(len(text)) or pattern.search(text, *ends))
+    monkeypatch.setattr(document_encoder, "_CUT", spy)
+    assert "".join(document_encoder.cut_between_words(["the " * 500])) == "the " * 500 and max(lengths) <= 50
 
 
 def test_each_text_decides_its_split_and_the_tokenizer_sees_training_text(seen):
@@ -150,6 +153,17 @@ def test_the_held_out_share_is_near_the_fraction_and_no_text_is_lost_or_in_both_
     n_train, n_held_out, n_all = (len("".join(texts).encode()) for texts in (train, held_out, CORPORA[name]))
     assert n_train + n_held_out == n_all and FRACTION / 2 <= n_held_out / n_all <= 2 * FRACTION
     assert not set(train) & set(held_out)
+
+
+def test_twice_a_large_fraction_leaves_too_little_to_train_on():
+    assert is_near(0.1, 0.05) and is_near(0.7, 0.45) and not is_near(0.9, 0.45)
+
+
+def test_unknown_tokens_of_the_held_out_text_are_reported():
+    corpus_of(["one text"], "train.jsonl")
+    corpus_of(["один text"], "valid.jsonl")
+    pack(FilesCorpus(source="files", files=["*.jsonl"]), wordpiece("one", "text"), (messages := []).append)
+    assert "held-out tokens of train.jsonl and 1 more: 50.0% are unknown" in messages[-1]
 
 
 def test_a_validation_file_is_held_out_whole_also_with_max_tokens():
@@ -248,6 +262,21 @@ def test_a_full_disk_is_reported_and_finished_shards_stay(monkeypatch):
     assert {path.suffix for path in pack(corpus).tokenizer_file.parents[1].iterdir()} == {".lock", ""}
 
 
+@pytest.mark.parametrize("name", ["000001.text", "000001.index", "000001.json", "000001.*.tokens", "tokenizer.json"])
+def test_damage_to_an_unfinished_entry_changes_no_token(monkeypatch, name):
+    whole = pack(corpus := corpus_of(LINES), TRAINED)
+    expected = files_of(whole)
+    cache.remove(whole.tokenizer_file.parent)
+    with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
+        patch.setattr(packing, "_write_tokens", lambda *_: 1 / 0)
+        pack(corpus, TRAINED)
+    (file,) = cache.root().rglob(name)
+    content = bytearray(file.read_bytes())
+    content[8] ^= 1
+    file.write_bytes(content)
+    assert files_of(pack(corpus, TRAINED)) == expected
+
+
 PACK = """
 from actbench.config.corpus import FilesCorpus
 from actbench.config.schema import TokenizerSection
@@ -290,7 +319,7 @@ packing.prepare(FilesCorpus(source="files", files=["a.jsonl"]), TokenizerSection
 def test_a_killed_command_leaves_no_process_and_resumes_from_its_shards(monkeypatch):
     corpus = corpus_of(LINES)
     with subprocess.Popen([sys.executable, "-c", PACK_AND_STALL], stdout=subprocess.PIPE) as process:
-        while len([*cache.root().rglob("*.counts")]) < 2 and process.poll() is None:
+        while len([*cache.root().rglob("*.tokens.sha256")]) < 2 and process.poll() is None:
             time.sleep(0.02)
         process.kill()
         process.communicate(timeout=60)  # the pipe closes when its workers have ended too

@@ -63,9 +63,14 @@ def test_a_vocabulary_holds_the_characters_that_a_text_needs(monkeypatch, size, 
     assert sum(tokenizer.token_to_id(character) is not None for character in characters) == known
 
 
-def test_a_vocabulary_without_room_for_the_characters_is_refused():
-    alphabet = ["".join(chr(code) for code in range(0x400, 0x530))]
-    assert "a vocabulary of 300 cannot hold" in refusal(train, "wordpiece", alphabet, 300, lowercase=False)
+def test_a_small_vocabulary_holds_the_commonest_characters():
+    alphabet = "".join(chr(code) for code in range(0x400, 0x530))
+    tokenizer = train("wordpiece", [alphabet, "common words " * 9], 300, lowercase=False)
+    assert 298 <= tokenizer.get_vocab_size() <= 300 and "[UNK]" not in tokenizer.encode("common words").tokens
+
+
+def test_a_missing_folder_is_not_called_a_wrong_tokenizer(tmp_path):
+    assert "no such file" in refusal(tokenizing.load, tmp_path / "gpt2")
 
 
 @pytest.mark.parametrize(("encoding", "line_end"), [("utf-8", "\n"), ("utf-16", "\r\n")])

@@ -160,7 +160,7 @@ def test_an_error_of_actbench_is_preferred_to_what_followed_from_it():
 def test_what_cannot_be_distributed_is_refused(tiny_recipe, study_file, tmp_path):
     for hardware, message in (
         ({"devices": 2}, "need a strategy"),
-        ({"strategy": "ddp", "devices": 3}, "cannot share 8 sequences"),
+        ({"strategy": "ddp", "devices": 3}, "cannot split 8 sequences"),
         ({"strategy": "ddp", "nodes": 2}, "torchrun"),
     ):
         assert message in refusal(train, tiny_recipe(hardware=hardware), tmp_path / "runs")

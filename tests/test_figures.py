@@ -126,7 +126,7 @@ def test_options_that_do_not_fit_together_are_refused(run, tmp_path):
         ({"form": "training", "run": [], "coefficients": ["x.json"]}, "--form training draws one run"),
         ({"coefficients": ["x.json"]}, "one of the three"),
         ({"run": [], "where": "activation=gelu"}, "--where: no run matches"),
-        ({"pretrained": "x.json"}, "--pretrained: only --coefficients"),
+        ({"pretrained": "x.json"}, "--pretrained: needs --coefficients"),
         ({"slot": ["layers.7"], "form": "drift"}, "there is no slot 'layers.7' (did you mean"),
         ({"form": "distances", "by": "layer"}, "at least two"),
         ({"output": tmp_path / "f.pmg"}, "did you mean 'png'"),

@@ -101,6 +101,12 @@ def test_a_run_that_fails_or_that_another_process_trains_stops_no_other(encoder,
     assert "no longer finite at step 2" in runs[1].failure and "after step 1, first in" in runs[2].failure
 
 
+@pytest.mark.parametrize("keep_weights", [False, True])
+def test_a_diverged_run_leaves_its_last_finite_weights_if_they_are_wanted(encoder, tmp_path, keep_weights):
+    run = finetuned(encoder, tmp_path, lr=1e30, keep_weights=keep_weights)
+    assert run.diverged and (run.folder / "checkpoints").exists() == ("is saved" in run.failure) == keep_weights
+
+
 def test_gradients_are_clipped_where_the_settings_say_so(encoder, tmp_path):
     unclipped, loose, tight = (finetuned(encoder, tmp_path, clip_norm=norm) for norm in (None, 1e9, 1e-9))
     assert unclipped.metrics() == loose.metrics() != tight.metrics()

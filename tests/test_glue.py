@@ -87,7 +87,17 @@ def test_columns_classes_and_folders_are_known_in_the_usual_spellings(tmp_path):
         for place in (data, data / folder):
             assert [example.label for example in load_glue("sst2", place).train] == [1.0, 0.0, 1.0]
     data = write(tmp_path / "STS-B", "train", "dev", content="score\tsentence2\tsentence1\n2.5\tsecond\tfirst\n")
-    assert load_glue("stsb", data).train == [Example("first", "second", 2.5)]
+    write(tmp_path / "STS-B", dev="score\tsentence2\tsentence1\n2,5\tsecond\tfirst\n")
+    stsb = load_glue("stsb", data)
+    assert stsb.train == stsb.evaluation["dev"] == [Example("first", "second", 2.5)]
+
+
+def test_json_has_keys_in_any_case_and_must_be_valid_unicode(tmp_path):
+    row = '{"Premise": "a", "Hypothesis": "%s", "Label": 1}\n'
+    (file := tmp_path / "nli.jsonl").write_text(row % "b")
+    assert read_nli(file)[0] == [Example("a", "b", 1.0)]
+    file.write_text(row % "b" + row % r"\ud83d")
+    assert "nli.jsonl:2: 'hypothesis' is not valid Unicode" in refusal(read_nli, file)
 
 
 BROKEN = [

@@ -53,6 +53,9 @@ def test_a_path_may_begin_at_home(tmp_path, monkeypatch):
     ):
         result = CliRunner().invoke(app, command, catch_exceptions=False)
         assert result.exit_code == 0, (command, result.output)
+    monkeypatch.setenv("ACTBENCH_RUNS", "~/runs")
+    for command in (["runs", "show", "x"], ["finetune", "probes", "--from", "x"]):
+        assert f"no run 'x' in {home}/runs/" in str(CliRunner().invoke(app, command).exception)
     assert not Path("~").exists() and (home / "new/fit.json").exists()
     study = load_study(Path("~/study.yaml"))
     assert study.study.experiments[0].follow_ups[0].data == str(home / "glue") and len(study.jobs) == 2

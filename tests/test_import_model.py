@@ -151,7 +151,7 @@ def test_a_roberta_is_fine_tuned_on_questions_and_measured_without_end_of_text_t
 
 def test_a_bad_fine_tuning_is_refused_before_anything_is_imported(bert, tmp_path):
     for source, options, expected in (
-        (f"hf:{bert}", {"train_size": "1000000"}, "too few for 1000000"),
+        (f"hf:{bert}", {"train_size": "1000000"}, "too few for a train size of 1000000"),
         (f"hf:{bert}", {"tune": "activation"}, "gelu has none (use 'head' instead)"),
         ("hf:./nowhere", {}, "./nowhere: no such folder"),
         ("bert-base-uncased", {}, "a pretrained checkpoint is hf:bert-base-uncased"),

@@ -96,7 +96,7 @@ def test_a_local_job_that_dies_is_reported_with_its_signal_and_its_log(task, run
     wait_for(lambda: launcher.outcome(killed) or log.exists())
     killed.process.kill()
     assert outcome(launcher, killed) == f"the process ended with signal SIGKILL (see {log})"
-    assert "not to other" in outcome(launcher, refused) and outcome(launcher, done) == ""
+    assert "not other" in outcome(launcher, refused) and outcome(launcher, done) == ""
 
 
 def test_each_local_job_has_its_share_of_cores_and_gpus(tiny_recipe, runs, monkeypatch):

@@ -53,7 +53,7 @@ def test_wrong_settings_are_refused(write):
     for settings, message in (
         (["{lr: 0.1, lr_multiplier: 2.0}"], "r.yaml:20: optimizer.activation: give lr or lr_multiplier, not both"),
         (["{}", "{slot: pooler, frozen: true, unfreeze_after: 3}"], "overrides.0: give frozen or unfreeze_after"),
-        (["{}", "{layers: 0}"], "activation_overrides.0: says nothing"),
+        (["{}", "{layers: 0}"], "activation_overrides.0: has no effect"),
         (["{unfreeze_after: 0}"], "optimizer.activation.unfreeze_after"),
         ([f"{{unfreeze_after: {steps}}}"], f"leaves none of {steps} steps"),
     ):

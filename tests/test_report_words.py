@@ -106,7 +106,7 @@ def test_the_runs_are_described_by_size_and_text(tmp_path):
     parts = [{"source": "files", "files": ["own.txt"], "weight": 3.0}, {"source": "builtin", "weight": 1.0}]
     run.info["recipe"]["corpus"] = {"source": "mixture", "parts": parts}
     size, corpus = statement([run])
-    assert "434,816 parameters (234,567 a token" in size and "75 % the files own.txt and 25 % the built-in" in corpus
+    assert "434,816 parameters (234,567 per token" in size and "75 % the files own.txt and 25 % the built-in" in corpus
 
 
 def test_a_large_study_on_real_text_has_only_the_caveat_on_learning_rates(tmp_path):
@@ -125,7 +125,7 @@ def test_each_limitation_has_its_caveat(tmp_path):
     text = " ".join(caveats([*runs, fake_runs.pretrain(tmp_path, "relu", finished=False)], "gelu"))
     for expected in (
         *("1 run not finished", "not the papers' results", "built-in corpus stands in", "sst2 is a stand-in"),
-        *("same score on sst2", "saw 300 training examples", "differ in processor", "beside gelu: raf +50.0 %"),
+        *("same score on sst2", "a subset of 300 training examples", "differ in processor", "beside gelu: raf +50.0 %"),
     ):
         assert text.count(expected) == 1, expected
     real = [fake_runs.finetune(tmp_path, parent, "rte", stand_in=False) for parent in runs[:2] + runs[3:4]]

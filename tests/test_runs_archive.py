@@ -1,5 +1,6 @@
 """`runs export` and `import`: all that a reader needs is sent, and nothing damaged or foreign arrives."""
 
+import gzip
 import hashlib
 import io
 import json
@@ -118,6 +119,8 @@ def test_the_code_of_an_imported_run_runs_only_once_it_is_trusted(tmp_path):
     for words in ("runs list", f"runs show {run.id}", "runs test --baseline Own", f"plot curves {run.id}"):
         command(*words.split(), "--runs", THERE)
     assert "actbench runs trust" in command("plot", "activations", THERE / run.id, check=2).stderr
+    subprocess.run(["tar", "xf", TAR], check=True)
+    assert "actbench runs trust" in command("plot", "activations", f"./{run.id}", check=2).stderr
     assert not Path("ran").exists()
     assert json.loads(command("runs", "trust", THERE / run.id, "--json").stdout) == {"trusted": [run.id]}
     command("plot", "activations", THERE / run.id)
@@ -185,6 +188,12 @@ def test_a_bad_archive_is_refused_and_nothing_arrives(run):
                 member.size = len(content)
                 tar.addfile(member, io.BytesIO(content))
         assert message in refusal(import_archive, TAR, THERE) and set(Path().iterdir()) == {RUNS, TAR}
+
+
+def test_a_compressed_archive_is_not_called_cut(run):
+    export([run], TAR)
+    TAR.write_bytes(gzip.compress(TAR.read_bytes()))
+    assert "is not a tar file (if it is compressed, decompress it" in refusal(import_archive, TAR, THERE)
 
 
 def test_a_cut_archive_or_one_with_a_flipped_bit_is_refused_or_harmless(run):

@@ -73,7 +73,7 @@ def test_a_broken_file_is_reported_with_the_place(tmp_path):
         (file_of([{"question": "?", "answers": []}], TEXT), "data[0].paragraphs[0].qas[0]: no key 'id'"),
         (file_of([{**GOOD, "id": [2]}], TEXT), "qas[0]: no text under id"),
         (file_of([asked("q", "Who?", ("a", float("inf")))], TEXT), "qas[0]: not in SQuAD's format"),
-        (file_of([GOOD, GOOD], TEXT), "qas[1]: the id 'q1' comes twice"),
+        (file_of([GOOD, GOOD], TEXT), "qas[1]: duplicate id 'q1'"),
         (file_of([WRONG], TEXT), "' Carolin' instead of 'Carolina'"),
         (file_of([asked("q", "Who?", ("", 0))], TEXT), "qas[0]: answer_start 0"),
         (file_of([{**GOOD, "is_impossible": True}], TEXT), "qas[0]: is_impossible"),

@@ -105,7 +105,7 @@ def rows(run, kind):
 def test_a_stopped_run_resumes_to_the_same_bits(planned, stop, resumes_exactly, family, sections):
     """With dropout and unlogged losses; stopped by the first release, before a validation, and during one."""
     writer = RunWriter(stop(2, family, **sections).folder)
-    assert "--resume continues" in refusal(pretrain.pretrain, planned(family, **sections), resume=False, say=silent)
+    assert "continue with --resume" in refusal(pretrain.pretrain, planned(family, **sections), resume=False, say=silent)
     torch.save(as_trainer_saved(torch.load(writer.checkpoint)), writer.checkpoint)
     stop(3, family, **sections)
     assert not rows(stop(3, family, validating=True, **sections), "validation"), "a long validation is not waited for"
@@ -208,15 +208,16 @@ class Breaks(Activation):
 @pytest.mark.parametrize(
     ("way", "message"),
     [
-        ("training", "step 4, first in the output of the activation of layers.1"),
+        ("training", "step 4, first in the output of the activation of layers.1 SIZE"),
         ("gradient", "step 4, first in the gradient of 'a' of the activation of layers.1"),
-        ("validation", "step 3, first in the output of the activation of layers.1"),
+        ("validation", "step 3, first in the output of the activation of layers.1 SIZE"),
     ],
 )
 def test_nan_is_located_and_the_last_state_saved(train, resumes_exactly, tmp_path, monkeypatch, way, message):
     (tmp_path / "own.py").write_text(BREAKS)
     model = {"activation_overrides": [{"layers": 1, "name": "own.py:Breaks"}]}
     monkeypatch.setenv("BREAKS", way)
+    message = message.replace("SIZE", r"\(\|a\| up to 0\.\d+\)")
     with pytest.raises(RunFailed, match=f"{message}; the state after step 3 is saved"):
         train(model=model, logging={"every_steps": 100})
     monkeypatch.delenv("BREAKS")

@@ -91,7 +91,7 @@ def test_no_variant_stands_in_for_an_unfinished_baseline_in_any_comparison(tmp_p
 
 def test_faults_are_reported_before_anything_trains():
     for request, message in {
-        Trial(("mine.py:broken",)): "activations check mine.py:broken tells more",
+        Trial(("mine.py:broken",)): "for details: actbench activations check mine.py:broken",
         Trial(("gelu",)): "gelu is the baseline itself",
         Trial(("mine.py:gelu",)): "it has the baseline's name",
         Trial(("relu",), changes=("budget.steps=9",), steps=5): "give one of them",

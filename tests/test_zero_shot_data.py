@@ -37,7 +37,7 @@ BROKEN = [
     ([files.row(0, 0, "a", " b", gold=0), '{"a"'], "requests.jsonl:2"),
     ([{"doc_id": 0}], "requests.jsonl:1: no key 'request'"),
     ([files.row(0, 0, "a", " ", gold=0)], "must not be empty"),
-    ([files.row(0, 1, "a", " b", gold=0)], "continuation 1 where 0 should come"),
+    ([files.row(0, 1, "a", " b", gold=0)], "found continuation 1, expected 0"),
     ([files.row(0, 0, "a", " b"), files.row(0, 1, "a", " c")], "neither doc.gold"),
     ([files.row(0, 0, "a", " b", gold=2), files.row(0, 1, "a", " c", gold=2)], "gold is 2 of 2"),
     ([files.row(0, 0, "a", " b", gold=float("inf"))], "requests.jsonl:1: "),

@@ -37,7 +37,9 @@ def from_file(path: Path, name: str) -> type[Activation]:
     from actbench.activations.base import Activation
 
     if not path.is_file():
-        raise BadInput(Problem(f"no such file: {path}", hint=NAME_HINT))
+        raise BadInput(
+            Problem(f"{'a folder, not a file' if path.is_dir() else 'no such file'}: {path}", hint=NAME_HINT)
+        )
     for folder in path.resolve().parents:
         if (folder / UNTRUSTED_MARKER).exists():
             hint = f"read it, then allow it with: actbench runs trust {folder}"

@@ -10,9 +10,9 @@ import math
 import random
 import re
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, TypeGuard, get_type_hints
+from typing import TYPE_CHECKING, Annotated, Any, TypeGuard, get_type_hints
 
-from pydantic import BaseModel, ConfigDict, ValidationError, create_model
+from pydantic import BaseModel, BeforeValidator, ConfigDict, ValidationError, create_model
 from pydantic.errors import PydanticUserError
 
 from actbench.activations.loading import error_text
@@ -97,7 +97,10 @@ def _options_model(cls: type[Activation]) -> type[BaseModel]:
     for parameter in parameters_of(cls):
         default = ... if parameter.default is parameter.empty else parameter.default
         if parameter.name != WIDTH:
-            fields[parameter.name] = (hints.get(parameter.name, Any), None if _is_width(cls, parameter) else default)
+            hint = hints.get(parameter.name, Any)
+            if int in (hint, getattr(hint, "__origin__", None)):  # YAML reads 1e2 as a float
+                hint = Annotated[hint, BeforeValidator(lambda x: int(x) if type(x) is float and x.is_integer() else x)]
+            fields[parameter.name] = (hint, None if _is_width(cls, parameter) else default)
     config = ConfigDict(extra="forbid", strict=True, arbitrary_types_allowed=True)  # arbitrary types keep the default
     return create_model(f"{cls.__name__}Options", __config__=config, **fields)
 

@@ -71,7 +71,8 @@ OTHER_TOOLS = {
     "warmup_ratio": ("--set schedule.warmup_fraction={}", "--set warmup_fraction={}"),
     "activation": ("--set model.activation.name={}", ""),
 }
-COUNTS = ("--steps", "--epochs", "--train-size", "--limit", "--sequences", "--max-tokens")  # these take 1e3 for 1000
+# These take 1e3 for 1000.
+COUNTS = ("--steps", "--epochs", "--train-size", "--limit", "--sequences", "--max-tokens", "--seed", "--vocabulary")
 
 
 class Command(TyperCommand):
@@ -98,8 +99,8 @@ class Command(TyperCommand):
 def _expanded(word: str, previous: str) -> str:
     """Expands a leading ~, also in --runs=~/runs, which no shell expands, and an exponent in a count."""
     option, equals, value = word.partition("=") if word.startswith("--") else ("", "", word)
-    if (option or previous) in COUNTS and re.fullmatch(r"\d+e\d", value):
-        value = str(int(float(value)))
+    if (option or previous) in COUNTS and re.fullmatch(r"\d+(\.\d+)?[eE]\+?\d\d?", value):
+        value = str(int(float(value))) if float(value).is_integer() else value
     return f"{option}{equals}{os.path.expanduser(value)}"  # noqa: PTH111 (a URL stays as it is)
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from actbench.errors import BadInput, Problem, say
+from actbench.files import user_path, why_no_folder
 
 if TYPE_CHECKING:
     from actbench.analysis.model_curves import ModelCurves
@@ -42,17 +43,22 @@ def shared_options(command: Callable[..., None]) -> Callable[..., None]:
     return wrapper
 
 
+def _expanded(folder: Path) -> Path:
+    """The folder with ~ expanded: no shell has done that if $ACTBENCH_RUNS comes from a .env file."""
+    return user_path(folder)
+
+
 def _existing(context: typer.Context, parameter: typer.CallbackParam, folder: Path) -> Path:
     """The folder. Raises BadInput when it was named on the command line and does not exist."""
     source = context.get_parameter_source(str(parameter.name))
     if source is not None and source.name == "COMMANDLINE" and not folder.is_dir():
-        from actbench.files import why_no_folder
-
         raise BadInput(Problem(why_no_folder(folder), f"--runs {folder}", hint="give the folder that holds the runs"))
-    return folder
+    return _expanded(folder)
 
 
-RunsOption = Annotated[Path, typer.Option("--runs", envvar="ACTBENCH_RUNS", help="Folder that holds the runs.")]
+RunsOption = Annotated[
+    Path, typer.Option("--runs", envvar="ACTBENCH_RUNS", help="Folder that holds the runs.", callback=_expanded)
+]
 # For commands that only read runs: an explicitly given folder must exist.
 LookInOption = Annotated[
     Path, typer.Option("--runs", envvar="ACTBENCH_RUNS", help="Folder that holds the runs.", callback=_existing)

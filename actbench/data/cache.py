@@ -21,7 +21,7 @@ from typing import Any
 from filelock import FileLock, Timeout
 
 from actbench.errors import BadInput, Problem, RunFailed, Say
-from actbench.store.atomic import flush, sha256
+from actbench.store.atomic import flush, sha256, write_text
 from actbench.store.run import data_sha256
 
 FORMAT = 1
@@ -56,8 +56,8 @@ def work_folder(folder: Path) -> Path:
 def fetch(folder: Path, build: Build, say: Say, title: str) -> Entry:
     """Returns the entry in a folder; builds it with `build(new_folder, work) -> facts` if it is missing or damaged.
 
-    `build` fills the new folder. It may keep intermediate results in `work`, marking each finished step with a JSON
-    file. Raises RunFailed when the cache cannot be written; errors of `build` pass through.
+    `build` fills the new folder. It may keep intermediate results in `work`, and `seal` those that are complete.
+    Raises RunFailed when the cache cannot be written; errors of `build` pass through.
     """
     entry = open_entry(folder, verify=True)
     if entry is None:
@@ -87,7 +87,7 @@ def _build(folder: Path, build: Build, title: str) -> Entry:
     new = work / "entry"
     shutil.rmtree(new, ignore_errors=True)
     new.mkdir(parents=True)
-    (work / "title").write_text(title, encoding="utf-8")
+    write_text(work / "title", title)
     try:
         facts = build(new, work)
         files = {path.name: {"bytes": path.stat().st_size, "sha256": sha256(path)} for path in sorted(new.iterdir())}
@@ -99,13 +99,24 @@ def _build(folder: Path, build: Build, title: str) -> Entry:
         new.rename(folder)
         flush(folder.parent)
     except BaseException:
-        can_resume = any(path.parent != new for path in work.rglob("*.json"))
+        can_resume = any(work.rglob("*.sha256"))
         shutil.rmtree(new if can_resume else work, ignore_errors=True)
         raise
     for name, file in files.items():
         remember(_version(folder / name), str(file["sha256"]))
     shutil.rmtree(work, ignore_errors=True)
     return Entry(folder, facts, title, built=True)
+
+
+def seal(*files: Path) -> None:
+    """Marks intermediate results in a work folder as complete, by recording their hashes."""
+    write_text(Path(f"{files[0]}.sha256"), " ".join(map(sha256, files)))
+
+
+def is_sealed(*files: Path) -> bool:
+    """Returns whether the files are as `seal` found them."""
+    recorded = _read(Path(f"{files[0]}.sha256"))
+    return recorded is not None and all(map(Path.is_file, files)) and recorded == " ".join(map(sha256, files))
 
 
 def open_entry(folder: Path, *, verify: bool = False) -> Entry | None:

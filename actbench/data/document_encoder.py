@@ -23,7 +23,9 @@ _RARE_CUT = re.compile(
 
 def cut_between_words(blocks: Iterable[str]) -> Iterator[str]:
     """Yields a document in blocks that keep its tokens: encoding a long text at once needs too much memory."""
-    text, blocks = "", iter(blocks)
+    # A huge block is taken in parts, or its rest would be copied at every cut.
+    parts = (block[start : start + SEARCHED] for block in blocks for start in range(0, len(block), SEARCHED))
+    text = ""
     while True:
         cut = _CUT.search(text, ENCODED_BLOCK, ENCODED_BLOCK + SEARCHED)
         if not cut and len(text) > ENCODED_BLOCK + SEARCHED:
@@ -31,8 +33,8 @@ def cut_between_words(blocks: Iterable[str]) -> Iterator[str]:
         if cut:
             yield text[: cut.start()]
             text = text[cut.start() :]
-        elif block := next(blocks, ""):
-            text += block
+        elif part := next(parts, ""):
+            text += part
         else:
             yield text
             return

@@ -19,15 +19,16 @@ from typing import Any, NamedTuple
 
 from actbench.config.corpus import FilesCorpus, HubCorpus, PlainCorpus
 from actbench.data import builtin, cache
-from actbench.data.file_formats import EXTENSIONS, TEXT, Row, begins_as_json, kind_of, read_rows
+from actbench.data.file_formats import COLUMNS, EXTENSIONS, TEXT, Row, begins_as_json, kind_of, read_rows
 from actbench.data.split import validation_files
 from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, Say, nearest, rewriting_problems, silent
-from actbench.files import COMPRESSED, open_bytes, open_text, unreadable, user_path
+from actbench.files import COMPRESSED, open_text, unreadable, user_path
 
 BLOCK = 1 << 20  # characters that are read at a time
 
 # Files that `datasets` stores next to a data set's Arrow files: metadata, and cached results of `map` and `filter`.
 _DATASETS_SIDECARS = re.compile(r"(dataset_info|dataset_dict|state)\.json|cache-.*\.arrow")
+_UTF_16 = re.compile(r"(?:[^\0]\0){64}")  # ASCII text in UTF-16, read as UTF-8
 
 
 class Document(NamedTuple):
@@ -159,7 +160,19 @@ def _without_copies(paths: list[Path], say: Say) -> list[Path]:
     if times > 1:
         first, second, *_ = (path for (_, sha), path in originals.items() if sha == commonest)
         say(f"warning: {first} and {second} hold the same text, which counts {times} times")
+    else:
+        _warn_of_other_formats(originals.values(), say)
     return list(originals.values())
+
+
+def _warn_of_other_formats(paths: Iterable[Path], say: Say) -> None:
+    """Warns of a pair like a.jsonl and a.parquet, which is usually one text in two formats."""
+    by_stem: dict[Path, Path] = {}
+    for path in paths:
+        plain = path.with_suffix("") if _is_compressed(path) else path
+        if plain.suffix.lower() in EXTENSIONS and (first := by_stem.setdefault(plain.with_suffix(""), path)) != path:
+            say(f"warning: {first} and {path} are both read: if they hold the same text, it counts twice")
+            return
 
 
 def _is_compressed(path: Path) -> bool:
@@ -170,8 +183,13 @@ def _text_hashes(paths: list[Path]) -> list[str]:
     """Returns hashes that are equal for equal texts. Only files with identical beginnings are fully decompressed."""
 
     def decompressed(path: Path, *, whole: bool) -> str:
-        with open_bytes(path) as file:
-            return (hashlib.file_digest(file, "sha256") if whole else hashlib.sha256(file.read(1 << 16))).hexdigest()
+        if kind_of(path).startswith(COLUMNS):
+            return _sha256(path)
+        digest = hashlib.sha256()
+        with open_text(path) as file:  # which makes line ends alike
+            for block in islice(iter(lambda: file.read(1 << 16), ""), None if whole else 1):
+                digest.update(block.encode())
+        return digest.hexdigest()
 
     if not any(map(_is_compressed, paths)):
         return [_sha256(path) for path in paths]
@@ -192,8 +210,14 @@ def read_file(path: Path, text_field: str, skipped: int = 0) -> Iterator[Iterabl
 
 
 def _blocks(path: Path) -> Iterator[str]:
+    line = 1
     with open_text(path, newline="") as file:
         while block := file.read(BLOCK) + file.readline():  # no word spans two blocks
+            if "\0" in block and (match := _UTF_16.search(block)):
+                line += block.count("\n", 0, match.start())
+                message = "the text continues in UTF-16, as after PowerShell's >>"
+                raise BadInput(Problem(message, f"{path}:{line}", hint="join the parts again, all in UTF-8"))
+            line += block.count("\n")
             yield block
 
 

@@ -15,6 +15,7 @@ TEXT = (".txt", ".tokens", ".raw")  # the last two are how WikiText names its pl
 JSON = (".jsonl", ".ndjson", ".json")  # C4's and Dolma's JSON lines end in .json.gz
 COLUMNS = (".parquet", ".arrow")
 EXTENSIONS = (*TEXT, *JSON, ".csv", ".tsv", *COLUMNS)
+MIN_QUOTED_ROWS = 3  # in a shorter table, every row may be a quotation by chance
 
 T = TypeVar("T")
 Fields = tuple[int, list[str]]  # a table's row: the number of its first line, and its fields
@@ -62,18 +63,19 @@ def read_rows(
     kind = kind_of(path)
     if kind.startswith(JSON):
         return _json_rows(path)
-    if kind in COLUMNS:
+    if kind.startswith(COLUMNS):  # a .parquet.gz is compressed inside
         return _arrow_rows(path, only)
     return _table_rows(path, _fields(path, kind.startswith(".csv"), doubled), names)
 
 
 def parse_rows(path: Path, parse: Callable[[Row], T], tolerance: float = 0, **options: Any) -> tuple[list[T], int]:
-    """Parses every row; returns the results and how many rows `parse` refused.
+    """Parses every row, whose columns also have lower-case names. Returns the results and the number of bad rows.
 
     Raises BadInput like `read_rows`, and also, listing the rejected rows, if their fraction exceeds the tolerance.
     """
     parsed, problems = [], []
     for row in read_rows(path, **options):
+        row.update({name.lower(): value for name, value in row.items() if name.lower() not in row})
         try:
             parsed.append(parse(row))
         except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
@@ -97,11 +99,16 @@ def find_columns(row: Row, *choices: Sequence[str]) -> Sequence[str]:
     raise BadInput(Problem(f"no column {', '.join(missing)}", row.where, hint=hint))
 
 
+_SURROGATE = re.compile(r"[\ud800-\udfff]")  # JSON can hold one, as of an emoji that was cut off
+
+
 def text_of(values: Mapping[str, Any], name: str) -> str:
-    """Returns a field as text, accepting numbers too. Raises ValueError for any other type."""
+    """Returns a field as text, accepting numbers too. Raises ValueError for other types and invalid Unicode."""
     value = values[name]
     if isinstance(value, bool) or not isinstance(value, str | int | float):
         raise ValueError(f"no text under {name}")
+    if isinstance(value, str) and (half := _SURROGATE.search(value)):
+        raise ValueError(f"'{name}' is not valid Unicode: it has half a character, {half[0]!a}")
     return str(value)
 
 
@@ -252,27 +259,30 @@ def _first_misquoted(rows: Iterable[Fields]) -> tuple[int, str] | None:
 
 
 def _is_quoted(rows: Iterable[Fields], doubled: bool) -> bool:
-    """Returns whether a TSV file's quotes are CSV-style quoting, either of all fields or of those that need it.
+    """Returns whether a TSV file's quotes are CSV-style quoting, either of all texts or of those that need it.
 
     Fields with quotes or line ends need it; spreadsheets also quote fields with a comma. `doubled` is for a published
     file whose fields already have doubled quotes, so that a re-exported copy is quoted twice.
     """
-    has_quotes = has_bare_comma = has_quoted_comma = False
-    for number, field in enumerate(field for _, fields in rows for field in fields):
-        if '"' not in field:
-            has_bare_comma = has_bare_comma or "," in field
-            continue
-        inner = _unquoted(field)
-        if not _is_quoted_field(field) or (doubled and '"' in inner and _unquoted(inner) == inner):
-            return False
-        if number == 0:
-            return True  # published files do not begin with a quote
-        if inner and not re.search(r'["\t\r\n]', inner):
-            if "," not in inner:
+    has_bare_comma = has_quoted_comma = has_needless_quotes = has_unquoted_row = False
+    quoted_rows = 0
+    for number, (_, fields) in enumerate(rows):
+        quoted = [field for field in fields if '"' in field]
+        for field in quoted:
+            inner = _unquoted(field)
+            if not _is_quoted_field(field) or (doubled and '"' in inner and _unquoted(inner) == inner):
                 return False
-            has_quoted_comma = True
-        has_quotes = True
-    return has_quotes and not (has_bare_comma and has_quoted_comma)
+            if number == 0 and field is fields[0]:
+                return True  # published files do not begin with a quote
+            if inner and not re.search(r'["\t\r\n]', inner):
+                has_quoted_comma |= "," in inner
+                has_needless_quotes |= "," not in inner
+        quoted_rows += bool(quoted)
+        has_bare_comma |= any("," in field for field in fields if '"' not in field)
+        has_unquoted_row |= number > 0 and not quoted and any(fields)  # a header may be plain
+    if quoted_rows >= MIN_QUOTED_ROWS and not has_unquoted_row:
+        return True
+    return quoted_rows > 0 and not has_needless_quotes and not (has_bare_comma and has_quoted_comma)
 
 
 def _unquoted(field: str) -> str:

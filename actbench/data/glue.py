@@ -178,9 +178,10 @@ def _label_of(text: str, classes: Mapping[str, float]) -> float:
         if word not in classes:
             raise ValueError(f"unknown label '{text}', accepted: {', '.join(classes)}")
         return classes[word]
-    if not text.strip().replace(".", "", 1).isdecimal() or float(text) > 5:
+    score = text.strip().replace(",", ".")  # some locales' spreadsheets write a decimal comma
+    if not score.replace(".", "", 1).isdecimal() or float(score) > 5:
         raise ValueError(f"'{text}' is not a score from 0 to 5")
-    return float(text)
+    return float(score)
 
 
 _NLI_COLUMNS, _HUB_COLUMNS = ("sentence1", "sentence2", "gold_label"), ("premise", "hypothesis", "label")

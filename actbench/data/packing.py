@@ -136,9 +136,7 @@ def pack_texts(tokenizer_file: Path, texts: Iterable[str], *, ends: bool = True)
     `ends=False` leaves out the end-of-text tokens, which a published RoBERTa never saw.
     """
     encoder = Encoder(tokenizing.load(tokenizer_file), ends=ends)
-    # In one block, the rest of a long text would be copied at every cut.
-    blocks = ((text[start : start + BLOCK] for start in range(0, len(text), BLOCK)) for text in texts)
-    return np.frombuffer(b"".join(tokens for text in blocks for tokens in encoder.document(text)), encoder.dtype)
+    return np.frombuffer(b"".join(tokens for text in texts for tokens in encoder.document([text])), encoder.dtype)
 
 
 def _open(corpus: Corpus, say: Say, fraction: float = -math.inf, jobs: int = 1) -> list[ShardedCorpus]:
@@ -170,9 +168,11 @@ def _fetch(
     for number, part in enumerate(parts):
         part.folder = cache.work_folder(folder) / f"part-{number}"
     entry = cache.fetch(folder, build, say, title)
-    if (share := entry.facts.get("unknown", 0.0)) > TOLERATED_UNKNOWN:
-        hint = "without a tokenizer.file, raise tokenizer.vocab_size or set tokenizer.kind=byte_bpe"
-        say(f"warning: {title}: {share:.1%} are unknown to the tokenizer ({hint})")
+    for fact, tokens in (("unknown", title), ("unknown_held_out", f"held-out {title}")):
+        if (share := entry.facts.get(fact, 0.0)) > TOLERATED_UNKNOWN:
+            hint = "without a tokenizer.file, raise tokenizer.vocab_size or set tokenizer.kind=byte_bpe"
+            say(f"warning: {tokens}: {share:.1%} are unknown to the tokenizer ({hint})")
+            break
     # The entry may have been packed from the same text in other files, or with other weights.
     sources = [part.source.facts | {"weight": part.weight} for part in parts]
     corpus = {"source": "mixture", "parts": sources} if len(parts) > 1 else parts[0].source.facts
@@ -220,8 +220,9 @@ def _train(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -
             blocks = (block for document in documents for block in cut_between_words(document))
             yield from islice(blocks, 0, None, step)
 
-    if not file.exists():
+    if not cache.is_sealed(file):
         write_text(file, tokenizing.train(settings, texts).to_str())
+        cache.seal(file)
     return Tokenizer.from_str(file.read_text(encoding="utf-8")), "; ".join(amounts)
 
 
@@ -250,6 +251,7 @@ def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path
         **identity,
         "hash": _sha256(identity),
         **_token_facts(tokenizer, folder / "train.bin"),
+        "unknown_held_out": _token_facts(tokenizer, folder / "validation.bin")["unknown"],
         "vocabulary_size": tokenizing.vocabulary_size(tokenizer),
         "tokenizers_version": tokenizers.__version__,
         "empty_documents": sum(shard.empty for part in parts for shard in part.shards),

@@ -245,7 +245,7 @@ def _clean_copies(files: Iterable[Path]) -> Iterator[Path]:
         for file in filter(Path.is_file, files):
             copy = Path(name) / file.name
             if file.suffix in (".json", ".txt"):
-                copy.write_text(read_text(file).rstrip("\n") + "\n", encoding="utf-8")
+                copy.write_text(read_text(file).rstrip(" \t\n") + "\n", encoding="utf-8")
             else:
                 copy.symlink_to(file.resolve())
         yield Path(name)

@@ -1,7 +1,7 @@
 """A corpus on disk while it is packed: a stream of documents, stored in shards of some megabytes of text.
 
-A shard is a few files that share a number: .text and .index, then .json; once tokenised also .tokens, then .counts. The
-last of each group is written atomically, so a stopped command resumes after the last complete shard. A document is
+A shard is a few files that share a number: .json, .text and .index; once tokenised also .tokens and .counts. Each group
+is sealed with its hashes, so a stopped command resumes after the last complete, undamaged shard. A document is
 read as blocks, so a long one is never in memory as a whole.
 """
 
@@ -28,11 +28,11 @@ from typing import Any, AnyStr, BinaryIO
 import numpy as np
 from tokenizers import Tokenizer
 
-from actbench.data import split
+from actbench.data import cache, split
 from actbench.data.document_encoder import Encoder
 from actbench.data.documents import BLOCK, Document, Documents, Source, numbered, under_key, unix_lines
 from actbench.errors import BadInput, Problem, RunFailed, Say
-from actbench.store.atomic import flush, write_bytes, write_json
+from actbench.store.atomic import write_bytes, write_json
 
 SHARD_BYTES = 16 << 20  # a shard ends with the document that reaches this much text
 TOKENIZER_BYTES = 64 << 20  # a tokenizer is trained on about this much text
@@ -218,13 +218,14 @@ class Shard:
 
     def tokenise(self, encoder: Encoder) -> Shard:
         """Writes the tokens, unless they are on disk."""
-        if not self._token_file("counts").exists():
+        tokens_file, counts_file = self._token_file("tokens"), self._token_file("counts")
+        if not cache.is_sealed(tokens_file, counts_file):
             counts = array("q")
-            with self._token_file("tokens").open("wb") as file:
+            with tokens_file.open("wb") as file:
                 for blocks in self.texts():
                     counts.append(sum(map(file.write, encoder.document(blocks))) // encoder.dtype.itemsize)
-            flush(self._token_file("tokens"))
-            write_bytes(self._token_file("counts"), counts.tobytes())
+            write_bytes(counts_file, counts.tobytes())
+            cache.seal(tokens_file, counts_file)
         return self
 
 
@@ -237,14 +238,16 @@ def _documents(read: Callable[[int], AnyStr], lengths: np.ndarray) -> Iterator[I
 
 
 def _read_shards(documents: Documents, folder: Path) -> Iterator[Shard]:
-    """Yields all documents in shards; writes those shards that are not in the folder yet."""
+    """Yields all documents in shards; writes them from the first one that is missing or damaged."""
     folder.mkdir(parents=True, exist_ok=True)
     position, unread = None, None
     for number in count():
         path = folder / f"{number:06d}.json"
-        if not path.exists():
+        files = (path, path.with_suffix(".text"), path.with_suffix(".index"))
+        if unread or not cache.is_sealed(*files):
             unread = unread or documents(position)
             write_json(path, _write_shard(unread, path))
+            cache.seal(*files)
         state = json.loads(path.read_text(encoding="utf-8"))
         yield Shard(path, state["empty"])
         if (position := state["position"]) is None:
@@ -271,7 +274,6 @@ def _write_shard(documents: Iterator[Document], path: Path) -> dict[str, Any]:
             if file.tell() >= SHARD_BYTES:
                 position = document.position() if callable(document.position) else document.position
                 break
-    flush(path.with_suffix(".text"))
     write_bytes(path.with_suffix(".index"), np.array(index, INDEX).tobytes())
     return {"empty": empty, "position": position}
 

@@ -19,7 +19,7 @@ import numpy as np
 
 from actbench.errors import Say, silent
 
-TOLERANCE = 2  # the held-out share of the text is half to twice the fraction
+TOLERANCE = 2  # the held-out share of the text is half to twice the fraction, and leaves half of the training text
 NAMED_SHARE = 0.25  # if a smaller fraction of a folder's entries is named like splits, the names count as titles
 
 text_hash = partial(hashlib.blake2b, digest_size=6, key=b"actbench split")
@@ -37,7 +37,7 @@ def split_hash(text: str) -> float:
 
 def is_near(share: float, fraction: float) -> bool:
     """Returns whether a held-out share of the text is close enough to the requested fraction."""
-    return fraction / TOLERANCE <= share <= fraction * TOLERANCE
+    return fraction / TOLERANCE <= share <= min(fraction * TOLERANCE, 1 - (1 - fraction) / TOLERANCE)
 
 
 def default_threshold(ranks: np.ndarray, fraction: float) -> float:
@@ -73,7 +73,7 @@ def cut_document(blocks: Iterable[str], size: int) -> Iterator[str]:
 
 
 _SPLIT_NAME = re.compile(
-    r"(?<![a-z])(?:(train)|valid|val|dev|eval|test|h[eo]ld[-_ ]?out)"
+    r"(?<![a-z])(?:(train)|valid|val|dev|eval|(?:dev)?test|h[eo]ld[-_ ]?out)"
     r"(?:ing|ation|uation)?(?:[-_ ]?(?:set|data))?(?![a-z])"
 )
 # What may differ between the names of two splits' files: extensions, the hub's hashes, numbers, and sizes such as 10M.
@@ -106,8 +106,14 @@ def validation_files(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...
     n_named = Counter(split.entry.parent for split in splits)
     held_out = {entry for entry in matched if n_named[entry.parent] >= NAMED_SHARE * n_entries[entry.parent]}
 
-    files = set(paths) - {split.entry for split in splits if split.is_training}
-    doubtful = {entry for entry, _, rest in named if entry in files and (rest == _NO_REST or trained[entry.parent])}
+    subfolders = entries - set(paths) - set.intersection(*({*path.parents} for path in paths))
+    stems = {path.parent / _NUMBERING.sub("", path.name.lower()) for path in paths}
+    files, doubtful = set(paths) - {split.entry for split in splits if split.is_training}, set()
+    for entry, _, rest in named:
+        # Its partner is named for training, or is as input.txt to input_val.txt.
+        has_partner = trained[entry.parent] or entry.parent / _NUMBERING.sub("", "".join(rest)) in stems
+        if (entry in files and has_partner) or (rest == _NO_REST and (entry in files or entry in subfolders)):
+            doubtful.add(entry)
     missed = [entry for entry in matched | doubtful if held_out.isdisjoint((entry, *entry.parents))]
     if missed and doubtful != set(paths):
         hint = "to hold it out, put the texts into folders named train and valid"

@@ -23,7 +23,7 @@ BERT_SPECIALS = ("[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]")  # ids 0..4
 ROBERTA_SPECIALS = ("<pad>", "<unk>", "<s>", "</s>", "<mask>")  # the same roles, in the same order
 FILES = ("tokenizer.json", "encoder.json", "vocab.json", "vocab.txt")  # of which a folder holds one
 MERGES = ("vocab.bpe", "merges.txt")  # the first one found next to encoder.json is used
-MIN_ALPHABET = 1000  # characters that a WordPiece vocabulary always holds
+MIN_ALPHABET = 1000  # characters that a WordPiece vocabulary holds if it has room, however rare they are
 MAX_UNKNOWN = 1e-4  # share of a text's characters that may be [UNK], to leave room for words
 _PREFIX = "##"
 
@@ -64,7 +64,7 @@ def loses_capitals(tokenizer: Tokenizer) -> bool:
 def train(settings: TokenizerSection, texts: Callable[[], Iterable[str]]) -> Tokenizer:
     """Trains a tokenizer of `settings.kind` with at most `settings.vocab_size` tokens.
 
-    WordPiece calls `texts` twice. Raises BadInput when the size has no room for the corpus' characters.
+    WordPiece calls `texts` twice.
     """
     if settings.kind == "wordpiece":
         return _train_wordpiece(settings.vocab_size, settings.lowercase, texts)
@@ -87,10 +87,6 @@ def _train_wordpiece(size: int, lowercase: bool, texts: Callable[[], Iterable[st
     # their ids.
     inner = [_PREFIX + character for character in alphabet if _continues_word(learner, character)]
     declared = [*BERT_SPECIALS, *inner]
-    if len(declared) + len(alphabet) > size:
-        message = f"a vocabulary of {size} cannot hold the corpus' {len(alphabet)} characters"
-        hint = f"at least {len(declared) + len(alphabet)}, or kind: byte_bpe"
-        raise BadInput(Problem(message, key="tokenizer.vocab_size", hint=hint))
     trainer = trainers.WordPieceTrainer(
         vocab_size=size,
         special_tokens=declared,
@@ -106,7 +102,7 @@ def _train_wordpiece(size: int, lowercase: bool, texts: Callable[[], Iterable[st
 def _alphabet(tokenizer: Tokenizer, texts: Iterable[str], room: int) -> list[str]:
     """Returns the normalised characters for a vocabulary, sorted: the most frequent, and rarer ones as far as needed.
 
-    The rarer ones must fit into `room` tokens: one per character, plus one if it can occur inside a word.
+    They must fit into `room` tokens: one per character, plus one if it can occur inside a word.
     """
     counts: Counter[str] = Counter()
     for text in texts:
@@ -117,7 +113,7 @@ def _alphabet(tokenizer: Tokenizer, texts: Iterable[str], room: int) -> list[str
     known: list[str] = []
     for count, character in ranked:
         room -= 1 + _continues_word(tokenizer, character)
-        if len(known) >= MIN_ALPHABET and (unknown <= allowed or room < 0):
+        if room < 0 or (len(known) >= MIN_ALPHABET and unknown <= allowed):
             break
         known.append(character)
         unknown += count
@@ -154,6 +150,8 @@ def load(path: Path, lowercase: bool = True) -> Tokenizer:
     that is missing or malformed.
     """
     path = user_path(path)
+    if not path.exists():
+        raise _problem(path, "no such file")
     if path.is_dir():
         files = [path / name for name in FILES if (path / name).is_file()]
         if not files:

@@ -76,6 +76,8 @@ def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | 
     files: dict[str, Path | bytes] = {f"{run.id}/{name}": run.folder / name for name in sorted(names)}
     if invalid := [name for name in files if not _is_safe_name(name)]:
         raise BadInput(Problem("an archive cannot hold a file with this name", where=repr(invalid[0])))
+    if any(name.endswith(".py") for name in names):  # protects those who unpack the archive with tar
+        files[f"{run.id}/{UNTRUSTED_MARKER}"] = b""
     if without:
         files[f"{run.id}/{LEFT_OUT}"] = (json.dumps({"left_out": without}) + "\n").encode()
     return files
@@ -90,6 +92,9 @@ def import_archive(archive: Path, root: Path) -> dict[str, Any]:
     """
     if not archive.is_file():
         raise BadInput(Problem("is a folder, not an archive" if archive.is_dir() else "no such file", str(archive)))
+    with archive.open("rb") as file:
+        if file.read(262)[257:] not in (b"ustar", b""):
+            raise _bad(archive, "is not a tar file", "if it is compressed, decompress it first, as with gunzip")
     existed = root.exists()
     root.mkdir(parents=True, exist_ok=True)
     clean(root)

@@ -102,6 +102,7 @@ class Finetuning(Loop):
     def __init__(self, plan: FinetunePlan, writer: RunWriter, hardware: Hardware, say: Say):
         self.plan, self.hardware, self.say = plan, hardware, say
         self.began = time.perf_counter()
+        self.saves_on_failure = plan.settings.keep_weights
         self.encode = partial(encode_examples, plan.parent, plan.settings)
         self.examples, self.selection = map(self.encode, plan.train_and_selection())
         self.order = lru_cache(maxsize=1)(partial(epoch_order, len(self.examples), plan.seed))  # by epoch
@@ -260,10 +261,12 @@ class Finetuning(Loop):
 
     def _score(self, examples: EncodedExamples, null_threshold: float | None = None) -> Scored:
         batch_size = math.ceil(BATCH_SIZE / self.recipe.batch.accumulate)
-        outputs = predict(self.model, examples, self.hardware.autocast(), batch_size)
-        if not are_finite(outputs):
-            place = self.locate(lambda: predict(self.model, examples, self.hardware.autocast(), batch_size))
-            raise RunFailed(f"the outputs are no longer finite after step {self.step}{place}")
+
+        def compute() -> list[np.ndarray]:
+            return predict(self.model, examples, self.hardware.autocast(), batch_size)
+
+        if not are_finite(outputs := compute()):
+            self.fail(f"the outputs are no longer finite after step {self.step}", compute)
         return score_outputs(self.plan.data.task, self.plan.settings, examples, outputs, null_threshold)
 
     def _save_results(self) -> None:

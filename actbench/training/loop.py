@@ -85,6 +85,7 @@ class Loop(ABC):
     """
 
     saves_regularly = True  # and not only after a signal
+    saves_on_failure = True
     how_to_resume = "--resume continues from there"
     loggers: Sequence[Logger] = ()
 
@@ -248,7 +249,7 @@ class Loop(ABC):
     def fail(self, message: str, compute: Callable[[], object]) -> NoReturn:
         """Saves the state if its weights are finite, and raises RunFailed with the place where `compute` is not."""
         saved = ""
-        if self.saves_regularly and self.step:
+        if self.saves_on_failure and self.step:
             with contextlib.suppress(RunFailed):  # the last checkpoint stays
                 self.save()
                 saved = f"; the state after step {self.step} is saved"
@@ -295,7 +296,7 @@ def _watch_finite(model: nn.Module) -> Iterator[list[str]]:
             places.append(place)
 
     def check_pass(name: str, module: nn.Module, inputs: tuple[Any, ...], output: Any) -> None:
-        check(f"the output of {name}", output)
+        check(f"the output of {name}{_largest(module) if module in activations else ''}", output)
         for x in inputs:
             if isinstance(x, Tensor) and x.requires_grad:
                 x.register_hook(partial(check, f"the gradient of the input of {name}"))
@@ -312,3 +313,9 @@ def _watch_finite(model: nn.Module) -> Iterator[list[str]]:
                 if parameter.requires_grad:
                     hooks.enter_context(parameter.register_hook(partial(check, f"the gradient of {place}")))
         yield places
+
+
+def _largest(activation: nn.Module) -> str:
+    """The largest magnitude of each coefficient, as in " (|numerator| up to 0.51)"; finite ones can be at fault too."""
+    sizes = [f"|{name}| up to {local(x.detach()).abs().max():.3g}" for name, x in activation.named_parameters()]
+    return f" ({', '.join(sizes)})" if sizes else ""
