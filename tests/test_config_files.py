@@ -44,6 +44,9 @@ def test_malformed_yaml_is_reported_at_its_line(write):
         *((f"{GOOD}{key}: 3\n", "r.yaml:20: ") for key in ("5", "~", "<<", "''", "a.b")),
     ):
         assert str(the_problem(write(text))).startswith(message)
+    assert "spaces instead of tabs" in the_problem(write("seed: 1\t# one\n")).hint
+    assert "remove the line ---" in the_problem(write(f"{GOOD}---\n")).hint
+    assert "quote text with #" in refusal(load_recipe, write(GOOD), ["corpus.files=[my #1.txt]"])
 
 
 @settings(max_examples=100, deadline=None)

@@ -299,7 +299,7 @@ REPORTED = [
     *("corpus/a.txt valid/b.txt", "train/a.txt held/valid/b.txt", "input.txt input_val.txt"),
     *(" ".join(map(pattern.format, TITLES)) for pattern in ("{}.txt", "stories/The{}.txt", "manual/{}/index.txt")),
 ]
-ORDINARY = ["dev/Emma.txt dev/The_Acid_Test.txt", "test.txt valid.txt"]
+ORDINARY = ["dev/Emma.txt dev/The_Acid_Test.txt", "test.txt valid.txt", "1984.txt 11._The_Test.txt"]
 
 
 def test_a_validation_file_is_held_out_beside_a_training_file_and_else_reported():

@@ -7,6 +7,7 @@ from recipe_text import GOOD
 from typer.testing import CliRunner
 
 from actbench.cli.main import app
+from actbench.data import cache
 from actbench.study import load_study
 
 ACTIVATION = """\
@@ -57,5 +58,8 @@ def test_a_path_may_begin_at_home(tmp_path, monkeypatch):
     for command in (["runs", "show", "x"], ["finetune", "probes", "--from", "x"]):
         assert f"no run 'x' in {home}/runs/" in str(CliRunner().invoke(app, command).exception)
     assert not Path("~").exists() and (home / "new/fit.json").exists()
+    monkeypatch.delenv("ACTBENCH_CACHE")
+    monkeypatch.setenv("XDG_CACHE_HOME", "~/cache")
+    assert cache.root() == home / "cache" / "actbench"
     study = load_study(Path("~/study.yaml"))
     assert study.study.experiments[0].follow_ups[0].data == str(home / "glue") and len(study.jobs) == 2

@@ -114,8 +114,8 @@ def test_trackio_writes_into_the_runs_folder_wherever_the_environment_sends_it(t
     variables: dict[str, str] = {}
     monkeypatch.setitem(sys.modules, "trackio", SimpleNamespace(init=lambda **_: variables.update(os.environ)))
     monkeypatch.setenv("TRACKIO_DIR", str(tmp_path / "trackio"))
-    for name in ("TRACKIO_SERVER_URL", "TRACKIO_SPACE_ID", "TRACKIO_BUCKET_ID", "TRACKIO_DATASET_ID"):
-        monkeypatch.setenv(name, "elsewhere")
+    for name in ("SERVER_URL", "SPACE_ID", "BUCKET_ID", "DATASET_ID", "WEBHOOK_URL"):
+        monkeypatch.setenv(f"TRACKIO_{name}", "elsewhere")
     Trackio(tmp_path / "trackio", "project", {})
     assert {name for name in variables if name.startswith("TRACKIO_")} == {"TRACKIO_DIR"}
 

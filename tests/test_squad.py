@@ -1,5 +1,6 @@
 """SQuAD's questions are read or refused with their place, and a model learns to answer them."""
 
+import gzip
 import json
 from pathlib import Path
 
@@ -62,6 +63,22 @@ def test_questions_may_be_the_hubs_rows_in_a_list_or_in_lines(tmp_path):
         for content in ({"data": items}, items, "".join(json.dumps(item) + "\n" for item in items)):
             questions, _ = read_questions(write(tmp_path, train=content) / "train-v1.1.json", training=True)
             assert questions == [Question(n, "When?", "In 1905.", (Answer("1905", 3),) * 2) for n in ("7", "8")]
+
+
+def test_a_compressed_file_with_other_line_breaks_is_read(tmp_path):
+    content = json.dumps({"data": file_of([GOOD], TEXT)["data"]}).replace(":", ":\n", 1)
+    for split in ("train", "dev"):
+        (tmp_path / f"{split}-v1.1.json.gz").write_bytes(gzip.compress(content.encode()))
+    assert [question.id for question in load_squad("squad", tmp_path).train] == ["q1"]
+
+
+def test_unanswerable_questions_in_version_1_and_a_subset_are_reported(encoder, tmp_path, capsys):
+    data = made_up(tmp_path / "data", "2.0")
+    for file in data.glob("*-v2.0.json"):
+        file.rename(file.with_name(file.name.replace("-v2.0", "")))
+    command.squad(str(encoder.folder), data=str(data), train_size="8", epochs=1, runs=tmp_path)
+    messages = capsys.readouterr().err
+    assert "have no answer and score 0 (SQuAD 2.0 is --version 2.0)" in messages and "squad: a subset" in messages
 
 
 def test_a_broken_file_is_reported_with_the_place(tmp_path):

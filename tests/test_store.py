@@ -52,6 +52,13 @@ def test_new_files_follow_the_umask_and_replaced_ones_keep_their_mode(tmp_path, 
     assert [path.stat().st_mode & 0o777 for path in (new, old)] == [mode, 0o640]
 
 
+def test_a_link_or_folder_in_place_of_the_lock_stops_no_run(tmp_path):
+    (tmp_path / "a" / ".lock").mkdir(parents=True)
+    (tmp_path / "b").mkdir()
+    (tmp_path / "b" / ".lock").symlink_to("gone/lock")
+    assert [make(tmp_path, name).status for name in "ab"] == ["finished"] * 2
+
+
 def test_status_follows_the_folder_also_on_a_read_only_disk(tmp_path, monkeypatch):
     run, real_open = make(tmp_path, "a", finished=False), os.open
 

@@ -8,6 +8,7 @@ import torch
 from checkpoints import LENGTH, RAF, imported, reference, save
 from conftest import refusal
 
+from actbench.analysis.compare import compare
 from actbench.cli.main import app
 from actbench.config import load_recipe
 from actbench.evaluation.load import load
@@ -60,6 +61,13 @@ def test_an_activation_that_stays_keeps_what_it_has_learned(tiny_recipe, tmp_pat
     for change in ("model.dropout=0.2", f"model.activation_overrides={overrides}"):
         weights = initial_weights(warm_start_recipe(path, [change], run, print), run)
         torch.testing.assert_close(weights, load(run).state_dict())
+
+
+def test_runs_that_continue_one_parent_with_different_activations_are_a_pair(decoder, tiny_recipe, tmp_path):
+    path = tiny_recipe("gpt", budget={"steps": 1})
+    recipes = (warm_start_recipe(path, changes, decoder, print) for changes in ([], ["model.activation.name=relu"]))
+    runs = [pretrain(plan(recipe, tmp_path / "runs", print), resume=False, say=print) for recipe in recipes]
+    assert compare(*runs)["why"] == "a pair: they differ in the activation alone"
 
 
 def test_what_contradicts_the_parent_and_a_damaged_tokenizer_are_refused(parent, tiny_recipe, tmp_path):

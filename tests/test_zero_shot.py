@@ -20,6 +20,7 @@ from actbench.evaluation.load import load
 from actbench.evaluation.scoring import Request, Scorer, windows_of
 from actbench.evaluation.zero_shot import find_tasks, plan_zero_shot, summarize
 from actbench.report.caveats import caveats
+from actbench.report.tables import task_name
 from actbench.store import claim
 
 
@@ -141,3 +142,12 @@ def test_pairs_are_averaged_over_paradigms():
     assert summary["scores"] == {"acc": pytest.approx((0.75 + 0.5) / 2)}
     assert summary["paradigms"]["one"] == {"acc": 0.75, "standard_error": pytest.approx(0.25), "items": 4}
     assert summary["standard_errors"]["acc"] == pytest.approx(math.hypot(0.25, 0.5) / 2)
+
+
+def test_scores_of_different_metrics_are_no_pair_and_few_shot_ones_are_marked(tmp_path):
+    runs = [scored(parent, "piqa", 0.5) for parent in fake_runs.pairs(tmp_path, seeds=1)]
+    runs[0].info["task"]["headline"], runs[1].info["task"]["headline"] = "acc", "acc_norm"
+    runs[0].info["data"]["shots"] = 5
+    comparisons = compare(runs, "gelu").zero_shot
+    assert [each.difference for each in comparisons] == [None, None]
+    assert {task_name(each) for each in comparisons} == {"piqa (subset, 5-shot)", "piqa (subset)"}

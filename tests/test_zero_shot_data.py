@@ -42,6 +42,7 @@ BROKEN = [
     ([files.row(0, 0, "a", " b", gold=2), files.row(0, 1, "a", " c", gold=2)], "gold is 2 of 2"),
     ([files.row(0, 0, "a", " b", gold=float("inf"))], "requests.jsonl:1: "),
     ([files.row(n // 2, n % 2, "a", " b", gold=0) for n in range(3)], "item 1: one continuation, where others have"),
+    ([files.row(0, number, "a", " b", gold=number) for number in range(2)], "item 0: its rows name different answers"),
     ([files.row(1_000_000, 0, "a", " b", gold=0)], "no items"),
     ([], "requests.jsonl: the file is empty"),
 ]
@@ -95,7 +96,7 @@ def test_the_right_continuation_may_be_named_beside_the_document(tmp_path):
 
 def test_requests_that_were_cut_when_they_were_made_are_a_subset(tmp_path):
     """As OLMES makes them; how many there were is not in the file."""
-    limits = [("mine", 3, None), ("mine", 0.5, None), ("mine", None, 3), ("mine", 9, 3), ("arc_easy", 3, None)]
+    limits = [("mine", 3, None), ("mine", 0.5, None), ("mine", None, 3), ("mine", 9, 3), ("lambada", 3, None)]
     for name, limit, of in [*limits, ("mine", "all", 3)]:
         files.lines(tmp_path / name / "a.jsonl", [files.row(doc, 0, "a", " b") for doc in range(3)])
         config = tmp_path / name / "config.json"
@@ -104,6 +105,24 @@ def test_requests_that_were_cut_when_they_were_made_are_a_subset(tmp_path):
         assert (facts["of"], facts["subset"]) == (of, of is None)
     config.write_text(json.dumps({"num_instances": "all"}))
     assert "config.json: num_instances is not an integer" in refusal(load_requests, name, tmp_path, None)
+
+
+def test_a_published_set_is_known_by_its_split_and_under_other_names(tmp_path):
+    rows = [files.row(n // 2, n % 2, f"a{n // 2}", " b", gold=0) for n in range(2 * 570)]
+    cut = {"task_name": "arc_easy", "split": "test", "limit": 570}
+    for name, config, settings, of in (
+        ("ARC-Easy", "config.json", {}, 570),
+        ("PIQA", "config.json", {}, 1838),
+        ("mine", "config.json", {"task_name": "arc_easy", "split": "test"}, 2376),
+        ("results", "rc/task-000-metrics.json", cut, None),
+        ("above", "config.json", cut, None),
+    ):
+        files.lines(tmp_path / name / "rc" / "task-000-requests.jsonl", rows)
+        files.lines(tmp_path / name / "rc" / "task-000-predictions.jsonl", [{"doc_id": 0}])
+        (tmp_path / name / config).write_text(json.dumps({"task_config": settings}))
+        assert load_requests(name, tmp_path, None).facts["of"] == of, name
+    files.lines(tmp_path / "sciq" / "requests.jsonl", rows[::2])
+    assert "sciq needs a row for each choice" in refusal(load_requests, "sciq", tmp_path, None)
 
 
 @pytest.mark.skipif(not SHARED.is_dir(), reason="no ../shared/data/eval: the publishers' files are not here")

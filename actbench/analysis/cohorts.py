@@ -159,6 +159,8 @@ def setup(run: Run, chosen: Sequence[str] = ()) -> dict[str, Any]:
     for section in (recipe["model"], recipe["optimizer"]):
         section.pop("activation")
         section.pop("activation_overrides")
+    if run.recipe.start is not None:  # the parent fixes the width, which a swap of the activation states otherwise
+        del recipe["model"]["d_ff"], recipe["model"]["ffn_width"]
     if experts := recipe["model"].get("moe"):
         experts.pop("activation_sharing")
         if run.recipe.batch.accumulate == 1:
@@ -177,6 +179,7 @@ def setup(run: Run, chosen: Sequence[str] = ()) -> dict[str, Any]:
         "hardware": {"device": run.info["hardware"]["device"], "precision": trained.info["hardware"]["precision"]},
         "task": run.info.get("task", {}).get("name"),
         "finetune": {key: x for key, x in finetune_settings(run).items() if key not in {*TREATMENT, *chosen}},
+        **({"metric": run.info["task"].get("headline")} if measure_of(run) == "zero-shot" else {}),
         **({"analysis": run.info["analysis"]} if run.kind == ANALYSIS else {}),
     }
 

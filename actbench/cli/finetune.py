@@ -305,7 +305,9 @@ def _print_scores(
     heads = ["task", "metric", "mean", "sd", "seeds", *(["points", "chosen"] if choices else [])]
     print_rows(heads, [[readable("", cell) for cell in [*row, *[None] * (len(heads) - len(row))]] for row in rows])
     if over_tasks:
-        remarks = dict.fromkeys(over_tasks["subsets"], " (a part of the published set)")
+        remarks = dict.fromkeys(over_tasks["subsets"], " (a subset of the published set)")
         remarks |= dict.fromkeys(over_tasks["stand_ins"], " (stand-in)")
         names = [f"{name}{remarks.get(name, '')}" for name in over_tasks["tasks"]]
         print(f"The mean is over {', '.join(names)}. {how_counted(over_tasks['evaluation_sets'])}")
+    elif subsets := [data.task.name for data in tasks if data.facts.get("subset")]:
+        say(f"{', '.join(subsets)}: a subset of the published set")

@@ -83,14 +83,24 @@ def parse(text: str, name: str) -> Source:
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         where = f"{name}:{mark.line + 1}" if mark else name
-        is_path = mark and re.search(r"[*?\\]", mark.get_snippet() or "")
-        hint = "text with *, ? or \\ in it needs single quotes, as in '*.txt'" if is_path else ""
-        raise BadInput(Problem(error.problem or "not YAML", where=where, hint=hint)) from None
+        message = error.problem or "not YAML"
+        raise BadInput(Problem(message, where=where, hint=_hint(message, mark, name))) from None
     except yaml.YAMLError as error:
         raise BadInput(Problem(f"not YAML: {error}", where=name)) from None
     if node is None:
         raise BadInput(Problem("the file is empty", where=name))
     raise BadInput(Problem("expected a mapping, as in 'seed: 0'", where=f"{name}:1"))
+
+
+def _hint(message: str, mark: Any, name: str) -> str:
+    """The likely way out of a syntax error at `mark`."""
+    if "'\\t'" in message:
+        return "use spaces instead of tabs"
+    if "another document" in message:
+        return "remove the line ---"
+    if mark and re.search(r"[*?\\]", mark.get_snippet() or ""):
+        return "text with *, ? or \\ in it needs single quotes, as in '*.txt'"
+    return "close every bracket, and quote text with # or [ in it, as in ['my #1.txt']" if name == "--set" else ""
 
 
 def read(path: Path) -> Source:

@@ -21,6 +21,7 @@ from typing import Any
 from filelock import FileLock, Timeout
 
 from actbench.errors import BadInput, Problem, RunFailed, Say
+from actbench.files import user_path
 from actbench.store.atomic import flush, sha256, write_text
 from actbench.store.run import data_sha256
 
@@ -44,8 +45,8 @@ class Entry:
 def root() -> Path:
     """`$ACTBENCH_CACHE`, or `actbench` in `$XDG_CACHE_HOME`, or `~/.cache/actbench`."""
     if folder := os.environ.get("ACTBENCH_CACHE"):
-        return Path(folder).expanduser()
-    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "actbench"
+        return user_path(folder)
+    return user_path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "actbench"
 
 
 def work_folder(folder: Path) -> Path:

@@ -120,7 +120,7 @@ def _json_rows(path: Path) -> Iterator[Row]:
             text = line.removeprefix("\ufeff").strip()  # files joined by `cat` keep their byte-order marks
             if not text:
                 continue
-            if is_first and (text.endswith(("{", "[", ",")) or (text[0] == "[" and text[-1] != "]")):
+            if is_first and (text.endswith(("{", "[", ",", ":")) or (text[0] == "[" and text[-1] != "]")):
                 text = f"{text}\n{file.read()}".rstrip()
             is_first, value, where = False, parse_json(text, path, number), f"{path}:{number}"
             items = [(f"{path}: item {i}", item) for i, item in enumerate(value, 1)] if text[0] == "[" else ()

@@ -21,14 +21,20 @@ from actbench.errors import BadInput, Problem, nearest
 from actbench.files import read_object
 from actbench.store.atomic import sha256
 
-OFFICIAL = {"piqa": 1838, "arc_easy": 570, "sciq": 1000, "boolq": 3270, "lambada": 5153}
-"""Sizes of the splits that are usually scored: LAMBADA's test set, the others' validation sets."""
+OFFICIAL = {
+    "piqa": {"validation": 1838, "train": 16_113},
+    "arc_easy": {"validation": 570, "test": 2376, "train": 2251},
+    "sciq": {"validation": 1000, "test": 1000, "train": 11_679},
+    "boolq": {"validation": 3270, "train": 9427},
+    "lambada": {"test": 5153},
+}
+"""The numbers of items of the published splits."""
 
 BLIMP = "blimp"
 PARADIGMS, PAIRS = 67, 1000  # of BLiMP, and of each paradigm
 UNCONDITIONAL = 1_000_000  # from this doc_id on, rows repeat an item's continuations without its question
 METRIC_NAMES = {"acc_raw": "acc", "acc_per_char": "acc_norm"}  # by OLMES' names
-SUFFIXES = (".jsonl", ".jsonl.gz")
+SUFFIXES = (".jsonl", ".jsonl.gz", ".jsonl.zst")
 
 
 @dataclass(frozen=True)
@@ -75,7 +81,10 @@ def load_requests(name: str, data: Path, limit: int | None) -> RequestTask:
     items = list(dict.fromkeys(item for path in files for item in _items(path)))  # an item in two files counts once
     if not items:
         raise BadInput(Problem("no items", where=str(folder)))
-    available, official = max(_count(config, "num_instances", folder), len(items)), OFFICIAL.get(name, 0)
+    available = max(_count(config, "num_instances", folder), len(items))
+    published = str(settings.get("task_core") or settings.get("task_name") or name).lower().replace("-", "_")
+    sizes, split = OFFICIAL.get(published) or OFFICIAL.get(name, {}), str(settings.get("split"))
+    official = sizes.get(split) or min((size for size in sizes.values() if size >= available), default=0)
     cut = settings.get("limit")  # a maximum item count, or a fraction, of a set whose size is not recorded
     was_cut = isinstance(cut, int | float) and 0 < cut <= available != official
     of = None if was_cut else max(official, available)
@@ -88,6 +97,8 @@ def load_requests(name: str, data: Path, limit: int | None) -> RequestTask:
         "subset": of is None or len(items) < of,
     }
     if all(len(item.requests) == 1 for item in items):
+        if "validation" in sizes:  # all but LAMBADA are multiple choice
+            raise BadInput(Problem(f"{name} needs a row for each choice, and its items have one", str(folder)))
         return _task(name, "last word", items, "acc", folder, facts)
     return _task(name, "choice", items, METRIC_NAMES.get(str(settings.get("primary_metric")), "acc"), folder, facts)
 
@@ -129,9 +140,10 @@ def digest(items: Sequence[Item]) -> str:
 
 
 def _files(folder: Path) -> list[Path]:
-    """Returns the folder's files of JSON lines, without hidden ones and compressed copies of others."""
+    """Returns the folder's files of JSON lines, without hidden ones, OLMES' other outputs and compressed copies."""
     files = [path for path in folder.glob("[!.]*") if path.name.lower().endswith(SUFFIXES)]
-    return sorted(path for path in files if path.suffix.lower() != ".gz" or path.with_suffix("") not in files)
+    files = [path for path in files if not path.name.endswith(("-predictions.jsonl", "-recorded-inputs.jsonl"))]
+    return sorted(path for path in files if path.suffix.lower() == ".jsonl" or path.with_suffix("") not in files)
 
 
 def task_folder(name: str, data: Path) -> Path | None:
@@ -158,8 +170,9 @@ def _request_folder(name: str, data: Path) -> Path:
 
 
 def _config(folder: Path) -> dict[str, Any]:
-    path = folder / "config.json"
-    return read_object(path) if path.is_file() else {}
+    """Returns OLMES' description of the folder's requests, which may be among its results or in the folder above."""
+    paths = (folder / "config.json", *sorted(folder.glob("[!.]*-metrics.json")), folder.parent / "config.json")
+    return next((read_object(path) for path in paths if path.is_file()), {})
 
 
 def _settings(folder: Path) -> dict[str, Any]:
@@ -194,7 +207,9 @@ def _items(path: Path) -> tuple[Item, ...]:
                 message = f"item {doc}: found continuation {number}, expected {len(requests[doc])}"
                 raise BadInput(Problem(message, where=str(path)))
             requests[doc].append(request)
-            right.setdefault(doc, gold)
+            if right.setdefault(doc, gold) != gold and gold is not None:
+                hint = "doc.gold or label is the index of the correct continuation, the same in each row"
+                raise BadInput(Problem(f"item {doc}: its rows name different answers", str(path), hint=hint))
     items, is_choice = [], any(len(texts) > 1 for texts in requests.values())
     for doc, texts in requests.items():
         if is_choice and len(texts) == 1:  # it would always count as right

@@ -107,11 +107,11 @@ def validation_files(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...
     held_out = {entry for entry in matched if n_named[entry.parent] >= NAMED_SHARE * n_entries[entry.parent]}
 
     subfolders = entries - set(paths) - set.intersection(*({*path.parents} for path in paths))
-    stems = {path.parent / _NUMBERING.sub("", path.name.lower()) for path in paths}
+    stems = {(path.parent, path.stem.lower(), "") for path in paths}
     files, doubtful = set(paths) - {split.entry for split in splits if split.is_training}, set()
     for entry, _, rest in named:
         # Its partner is named for training, or is as input.txt to input_val.txt.
-        has_partner = trained[entry.parent] or entry.parent / _NUMBERING.sub("", "".join(rest)) in stems
+        has_partner = trained[entry.parent] or (entry.parent, rest[0].rstrip("._- "), rest[1]) in stems
         if (entry in files and has_partner) or (rest == _NO_REST and (entry in files or entry in subfolders)):
             doubtful.add(entry)
     missed = [entry for entry in matched | doubtful if held_out.isdisjoint((entry, *entry.parents))]

@@ -123,7 +123,7 @@ def split_files(folder: Path, split: str, name: str, *, required: bool = True, s
     """
     hub = split.replace("dev", "validation")
     shards = f"{hub}-*-of-*.parquet"
-    patterns = (name, shards, f"{hub}/[!.]*.parquet", f"{hub}.parquet", f"{split}.parquet")
+    patterns = (name, f"{name}.gz", f"{name}.zst", shards, f"{hub}/[!.]*.parquet", f"{hub}.parquet", f"{split}.parquet")
     nested = sorted(file for file in folder.glob(f"*/{shards}") if file.parent.name != skip)
     exports = [file for stem in (hub, split) for suffix in EXPORTS for file in folder.glob(stem + suffix)]
     files = next((files for pattern in patterns if (files := sorted(folder.glob(pattern)))), nested or exports[:1])

@@ -111,6 +111,8 @@ def _measure(parent: Run, task: RequestTask | HarnessTask, batch_size: int, mode
 
         kind, result = "harness", score_task(task, scorer)
     else:
+        if shots := task.facts.get("shots"):
+            say(f"warning: the requests of {task.name} have {shots} examples each: this is not a zero-shot score")
         kind, result = task.kind, _score_requests(task, scorer)
     summary, headline = {"task": task.name, **result.summary}, result.summary["headline"]["metric"]
     about = {"name": task.name, "kind": kind, "metrics": list(summary["scores"]), "headline": headline}

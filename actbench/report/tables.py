@@ -40,11 +40,12 @@ def row_of(comparison: Comparison) -> dict[str, Any]:
 
 
 def task_name(comparison: Comparison) -> str:
-    """Returns the task's name, marked if its data is a stand-in or a subset."""
+    """Returns the task's name, marked if its data is a stand-in, a subset, or few-shot."""
     cohort, info = comparison.cohort, comparison.variant.first.info
-    if cohort.measure == "zero-shot" and info["data"].get("subset"):
-        return f"{cohort.task} (subset)"
-    return f"{cohort.task} (stand-in)" if info["task"]["stand_in"] else str(cohort.task)
+    shots = info["data"].get("shots")
+    marks = {"stand-in": info["task"]["stand_in"], "subset": info["data"].get("subset"), f"{shots}-shot": shots}
+    applying = ", ".join(mark for mark, applies in marks.items() if applies)
+    return f"{cohort.task} ({applying})" if applying else str(cohort.task)
 
 
 def frequency_notes(compared: Iterable[Cohort]) -> list[str]:

@@ -33,6 +33,9 @@ def claim(folder: Path) -> Iterator[RunWriter]:
 
     folder.mkdir(parents=True, exist_ok=True)
     lock = lock_of(folder)
+    with contextlib.suppress(OSError):  # a copying tool may have left a link or an empty folder in its place
+        path = Path(lock.lock_file)
+        path.unlink() if path.is_symlink() else path.rmdir()
     try:
         lock.acquire(timeout=LOCK_TIMEOUT_S)
     except Timeout:

@@ -211,7 +211,7 @@ class _Scheduler:
                 try:
                     with claim(run.folder) as writer:
                         writer.fail(reason)
-                except BadInput as error:  # another process trains it
+                except (BadInput, OSError) as error:  # another process trains it, or its folder cannot be written
                     self.unrecorded[run.id] = str(error)
         why = failed[0].failure or self.unrecorded.get(failed[0].id, "")
         return f"failed: {why}" if len(runs) == 1 else f"{len(failed)} of {len(runs)} failed: {why}"

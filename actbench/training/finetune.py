@@ -71,6 +71,8 @@ def _warn(plan: FinetunePlan, say: Say) -> None:
     if plan.parent.imported and "activation" in trained_kinds(settings.tune):
         warn_of_raf_rate(plan.parent.recipe, settings.activation_lr or settings.lr, "activation_lr", say)
     examples = next(iter(plan.data.evaluation.values()))  # the same for every seed
+    if plan.data.task.name == "squad" and (unanswerable := sum(not question.answers for question in examples)):
+        say(f"warning: {unanswerable:,} development questions have no answer and score 0 (SQuAD 2.0 is --version 2.0)")
     warn_of_unknown(encode_examples(plan.parent, settings, examples).tokens, plan.data.task.name, plan.parent, say)
 
 

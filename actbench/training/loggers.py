@@ -71,7 +71,7 @@ class Trackio(Logger):
             hint = "train each run in a process of its own"
             raise BadInput(Problem("trackio supports one folder per process", key="logging.trackio", hint=hint))
         os.environ["TRACKIO_DIR"] = place  # read once, when it is imported
-        for name in ("SERVER_URL", "SPACE_ID", "BUCKET_ID", "DATASET_ID"):  # these would send the log elsewhere
+        for name in ("SERVER_URL", "SPACE_ID", "BUCKET_ID", "DATASET_ID", "WEBHOOK_URL"):  # these send data elsewhere
             os.environ.pop(f"TRACKIO_{name}", None)
         with contextlib.redirect_stdout(sys.stderr):  # it says where its dashboard is
             import trackio
