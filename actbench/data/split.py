@@ -106,7 +106,8 @@ def validation_files(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...
     n_named = Counter(split.entry.parent for split in splits)
     held_out = {entry for entry in matched if n_named[entry.parent] >= NAMED_SHARE * n_entries[entry.parent]}
 
-    subfolders = entries - set(paths) - set.intersection(*({*path.parents} for path in paths))
+    n_files = Counter(folder for path in paths for folder in path.parents)
+    subfolders = {folder for folder, count in n_files.items() if count < len(paths)}
     stems = {(path.parent, path.stem.lower(), "") for path in paths}
     files, doubtful = set(paths) - {split.entry for split in splits if split.is_training}, set()
     for entry, _, rest in named:
