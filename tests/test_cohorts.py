@@ -62,11 +62,15 @@ def test_paths_requested_hardware_the_activations_optimiser_and_newer_keys_do_no
 def test_the_precision_of_training_splits_cohorts_also_of_evaluations(tmp_path):
     parents = [fake_runs.pretrain(tmp_path, name) for name in ("gelu", "relu")]
     evaluations = [fake_runs.perplexity(tmp_path, parent) for parent in parents]
+    tuned = [fake_runs.finetune(tmp_path, parent) for parent in parents]
     record = parents[0].folder / "run.json"
     record.write_text(record.read_text().replace("fp32", "bf16"))
     fake_runs.reseal(parents[0])
     for runs in (parents, evaluations):
         assert [c.name for c in cohorts(runs)] == [f"bert-nano (hardware.precision={p})" for p in ("bf16", "fp32")]
+    assert [c.name for c in cohorts(tuned)] == [
+        f"bert-nano (hardware.pretraining_precision={p})" for p in ("bf16", "fp32")
+    ]
 
 
 def test_a_newer_run_replaces_its_repeat(tmp_path):

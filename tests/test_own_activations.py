@@ -6,7 +6,7 @@ from activation_values import EAGER_CHECKS
 from conftest import refusal
 from torch.nn import functional as F
 
-from actbench.activations import code_hash, create, get, option_problems
+from actbench.activations import Activation, code_hash, create, get, option_problems, registry
 from actbench.activations.check import check
 from actbench.activations.loading import definition_hash
 from actbench.config import load_recipe
@@ -198,11 +198,20 @@ def test_the_code_hash_changes_only_with_what_the_activation_does(write, old, ne
         "ALL = []\ndef add(g): ALL.append(g)\n@add\ndef g(x): return 2 * x\ndef f(x): return ALL[0](x)",
         "def g(x): return 2 * x\ndef f(x, kind='g'): return globals()[kind](x)",
         "class f:\n  formula = 2\n  def forward(self, x): return self.formula * x",
+        "def f(x): return x\n@register('f')\nclass F:\n  def compute(self, x): return f(2 * x)",
         "if __name__ == '__main__': K = 1\nelse: K = 2\ndef f(x): return K * x",
     ],
 )
 def test_definitions_that_are_used_indirectly_are_hashed(code):
     assert definition_hash(code.encode(), "f") != definition_hash(code.replace("2", "3").encode(), "f")
+
+
+def test_an_activation_without_a_source_file_is_warned_of(tmp_path, tiny_recipe, monkeypatch):
+    cell = type("Cell", (Activation,), {"compute": lambda self, x: x.relu(), "__module__": "builtins"})
+    monkeypatch.setattr(registry, "_registered", dict(registry._registered))
+    registry.register("cell")(cell)
+    plan(load_recipe(tiny_recipe("gpt", model={"activation": {"name": "cell"}})), tmp_path, (said := []).append)
+    assert "cell has no source file" in said[0]
 
 
 def test_a_run_named_by_the_hash_of_the_whole_file_is_still_found(tmp_path, tiny_recipe):

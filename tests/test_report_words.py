@@ -117,6 +117,16 @@ def test_a_large_study_on_real_text_has_only_the_caveat_on_learning_rates(tmp_pa
     assert "same learning rate (0.001)" in only
 
 
+def test_a_baseline_that_no_grid_tuned_has_a_caveat(tmp_path):
+    def text(*tuned):
+        recipes = [{"optimizer": {"lr": lr}} for lr in (1e-4, 1e-2)]
+        trials = [fake_runs.pretrain(tmp_path, name, 99, recipe=recipe) for name in tuned for recipe in recipes]
+        return " ".join(caveats(runs, "gelu", ["optimizer.lr"], trials))
+
+    runs = pairs(tmp_path, seeds=1)
+    assert "a grid tuned the other activations, but not gelu" in text("raf") and "a grid" not in text("raf", "gelu")
+
+
 def test_each_limitation_has_its_caveat(tmp_path):
     runs = pairs(tmp_path, seeds=2)
     runs += [fake_runs.finetune(tmp_path, parent, score=0.5) for parent in runs]

@@ -40,6 +40,11 @@ def test_the_reason_why_runs_are_no_pair(tmp_path):
     assert any(sentence.startswith("bert-nano: the weights into the feed") for sentence in caveats(runs, "gelu"))
 
 
+def test_a_budget_in_minutes_is_named_as_a_second_difference(tmp_path):
+    runs = [pretrain(tmp_path, activation, recipe={"budget": {"minutes": 1.0}}) for activation in ("gelu", "raf")]
+    assert "a pair by time" in compare(*runs)["why"] and "the budget is in minutes" in " ".join(caveats(runs, "gelu"))
+
+
 def test_machines_and_text_are_compared(tmp_path):
     a, b = pretrain(tmp_path, "gelu"), pretrain(tmp_path, "raf", finished=False)
     b.info["environment"]["libraries"]["torch"] = "2.13.0"

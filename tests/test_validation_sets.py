@@ -7,6 +7,7 @@ from pathlib import Path
 import fake_runs
 import pytest
 
+from actbench.analysis.compare import compare as compare_two
 from actbench.analysis.comparisons import compare
 from actbench.config import load_recipe
 from actbench.report.tables import validation_sets_table
@@ -76,9 +77,9 @@ def test_a_set_that_is_too_short_or_missing_is_named(actbench, tiny_recipe, tmp_
     assert "packing" not in message
 
 
-def with_set(root, seed, loss, text="a"):
+def with_set(root, seed, loss, text="a", activation="gelu"):
     """A made-up run; no loss: one that was not validated on the set."""
-    run = fake_runs.pretrain(root, seed=seed)
+    run = fake_runs.pretrain(root, activation, seed)
     if loss is not None:
         run.info["data"]["validation_sets"] = {"q": {"hash": text}}
         run.manifest["summary"]["validation_sets"] = {"q": {"loss": loss, "perplexity": math.exp(loss)}}
@@ -94,3 +95,10 @@ def test_a_row_is_of_one_text_and_of_those_that_were_measured_on_it(tmp_path):
         ("q", pytest.approx(3.25), "2"),
         ("q #bbbb", 5.0, "1"),
     ]
+
+
+def test_two_texts_under_one_name_are_not_compared(tmp_path):
+    runs = with_set(tmp_path, 0, 3.0, "aaaa1"), with_set(tmp_path, 0, 5.0, "bbbb2", "relu")
+    assert [row.values["set"] for row in validation_sets_table(compare(runs, "gelu")).rows] == ["q", "q #bbbb"]
+    result = compare_two(*runs)
+    assert "validation set q is another text" in result["why"] and "validation_sets" not in str(result["results"])

@@ -121,6 +121,9 @@ def test_a_published_set_is_known_by_its_split_and_under_other_names(tmp_path):
         files.lines(tmp_path / name / "rc" / "task-000-predictions.jsonl", [{"doc_id": 0}])
         (tmp_path / name / config).write_text(json.dumps({"task_config": settings}))
         assert load_requests(name, tmp_path, None).facts["of"] == of, name
+    (tmp_path / "config.json").write_text(json.dumps({"task_config": cut}))  # outside the task's folder
+    files.lines(tmp_path / "other" / "requests.jsonl", rows)
+    assert load_requests("other", tmp_path, None).facts["of"] == 570
     files.lines(tmp_path / "sciq" / "requests.jsonl", rows[::2])
     assert "sciq needs a row for each choice" in refusal(load_requests, "sciq", tmp_path, None)
 

@@ -100,11 +100,12 @@ def definition_hash(code: bytes, name: str) -> str:
     unread = DISPLAY_ONLY - {n.attr for n in nodes if isinstance(n, ast.Attribute) and isinstance(n.ctx, ast.Load)}
     statements = [node for node in statements if not _sets(node, unread, ast.Attribute)]
     binds = [_bound_names(statement) for statement in statements]
-    if not any(name in names for names in binds):  # `name` is a registered name, or is defined dynamically
-        classes = (node for node in statements if isinstance(node, ast.ClassDef))
-        registered = [node.name for node in classes if any(repr(name) in ast.dump(d) for d in node.decorator_list)]
-        name = registered[0] if registered else ""
-    names = {name} if name and not _is_indirect(nodes) else set.union(set(), *binds)
+    classes = (node for node in statements if isinstance(node, ast.ClassDef))
+    registered = [node.name for node in classes if any(repr(name) in ast.dump(d) for d in node.decorator_list)]
+    bound_names = set.union(set(), *binds)
+    names = {name, *registered[:1]} & bound_names  # a helper function may have the registered name too
+    if not names or _is_indirect(nodes):
+        names = bound_names
     used: set[int] = set()
     while new := {i for i, bound in enumerate(binds) if not bound or bound & names} - used:
         used |= new

@@ -161,6 +161,7 @@ def setup(run: Run, chosen: Sequence[str] = ()) -> dict[str, Any]:
         section.pop("activation_overrides")
     if run.recipe.start is not None:  # the parent fixes the width, which a swap of the activation states otherwise
         del recipe["model"]["d_ff"], recipe["model"]["ffn_width"]
+        recipe["start"]["weights"] = recipe["start"]["weights"][:LONG]  # it is shown in names
     if experts := recipe["model"].get("moe"):
         experts.pop("activation_sharing")
         if run.recipe.batch.accumulate == 1:
@@ -171,12 +172,15 @@ def setup(run: Run, chosen: Sequence[str] = ()) -> dict[str, Any]:
             reduce(lambda outer, inner: outer.get(inner) or {}, sections, recipe).pop(name, None)
     if faults := corrected_faults(run):
         recipe["outdated"] = "; ".join(faults)
-    trained = run if run.kind == "finetune" else run.pretraining  # evaluation itself is always in fp32
+    precision = run.pretraining.info["hardware"]["precision"]  # evaluation itself is always in fp32
+    hardware = {"device": run.info["hardware"]["device"], "precision": precision}
+    if run.kind == "finetune":
+        hardware |= {"precision": run.info["hardware"]["precision"], "pretraining_precision": precision}
     return {
         "kind": run.kind,
         "recipe": recipe,
         "data": data_hash(run),
-        "hardware": {"device": run.info["hardware"]["device"], "precision": trained.info["hardware"]["precision"]},
+        "hardware": hardware,
         "task": run.info.get("task", {}).get("name"),
         "finetune": {key: x for key, x in finetune_settings(run).items() if key not in {*TREATMENT, *chosen}},
         **({"metric": run.info["task"].get("headline")} if measure_of(run) == "zero-shot" else {}),

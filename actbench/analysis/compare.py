@@ -23,15 +23,18 @@ def compare(a: Run, b: Run) -> dict[str, Any]:
     machines = ({key: run.info.get(key, {}) for key in ("hardware", "environment")} for run in (a, b))
     summaries = (dict(flat(run.summary)) if run.manifest else {} for run in (a, b))
     losses = ({str(row["step"]): row["loss"] for row in run.metrics() if row["kind"] == "validation"} for run in (a, b))
+    sets_a, sets_b = (run.info["data"].get("validation_sets", {}) for run in (a, b))
+    unlike = [name for name in sets_a if name in sets_b and sets_a[name]["hash"] != sets_b[name]["hash"]]
+    other_texts = tuple(f"validation_sets.{name}." for name in unlike)
     return {
         "a": a.id,
         "b": b.id,
         "pair": pair,
-        "why": "; ".join([why, *unfinished]),
+        "why": "; ".join([why, *unfinished, *(f"validation set {name} is another text in each" for name in unlike)]),
         "recipe": differing(settings_of_run(a), settings_of_run(b)),
         "environment": differing(*machines),
         "data": {"a": data_hash(a), "b": data_hash(b), "same": data_hash(a) == data_hash(b)},
-        "results": _numbers(*summaries),
+        "results": [row for row in _numbers(*summaries) if not row["key"].startswith(other_texts)],
         "validation": _numbers(*losses),
     }
 
@@ -66,6 +69,8 @@ def _pair(a: Run, b: Run) -> tuple[bool, str]:
         return False, "not a pair: the seeds differ too"
     if a.info["recipe"]["model"].get("ffn_in_std") == "as_released":
         return False, "not a pair: their feed-forward weights are initialised at different scales, as in RAFT's code"
+    if a.recipe.budget.minutes is not None:
+        return True, "a pair by time: they differ in the activation, and so in the steps that fit their minutes"
     if len({finetune_settings(run).get("tune", FULL) for run in (a, b)}) == 1:
         return True, "a pair: they differ in the activation alone"
     same_model = a.info["parent"] == b.info["parent"]

@@ -77,7 +77,8 @@ def load_requests(name: str, data: Path, limit: int | None) -> RequestTask:
     Raises BadInput for a missing or broken file, naming file and line.
     """
     folder = _request_folder(name, data)
-    config, settings, files = _config(folder), _settings(folder), _files(folder)
+    config, files = _config(folder) or _config(task_folder(name, data) or folder), _files(folder)
+    settings = _settings(config)
     items = list(dict.fromkeys(item for path in files for item in _items(path)))  # an item in two files counts once
     if not items:
         raise BadInput(Problem("no items", where=str(folder)))
@@ -162,7 +163,7 @@ def _request_folder(name: str, data: Path) -> Path:
     if not folders:
         raise BadInput(Problem("no request file here", where=str(folder), hint=f"files end in {' or '.join(SUFFIXES)}"))
     if len(folders) > 1:
-        folders = [path for path in folders if _settings(path).get("num_shots") == 0] or folders
+        folders = [path for path in folders if _settings(_config(path)).get("num_shots") == 0] or folders
     if len(folders) > 1:
         names = ", ".join(str(path.relative_to(folder)) for path in folders)
         raise BadInput(Problem(f"several sets of requests: {names}", where=str(folder), hint="leave one in the folder"))
@@ -170,14 +171,14 @@ def _request_folder(name: str, data: Path) -> Path:
 
 
 def _config(folder: Path) -> dict[str, Any]:
-    """Returns OLMES' description of the folder's requests, which may be among its results or in the folder above."""
-    paths = (folder / "config.json", *sorted(folder.glob("[!.]*-metrics.json")), folder.parent / "config.json")
+    """Returns OLMES' description of the folder's requests, which may be among its results."""
+    paths = (folder / "config.json", *sorted(folder.glob("[!.]*-metrics.json")))
     return next((read_object(path) for path in paths if path.is_file()), {})
 
 
-def _settings(folder: Path) -> dict[str, Any]:
-    """Returns how the folder's requests were made: OLMES' `task_config`."""
-    settings = _config(folder).get("task_config")
+def _settings(config: dict[str, Any]) -> dict[str, Any]:
+    """Returns how the requests were made: OLMES' `task_config`."""
+    settings = config.get("task_config")
     return settings if isinstance(settings, dict) else {}
 
 

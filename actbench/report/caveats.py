@@ -8,6 +8,7 @@ from typing import Any
 
 from actbench.analysis.cohorts import Cohort, Variant, cohorts, grouped, measure_of
 from actbench.analysis.comparisons import has_result, result_of
+from actbench.analysis.labels import activation_label
 from actbench.report.numbers import fixed, join, plural
 from actbench.store import Run
 from actbench.store.outdated import corrected_faults
@@ -31,8 +32,11 @@ MACHINE = {
 }
 
 
-def caveats(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = ()) -> list[str]:
-    """Returns caveats on missing runs, small scale, stand-in data and unequal treatment; `chosen` are grid keys."""
+def caveats(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), trials: Sequence[Run] = ()) -> list[str]:
+    """Returns caveats on missing runs, small scale, stand-in data and unequal treatment.
+
+    `chosen` are the keys of grids, and `trials` the runs that tried those of a recipe.
+    """
     finished = [run for run in runs if run.status == "finished"]
     compared = cohorts(finished, chosen)
     return [
@@ -43,6 +47,7 @@ def caveats(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = ()) -> l
         *_sizes(compared, baseline),
         *machine_caveats(compared),
         *(() if "optimizer.lr" in chosen else _rates(compared)),
+        *_untuned(compared, trials),
         *_searches(compared, baseline),
     ]
 
@@ -113,6 +118,10 @@ def _of_runs(by_measure: dict[str, list[Run]]) -> Iterator[str]:
             "That inflates the score of every activation, and of the noisiest one most.",
         ),
         (
+            sorted({str(recipe["name"]) for recipe in recipes if recipe["budget"].get("minutes")}),
+            "{}: the budget is in minutes, so a slower activation, or a run on a busier machine, saw fewer tokens.",
+        ),
+        (
             sorted(released),
             "{}: the weights into the feed-forward blocks start as RAFT's code released them, smaller before a "
             "rational function. A pair there differs in more than the activation.",
@@ -181,6 +190,19 @@ def _rates(compared: Sequence[Cohort]) -> Iterator[str]:
             f"Every activation of a model was trained at the same learning rate ({join(f'{rate:g}' for rate in single)}"
             "). If that was chosen for one of them, the others are at a disadvantage that no number of seeds shows."
         )
+
+
+def _untuned(compared: Sequence[Cohort], trials: Sequence[Run]) -> Iterator[str]:
+    """Where a grid tuned the recipe for some of a model's activations only."""
+    points = Counter((run.recipe.name, activation_label(run.recipe.model)) for run in trials)
+    for cohort in (cohort for cohort in compared if cohort.measure == "pretrain"):
+        recipes = {variant.label: variant.first.recipe for variant in cohort.variants}
+        untuned = [label for label, each in recipes.items() if points[each.name, activation_label(each.model)] < 2]
+        if 0 < len(untuned) < len(recipes):
+            yield (
+                f"{cohort.name}: a grid tuned the other activations, but not {join(untuned)}. A difference there may "
+                "be one of settings, such as the learning rate."
+            )
 
 
 def _searches(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:

@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from importlib.resources import files
+from itertools import chain
 from pathlib import Path
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
@@ -97,7 +98,7 @@ def write_report(
         caveats=[
             *([missing] if text.not_begun else []),
             *late_changes(text.statements),
-            *caveats([run for run in runs if run.kind != ANALYSIS], baseline, chosen),
+            *caveats([run for run in runs if run.kind != ANALYSIS], baseline, chosen, [*chain(*tried)]),
         ],
         sections=contents.sections(runs, fitted, tried),
     )

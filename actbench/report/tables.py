@@ -202,6 +202,7 @@ def grid_table(family: Family) -> Table:
         notes = [
             f"Chosen: {', '.join(family.chosen)}. For each pre-trained model and task the point with the best mean "
             "score over seeds on the selection set, a part of the training set. A single point was given, not chosen.",
+            "Only the points with the most fine-tuning seeds compete: one with fewer may be unfinished or diverged.",
             "Test scores were not used to choose. All other tables show only the chosen points.",
         ]
     columns = [MODEL, TASK, ACTIVATION, number("points", "_points"), text("settings (models)", "_settings")]
@@ -309,14 +310,14 @@ def _mean(values: Sequence[Any]) -> float | None:
 
 
 def _validation_sets(comparison: Comparison) -> dict[str, list[dict[str, Any]]]:
-    """The measurements on each set, by its name; a second text of the same name has a part of its hash, too."""
-    texts: dict[str, str] = {}
+    """The measurements on each set, by its name; the cohort's other texts of that name get a part of their hash."""
+    recorded = (run.info["data"].get("validation_sets", {}) for run in reversed(comparison.cohort.runs))
+    first_texts = {name: str(text["hash"]) for texts in recorded for name, text in texts.items()}
     sets: dict[str, list[dict[str, Any]]] = {}
     for run in comparison.variant.runs.values():
         for name, measured in run.summary.get("validation_sets", {}).items():
             digest = str(run.info["data"]["validation_sets"][name]["hash"])
-            is_first = texts.setdefault(name, digest) == digest
-            sets.setdefault(name if is_first else f"{name} #{digest[:4]}", []).append(measured)
+            sets.setdefault(name if digest == first_texts[name] else f"{name} #{digest[:4]}", []).append(measured)
     return sets
 
 

@@ -44,8 +44,8 @@ class Experiment(Section):
     varies slowest: with `seed` first, whole pairs finish early"""
     grid: dict[str, Annotated[list[Any], Field(min_length=1)]] = Field(default_factory=dict)
     """keys that are tuned separately for each activation, as in `{optimizer.lr: [2e-3, 4e-3, 8e-3]}`. Runs of
-    another seed try them, and the lowest validation loss wins. Not for text, tokenizer or validation, which change what
-    the loss measures"""
+    another seed try them, and the lowest validation loss wins. Not for keys that change what the loss measures: text,
+    tokenizer, validation, length and masking"""
     follow_ups: Several[FollowUp] = ()
     """[what is done with each run](#follow-ups)"""
 
@@ -270,7 +270,7 @@ def _study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Proble
         for name in experiment.grid:
             if name == "seed":
                 yield f"{key}.grid.seed", "seeds are not tuned", "axes.seed trains several"
-            elif name.startswith(("corpus", "tokenizer", "validation", "model.family")):
+            elif name.startswith(("corpus", "tokenizer", "validation", "model.family", "model.mask", "batch.length")):
                 yield f"{key}.grid.{name}", "it changes what the loss measures, so none is best", "put it under axes"
             elif "." not in name:
                 yield f"{key}.grid.{name}", "a grid tries single keys of a section", "as optimizer.lr"

@@ -10,7 +10,7 @@ from typing import Any
 
 from actbench.activations import create
 from actbench.activations.options import MIXES_TOKENS, mixes_tokens
-from actbench.activations.registry import is_built_in
+from actbench.activations.registry import code_hash, is_built_in
 from actbench.config import Recipe
 from actbench.config.placement import activation_tag, as_recorded, code_hashes, placement, user_files
 from actbench.data.batches import Batch, Mixed, Sequences, TrainingStream, cut, fixed_batches, sequences_for
@@ -110,6 +110,8 @@ def _check_activations(recipe: Recipe, say: Say) -> None:
     for name, slot in {spec.name: slot for slot, spec in placed.items() if not is_built_in(spec.name)}.items():
         if mixes_tokens(partial(create, name, width=width_of[slot], **placed[slot].options), width_of[slot]):
             say(f"warning: {name} {MIXES_TOKENS}")
+        if code_hash(name) is None:
+            say(f"warning: {name} has no source file, so an edit to it makes no new run (put it in a file)")
 
 
 def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any]) -> Path:
