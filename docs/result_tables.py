@@ -41,6 +41,7 @@ PUBLISHED = {"bert-base-uncased": "BERT-base", "distilbert-base-uncased": "Disti
 TASKS = {  # name, metric, and the score of the majority answer on the development set
     "sst2": ("SST-2", "accuracy", "50.9"),
     "stsb": ("STS-B", "mean of Pearson and Spearman", "no correlation"),
+    "qnli": ("QNLI (a subset)", "accuracy", "50.4"),
     "mrpc": ("MRPC", "mean of accuracy and F1", "74.8"),
     "rte": ("RTE", "accuracy", "52.7"),
 }
@@ -50,7 +51,7 @@ nats, points = fixed(3, "+"), fixed(1, "+")
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
     leagues = {"decoder": "league", "wider decoder": "league-wider", "BERT": "league-bert"}
-    raft = {"accuracy on SST-2": _raft(), "DistilBERT with GELU": _tasks()}
+    raft = {"100 examples": _raft(), "DistilBERT with GELU": _tasks()}
     return {heading: _league(name) for heading, name in leagues.items()} | raft
 
 
@@ -100,15 +101,17 @@ def _league(name: str) -> str:
 
 
 def _raft() -> str:
-    """SST-2's accuracy by activation and rate, with a pair of columns for each published model."""
-    runs = _read("raft-runs").query("task == 'sst2'").fillna({"activation_lr": 0})
-    scores = 100 * runs.pivot(index="seed", columns=["model", "activation", "activation_lr"], values="score")
-    text = "".join(f"| {title} | Δ [95 %] " for title in PUBLISHED.values()) + "|\n|---|---:|---:|---:|---:|\n"
-    for activation, rate in sorted({column[1:] for column in scores}):
+    """Scores by activation and rate, with a pair of columns for each published model and task that had RAFs."""
+    runs = _read("raft-runs").fillna({"activation_lr": 0})
+    scores = 100 * runs.pivot(index="seed", columns=["model", "task", "activation", "activation_lr"], values="score")
+    columns = [(model, task) for model in PUBLISHED for task in TASKS if (model, task, "raf", 0) in scores]
+    text = "".join(f"| {PUBLISHED[model]}, {TASKS[task][0]} | Δ [95 %] " for model, task in columns)
+    text += f"|\n|---|{'---:|---:|' * len(columns)}\n"
+    for activation, rate in sorted({column[2:] for column in scores}):
         cells = ["GELU" if activation == "gelu" else f"RAF, learning at {rate:g}" if rate else "RAF, fixed"]
-        for model in PUBLISHED:
-            of_seeds = scores[model, activation, rate]
-            cells += [_mean_and_sd(of_seeds), "" if activation == "gelu" else _gain(of_seeds, scores[model, "gelu", 0])]
+        for model, task in columns:
+            of_seeds, baseline = scores[model, task, activation, rate], scores[model, task, "gelu", 0]
+            cells += [_mean_and_sd(of_seeds), "" if activation == "gelu" else _gain(of_seeds, baseline)]
         text += f"| {' | '.join(cells)} |\n"
     return text
 
