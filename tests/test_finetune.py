@@ -199,7 +199,7 @@ def test_each_task_and_seed_is_a_run_and_the_scores_are_averaged(glue):
     assert (average["tasks"], average["seeds"], average["subsets"]) == (["mnli", "stsb"], 2, ["mnli", "stsb"])
     table, messages = glue(**options)
     assert messages == "", "nothing is trained twice"
-    assert "accuracy (dev_mismatched)" in table and "mean over 2 tasks" in table and "mnli (a part of the" in table
+    assert "accuracy (dev_mismatched)" in table and "mean over 2 tasks" in table and "mnli (a subset of the" in table
 
 
 def test_a_grid_shows_the_point_that_learns_and_no_other(glue):
