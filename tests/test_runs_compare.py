@@ -43,6 +43,8 @@ def test_the_reason_why_runs_are_no_pair(tmp_path):
 def test_a_budget_in_minutes_is_named_as_a_second_difference(tmp_path):
     runs = [pretrain(tmp_path, activation, recipe={"budget": {"minutes": 1.0}}) for activation in ("gelu", "raf")]
     assert "a pair by time" in compare(*runs)["why"] and "the budget is in minutes" in " ".join(caveats(runs, "gelu"))
+    tuned = (finetune(tmp_path, runs[0], settings={"tune": mode}) for mode in ("full", "bitfit"))
+    assert compare(*tuned)["why"] == "a pair: they differ in what is tuned alone"
 
 
 def test_machines_and_text_are_compared(tmp_path):
