@@ -90,6 +90,11 @@ def options_model(cls: type[Activation]) -> type[BaseModel]:
         raise BadInput(Problem(message, hint=hint)) from None
 
 
+def whole_number(value: Any) -> Any:
+    """Converts a whole float to an integer: YAML reads 1e9 as a float, which is exact up to 2^53."""
+    return int(value) if isinstance(value, float) and value.is_integer() and abs(value) <= 2**53 else value
+
+
 @functools.cache
 def _options_model(cls: type[Activation]) -> type[BaseModel]:
     hints = get_type_hints(cls.__init__, include_extras=True)
@@ -98,8 +103,8 @@ def _options_model(cls: type[Activation]) -> type[BaseModel]:
         default = ... if parameter.default is parameter.empty else parameter.default
         if parameter.name != WIDTH:
             hint = hints.get(parameter.name, Any)
-            if int in (hint, getattr(hint, "__origin__", None)):  # YAML reads 1e2 as a float
-                hint = Annotated[hint, BeforeValidator(lambda x: int(x) if type(x) is float and x.is_integer() else x)]
+            if int in (hint, getattr(hint, "__origin__", None)):
+                hint = Annotated[hint, BeforeValidator(whole_number)]
             fields[parameter.name] = (hint, None if _is_width(cls, parameter) else default)
     config = ConfigDict(extra="forbid", strict=True, arbitrary_types_allowed=True)  # arbitrary types keep the default
     return create_model(f"{cls.__name__}Options", __config__=config, **fields)

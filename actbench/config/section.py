@@ -4,21 +4,17 @@ from __future__ import annotations
 
 import os
 import re
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, TypeVar
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, Strict
+
+from actbench.activations.options import whole_number
 
 T = TypeVar("T")
 
 MAX_RANGE = 10_000  # numbers per range, so that a typo cannot exhaust memory
 
-
-def _integer(value: Any) -> Any:
-    """YAML reads 1e9 as a float, which is exact up to 2^53."""
-    return int(value) if isinstance(value, float) and value.is_integer() and abs(value) <= 2**53 else value
-
-
-Integer = Annotated[int, BeforeValidator(_integer)]
+Integer = Annotated[int, BeforeValidator(whole_number)]
 Positive = Annotated[Integer, Field(gt=0)]
 Seed = Annotated[Integer, Field(ge=0)]
 PathText = Annotated[str, AfterValidator(os.path.expanduser)]  # a ~ is the home folder

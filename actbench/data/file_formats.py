@@ -280,6 +280,8 @@ def _is_quoted(rows: Iterable[Fields], doubled: bool) -> bool:
         quoted_rows += bool(quoted)
         has_bare_comma |= any("," in field for field in fields if '"' not in field)
         has_unquoted_row |= number > 0 and not quoted and any(fields)  # a header may be plain
+        if has_needless_quotes and has_unquoted_row:
+            return False
     if quoted_rows >= MIN_QUOTED_ROWS and not has_unquoted_row:
         return True
     return quoted_rows > 0 and not has_needless_quotes and not (has_bare_comma and has_quoted_comma)

@@ -66,7 +66,7 @@ def remove(run: Run) -> None:
         return
     hidden = run.folder.with_name(f"{REMOVED}{run.id}-{secrets.token_hex(4)}")
     lock = lock_of(run.folder)
-    is_usable = not Path(lock.lock_file).is_symlink() and not Path(lock.lock_file).is_dir()  # else training fails too
+    is_usable = not Path(lock.lock_file).is_symlink() and not Path(lock.lock_file).is_dir()  # else nobody holds it
     try:
         with lock.acquire(timeout=0) if is_usable else contextlib.nullcontext():  # no one can begin to train it now
             run.folder.rename(hidden)
