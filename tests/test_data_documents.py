@@ -308,6 +308,7 @@ HELD_OUT = [  # the last file of each
     "eval-a.train.txt more.txt eval-a.valid.txt",
     "news_train.txt train_part1.txt valid.txt",
     "train.txt valid_small.txt",
+    "a.txt b.txt c.txt d.txt e.txt f.txt g.txt train.txt valid.txt",
     "trainset/a.txt devtest/a.txt",
 ]
 TITLES = [*"ABCDEFGH", "Training", "Test"]

@@ -105,6 +105,7 @@ def validation_files(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...
     n_entries = Counter(entry.parent for entry in entries if entry.name)
     n_named = Counter(split.entry.parent for split in splits)
     held_out = {entry for entry in matched if n_named[entry.parent] >= NAMED_SHARE * n_entries[entry.parent]}
+    held_out |= {entry for entry in matched if entry.name.partition(".")[0] == "valid"}  # which is no title
 
     n_files = Counter(folder for path in paths for folder in path.parents)
     subfolders = {folder for folder, count in n_files.items() if count < len(paths)}
