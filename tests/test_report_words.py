@@ -92,6 +92,7 @@ def test_findings_state_each_significant_difference_and_why_others_are_not(tmp_p
         "(it takes 6 pre-training seeds to tell).",
     ]
     assert findings(compare(runs[:1], "gelu")) == {"bert-nano": ["Only gelu was run: there is nothing to compare."]}
+    assert findings(compare(runs[6:7], "gelu"))["bert-nano"][0].startswith("No comparison is possible for mish (no")
 
 
 def test_a_variant_whose_runs_all_failed_is_named_and_no_other_takes_its_label(tmp_path):

@@ -203,7 +203,8 @@ def grid_table(family: Family) -> Table:
             f"Chosen: {', '.join(family.chosen)}. For each pre-trained model and task the point with the best mean "
             "score over seeds on the selection set, a part of the training set. A single point was given, not chosen.",
             "Only the points with the most fine-tuning seeds compete: one with fewer may be unfinished or diverged.",
-            "Test scores were not used to choose. All other tables show only the chosen points.",
+            "Test scores were not used to choose. All other tables show only the chosen points; "
+            "actbench runs test without --grid compares all.",
         ]
     columns = [MODEL, TASK, ACTIVATION, number("points", "_points"), text("settings (models)", "_settings")]
     columns.append(number("selection score", "selection_percent", fixed(SCORE.digits)))

@@ -65,17 +65,17 @@ def _not_shown(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str
         difference = comparison.difference
         if comparison.is_baseline or (difference and difference.is_significant):
             continue
-        reason = comparison.cohort.why_not_found(baseline)
-        if difference:
-            is_few = 0 < difference.pairs < ENOUGH_PAIRS
+        against, reason = "", comparison.cohort.why_not_found(baseline)
+        if difference and comparison.partner:
+            against, is_few = comparison.partner.label, 0 < difference.pairs < ENOUGH_PAIRS
             reason = f"it takes {ENOUGH_PAIRS} {seeds} to tell" if is_few else difference.caution
-        against = comparison.partner.label if comparison.partner else baseline
         reasons.setdefault((_where(comparison), against, reason), []).append(comparison.variant.label)
     for (labels, against, reason), keys in grouped(reasons, lambda key: (join(reasons[key]), *key[1:])).items():
         places = [place for place, *_ in keys]
         where = join([place or "held-out text" for place in places]) if any(places) else ""
         why = f" ({reason})" if reason else ""
-        yield f"{f'On {where}, no' if where else 'No'} difference to {against} is shown for {labels}{why}."
+        outcome = f"difference to {against} is shown" if against else "comparison is possible"
+        yield f"{f'On {where}, no' if where else 'No'} {outcome} for {labels}{why}."
 
 
 def _without_result(comparisons: Sequence[Comparison]) -> Iterator[str]:
