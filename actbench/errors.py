@@ -1,7 +1,5 @@
 """User-facing errors. Every package raises these; only the command line turns them into text and exit codes."""
 
-from __future__ import annotations
-
 import contextlib
 import difflib
 import io

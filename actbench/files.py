@@ -3,8 +3,6 @@
 Every package reads user text through this module, so that a file is decoded the same way everywhere.
 """
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import gzip

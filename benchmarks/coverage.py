@@ -7,8 +7,6 @@ Every draw is an experiment with n seeds whose truth is known. A method's covera
 interval holds it. With 4,000 draws the simulation itself is good to about 0.7 points (two standard errors) at 95 %.
 """
 
-from __future__ import annotations
-
 import argparse
 import warnings
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Writes the manual's tables of keys, costs and results, and the commands at the end of a page."""
 
-from __future__ import annotations
-
 import ast
 import json
 import re

@@ -1,7 +1,5 @@
 """The league's tables and figure and RAFT's tables in results.md, from the measurements in results/."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import cache

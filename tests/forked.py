@@ -6,8 +6,6 @@ code of its own; signals end it as they end any other. What forking hides is lef
 the installed script, what is imported when, and variables that a library reads when it is imported.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

@@ -3,8 +3,6 @@
 Those that are not installed are skipped; TensorBoard alone is part of the development tools, CI installs the others.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sqlite3

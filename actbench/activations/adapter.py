@@ -3,8 +3,6 @@
 Its input layout, and whether it is gated, are detected by calling it on example inputs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import functools

@@ -3,8 +3,6 @@
 Shapes: F is the width an activation sees, (..., F) in and (..., F) out; G is the number of sets of coefficients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Annotated, Any, ClassVar, Literal
 

@@ -4,8 +4,6 @@ All inputs are deterministic, so an activation always gets the same verdict. A c
 measured value, or raises a Finding.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Fixed element-wise functions. torch's own kernels for these compute in fp32 inside, whatever the dtype."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import torch

@@ -5,8 +5,6 @@ version defaults to A; in C, "den" begins with b_0. A single entry applies to al
 layer, in order, optionally followed by one for the pooler.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from fnmatch import fnmatchcase

@@ -7,8 +7,6 @@ functions count as the sum of their parts, see FUSED. Copies, casts and reshapes
 not depend on the input, such as work on the few coefficients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Describes an activation for `activations show`, `activations list` and the catalogue in the docs."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -5,8 +5,6 @@ error: if the denominator is positive and linear in its coefficients, each step 
 converge to the global optimum. A non-linear least-squares fit starts from that result. Both are deterministic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Literal

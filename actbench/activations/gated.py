@@ -1,7 +1,5 @@
 """Gated functions: a feed-forward block gives them two projections of its input, a gate and a value, each (..., F)."""
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 from torch import Tensor

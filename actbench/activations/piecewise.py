@@ -1,7 +1,5 @@
 """Piecewise linear functions with learnable coefficients."""
 
-from __future__ import annotations
-
 import math
 from itertools import pairwise
 from typing import Annotated, ClassVar

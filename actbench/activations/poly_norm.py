@@ -5,8 +5,6 @@ mean square: `norm` chooses, "rms" by default. A row of zeros is normalised to z
 eps is 0.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, Literal
 

@@ -3,8 +3,6 @@
 All start at a_i = 1/r and a_0 = 0; the paper takes r = 3. PolyNorm and its relatives are in `poly_norm.py`.
 """
 
-from __future__ import annotations
-
 from typing import Any, ClassVar, Literal
 
 import torch

@@ -1,7 +1,5 @@
 """A function learned as weights of Gaussians on a grid (Ma, Yang & Yang 2024, arXiv 2411.19468)."""
 
-from __future__ import annotations
-
 import math
 from itertools import pairwise
 from typing import Annotated, ClassVar

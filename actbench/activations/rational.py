@@ -1,7 +1,5 @@
 """Rational activation functions: a polynomial over a positive one, learned for each layer (RAFT)."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Mapping, Sequence
 from pathlib import Path

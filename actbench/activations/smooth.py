@@ -1,7 +1,5 @@
 """Smooth functions with learnable coefficients."""
 
-from __future__ import annotations
-
 import math
 from typing import ClassVar
 

@@ -6,8 +6,6 @@ widths allow. Errors are measured between the training points.
 Shapes: S seeds, P parameters of one network, W its width, D dimensions of the input, N points.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import math

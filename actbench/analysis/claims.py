@@ -4,8 +4,6 @@ A claim is one-sided: in every model it is about, the activation's result is low
 more than a margin. Its paired t-test replaces that comparison's usual test in Holm's correction.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Any, Literal, NamedTuple, get_args

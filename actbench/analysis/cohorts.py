@@ -5,8 +5,6 @@ names. The activation's treatment may differ too, and is part of a variant's lab
 overrides, the optimiser settings of its coefficients, and which parameters are fine-tuned.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence

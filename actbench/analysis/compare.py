@@ -1,7 +1,5 @@
 """Two runs side by side: settings, machines, data and results, and whether the runs are a pair."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from actbench.analysis.cohorts import cohorts, data_hash, finetune_settings, seed_key, setup

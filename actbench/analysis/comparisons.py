@@ -1,7 +1,5 @@
 """Compares every finished run with its cohort's baseline, and any additional pairs that a study lists."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 

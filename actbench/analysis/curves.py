@@ -3,8 +3,6 @@
 A slot is a place in the model that holds an activation: one feed-forward block, or BERT's pooler.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

@@ -4,8 +4,6 @@ The points with the most fine-tuning seeds are compared by their mean score on t
 smaller values. Test scores are never used.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

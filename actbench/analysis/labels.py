@@ -1,7 +1,5 @@
 """Run labels: the activation's name and its non-default settings."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Sequence
 from typing import Any

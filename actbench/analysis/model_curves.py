@@ -1,7 +1,5 @@
 """Collects the activation curves of several models, from runs or coefficient files, and describes their shapes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any

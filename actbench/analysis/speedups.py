@@ -5,8 +5,6 @@ own final loss over the variant's cost of reaching the same; over seeds it is th
 logged loss a curve is unknown.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ Intervals are t-intervals, which keep their nominal coverage with few seeds: ben
 bootstrap intervals, docs/statistics.md shows the numbers.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -8,8 +8,6 @@ from the same pre-trained models. They are expanded percentile intervals (Hester
 About the Bootstrap*), as the plain ones are too narrow; fewer than ENOUGH_PAIRS seeds have none.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace

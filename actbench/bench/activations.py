@@ -1,7 +1,5 @@
 """`actbench bench activations`: an activation's forward and backward time and memory, relative to GELU."""
 
-from __future__ import annotations
-
 import copy
 import math
 import re

@@ -1,7 +1,5 @@
 """`actbench bench growth`: how time and memory grow with the size of a training step, a text and a study."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """What all benchmarks share: sides that take turns, so that the machine's load slows all alike, and their results."""
 
-from __future__ import annotations
-
 import math
 import os
 import shlex

@@ -1,7 +1,5 @@
 """Hugging Face's side of `bench peers`: its Trainer as documented, on the same data in the same order."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import chain
 from pathlib import Path

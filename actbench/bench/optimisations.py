@@ -1,7 +1,5 @@
 """`actbench bench tricks`: ablates each optimisation of the training step to measure its benefit."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial

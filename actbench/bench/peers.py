@@ -1,7 +1,5 @@
 """`actbench bench peers`: actbench's speed-up over alternative tools."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import math

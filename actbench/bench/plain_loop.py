@@ -3,8 +3,6 @@
 Shapes: B batch, T time, D model width, H heads, V vocabulary. Module names match actbench's, so its weights load.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -3,8 +3,6 @@
 torch is imported only to train, so that it counts in neither the time nor the memory of tokenising.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """A training step by itself, and `actbench bench step`, which profiles that of a recipe."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """`actbench compare`: speed-ups and loss differences relative to a baseline."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Literal
 

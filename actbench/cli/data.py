@@ -1,7 +1,5 @@
 """`actbench data`: tokenise ahead of training, and manage the cache."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

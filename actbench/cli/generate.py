@@ -1,7 +1,5 @@
 """`actbench generate`."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,7 +1,5 @@
 """`actbench init`: a recipe, a study and an activation to begin with."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The `actbench` command. Each subcommand has its own file and imports heavy dependencies lazily."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,7 +1,5 @@
 """`actbench plot`: draw finished runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Any, Literal
 

@@ -1,7 +1,5 @@
 """`actbench pretrain`."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,7 +1,5 @@
 """`actbench runs`: list, compare, share and remove runs."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import Annotated, Any

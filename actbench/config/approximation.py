@@ -1,7 +1,5 @@
 """Settings of the approximation experiment, which fits networks with each activation to smooth functions."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from pydantic import Field, field_validator

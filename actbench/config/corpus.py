@@ -1,7 +1,5 @@
 """The `corpus` section of a recipe: text that is built in, in files, on the hub, or several of these."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from pydantic import BeforeValidator, Field

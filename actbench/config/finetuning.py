@@ -1,7 +1,5 @@
 """Fine-tuning of a pre-trained BERT: the settings, the modes (which parameters train), and grids of settings."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterable, Mapping

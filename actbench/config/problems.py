@@ -1,7 +1,5 @@
 """Turns a recipe's validation errors into problems with file, line, dotted key and the nearest valid value."""
 
-from __future__ import annotations
-
 import types
 from collections.abc import Iterator
 from dataclasses import replace

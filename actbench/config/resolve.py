@@ -1,7 +1,5 @@
 """Merges files and `--set` overrides into one frozen, validated object, or raises one error with every problem."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path

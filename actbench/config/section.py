@@ -1,7 +1,5 @@
 """The base of every section of a recipe or a study, and the kinds of values in them."""
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Annotated, TypeVar

@@ -1,7 +1,5 @@
 """The recipes and studies that come with actbench: "nano/gpt" is recipes/nano/gpt.yaml, "reproduce" a study."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from actbench.files import user_path

@@ -4,8 +4,6 @@ pyyaml reads YAML 1.1, in which `6e-4` is a string, `on` a boolean and a second 
 booleans follow YAML 1.2's core schema and a duplicate key is an error.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -5,8 +5,6 @@ So a resumed run seeks its next batch and never replays those before it.
 Shapes: B batch, T sequence length, M masked positions per sequence.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, lru_cache

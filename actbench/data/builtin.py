@@ -4,8 +4,6 @@ Nothing is downloaded. The text is extracted from the installed packages on firs
 not change it, so finished runs are still found.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib.metadata
 import json

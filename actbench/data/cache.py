@@ -5,8 +5,6 @@ renamed. Its `meta.json`, written last, holds the size and sha256 of every file;
 rebuilt. The work folder is kept until the entry is complete, so an interrupted build can resume.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import json

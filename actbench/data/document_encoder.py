@@ -1,7 +1,5 @@
 """Encodes documents of any length to tokens: in blocks that are cut between words, and with a cache of words."""
 
-from __future__ import annotations
-
 import re
 from array import array
 from collections.abc import Iterable, Iterator

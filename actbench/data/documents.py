@@ -3,8 +3,6 @@
 A source's cache key is known before its documents are read, so text that is already packed is not read again.
 """
 
-from __future__ import annotations
-
 import glob
 import hashlib
 import io

@@ -7,8 +7,6 @@ Shapes: N examples, B batch, T time (the longest of a batch, rounded up to a mul
 C tokens of a question's context.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path

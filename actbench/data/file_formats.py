@@ -1,7 +1,5 @@
 """Reads the rows of JSON, CSV, TSV, Parquet and Arrow files, also compressed ones."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial

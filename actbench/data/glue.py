@@ -4,8 +4,6 @@ The test sets have no labels, so fine-tuning evaluates on the official developme
 a leaderboard submission file, a TSV with the columns `index` and `prediction`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass

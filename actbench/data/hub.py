@@ -1,7 +1,5 @@
 """Data sets of the Hugging Face hub: the corpus `hub`, pinned to its revision's commit, and task examples."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Reproducible random numbers: one generator per purpose, seeded by a key."""
 
-from __future__ import annotations
-
 import hashlib
 
 import numpy as np

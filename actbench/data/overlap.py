@@ -4,8 +4,6 @@ Two corpora that share a file hold out the same documents of it, unless the spli
 where documents are cut, or files are named for validation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from itertools import permutations
 from pathlib import Path

@@ -5,8 +5,6 @@ the others, and each split's tokens are streamed into its file. The parts of a m
 whatever their weights: batches choose among them (see batches.Mixed).
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import math

@@ -5,8 +5,6 @@ without punctuation, so no capital or full stop reveals a sentence boundary. Eac
 used once in a task, with one label only, so training examples can be divided further without a leak.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections import Counter

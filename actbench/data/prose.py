@@ -3,8 +3,6 @@
 The filter prefers losing a good paragraph to keeping a bad one.
 """
 
-from __future__ import annotations
-
 import ast
 import contextlib
 import inspect

@@ -6,8 +6,6 @@ A request file is JSON Lines, optionally compressed, with one row per continuati
 which one sentence is grammatical.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections import Counter, defaultdict

@@ -4,8 +4,6 @@ Every document has a rank, and those below a threshold are held out. The rank is
 in its split whatever documents surround it. Files named like train.txt and valid.txt override the hash.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import re

@@ -3,8 +3,6 @@
 The test sets are not public, so `evaluation` holds the official development sets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Fine-tuning tasks: their examples, their metrics, and which of the examples a run sees."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections.abc import Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 Training is a function of the texts: the same texts give the same bytes of tokenizer.json.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ Shapes: N tokens of a batch, D model width, S = layers + 1 states: the embedding
 (tokens that reach a slot), F the width an activation sees.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Evaluates finished runs. Each result is stored as a run, identified by a hash of its inputs."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """actbench's decoders as a model of lm-evaluation-harness 0.4 (extra `eval`), and its tasks scored with them."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """Task metrics: GLUE's by the libraries' formulas, SQuAD's as its official scripts define them."""
 
-from __future__ import annotations
-
 import re
 import string
 from collections import Counter

@@ -1,7 +1,5 @@
 """Perplexity: the mean negative log-likelihood over batches, and over a text on which a finished run is measured."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -4,8 +4,6 @@ An example's outputs are (K,): the logits of K classes, or one score. For questi
 T tokens, and its outputs are (T, 2): start and end logits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import lru_cache

@@ -4,8 +4,6 @@ Everything is computed in fp32 with right padding, which a causal model ignores,
 through rounding. Shapes: B rows, T time, S scored tokens of a batch, D model width, V vocabulary.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

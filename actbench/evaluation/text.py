@@ -1,7 +1,5 @@
 """The text that a pre-trained model is measured on: its own held-out documents, or any text files."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Fine-tuned models on other data: scores on a data set of the same kind, and predictions for GLUE's test sets."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 from functools import cache

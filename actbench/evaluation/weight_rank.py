@@ -3,8 +3,6 @@
 Shapes: a matrix is (M, N); of a mixture of E experts it is (E, M, N). K = min(M, N) singular values each.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 import numpy as np

@@ -3,8 +3,6 @@
 Metrics are those of lm-evaluation-harness 0.4, with the standard error over items.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable, Sequence

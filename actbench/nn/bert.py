@@ -3,8 +3,6 @@
 Shapes: B batch, T time, D model width, V vocabulary, M masked tokens per sequence.
 """
 
-from __future__ import annotations
-
 import torch
 from torch import Tensor, nn
 

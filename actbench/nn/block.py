@@ -3,8 +3,6 @@
 Shapes: B batch, T time, N rows of a batch without its padding, M selected positions, D model width, F FFN width.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import torch

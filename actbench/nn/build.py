@@ -1,7 +1,5 @@
 """From a recipe's model section to a model."""
 
-from __future__ import annotations
-
 from typing import cast
 
 from torch import nn

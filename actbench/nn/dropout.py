@@ -5,8 +5,6 @@ generator cannot ensure that: every other draw shifts its masks. Here a hash of 
 so there is no state to save, eager and compiled code agree, and the compiler can vectorise it.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 import torch

@@ -6,8 +6,6 @@ Shapes: N tokens, D model width, F an expert's width, E experts, K experts per t
 I inputs and O outputs of a linear layer.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator
 from itertools import pairwise

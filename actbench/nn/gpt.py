@@ -5,8 +5,6 @@ LLaMA's may be a mixture of experts, as OLMoE.
 Shapes: B batch, T time, D model width, V vocabulary.
 """
 
-from __future__ import annotations
-
 import torch
 from torch import Tensor, nn
 

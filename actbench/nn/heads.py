@@ -3,8 +3,6 @@
 Shapes: N tokens scored, D model width, V vocabulary, K classes.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from torch import Tensor, nn

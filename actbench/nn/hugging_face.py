@@ -3,8 +3,6 @@
 RoBERTa is treated as a BERT with offset positions and one token type, DistilBERT as a BERT without token types.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any

@@ -3,8 +3,6 @@
 So two models that differ in one place agree, bit for bit, in every tensor that both have.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 

@@ -7,8 +7,6 @@ cross-entropy, Hsu et al. 2024, arXiv 2410.10989).
 Shapes: N tokens, D model width, V vocabulary, R rows taken at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 

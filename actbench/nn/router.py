@@ -3,8 +3,6 @@
 Shapes: N tokens, D model width, E experts, K experts per token.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from functools import partial

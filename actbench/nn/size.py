@@ -3,8 +3,6 @@
 Shapes: T time, D model width, V vocabulary.
 """
 
-from __future__ import annotations
-
 import functools
 from collections import Counter
 from typing import Any

@@ -3,8 +3,6 @@
 D is the model's width, F a block's: D -> F -> D in two matrices, and a third D -> F where the activation is gated.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The tables and figures of `actbench analyze`, which inspects trained models, and the table of curves' shapes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path

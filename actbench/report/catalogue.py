@@ -1,7 +1,5 @@
 """The catalogue of activations in the docs, written from the registry: `python -m actbench.report.catalogue docs`."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The caveats of a report: one sentence for each limitation that the runs' records reveal."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """What each activation cost in the runs, and how much sooner it reaches the baseline's loss."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The tables of differences to the baseline: intervals, tests, aggregates over tasks, and the seeds needed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any

@@ -1,7 +1,5 @@
 """Figures of learned activations, as in RAFT's paper: their curves, distances, and coefficients over training."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Figures of results: differences to the baseline, how the loss fell, and gains over all tasks."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

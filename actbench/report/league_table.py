@@ -1,7 +1,5 @@
 """The league table: many activations beside the baseline, grouped by what the test says of each."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Numbers as text: a true minus sign, no false precision, and a dash where there is no value."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from statistics import fmean, stdev

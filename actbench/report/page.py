@@ -1,7 +1,5 @@
 """The report of a set of runs: one self-contained HTML page, the same as Markdown, and its tables as files."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Where a report's numbers come from: the runs, what they recorded of their data and machines, and their hashes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

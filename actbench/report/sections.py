@@ -1,7 +1,5 @@
 """The sections of a report: its tables, and its figures as files that the page and the Markdown share."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The tables of each activation's losses and scores. difference_tables.py has their differences and tests."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The answer of `actbench try`: a small table for each model, with a verdict on each activation."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from statistics import median
 from typing import Any

@@ -1,7 +1,5 @@
 """The report's sentences: its findings, a description of the runs, and the verdict on the study's claim."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC

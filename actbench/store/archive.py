@@ -5,8 +5,6 @@ it without actbench; the runs' folders follow. The same runs give identical byte
 imported until the whole archive has been verified.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """Atomic file writes: write a temporary file in the same folder, flush it to disk, then rename it."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import hashlib

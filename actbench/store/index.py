@@ -4,8 +4,6 @@
 checked on each read, and an index that is missing, damaged or from another version is rebuilt.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

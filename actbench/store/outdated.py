@@ -1,7 +1,5 @@
 """Detects runs that an earlier version trained differently from what their recipes say."""
 
-from __future__ import annotations
-
 import math
 
 from actbench.store.run import Run

@@ -4,8 +4,6 @@ Python's parser reads how `and`, `or`, `not` and parentheses join the comparison
 value is a number, a word or text in quotes; a run without the key has `null`.
 """
 
-from __future__ import annotations
-
 import ast
 import json
 import operator

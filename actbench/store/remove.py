@@ -4,8 +4,6 @@ A run is atomically renamed to a hidden name and then deleted. Whatever a killed
 deleted the next time.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import secrets

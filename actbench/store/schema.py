@@ -1,7 +1,5 @@
 """The keys that a run's JSON files must have for the code that reads them. Extra keys are allowed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import Annotated, Any, Literal, NotRequired

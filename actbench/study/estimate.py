@@ -1,7 +1,5 @@
 """Estimates the tokens, hours and disk space that a study still needs, from the timings of finished runs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from statistics import fmean, median

@@ -1,7 +1,5 @@
 """Reads a study file, applies the command line's changes, and resolves the recipe of every run."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

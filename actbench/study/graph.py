@@ -3,8 +3,6 @@
 If an experiment has a grid, its grid-search runs come first. The others wait, as their recipes depend on the result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 from functools import cache, cached_property

@@ -1,7 +1,5 @@
 """Short labels that distinguish runs of one model, or follow-ups of one kind, whose names would otherwise collide."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Runs a study: launches unfinished runs, then their follow-ups as each one finishes, and writes the report."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The keys of a study file, and the rules that hold between them."""
 
-from __future__ import annotations
-
 import itertools
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """A study's progress, read from the store: one line per pre-training run and per follow-up."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal

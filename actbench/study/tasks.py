@@ -1,7 +1,5 @@
 """A task is what a launcher does in one process: one pre-training run, or one follow-up of a run."""
 
-from __future__ import annotations
-
 import re
 import time
 import traceback

@@ -1,7 +1,5 @@
 """`actbench try`: tests whether an activation beats others, with a study sized to fit a time budget."""
 
-from __future__ import annotations
-
 import ast
 import json
 import math

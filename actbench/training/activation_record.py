@@ -1,7 +1,5 @@
 """What a run records of its activations: coefficients, their gradients, and the inputs that they receive."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from pathlib import Path

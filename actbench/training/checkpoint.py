@@ -4,8 +4,6 @@ A checkpoint also holds hashes of the run's other files, its `seal`, so a run ca
 lost metrics.
 """
 
-from __future__ import annotations
-
 import zipfile
 from typing import Any
 

@@ -5,8 +5,6 @@ with FSDP2 a shard of every tensor. FSDP gathers a block's weights before the bl
 their coefficients are never sharded.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math

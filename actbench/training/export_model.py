@@ -3,8 +3,6 @@
 An activation that `transformers` lacks is included as a small Python file.
 """
 
-from __future__ import annotations
-
 import textwrap
 from contextlib import redirect_stderr, suppress
 from io import StringIO

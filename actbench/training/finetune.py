@@ -1,7 +1,5 @@
 """Fine-tuning a pre-trained BERT: many small runs, one after another in one process, that share data and weights."""
 
-from __future__ import annotations
-
 import math
 import shutil
 import tempfile

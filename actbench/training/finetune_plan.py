@@ -1,7 +1,5 @@
 """Plans fine-tunings: a run for each task, point of a grid and seed. Importing this does not import Lightning."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace

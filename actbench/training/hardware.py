@@ -1,7 +1,5 @@
 """Chooses the best device, precision and compiler for this machine, and compiles models."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

@@ -3,8 +3,6 @@
 The run's recipe records what is known, the model and tokenizer; it has no training text and no budget.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """`--resume` with a larger budget: continues a shorter run of the same recipe, when that is valid."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from dataclasses import replace

@@ -4,8 +4,6 @@ Each tracker's log is stored in the run's folder under the tracker's name, and h
 resume, the tracker is not queried: its log is rebuilt, under the same name, from the rows up to the checkpoint.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

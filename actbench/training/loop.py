@@ -1,7 +1,5 @@
 """The training loop of pre-training and fine-tuning: batch, forward, backward, clip, step, log, validate, save."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from abc import ABC, abstractmethod

@@ -1,7 +1,5 @@
 """Allocator and thread wait settings for CPU training, and peak memory use. Does not import torch."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import resource

@@ -1,7 +1,5 @@
 """AdamW and its groups of parameters, and the learning rate as a function of progress."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

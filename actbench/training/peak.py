@@ -1,7 +1,5 @@
 """The machine's peak matmul throughput, the denominator of model FLOPs utilisation (MFU)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

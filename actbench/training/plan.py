@@ -1,7 +1,5 @@
 """Plans a pre-training run. Importing this does not import Lightning."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

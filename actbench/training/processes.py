@@ -3,8 +3,6 @@
 They are forked from a server that has preloaded their imports. The parent process does not train; it forwards signals.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import signal

@@ -1,7 +1,5 @@
 """The files of a pre-training run: its description before training, and its results afterwards."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Signals that stop training. They are recorded, then handled after a step or between evaluation batches."""
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 import os

@@ -3,8 +3,6 @@
 The modes are RAFT's (Fang et al. 2023), their biases BitFit's (Ben Zaken et al. 2022, arXiv 2106.10199).
 """
 
-from __future__ import annotations
-
 import functools
 
 import torch

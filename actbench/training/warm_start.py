@@ -1,7 +1,5 @@
 """Continued pre-training of a finished run or a pretrained checkpoint on another corpus."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path

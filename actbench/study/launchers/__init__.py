@@ -3,8 +3,6 @@
 A launcher submits tasks, knows which have ended, and stops them. `run_tasks` waits for them, whatever the launcher.
 """
 
-from __future__ import annotations
-
 import importlib
 import signal
 import time
