@@ -297,6 +297,7 @@ def test_a_folder_that_datasets_saved_is_read_with_its_splits():
 HELD_OUT = [  # the last file of each
     "train.txt valid.txt",
     "trainset.txt heldout.txt",
+    "train.txt validate.txt",
     "a-training.txt a-testing.txt",
     "train/00.txt val.txt",
     "c4-train.00001-of-2.txt c4-validation.00000-of-1.txt",
@@ -313,7 +314,7 @@ HELD_OUT = [  # the last file of each
 ]
 TITLES = [*"ABCDEFGH", "Training", "Test"]
 REPORTED = [
-    *("corpus.txt valid.txt", "a/train.txt b/valid.txt", "train_a.txt valid_b.txt"),
+    *("corpus.txt valid.txt", "a/train.txt b/valid.txt", "train_a.txt valid_b.txt", "wikitrain.txt wikivalid.txt"),
     *("corpus/a.txt valid/b.txt", "train/a.txt held/valid/b.txt", "input.txt input_val.txt"),
     *(" ".join(map(pattern.format, TITLES)) for pattern in ("{}.txt", "stories/The{}.txt", "manual/{}/index.txt")),
 ]
@@ -325,6 +326,8 @@ def test_a_validation_file_is_held_out_beside_a_training_file_and_else_reported(
         paths, messages = [*map(Path, names.split())], []
         assert validation_files(paths, messages.append) == ((len(paths) - 1,) if names in HELD_OUT else ()), names
         assert any("is not held out" in message for message in messages) == (names in REPORTED), names
+    write_names("dev/input.txt", "dev/train.txt", "dev/valid.txt")
+    assert "dev/input.txt belongs to no split" in said("dev") and said("dev/train.txt", "dev/valid.txt") == ""
 
 
 def test_linked_folders_are_read_and_a_broken_link_is_reported():

@@ -72,7 +72,7 @@ def cut_document(blocks: Iterable[str], size: int) -> Iterator[str]:
 
 _SPLIT_NAME = re.compile(
     r"(?<![a-z])(?:(train)|valid|val|dev|eval|(?:dev)?test|h[eo]ld[-_ ]?out)"
-    r"(?:ing|ation|uation)?(?:[-_ ]?(?:set|data))?(?![a-z])"
+    r"(?:ing|ate|ation|uation)?(?:[-_ ]?(?:set|data))?(?![a-z])"
 )
 # What may differ between the names of two splits' files: extensions, the hub's hashes, numbers, and sizes such as 10M.
 _NUMBERING = re.compile(r"\..*|[0-9a-f]{16}|-of-|\d+[kmb]?|part|shard|chunk|[-_ ]")
@@ -104,21 +104,39 @@ def validation_files(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...
     n_named = Counter(split.entry.parent for split in splits)
     held_out = {entry for entry in matched if n_named[entry.parent] >= NAMED_SHARE * n_entries[entry.parent]}
     held_out |= {entry for entry in matched if entry.name.partition(".")[0] == "valid"}  # which is no title
+    _warn_of_doubtful_names(paths, splits, matched, held_out, say)
+    return tuple(number for number, path in enumerate(paths) if _is_within(path, held_out))
 
+
+def _warn_of_doubtful_names(
+    paths: Sequence[Path], splits: Sequence[_SplitName], matched: set[Path], held_out: set[Path], say: Say
+) -> None:
+    """Warns of a name like a validation split's that is not held out, and of a file that lies beside the splits."""
     n_files = Counter(folder for path in paths for folder in path.parents)
     subfolders = {folder for folder, count in n_files.items() if count < len(paths)}
     stems = {(path.parent, path.stem.lower(), "") for path in paths}
-    files, doubtful = set(paths) - {split.entry for split in splits if split.is_training}, set()
-    for entry, _, rest in named:
+    all_files, training = set(paths), {split.entry for split in splits if split.is_training}
+    files, with_training, doubtful = all_files - training, {entry.parent for entry in training}, set()
+    for entry, _, rest in (split for split in splits if not split.is_training):
         # Its partner is named for training, or is as input.txt to input_val.txt.
-        has_partner = trained[entry.parent] or (entry.parent, rest[0].rstrip("._- "), rest[1]) in stems
+        has_partner = entry.parent in with_training or (entry.parent, rest[0].rstrip("._- "), rest[1]) in stems
         if (entry in files and has_partner) or (rest == _NO_REST and (entry in files or entry in subfolders)):
             doubtful.add(entry)
-    missed = [entry for entry in matched | doubtful if held_out.isdisjoint((entry, *entry.parents))]
-    if missed and doubtful != set(paths):
+    for path in files:  # as wikivalid.txt beside wikitrain.txt
+        partner = path.with_name(re.sub("valid|val|dev|test", "train", path.name))
+        if partner != path and partner in all_files:
+            doubtful.add(path)
+    missed = [entry for entry in matched | doubtful if not _is_within(entry, held_out)]
+    if missed and doubtful != all_files:
         hint = "to hold it out, put the texts into folders named train and valid"
         say(f"warning: {min(missed)} is not held out, but read like the other texts ({hint})")
-    return tuple(number for number, path in enumerate(paths) if not held_out.isdisjoint((path, *path.parents)))
+    named = held_out | ({split.entry for split in splits} & (all_files | subfolders))
+    if held_out and (others := [path for path in paths if not _is_within(path, named)]):
+        say(f"warning: {min(others)} belongs to no split, and is trained on: it must not contain the held-out text")
+
+
+def _is_within(path: Path, entries: set[Path]) -> bool:
+    return not entries.isdisjoint((path, *path.parents))
 
 
 def _split_names(path: Path) -> Iterator[_SplitName]:
