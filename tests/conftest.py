@@ -123,6 +123,12 @@ def refusal(call, *arguments, **options):
     return str(caught.value)
 
 
+def flip_a_bit(path):
+    content = bytearray(path.read_bytes())
+    content[len(content) // 2] ^= 64
+    path.write_bytes(content)
+
+
 @contextmanager
 def full_disk(free_bytes):
     """A limit on the size of files simulates it."""

@@ -13,14 +13,16 @@ from unittest.mock import Mock
 import fake_runs
 import pytest
 import torch
-from conftest import refusal
+from conftest import flip_a_bit, refusal
 from nli_files import mnli
 from toy_finetuning import SCORES, finetuned, plans, toy_data
 
 from actbench.cli import finetune as command
+from actbench.config import FinetuneSettings
 from actbench.data.tasks import Example
-from actbench.errors import Interrupted, RunFailed
+from actbench.errors import Interrupted, RunFailed, silent
 from actbench.evaluation import text
+from actbench.evaluation.predict import encode_examples
 from actbench.store import Run, claim
 from actbench.training import finetune as training
 from actbench.training import hardware
@@ -59,6 +61,24 @@ def test_an_interrupted_run_resumes_to_the_same_bits(encoder, tmp_path, monkeypa
     run = finetuned(encoder, tmp_path, epochs=4)
     assert results(run) == results(finetuned(encoder, tmp_path / "uninterrupted", epochs=4))
     assert not (run.folder / "checkpoints").exists()
+
+
+def test_a_run_with_a_damaged_checkpoint_starts_over(encoder, tmp_path, monkeypatch):
+    with monkeypatch.context() as patch, pytest.raises(Interrupted):
+        patch.setattr(training, "predict", signal_at_call(1, training.predict))
+        finetuned(encoder, tmp_path)
+    flip_a_bit(*tmp_path.glob("*/checkpoints/last.ckpt"))
+    run = finetuned(encoder, tmp_path, (messages := []).append)
+    assert "damaged checkpoint" in messages[0] and results(run) == results(finetuned(encoder, tmp_path / "whole"))
+
+
+def test_a_changed_tokenizer_is_refused_by_finetuning_and_evaluation(encoder, corpus_file, tmp_path):
+    parent = Run(shutil.copytree(encoder.folder, tmp_path / encoder.id))
+    path = parent.folder / "tokenizer.json"
+    path.write_text(path.read_text(encoding="utf-8") + " ", encoding="utf-8")
+    assert "tokenizer.json: damaged" in refusal(encode_examples, parent, FinetuneSettings(), toy_data().train)
+    for files in ((), (str(corpus_file),)):
+        assert "tokenizer.json: damaged" in refusal(text.Text(parent, files).sequences, silent)
 
 
 def test_each_epoch_is_reported_until_the_run_no_longer_improves(encoder, tmp_path):

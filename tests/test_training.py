@@ -9,12 +9,13 @@ import shutil
 import signal
 import time
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 import torch
-from conftest import refusal
+from conftest import command, flip_a_bit, refusal
 from lightning.pytorch import Trainer
 from pretraining import plan_run, results
 
@@ -24,7 +25,7 @@ from actbench.evaluation.perplexity import likelihood
 from actbench.nn.build import build
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import append
-from actbench.training import checkpoint, hardware, pretrain
+from actbench.training import hardware, pretrain
 from actbench.training.distributed import is_main_process
 from actbench.training.larger_budget import resume_shorter_run
 from actbench.training.loop import TrainingModule
@@ -128,17 +129,17 @@ def as_trainer_saved(state):
 def test_a_run_does_not_resume_from_a_damaged_file_or_in_another_precision(planned, stop, tmp_path):
     (tmp_path / "own.py").write_text(CURVE.format(start=1.0))
     model = {"activation": {"name": "own.py:Curve"}}
-    writer, machine = RunWriter(stop(2, model=model).folder), planned(model=model).hardware
+    writer, plan = RunWriter(stop(2, model=model).folder), planned(model=model)
+    resume = partial(pretrain.pretrain, resume=True, say=silent)
     for name in ("checkpoints/last.ckpt", "metrics.jsonl", "tokenizer.json", "recipe.yaml", "run.json", "activ*.py"):
         (path,) = writer.folder.glob(name)
-        content, middle = path.read_bytes(), path.stat().st_size // 2
-        flipped = bytearray(content)
-        flipped[middle] ^= 64
-        for damaged in (content[:middle], flipped):
-            path.write_bytes(damaged)
-            assert path.name in refusal(checkpoint.check, writer, machine)
+        content = path.read_bytes()
+        flip_a_bit(path)
+        assert path.name in refusal(resume, plan)
+        path.write_bytes(content[: len(content) // 2])
+        assert path.name in refusal(resume, plan)
         path.write_bytes(content)
-    assert "hardware.precision" in refusal(checkpoint.check, writer, replace(machine, precision="bf16"))
+    assert "hardware.precision" in refusal(resume, replace(plan, hardware=replace(plan.hardware, precision="bf16")))
 
 
 def test_a_run_is_saved_and_resumed_without_the_temporary_folder(stop, train, monkeypatch):
@@ -343,11 +344,12 @@ def test_a_users_activations_travel_with_their_run(train, tmp_path):
     assert train(model=model("elsewhere"), budget={"steps": 2}).id != run.id
 
 
-def test_a_larger_budget_continues_a_smaller_one(train, planned, resumes_exactly):
-    sections, messages = {**CONSTANT, "logging": {"every_steps": 3}}, []
+def test_a_larger_budget_continues_a_smaller_one(train, resumes_exactly):
+    sections = {**CONSTANT, "logging": {"every_steps": 3}}
     train(budget={"steps": 2}, checkpoint={"every_steps": 7}, **sections)
-    resume_shorter_run(planned(**sections), messages.append)
-    assert "going on from step 2" in messages[0] and resumes_exactly(**sections)
+    done = command("pretrain", "-r", "bert.yaml", "--resume", "--set=budget.steps=5", "--set=checkpoint.every_steps=4")
+    assert "going on from step 2" in done.stderr and resumes_exactly(**sections)
+    assert len(list(Path("runs").iterdir())) == 2, "it is the run that the command trained"
 
 
 def test_a_larger_budget_says_why_it_does_not_continue_a_smaller_one(train, planned, monkeypatch):
@@ -364,6 +366,8 @@ def test_a_larger_budget_says_why_it_does_not_continue_a_smaller_one(train, plan
     with monkeypatch.context() as patched:
         patched.setattr("actbench.training.larger_budget.has_wrong_mixture_weights", lambda run: True)
         assert "nothing to resume" in message(longer)
+    flip_a_bit(RunWriter(short.folder).checkpoint)
+    assert "damaged checkpoint" in message(longer) and "remove" not in message(longer), "the finished run is good"
     shutil.rmtree(short.folder / "checkpoints")
     assert "its checkpoint is gone" in message(longer)
 

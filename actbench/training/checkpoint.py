@@ -5,13 +5,14 @@ lost metrics.
 """
 
 import zipfile
+from dataclasses import replace
 from typing import Any
 
 import torch
 from torch import nn
 from torch.distributed.tensor import DTensor
 
-from actbench.errors import BadInput, Problem, RunFailed
+from actbench.errors import BadInput, Problem, RunFailed, Say
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import replacing
 from actbench.store.writer import START_OVER
@@ -53,6 +54,16 @@ def read(writer: RunWriter) -> State | None:
     except Exception as error:
         raise BadInput(Problem(f"damaged checkpoint: {error}", str(path), hint=START_OVER)) from None
     return _from_trainer(state) if "global_step" in state else state
+
+
+def read_if_usable(writer: RunWriter, hardware: Hardware, say: Say) -> State | None:
+    """The saved state if it passes `check`; otherwise says why it is not used, and returns None."""
+    try:
+        check(writer, hardware)
+        return read(writer)
+    except BadInput as error:
+        say(f"{replace(error.problems[0], hint='')}: the checkpoint is not used")
+        return None
 
 
 def restore(state: State, model: nn.Module, optimizer: torch.optim.Optimizer) -> None:

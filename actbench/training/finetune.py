@@ -83,7 +83,7 @@ def _finetune(plan: FinetunePlan, hardware: Hardware, say: Say) -> str:
 
     def train(writer: RunWriter) -> None:
         loop = Finetuning(plan, writer, hardware, say)
-        loop.train(loop.saved_state())
+        loop.train(checkpoint.read_if_usable(writer, hardware, say) if writer.checkpoint.exists() else None)
 
     try:
         headline = plan.write_once(train).summary["headline"]
@@ -222,17 +222,6 @@ class Finetuning(Loop):
         self.began -= state["elapsed"]
         self.epochs = state["epochs"]
         self.best_epoch, self.best_score, self.best_weights, self.null_threshold = state["best"]
-
-    def saved_state(self) -> checkpoint.State | None:
-        """The state of an interrupted run, if it can be used here; else the run starts over."""
-        if not self.writer.checkpoint.exists():
-            return None
-        try:
-            checkpoint.check(self.writer, self.hardware)
-            return checkpoint.read(self.writer)
-        except BadInput as error:
-            self.say(f"{error}: training from the start")
-            return None
 
     def finish(self, stop: Stop) -> None:
         """Tests the best weights on every evaluation set, and commits the run."""

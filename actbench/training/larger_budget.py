@@ -54,13 +54,8 @@ def _state(run: Run, planned: Plan, say: Say) -> checkpoint.State | None:
     if not writer.checkpoint.exists():
         say(f"{run.id} differs in its budget alone, but its checkpoint is gone")
         return None
-    try:
-        # The budget decides whether a run is worth compiling.
-        checkpoint.check(writer, replace(planned.hardware, compiled=run.info["hardware"]["compiled"]))
-        state = checkpoint.read(writer)
-    except BadInput as error:
-        say(str(error))
-        return None
+    # The budget decides whether a run is worth compiling.
+    state = checkpoint.read_if_usable(writer, replace(planned.hardware, compiled=run.info["hardware"]["compiled"]), say)
     if state and budget_used(planned.recipe, state["step"], state["seconds"] - state.get("start_up", 0.0)) < 1:
         return state
     return None
