@@ -55,7 +55,7 @@ def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
     leagues = {"decoder": "league", "wider decoder": "league-wider", "BERT": "league-bert"}
     others = {"at GELU's rate": _at_gelus_rate(), "100 examples, GELU": _tasks(), "RAF's rate": _rates()}
-    others |= {name: _raft(model) for model, name in PUBLISHED.items()}
+    others |= {"gradients": _clipping(), **{name: _raft(model) for model, name in PUBLISHED.items()}}
     return {heading: _league(name) for heading, name in leagues.items()} | others
 
 
@@ -144,12 +144,24 @@ def _raft(model: str) -> str:
 
 
 def _rates() -> str:
-    """BERT-base's scores on the selection set by the rate of its RAFs, over the seeds that every rate has."""
-    selection = _finetunings(BERT_BASE, "selection").dropna().mean().xs("raf", level="activation")
-    by_task = selection.unstack("activation_lr").drop(columns=0)
+    """BERT-base's scores on the selection set by the rate of its RAFs, and the number of seeds of each rate."""
+    selection = _finetunings(BERT_BASE, "selection").xs("raf", level="activation", axis="columns")
+    by_task, seeds = (each.unstack("activation_lr").drop(columns=0) for each in (selection.mean(), selection.count()))
     text = "".join(f"| {rate:g} " for rate in by_task) + f"|\n|---|{'---:|' * len(by_task.columns)}\n"
     for task in (task for task in TASKS if task in by_task.index):
         text += f"| {TASKS[task][0]} | {' | '.join(map(fixed(1), by_task.loc[task]))} |\n"
+    return text + f"| seeds | {' | '.join(map(str, seeds.min()))} |\n"
+
+
+def _clipping() -> str:
+    """DistilBERT's scores on STS-B with and without clipping of the gradients."""
+    runs = _read("raft-clipping-runs").fillna(0)
+    scores = 100 * runs.pivot(index="seed", columns=["clip_norm", "activation_lr"], values="score")
+    text = "| RAF's rate | GELU | RAF | Δ [95 %] |\n|---|---:|---:|---:|---:|\n"
+    for norm, rate in sorted((key for key in scores if key[1]), reverse=True):
+        gelu, raf = scores[norm, 0], scores[norm, rate]
+        cells = [f"clipped to {norm:g}" if norm else "not clipped", f"{rate:g}", *map(_mean_and_sd, (gelu, raf))]
+        text += f"| {' | '.join(cells)} | {_gain(raf, gelu)} |\n"
     return text
 
 

@@ -16,10 +16,10 @@ experiments:
       - finetune: glue
         tasks: &tasks [sst2, mrpc, rte, qnli, stsb]
         seeds: &seeds [0, 1, 2, 3, 4, 5]
-        settings: {train_size: 100, epochs: 10}
+        settings: {train_size: 100, epochs: 10, lr: 5e-5}
         grid:
           activation_lr: [1e-6, 1e-4, 5e-3]  # the paper's lowest is 1e-4, and its choice for SST-2, QNLI and STS-B 5e-3
       - finetune: glue
         tasks: *tasks
         seeds: *seeds
-        settings: {tune: fixed-activation, train_size: 100, epochs: 10}
+        settings: {tune: fixed-activation, train_size: 100, epochs: 10, lr: 5e-5}
