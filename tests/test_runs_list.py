@@ -6,6 +6,7 @@ import json
 import re
 import resource
 import shutil
+import statistics
 import subprocess
 from pathlib import Path
 from unittest import mock
@@ -135,7 +136,7 @@ def test_a_run_that_is_removed_while_it_is_listed_is_not_called_damaged(runs):
 
 @pytest.mark.slow
 def test_ten_thousand_runs_are_listed_within_a_second(tmp_path):
-    """Compares CPU time, the best of three. A slow machine may take as long as for three empty listings."""
+    """A slow machine may take the CPU time of three empty listings. Its speed drifts, so the two take turns."""
 
     def seconds(folder, lines, *options):
         before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
@@ -151,9 +152,10 @@ def test_ten_thousand_runs_are_listed_within_a_second(tmp_path):
         (folder / "run.json").write_bytes(record := json.dumps(info).encode())
         manifest = {"summary": run.summary, "files": {"run.json": hashlib.sha256(record).hexdigest()}}
         (folder / "manifest.json").write_text(json.dumps(manifest))
-    limit = max(1, 3 * min(seconds(run.folder, 1) for _ in range(3)))
+    seconds(runs, 10_002)  # builds the index
     for lines, *options in ([10_002], [1002, "--where", "loss>4 and optimizer.lr<2", "--sort", "loss"]):
-        assert any(seconds(runs, lines, *options) < limit for _ in range(4))  # the very first builds the index
+        ratios = [seconds(runs, lines, *options) / max(1, 3 * seconds(run.folder, 1)) for _ in range(9)]
+        assert statistics.median(ratios) < 1
 
 
 RUN = {"act": "raf", "loss": 3.5, "n": 0, "id": "12", "betas": [0.9, 0.98], "on": True, "day": "2026-11-25", "x": None}
@@ -168,7 +170,7 @@ NOT_MATCHING = "x<1 | x>=0 | x=0 | x~0 | loss<null | act<1 | on=1 | act=RAF | (a
 
 
 def matches(expression):
-    return bool(matching([Record(Path("run"), "", RUN, {}, {})], expression))
+    return bool(matching([Record(Path(), "run", "", RUN, {}, {})], expression))
 
 
 def test_expressions_match_as_they_read():
@@ -188,7 +190,7 @@ CONDITIONS = st.recursive(
 @settings(max_examples=60, deadline=None)
 @given(CONDITIONS)
 def test_nested_conditions_mean_what_they_do_in_python(condition):
-    table = [Record(Path("run"), "", {"a": a, "b": b}, {}, {}) for a in range(3) for b in range(3)]
+    table = [Record(Path(), "run", "", {"a": a, "b": b}, {}, {}) for a in range(3) for b in range(3)]
     assert matching(table, condition) == [record for record in table if eval(condition, {}, record.columns)]
 
 

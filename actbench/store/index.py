@@ -36,16 +36,17 @@ class Record:
     `stamp` changes when the run's files do.
     """
 
-    folder: Path
+    root: Path
+    id: str
     stamp: str
     columns: dict[str, Any]
     results: dict[str, Any]
     recipe: dict[str, Any]  # without seed and name, so that many runs share it
 
     @property
-    def id(self) -> str:
-        """The run's name."""
-        return self.folder.name
+    def folder(self) -> Path:
+        """The run's folder. Built on demand: a listing of thousands of runs needs none."""
+        return self.root / self.id
 
     @cached_property
     def status(self) -> str:
@@ -77,7 +78,7 @@ def records(root: Path) -> tuple[list[Record], dict[str, str]]:
                 if _stamp(f"{root}/{name}/run.json") is not None:  # else it was removed at this moment
                     damaged[name] = str(error) if isinstance(error, BadInput) else f"damaged: {error!r}"
                 continue
-        table.append(Record(root / name, *row))
+        table.append(Record(root, name, *row))
     if {record.id: record.stamp for record in table} != {name: row[0] for name, row in known.items()}:
         _save(root / INDEX, table)
     return table, damaged
