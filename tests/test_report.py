@@ -83,6 +83,13 @@ def test_each_name_has_a_file_of_its_own():
     assert len({slug(name) for name in ("gpt (a=1)", "gpt (a=-1)", "gpt-a-1", "\u6fc0", "\u6d3b")}) == 5
 
 
+def test_a_model_with_a_long_name_is_reported(tmp_path):
+    """A model's name joins those of its recipes, and a file name has at most 255 bytes."""
+    runs = [fake_runs.pretrain(tmp_path, "raf", i, name=f"bert-base-openwebtext-seed-{i}", layers=1) for i in range(9)]
+    write_report(tmp_path, TEXT, runs, "raf")
+    assert len([*tmp_path.glob("figures/*.svg")]) == 3 and slug("a" * 300) != slug("a" * 301)
+
+
 def test_the_markdown_is_short_before_its_appendix_and_links_every_figure(reported):
     text = (reported / "report.md").read_text(encoding="utf-8")
     short, appendix = text.split("\n# Appendix\n")

@@ -26,6 +26,7 @@ from actbench.report.table import Table
 from actbench.report.tables import tried_table
 from actbench.store import Run, identity_hash
 
+MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes
 FULL_DOT = (
     "Bars are 95 % intervals. A hollow dot may be chance. A full dot is a significant difference: "
     f"{ENOUGH_PAIRS} seeds or more, and p ≤ 0.05 after correction for the number of comparisons."
@@ -184,6 +185,6 @@ def _plot_by_layer(run: Run, path: Path) -> None:
 
 
 def slug(name: str) -> str:
-    """Returns a unique part of a file name for any name."""
-    words = re.sub(r"[^a-z0-9._]+", "-", name.lower()).strip("-.")
+    """Returns the name in a form that is safe in file names. If that changes it, a hash keeps it unique."""
+    words = re.sub(r"[^a-z0-9._]+", "-", name.lower())[:MAX_SLUG].strip("-.")
     return words if words == name else f"{words}-{identity_hash({'label': name})[:4]}"
