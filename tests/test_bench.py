@@ -241,3 +241,14 @@ def test_a_step_without_an_optimisation_has_the_same_loss(monkeypatch):
     ablations = bench(f"tricks {names} --layers 1 --width 16 --vocabulary 300 --sequences 2 --rounds 2")["tricks"]
     assert len(ablations) == 10
     assert [each for each in ablations if each["loss_difference"] > each["tolerance"]] == []
+
+
+def test_the_losses_of_sides_in_separate_processes_are_compared_too(monkeypatch):
+    def with_different_seeds(*both, rounds):
+        for seed, (function, arguments) in enumerate(both):
+            recipe = arguments["recipe"].model_copy(update={"seed": seed})
+            yield harness.Measured([1] * rounds, 1, 1, run_here(function, **arguments | {"recipe": recipe}))
+
+    monkeypatch.setattr(harness, "take_turns_in_processes", with_different_seeds)
+    data = bench("tricks freed-memory-kept --models gpt --layers 1 --width 8 --vocabulary 300 --sequences 1 --rounds 2")
+    assert data["tricks"][0]["loss_difference"] > 0

@@ -202,19 +202,19 @@ def run(names: Sequence[str], *, families: Sequence[str], rounds: int, sizes: Ma
 
 def measure(optimisation: Optimisation, recipe: Recipe, rounds: int) -> Json:
     """Measures the step with and without the optimisation, from the same weights."""
-    difference: float | None = 0.0
     if in_process := bool(optimisation.modules or optimisation.groups or optimisation.hardware):
         with_it, without = TrainingStep(recipe, hardware()), _step_without(optimisation, recipe)
         losses: list[float] = []
         losses_without: list[float] = []
         works = (lambda: losses.append(with_it().item())), (lambda: losses_without.append(without().item()))
         optimised, plain = harness.take_turns(*works, rounds=rounds, device=hardware().device)
-        pairs = zip(losses, losses_without, strict=False)  # the faster side may have taken more steps
-        difference = max(abs(a - b) / abs(a) for a, b in pairs)
     else:
         arguments = {"recipe": recipe, "steps": harness.PROCESS_WARM_UP + rounds}
         sides = [(f"{__name__}:take_steps", {**arguments, "keep": keep}) for keep in (True, False)]
         optimised, plain = harness.take_turns_in_processes(*sides, rounds=rounds)
+        losses, losses_without = optimised.report["losses"], plain.report["losses"]
+    pairs = zip(losses, losses_without, strict=False)  # the faster side may have taken more steps
+    difference = max(abs(a - b) / abs(a) for a, b in pairs)
     comparison = Comparison(optimised, plain)
     return {
         "name": optimisation.name,
@@ -245,14 +245,15 @@ def _step_without(optimisation: Optimisation, recipe: Recipe) -> TrainingStep:
 
 
 def take_steps(gate: Gate, *, recipe: Recipe, keep: bool, steps: int) -> Json:
-    """The side of a process that either keeps freed memory or returns it to the OS."""
+    """Trains in a process that either keeps freed memory or returns it to the OS. Returns each step's loss."""
     if keep:
         keep_freed_memory()
     step = TrainingStep(recipe, hardware())
+    losses = []
     for _ in range(steps):
-        step()
+        losses.append(step().item())
         gate.step_done()
-    return {}
+    return {"losses": losses}
 
 
 def _row(ablation: Json) -> dict[str, str]:
