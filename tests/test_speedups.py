@@ -92,7 +92,7 @@ def test_the_reports_table_names_damaged_runs_and_other_thread_counts(tmp_path):
     runs = [fake_runs.pretrain(tmp_path, a, name=f"n{n}", layers=n) for n in (1, 2) for a in ("gelu", "raf")]
     (runs[0].folder / "metrics.jsonl").unlink()
     runs[3].info["hardware"]["threads"] = 64
-    (table,) = speedups_of_report(cohorts(runs), "gelu")
+    table = speedups_of_report(cohorts(runs), "gelu")
     assert {row.values["model"] for row in table.rows} == {"n2"} and table.notes[-1].startswith("Left out: n1:")
     assert "differ in number of threads" in " ".join(table.notes)
 

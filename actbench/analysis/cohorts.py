@@ -28,7 +28,7 @@ Key = TypeVar("Key", bound=Hashable)
 SeedKey = tuple[int, int]  # (pre-training seed, fine-tuning seed); a pre-training run has 0 for the second
 
 TUNE = "tune"  # the fine-tuning setting that is part of labels
-TREATMENT = {*COEFFICIENT_SETTINGS, "compile", "keep_weights", TUNE}  # fine-tuning settings that may vary in a cohort
+TREATMENT = {*COEFFICIENT_SETTINGS, "compile", TUNE}  # fine-tuning settings that may vary in a cohort
 ANALYSIS = "analyze"  # the kind of run that inspects a model's internals and has no result to compare
 MAX_KEYS = 3  # maximum number of recipe keys in a cohort's name
 
@@ -243,11 +243,10 @@ def _choices(runs: Sequence[Run], chosen: Sequence[str]) -> dict[str, Choice | N
 
     Under protocol official nothing is chosen, as the selection set is the one that is reported on.
     """
+    if not chosen:
+        return {}
     tuned = [run for run in runs if run.kind == "finetune" and run.info["finetune"].get("protocol") != "official"]
-    groups = grouped(
-        tuned if chosen else (),
-        lambda run: (identity_hash(setup(run, chosen)), run.info["parent"], label(run, chosen)),
-    )
+    groups = grouped(tuned, lambda run: (identity_hash(setup(run, chosen)), run.info["parent"], label(run, chosen)))
     choices: dict[str, Choice | None] = {}
     for group in groups.values():
         finished = [run for run in group if run.status == "finished"]

@@ -43,9 +43,11 @@ def settings_of_run(run: Run) -> dict[str, Any]:
 
     Raises BadInput for a record from another version of actbench.
     """
-    recipe = run.recipe.model_dump(mode="json")
-    tuned: dict[str, Any] = {key: run.info[key] for key in ("task", "finetune", "finetune_seed") if key in run.info}
-    return {**recipe, **tuned, **({"finetune": finetune_settings(run)} if "finetune" in tuned else {})}
+    settings = run.recipe.model_dump(mode="json")
+    settings |= {key: run.info[key] for key in ("task", "finetune", "finetune_seed") if key in run.info}
+    if "finetune" in settings:
+        settings["finetune"] = finetune_settings(run)
+    return settings
 
 
 def differing(a: dict[str, Any], b: dict[str, Any]) -> list[dict[str, Any]]:

@@ -1,6 +1,7 @@
 """Run labels: the activation's name and its non-default settings."""
 
 import json
+from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import Any
 
@@ -32,10 +33,8 @@ def activation_label(model: BertSection | GptSection, more: Sequence[str] = ()) 
 def labels(runs: Sequence[Run], chosen: Collection[str] = ()) -> list[str]:
     """Returns a label per run, with the coefficients' optimiser settings only where needed to disambiguate."""
     pairs = [(label(run, optimizer=False), label(run, chosen)) for run in runs]
-    variants: dict[str, set[str]] = {}
-    for short, full in pairs:
-        variants.setdefault(short, set()).add(full)
-    return [short if len(variants[short]) == 1 else full for short, full in pairs]
+    uses = Counter(short for short, _ in set(pairs))
+    return [short if uses[short] == 1 else full for short, full in pairs]
 
 
 def treatment(model: BertSection | GptSection) -> list[str]:

@@ -96,8 +96,7 @@ def speedups(runs: Sequence[Run], baseline: str, kind: Kind = "validation") -> l
     """
     models = cohorts_by_result([run for run in runs if run.kind == "pretrain" and not run.imported])[0]
     if not models:
-        hint = "see actbench runs list"
-        raise BadInput(Problem("no finished pre-training run among these", hint=hint))
+        raise BadInput(Problem("no finished pre-training run among these", hint="see actbench runs list"))
     if not any(cohort.find_variant(baseline) for cohort in models):
         raise BadInput(Problem(models[0].why_not_found(baseline), where="--baseline"))
     results = [speedup for cohort in models for speedup in cohort_speedups(cohort, baseline, kind)]
@@ -115,8 +114,11 @@ def cohort_speedups(cohort: Cohort, baseline: str, kind: Kind = "validation") ->
     baseline_curves = {seed: curves_of(run, kind) for (seed, _), run in partner.runs.items()}
     results = []
     for variant in cohort.variants:
-        curves = {seed: curves_of(run, kind) for (seed, _), run in variant.runs.items() if seed in baseline_curves}
-        for spent in SPENT if curves and variant is not partner else ():
+        seeds = [seed for seed, _ in variant.runs if seed in baseline_curves]
+        if variant is partner or not seeds:
+            continue
+        curves = {seed: curves_of(variant.runs[seed, 0], kind) for seed in seeds}
+        for spent in SPENT:
             pairs = {seed: (curves[seed][spent], baseline_curves[seed][spent]) for seed in curves}
             results.append(_speedup(cohort, variant, partner, spent, pairs))
     return results

@@ -182,19 +182,18 @@ def _estimate(statistic: Callable[[NDArray[np.intp]], Array], n_seeds: int) -> E
     value = float(statistic(seeds))
     if n_seeds < ENOUGH_PAIRS:
         return Estimate(value, None)
-    low, high = _bootstrap(seeds, lambda resampled, axis: statistic(resampled.astype(np.intp)), axis=-1)
+    low, high = _bootstrap(seeds, lambda resampled, axis: statistic(resampled.astype(np.intp)))
     return Estimate(value, (float(low), float(high)))
 
 
-def _bootstrap(sample: NDArray[Any], statistic: Callable[..., Array], axis: int = 0) -> tuple[Array, Array]:
-    """Returns the ends of the interval over resamples along `axis`."""
+def _bootstrap(sample: NDArray[Any], statistic: Callable[..., Array]) -> tuple[Array, Array]:
+    """Returns the expanded percentile interval of the statistic, resampling along the first axis."""
     interval = stats.bootstrap(
         (sample,),
         statistic,
-        axis=axis,
         vectorized=True,
         method="percentile",
-        confidence_level=expanded_confidence(sample.shape[axis]),
+        confidence_level=expanded_confidence(len(sample)),
         n_resamples=RESAMPLES,
         batch=1000,
         rng=RANDOM_SEED,

@@ -19,8 +19,8 @@ from actbench.bench.harness import Comparison, Json, Results, Work, take_turns, 
 from actbench.bench.training_step import FAMILIES, TrainingStep, hardware, small_recipe
 from actbench.errors import BadInput, Problem
 from actbench.training.hardware import compile_module
+from actbench.training.peak import DTYPES
 
-DTYPES = {"fp32": torch.float32, "bf16": torch.bfloat16}
 MODES = ("eager", "compiled")
 IN_STEPS = ("raf", "poly_relu", "poly_norm")  # measured in whole steps where no activation is named
 TARGETS: dict[tuple[str, str], Json] = {  # the largest ratios to GELU for a learnable activation, by kind and mode

@@ -216,7 +216,7 @@ class Results:
         """Adds rows of {heading: cell} to a section, which is by default named after the benchmark."""
         if rows:
             columns = [(number if cell[:1].isdigit() else text)(heading) for heading, cell in rows[0].items()]
-            table = Table.of("", title, columns, [{**row, "runs": ()} for row in rows], notes)
+            table = Table.of("", title, columns, rows, notes)
             self.tables.setdefault(section or self.data["benchmark"], []).append(table)
 
     def to_text(self, width: int) -> str:

@@ -36,6 +36,7 @@ from actbench.training.finetune_plan import plan_finetuning
 from actbench.training.plan import plan
 
 UNSCORED = -100  # the label of a token that the loss leaves out
+LENGTH = 128  # tokens per packed sequence
 
 
 def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, bf16_and_compile: bool) -> dict[str, Any]:
@@ -96,23 +97,22 @@ def finetune(
     return {"loss": sum(losses) / len(losses), "score": scores[data.task.headline]}
 
 
-def pack(gate: Gate, *, folder: Path, text: Path, tokenizer: Path, steps: int, length: int = 128) -> dict[str, Any]:
+def pack(gate: Gate, *, folder: Path, text: Path, tokenizer: Path, steps: int) -> dict[str, Any]:
     """Tokenises rows and joins them to sequences with `datasets.map`, as the library's example run_clm.py does."""
     datasets.disable_progress_bars()
     tokenize = PreTrainedTokenizerFast(tokenizer_file=str(tokenizer), model_input_names=["input_ids", "attention_mask"])
 
     def group_texts(rows: dict[str, list[Any]]) -> dict[str, list[Any]]:
         joined = {name: list(chain(*rows[name])) for name in rows}
-        end = len(joined["input_ids"]) // length * length
-        grouped = {name: [ids[at : at + length] for at in range(0, end, length)] for name, ids in joined.items()}
+        end = len(joined["input_ids"]) // LENGTH * LENGTH
+        grouped = {name: [ids[at : at + LENGTH] for at in range(0, end, LENGTH)] for name, ids in joined.items()}
         return {**grouped, "labels": grouped["input_ids"].copy()}
 
-    tokens = 0
     for step in range(steps):
         cache = str(folder / str(step))
         raw = datasets.load_dataset("json", data_files=str(text), split="train", cache_dir=cache)
         tokenized = raw.map(lambda rows: tokenize(rows["text"]), batched=True, remove_columns=raw.column_names)
-        tokens = len(tokenized.map(group_texts, batched=True)) * length
+        tokens = len(tokenized.map(group_texts, batched=True)) * LENGTH
         gate.step_done()
     return {"tokens": tokens}
 

@@ -149,7 +149,7 @@ def _mean_over_layers(numbers: Quantities) -> Quantities:
 
 
 def _layer_number(slot: str) -> str:
-    """A layer's number, from 1; another name as it is."""
+    """Returns a layer's number, counted from 1. Other names are returned unchanged."""
     return str(int(slot.removeprefix(LAYER)) + 1) if slot.startswith(LAYER) else slot
 
 

@@ -1,19 +1,19 @@
 """The caveats of a report: one sentence for each limitation that the runs' records reveal."""
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any
+from collections.abc import Iterable, Iterator, Sequence
 
 from actbench.analysis.cohorts import Cohort, Variant, grouped, measure_of
 from actbench.analysis.comparisons import cohorts_by_result, result_of
 from actbench.analysis.labels import activation_label
-from actbench.report.numbers import fixed, join, plural
+from actbench.report.numbers import fixed, join, plural, value_range
 from actbench.store import Run
 from actbench.store.outdated import corrected_faults
 
 # Below these a run is far from the papers': their smallest models and shortest trainings are larger.
 PAPER_PARAMETERS, PAPER_TOKENS = 100e6, 1e9
 MATCHED = 0.01  # sizes that differ by less are called matched
+INCOMPARABLE = "cannot be compared with published ones"
 
 # Hardware and software that may differ within a cohort; device and precision may not.
 MACHINE = {
@@ -41,7 +41,8 @@ def caveats(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), tria
     return [
         *_unfinished(runs),
         *_outdated(finished),
-        *_of_runs(grouped(finished, measure_of)),
+        *_pretraining([run for run in finished if measure_of(run) == "pretrain"]),
+        *_task_data(finished),
         *_same_scores(compared),
         *_sizes(compared, baseline),
         *machine_caveats(compared),
@@ -66,68 +67,58 @@ def _outdated(runs: Sequence[Run]) -> Iterator[str]:
         yield f"An earlier version trained the model of {plural(number, 'run')} with {fault}: train it again."
 
 
-def _of_runs(by_measure: dict[str, list[Run]]) -> Iterator[str]:
-    """Small models, and data that is a part or a stand-in."""
-    pretrained, tuned, transfers, scored = (
-        by_measure.get(measure, []) for measure in ("pretrain", "finetune", "transfer", "zero-shot")
-    )
-    recipes = [run.info["recipe"] for run in pretrained]
-    if pretrained and (
-        max(run.info["model"]["parameters"] for run in pretrained) < PAPER_PARAMETERS
-        or max(run.summary["tokens"] for run in pretrained) < PAPER_TOKENS
+def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
+    """Yields caveats on small models, the built-in corpus, and recipes that treat activations unequally."""
+    recipes = [run.info["recipe"] for run in runs]
+    if runs and (
+        max(run.info["model"]["parameters"] for run in runs) < PAPER_PARAMETERS
+        or max(run.summary["tokens"] for run in runs) < PAPER_TOKENS
     ):
         yield (
             "At this scale the numbers are not the papers' results, whose models have a hundred million parameters and "
             "more and saw billions of tokens."
         )
-    if any(
-        part["source"] == "builtin" for recipe in recipes for part in recipe["corpus"].get("parts", [recipe["corpus"]])
-    ):
+    corpora = [part for recipe in recipes for part in recipe["corpus"].get("parts", [recipe["corpus"]])]
+    if any(corpus["source"] == "builtin" for corpus in corpora):
         yield "The built-in corpus stands in for real text: it is documentation, of which there is little."
-    sizes = sorted({int(run.summary["train_examples"]) for run in tuned if run.info["finetune"].get("train_size")})
-    if sizes:
-        numbers = " to ".join(dict.fromkeys(f"{size:,}" for size in (sizes[0], sizes[-1])))
-        yield f"Fine-tuning used a subset of {numbers} training examples per task."
+    if names := sorted({recipe["name"] for recipe in recipes if recipe["budget"].get("minutes")}):
+        yield (
+            f"{join(names)}: the budget is in minutes, so a slower activation, or a run on a busier machine, saw fewer "
+            "tokens."
+        )
+    if names := sorted({recipe["name"] for recipe in recipes if recipe["model"].get("ffn_in_std") == "as_released"}):
+        yield (
+            f"{join(names)}: the weights into the feed-forward blocks start as RAFT's code released them, smaller "
+            "before a rational function. A pair there differs in more than the activation."
+        )
 
-    def tasks(runs: Sequence[Run], is_concerned: Callable[[Run], Any]) -> list[str]:
-        return sorted({str(run.info["task"]["name"]) for run in runs if is_concerned(run)})
 
-    released = {str(recipe["name"]) for recipe in recipes if recipe["model"].get("ffn_in_std") == "as_released"}
-    for names, sentence in (
-        (
-            tasks(tuned, lambda run: run.info["task"]["stand_in"]),
-            "The data of {} is a stand-in: the scores show that fine-tuning runs, and do not compare with published "
-            "ones. Chance is an accuracy of 50 % and a correlation of 0.",
-        ),
-        (
-            tasks([*tuned, *transfers], lambda run: run.info["data"].get("subset")),
-            "The data of {} is a subset of the published set: scores cannot be compared with published ones.",
-        ),
-        (
-            sorted({_part(run) for run in scored if run.info["data"]["subset"]}),
-            "Zero-shot scores on a subset of the published items cannot be compared with published ones: {}.",
-        ),
-        (
-            tasks(scored, lambda run: run.summary.get("cut_contexts")),
-            "Some contexts of {} are longer than the model's window, and were cut off at the left.",
-        ),
-        (
-            tasks(tuned, lambda run: run.info["finetune"].get("protocol") == "official"),
-            "The score on {} is that of the best epoch on the development set itself (protocol official). "
-            "That inflates the score of every activation, and of the noisiest one most.",
-        ),
-        (
-            sorted({str(recipe["name"]) for recipe in recipes if recipe["budget"].get("minutes")}),
-            "{}: the budget is in minutes, so a slower activation, or a run on a busier machine, saw fewer tokens.",
-        ),
-        (
-            sorted(released),
-            "{}: the weights into the feed-forward blocks start as RAFT's code released them, smaller before a "
-            "rational function. A pair there differs in more than the activation.",
-        ),
-    ):
-        if names:
-            yield sentence.format(join(names))
+def _task_data(runs: Sequence[Run]) -> Iterator[str]:
+    """Yields caveats on task data that is a stand-in, a subset or truncated, and on selecting by the reported set."""
+    by_measure = grouped(runs, measure_of)
+    tuned, transfers, zero_shot = (by_measure.get(measure, []) for measure in ("finetune", "transfer", "zero-shot"))
+
+    def tasks(runs: Iterable[Run]) -> list[str]:
+        return sorted({run.info["task"]["name"] for run in runs})
+
+    if sizes := [run.summary["train_examples"] for run in tuned if run.info["finetune"].get("train_size")]:
+        yield f"Fine-tuning used a subset of {value_range(sizes, fixed(0))} training examples per task."
+    if names := tasks(run for run in tuned if run.info["task"]["stand_in"]):
+        yield (
+            f"The data of {join(names)} is a stand-in: the scores show that fine-tuning runs, and do not compare with "
+            "published ones. Chance is an accuracy of 50 % and a correlation of 0."
+        )
+    if names := tasks(run for run in tuned + transfers if run.info["data"].get("subset")):
+        yield f"The data of {join(names)} is a subset of the published set: scores {INCOMPARABLE}."
+    if names := sorted({_part(run) for run in zero_shot if run.info["data"]["subset"]}):
+        yield f"Zero-shot scores on a subset of the published items {INCOMPARABLE}: {join(names)}."
+    if names := tasks(run for run in zero_shot if run.summary.get("cut_contexts")):
+        yield f"Some contexts of {join(names)} are longer than the model's window, and were cut off at the left."
+    if names := tasks(run for run in tuned if run.info["finetune"].get("protocol") == "official"):
+        yield (
+            f"The score on {join(names)} is that of the best epoch on the development set itself (protocol official). "
+            "That inflates the score of every activation, and of the noisiest one most."
+        )
 
 
 def _part(run: Run) -> str:

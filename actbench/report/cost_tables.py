@@ -65,8 +65,8 @@ def cost_table(family: Family) -> Table:
     return Table.of("cost", "Speed and memory of pre-training, mean ± sd over runs", columns, rows, [COST])
 
 
-def speedups_of_report(models: Sequence[Cohort], baseline: str) -> list[Table]:
-    """The speed-ups of all models that have the baseline, in one table; an empty list where there are none."""
+def speedups_of_report(models: Sequence[Cohort], baseline: str) -> Table:
+    """The speed-ups of all models that have the baseline. The table has no rows if there are none."""
     speedups: list[Speedup] = []
     unread = []
     for cohort in models:
@@ -74,10 +74,8 @@ def speedups_of_report(models: Sequence[Cohort], baseline: str) -> list[Table]:
             speedups += cohort_speedups(cohort, baseline)
         except BadInput as error:  # a damaged run costs the report these rows only
             unread.append(f"Left out: {cohort.name}: {error}.")
-    if not speedups:
-        return []
     table = speedup_table(speedups)
-    return [replace(table, notes=(*table.notes, *unread), detail=True)]
+    return replace(table, notes=(*table.notes, *unread), detail=True)
 
 
 def speedup_table(speedups: Sequence[Speedup], kind: Kind = "validation", runs: Sequence[Run] = ()) -> Table:

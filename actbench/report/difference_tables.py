@@ -106,13 +106,9 @@ def one_pretraining_table(family: Family) -> Table:
 
     rows = [row_of(c) | untested(c.partner.label if c.partner else None, c.value, c.difference) for c in comparisons]
     for mean in means:
-        row = {
-            "model": mean.model,
-            "tasks": mean.tasks,
-            "_task": f"mean of {len(mean.tasks)}",
-            "activation": mean.label,
-        }
-        rows.append({**row, "runs": mean.runs, **untested(baselines.get(mean.model), mean.mean, mean.mean_difference)})
+        row = {"model": mean.model, "tasks": mean.tasks, "activation": mean.label, "runs": mean.runs}
+        row |= untested(baselines.get(mean.model), mean.mean, mean.mean_difference)
+        rows.append({**row, "_task": f"mean of {len(mean.tasks)}"})
     columns = [
         MODEL,
         TASK,
@@ -134,10 +130,10 @@ def tasks_table(family: Family, *, zero_shot: bool = False) -> Table:
     variants, rows = tasks.over_tasks(comparisons), []
     for variant in variants:
         scores, baseline, mean = variant.scores, variant.baseline, variant.mean_difference
-        comparing = {
-            "interquartile_difference": tasks.interquartile_difference,
-            "probability_of_improvement": tasks.probability_of_improvement,
-        }
+        iqm_difference = improvement = None
+        if baseline is not None:
+            iqm_difference = tasks.interquartile_difference(scores, baseline)._asdict()
+            improvement = tasks.probability_of_improvement(scores, baseline)._asdict()
         rows.append(
             {
                 "model": variant.model,
@@ -146,7 +142,8 @@ def tasks_table(family: Family, *, zero_shot: bool = False) -> Table:
                 "pretraining_seeds": variant.seeds,
                 "mean": asdict(variant.mean),
                 "interquartile_mean": tasks.interquartile_mean(scores)._asdict(),
-                **{key: None if baseline is None else of(scores, baseline)._asdict() for key, of in comparing.items()},
+                "interquartile_difference": iqm_difference,
+                "probability_of_improvement": improvement,
                 "mean_difference": mean and {"value": mean.mean, "interval_95": mean.interval_95},
                 "runs": variant.runs,
             }

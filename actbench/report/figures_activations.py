@@ -277,20 +277,12 @@ def plot_coefficients(paths: Sequence[Trajectory], file: Path) -> None:
     panels = []
     for variant, of_variant in grouped(paths, lambda path: path.activation).items():
         names = list(dict.fromkeys(path.coefficient for path in of_variant))
-        colour_of = dict(
-            zip(names, PALETTE if len(names) <= len(PALETTE) else progress_colours(len(names)), strict=False)
-        )
+        palette = PALETTE if len(names) <= len(PALETTE) else progress_colours(len(names))
         for slot, of_slot in grouped(of_variant, lambda path: path.slot).items():
-            lines = [
-                Line(
-                    path.coefficient,
-                    colour_of[path.coefficient],
-                    np.array(path.steps),
-                    np.array(path.values),
-                    width=1.1,
-                )
-                for path in of_slot
-            ]
+            lines = []
+            for path in of_slot:
+                colour = palette[names.index(path.coefficient)]
+                lines.append(Line(path.coefficient, colour, np.array(path.steps), np.array(path.values), width=1.1))
             panels.append(LinePanel(f"{variant}, {panel_title(slot).lower()}", "step", "value", lines))
     save(line_figure(panels), file)
 

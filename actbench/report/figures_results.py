@@ -1,6 +1,7 @@
 """Figures of results: differences to the baseline, how the loss fell, and gains over all tasks."""
 
 import json
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -179,7 +180,7 @@ def _columns(cohort: Cohort, kind: str, thinned: str) -> list[Any]:
     curves = {run.id: logged(run.metrics(), kind, "step") for run in cohort.runs}
     by_step = {id_: pd.Series(dict(zip(*curve, strict=True)), dtype=float) for id_, curve in curves.items()}
     losses = pd.DataFrame(by_step).sort_index()
-    group = np.arange(len(losses)) // max(1, -(-len(losses) // MAX_POINTS))
+    group = np.arange(len(losses)) // max(1, math.ceil(len(losses) / MAX_POINTS))
     steps, losses = losses.index.to_series().groupby(group).max(), losses.groupby(group).agg(thinned)
     means = [losses[[*variant.ids]].mean(axis=1, skipna=False) for variant in cohort.variants]
     seeds = [losses[id_] for variant in cohort.variants for id_ in variant.ids if len(variant.runs) > 1]

@@ -88,6 +88,11 @@ def count(value: float) -> str:
     return f"{value:,.0f}"
 
 
+def value_range(values: Sequence[float], show: Callable[[float], str] = count) -> str:
+    """Formats the minimum and the maximum, as in "100 to 300"; only one if they look the same."""
+    return " to ".join(dict.fromkeys((show(min(values)), show(max(values)))))
+
+
 def duration(seconds: float) -> str:
     """48 s, 12.3 min, 4.5 h, 3.1 d."""
     for unit, name in ((86400.0, "d"), (3600.0, "h"), (60.0, "min")):
@@ -103,5 +108,5 @@ def plural(number: int, noun: str) -> str:
 
 def join(words: Iterable[str]) -> str:
     """a, b and c."""
-    *others, last = words
+    *others, last = list(words) or [""]
     return f"{', '.join(others)} and {last}" if others else last

@@ -84,7 +84,7 @@ class Contents:
             ("loss", "Losses"): [*map(self._losses, models), *losses],
             ("tasks", "Tasks and texts"): [item for kind in tasks for item in self._results(*kind)],
             ("activations", "Learned activations"): [p for cohort in with_curves for p in self._activations(cohort)],
-            ("cost", "Speed and memory"): [cost_table(family), *speedups_of_report(models, family.baseline)],
+            ("cost", "Speed and memory"): [cost_table(family), speedups_of_report(models, family.baseline)],
             ("analyses", "Analyses"): [*self._analyses(runs), *self._approximation(fitted)],
             ("runs", "Runs, data and environment"): provenance_tables(runs, family.baseline, self.chosen),
         }

@@ -61,9 +61,9 @@ class Column:
     """
 
     title: str
-    numeric: bool = False
-    key: Key = ""
-    show: Callable[[Any], str] = str
+    numeric: bool
+    key: Key
+    show: Callable[[Any], str]
 
     def cell(self, row: Mapping[str, Any]) -> str:
         """The row's value as text."""
@@ -105,9 +105,9 @@ class Table:
     title: str
     columns: tuple[Column, ...]
     rows: tuple[Row, ...]
-    notes: tuple[str, ...] = ()
-    name: str = ""
-    detail: bool = False
+    notes: tuple[str, ...]
+    name: str
+    detail: bool
 
     @classmethod
     def of(

@@ -11,7 +11,7 @@ from actbench.analysis.cohorts import Cohort, cohorts, grouped, measure_of
 from actbench.analysis.comparisons import Comparison, Family, results
 from actbench.analysis.statistics import spread
 from actbench.config.finetuning import FULL
-from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural
+from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural, value_range
 from actbench.report.table import Column, Table, number, text, value_at
 from actbench.store import Run
 
@@ -190,7 +190,7 @@ def grid_table(family: Family) -> Table:
                 "points": points[-1],
                 "selection_percent": 100 * selection if math.isfinite(selection) else None,
                 "by_pretraining_seed": {str(seed): choice.facts() for seed, choice in choices.items()},
-                "_points": " to ".join(map(str, dict.fromkeys((points[0], points[-1])))),
+                "_points": value_range(points),
                 "_settings": ", ".join(f"{words} ({times})" for words, times in settings.most_common()) or None,
             }
         )

@@ -10,7 +10,7 @@ from actbench.analysis.cohorts import grouped, measure_of
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.statistics import ENOUGH_PAIRS, Difference
 from actbench.config.placement import short_name
-from actbench.report.numbers import count, join, p_value, plural, scale_of, significant, with_interval
+from actbench.report.numbers import join, p_value, plural, scale_of, significant, value_range, with_interval
 from actbench.report.tables import task_name
 from actbench.store import Run
 
@@ -97,12 +97,12 @@ def statement(runs: Sequence[Run]) -> list[str]:
     if pretrained := by_measure.get("pretrain"):
         models = [run.info["model"] for run in pretrained]
         active = [model["active_parameters"] for model in models if "active_parameters" in model]
-        per_token = f" ({_range(active)} per token in mixtures of experts)" if active else ""
+        per_token = f" ({value_range(active)} per token in mixtures of experts)" if active else ""
         activations = {short_name(run.activation) for run in pretrained}
         sentences += [
             f"{plural(len(pretrained), 'finished pre-training run')} with {plural(len(activations), 'activation')}: "
-            f"models of {_range([model['parameters'] for model in models])} parameters{per_token}, trained on "
-            f"{_range([run.summary['tokens'] for run in pretrained])} tokens.",
+            f"models of {value_range([model['parameters'] for model in models])} parameters{per_token}, trained on "
+            f"{value_range([run.summary['tokens'] for run in pretrained])} tokens.",
             f"The text is {join(sorted({_corpus(run.info['recipe']['corpus']) for run in pretrained}))}.",
         ]
     for measure, noun in (("finetune", "finished fine-tuning run"), ("zero-shot", "zero-shot evaluation")):
@@ -131,10 +131,6 @@ def _corpus(corpus: dict[str, Any]) -> str:
         parts = [f"{100 * part['weight'] / total:.3g} % {_corpus(part)}" for part in corpus["parts"]]
         return f"a mixture: {join(parts)}"
     return f"the files {join(corpus['files'])}"
-
-
-def _range(values: Sequence[float]) -> str:
-    return " to ".join(dict.fromkeys((count(min(values)), count(max(values)))))
 
 
 @dataclass(frozen=True)
