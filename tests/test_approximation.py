@@ -42,15 +42,16 @@ def test_the_network_is_the_formula_and_starts_the_same_whatever_the_activation(
     x = torch.tensor([[-0.25]], dtype=torch.float64)
     assert Network("relu", 2, 1).predict(parameters, x).item() == 3 * 0.25 + 5 * 0.5 + 0.125
     relu, poly = Network("relu", 4, 2), Network("poly_relu", 4, 2)
-    assert torch.equal(relu.start(3), poly.start(3)[: relu.size]) and not torch.equal(relu.start(3), relu.start(4))
+    assert torch.equal(relu.initial_parameters(3), poly.initial_parameters(3)[: relu.size])
+    assert not torch.equal(relu.initial_parameters(3), relu.initial_parameters(4))
 
 
 def test_every_activation_can_be_fitted():
     x = torch.linspace(-1, 1, 20, dtype=torch.float64)[:, None]
     for activation in available():
-        network, y = Network(activation, 4, 1), TARGETS["sine"].of(x)
-        start = network.start(0)[None]
-        before, after = ((network.predict(p, x) - y).square().mean() for p in (start, fit(network, start, x, y, 1)))
+        network, y = Network(activation, 4, 1), TARGETS["sine"].function(x)
+        initial = network.initial_parameters(0)[None]
+        before, after = ((network.predict(p, x) - y).square().mean() for p in (initial, fit(network, initial, x, y, 1)))
         assert after < before, activation
 
 

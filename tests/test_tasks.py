@@ -7,7 +7,7 @@ from scipy import stats
 
 from actbench.analysis.comparisons import PlannedComparison, compare
 from actbench.analysis.tasks import (
-    OverTasks,
+    TaskScores,
     expanded_confidence,
     interquartile_difference,
     interquartile_mean,
@@ -57,7 +57,7 @@ def test_intervals_need_six_seeds_contain_their_value_and_are_as_wide_as_student
 
 def test_profiles_are_drawn_with_a_band_from_six_seeds_on(tmp_path):
     for seeds in (5, 6):
-        raf = OverTasks("bert", "raf", tuple("abcd"), tuple(range(seeds)), (), noisy(3, seeds), noisy(4, seeds))
+        raf = TaskScores("bert", "raf", tuple("abcd"), tuple(range(seeds)), (), noisy(3, seeds), noisy(4, seeds))
         plot_profiles([raf], "gelu", {"raf": "red"}, tmp_path / "p.svg")
         assert (tmp_path / "p.svg").read_text(encoding="utf-8").count('id="FillBetween') == (seeds == 6)
 

@@ -1,7 +1,7 @@
 """Approximation rates: how the error of one-hidden-layer networks on smooth functions falls with size, per activation.
 
 The functions are defined on [-1, 1]^D. Parameter counts are matched across activations, as closely as integer
-widths allow. Errors are measured between the training points.
+widths allow. Errors are measured on a finer grid than the training points.
 
 Shapes: S seeds, P parameters of one network, W its width, D dimensions of the input, N points.
 """
@@ -29,12 +29,12 @@ from actbench.store.run import data_sha256
 from actbench.store.schema import StoredFit, check
 
 FORMAT = 1  # version of stored fits; increment it when fitting changes
-FITTED, MEASURED = {1: 256, 2: 24}, {1: 2003, 2: 101}  # points along each dimension, by the number of dimensions
+TRAIN_POINTS, TEST_POINTS = {1: 256, 2: 24}, {1: 2003, 2: 101}  # grid points per axis, by input dimension
 EXACT = 1e-6  # a maximum error up to this counts as exact: the residual reflects the optimiser, not the size
 
 STEPS = 200
-PATIENCE, GAIN = 40, 1e-4  # a fit stops when no seed's loss has fallen by the fraction GAIN in PATIENCE steps
-DAMPING, EASED, RAISED, RIDGE = 1e-2, 1 / 3, 4.0, 1e-12
+PATIENCE, MIN_IMPROVEMENT = 40, 1e-4  # a fit stops when no seed's loss fell by this fraction in PATIENCE steps
+DAMPING, DAMPING_DECREASE, DAMPING_INCREASE, RIDGE = 1e-2, 1 / 3, 4.0, 1e-12
 
 
 class Target(NamedTuple):
@@ -42,7 +42,7 @@ class Target(NamedTuple):
 
     formula: str
     dimensions: int
-    of: Callable[[Tensor], Tensor]
+    function: Callable[[Tensor], Tensor]
 
 
 TARGETS = {
@@ -129,7 +129,7 @@ def stored_fits(request: ApproximationSection, runs: Path) -> StoredFits:
 
 
 def slopes(fits: Sequence[Fit]) -> dict[str, float]:
-    """Returns each seed's slope in: maximum error ~ parameters^slope, over fits of one target and activation.
+    """Returns each seed's log-log slope of maximum error against parameters, for one target and activation.
 
     Only errors above EXACT count, and a seed needs two sizes with such an error.
     """
@@ -152,9 +152,9 @@ def _locate(target: str, activation: str, size: int, seeds: Sequence[int], runs:
         "kind": "approximation", "version": FORMAT, "target": target, "activation": activation,
         "code": code_hash(activation), "size": size, "seeds": list(seeds), "steps": STEPS,
     }  # fmt: skip
-    earlier = {**identity, "code": code_hash(activation, whole_file=True)}  # the hash used by earlier versions
-    path, other = (runs / "approximation" / f"{identity_hash(facts)}.json" for facts in (identity, earlier))
-    return other if other.exists() and not path.exists() else path, identity
+    legacy = {**identity, "code": code_hash(activation, whole_file=True)}  # the hash used by earlier versions
+    path, legacy_path = (runs / "approximation" / f"{identity_hash(fields)}.json" for fields in (identity, legacy))
+    return legacy_path if legacy_path.exists() and not path.exists() else path, identity
 
 
 def _read(path: Path, identity: dict[str, Any]) -> Fit:
@@ -164,29 +164,28 @@ def _read(path: Path, identity: dict[str, Any]) -> Fit:
         errors = [dict(zip(map(str, identity["seeds"]), data[key], strict=True)) for key in ("rms", "largest")]
     except (BadInput, ValueError):
         raise damaged from None
-    if data.pop("sha256", None) not in (None, data_sha256(data)):  # older ones have none
+    if data.pop("sha256", None) not in (None, data_sha256(data)):  # older files have no checksum
         raise damaged
     return Fit(identity["target"], identity["activation"], identity["size"], data["width"], data["parameters"], *errors)
 
 
 def _fit(target: str, activation: str, size: int, seeds: Sequence[int]) -> dict[str, Any]:
-    function = TARGETS[target]
-    D = function.dimensions
+    _, D, function = TARGETS[target]
     width = width_of(activation, size, D)
     network = Network(activation, width, D)
-    # Even grids on [-1, 1]^D, their ends included.
-    lines = (torch.linspace(-1, 1, along[D], dtype=torch.float64) for along in (FITTED, MEASURED))
-    x, between = (torch.cartesian_prod(*[line] * D).view(-1, D) for line in lines)
-    parameters = fit(network, torch.stack([network.start(seed) for seed in seeds]), x, function.of(x))
-    error = (network.predict(parameters, between) - function.of(between)).abs()
+    # Uniform grids on [-1, 1]^D that include the boundary.
+    lines = (torch.linspace(-1, 1, points[D], dtype=torch.float64) for points in (TRAIN_POINTS, TEST_POINTS))
+    x, x_test = (torch.cartesian_prod(*[line] * D).view(-1, D) for line in lines)
+    parameters = fit(network, torch.stack([network.initial_parameters(seed) for seed in seeds]), x, function(x))
+    error = (network.predict(parameters, x_test) - function(x_test)).abs()
     rms, largest = error.square().mean(1).sqrt().tolist(), error.amax(1).tolist()
     return {"width": width, "parameters": network.size, "rms": rms, "largest": largest}
 
 
 class Network(nn.Module):
-    """sum_j v_j act(w_j . x + b_j) + c, and with a gated activation act(gate, value) of two such projections.
+    """A one-hidden-layer network, sum_j v_j act(w_j . x + b_j) + c. A gated activation takes two such projections.
 
-    For a fit, one vector of P numbers holds all parameters, the activation's coefficients too.
+    Fitting flattens all parameters, including the activation's coefficients, into one vector (P,).
     """
 
     def __init__(self, activation: str, width: int, dimensions: int):
@@ -207,7 +206,7 @@ class Network(nn.Module):
         value: Tensor = self.out @ self.activation.compute(*inputs) + self.constant
         return value
 
-    def start(self, seed: int) -> Tensor:
+    def initial_parameters(self, seed: int) -> Tensor:
         """Returns initial parameters (P,): each unit's pre-activation is zero at a random point of [-1, 1]^D.
 
         They depend on the seed, not on the activation, whose coefficients are initialised as in a model.
@@ -234,7 +233,7 @@ class Network(nn.Module):
         return values
 
 
-def fit(network: Network, starts: Tensor, x: Tensor, y: Tensor, steps: int = STEPS) -> Tensor:
+def fit(network: Network, initial: Tensor, x: Tensor, y: Tensor, steps: int = STEPS) -> Tensor:
     """(S, P) initial values -> (S, P) parameters that minimise the mean squared error on x (N, D), y (N,).
 
     Levenberg and Marquardt's method, each seed with its own damping (Marquardt 1963, *An algorithm for least-squares
@@ -250,19 +249,19 @@ def fit(network: Network, starts: Tensor, x: Tensor, y: Tensor, steps: int = STE
         solved[:, network.linear] = _least_squares(features, y.expand(len(parameters), -1), RIDGE)
         return solved
 
-    parameters = solve_outputs(starts)
-    damping = torch.full((len(starts),), DAMPING, dtype=starts.dtype)
+    parameters = solve_outputs(initial)
+    damping = torch.full((len(initial),), DAMPING, dtype=initial.dtype)
     error = network.predict(parameters, x) - y
     best, stalled_steps = error.square().mean(1), 0
     for _ in range(steps):
         proposed = solve_outputs(parameters - _least_squares(gradients(parameters, x), error, damping))
         proposed_error = network.predict(proposed, x) - y
-        lower = proposed_error.square().mean(1) < error.square().mean(1)  # False for nan
-        parameters = torch.where(lower[:, None], proposed, parameters)
-        error = torch.where(lower[:, None], proposed_error, error)
-        damping = (damping * torch.where(lower, EASED, RAISED)).clamp(1e-15, 1e12)
+        improved = proposed_error.square().mean(1) < error.square().mean(1)  # False for nan
+        parameters = torch.where(improved[:, None], proposed, parameters)
+        error = torch.where(improved[:, None], proposed_error, error)
+        damping = (damping * torch.where(improved, DAMPING_DECREASE, DAMPING_INCREASE)).clamp(1e-15, 1e12)
         stalled_steps += 1
-        if bool((error.square().mean(1) < (1 - GAIN) * best).any()):
+        if bool((error.square().mean(1) < (1 - MIN_IMPROVEMENT) * best).any()):
             best, stalled_steps = error.square().mean(1), 0
         if stalled_steps >= PATIENCE:
             break
@@ -270,7 +269,7 @@ def fit(network: Network, starts: Tensor, x: Tensor, y: Tensor, steps: int = STE
 
 
 def _least_squares(jacobian: Tensor, target: Tensor, damping: Tensor | float) -> Tensor:
-    """(S, N, P), (S, N) -> (S, P): the damped least squares solution; damping in units of the mean squared column."""
+    """(S, N, P), (S, N) -> (S, P): the damped least squares solution; damping is relative to mean(diag(J'J))."""
     normal = jacobian.mT @ jacobian
     scale = damping * normal.diagonal(dim1=1, dim2=2).mean(1).clamp_min(1e-30)
     damped = normal + torch.diag_embed(scale[:, None].expand(-1, normal.shape[-1]))

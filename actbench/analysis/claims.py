@@ -43,7 +43,7 @@ class Claim(Section):
 
 
 class Statement(Section):
-    """The claim, comparisons and baseline of a study at a time when `finished` of its runs were finished."""
+    """A snapshot of a study's claim, comparisons and baseline; `finished` counts the runs finished by then."""
 
     time: AwareDatetime
     finished: Annotated[int, Field(ge=0)]
@@ -61,7 +61,7 @@ class Statement(Section):
 class Change(NamedTuple):
     """The parts that were stated, changed or withdrawn since the previous statement."""
 
-    how: str
+    verb: str
     parts: list[str]
     statement: Statement
 
@@ -84,24 +84,24 @@ def changes(statements: Sequence[Statement]) -> Iterator[Change]:
     before: dict[str, Any] = {"baseline": statements[0].baseline} if statements else {}
     for statement in statements:
         now = statement.parts()
-        how = {
+        verbs = {
             part: "stated" if before.get(part) is None else "withdrawn" if now[part] is None else "changed"
             for part in now
             if now[part] != before.get(part)
         }
-        yield from (Change(verb, parts, statement) for verb, parts in grouped(how, how.__getitem__).items())
+        yield from (Change(verb, parts, statement) for verb, parts in grouped(verbs, verbs.__getitem__).items())
         before = now
 
 
 def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
     """Returns the worst verdict over all models that the claim covers, and each model's finding."""
-    kind = family.pretraining if claim.task is None else family.on_tasks
-    covered = dict.fromkeys(c.cohort for c in kind if _covers(claim, c.cohort))
+    comparisons = family.pretraining if claim.task is None else family.on_tasks
+    covered = dict.fromkeys(c.cohort for c in comparisons if _covers(claim, c.cohort))
     if not covered:
-        finding = Finding(claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, kind))
+        finding = Finding(claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, comparisons))
         return finding.verdict, (finding,)
     claimed = {
-        c.cohort: c for c in kind if c.cohort in covered and c.cohort.find_variant(claim.activation) is c.variant
+        c.cohort: c for c in comparisons if c.cohort in covered and c.cohort.find_variant(claim.activation) is c.variant
     }
     p_values = {c: c.difference.p_value for c in family.all if c.difference}
     p_values |= {c: _p_value(claim, c.difference) for c in claimed.values() if c.difference}
@@ -124,14 +124,14 @@ def _covers(claim: Claim, cohort: Cohort) -> bool:
     return cohort.task == claim.task and claim.model in (None, cohort.name, *names)
 
 
-def _why_no_comparison(claim: Claim, kind: Sequence[Comparison]) -> str:
+def _why_no_comparison(claim: Claim, comparisons: Sequence[Comparison]) -> str:
     """Returns the reason that there is no comparison of the claim's model and task."""
-    if not kind:
+    if not comparisons:
         return f"no finished run {'of pre-training' if claim.task is None else 'on any task'}"
-    tasks = sorted({str(c.cohort.task) for c in kind})
+    tasks = sorted({str(c.cohort.task) for c in comparisons})
     if claim.task is not None and claim.task not in tasks:
         return f"no finished run of the task '{claim.task}' ({nearest(claim.task, tasks)})"
-    models = sorted({c.cohort.name for c in kind if c.cohort.task == claim.task})
+    models = sorted({c.cohort.name for c in comparisons if c.cohort.task == claim.task})
     return f"no finished run of the model '{claim.model}' ({nearest(str(claim.model), models)})"
 
 

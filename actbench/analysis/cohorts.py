@@ -13,7 +13,7 @@ from functools import reduce
 from typing import Any, TypeVar
 
 from actbench.analysis.grids import Choice, choose
-from actbench.analysis.labels import LONG, label, labels
+from actbench.analysis.labels import MAX_VALUE_LENGTH, label, labels
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, UNCLIPPED
 from actbench.config.placement import activation_in_label, recorded_code, short_name
@@ -61,7 +61,7 @@ class Cohort:
     """Runs that may be compared with each other."""
 
     name: str  # the recipe name, plus the values that distinguish cohorts with the same name
-    task: str | None  # of fine-tuning, of a transfer or of a zero-shot evaluation
+    task: str | None  # set for fine-tuning, transfer and zero-shot runs
     text: str | None  # the evaluation corpus
     measure: str  # see `measure_of`
     variants: tuple[Variant, ...]
@@ -79,8 +79,8 @@ class Cohort:
     def find_variant(self, name: str) -> Variant | None:
         """Returns the variant labelled `name`, or else the only one with that activation.
 
-        No other variant stands in for one that is unfinished. Where nothing was fine-tuned, "raf (tune=bitfit)" means
-        raf.
+        Returns None if `name` is the label of an unfinished variant. In a cohort that was not fine-tuned, a label
+        with a tuning mode, such as "raf (tune=bitfit)", matches by its activation.
         """
         exact = [variant for variant in self.variants if variant.label == name]
         candidates = exact or self._with_activation(name)
@@ -142,7 +142,7 @@ def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
 
 
 def named_variants(groups: Sequence[Cohort]) -> dict[str, Variant]:
-    """Returns the cohorts' variants by label, which follows the cohort's title if there are several cohorts."""
+    """Returns the cohorts' variants by label, prefixed with the cohort's title if there are several cohorts."""
     return {
         f"{' '.join(cohort.title)}: {variant.label}" if len(groups) > 1 else variant.label: variant
         for cohort in groups
@@ -158,9 +158,9 @@ def setup(run: Run, chosen: Sequence[str] = ()) -> dict[str, Any]:
         section.pop("activation")
         section.pop("activation_overrides")
     del recipe["validation"]["every_steps"]  # it changes no result
-    if run.recipe.start is not None:  # the parent fixes the width, which a swap of the activation states otherwise
+    if run.recipe.start is not None:  # the checkpoint fixes the width, but swapping the activation changes these keys
         del recipe["model"]["d_ff"], recipe["model"]["ffn_width"]
-        recipe["start"]["weights"] = recipe["start"]["weights"][:LONG]  # it is shown in names
+        recipe["start"]["weights"] = recipe["start"]["weights"][:MAX_VALUE_LENGTH]  # it is shown in names
     if experts := recipe["model"].get("moe"):
         experts.pop("activation_sharing")
         if run.recipe.batch.accumulate == 1:
@@ -211,7 +211,7 @@ def _subject(run: Run) -> tuple[str | None, str | None, str]:
 
 def _variants(runs: list[Run], chosen: Sequence[str], choices: Mapping[str, Choice | None]) -> tuple[Variant, ...]:
     """Groups a cohort's runs by label, and by the code of a user's activation, which may have changed."""
-    groups = grouped(zip(labels(runs, chosen), runs, strict=True), lambda pair: (pair[0], _code(pair[1])))
+    groups = grouped(zip(labels(runs, chosen), runs, strict=True), lambda pair: (pair[0], _code_hash(pair[1])))
     uses = Counter(name for name, _ in groups)
     variants = []
     for name, code_hash in sorted(groups):
@@ -224,7 +224,7 @@ def _variants(runs: list[Run], chosen: Sequence[str], choices: Mapping[str, Choi
     return tuple(variants)
 
 
-def _code(run: Run) -> str:
+def _code_hash(run: Run) -> str:
     """Returns the hash of a user's activation, whose code may have changed between runs; empty for a built-in one."""
     code = run.info.get("code")
     if not code:
@@ -241,7 +241,7 @@ def _finetuning_id(run: Run) -> str:
 def _choices(runs: Sequence[Run], chosen: Sequence[str]) -> dict[str, Choice | None]:
     """Returns the choice for each fine-tuned run's parent, task and label; None where no run is finished.
 
-    Under protocol official nothing is chosen, as the selection set is the one that is reported on.
+    Runs with protocol=official are excluded: their selection set is also their test set.
     """
     if not chosen:
         return {}
@@ -257,39 +257,41 @@ def _choices(runs: Sequence[Run], chosen: Sequence[str]) -> dict[str, Choice | N
 def _names(
     groups: Mapping[str, Sequence[Run]], setups: Mapping[str, Mapping[str, Any]], chosen: Sequence[str]
 ) -> dict[str, str]:
-    """Names each group by its recipes, with the values in which groups of one name differ.
+    """Names each group after its recipes, adding the settings that distinguish groups with the same name.
 
-    If these are too many or too long, a hash replaces them: that of the pre-training, which its follow-ups then share,
-    or else the group's own.
+    If these are too many or too long, the hash of the pre-training setup replaces them, so that a model has the same
+    name on every task. If names still collide, the group's own hash is added.
     """
-    models, places, values = {}, {}, {}
+    models, subjects, values = {}, {}, {}
     for key, runs in groups.items():
         models[key] = " / ".join(sorted({str(run.info["recipe"]["name"]) for run in runs}))
-        places[key] = (models[key], *_subject(runs[0]))
+        subjects[key] = (models[key], *_subject(runs[0]))
         values[key] = dict(flat({part: setups[runs[0].id][part] for part in ("recipe", "hardware", "finetune")}))
     names = {}
-    for key, facts in values.items():
+    for key, settings in values.items():
         same_model = [values[other] for other in groups if models[other] == models[key]]
-        same_place = [values[other] for other in groups if places[other] == places[key]]
-        keys = [*_differing(same_model, "recipe."), *_differing(same_place, "hardware.")]
+        same_subject = [values[other] for other in groups if subjects[other] == subjects[key]]
+        keys = [*_differing(same_model, "recipe."), *_differing(same_subject, "hardware.")]
         texts = [json.dumps(x) for name in keys for other in same_model if not isinstance(x := other.get(name), str)]
-        if len(keys) > MAX_KEYS or any(len(text) > LONG for text in texts):
+        if len(keys) > MAX_KEYS or any(len(text) > MAX_VALUE_LENGTH for text in texts):
             keys = []
-        keys = [name for name in keys if facts.get(name) is not None] or [n for n in keys if n != "recipe.outdated"]
-        words = [f"{name.removeprefix('recipe.')}={_formatted(facts.get(name))}" for name in keys]
-        for name in _differing(same_place, "finetune."):
-            if name in facts:
+        keys = [name for name in keys if settings.get(name) is not None] or [n for n in keys if n != "recipe.outdated"]
+        words = [f"{name.removeprefix('recipe.')}={_formatted(settings.get(name))}" for name in keys]
+        for name in _differing(same_subject, "finetune."):
+            if name in settings:
                 unset = "all" if name == "finetune.train_size" else "none"
-                words.append(f"{name.removeprefix('finetune.')} {unset if facts[name] is None else facts[name]}")
+                words.append(f"{name.removeprefix('finetune.')} {unset if settings[name] is None else settings[name]}")
         names[key] = f"{models[key]} ({', '.join(words)})" if words else models[key]
     origins = {key: identity_hash(setup(runs[0].pretraining, chosen)) for key, runs in groups.items()}
-    return _with_hashes(_with_hashes(names, places, origins), places, {key: key for key in groups})
+    return _with_hashes(_with_hashes(names, subjects, origins), subjects, {key: key for key in groups})
 
 
-def _with_hashes(names: Mapping[str, str], places: Mapping[str, Hashable], hashes: Mapping[str, str]) -> dict[str, str]:
-    """Appends its hash to each name, if that hash anywhere distinguishes two groups of one name and place."""
-    namesakes = grouped(names, lambda key: (names[key], places[key])).values()
-    needed = {hashes[key] for keys in namesakes if len({hashes[key] for key in keys}) > 1 for key in keys}
+def _with_hashes(
+    names: Mapping[str, str], subjects: Mapping[str, Hashable], hashes: Mapping[str, str]
+) -> dict[str, str]:
+    """Appends hashes that distinguish groups with the same name and subject. All groups with such a hash get it."""
+    collisions = grouped(names, lambda key: (names[key], subjects[key])).values()
+    needed = {hashes[key] for keys in collisions if len({hashes[key] for key in keys}) > 1 for key in keys}
     return {key: f"{name} #{hashes[key][:4]}" if hashes[key] in needed else name for key, name in names.items()}
 
 

@@ -23,18 +23,20 @@ def compare(a: Run, b: Run) -> dict[str, Any]:
     summaries = (dict(flat(run.summary)) if run.manifest else {} for run in (a, b))
     losses = ({str(row["step"]): row["loss"] for row in run.metrics() if row["kind"] == "validation"} for run in (a, b))
     sets_a, sets_b = (run.info["data"].get("validation_sets", {}) for run in (a, b))
-    unlike = [name for name in sets_a if name in sets_b and sets_a[name]["hash"] != sets_b[name]["hash"]]
-    other_texts = tuple(f"validation_sets.{name}." for name in unlike)
+    mismatched = [name for name in sets_a if name in sets_b and sets_a[name]["hash"] != sets_b[name]["hash"]]
+    excluded_keys = tuple(f"validation_sets.{name}." for name in mismatched)
     return {
         "a": a.id,
         "b": b.id,
         "pair": pair,
-        "why": "; ".join([why, *unfinished, *(f"validation set {name} is another text in each" for name in unlike)]),
+        "why": "; ".join(
+            [why, *unfinished, *(f"validation set {name} is another text in each" for name in mismatched)]
+        ),
         "recipe": differing(settings_of_run(a), settings_of_run(b)),
         "environment": differing(*machines),
         "data": {"a": data_hash(a), "b": data_hash(b), "same": data_hash(a) == data_hash(b)},
-        "results": [row for row in _numbers(*summaries) if not row["key"].startswith(other_texts)],
-        "validation": _numbers(*losses),
+        "results": [row for row in _numeric_differences(*summaries) if not row["key"].startswith(excluded_keys)],
+        "validation": _numeric_differences(*losses),
     }
 
 
@@ -81,7 +83,7 @@ def _pair(a: Run, b: Run) -> tuple[bool, str]:
     return True, f"a pair: they differ in {'what is tuned alone' if same_model else 'the activation and what is tuned'}"
 
 
-def _numbers(a: dict[str, Any], b: dict[str, Any]) -> list[dict[str, Any]]:
-    """Returns the numbers that both have, with b minus a."""
+def _numeric_differences(a: dict[str, Any], b: dict[str, Any]) -> list[dict[str, Any]]:
+    """Returns a row for each numeric key that both have: the two values, and b minus a."""
     keys = [key for key in a if key in b and {type(a[key]), type(b[key])} <= {int, float}]
     return [{"key": key, "a": a[key], "b": b[key], "difference": b[key] - a[key]} for key in keys]

@@ -4,7 +4,15 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped, seed_key
-from actbench.analysis.statistics import Difference, Spread, Unit, holm, mean_by_pretraining, paired_difference, spread
+from actbench.analysis.statistics import (
+    Aggregate,
+    Difference,
+    Spread,
+    holm,
+    mean_by_pretraining,
+    paired_difference,
+    spread,
+)
 from actbench.config.section import Section
 from actbench.store import Run
 
@@ -37,7 +45,7 @@ class Family:
     """All comparisons with `baseline`, plus the `stated` pairs; their p-values are adjusted together."""
 
     baseline: str
-    cohorts: Sequence[Cohort]  # of the runs with a result, and of pretrained checkpoints
+    cohorts: Sequence[Cohort]  # those with a result, including pretrained checkpoints
     pretraining: tuple[Comparison, ...]
     finetuning: tuple[Comparison, ...]
     transfer: tuple[Comparison, ...]
@@ -104,7 +112,7 @@ def compare(
 
 
 def cohorts_by_result(runs: Sequence[Run], chosen: Sequence[str] = ()) -> tuple[list[Cohort], list[Cohort]]:
-    """Returns the cohorts of the runs that have a result, and the cohorts of trainings in which none has one.
+    """Returns two lists: the cohorts reduced to runs with a result, and the training cohorts without any result.
 
     Names and labels take unfinished trainings into account, so that no variant takes the label of one that failed.
     """
@@ -155,24 +163,28 @@ def compare_finetuning_seeds(family: Family) -> list[Comparison]:
         seeds = [list(variant.runs) for comparison in group for variant in comparison.cohort.variants]
         if len({seed for pairs in seeds for seed, _ in pairs}) == 1 and max(map(len, seeds)) > 1:
             for comparison in group:
-                value, difference = _measure(comparison.variant, comparison.partner, unit=dict)
+                value, difference = _value_and_difference(comparison.variant, comparison.partner, aggregate=dict)
                 comparisons.append(replace(comparison, value=value, difference=difference))
     return comparisons
 
 
-def _measure(
-    variant: Variant, partner: Variant | None, unit: Unit = mean_by_pretraining
+def _value_and_difference(
+    variant: Variant, partner: Variant | None, aggregate: Aggregate = mean_by_pretraining
 ) -> tuple[Spread, Difference | None]:
-    """Returns a comparison's `value` and `difference`."""
+    """Returns the variant's mean result and its paired difference from `partner`, if there is one."""
     treatment = results(variant)
-    return spread(unit(treatment).values()), paired_difference(treatment, results(partner), unit) if partner else None
+    return spread(aggregate(treatment).values()), paired_difference(
+        treatment, results(partner), aggregate
+    ) if partner else None
 
 
 def _to_baseline(cohort: Cohort, name: str) -> Iterator[Comparison]:
     baseline = cohort.find_variant(name)
     for variant in sorted(cohort.variants, key=lambda variant: (variant is not baseline, variant.label)):
         partner = None if variant is baseline else baseline
-        yield Comparison(cohort, variant, partner, *_measure(variant, partner), is_baseline=variant is baseline)
+        yield Comparison(
+            cohort, variant, partner, *_value_and_difference(variant, partner), is_baseline=variant is baseline
+        )
 
 
 def _stated(cohort: Cohort, pair: PlannedComparison, baseline: str) -> Comparison | None:
@@ -186,4 +198,4 @@ def _stated(cohort: Cohort, pair: PlannedComparison, baseline: str) -> Compariso
     )
     if variant is None or partner is None or variant is partner or cohort.find_variant(baseline) in (variant, partner):
         return None
-    return Comparison(cohort, variant, partner, *_measure(variant, partner), stated=True)
+    return Comparison(cohort, variant, partner, *_value_and_difference(variant, partner), stated=True)

@@ -1,4 +1,4 @@
-"""The functions of a run's activations, slot by slot, before, during and after training, and the inputs they receive.
+"""Rebuilds a run's activation functions before, during and after training, with histograms of their inputs.
 
 A slot is a place in the model that holds an activation: one feed-forward block, or BERT's pooler.
 """
@@ -24,7 +24,7 @@ from actbench.store.schema import Activations
 Array = NDArray[np.float64]
 
 X: Array = -4 + 0.01 * np.arange(800, dtype=np.float64)  # the points at which curves are drawn
-EDGES: Array = np.linspace(-4, 4, 65)  # of the histograms of inputs
+EDGES: Array = np.linspace(-4, 4, 65)  # bin edges of the input histograms
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ class SlotCurve:
     initial: Array
     final: Array
     inputs: Array | None = None  # the fraction of inputs in each bin of EDGES; None if the run has no sample of them
-    whole_row: bool = False  # evaluated with that sample's rows, or with Gaussian inputs if there is none
+    whole_row: bool = False  # depends on the whole hidden vector, which is sampled from the run or else Gaussian
 
     def __post_init__(self) -> None:
         if not (np.isfinite(self.initial).all() and np.isfinite(self.final).all()):
@@ -137,7 +137,7 @@ def _rebuild(run: Run, slot: Mapping[str, Any], coefficients: Mapping[str, Any])
         raise BadInput(f"{where}: coefficients {sorted(coefficients)}, expected {sorted(expected)}")
     try:
         state = {name: torch.tensor(value) for name, value in coefficients.items()}
-        module.load_state_dict(state, strict=False)  # a buffer is built, not learnt
+        module.load_state_dict(state, strict=False)  # buffers are not recorded
     except (RuntimeError, TypeError, ValueError) as error:
         raise BadInput(f"{where}: {error}") from None
     return module.eval()

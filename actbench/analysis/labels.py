@@ -11,7 +11,7 @@ from actbench.config.placement import POOLER, POOLER_DEFAULT, format_slots, plac
 from actbench.config.schema import ActivationOptimizer, ActivationSpec, BertSection, GptSection, Selector
 from actbench.store import Run, identity_hash
 
-LONG = 16  # a value whose JSON has more characters than this is replaced by a hash
+MAX_VALUE_LENGTH = 16  # a value whose JSON has more characters than this is replaced by a hash
 
 
 def label(run: Run, chosen: Collection[str] = (), *, optimizer: bool = True) -> str:
@@ -20,14 +20,14 @@ def label(run: Run, chosen: Collection[str] = (), *, optimizer: bool = True) -> 
     Omits fine-tuning settings `chosen` by a grid and, unless `optimizer` is set, the coefficients' optimiser settings.
     """
     mode = run.info.get("finetune", {}).get("tune", FULL)
-    words = [] if mode == FULL else [f"tune={mode}"]
-    return activation_label(run.recipe.model, words + (_optimizer_words(run, chosen) if optimizer else []))
+    parts = [] if mode == FULL else [f"tune={mode}"]
+    return activation_label(run.recipe.model, parts + (_optimizer_settings(run, chosen) if optimizer else []))
 
 
-def activation_label(model: BertSection | GptSection, more: Sequence[str] = ()) -> str:
-    """Returns the model's activation, and in brackets its `treatment` and `more` words."""
-    name, words = short_name(model.activation.name), [*treatment(model), *more]
-    return f"{name} ({', '.join(words)})" if words else name
+def activation_label(model: BertSection | GptSection, extra: Sequence[str] = ()) -> str:
+    """Returns the model's activation, followed in brackets by its `treatment` and the `extra` settings."""
+    name, parts = short_name(model.activation.name), [*treatment(model), *extra]
+    return f"{name} ({', '.join(parts)})" if parts else name
 
 
 def labels(runs: Sequence[Run], chosen: Collection[str] = ()) -> list[str]:
@@ -43,38 +43,42 @@ def treatment(model: BertSection | GptSection) -> list[str]:
     slots_of: dict[str, list[str]] = {}
     for slot, spec in placed.items():
         if slot != POOLER:
-            slots_of.setdefault(_words(spec), []).append(slot)
-    words = [f"{key}={value}" for key, value in _options(model.activation, long=False).items()]
-    words += [f"{format_slots(slots)} {name}" for name, slots in slots_of.items() if name != _words(model.activation)]
+            slots_of.setdefault(_describe(spec), []).append(slot)
+    parts = [f"{key}={value}" for key, value in _options(model.activation, long=False).items()]
+    parts += [
+        f"{format_slots(slots)} {name}" for name, slots in slots_of.items() if name != _describe(model.activation)
+    ]
     if placed.get(POOLER, POOLER_DEFAULT) != POOLER_DEFAULT:
-        words.append(f"{POOLER} {_words(placed[POOLER])}")
+        parts.append(f"{POOLER} {_describe(placed[POOLER])}")
     if isinstance(model, GptSection) and model.moe and model.moe.activation_sharing == "expert":
-        words.append("one an expert")
+        parts.append("one an expert")
     long = {slot: options for slot, spec in placed.items() if (options := _options(spec, long=True))}
-    return [*words, *([f"numbers #{identity_hash(long)[:4]}"] if long else [])]
+    return [*parts, *([f"numbers #{identity_hash(long)[:4]}"] if long else [])]
 
 
-def _words(spec: ActivationSpec) -> str:
+def _describe(spec: ActivationSpec) -> str:
     """Returns an activation with its short options: "raf degrees=[3, 2]"."""
     return " ".join([short_name(spec.name), *(f"{key}={value}" for key, value in _options(spec, long=False).items())])
 
 
 def _options(spec: ActivationSpec, *, long: bool) -> dict[str, Any]:
-    return {key: value for key, value in sorted(spec.options.items()) if (len(json.dumps(value)) > LONG) == long}
+    return {
+        key: value for key, value in sorted(spec.options.items()) if (len(json.dumps(value)) > MAX_VALUE_LENGTH) == long
+    }
 
 
-def _optimizer_words(run: Run, chosen: Collection[str]) -> list[str]:
+def _optimizer_settings(run: Run, chosen: Collection[str]) -> list[str]:
     """Returns the non-default optimiser settings of a run's activation coefficients."""
     if run.info["model"]["activation_parameters"] == 0:
         return []
     section, default = run.info["recipe"].get("optimizer", {}), ActivationOptimizer().model_dump()
     settings = sorted(section.get("activation", {}).items())
-    words = [f"{key}={value}" for key, value in settings if default.get(key) != value]
+    parts = [f"{key}={value}" for key, value in settings if default.get(key) != value]
     for override in section.get("activation_overrides", []):
         selector = Selector(**{key: override[key] for key in Selector.model_fields if key in override})
         where = selector.slot or f"layers {selector.layers}"
-        words += [f"{where} {key}={override[key]}" for key in sorted(override.keys() - Selector.model_fields.keys())]
+        parts += [f"{where} {key}={override[key]}" for key in sorted(override.keys() - Selector.model_fields.keys())]
     if coefficients_learn(run):
         rates = {key: run.info.get("finetune", {}).get(key) for key in COEFFICIENT_SETTINGS if key not in chosen}
-        words += [f"{key}={value:g}" for key, value in rates.items() if value is not None]
-    return words
+        parts += [f"{key}={value:g}" for key, value in rates.items() if value is not None]
+    return parts

@@ -19,7 +19,7 @@ from actbench.errors import BadInput, Problem, nearest
 from actbench.store import Run
 
 BEFORE, PRETRAINED, LIKE_GELU = "before training", "pre-trained", "start, like GELU"
-COMPARED = np.abs(X) <= 3 + 1e-9  # curves are compared on [-3, 3]
+IN_RANGE = np.abs(X) <= 3 + 1e-9  # curves are compared on [-3, 3]
 FLAT = 1e-6  # relative to a curve's largest value: smaller steps are rounding noise and count as flat
 REFERENCES = {"gelu": X * ndtr(X), "relu": np.maximum(X, 0.0), "silu": X * expit(X)}
 
@@ -66,7 +66,7 @@ def curves_of_runs(runs: Sequence[Run]) -> list[ModelCurves]:
 
 
 def curves_of_files(references: Sequence[str], pretrained: str | None = None) -> list[ModelCurves]:
-    """Returns the curves of coefficient files' models, each FILE.json, FILE.json:MODEL or FILE.json:PATTERN with a *.
+    """Reads curves from coefficient files. A reference is FILE.json or FILE.json:MODEL, where MODEL may contain *.
 
     The initial curve is the GELU approximation, or comes from `pretrained`, FILE.json:MODEL. Raises BadInput for a
     file that cannot be read or does not have the model.
@@ -137,7 +137,7 @@ def whole_row_notes(models: Sequence[ModelCurves]) -> list[str]:
 
 def distance(a: Array, b: Array) -> float:
     """Returns the root mean square difference of two curves, or two stacks of curves, on [-3, 3]."""
-    return float(np.sqrt(np.mean((a - b)[..., COMPARED].ravel() ** 2)))
+    return float(np.sqrt(np.mean((a - b)[..., IN_RANGE].ravel() ** 2)))
 
 
 def shape(curve: Array) -> dict[str, Any]:
@@ -147,11 +147,11 @@ def shape(curve: Array) -> dict[str, Any]:
     `lowest` is the minimum, first reached at `lowest_at`. `nearest` is the closest of REFERENCES, and
     `distance` holds the RMS and maximum difference from each of them.
     """
-    x, y = X[COMPARED], curve[COMPARED]
+    x, y = X[IN_RANGE], curve[IN_RANGE]
     steps = np.diff(y)
     signs = np.where(np.abs(steps) > FLAT * np.abs(y).max(), np.sign(steps), 0.0)
     distances = {
-        name: {"rms": distance(curve, reference), "max": float(np.abs(y - reference[COMPARED]).max())}
+        name: {"rms": distance(curve, reference), "max": float(np.abs(y - reference[IN_RANGE]).max())}
         for name, reference in REFERENCES.items()
     }
     return {

@@ -21,15 +21,15 @@ from actbench.errors import BadInput, Problem
 from actbench.store import Run
 
 Array = NDArray[np.float64]
-Spent = Literal["tokens", "seconds", "flops"]
-Kind = Literal["validation", "train"]
+Resource = Literal["tokens", "seconds", "flops"]
+LossKind = Literal["validation", "train"]
 
-SPENT: tuple[Spent, ...] = ("tokens", "seconds", "flops")
+RESOURCES: tuple[Resource, ...] = ("tokens", "seconds", "flops")
 MAX_LOG_RATIO = 700.0  # upper limit on a log ratio, to keep exp() from overflowing
-SMOOTHED = 1 / 20  # smoothing window as a fraction of the logged training losses; validation is not smoothed
+SMOOTHING_WINDOW = 1 / 20  # a fraction of the logged training losses; validation is not smoothed
 
 
-class Arrival(NamedTuple):
+class Crossing(NamedTuple):
     """The cost of reaching a loss; only an upper bound (not `exact`) if the first logged loss was already lower."""
 
     spent: float
@@ -42,30 +42,30 @@ class Curve(NamedTuple):
     spent: Array
     loss: Array
 
-    def arrival(self, loss: float) -> Arrival | None:
+    def crossing(self, loss: float) -> Crossing | None:
         """Returns the point from which the curve stays at or below `loss`; None if it ends above it."""
         above = np.flatnonzero(self.loss > loss)
         if not len(above):
-            return Arrival(float(self.spent[0]), exact=False)
+            return Crossing(float(self.spent[0]), exact=False)
         last = int(above[-1])
         if last == len(self.loss) - 1:
             return None
         around = slice(last, last + 2)
-        return Arrival(float(np.interp(-loss, -self.loss[around], self.spent[around])))
+        return Crossing(float(np.interp(-loss, -self.loss[around], self.spent[around])))
 
-    def end(self) -> Arrival:
+    def end(self) -> Crossing:
         """Returns where the curve reaches its own final loss: at its end, unless it is rising there."""
-        arrival = self.arrival(float(self.loss[-1]))
-        assert arrival is not None
-        return Arrival(arrival.spent, arrival.exact or arrival.spent == self.spent[-1])
+        crossing = self.crossing(float(self.loss[-1]))
+        assert crossing is not None
+        return Crossing(crossing.spent, crossing.exact or crossing.spent == self.spent[-1])
 
 
 @dataclass(frozen=True)
 class Speedup:
     """A variant compared with its baseline on one cost measure, over their shared seeds.
 
-    `difference` is the loss difference at equal cost. `arrivals` are per seed; None if a run never reached the loss.
-    `ratio` is the speed-up if every arrival is exact. `at_most` is an upper bound if some runs never reached the loss
+    `difference` is the loss difference at equal cost. `crossings` are per seed; None if a run never reached the loss.
+    `ratio` is the speed-up if every crossing is exact. `at_most` is an upper bound if some runs never reached the loss
     or the baseline's loss only rose; `at_least` is a lower bound if some reached it before their first logged loss. If
     both happened, neither is set.
     """
@@ -73,9 +73,9 @@ class Speedup:
     cohort: Cohort
     variant: Variant
     baseline: Variant
-    spent: Spent
+    spent: Resource
     difference: Difference
-    arrivals: Mapping[int, Arrival | None]
+    crossings: Mapping[int, Crossing | None]
     ratio: float | None = None
     interval: Interval | None = None  # the t-interval, 95 %
     bootstrap: Interval | None = None  # the studentised interval; needs 6 pairs
@@ -86,10 +86,10 @@ class Speedup:
     @property
     def reached(self) -> int:
         """How many runs reached the baseline's final loss."""
-        return sum(arrival is not None for arrival in self.arrivals.values())
+        return sum(crossing is not None for crossing in self.crossings.values())
 
 
-def speedups(runs: Sequence[Run], baseline: str, kind: Kind = "validation") -> list[Speedup]:
+def speedups(runs: Sequence[Run], baseline: str, kind: LossKind = "validation") -> list[Speedup]:
     """Compares every variant with its cohort's baseline, in tokens, seconds and FLOPs.
 
     Raises BadInput where no finished pre-training run has the baseline's activation, or nothing to compare with it.
@@ -106,7 +106,7 @@ def speedups(runs: Sequence[Run], baseline: str, kind: Kind = "validation") -> l
     return results
 
 
-def cohort_speedups(cohort: Cohort, baseline: str, kind: Kind = "validation") -> list[Speedup]:
+def cohort_speedups(cohort: Cohort, baseline: str, kind: LossKind = "validation") -> list[Speedup]:
     """Returns one cohort's speed-ups; none without the baseline, or for variants that share no seed with it."""
     partner = cohort.find_variant(baseline)
     if partner is None:
@@ -118,21 +118,21 @@ def cohort_speedups(cohort: Cohort, baseline: str, kind: Kind = "validation") ->
         if variant is partner or not seeds:
             continue
         curves = {seed: curves_of(variant.runs[seed, 0], kind) for seed in seeds}
-        for spent in SPENT:
+        for spent in RESOURCES:
             pairs = {seed: (curves[seed][spent], baseline_curves[seed][spent]) for seed in curves}
             results.append(_speedup(cohort, variant, partner, spent, pairs))
     return results
 
 
-def in_tokens(cohort: Cohort, baseline: str) -> dict[Variant, Speedup]:
+def token_speedups(cohort: Cohort, baseline: str) -> dict[Variant, Speedup]:
     """Returns each variant's speed-up in tokens."""
     return {speedup.variant: speedup for speedup in cohort_speedups(cohort, baseline) if speedup.spent == "tokens"}
 
 
-def curves_of(run: Run, kind: Kind = "validation") -> dict[Spent, Curve]:
+def curves_of(run: Run, kind: LossKind = "validation") -> dict[Resource, Curve]:
     """Returns the run's curves by each kind of cost, smoothed for training. Raises BadInput without such a loss."""
     rows = run.metrics()
-    (tokens, loss), (seconds, _) = logged(rows, kind, "tokens"), logged(rows, kind, "seconds")
+    (tokens, loss), (seconds, _) = logged_losses(rows, kind, "tokens"), logged_losses(rows, kind, "seconds")
     if not len(loss):
         raise BadInput(Problem(f"run {run.id} logged no {kind} loss"))
     loss = smoothed(loss) if kind == "train" else loss
@@ -140,7 +140,7 @@ def curves_of(run: Run, kind: Kind = "validation") -> dict[Spent, Curve]:
     return {"tokens": Curve(tokens, loss), "seconds": Curve(seconds, loss), "flops": Curve(flops, loss)}
 
 
-def logged(rows: Iterable[Mapping[str, Any]], kind: str, spent: str) -> Curve:
+def logged_losses(rows: Iterable[Mapping[str, Any]], kind: str, spent: str) -> Curve:
     """Returns the finite losses of one kind among a run's metrics, against the key `spent`."""
     points = [(row[spent], row["loss"]) for row in rows if row["kind"] == kind and math.isfinite(row["loss"])]
     return Curve(*np.array(points, dtype=float).reshape(-1, 2).T)
@@ -148,28 +148,28 @@ def logged(rows: Iterable[Mapping[str, Any]], kind: str, spent: str) -> Curve:
 
 def smoothed(loss: Array) -> Array:
     """Returns a centred moving average, over fewer values at the ends."""
-    window = np.ones(2 * round(SMOOTHED * len(loss) / 2) + 1)
+    window = np.ones(2 * round(SMOOTHING_WINDOW * len(loss) / 2) + 1)
     return np.convolve(loss, window, mode="same") / np.convolve(np.ones_like(loss), window, mode="same")
 
 
 def _speedup(
-    cohort: Cohort, variant: Variant, baseline: Variant, spent: Spent, pairs: Mapping[int, tuple[Curve, Curve]]
+    cohort: Cohort, variant: Variant, baseline: Variant, spent: Resource, pairs: Mapping[int, tuple[Curve, Curve]]
 ) -> Speedup:
-    arrivals = {seed: curve.arrival(float(partner.loss[-1])) for seed, (curve, partner) in pairs.items()}
+    crossings = {seed: curve.crossing(float(partner.loss[-1])) for seed, (curve, partner) in pairs.items()}
     ends = {seed: partner.end() for seed, (_, partner) in pairs.items()}
-    costs = {seed: arrival.spent if arrival else pairs[seed][0].spent[-1] for seed, arrival in arrivals.items()}
-    logs = paired_difference(
+    costs = {seed: crossing.spent if crossing else pairs[seed][0].spent[-1] for seed, crossing in crossings.items()}
+    log_ratio = paired_difference(
         {seed: math.log(end.spent) for seed, end in ends.items()},
         {seed: math.log(cost) for seed, cost in costs.items()},
     )
-    ratio = math.exp(logs.mean or 0.0)
-    speedup = partial(Speedup, cohort, variant, baseline, spent, _at_equal_cost(pairs), arrivals)
-    never = None in arrivals.values() or not all(end.exact for end in ends.values())
-    already = any(arrival is not None and not arrival.exact for arrival in arrivals.values())
-    if never or already:
-        return speedup(at_most=None if already else ratio, at_least=None if never else ratio)
-    interval, bootstrap = _exp(logs.interval_95), _exp(logs.bootstrap_interval_95)
-    return speedup(ratio=ratio, interval=interval, bootstrap=bootstrap, caution=logs.caution)
+    ratio = math.exp(log_ratio.mean or 0.0)
+    speedup = partial(Speedup, cohort, variant, baseline, spent, _at_equal_cost(pairs), crossings)
+    is_upper_bound = None in crossings.values() or not all(end.exact for end in ends.values())
+    is_lower_bound = any(crossing is not None and not crossing.exact for crossing in crossings.values())
+    if is_upper_bound or is_lower_bound:
+        return speedup(at_most=None if is_lower_bound else ratio, at_least=None if is_upper_bound else ratio)
+    interval, bootstrap = _exp(log_ratio.interval_95), _exp(log_ratio.bootstrap_interval_95)
+    return speedup(ratio=ratio, interval=interval, bootstrap=bootstrap, caution=log_ratio.caution)
 
 
 def _at_equal_cost(pairs: Mapping[int, tuple[Curve, Curve]]) -> Difference:

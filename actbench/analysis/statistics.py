@@ -21,7 +21,7 @@ import numpy as np
 from scipy import optimize, special, stats
 
 Interval = tuple[float, float]
-Unit = Callable[[Mapping[Any, float]], Mapping[Any, float]]  # aggregates values by seed into independent samples
+Aggregate = Callable[[Mapping[Any, float]], Mapping[Any, float]]  # reduces values by seed to independent samples
 
 ENOUGH_PAIRS = 6  # the minimum for a permutation test to reach significance at 5 %: 2 / 2**6 = 0.031
 CONFIDENCE = 0.95
@@ -82,13 +82,15 @@ def mean_by_pretraining(values: Mapping[tuple[int, int], float]) -> dict[int, fl
     return {seed: fmean(values[seeds] for seeds in group) for seed, group in by_seed}
 
 
-def paired_difference(treatment: Mapping[Any, float], baseline: Mapping[Any, float], unit: Unit = dict) -> Difference:
+def paired_difference(
+    treatment: Mapping[Any, float], baseline: Mapping[Any, float], aggregate: Aggregate = dict
+) -> Difference:
     """Returns the difference between two activations, from their values by seed. Seeds that one side lacks are dropped.
 
-    `unit` turns the pairs' differences into independent ones: `mean_by_pretraining` for fine-tuned runs.
+    `aggregate` turns the pairs' differences into independent ones: `mean_by_pretraining` for fine-tuned runs.
     """
     pairs = {seed: treatment[seed] - baseline[seed] for seed in sorted(treatment.keys() & baseline.keys())}
-    values, dropped = _finite(unit(pairs).values()), len(treatment.keys() ^ baseline.keys())
+    values, dropped = _finite(aggregate(pairs).values()), len(treatment.keys() ^ baseline.keys())
     n = len(values)
     if n == 0:
         return Difference(pairs=0, dropped=dropped, caution="no seed in common")

@@ -26,10 +26,10 @@ from actbench.analysis.statistics import (
     ENOUGH_PAIRS,
     RANDOM_SEED,
     RESAMPLES,
+    Aggregate,
     Difference,
     Interval,
     Spread,
-    Unit,
     mean_by_pretraining,
     paired_difference,
     spread,
@@ -46,8 +46,8 @@ class Estimate(NamedTuple):
 
 
 @dataclass(frozen=True)
-class OverTasks:
-    """One variant's scores in percent on all tasks of its model, at the seeds that it and the baseline have on all."""
+class TaskScores:
+    """One variant's scores in percent on all tasks, for the seeds at which it and the baseline ran every task."""
 
     model: str
     label: str
@@ -69,22 +69,22 @@ class OverTasks:
         return paired_difference(dict(enumerate(self.scores.mean(1))), dict(enumerate(self.baseline.mean(1))))
 
 
-def over_tasks(comparisons: Sequence[Comparison], unit: Unit = mean_by_pretraining) -> list[OverTasks]:
+def over_tasks(comparisons: Sequence[Comparison], aggregate: Aggregate = mean_by_pretraining) -> list[TaskScores]:
     """Collects the scores of each variant of every model with at least two tasks, if a seed covers all tasks."""
     results = []
     for model, group in grouped(comparisons, lambda comparison: comparison.cohort.name).items():
         tasks = tuple(sorted({str(comparison.cohort.task) for comparison in group}))
-        baseline = _scores({c.cohort: c.variant for c in group if c.is_baseline}, tasks, unit)
+        baseline = _scores({c.cohort: c.variant for c in group if c.is_baseline}, tasks, aggregate)
         for label, of_label in grouped(group, lambda comparison: comparison.variant.label).items():
             variants, partner = {c.cohort: c.variant for c in of_label}, None
             if not (of_label[0].is_baseline or baseline.empty):
                 variants = {c.cohort: _paired(c.variant, c.partner) for c in of_label if c.partner}
                 partners = {c.cohort: _paired(c.partner, c.variant) for c in of_label if c.partner}
-                partner = _scores(partners, tasks, unit).to_numpy()
-            table = _scores(variants, tasks, unit)
+                partner = _scores(partners, tasks, aggregate).to_numpy()
+            table = _scores(variants, tasks, aggregate)
             if len(tasks) > 1 and not table.empty:
                 seeds, runs = tuple(table.index.tolist()), tuple(run for v in variants.values() for run in v.ids)
-                results.append(OverTasks(model, label, tasks, seeds, runs, table.to_numpy(), partner))
+                results.append(TaskScores(model, label, tasks, seeds, runs, table.to_numpy(), partner))
     return results
 
 
@@ -93,22 +93,22 @@ def _paired(variant: Variant, partner: Variant) -> Variant:
     return replace(variant, runs={seeds: run for seeds, run in variant.runs.items() if seeds in partner.runs})
 
 
-def _scores(variants: Mapping[Cohort, Variant], tasks: Collection[str], unit: Unit) -> pd.DataFrame:
-    """Returns the `_table` of one variant for each task, in percent."""
-    numbers = {
-        str(cohort.task): unit({seeds: 100 * task_number(run.summary) for seeds, run in variant.runs.items()})
+def _scores(variants: Mapping[Cohort, Variant], tasks: Collection[str], aggregate: Aggregate) -> pd.DataFrame:
+    """Returns a table of scores in percent, by seed and task. `variants` holds one variant per task."""
+    by_task = {
+        str(cohort.task): aggregate({seeds: 100 * task_score(run.summary) for seeds, run in variant.runs.items()})
         for cohort, variant in variants.items()
     }
-    return _table(numbers, tasks)
+    return _table(by_task, tasks)
 
 
-def _table(numbers: Mapping[str, Mapping[Any, float]], tasks: Collection[str]) -> pd.DataFrame:
+def _table(by_task: Mapping[str, Mapping[Any, float]], tasks: Collection[str]) -> pd.DataFrame:
     """Returns a table with one column per task and one row per seed that has a score on all `tasks`."""
-    table = pd.DataFrame({task: pd.Series(numbers.get(task, {}), dtype=float) for task in tasks})
+    table = pd.DataFrame({task: pd.Series(by_task.get(task, {}), dtype=float) for task in tasks})
     return table.dropna().sort_index()
 
 
-def task_number(summary: Mapping[str, Any]) -> float:
+def task_score(summary: Mapping[str, Any]) -> float:
     """Returns a run's task score: its headline score, or for MNLI the mean over both evaluation sets."""
     metric, value = summary["headline"]["metric"], summary["headline"]["value"]
     sets = [scores for scores in summary["scores"].values() if isinstance(scores, Mapping)]
@@ -116,13 +116,13 @@ def task_number(summary: Mapping[str, Any]) -> float:
 
 
 def mean_over_tasks(results: Sequence[Mapping[str, Any]], tasks: Collection[str]) -> Spread | None:
-    """Returns the mean over `tasks` of summaries with a `seed` each, and its spread over the seeds that all tasks have.
+    """Averages run summaries over `tasks` for each `seed`, and returns the mean and spread over seeds.
 
-    None for fewer than two tasks, or without such a seed.
+    Only seeds that cover all tasks count. Returns None if there is no such seed, or only one task.
     """
-    numbers = {task: {int(r["seed"]): task_number(r) for r in results if r["task"] == task} for task in tasks}
-    table = _table(numbers, numbers)
-    return None if len(numbers) < 2 or table.empty else spread(table.mean(axis=1))
+    by_task = {task: {int(r["seed"]): task_score(r) for r in results if r["task"] == task} for task in tasks}
+    table = _table(by_task, by_task)
+    return None if len(by_task) < 2 or table.empty else spread(table.mean(axis=1))
 
 
 def how_counted(sets: Mapping[str, Collection[str]]) -> str:
@@ -151,12 +151,12 @@ def probability_of_improvement(treatment: Array, baseline: Array) -> Estimate:
     """
     wins = (0.5 + 0.5 * np.sign(treatment[:, None] - baseline[None])).mean(2)  # (S, S)
 
-    def among(seeds: NDArray[np.intp]) -> Array:
+    def win_rate(seeds: NDArray[np.intp]) -> Array:
         first, second = seeds[..., :, None], seeds[..., None, :]
-        apart = (first != second) | (seeds == seeds[..., :1]).all(-1)[..., None, None]
-        return np.asarray((wins[first, second] * apart).sum((-2, -1)) / apart.sum((-2, -1)))
+        compared = (first != second) | (seeds == seeds[..., :1]).all(-1)[..., None, None]
+        return np.asarray((wins[first, second] * compared).sum((-2, -1)) / compared.sum((-2, -1)))
 
-    return _estimate(among, len(treatment))
+    return _estimate(win_rate, len(treatment))
 
 
 def performance_profile(scores: Array, thresholds: Array) -> tuple[Array, tuple[Array, Array] | None]:
@@ -172,12 +172,12 @@ def expanded_confidence(n: int) -> float:
 
 
 def _iqm(scores: Array) -> Array:
-    """(..., S, T) to (...)."""
+    """(..., S, T) -> (...): the interquartile mean over seeds and tasks."""
     return np.asarray(stats.trim_mean(scores.reshape(*scores.shape[:-2], -1), 0.25, axis=-1))
 
 
 def _estimate(statistic: Callable[[NDArray[np.intp]], Array], n_seeds: int) -> Estimate:
-    """`statistic` maps indices of seeds (..., S) to (...)."""
+    """Returns the value and bootstrap interval of a `statistic` that maps seed indices (..., S) to (...)."""
     seeds = np.arange(n_seeds)
     value = float(statistic(seeds))
     if n_seeds < ENOUGH_PAIRS:

@@ -9,7 +9,7 @@ from typing import Any
 from actbench.analysis.cohorts import Cohort, grouped, measure_of
 from actbench.analysis.comparisons import Family
 from actbench.analysis.labels import label
-from actbench.analysis.speedups import Kind, Speedup, cohort_speedups
+from actbench.analysis.speedups import LossKind, Speedup, cohort_speedups
 from actbench.errors import BadInput
 from actbench.report.caveats import machine_caveats
 from actbench.report.numbers import LOSS, count, duration, fixed, join, mean_and_sd, mean_sd, plural, with_interval
@@ -78,7 +78,7 @@ def speedups_of_report(models: Sequence[Cohort], baseline: str) -> Table:
     return replace(table, notes=(*table.notes, *unread), detail=True)
 
 
-def speedup_table(speedups: Sequence[Speedup], kind: Kind = "validation", runs: Sequence[Run] = ()) -> Table:
+def speedup_table(speedups: Sequence[Speedup], kind: LossKind = "validation", runs: Sequence[Run] = ()) -> Table:
     """A row for each variant and kind of cost. The notes give the numbers' limits, and the `runs` in no pair."""
     baseline = join(dict.fromkeys(speedup.baseline.label for speedup in speedups))
     loss = "validation loss" if kind == "validation" else "smoothed training loss"
@@ -105,7 +105,7 @@ def speedup_table(speedups: Sequence[Speedup], kind: Kind = "validation", runs: 
 
 
 def _left_out(runs: Sequence[Run], speedups: Sequence[Speedup]) -> Iterator[str]:
-    paired = {v.runs[seed, 0].id for each in speedups for v in (each.variant, each.baseline) for seed in each.arrivals}
+    paired = {v.runs[seed, 0].id for each in speedups for v in (each.variant, each.baseline) for seed in each.crossings}
     others = [run for run in runs if measure_of(run) == "pretrain" and run.id not in paired]
     for status, group in grouped(others, lambda run: run.status).items():
         names = Counter(f"{run.recipe.name} {label(run)}" for run in group)
@@ -122,7 +122,7 @@ def _ratio(speedup: Mapping[str, Any]) -> str:
 
 
 def _speedup(speedup: Speedup) -> dict[str, Any]:
-    pairs, difference = len(speedup.arrivals), speedup.difference
+    pairs, difference = len(speedup.crossings), speedup.difference
     shown = with_interval(difference.mean, difference.interval_95, LOSS.digits, "+")
     if too_early := pairs - difference.pairs:
         caution = difference.caution if difference.pairs and difference.caution != speedup.caution else ""
@@ -130,7 +130,7 @@ def _speedup(speedup: Speedup) -> dict[str, Any]:
         shown += f" ({', '.join(filter(None, remarks))})"
 
     def spent(exact: bool) -> dict[str, float | None]:
-        return {str(seed): at.spent if at and at.exact == exact else None for seed, at in speedup.arrivals.items()}
+        return {str(seed): at.spent if at and at.exact == exact else None for seed, at in speedup.crossings.items()}
 
     return {
         "model": speedup.cohort.name,

@@ -93,7 +93,7 @@ def one_pretraining_table(family: Family) -> Table:
     """A row for each comparison on a task, and each mean over tasks, of models with a single pre-training seed."""
     comparisons = compare_finetuning_seeds(family)
     tuned = [comparison for comparison in comparisons if comparison.cohort.measure == "finetune"]
-    means = tasks.over_tasks([comparison for comparison in tuned if not comparison.stated], unit=dict)
+    means = tasks.over_tasks([comparison for comparison in tuned if not comparison.stated], aggregate=dict)
     baselines = {mean.model: mean.label for mean in means if mean.baseline is None}
 
     def untested(against: str | None, value: Spread, difference: Difference | None) -> dict[str, Any]:
@@ -285,7 +285,7 @@ def _differences(
     return Table.of(name, title, columns, rows, notes, detail=True)
 
 
-def _task_notes(comparisons: Sequence[Comparison], variants: Sequence[tasks.OverTasks]) -> list[str]:
+def _task_notes(comparisons: Sequence[Comparison], variants: Sequence[tasks.TaskScores]) -> list[str]:
     """For every model, its tasks and the score that represents each task."""
     notes = []
     for model in dict.fromkeys(variant.model for variant in variants):
@@ -295,7 +295,7 @@ def _task_notes(comparisons: Sequence[Comparison], variants: Sequence[tasks.Over
     return notes
 
 
-def _missing(comparisons: Sequence[Comparison], variants: Sequence[tasks.OverTasks]) -> list[str]:
+def _missing(comparisons: Sequence[Comparison], variants: Sequence[tasks.TaskScores]) -> list[str]:
     """Names the variants that have no seed with all tasks."""
     models = {variant.model for variant in variants}
     missing = {(c.cohort.name, c.variant.label) for c in comparisons if c.cohort.name in models}

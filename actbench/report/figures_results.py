@@ -15,8 +15,8 @@ from matplotlib.figure import Figure
 
 from actbench.analysis.cohorts import Cohort, cohorts, grouped, named_variants
 from actbench.analysis.comparisons import Comparison
-from actbench.analysis.speedups import SPENT, Curve, Kind, Speedup, curves_of, logged, smoothed
-from actbench.analysis.tasks import OverTasks, performance_profile
+from actbench.analysis.speedups import RESOURCES, Curve, LossKind, Speedup, curves_of, logged_losses, smoothed
+from actbench.analysis.tasks import TaskScores, performance_profile
 from actbench.errors import BadInput, Problem
 from actbench.report.figures import MUTED, Line, LinePanel, line_figure, mean_line, save, style, variant_colours
 from actbench.report.numbers import scale_of, significant
@@ -97,7 +97,7 @@ def _draw_intervals(axes: Axes, comparisons: Sequence[Comparison], colour_of: Ma
     axes.grid(visible=False, axis="y")
 
 
-def plot_profiles(variants: Sequence[OverTasks], baseline: str, colour_of: Mapping[str, str], path: Path) -> None:
+def plot_profiles(variants: Sequence[TaskScores], baseline: str, colour_of: Mapping[str, str], path: Path) -> None:
     """Draws one model's performance profiles, with bands where there are enough seeds for an interval.
 
     After Agarwal et al. 2021 (arXiv:2108.13264), who normalise each task's scores before pooling them; here each score
@@ -140,7 +140,7 @@ def plot_curves(runs: Sequence[Run], path: Path) -> None:
     save(line_figure(panels), path)
 
 
-def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: Kind = "validation") -> None:
+def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: LossKind = "validation") -> None:
     """Draws one row per model: each variant's mean loss, seeds in a band, and the baseline's final loss, dashed."""
     panels = []
     for cohort, of_model in grouped(speedups, lambda speedup: speedup.cohort).items():
@@ -148,14 +148,14 @@ def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: Kind = "validat
         variants = {variant.label: variant for variant in (baseline, *(speedup.variant for speedup in of_model))}
         colour_of = variant_colours(variants.items())
         curves = {label: [curves_of(run, kind) for run in variant.runs.values()] for label, variant in variants.items()}
-        for spent in SPENT:
+        for spent in RESOURCES:
             lines = [mean_curve(label, colour_of[label], [seed[spent] for seed in curves[label]]) for label in curves]
             final = np.mean([seed[spent].loss[-1] for seed in curves[baseline.label]])
             x = np.concatenate([line.x for line in lines])
             ends = np.array([x.min(), x.max()]) if len(x) else np.zeros(2)
             level = Line("", colour_of[baseline.label], ends, np.full(2, final), style="--", width=0.8)
             panels.append(_panel(cohort.name, spent, [*lines, level]))
-    save(line_figure(panels, len(SPENT)), path)
+    save(line_figure(panels, len(RESOURCES)), path)
 
 
 def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, Any]:
@@ -177,7 +177,7 @@ def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, Any]:
 
 def _columns(cohort: Cohort, kind: str, thinned: str) -> list[Any]:
     """[steps, losses, losses, ...]; null where a run logged no loss at a step."""
-    curves = {run.id: logged(run.metrics(), kind, "step") for run in cohort.runs}
+    curves = {run.id: logged_losses(run.metrics(), kind, "step") for run in cohort.runs}
     by_step = {id_: pd.Series(dict(zip(*curve, strict=True)), dtype=float) for id_, curve in curves.items()}
     losses = pd.DataFrame(by_step).sort_index()
     group = np.arange(len(losses)) // max(1, math.ceil(len(losses) / MAX_POINTS))
@@ -197,7 +197,7 @@ def _why_not(run: Run, rows: Rows) -> Problem | None:
 
 def _lines(name: str, colour: str, runs: Sequence[Rows], spent: str) -> list[Line]:
     """The losses of a variant's runs, each given by its logged rows."""
-    training, validation = ([logged(rows, kind, spent) for rows in runs] for kind in ("train", "validation"))
+    training, validation = ([logged_losses(rows, kind, spent) for rows in runs] for kind in ("train", "validation"))
     averaged = [Curve(curve.spent, smoothed(curve.loss)) for curve in training]
     validated = [curve for curve in validation if len(curve.spent)]
     return [

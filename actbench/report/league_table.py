@@ -5,7 +5,7 @@ from typing import Any
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
-from actbench.analysis.speedups import in_tokens
+from actbench.analysis.speedups import token_speedups
 from actbench.errors import BadInput
 from actbench.report.numbers import fixed, join, p_value
 from actbench.report.table import Table, estimate, number, text, value_at
@@ -51,7 +51,7 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
 def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str]) -> Iterator[dict[str, Any]]:
     """The rows of one model, whose baseline comes first."""
     try:
-        speedups = in_tokens(comparisons[0].cohort, baseline)
+        speedups = token_speedups(comparisons[0].cohort, baseline)
     except BadInput:  # a damaged log, which the table of speed-ups names
         speedups = {}
     baseline_speed = max(comparisons[0].variant.summary_values("tokens_per_second"))
@@ -66,11 +66,13 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
             "difference": difference and {key: getattr(difference, key) for key in ("mean", "interval_95", "holm_p")},
             "chosen": {key: value_at(variant.first.info["recipe"], key) for key in keys},
             "speed_ratio": speed,
-            "tokens": speedup and {"percent": percent, "reached": speedup.reached, "pairs": len(speedup.arrivals)},
+            "tokens": speedup and {"percent": percent, "reached": speedup.reached, "pairs": len(speedup.crossings)},
             "seconds_percent": percent and percent / speed,
             "_recipe": variant.first.info["recipe"],
         }
 
 
-def _cost(arrival: dict[str, Any]) -> str:
-    return f"{arrival['percent']:.0f} %" if arrival["percent"] else f"{arrival['reached']} of {arrival['pairs']} seeds"
+def _cost(crossing: dict[str, Any]) -> str:
+    return (
+        f"{crossing['percent']:.0f} %" if crossing["percent"] else f"{crossing['reached']} of {crossing['pairs']} seeds"
+    )

@@ -6,7 +6,7 @@ from typing import Any
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, compare
-from actbench.analysis.speedups import Speedup, in_tokens
+from actbench.analysis.speedups import Speedup, token_speedups
 from actbench.analysis.statistics import seeds_needed
 from actbench.report.numbers import count, fixed, join, plural, with_interval
 from actbench.report.table import Table, number, text
@@ -21,7 +21,7 @@ def results(runs: Sequence[Run], baseline: str) -> list[dict[str, Any]]:
     family = compare(runs, baseline)
     rows = []
     for cohort, comparisons in grouped(family.pretraining, lambda comparison: comparison.cohort).items():
-        speedups = in_tokens(cohort, baseline)
+        speedups = token_speedups(cohort, baseline)
         rows += [_row(comparison, speedups.get(comparison.variant), family.tested) for comparison in comparisons]
     return rows
 

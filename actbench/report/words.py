@@ -196,7 +196,7 @@ def _late(change: Change) -> str:
     n, parts = change.statement.finished, join(f"the {part}" for part in change.parts)
     be = "was" if change.parts in (["claim"], ["baseline"]) else "were"
     runs = f"{n} of the study's runs {'was' if n == 1 else 'were'} finished"
-    return f"{parts.capitalize()} {be} {change.how} after {runs}."
+    return f"{parts.capitalize()} {be} {change.verb} after {runs}."
 
 
 def _reason(finding: Finding, claim: Claim, family: Family) -> str:
