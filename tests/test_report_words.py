@@ -11,7 +11,7 @@ from actbench.report.caveats import caveats
 from actbench.report.difference_tables import result_tables
 from actbench.report.league_table import league_table
 from actbench.report.provenance import facts_table, hashes_table, runs_table
-from actbench.report.words import findings, statement
+from actbench.report.words import describe_runs, findings
 
 
 def tables(runs, baseline="gelu", stated=()):
@@ -118,7 +118,7 @@ def test_the_runs_are_described_by_size_and_text(tmp_path):
     run.info["model"]["active_parameters"] = 234_567
     parts = [{"source": "files", "files": ["own.txt"], "weight": 3.0}, {"source": "builtin", "weight": 1.0}]
     run.info["recipe"]["corpus"] = {"source": "mixture", "parts": parts}
-    size, corpus = statement([run])
+    size, corpus = describe_runs([run])
     assert "434,816 parameters (234,567 per token" in size and "75 % the files own.txt and 25 % the built-in" in corpus
 
 

@@ -16,7 +16,7 @@ from actbench.analysis.model_curves import REFERENCES, ModelCurves, chosen_slots
 from actbench.analysis.statistics import paired_difference
 from actbench.config.placement import LAYER, short_name
 from actbench.report.figures import MUTED, HeatMap, Line, LinePanel, colours, heat_figure, line_figure, mean_line, save
-from actbench.report.figures_activations import panel_title, starts
+from actbench.report.figures_activations import initial_label, panel_title
 from actbench.report.numbers import fixed, join, mean_and_sd, mean_sd
 from actbench.report.table import Column, Table, estimate, number, text
 from actbench.store import FINDINGS, Run
@@ -25,9 +25,9 @@ Variants = Mapping[str, Variant]  # runs of one analysis, by the name to show
 Colours = Mapping[str, str]
 Quantities = dict[tuple[str, ...], dict[str, float]]  # by (slot,), or for the rank by (slot, matrix)
 
-NOT_FROM_ZERO = ("cosine", "stable_rank", "effective_rank_of_random")
+AUTOSCALED = ("cosine", "stable_rank", "effective_rank_of_random")  # other y axes start at zero
 MATRICES = ("in", "gate", "out")  # in the order in which a block applies them
-MAX_HISTOGRAMS, MAX_MAPS = 12, 24  # layers with a histogram, spread evenly, and variants with a map
+MAX_HISTOGRAMS, MAX_MAPS = 12, 24  # limits on the layers (evenly spaced) and on the variants that are drawn
 BAND = "Several seeds: their mean, in a band from the lowest to the highest."
 
 
@@ -35,7 +35,7 @@ class Analysis(NamedTuple):
     """How one kind of analysis is read and shown."""
 
     title: str
-    quantities: Callable[[Mapping[str, Any]], Quantities]  # of a run's analysis.json
+    quantities: Callable[[Mapping[str, Any]], Quantities]  # extracts them from a run's analysis.json
     columns: Sequence[Column]
     note: str
     panels: Mapping[str, str]  # the quantities that `plot_by_depth` draws, with their titles
@@ -82,9 +82,9 @@ def plot_by_depth(variants: Variants, colour_of: Colours, path: Path) -> None:
                 layers = np.array([_layer_number(place[0]) for place in places], dtype=float)
                 values = np.array([[numbers[place].get(key, np.nan) for place in places] for numbers in seeds])
                 lines += [mean_line(name, colour_of[name], layers, values)] if places else []
-            limits = (None if key in NOT_FROM_ZERO else 0.0, None)
+            ylim = (None if key in AUTOSCALED else 0.0, None)
             names = (matrix[0], "layer", title) if matrix else (title, "layer", "")
-            panels.append(LinePanel(*names, lines, counted=True, limits=limits))
+            panels.append(LinePanel(*names, lines, integer_x=True, ylim=ylim))
     save(line_figure(panels, len(matrices) if matrices != [()] else 2), path)
 
 
@@ -111,8 +111,8 @@ def plot_histograms(variants: Variants, colour_of: Colours, path: Path) -> None:
             for name, seeds in seeds_of.items():
                 if slot in seeds[0]["slots"]:
                     edges = np.array(seeds[0]["edges"])
-                    shares = np.mean([seed["slots"][slot][side]["fractions"] for seed in seeds], axis=0)
-                    x, y = (edges[:-1] + edges[1:]) / 2, np.where(shares > 0, shares, np.nan)
+                    fractions = np.mean([seed["slots"][slot][side]["fractions"] for seed in seeds], axis=0)
+                    x, y = (edges[:-1] + edges[1:]) / 2, np.where(fractions > 0, fractions, np.nan)
                     lines.append(Line(name, colour_of[name], x, y, width=1.1))
             panels.append(LinePanel(f"{panel_title(slot)}, {side}", "value", "share of values", lines, log="y"))
     save(line_figure(panels, 4), path)
@@ -132,9 +132,9 @@ def _similarities(result: Mapping[str, Any]) -> Quantities:
 
 def _activities(result: Mapping[str, Any]) -> Quantities:
     by_slot: Quantities = {}
-    for slot, facts in result["slots"].items():
-        numbers = {key: facts[key] for key in ("dead_share", "weak_share", "zero_share")}
-        numbers |= {f"{side}_{key}": facts[side][key] for side in ("inputs", "outputs") for key in ("mean", "sd")}
+    for slot, stats in result["slots"].items():
+        numbers = {key: stats[key] for key in ("dead_share", "weak_share", "zero_share")}
+        numbers |= {f"{side}_{key}": stats[side][key] for side in ("inputs", "outputs") for key in ("mean", "sd")}
         if norms := result["gradient_norms"].get(slot):
             numbers |= {"gradient_norm": norms["block"], "feed_forward_gradient_norm": norms["feed_forward"]}
         by_slot[(slot,)] = numbers
@@ -339,7 +339,7 @@ def shapes_table(models: Sequence[ModelCurves], slots: Sequence[str] | None = No
     notes = [
         f"{monotone} of {len(rows)} curves are monotone, without a turn from rising to falling or back.",
         "rises: the share of the interval on which the curve rises. lowest, at: its minimum, and the input there.",
-        f"to: the root mean square difference, in brackets the largest. Where a curve began: {starts(models)}.",
+        f"to: the root mean square difference, in brackets the largest. Where a curve began: {initial_label(models)}.",
         *whole_row_notes(models),
     ]
     return Table.of("shapes", "The shape of each curve on [−3, 3]", columns, rows, notes)

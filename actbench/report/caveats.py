@@ -10,9 +10,9 @@ from actbench.report.numbers import fixed, join, plural, value_range
 from actbench.store import Run
 from actbench.store.outdated import corrected_faults
 
-# Below these a run is far from the papers': their smallest models and shortest trainings are larger.
+# The papers' smallest models and shortest training runs exceed these.
 PAPER_PARAMETERS, PAPER_TOKENS = 100e6, 1e9
-MATCHED = 0.01  # sizes that differ by less are called matched
+SIZE_TOLERANCE = 0.01  # parameter counts within this fraction count as matched
 INCOMPARABLE = "cannot be compared with published ones"
 
 # Hardware and software that may differ within a cohort; device and precision may not.
@@ -33,7 +33,7 @@ MACHINE = {
 def caveats(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), trials: Sequence[Run] = ()) -> list[str]:
     """Returns caveats on missing runs, small scale, stand-in data and unequal treatment.
 
-    `chosen` are the keys of grids, and `trials` the runs that tried those of a recipe.
+    `chosen` are the grid-searched keys, and `trials` the runs of grid searches over recipe keys.
     """
     finished = [run for run in runs if run.status == "finished"]
     compared, _ = cohorts_by_result(runs, chosen)
@@ -44,11 +44,11 @@ def caveats(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), tria
         *_pretraining([run for run in finished if measure_of(run) == "pretrain"]),
         *_task_data(finished),
         *_same_scores(compared),
-        *_sizes(compared, baseline),
+        *_unmatched_sizes(compared, baseline),
         *machine_caveats(compared),
-        *_rates([cohort for cohort in compared if cohort.runs[0].recipe.name not in tuned]),
+        *_shared_learning_rates([cohort for cohort in compared if cohort.runs[0].recipe.name not in tuned]),
         *_untuned(compared, trials),
-        *_searches(compared, baseline),
+        *_unequal_searches(compared, baseline),
     ]
 
 
@@ -110,7 +110,7 @@ def _task_data(runs: Sequence[Run]) -> Iterator[str]:
         )
     if names := tasks(run for run in tuned + transfers if run.info["data"].get("subset")):
         yield f"The data of {join(names)} is a subset of the published set: scores {INCOMPARABLE}."
-    if names := sorted({_part(run) for run in zero_shot if run.info["data"]["subset"]}):
+    if names := sorted({_subset_size(run) for run in zero_shot if run.info["data"]["subset"]}):
         yield f"Zero-shot scores on a subset of the published items {INCOMPARABLE}: {join(names)}."
     if names := tasks(run for run in zero_shot if run.summary.get("cut_contexts")):
         yield f"Some contexts of {join(names)} are longer than the model's window, and were cut off at the left."
@@ -121,7 +121,7 @@ def _task_data(runs: Sequence[Run]) -> Iterator[str]:
         )
 
 
-def _part(run: Run) -> str:
+def _subset_size(run: Run) -> str:
     """How much of a task's items, and of BLiMP's paradigms, a zero-shot run is scored on."""
     data = run.info["data"]
     paradigms = f", {data['paradigms']} of {data['of_paradigms']} paradigms" if "paradigms" in data else ""
@@ -134,20 +134,22 @@ def _same_scores(compared: Sequence[Cohort]) -> Iterator[str]:
     for cohort in compared:
         if cohort.measure == "finetune":
             scores.setdefault(str(cohort.task), []).extend(map(result_of, cohort.runs))
-    if alike := [f"on {task}" for task, values in scores.items() if len(values) > 2 and len(set(values)) == 1]:
+    if constant := [f"on {task}" for task, values in scores.items() if len(values) > 2 and len(set(values)) == 1]:
         yield (
-            f"All runs have the same score {join(alike)}: they give one answer to every question, or nearly so. "
+            f"All runs have the same score {join(constant)}: they give one answer to every question, or nearly so. "
             "Models that have learnt more may differ there."
         )
 
 
-def _sizes(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
+def _unmatched_sizes(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
     for cohort in compared:
         partner = cohort.find_variant(baseline)
         if cohort.measure == "pretrain" and partner is not None:
             sizes = {variant.label: variant.first.info["model"]["parameters"] for variant in cohort.variants}
             more = {label: size / sizes[partner.label] - 1 for label, size in sizes.items()}
-            if uneven := [f"{label} {fixed(1, '+')(100 * x)} %" for label, x in more.items() if abs(x) > MATCHED]:
+            if uneven := [
+                f"{label} {fixed(1, '+')(100 * x)} %" for label, x in more.items() if abs(x) > SIZE_TOLERANCE
+            ]:
                 yield (
                     f"{cohort.name}: sizes are not matched. In parameters, beside {baseline}: {join(uneven)}. A "
                     "difference there is one of size, too."
@@ -169,7 +171,7 @@ def machine_caveats(compared: Iterable[Cohort]) -> Iterator[str]:
         )
 
 
-def _rates(compared: Sequence[Cohort]) -> Iterator[str]:
+def _shared_learning_rates(compared: Sequence[Cohort]) -> Iterator[str]:
     rates: dict[str, set[float]] = {}
     for cohort in compared:
         if cohort.measure == "pretrain" and len(cohort.variants) > 1:
@@ -183,11 +185,13 @@ def _rates(compared: Sequence[Cohort]) -> Iterator[str]:
 
 
 def _untuned(compared: Sequence[Cohort], trials: Sequence[Run]) -> Iterator[str]:
-    """Where a grid tuned the recipe for some of a model's activations only."""
+    """Yields a caveat where a grid search tuned the recipe for some of a model's activations only."""
     points = Counter((run.recipe.name, activation_label(run.recipe.model)) for run in trials)
     for cohort in (cohort for cohort in compared if cohort.measure == "pretrain"):
         recipes = {variant.label: variant.first.recipe for variant in cohort.variants}
-        untuned = [label for label, each in recipes.items() if points[each.name, activation_label(each.model)] < 2]
+        untuned = [
+            label for label, recipe in recipes.items() if points[recipe.name, activation_label(recipe.model)] < 2
+        ]
         if 0 < len(untuned) < len(recipes):
             yield (
                 f"{cohort.name}: a grid tuned the other activations, but not {join(untuned)}. A difference there may "
@@ -195,18 +199,18 @@ def _untuned(compared: Sequence[Cohort], trials: Sequence[Run]) -> Iterator[str]
             )
 
 
-def _searches(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
-    """Where a variant's settings were chosen among more points than the baseline's."""
+def _unequal_searches(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
+    """Yields a caveat where a variant's settings were chosen among more points than the baseline's."""
 
     def points(variant: Variant | None) -> int:
         return max((choice.points for choice in variant.choices.values()), default=0) if variant else 0
 
     uneven: dict[tuple[str, str], dict[str, None]] = {}
     for cohort in compared:
-        few = points(cohort.find_variant(baseline))
+        baseline_points = points(cohort.find_variant(baseline))
         for variant in cohort.variants:
-            if 0 < few < points(variant):
-                between = plural(few, "point"), f"{variant.label} among {points(variant)}"
+            if 0 < baseline_points < points(variant):
+                between = plural(baseline_points, "point"), f"{variant.label} among {points(variant)}"
                 uneven.setdefault(between, {})[f"{cohort.task} of {cohort.name}"] = None
     for (fewer, more), places in uneven.items():
         yield (

@@ -22,7 +22,7 @@ COST = (
     "Measured during the runs, so other load on the machine affects them; actbench bench measures activations side "
     "by side. Memory is the process's peak on a CPU, what torch held on a GPU. FLOPs count matrix products alone."
 )
-BOUNDS = {  # the meaning of words in cells, for the notes of tables that have them
+BOUNDS = {  # a table gets the note if one of its cells contains the key
     "no loss so early": "No loss so early: at equal cost one run of the pair had logged none yet, so the pair is "
     "left out of that difference.",
     "at most": "At most: some runs never reach that loss, or the baseline had reached it by its first log. The "
@@ -72,14 +72,14 @@ def speedups_of_report(models: Sequence[Cohort], baseline: str) -> Table:
     for cohort in models:
         try:
             speedups += cohort_speedups(cohort, baseline)
-        except BadInput as error:  # a damaged run costs the report these rows only
+        except BadInput as error:  # a damaged run removes only its model's rows
             unread.append(f"Left out: {cohort.name}: {error}.")
     table = speedup_table(speedups)
     return replace(table, notes=(*table.notes, *unread), detail=True)
 
 
 def speedup_table(speedups: Sequence[Speedup], kind: LossKind = "validation", runs: Sequence[Run] = ()) -> Table:
-    """A row for each variant and kind of cost. The notes give the numbers' limits, and the `runs` in no pair."""
+    """A row for each variant and kind of cost. The notes give caveats and list unpaired `runs`."""
     baseline = join(dict.fromkeys(speedup.baseline.label for speedup in speedups))
     loss = "validation loss" if kind == "validation" else "smoothed training loss"
     columns = [
@@ -99,7 +99,7 @@ def speedup_table(speedups: Sequence[Speedup], kind: LossKind = "validation", ru
         *machine_caveats(dict.fromkeys(speedup.cohort for speedup in speedups)),
         *_left_out(runs, speedups),
     ]
-    table = Table.of("speedups", f"Speed-ups beside {baseline}", columns, map(_speedup, speedups), notes)
+    table = Table.of("speedups", f"Speed-ups beside {baseline}", columns, map(_speedup_row, speedups), notes)
     cells = " ".join(cell for row in table.rows for cell in row.cells[4:])
     return replace(table, notes=(*notes, *(note for words, note in BOUNDS.items() if words in cells)))
 
@@ -121,7 +121,7 @@ def _ratio(speedup: Mapping[str, Any]) -> str:
     return "unbounded" if speedup["ratio"] is None else with_interval(speedup["ratio"], speedup["interval_95"], 3)
 
 
-def _speedup(speedup: Speedup) -> dict[str, Any]:
+def _speedup_row(speedup: Speedup) -> dict[str, Any]:
     pairs, difference = len(speedup.crossings), speedup.difference
     shown = with_interval(difference.mean, difference.interval_95, LOSS.digits, "+")
     if too_early := pairs - difference.pairs:

@@ -22,7 +22,7 @@ from actbench.report.numbers import (
 from actbench.report.table import Column, Table, estimate, number, text
 from actbench.report.tables import ACTIVATION, MEAN_SCORE, MODEL, TASK, row_of, task_name
 
-MIN_PAIRS_TO_PLAN = 3  # pairs: the true spread may be 32 times that of two
+MIN_PAIRS_TO_PLAN = 3  # with two pairs, the true standard deviation may be 32 times the measured one
 D_Z = (
     "d_z: the mean difference in standard deviations of the paired differences, after Hedges. p: paired t-test; "
     "permutation p: sign-flip test of the mean, in brackets the smallest p that this number of pairs allows."
@@ -40,7 +40,7 @@ OVER_TASKS = (
 
 
 def result_tables(family: Family, difference: float | None = None, power: float = 0.8) -> list[Table]:
-    """All tables of results that have rows, each followed by its details. For the last two see `seeds_table`."""
+    """All non-empty result tables, each followed by its details. `difference` and `power` go to `seeds_table`."""
     of_kinds = [table for _, of_kind in tables_by_kind(family, difference, power) for table in of_kind]
     return [table for table in (*of_kinds, stated_differences(family)) if table.rows]
 
@@ -117,7 +117,7 @@ def one_pretraining_table(family: Family) -> Table:
         number("fine-tuning seeds", "score_percent.finetuning_seeds"),
         MEAN_SCORE,
         estimate("Δ [95 %]", "difference", "mean", SCORE.digits, "+"),
-        text("pairs", "difference", _pairs),
+        text("pairs", "difference", _format_pairs),
     ]
     title = "One pre-trained model each: score in percent, mean ± sd over fine-tuning seeds; higher is better"
     notes = [ONE_PRETRAINING, *_task_notes(tuned, means), *_missing(tuned, means)]
@@ -182,7 +182,7 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
             continue
         sd, pairs = measured.sd, measured.pairs
         target = abs(measured.mean) if difference is None else difference
-        visible = minimum_detectable(sd, pairs, power) if pairs >= ENOUGH_PAIRS else None
+        detectable = minimum_detectable(sd, pairs, power) if pairs >= ENOUGH_PAIRS else None
         seeds = seeds_needed(target, sd, pairs, power) if pairs >= MIN_PAIRS_TO_PLAN else None
         rows.append(
             {
@@ -190,22 +190,26 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
                 "pairs": pairs,
                 "sd": sd,
                 "power": power,
-                "visible": visible and dict(zip(("difference", "low", "high"), visible, strict=True)),
+                "visible": detectable and dict(zip(("difference", "low", "high"), detectable, strict=True)),
                 "seeds_needed": seeds
                 and {"difference": target, **dict(zip(("seeds", "low", "high"), seeds, strict=True))},
             }
         )
     scale = scale_of(comparisons[0].cohort.task if comparisons else None)
 
-    def visible_range(visible: Mapping[str, float]) -> str:
-        return "{} [{} to {}]".format(*map(fixed(digits_for(visible.values(), scale.digits)), visible.values()))
+    def detectable_range(detectable: Mapping[str, float]) -> str:
+        return "{} [{} to {}]".format(*map(fixed(digits_for(detectable.values(), scale.digits)), detectable.values()))
 
     columns = [
         *_name_columns(comparisons),
         number("pairs"),
         number("sd of differences", "sd", lambda sd: significant(sd, scale.digits)),
-        number("minimum detectable", "visible", visible_range),
-        number(f"seeds for {'the measured one' if difference is None else f'{difference:g}'}", "seeds_needed", _seeds),
+        number("minimum detectable", "visible", detectable_range),
+        number(
+            f"seeds for {'the measured one' if difference is None else f'{difference:g}'}",
+            "seeds_needed",
+            _format_seeds,
+        ),
     ]
     notes = [
         f"Minimum detectable: the true difference that these seeds detect in {100 * power:g} % of studies. It and the "
@@ -220,8 +224,8 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
     return Table.of(name, title, columns, rows, notes, detail=True)
 
 
-def _seeds(needed: Mapping[str, int | None]) -> str:
-    """34 [14 to 262]: the seeds needed, and the range that the uncertain spread allows; None is beyond all tried."""
+def _format_seeds(needed: Mapping[str, int | None]) -> str:
+    """Formats the seeds needed with their 95 % interval, as in "34 [14 to 262]". None means above MAX_SEEDS."""
     seeds, low, high = (
         f"> {MAX_SEEDS:,}" if needed[key] is None else f"{needed[key]:,}" for key in ("seeds", "low", "high")
     )
@@ -234,8 +238,8 @@ def _name_columns(comparisons: Sequence[Comparison]) -> list[Column]:
     return [MODEL, *([TASK] if on_task else []), *([text("text")] if on_text else []), ACTIVATION]
 
 
-def _pairs(difference: Mapping[str, Any]) -> str:
-    """6, or 3 (too few seeds, 1 dropped)."""
+def _format_pairs(difference: Mapping[str, Any]) -> str:
+    """Formats the number of pairs, as in "6" or "3 (too few seeds, 1 dropped)"."""
     caution = difference.get("caution", "" if difference["interval_95"] else "no interval")
     dropped = f"{difference['dropped']} dropped" if difference["dropped"] else ""
     remarks = ", ".join(filter(None, (caution, dropped)))
@@ -245,7 +249,7 @@ def _pairs(difference: Mapping[str, Any]) -> str:
 def _differences(
     family: Family, name: str, title: str, names: Sequence[Column], rows: Sequence[Mapping[str, Any]]
 ) -> Table:
-    """A table of differences; its notes say where a second interval disagrees, and how many runs have no partner."""
+    """A table of differences; its notes say where the bootstrap disagrees, and how many runs have no partner."""
     compared = [(row, row["difference"]) for row in rows if row["difference"]]
     resampled = any(difference["bootstrap_interval_95"] for _, difference in compared)
 
@@ -269,7 +273,7 @@ def _differences(
         number("p", "difference.p_value", p_value),
         number(f"p, Holm of {family.tested}" if family.tested else "p, Holm", "difference.holm_p", p_value),
         number("permutation p (least)", "difference", permutation),
-        text("pairs", lambda row: _pairs(row["difference"]) if row["difference"] else NOT_FOUND),
+        text("pairs", lambda row: _format_pairs(row["difference"]) if row["difference"] else NOT_FOUND),
     ]
     notes = [D_Z, *([BOOTSTRAP] if resampled else [])]
     for row, difference in compared:

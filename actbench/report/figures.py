@@ -57,12 +57,12 @@ MUTED = "#6b6b6b"
 STYLE = Path(__file__).with_name("figures.mplstyle")
 
 PANEL, LEGEND_ROW = (2.6, 2.1), 0.2  # inches
-LARGER = {1: 1.8, 2: 1.45}  # scale factors for figures with few panels
-MAX_MARKED = 12  # points: a line of more has no markers
-STRIP = 0.22  # of a panel's height, for a histogram
-CELL, LETTER = 0.3, 0.075  # inches, of heat maps
-MAX_NUMBERED = 16  # columns: with more, cells are small and hold no numbers
-DARK = 0.6  # of the scale, above which a cell's number is white
+PANEL_SCALE = {1: 1.8, 2: 1.45}  # scale factors for figures with few panels
+MAX_MARKED = 12  # a line with more points has no markers
+HISTOGRAM_HEIGHT = 0.22  # as a fraction of the panel's height
+CELL, LETTER = 0.3, 0.075  # widths of a heat map's cell and of a character, in inches
+MAX_ANNOTATED = 16  # a heat map with more columns has small cells without numbers
+WHITE_TEXT_ABOVE = 0.6  # as a fraction of the colour scale
 
 
 @contextlib.contextmanager
@@ -72,9 +72,9 @@ def style() -> Iterator[None]:
         yield
 
 
-def figure_format(path: Path, *, moving: bool = False) -> str:
-    """The format that the path's suffix names. Raises BadInput for any but svg, png, pdf and, if `moving`, gif."""
-    suffix, known = path.suffix.removeprefix(".").lower(), [*METADATA, *(["gif"] if moving else [])]
+def figure_format(path: Path, *, animated: bool = False) -> str:
+    """The format that the path's suffix names. Raises BadInput for any but svg, png, pdf and, if `animated`, gif."""
+    suffix, known = path.suffix.removeprefix(".").lower(), [*METADATA, *(["gif"] if animated else [])]
     if suffix in known:
         return suffix
     problem = f"cannot draw a '.{suffix}' file" if suffix else "the file's suffix must name a format"
@@ -96,7 +96,7 @@ def save(figure: Figure, path: Path) -> None:
 
 
 def colours(names: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """A colour for each (label, activation): the activation's own for its shortest label, unused ones for others."""
+    """Maps each (label, activation) to a colour. An activation's shortest label gets its entry in KNOWN_COLOURS."""
     ordered = sorted(set(names), key=lambda pair: (len(pair[0]), pair))
     first = {activation: label for label, activation in reversed(ordered)}
     unused = itertools.cycle([KNOWN_COLOURS[name] for name in sorted(KNOWN_COLOURS, key=first.__contains__)])
@@ -114,13 +114,13 @@ def variant_colours(variants: Iterable[tuple[str, Variant]]) -> dict[str, str]:
 def shades(colour: str, count: int) -> list[str]:
     """The colour itself and lighter ones after it, for lines of one activation."""
     lighter = LinearSegmentedColormap.from_list("", [colour, "white"])
-    return [to_hex(lighter(share)) for share in np.linspace(0, 0.6, count)]
+    return [to_hex(lighter(fraction)) for fraction in np.linspace(0, 0.6, count)]
 
 
 def progress_colours(count: int) -> list[str]:
     """Colours from light to dark, for ordered things: layers, or steps of training."""
     # Without viridis's yellow, which is lost on white.
-    return [to_hex(colormaps["viridis_r"](share)) for share in np.linspace(0.14, 1.0, count)]
+    return [to_hex(colormaps["viridis_r"](fraction)) for fraction in np.linspace(0.14, 1.0, count)]
 
 
 @dataclass(frozen=True)
@@ -138,7 +138,7 @@ class Line:
 
 @dataclass(frozen=True)
 class LinePanel:
-    """Lines on one pair of axes. A `counted` x axis has whole numbers; `log` names the logarithmic ones: "xy".
+    """Lines on one pair of axes. `log` names the logarithmic axes: "x", "y" or "xy".
 
     `inputs` are histograms along the x axis: their x are the bins' edges.
     """
@@ -148,8 +148,8 @@ class LinePanel:
     y_label: str
     lines: Sequence[Line]
     log: str = ""
-    counted: bool = False
-    limits: tuple[float | None, float | None] = (None, None)  # of y
+    integer_x: bool = False
+    ylim: tuple[float | None, float | None] = (None, None)
     inputs: Sequence[Line] = ()
 
 
@@ -178,7 +178,7 @@ def mean_line(label: str, colour: str, x: Array, seeds: Array, width: float = 1.
 def line_figure(panels: Sequence[LinePanel], per_row: int | None = None) -> Figure:
     """The panels in rows, with one legend of all lines above."""
     per_row = min(per_row or _per_row(len(panels)), len(panels))
-    rows, scale = math.ceil(len(panels) / per_row), LARGER.get(len(panels), 1.0)
+    rows, scale = math.ceil(len(panels) / per_row), PANEL_SCALE.get(len(panels), 1.0)
     named = [line for panel in panels for line in panel.lines if line.label]
     entries = {line.label: line for line in named}
     mixed = {line.label for line in named if line.colour != entries[line.label].colour}
@@ -186,8 +186,8 @@ def line_figure(panels: Sequence[LinePanel], per_row: int | None = None) -> Figu
     columns = max(1, int(width / (0.55 + 0.09 * max(map(len, entries), default=1))))
     height = scale * PANEL[1] * rows + LEGEND_ROW * math.ceil(len(entries) / columns) + 0.1
     figure, axes = _axes(len(panels), per_row, width, height)
-    for place, panel in zip(axes, panels, strict=True):
-        _draw_lines(place, panel)
+    for ax, panel in zip(axes, panels, strict=True):
+        _draw_lines(ax, panel)
     handles = [
         Line2D([], [], color=MUTED if label in mixed else line.colour, lw=line.width, ls=line.style, label=label)
         for label, line in entries.items()
@@ -198,19 +198,19 @@ def line_figure(panels: Sequence[LinePanel], per_row: int | None = None) -> Figu
 
 
 @style()
-def heat_figure(maps: Sequence[HeatMap], measure: str, darkest: float, notes: Sequence[str] = ()) -> Figure:
-    """The maps in rows; `measure` names the values. Values above `darkest` are as dark."""
+def heat_figure(maps: Sequence[HeatMap], measure: str, vmax: float, notes: Sequence[str] = ()) -> Figure:
+    """Draws the maps in a grid titled `measure`. The colour scale is clipped at `vmax`."""
     per_row = _per_row(len(maps))
     columns, rows = max(len(heat.columns) for heat in maps), max(len(heat.rows) for heat in maps)
-    cell = CELL if columns <= MAX_NUMBERED else CELL / 2
+    cell = CELL if columns <= MAX_ANNOTATED else CELL / 2
     labels = LETTER * max(len(label) for heat in maps for label in (*heat.rows, *heat.columns))
     width = max(per_row * (cell * columns + labels + 0.3) + 0.9, 3.5)
     lines = [line for note in notes for line in textwrap.wrap(note, int(width / 0.06))]
     height = max(math.ceil(len(maps) / per_row) * (cell * rows + labels + 0.4), 2.0) + 0.15 * len(lines)
     figure, axes = _axes(len(maps), per_row, width, height)
-    for place, heat in zip(axes, maps, strict=True):
-        _draw_heat(place, heat, darkest)
-    over = any(np.nanmax(heat.values, initial=0.0) > darkest for heat in maps)
+    for ax, heat in zip(axes, maps, strict=True):
+        _draw_heat(ax, heat, vmax)
+    over = any(np.nanmax(heat.values, initial=0.0) > vmax for heat in maps)
     figure.colorbar(axes[0].images[0], ax=axes, extend="max" if over else "neither")
     figure.suptitle(measure, x=0.01, ha="left", fontsize=8.5)
     figure.supxlabel("\n".join(lines), fontsize=7)
@@ -233,36 +233,36 @@ def _draw_lines(axes: Axes, panel: LinePanel) -> None:
     for line in panel.lines:
         if line.band is not None:
             axes.fill_between(line.x, *line.band, color=line.colour, alpha=0.16, linewidth=0)
-        marker = "o" if len(line.x) <= (MAX_MARKED if panel.counted else 1) else None
+        marker = "o" if len(line.x) <= (MAX_MARKED if panel.integer_x else 1) else None
         axes.plot(line.x, line.y, color=line.colour, linewidth=line.width, linestyle=line.style, marker=marker)
-    if panel.counted:
+    if panel.integer_x:
         axes.xaxis.set_major_locator(MaxNLocator(nbins=6, integer=True))
-    for axis, scaled in ((axes.xaxis, axes.set_xscale), (axes.yaxis, axes.set_yscale)):
+    for axis, set_scale in ((axes.xaxis, axes.set_xscale), (axes.yaxis, axes.set_yscale)):
         if axis.axis_name in panel.log:
-            scaled("log", base=2 if axis is axes.xaxis else 10)
+            set_scale("log", base=2 if axis is axes.xaxis else 10)
             axis.set_major_formatter("{x:g}")
             axis.set_minor_formatter(NullFormatter())
-    axes.set_ylim(*panel.limits)
+    axes.set_ylim(*panel.ylim)
     low, high = axes.get_ylim()
-    strip = STRIP * (high - low)
-    alone = len(panel.inputs) == 1  # overlaid fills would mix to a colour of none of the lines
+    strip = HISTOGRAM_HEIGHT * (high - low)
+    fill = len(panel.inputs) == 1  # overlapping fills would blend into a colour that matches no line
     for bins in panel.inputs:  # in a strip beneath the lines, the highest bin as high as the strip
         heights = low - strip + strip * bins.y / (bins.y.max() or 1.0)
-        axes.stairs(heights, bins.x, baseline=low - strip, fill=alone, color=bins.colour, alpha=0.4 if alone else 1)
+        axes.stairs(heights, bins.x, baseline=low - strip, fill=fill, color=bins.colour, alpha=0.4 if fill else 1)
         axes.set_ylim(low - 1.05 * strip, high)
     axes.set(title=panel.title, xlabel=panel.x_label, ylabel=panel.y_label)
 
 
-def _draw_heat(axes: Axes, heat: HeatMap, darkest: float) -> None:
-    axes.imshow(heat.values, cmap="Blues", vmin=0, vmax=darkest)
+def _draw_heat(axes: Axes, heat: HeatMap, vmax: float) -> None:
+    axes.imshow(heat.values, cmap="Blues", vmin=0, vmax=vmax)
     axes.set_xticks(range(len(heat.columns)), heat.columns, rotation=90)
     axes.set_yticks(range(len(heat.rows)), heat.rows)
     axes.grid(visible=False)
     axes.spines[:].set_visible(False)
     axes.set_title(heat.title)
-    if len(heat.columns) <= MAX_NUMBERED:
+    if len(heat.columns) <= MAX_ANNOTATED:
         for (row, column), value in np.ndenumerate(heat.values):
             if np.isfinite(value) and value != 0:
-                text = f"{value:.{2 if darkest >= 0.1 else 3}f}"
-                colour = "white" if value > DARK * darkest else "#333333"
+                text = f"{value:.{2 if vmax >= 0.1 else 3}f}"
+                colour = "white" if value > WHITE_TEXT_ABOVE * vmax else "#333333"
                 axes.text(column, row, text, ha="center", va="center", fontsize=6.5, color=colour)

@@ -36,17 +36,17 @@ from actbench.report.table import Table, number, text
 from actbench.store import Run
 from actbench.store.atomic import replacing
 
-USUAL = (-1.0, 4.1)  # the range of the fixed functions on [-4, 4]
-MAX_STARTS = 3  # dotted curves in a panel: more would hide what was learned
-LINES, COLUMNS, FRAMES = 40, 6, 60  # steps drawn at most in a panel, in a strip, in an animation
+TYPICAL_RANGE = (-1.0, 4.1)  # the range of the fixed functions on [-4, 4]
+MAX_INITIAL_CURVES = 3  # dotted curves in a panel: more would hide what was learned
+MAX_LINES, MAX_PANELS, MAX_FRAMES = 40, 6, 60  # limits on the number of training steps that are drawn
 FRAME_MS, LAST_MS, FRAME_DPI = 150, 2000, 90  # how long an animation shows a step, and the last one
 
-Limits = tuple[float, float]
-Measure = Callable[[Sequence[ModelCurves], Sequence[str]], list[HeatMap]]  # of models at slots
+AxisLimits = tuple[float, float]
+Measure = Callable[[Sequence[ModelCurves], Sequence[str]], list[HeatMap]]  # (models, slots) -> distances
 
 
 def plot_by_layer(models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None) -> None:
-    """Draws a panel for each slot, or each of `slots`: every model's curve, its start, dotted, and its inputs.
+    """Draws a panel for each slot, or each of `slots`: every model's curve, initial curve (dotted) and inputs.
 
     Raises BadInput for a slot that no model has.
     """
@@ -54,11 +54,11 @@ def plot_by_layer(models: Sequence[ModelCurves], path: Path, slots: Sequence[str
     # Models of one kind have shades of one colour.
     colour_of, kinds = colours((model.kind, model.activation) for model in models), [model.kind for model in models]
     shades_of = {kind: iter(shades(colour_of[kind], kinds.count(kind))) for kind in set(kinds)}
-    save(_by_layer(models, slots, [next(shades_of[kind]) for kind in kinds], _limits(models, slots)), path)
+    save(_by_layer(models, slots, [next(shades_of[kind]) for kind in kinds], _y_limits(models, slots)), path)
 
 
 def plot_by_model(models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None) -> None:
-    """Draws one panel per model and one line per slot, darker for later layers. Raises as above."""
+    """Draws one panel per model and one line per slot, darker for later layers. Raises as `plot_by_layer`."""
     save(_by_model(models, chosen_slots(models, slots)), path)
 
 
@@ -71,37 +71,41 @@ def plot_over_training(
     panel per step and the layers overlaid. A .gif has one frame per step and one panel per slot. Raises BadInput
     for another suffix than svg, png, pdf and gif, for a run that logged no coefficients, and for an unknown slot.
     """
-    moving = figure_format(path, moving=True) == "gif"
-    if moving and by == "step":
+    animated = figure_format(path, animated=True) == "gif"
+    if animated and by == "step":
         raise BadInput(Problem("a .gif shows one step after another, with one panel per layer", where=str(path)))
     start = PRETRAINED if run.kind == "finetune" else BEFORE
+    max_steps = MAX_FRAMES if animated else MAX_LINES if by == "layer" else MAX_PANELS
     models = [
         ModelCurves({curve.slot: curve for curve in curves}, f"step {step:,}", "", run.activation, start, run.id)
-        for step, curves in curves_over_training(run, FRAMES if moving else LINES if by == "layer" else COLUMNS).items()
+        for step, curves in curves_over_training(run, max_steps).items()
     ]
     slots = chosen_slots(models, slots)
-    limits = _limits(models, slots)
-    if moving:
+    ylim = _y_limits(models, slots)
+    if animated:
         colour = list(colours([("", run.activation)]).values())
-        _animate([_by_layer([model], slots, colour, limits) for model in models], path)
+        _animate([_by_layer([model], slots, colour, ylim) for model in models], path)
     elif by == "step":
         save(_by_model(models, slots, per_row=len(models)), path)
     else:
         unnamed = [replace(model, label="") for model in models[1:-1]]  # the legend has the first and the last step
-        save(_by_layer([models[0], *unnamed, models[-1]], slots, progress_colours(len(models)), limits), path)
+        save(_by_layer([models[0], *unnamed, models[-1]], slots, progress_colours(len(models)), ylim), path)
 
 
 def plot_distances(
     measure: Measure, models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None
 ) -> list[HeatMap]:
-    """Draws and returns the maps of `between_slots`, `between_models` or `drift`. Raises BadInput as above."""
+    """Draws and returns the maps of `between_slots`, `between_models` or `drift`. Raises as `plot_by_layer`."""
     slots = chosen_slots(models, slots)
     maps = measure(models, slots)
     # The layers set the scale, as the pooler's distances can be far larger.
-    darkest = _largest(measure(models, _layers(slots))) or _largest(maps) or 1.0
-    heat = [HeatMap(_name(m.title), [*map(_name, m.rows)], [*map(_name, m.columns)], m.values) for m in maps]
-    title = "RMS difference on [−3, 3]" + (f" to: {starts(models)}" if measure is drift else "")
-    save(heat_figure(heat, title, darkest, whole_row_notes(models)), path)
+    vmax = _largest(measure(models, _layers(slots))) or _largest(maps) or 1.0
+    heat = [
+        HeatMap(_tick_label(m.title), [*map(_tick_label, m.rows)], [*map(_tick_label, m.columns)], m.values)
+        for m in maps
+    ]
+    title = "RMS difference on [−3, 3]" + (f" to: {initial_label(models)}" if measure is drift else "")
+    save(heat_figure(heat, title, vmax, whole_row_notes(models)), path)
     return maps
 
 
@@ -145,13 +149,13 @@ def panel_title(slot: str) -> str:
     return f"Layer {int(match[1]) + 1}" + (f", {match[2]}" if match[2] else "")
 
 
-def starts(models: Sequence[ModelCurves]) -> str:
+def initial_label(models: Sequence[ModelCurves]) -> str:
     """What the models' initial curves are, as in "before training"."""
     return " or ".join(sorted({model.start for model in models}))
 
 
 def _by_layer(
-    models: Sequence[ModelCurves], slots: Sequence[str], colour_of: Sequence[str], limits: Mapping[str, Limits]
+    models: Sequence[ModelCurves], slots: Sequence[str], colour_of: Sequence[str], ylim: Mapping[str, AxisLimits]
 ) -> Figure:
     panels = []
     for slot in slots:
@@ -160,7 +164,7 @@ def _by_layer(
         inputs = {
             c.inputs.tobytes(): Line("", colour, EDGES, c.inputs) for _, colour, c in curves if c.inputs is not None
         }
-        panel = _panel(panel_title(slot), curves, starts(models), limits[slot])
+        panel = _panel(panel_title(slot), curves, initial_label(models), ylim[slot])
         panels.append(replace(panel, inputs=list(inputs.values())))
     return line_figure(panels)
 
@@ -168,16 +172,16 @@ def _by_layer(
 def _by_model(models: Sequence[ModelCurves], slots: Sequence[str], per_row: int | None = None) -> Figure:
     layers = _layers(slots)
     colour_of = dict(zip(layers, progress_colours(len(layers)), strict=True))
-    limits = _limits(models, slots)[(layers or slots)[0]]
+    ylim = _y_limits(models, slots)[(layers or slots)[0]]
     panels = []
     for model in models:
         curves = [(panel_title(s), colour_of.get(s, MUTED), model.slots[s]) for s in slots if s in model.slots]
         if curves:
-            panels.append(_panel(model.label, curves, starts(models), limits))
+            panels.append(_panel(model.label, curves, initial_label(models), ylim))
     return line_figure(panels, per_row)
 
 
-def _panel(title: str, curves: Sequence[tuple[str, str, SlotCurve]], start: str, limits: Limits) -> LinePanel:
+def _panel(title: str, curves: Sequence[tuple[str, str, SlotCurve]], start: str, ylim: AxisLimits) -> LinePanel:
     """A panel of (label, colour, curve). Initial curves are dotted, and grey where several are the same."""
     dotted: dict[bytes, Line] = {}
     for _, colour, curve in curves:
@@ -185,25 +189,25 @@ def _panel(title: str, curves: Sequence[tuple[str, str, SlotCurve]], start: str,
             key = curve.initial.tobytes()
             dotted[key] = Line(start, MUTED if key in dotted else colour, X, curve.initial, style=":", width=1.1)
     learned = [Line(label, colour, X, curve.final, width=1.3) for label, colour, curve in curves]
-    shown = dotted.values() if len(dotted) <= MAX_STARTS else ()
-    return LinePanel(title, "input", "", [*learned, *shown], limits=limits)
+    shown = dotted.values() if len(dotted) <= MAX_INITIAL_CURVES else ()
+    return LinePanel(title, "input", "", [*learned, *shown], ylim=ylim)
 
 
-def _limits(models: Sequence[ModelCurves], slots: Sequence[str]) -> dict[str, Limits]:
-    """Each slot's vertical range. Layers share one, so that they compare."""
+def _y_limits(models: Sequence[ModelCurves], slots: Sequence[str]) -> dict[str, AxisLimits]:
+    """Each slot's vertical range. Layers share one, so that they can be compared."""
     layers = _layers(slots)
-    return {slot: _range(models, layers if slot in layers else [slot]) for slot in slots}
+    return {slot: _y_range(models, layers if slot in layers else [slot]) for slot in slots}
 
 
-def _range(models: Sequence[ModelCurves], slots: Sequence[str]) -> Limits:
-    """Returns limits that show the curves where 99 % of the inputs fall; elsewhere they are clipped to USUAL."""
+def _y_range(models: Sequence[ModelCurves], slots: Sequence[str]) -> AxisLimits:
+    """Returns limits that show the curves where 99 % of the inputs fall; elsewhere, only within TYPICAL_RANGE."""
     curves = [model.slots[slot] for model in models for slot in slots if slot in model.slots]
-    values = np.concatenate([part for c in curves for part in (c.final[_frequent(c)], c.final.clip(*USUAL))])
+    values = np.concatenate([part for c in curves for part in (c.final[_input_range(c)], c.final.clip(*TYPICAL_RANGE))])
     margin = 0.06 * (float(np.ptp(values)) or 1.0)
     return float(values.min()) - margin, float(values.max()) + margin
 
 
-def _frequent(curve: SlotCurve) -> slice:
+def _input_range(curve: SlotCurve) -> slice:
     """The points among which 99 % of the inputs fall; all where no inputs are known."""
     if curve.inputs is None or not curve.inputs.any():
         return slice(None)
@@ -215,7 +219,7 @@ def _layers(slots: Sequence[str]) -> list[str]:
     return [slot for slot in slots if slot.startswith(LAYER)]
 
 
-def _name(slot_or_label: str) -> str:
+def _tick_label(slot_or_label: str) -> str:
     return panel_title(slot_or_label) if slot_or_label.startswith(LAYER) or slot_or_label == POOLER else slot_or_label
 
 

@@ -22,10 +22,10 @@ from actbench.report.figures import MUTED, Line, LinePanel, line_figure, mean_li
 from actbench.report.numbers import scale_of, significant
 from actbench.store import Run
 
-WIDEST = 3.0  # an axis reaches at most this many times as far as the median interval
+MAX_AXIS_RATIO = 3.0  # an axis reaches at most this many times as far as the median interval
 SHORTEST_AXIS = {"nats": 0.002, "points": 0.2}  # so that tiny differences look tiny
-SETTLED = 0.2  # the share of the training that is left out: its first fall would flatten all differences
-MAX_POINTS = 300  # of a line on the page: more than a chart has room for
+SKIPPED_FRACTION = 0.2  # the start of training is not drawn: the initial drop would dwarf all differences
+MAX_POINTS = 300  # per line of the interactive chart
 SMOOTHED, RAW = TRAINING = ("training, smoothed", "training, as logged")
 UNITS = {
     "tokens": ((1e9, "tokens (billions)"), (1e6, "tokens (millions)"), (1e3, "tokens (thousands)"), (1, "tokens")),
@@ -37,19 +37,19 @@ Rows = Sequence[Mapping[str, Any]]
 
 
 class Dot(NamedTuple):
-    """A difference to the baseline with its interval; it is `full` if significant."""
+    """A difference to the baseline with its interval; it is `filled` if significant."""
 
     label: str
     mean: float
     interval: tuple[float, float]
-    full: bool
+    filled: bool
     text: str
 
 
 def plot_differences(comparisons: Sequence[Comparison], colour_of: Mapping[str, str], path: Path) -> None:
     """Draws a panel for each model, task and text: every activation's difference to the baseline, the best first.
 
-    Dots are full where the difference is shown, and hollow elsewhere. Raises BadInput where there is no difference.
+    Dots are filled if the difference is significant, else hollow. Raises BadInput where there is no difference.
     """
     panels = [group for group in grouped(comparisons, lambda c: c.cohort).values() if len(_dots(group)) > 1]
     if not panels:
@@ -59,8 +59,8 @@ def plot_differences(comparisons: Sequence[Comparison], colour_of: Mapping[str, 
         size = (4.4 + 0.07 * max(0, longest - 12), 0.5 + 0.45 * len(panels) + 0.25 * sum(rows))
         figure = Figure(figsize=size, layout="constrained")
         axes = figure.subplots(len(panels), 1, squeeze=False, gridspec_kw={"height_ratios": [n + 0.4 for n in rows]})
-        for place, group in zip(axes[:, 0], panels, strict=True):
-            _draw_intervals(place, group, colour_of)
+        for ax, group in zip(axes[:, 0], panels, strict=True):
+            _draw_intervals(ax, group, colour_of)
         better = "points; right is better" if comparisons[0].cohort.task else "nats per token; left is better"
         axes[-1, 0].set_xlabel(f"difference to the baseline, in {better}")
     save(figure, path)
@@ -80,19 +80,19 @@ def _dots(comparisons: Sequence[Comparison]) -> list[Dot]:
 
 
 def _draw_intervals(axes: Axes, comparisons: Sequence[Comparison], colour_of: Mapping[str, str]) -> None:
-    """An interval far wider than the others runs off the axis."""
+    """Draws one cohort's differences with error bars. An interval far wider than the others runs off the axis."""
     cohort, dots = comparisons[0].cohort, _dots(comparisons)
     extents = [max(map(abs, dot.interval)) for dot in dots if any(dot.interval)] or [0.0]
     shortest = SHORTEST_AXIS[scale_of(cohort.task).unit]
-    reach = 1.08 * max(shortest, *(abs(dot.mean) for dot in dots), min(max(extents), WIDEST * median(extents)))
+    limit = 1.08 * max(shortest, *(abs(dot.mean) for dot in dots), min(max(extents), MAX_AXIS_RATIO * median(extents)))
     axes.axvline(0.0, color=MUTED, linewidth=0.9)
-    for y, (label, mean, (low, high), full, text) in enumerate(dots):
+    for y, (label, mean, (low, high), filled, text) in enumerate(dots):
         colour, errors = colour_of[label], [[mean - low], [high - mean]]
-        fill = colour if full else "white"
+        fill = colour if filled else "white"
         axes.errorbar(mean, y, xerr=errors, color=colour, marker="o", markersize=5.5, capsize=2.5, markerfacecolor=fill)
         axes.text(1.02, y, text, transform=axes.get_yaxis_transform(), va="center", fontsize=8.5)
     axes.set_yticks(range(len(dots)), [dot.label for dot in dots], fontsize=9)
-    axes.set(xlim=(-reach, reach), ylim=(len(dots) - 0.4, -0.6), title=" ".join(cohort.title))
+    axes.set(xlim=(-limit, limit), ylim=(len(dots) - 0.4, -0.6), title=" ".join(cohort.title))
     axes.locator_params(axis="x", nbins=5)
     axes.grid(visible=False, axis="y")
 
@@ -121,7 +121,7 @@ def plot_curves(runs: Sequence[Run], path: Path) -> None:
     pre-trainings or have logged nothing.
     """
     logs = {run.id: run.metrics() for run in runs}
-    if problems := [problem for run in runs if (problem := _why_not(run, logs[run.id]))]:
+    if problems := [problem for run in runs if (problem := _why_not_drawable(run, logs[run.id]))]:
         raise BadInput(problems)
     variants = named_variants(cohorts(runs))
     colour_of = variant_colours(variants.items())
@@ -161,9 +161,9 @@ def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: LossKind = "val
 def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, Any]:
     """The data of the page's interactive chart of a model's losses.
 
-    `lines` are the activations' means over seeds, then the seeds of each; `of` is the number of the activation. For
+    `lines` are the activations' means over seeds, then the seeds of each; `of` is the index of the activation. For
     either kind of loss there are the steps, then one column per line. Training losses are averaged over nearby steps
-    where there are many; of the validation losses, every few are taken.
+    where there are many; validation losses are subsampled.
     """
     means, seeds = [], []
     for number, variant in enumerate(cohort.variants):
@@ -171,23 +171,25 @@ def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, Any]:
         means.append({"label": variant.label, **shared})
         if len(variant.runs) > 1:
             seeds += [{"label": f"{variant.label}, seed {run.seed}", **shared} for run in variant.runs.values()]
-    columns = {kind: _columns(cohort, kind, thinned) for kind, thinned in (("validation", "last"), ("train", "mean"))}
+    columns = {
+        kind: _columns(cohort, kind, reduction) for kind, reduction in (("validation", "last"), ("train", "mean"))
+    }
     return {"lines": [*means, *seeds], **columns}
 
 
-def _columns(cohort: Cohort, kind: str, thinned: str) -> list[Any]:
+def _columns(cohort: Cohort, kind: str, reduction: str) -> list[Any]:
     """[steps, losses, losses, ...]; null where a run logged no loss at a step."""
     curves = {run.id: logged_losses(run.metrics(), kind, "step") for run in cohort.runs}
     by_step = {id_: pd.Series(dict(zip(*curve, strict=True)), dtype=float) for id_, curve in curves.items()}
     losses = pd.DataFrame(by_step).sort_index()
     group = np.arange(len(losses)) // max(1, math.ceil(len(losses) / MAX_POINTS))
-    steps, losses = losses.index.to_series().groupby(group).max(), losses.groupby(group).agg(thinned)
+    steps, losses = losses.index.to_series().groupby(group).max(), losses.groupby(group).agg(reduction)
     means = [losses[[*variant.ids]].mean(axis=1, skipna=False) for variant in cohort.variants]
     seeds = [losses[id_] for variant in cohort.variants for id_ in variant.ids if len(variant.runs) > 1]
     return list(json.loads(pd.DataFrame([steps, *means, *seeds]).to_json(orient="values", double_precision=4)))
 
 
-def _why_not(run: Run, rows: Rows) -> Problem | None:
+def _why_not_drawable(run: Run, rows: Rows) -> Problem | None:
     if run.kind != "pretrain":
         return Problem(f"run {run.id} is not a pre-training run", hint=f"it is a {run.kind} run")
     if not any(row["kind"] == "train" for row in rows):
@@ -214,12 +216,14 @@ def mean_curve(label: str, colour: str, curves: Sequence[Curve], width: float = 
     start, end = max(curve.spent[0] for curve in curves), min(curve.spent[-1] for curve in curves)
     grid = np.unique(np.concatenate([curve.spent for curve in curves]))
     # Runs that logged one loss each may have no time in common: their mean is then a point.
-    grid = grid[(grid >= max(start, SETTLED * end)) & (grid <= end)] if start <= end else grid.mean(keepdims=True)
+    grid = (
+        grid[(grid >= max(start, SKIPPED_FRACTION * end)) & (grid <= end)] if start <= end else grid.mean(keepdims=True)
+    )
     return mean_line(label, colour, grid, np.stack([np.interp(grid, c.spent, c.loss) for c in curves]), width)
 
 
 def _panel(title: str, spent: str, lines: Sequence[Line]) -> LinePanel:
-    """A panel of losses. Its x axis has the largest unit in which it reaches 3."""
+    """A panel of losses. The x axis uses the largest unit in which its maximum is at least 3."""
     longest = max((float(line.x[-1]) for line in lines if len(line.x)), default=1.0)
     unit, name = next((unit, name) for unit, name in UNITS[spent] if longest >= 3 * unit or unit == 1)
     return LinePanel(title, name, "loss (nats per token)", [replace(line, x=line.x / unit) for line in lines])

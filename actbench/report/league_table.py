@@ -1,4 +1,4 @@
-"""The league table: many activations beside the baseline, grouped by what the test says of each."""
+"""The league table: many activations compared with the baseline, grouped by the test's verdict."""
 
 from collections.abc import Iterator, Sequence
 from typing import Any
@@ -12,7 +12,7 @@ from actbench.report.table import Table, estimate, number, text, value_at
 from actbench.report.tables import ACTIVATION, MODEL, row_of
 from actbench.report.words import loss_verdict
 
-MIN_ACTIVATIONS = 4  # of a model; with fewer, the report's findings say it all
+MIN_ACTIVATIONS = 4  # per model; with fewer, the table would only repeat the findings
 GROUPS = ("better", "baseline", "not shown", "worse", "too few seeds")
 NOTES = (
     "Within a group the names are in alphabetical order: each is tested against the baseline, not against the others.",
@@ -23,7 +23,7 @@ NOTES = (
 
 
 def league_table(family: Family, keys: Sequence[str]) -> Table:
-    """A row for each activation of every model that has many. `keys` are those of recipes that a grid has chosen."""
+    """A row for each activation of every model that has many. `keys` are the grid-searched recipe keys."""
     models = grouped(family.pretraining, lambda comparison: comparison.cohort.name).values()
     rows = [
         row

@@ -6,7 +6,7 @@ from statistics import fmean, stdev
 from typing import Any, NamedTuple
 
 MINUS, NOTHING = "\N{MINUS SIGN}", "\N{EN DASH}"
-SIGNIFICANT, MAX_DIGITS = 2, 10  # a number that needs more digits than the maximum is rounding, and shown as zero
+SIGNIFICANT, MAX_DIGITS = 2, 10  # a number that needs more digits than the maximum is rounding error, shown as zero
 
 
 class Scale(NamedTuple):
@@ -26,7 +26,7 @@ def scale_of(task: str | None) -> Scale:
 
 
 def digits_for(values: Iterable[float], usual: int) -> int:
-    """The digits after the point for the numbers of a cell: more than `usual` where a small one would look like zero.
+    """Returns the number of decimals for a cell: more than `usual` if a small value would look like zero.
 
     The smallest such number then shows two significant digits.
     """
@@ -62,7 +62,7 @@ def mean_and_sd(digits: int, factor: float = 1) -> Callable[[Mapping[str, Any]],
 
 
 def with_interval(value: float | None, ends: Sequence[float] | None, digits: int, sign: str = "") -> str:
-    """71.20 [70.10, 72.30], or with the sign "+" −0.021 [−0.031, −0.011]; the value alone without an interval."""
+    """Formats a value with its interval, if it has one, as in "71.20 [70.10, 72.30]". For `sign`, see `fixed`."""
     if value is None:
         return NOTHING
     show = fixed(digits_for([value, *(ends or ())], digits), sign)
@@ -70,18 +70,18 @@ def with_interval(value: float | None, ends: Sequence[float] | None, digits: int
 
 
 def interval(ends: Sequence[float], digits: int) -> str:
-    """[−0.031, −0.011]."""
+    """Formats an interval, as in "[−0.031, −0.011]"."""
     show = fixed(digits_for(ends, digits), "+")
     return f"[{show(ends[0])}, {show(ends[1])}]"
 
 
 def p_value(value: float) -> str:
-    """0.034, or < 0.001."""
+    """Formats a p-value, as in "0.034" or "< 0.001"."""
     return "< 0.001" if value < 0.001 else f"{value:.3f}"
 
 
 def count(value: float) -> str:
-    """434,816 below a million; 12.3 M, 1.2 B above."""
+    """Formats a count, as in "434,816", "12.3 M" or "1.2 B"."""
     for unit, name in ((1e9, "B"), (1e6, "M")):
         if float(f"{value:.4g}") >= unit:
             return f"{value / unit:.4g} {name}"
@@ -94,7 +94,7 @@ def value_range(values: Sequence[float], show: Callable[[float], str] = count) -
 
 
 def duration(seconds: float) -> str:
-    """48 s, 12.3 min, 4.5 h, 3.1 d."""
+    """Formats a duration, as in "48 s", "12.3 min", "4.5 h" or "3.1 d"."""
     for unit, name in ((86400.0, "d"), (3600.0, "h"), (60.0, "min")):
         if seconds >= 1.5 * unit:
             return f"{seconds / unit:.1f} {name}"
@@ -102,11 +102,11 @@ def duration(seconds: float) -> str:
 
 
 def plural(number: int, noun: str) -> str:
-    """1 run, 2 runs."""
+    """Formats a number with its noun, as in "1 run" or "2 runs"."""
     return f"{number} {noun}" if number == 1 else f"{number:,} {noun}s"
 
 
 def join(words: Iterable[str]) -> str:
-    """a, b and c."""
+    """Joins words, as in "a, b and c"."""
     *others, last = list(words) or [""]
     return f"{', '.join(others)} and {last}" if others else last

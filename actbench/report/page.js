@@ -4,17 +4,17 @@
 
   // A file that is opened from disk may have no storage: the choice then lasts as long as the page.
   const root = document.documentElement;
-  try { root.dataset.theme = localStorage.getItem("actbench-theme") ?? ""; } catch { /* as the system is */ }
+  try { root.dataset.theme = localStorage.getItem("actbench-theme") ?? ""; } catch { /* use the system's theme */ }
   document.getElementById("theme").addEventListener("click", () => {
     const dark = root.dataset.theme ? root.dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
     root.dataset.theme = dark ? "light" : "dark";
-    try { localStorage.setItem("actbench-theme", root.dataset.theme); } catch { /* forgotten */ }
+    try { localStorage.setItem("actbench-theme", root.dataset.theme); } catch { /* not saved */ }
   });
 
-  // On paper nothing is folded away.
+  // Expand all sections for printing.
   addEventListener("beforeprint", () => { for (const detail of document.querySelectorAll(".detail")) detail.open = true; });
 
-  // "−0.021 [−0.031, −0.011]" is -0.021, "1,363,000" and "12.3 M" are what they say; a cell without a number comes last.
+  // Parses a cell's leading number, as in "−0.021 [−0.031, −0.011]", "1,363,000" or "12.3 M"; null sorts last.
   const UNITS = { K: 1e3, M: 1e6, B: 1e9, s: 1, min: 60, h: 3600, d: 86400 };
   function number(text) {
     const match = /^<?\s*([+−-]?[\d,]*\.?\d+)(?:\s+(K|M|B|s|min|h|d)\b)?/.exec(text);
@@ -51,13 +51,13 @@
       scales: { x: { time: false }, y: { distr: log ? 3 : 1 } },
       axes: [{ label: "step" }, { label: "loss (nats per token)", size: 60, filter: (_, ticks) => ticks }],
       series: [{ label: "step" }, ...series],
-      // An activation's mean takes its seeds along.
+      // Toggling an activation's mean toggles its seeds too.
       hooks: { setSeries: [(_, place, { show }) => {
         if (show === undefined || place > means) return;
         data.lines.forEach(({ of }, line) => { if (line >= means && of === place - 1) chart.setSeries(line + 1, { show }, false); });
       }] },
     }, data[kind], box);
-    chart.setScale("x", { min: steps.at(-1) / 5, max: steps.at(-1) }); // the first fall would flatten all differences
+    chart.setScale("x", { min: steps.at(-1) / 5, max: steps.at(-1) }); // the initial drop would dwarf all differences
     return chart;
   }
 
@@ -72,7 +72,7 @@
     box.addEventListener("keydown", ({ key }) => {
       const move = { ArrowLeft: -1, ArrowRight: 1 }[key];
       if (!move || !chart) return;
-      const [first, last] = chart.series[0].idxs; // of what is shown
+      const [first, last] = chart.series[0].idxs; // the visible range
       const place = Math.max(first, Math.min(last, (chart.cursor.idx ?? first - move) + move));
       chart.setCursor({ left: chart.valToPos(chart.data[0][place], "x"), top: 20 });
     });

@@ -23,14 +23,14 @@ from actbench.report.caveats import caveats
 from actbench.report.numbers import plural
 from actbench.report.sections import Contents, Picture, Section
 from actbench.report.table import Table, markdown
-from actbench.report.tables import frequency_notes
-from actbench.report.words import PROVISIONAL, ClaimText, claim_text, findings, late_changes, statement
+from actbench.report.tables import unigram_notes
+from actbench.report.words import PROVISIONAL, ClaimText, claim_text, describe_runs, findings, late_changes
 from actbench.store import Run
 from actbench.store.atomic import write_json, write_text
 
 SCRIPTS = ("vendor/uplot/uPlot.iife.min.js", "page.js")
 STYLES = ("vendor/uplot/uPlot.min.css", "page.css")
-MAIN_BYTES = 6000  # of the Markdown before its appendix
+MAIN_BYTES = 6000  # size limit of the Markdown before its appendix
 
 
 @dataclass(frozen=True)
@@ -45,7 +45,7 @@ class StudyText:
     claim: Claim | None = None
     comparisons: tuple[PlannedComparison, ...] = ()
     statements: tuple[Statement, ...] = ()
-    not_begun: int = 0  # of its runs
+    not_begun: int = 0  # the number of runs that have not started
 
 
 @dataclass(frozen=True)
@@ -56,9 +56,9 @@ class Report:
     claim: ClaimText | None
     findings: dict[str, list[str]]  # by model
     overview: Picture | None
-    frequencies: list[str]
+    unigram_notes: list[str]
     about: list[str]  # paragraphs
-    statement: list[str]
+    description: list[str]
     caveats: list[str]
     sections: list[Section]
 
@@ -90,9 +90,9 @@ def write_report(
         claim=claim_text(text.claim, family, text.statements, text.not_begun) if text.claim else None,
         findings=findings(family),
         overview=contents.overview(),
-        frequencies=frequency_notes(family.cohorts),
+        unigram_notes=unigram_notes(family.cohorts),
         about=[" ".join(paragraph.split()) for paragraph in re.split(r"\n\s*\n", text.about) if paragraph.strip()],
-        statement=statement(finished),
+        description=describe_runs(finished),
         caveats=[
             *([missing] if text.not_begun else []),
             *late_changes(text.statements),
@@ -147,7 +147,7 @@ def _html(report: Report, folder: Path, colour_of: Mapping[str, str]) -> str:
     )
     environment.filters.update(
         # Short brackets, as those of intervals, are not broken over lines.
-        tied=lambda text: re.sub(r"[\[(][^\])]{,30}[\])]", lambda m: m[0].replace(" ", "\xa0"), text),
+        no_break=lambda text: re.sub(r"[\[(][^\])]{,30}[\])]", lambda m: m[0].replace(" ", "\xa0"), text),
         svg=svg,
         # Nothing in it can end a script element or start a comment.
         json=lambda data: Markup(json.dumps(data, separators=(",", ":")).replace("<", r"\u003c")),
@@ -166,7 +166,7 @@ def _html(report: Report, folder: Path, colour_of: Mapping[str, str]) -> str:
 
 
 def _markdown(report: Report) -> str:
-    """The report as GitHub's Markdown, beside its figures: in short, then an appendix with everything else."""
+    """The report as GitHub's Markdown, with links to its figures: a summary, then an appendix with everything else."""
     main, appendix = [f"# {markdown(report.title)}"], ["# Appendix"]
     if report.claim:
         claim = report.claim
@@ -174,9 +174,9 @@ def _markdown(report: Report) -> str:
         appendix += ["## Claim", _bullets([claim.tested, *claim.reasons])]
     main += [f"**{markdown(model)}**\n\n{_bullets(sentences)}" for model, sentences in report.findings.items()]
     main += [_item(report.overview)] if report.overview else []
-    main += [_bullets(report.frequencies)] if report.frequencies else []
+    main += [_bullets(report.unigram_notes)] if report.unigram_notes else []
     appendix += ["## What these numbers are, and are not", *map(markdown, report.about)]
-    appendix.append(_bullets([*report.statement, *report.caveats]))
+    appendix.append(_bullets([*report.description, *report.caveats]))
     size = len("\n\n".join(main).encode())
     for section in report.sections:
         for item in section.items:
@@ -202,6 +202,6 @@ def _item(item: Table | Picture) -> str:
 
 
 def _order(run: Run) -> tuple[bool, str, str, str, tuple[int, int], str]:
-    """Pre-training first; by model, task, activation and seeds."""
+    """Sort key: pre-training first, then by model, task, activation and seeds."""
     task = run.info.get("task", {}).get("name", "")
     return run.kind != "pretrain", run.info["recipe"]["name"], task, label(run), seed_key(run), run.id

@@ -12,11 +12,11 @@ from actbench.report.table import Column, Table, number, text
 from actbench.store import Run
 from actbench.store.index import flat
 
-MAX_CHARACTERS = 40  # of a recipe's value
-MAX_DIFFERENCES = 8  # above which only their number is shown
-HASH = 12  # hex digits of a sha256 that are shown; the CSV has all
+MAX_CHARACTERS = 40  # longer recipe values are truncated
+MAX_DIFFERENCES = 8  # with more, only their number is shown
+HASH_DIGITS = 12  # hex digits of a sha256 that are shown; the CSV has all
 FACTS = ("data", "hardware", "environment")  # parts of run.json, each with a table
-HASHED = ("model.safetensors", "metrics.jsonl", "activations.json")
+HASHED_FILES = ("model.safetensors", "metrics.jsonl", "activations.json")
 
 
 def provenance_tables(runs: Sequence[Run], baseline: str, chosen: Sequence[str]) -> list[Table]:
@@ -32,7 +32,7 @@ def runs_table(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = ()) -
                 not_chosen = (run for choice in variant.choices.values() for run in choice.not_chosen)
                 members = (*variant.runs.values(), *variant.repeats, *not_chosen)
                 partners |= {run.id: partner.runs.get(seed_key(run)) for run in members}
-    rows = [_run(run, activation, partners.get(run.id)) for run, activation in zip(runs, labels(runs), strict=True)]
+    rows = [_run_row(run, activation, partners.get(run.id)) for run, activation in zip(runs, labels(runs), strict=True)]
     columns = [
         text("run"),
         text("kind"),
@@ -51,20 +51,20 @@ def hashes_table(runs: Sequence[Run]) -> Table:
     """Each run's hashes: of its identity, its data and its files."""
 
     def file_column(name: str) -> Column:
-        return text(name, "files", lambda files: (files[name] or NOTHING)[:HASH])
+        return text(name, "files", lambda files: (files[name] or NOTHING)[:HASH_DIGITS])
 
     rows = []
     for run in runs:
         files = run.manifest["files"] if run.manifest else {}
-        hashes = {"data": data_hash(run), "files": {name: files.get(name) for name in HASHED}}
+        hashes = {"data": data_hash(run), "files": {name: files.get(name) for name in HASHED_FILES}}
         rows.append({"run": run.id, "identity": run.id.rpartition("-")[2], **hashes, "runs": (run.id,)})
     columns = [
         text("run"),
         text("identity"),
-        text("data", show=lambda digest: digest[:HASH]),
-        *map(file_column, HASHED),
+        text("data", show=lambda digest: digest[:HASH_DIGITS]),
+        *map(file_column, HASHED_FILES),
     ]
-    note = f"sha256, the first {HASH} digits. actbench runs show RUN --verify compares the files with them."
+    note = f"sha256, the first {HASH_DIGITS} digits. actbench runs show RUN --verify compares the files with them."
     return Table.of("hashes", "Hashes", columns, rows, [note], detail=True)
 
 
@@ -81,7 +81,7 @@ def facts_table(name: str, runs: Sequence[Run]) -> Table:
     return Table.of(name, name.capitalize(), [text("fact"), text("value"), number_of_runs], rows, detail=True)
 
 
-def _run(run: Run, activation: str, partner: Run | None) -> dict[str, Any]:
+def _run_row(run: Run, activation: str, partner: Run | None) -> dict[str, Any]:
     about = run.info["task"]["name"] if "task" in run.info else run.info["data"].get("text", "")
     about = run.info["analysis"]["name"] if run.kind == ANALYSIS else about
     finished = run.status == "finished" and not run.imported

@@ -23,11 +23,11 @@ from actbench.report.figures_results import loss_chart, plot_curves, plot_differ
 from actbench.report.league_table import league_table
 from actbench.report.provenance import provenance_tables
 from actbench.report.table import Table
-from actbench.report.tables import tried_table
+from actbench.report.tables import recipe_grid_table
 from actbench.store import Run, identity_hash
 
 MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes
-FULL_DOT = (
+DIFFERENCES_CAPTION = (
     "Bars are 95 % intervals. A hollow dot may be chance. A full dot is a significant difference: "
     f"{ENOUGH_PAIRS} seeds or more, and p ≤ 0.05 after correction for the number of comparisons."
 )
@@ -37,7 +37,7 @@ FULL_DOT = (
 class Picture:
     """A figure of the report: a file under figures/, or in its place the reason why it could not be drawn.
 
-    `chart` is the data of an interactive one, which the page shows in its place. The page collapses a `detail`.
+    `chart` is the data of an interactive chart that replaces it on the page. The page collapses a `detail`.
     """
 
     file: str
@@ -69,16 +69,16 @@ class Contents:
         """Every difference to the baseline in the first kind of result that has any."""
         plot = partial(plot_differences, self.headline, self.colour_of)
         title = f"Difference from {self.family.baseline}"
-        return self._draw("overview", title, FULL_DOT, plot) if self.headline else None
+        return self._draw("overview", title, DIFFERENCES_CAPTION, plot) if self.headline else None
 
     def sections(self, runs: Sequence[Run], fitted: StoredFits | None, grids: Sequence[Sequence[Run]]) -> list[Section]:
         """The sections that have something to show. `grids` are the runs that tried each grid's points."""
         family = self.family
         models = [cohort for cohort in family.cohorts if cohort.measure == "pretrain"]
         with_curves = [cohort for cohort in family.cohorts if cohort.measure in ("pretrain", "import")]
-        recipe_keys = [key for key in self.chosen if "." in key]  # fine-tuning settings have no section
+        recipe_keys = [key for key in self.chosen if "." in key]  # fine-tuning settings have no dot
         (_, losses), *tasks = tables_by_kind(family)
-        losses += [stated_differences(family), tried_table(grids, recipe_keys)]
+        losses += [stated_differences(family), recipe_grid_table(grids, recipe_keys)]
         items: dict[tuple[str, str], Sequence[Table | Picture]] = {
             ("league", "League"): [league_table(family, recipe_keys)],
             ("loss", "Losses"): [*map(self._losses, models), *losses],
@@ -92,7 +92,7 @@ class Contents:
         return [Section(*key, shown[key]) for key in shown if shown[key]]
 
     def _draw(self, name: str, title: str, caption: str, plot: Callable[[Path], None], detail: bool = False) -> Picture:
-        """Draws figures/`name`.svg; an error costs the report this figure only."""
+        """Draws figures/`name`.svg; on BadInput the report shows the error instead."""
         file, problem = f"figures/{name}.svg", ""
         try:
             plot(self.folder / file)
@@ -113,7 +113,7 @@ class Contents:
         if comparisons is not self.headline and any(comparison.difference for comparison in comparisons):
             title = f"{results.title.partition(':')[0]}: difference to {baseline}"
             plot = partial(plot_differences, comparisons, self.colour_of)
-            yield self._draw(f"{results.name}-differences", title, FULL_DOT, plot, detail=True)
+            yield self._draw(f"{results.name}-differences", title, DIFFERENCES_CAPTION, plot, detail=True)
         yield from details
         if not (name := details[-1].name).endswith("over-tasks"):
             return

@@ -1,4 +1,4 @@
-"""A table is written once, and goes to the terminal, the page, Markdown, LaTeX, CSV and JSON."""
+"""Tables that are defined once and rendered for the terminal, the page, Markdown, LaTeX, CSV and JSON."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from actbench.store.index import flat
 Key = str | Callable[[Mapping[str, Any]], Any]
 
 GAP = "  "  # between columns on a terminal
-FORMULA = re.compile(r"\s*[=+\-@＝＋－＠].", re.DOTALL)  # a spreadsheet would compute a cell that begins so
+FORMULA = re.compile(r"\s*[=+\-@＝＋－＠].", re.DOTALL)  # a spreadsheet would evaluate such a cell as a formula
 # Characters that are commands in LaTeX, and some that the fonts of pdfTeX lack.
 LATEX: dict[str, str | int | None] = {
     "\\": r"\textbackslash{}",
@@ -88,7 +88,7 @@ def estimate(title: str, key: Key, value: str, digits: int, sign: str = "", inte
 
 @dataclass(frozen=True)
 class Row:
-    """Cells as a reader sees them, the same as unrounded values, and the ids of the runs they come from."""
+    """A row's formatted cells, its unrounded values, and the ids of the runs they come from."""
 
     cells: tuple[str, ...]
     values: dict[str, Any]
@@ -120,7 +120,7 @@ class Table:
         detail: bool = False,
     ) -> Table:
         """Makes a table from rows of JSON data, with run ids under `runs`. Keys that begin with _ are not exported."""
-        made = tuple(
+        formatted = tuple(
             Row(
                 tuple(column.cell(row) for column in columns),
                 {key: value for key, value in row.items() if key != "runs" and not key.startswith("_")},
@@ -128,7 +128,7 @@ class Table:
             )
             for row in rows
         )
-        return cls(title, tuple(columns), made, tuple(notes), name, detail)
+        return cls(title, tuple(columns), formatted, tuple(notes), name, detail)
 
     def to_text(self, width: int = 120) -> str:
         """The table for a terminal."""
@@ -144,9 +144,9 @@ class Table:
 
     def to_markdown(self) -> str:
         """The table as GitHub's Markdown, notes beneath it."""
-        heads = [markdown(column.title) for column in self.columns]
+        headers = [markdown(column.title) for column in self.columns]
         rules = ["---:" if column.numeric else "---" for column in self.columns]
-        rows = [heads, rules, *(map(markdown, row.cells) for row in self.rows)]
+        rows = [headers, rules, *(map(markdown, row.cells) for row in self.rows)]
         lines = [f"| {' | '.join(cells)} |" for cells in rows]
         return _paragraphs([f"**{markdown(self.title)}**"], lines, [f"- {markdown(note)}" for note in self.notes])
 
@@ -175,37 +175,37 @@ class Table:
         rows = [{**dict(_flat(row.values)), "runs": " ".join(row.runs)} for row in self.rows]
         keys = dict.fromkeys(key for row in rows for key in row if key != "runs")
         # A key is None in some rows where others have nested values: those have columns of their own.
-        heads = [key for key in keys if not any(other.startswith(f"{key}.") for other in keys)]
+        headers = [key for key in keys if not any(other.startswith(f"{key}.") for other in keys)]
         file = io.StringIO()
         writer = csv.writer(file, lineterminator="\n")
-        writer.writerow(map(_csv_cell, [*heads, "runs"]))
-        writer.writerows([_csv_cell(row.get(head)) for head in [*heads, "runs"]] for row in rows)
+        writer.writerow(map(_csv_cell, [*headers, "runs"]))
+        writer.writerows([_csv_cell(row.get(header)) for header in [*headers, "runs"]] for row in rows)
         return file.getvalue()
 
 
 def aligned(
-    heads: Sequence[str], rows: Iterable[Sequence[str]], width: int, numeric: Sequence[bool] = ()
+    headers: Sequence[str], rows: Iterable[Sequence[str]], width: int, numeric: Sequence[bool] = ()
 ) -> Iterator[str]:
     """The lines of a table in columns, `numeric` ones aligned right.
 
-    Where they are wider than `width`, cells are folded between words, and what is still too long is cut.
+    Where they are wider than `width`, cells are wrapped between words, and lines still too long are truncated.
     """
     clean = cache(lambda cell: plain(" ".join(cell.split())))  # most cells of a long table repeat
-    lines = [list(map(clean, cells)) for cells in (heads, *rows)]
+    lines = [list(map(clean, cells)) for cells in (headers, *rows)]
     columns = list(map(set, zip(*lines, strict=True)))
     widths = [max(map(len, column)) for column in columns]
     words = [max(map(len, " ".join(column).split(" "))) for column in columns]
     while sum(widths) + len(GAP) * (len(widths) - 1) > width and widths != words:
-        widest = max((size, place) for place, size in enumerate(widths) if size > words[place])
+        widest = max((size, index) for index, size in enumerate(widths) if size > words[index])
         widths[widest[1]] -= 1
     lines.insert(1, ["─" * size for size in widths])
     layout = GAP.join(f"{{:{'>' if right else '<'}{size}}}" for size, right in zip_longest(widths, numeric))
     for cells in lines:
         sized = zip(cells, widths, strict=True)
-        folded = [
+        wrapped = [
             [cell] if len(cell) <= size else textwrap.wrap(cell, size, break_on_hyphens=False) for cell, size in sized
         ]
-        for parts in zip_longest(*folded, fillvalue=""):
+        for parts in zip_longest(*wrapped, fillvalue=""):
             line = layout.format(*parts).rstrip()
             yield line if len(line) <= width else f"{line[: width - 1]}…"
 
@@ -220,12 +220,12 @@ def table_text(path: Path) -> Callable[[Table], str]:
 
 
 def markdown(text: str) -> str:
-    """Text that Markdown shows as it is, on one line."""
+    """Escapes text for Markdown and puts it on one line."""
     return re.sub(r"([\\`*_\[\]<>#|~&$])", r"\\\1", plain(" ".join(text.split())))
 
 
 def latex(text: str) -> str:
-    """Text that LaTeX sets as it is, on one line."""
+    """Escapes text for LaTeX and puts it on one line."""
     return plain(" ".join(text.split())).translate(str.maketrans(LATEX))
 
 
@@ -240,7 +240,7 @@ def _latex_row(cells: Iterable[str]) -> str:
 
 
 def _csv_cell(value: Any) -> Any:
-    """The value as a spreadsheet shows it: text that would be a formula has an apostrophe before it."""
+    """Prevents CSV injection: text that a spreadsheet would evaluate gets a leading apostrophe."""
     if not isinstance(value, str):
         return value
     text = plain(value)

@@ -46,15 +46,17 @@ def task_name(comparison: Comparison) -> str:
     return f"{cohort.task} ({applying})" if applying else str(cohort.task)
 
 
-def frequency_notes(compared: Iterable[Cohort]) -> list[str]:
+def unigram_notes(compared: Iterable[Cohort]) -> list[str]:
     """The unigram loss as a yardstick: a sentence for each pre-trained model whose runs recorded it."""
     notes = []
     for cohort in compared:
-        guessing = next((run.summary["unigram_loss"] for run in cohort.runs if "unigram_loss" in run.summary), None)
-        if cohort.measure == "pretrain" and guessing is not None:
+        unigram_loss = next((run.summary["unigram_loss"] for run in cohort.runs if "unigram_loss" in run.summary), None)
+        if cohort.measure == "pretrain" and unigram_loss is not None:
             best = min(fmean(results(variant).values()) for variant in cohort.variants)
-            reached = f"the best activation reaches {best:.2f}" if best < guessing else "no activation does better yet"
-            notes.append(f"{cohort.name}: a unigram model has a loss of {guessing:.2f} nats; {reached}.")
+            reached = (
+                f"the best activation reaches {best:.2f}" if best < unigram_loss else "no activation does better yet"
+            )
+            notes.append(f"{cohort.name}: a unigram model has a loss of {unigram_loss:.2f} nats; {reached}.")
     return notes
 
 
@@ -84,14 +86,14 @@ def pretraining_table(family: Family) -> Table:
         number("validation loss", "validation_loss", MEAN_LOSS.show),
         number("perplexity", "validation_perplexity", PERPLEXITY.show),
     ]
-    notes = frequency_notes(family.cohorts)
+    notes = unigram_notes(family.cohorts)
     notes += ["Active: the parameters that take part in the prediction of a token."] if sparse else []
     title = "Pre-training: loss on held-out text, mean ± sd over seeds; lower is better"
     return Table.of("pretraining", title, columns, rows, [*notes, *_omissions(family, "pretrain")])
 
 
-def tried_table(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> Table:
-    """A row for each grid's trials, which are finished or have diverged: their values of `keys`, the best first."""
+def recipe_grid_table(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> Table:
+    """A row for each grid search over recipe `keys`, listing its finished or diverged trials, the best first."""
 
     def loss(run: Run) -> float | None:
         return run.summary["validation_loss"] if run.manifest else None
@@ -309,7 +311,7 @@ def _mean(values: Sequence[Any]) -> float | None:
 
 
 def _validation_sets(comparison: Comparison) -> dict[str, list[dict[str, Any]]]:
-    """The measurements on each set, by its name; the cohort's other texts of that name get a part of their hash."""
+    """Returns the measurements by validation set. A hash distinguishes different texts with the same name."""
     recorded = (run.info["data"].get("validation_sets", {}) for run in reversed(comparison.cohort.runs))
     first_texts = {name: str(text["hash"]) for texts in recorded for name, text in texts.items()}
     sets: dict[str, list[dict[str, Any]]] = {}

@@ -1,4 +1,4 @@
-"""The answer of `actbench try`: a small table for each model, with a verdict on each activation."""
+"""The output of `actbench try`: a small table for each model, with a verdict on each activation."""
 
 from collections.abc import Mapping, Sequence
 from statistics import median
@@ -65,7 +65,7 @@ def _table(rows: Sequence[dict[str, Any]], baseline: str, notes: Sequence[str]) 
         return f"{tokens / first['tokens_per_second']:.2f}x" if "difference" in row else f"{tokens:,.0f}"
 
     def comparable(row: dict[str, Any]) -> dict[str, Any]:
-        """Hides a mean loss over other seeds than the baseline's."""
+        """Hides the mean loss if its seeds differ from the baseline's."""
         if "pairs" not in row or row["pairs"] == row["seeds"] == first["seeds"]:
             return row
         return {**row, "loss": None, "verdict": f"{row['verdict']} ({plural(row['pairs'], 'pair')})"}

@@ -33,30 +33,34 @@ def loss_verdict(difference: Difference) -> str:
 
 
 def findings(family: Family) -> dict[str, list[str]]:
-    """By model: a sentence for each significant difference, then one for each reason why others are not shown."""
+    """Returns each model's findings: its significant differences, then why the others are inconclusive."""
     by_model = grouped(family.all, lambda comparison: comparison.cohort.name)
     return {
-        model: [*_shown(comparisons), *_not_shown(comparisons, family.baseline), *_without_result(comparisons)]
+        model: [
+            *_significant_findings(comparisons),
+            *_inconclusive_findings(comparisons, family.baseline),
+            *_without_result(comparisons),
+        ]
         or [f"Only {family.baseline} was run: there is nothing to compare."]
         for model, comparisons in by_model.items()
     }
 
 
-def _shown(comparisons: Sequence[Comparison]) -> list[str]:
+def _significant_findings(comparisons: Sequence[Comparison]) -> list[str]:
     """A sentence for each significant difference: losses before scores, the best first."""
     sentences = []
     for comparison in comparisons:
         difference, partner, scale = comparison.difference, comparison.partner, scale_of(comparison.cohort.task)
         if partner and difference and difference.is_significant and difference.mean is not None:
-            gain, where = scale.better * difference.mean, _where(comparison)
+            gain, where = scale.better * difference.mean, _task_or_text(comparison)
             amount = f"{significant(abs(gain), scale.digits - 1)} {scale.unit} {'better' if gain > 0 else 'worse'}"
             sentence = f"{f'On {where}, ' if where else ''}{comparison.variant.label} is {amount} than {partner.label}."
             sentences.append((scale.better, -gain, sentence))
     return [sentence for *_, sentence in sorted(sentences, key=lambda item: item[:2])]
 
 
-def _not_shown(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str]:
-    """A sentence for the activations, tasks and texts that share a reason."""
+def _inconclusive_findings(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str]:
+    """Yields one sentence for all activations, tasks and texts that are inconclusive for the same reason."""
     seeds = "pre-training seeds" if any("finetune" in c.variant.first.info for c in comparisons) else "seeds"
     reasons: dict[tuple[str, str, str], list[str]] = {}
     for comparison in comparisons:
@@ -67,7 +71,7 @@ def _not_shown(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str
         if difference and comparison.partner:
             against, is_few = comparison.partner.label, 0 < difference.pairs < ENOUGH_PAIRS
             reason = f"it takes {ENOUGH_PAIRS} {seeds} to tell" if is_few else difference.caution
-        reasons.setdefault((_where(comparison), against, reason), []).append(comparison.variant.label)
+        reasons.setdefault((_task_or_text(comparison), against, reason), []).append(comparison.variant.label)
     for (labels, against, reason), keys in grouped(reasons, lambda key: (join(reasons[key]), *key[1:])).items():
         places = [place for place, *_ in keys]
         where = join([place or "held-out text" for place in places]) if any(places) else ""
@@ -80,17 +84,17 @@ def _without_result(comparisons: Sequence[Comparison]) -> Iterator[str]:
     """A sentence for each task, and for pre-training, where all runs of an activation failed or are unfinished."""
     for comparison in {comparison.cohort: comparison for comparison in comparisons}.values():
         if labels := sorted(comparison.cohort.unfinished):
-            where = _where(comparison)
+            where = _task_or_text(comparison)
             yield f"{f'On {where}, no' if where else 'No'} run of {join(labels)} has a result (failed or unfinished)."
 
 
-def _where(comparison: Comparison) -> str:
+def _task_or_text(comparison: Comparison) -> str:
     """The task or text; empty for pre-training."""
     where = task_name(comparison) if comparison.cohort.task else comparison.cohort.text or ""
     return f"zero-shot {where}" if comparison.cohort.measure == "zero-shot" else where
 
 
-def statement(runs: Sequence[Run]) -> list[str]:
+def describe_runs(runs: Sequence[Run]) -> list[str]:
     """Describes the finished runs: their number, sizes, corpus and tasks."""
     by_measure = grouped(runs, measure_of)
     sentences = [_imported(run) for run in by_measure.get("import", [])]
@@ -180,7 +184,7 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
 
 
 def preregistration(statements: Sequence[Statement]) -> str:
-    """The date since which the claim is unchanged, if no run was finished then; else, or if unknown, empty."""
+    """Returns a sentence with the claim's date if it was last changed before any run finished; otherwise ""."""
     of_claim = [change.statement for change in changes(statements) if {"claim", "baseline"} & {*change.parts}]
     if not of_claim or any(statement.finished for statement in of_claim):
         return ""
@@ -188,7 +192,7 @@ def preregistration(statements: Sequence[Statement]) -> str:
 
 
 def late_changes(statements: Sequence[Statement]) -> list[str]:
-    """A sentence for each change that was made when runs were finished."""
+    """A sentence for each change that was made after some runs had finished."""
     return list(dict.fromkeys(_late(change) for change in changes(statements) if change.statement.finished))
 
 
