@@ -100,7 +100,7 @@ def test_a_process_that_fails_says_why():
 def test_the_ratio_that_misses_its_target_is_marked(monkeypatch, seconds, memory, marked):
     measured = [harness.Measured([1, 1], 100), harness.Measured([seconds] * 2, memory)]
     monkeypatch.setattr(activations, "compare", lambda *_, **__: harness.Comparison(*measured))
-    cell = activations._alone("function", "raf", [8, 16], "fp32", "compiled", rounds=2)
+    cell = activations._measure_function("function", "raf", [8, 16], "fp32", "compiled", rounds=2)
     assert [key for key, text in activations._row(cell).items() if "✗" in text] == marked
     assert cell["met"] is (not marked)
 
@@ -167,7 +167,7 @@ def test_exponents_and_lines_are_those_of_the_points():
     points = [{"n": n, "square": 3 * n * n, "kink": max(n, 2), "seconds": 3 + 2 * n} for n in (1, 2, 4)]
     assert growth.exponents(points, "n", "square")["whole"] == pytest.approx(2)
     assert growth.exponents(points, "n", "kink")["steps"] == pytest.approx([0, 1])
-    assert growth.line(points, "n") == pytest.approx({"fixed": 3, "each": 2, "worst": 0}, abs=1e-9)
+    assert growth.linear_fit(points, "n") == pytest.approx({"fixed": 3, "each": 2, "worst": 0}, abs=1e-9)
 
 
 def test_growth_of_steps_texts_and_studies_is_measured(monkeypatch, tmp_path):

@@ -22,7 +22,7 @@ from actbench.training.hardware import compile_module
 from actbench.training.peak import DTYPES
 
 MODES = ("eager", "compiled")
-IN_STEPS = ("raf", "poly_relu", "poly_norm")  # measured in whole steps where no activation is named
+DEFAULT_IN_MODEL = ("raf", "poly_relu", "poly_norm")  # measured by --in-model if no activation is named
 TARGETS: dict[tuple[str, str], Json] = {  # the largest ratios to GELU for a learnable activation, by kind and mode
     ("function", "eager"): {"time": 4.0, "memory": None},
     ("function", "compiled"): {"time": 1.15, "memory": 1.05},
@@ -59,12 +59,12 @@ def compare(
     generator = torch.Generator().manual_seed(0)
     first, second, grad = (torch.randn(shape, generator=generator).to(device, dtype) for _ in range(3))
 
-    def both_passes(side: nn.Module) -> Work:
+    def forward_backward(side: nn.Module) -> Work:
         inputs = [x.detach().requires_grad_() for x in ((first, second) if getattr(side, "gated", False) else (first,))]
         leaves = [*inputs, *(p for p in side.parameters() if p.requires_grad)]
         return lambda: torch.autograd.grad(side(*inputs), leaves, grad, allow_unused=True)
 
-    return Comparison(*take_turns(*map(both_passes, sides), rounds=rounds, device=device))
+    return Comparison(*take_turns(*map(forward_backward, sides), rounds=rounds, device=device))
 
 
 class LigerFormula(nn.Module):
@@ -118,8 +118,8 @@ def run(
     """
     machine = hardware()
     step_mode = "compiled" if machine.compiled else "eager"
-    in_steps = list(dict.fromkeys(names or IN_STEPS)) if in_model else []
-    learnable = [name for name in activations.available() if _learns(activations.create(name))]
+    in_steps = list(dict.fromkeys(names or DEFAULT_IN_MODEL)) if in_model else []
+    learnable = [name for name in activations.available() if _is_learnable(activations.create(name))]
     names = list(dict.fromkeys(names)) or ["gelu", *learnable]
     problems = unknown("dtype", dtypes, DTYPES, "--dtypes") + unknown("mode", modes, MODES, "--modes")
     for shape in shapes:
@@ -129,7 +129,7 @@ def run(
         problems += [Problem(message, name, hint=hint) for _, message, hint in activations.option_problems(name, {})]
     if list(modes) == ["compiled"] and not machine.compiled:
         problems.append(Problem(f"no compiler found for {machine.device}", "--modes", hint="use eager"))
-    elif in_model and step_mode not in modes:  # a page would lose that mode's other results
+    elif in_model and step_mode not in modes:  # steps alone would overwrite that mode's table in a page
         problems.append(Problem(f"steps are {step_mode} here", "--in-model", hint="add that to --modes"))
     if problems:
         raise BadInput(problems)
@@ -148,19 +148,21 @@ def run(
             results.note("skipped", f"compiled: no compiler found for {machine.device}")
             continue
         jobs = {
-            f"{name} {kind} {dtype} {mode} {size[0]}x{size[1]}": partial(_alone, kind, name, size, dtype, mode, rounds)
+            f"{name} {kind} {dtype} {mode} {size[0]}x{size[1]}": partial(
+                _measure_function, kind, name, size, dtype, mode, rounds
+            )
             for (kind, name), dtype, size in product(alone, dtypes, sizes)
         }
         for family, name in product(FAMILIES, in_steps if mode == step_mode else ()):
-            jobs[f"{name} in a {family} step"] = partial(_in_step, family, name, sequences, mode, rounds)
+            jobs[f"{name} in a {family} step"] = partial(_measure_step, family, name, sequences, mode, rounds)
         cells = results.measure(jobs, lambda cell: "time {time}, memory {memory}".format_map(_row(cell)))
         results.data["cells"] += cells
         results.table(f"Activations, {mode}", [_row(cell) for cell in cells], LEGEND, section=f"activations {mode}")
     return results
 
 
-def _alone(kind: str, name: str, shape: list[int], dtype: str, mode: str, rounds: int) -> Json:
-    """Compares the activation with GELU or, for the kind "peer", its third-party implementation with it."""
+def _measure_function(kind: str, name: str, shape: list[int], dtype: str, mode: str, rounds: int) -> Json:
+    """Compares the activation with GELU. The kind "peer" compares a third-party implementation with actbench's."""
     activation = activations.create(name, width=shape[1])
     about = {"kind": kind, "name": name, "against": "nn.GELU", "shape": shape, "dtype": dtype, "mode": mode}
     options: Json = {"dtype": DTYPES[dtype], "compiled": mode == "compiled", "device": hardware().device}
@@ -171,7 +173,7 @@ def _alone(kind: str, name: str, shape: list[int], dtype: str, mode: str, rounds
     return _cell({**about, "name": label, "against": name}, comparison, activation)
 
 
-def _in_step(family: str, name: str, sequences: int, mode: str, rounds: int) -> Json:
+def _measure_step(family: str, name: str, sequences: int, mode: str, rounds: int) -> Json:
     """Compares a small model's training step with the activation in every block against the same step with GELU."""
     machine = hardware()
     model: Json = {"n_heads": 8, **({"layout": "llama"} if family == "gpt" else {})}
@@ -185,7 +187,7 @@ def _in_step(family: str, name: str, sequences: int, mode: str, rounds: int) -> 
 
 def _cell(about: Json, comparison: Comparison, activation: Activation) -> Json:
     """A comparison as JSON data. Only learnable, non-gated activations have a target."""
-    target = TARGETS.get((about["kind"], about["mode"])) if _learns(activation) and not activation.gated else None
+    target = TARGETS.get((about["kind"], about["mode"])) if _is_learnable(activation) and not activation.gated else None
     time, memory = comparison.time_ratio, comparison.memory_ratio
     return {
         **about,
@@ -214,5 +216,5 @@ def _row(cell: Json) -> dict[str, str]:
     }
 
 
-def _learns(activation: Activation) -> bool:
+def _is_learnable(activation: Activation) -> bool:
     return next(activation.parameters(), None) is not None

@@ -30,7 +30,7 @@ AXES: dict[str, tuple[int, ...]] = {
 }
 PARTS = (*AXES, "text", "studies")
 LISTED = (1, 10, 100, 1000)  # runs in the folder that `runs list` is timed in
-ROOM = 4  # disk space needed for packing, as a multiple of the text's size
+DISK_FACTOR = 4  # disk space needed for packing, as a multiple of the text's size
 
 
 def run(parts: Sequence[str], *, rounds: int, text_mb: Sequence[str], runs: Sequence[str]) -> Results:
@@ -50,7 +50,7 @@ def run(parts: Sequence[str], *, rounds: int, text_mb: Sequence[str], runs: Sequ
 
     megabytes, counts = numbers(text_mb, "--text-mb", 0.1, 1e6, float), numbers(runs, "--runs", 1, 10_000, int)
     if not problems and "text" in parts:
-        needed, free = ROOM * 1e6 * megabytes[-1], shutil.disk_usage(gettempdir()).free
+        needed, free = DISK_FACTOR * 1e6 * megabytes[-1], shutil.disk_usage(gettempdir()).free
         if needed > free:
             message = f"needs {needed / 1e9:.1f} GB in {gettempdir()}, where {free / 1e9:.1f} GB are free"
             problems.append(Problem(message, "--text-mb", hint="set TMPDIR to another folder, or take smaller texts"))
@@ -75,7 +75,7 @@ def exponents(points: Sequence[Json], size: str, cost: str) -> Json:
     return {"whole": linear_regression(x, y).slope, "steps": (np.diff(y) / np.diff(x)).tolist()}
 
 
-def line(points: Sequence[Json], size: str) -> dict[str, float]:
+def linear_fit(points: Sequence[Json], size: str) -> dict[str, float]:
     """Fits seconds = fixed + each * `size` by least squares of the relative errors; `worst` is the largest of them."""
     x, y = np.array([(point[size], point["seconds"]) for point in points], float).T
     each, fixed = np.polyfit(x, y, 1, w=1 / y)
@@ -101,7 +101,9 @@ def _step_growth(results: Results, axis: str, rounds: int) -> None:
         points.append({**point, **times, **memory})
     costs = {"time": "seconds", "flops": "flops", "memory": "peak_bytes"}
     growth = {name: exponents(points, "value", cost) for name, cost in costs.items()}
-    results.data["axes"].append({"axis": axis, "points": points, "exponents": growth, "line": line(points, "value")})
+    results.data["axes"].append(
+        {"axis": axis, "points": points, "exponents": growth, "line": linear_fit(points, "value")}
+    )
     rows = [
         {
             axis: str(point["value"]),
@@ -159,7 +161,7 @@ def _study_growth(results: Results, counts: Sequence[int]) -> None:
                 for file in ("run.json", "manifest.json"):
                     shutil.copy(template.folder / file, copy)
             listed.append({"runs": n, "seconds": _time("runs", "list", "--runs", folder / f"listed-{n}", "--json")})
-    lines = {"line": line(trained, "runs"), "list_line": line(listed, "runs")}
+    lines = {"line": linear_fit(trained, "runs"), "list_line": linear_fit(listed, "runs")}
     results.data["studies"] = {"points": trained, "listed": listed, **lines}
     rows = [
         {"command": command, "number of runs": f"{point['runs']:,}", "seconds": f"{point['seconds']:.3g}"}

@@ -1,4 +1,7 @@
-"""What all benchmarks share: sides that take turns, so that the machine's load slows all alike, and their results."""
+"""Timing, memory measurement and result tables for all benchmarks.
+
+A side is one of the implementations being compared. Sides are timed in turn, so background load affects all equally.
+"""
 
 import math
 import os
@@ -29,14 +32,14 @@ Json = dict[str, Any]
 Work = Callable[[], object]
 
 WARM_UP = 3  # untimed calls of each side; the first one compiles
-PROCESS_WARM_UP = 2  # the same for sides in processes, whose steps are longer
-SHORTEST = 0.005  # seconds; shorter work is repeated within a round
-IDLE = 0.5  # below this load average the machine counts as idle
+PROCESS_WARM_UP = 2  # the same for sides in subprocesses, whose steps are longer
+MIN_SECONDS = 0.005  # seconds; shorter work is repeated within a round
+IDLE_LOAD = 0.5  # below this load average the machine counts as idle
 
 
 @dataclass(frozen=True)
 class Measured:
-    """One side's seconds in each round, and its peak memory. Only a side in a process has the other fields."""
+    """One side's seconds in each round, and its peak memory. Only a side in a subprocess has the other fields."""
 
     seconds: list[float]
     memory_bytes: int
@@ -76,7 +79,7 @@ def take_turns(*sides: Work, rounds: int, device: str) -> list[Measured]:
     for work in sides * WARM_UP:
         work()
     measured = [Measured([], profiled(work, device)[1]) for work in sides]
-    calls = [math.ceil(SHORTEST / max(1e-9, seconds(work, 1))) for work in sides]
+    calls = [math.ceil(MIN_SECONDS / max(1e-9, seconds(work, 1))) for work in sides]
     for _ in range(rounds):
         for side, work, n in zip(measured, sides, calls, strict=True):
             side.seconds.append(seconds(work, n))
@@ -104,7 +107,7 @@ def profiled(work: Work, device: str, *, kernels: bool = False) -> tuple[profile
 
 
 class SideProcess:
-    """Calls `function`, "module:name", with a sides.Gate and the arguments: offline, with this process's threads."""
+    """Runs `function` ("module:name") in a subprocess, offline and with this process's number of threads."""
 
     def __init__(self, function: str, arguments: Json):
         threads = str(torch.get_num_threads())
@@ -116,7 +119,7 @@ class SideProcess:
         other_end.close()
 
     def run(self, steps: float = math.inf) -> Any:
-        """Lets the side take `steps` steps and returns the Turn; by default all, and its result. Raises RunFailed."""
+        """Runs `steps` steps and returns their Turn, or runs to the end and returns the result. Raises RunFailed."""
         try:
             self.pipe.send(steps)
             answer = self.pipe.recv()
@@ -165,7 +168,7 @@ def take_turns_in_processes(*sides: tuple[str, Json], rounds: int, steps: int = 
 
 
 def unknown(noun: str, words: Iterable[str], known: Collection[str], option: str = "") -> list[Problem]:
-    """A problem for each word that is not known, with the nearest one that is."""
+    """Returns a problem for each unknown word, suggesting the closest known one."""
     return [Problem(f"unknown {noun} '{w}'", option, hint=nearest(w, known)) for w in words if w not in known]
 
 
@@ -191,7 +194,7 @@ class Results:
         self.method = method
         self.tables: dict[str, list[Table]] = {}
         self.notes: list[str] = []
-        if load >= IDLE:
+        if load >= IDLE_LOAD:
             self.note("warnings", f"other programs kept the machine busy in the last minute (load average {load:.2f})")
 
     def note(self, kind: str, reason: str) -> None:
@@ -234,7 +237,7 @@ class Results:
         for section, tables in self.tables.items():
             begin, end = f"<!-- actbench bench {section} -->", f"<!-- end of actbench bench {section} -->"
             body = "\n".join([f"{head}\n\n```bash\n{m['command']}\n```\n", *(t.to_markdown() for t in tables), *notes])
-            before, has_begin, rest = page.rpartition(f"{begin}\n")  # within a line, a marker is only mentioned
+            before, has_begin, rest = page.rpartition(f"{begin}\n")  # ignores a marker that is quoted in a sentence
             _, has_end, after = rest.partition(end)
             if not (has_begin and has_end):
                 before, after = page, "\n"

@@ -18,7 +18,7 @@ from transformers import (
     default_data_collator,
 )
 
-from actbench.bench.sides import Gate, last_quarter
+from actbench.bench.sides import Gate, final_loss
 from actbench.config.finetuning import FinetuneSettings
 from actbench.config.schema import Recipe
 from actbench.data.batches import Batch
@@ -35,7 +35,7 @@ from actbench.store import Run
 from actbench.training.finetune_plan import plan_finetuning
 from actbench.training.plan import plan
 
-UNSCORED = -100  # the label of a token that the loss leaves out
+IGNORE_INDEX = -100  # the label of a token that the loss leaves out
 LENGTH = 128  # tokens per packed sequence
 
 
@@ -61,7 +61,7 @@ def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, bf16_and_compile: bool
         bf16=bf16_and_compile,
         torch_compile=bf16_and_compile,
     )
-    return {"loss": last_quarter(_losses(gate, trainer))}
+    return {"loss": final_loss(_train(gate, trainer))}
 
 
 def finetune(
@@ -90,7 +90,7 @@ def finetune(
         weight_decay=settings.weight_decay,
         max_grad_norm=settings.clip_norm or 0.0,
     )
-    losses = _losses(gate, trainer)[-len(train) // settings.batch_size :]
+    losses = _train(gate, trainer)[-len(train) // settings.batch_size :]
     examples = encode(tokenizer, next(iter(data.evaluation.values())), settings.length)
     outputs = trainer.predict(_examples(examples, range(len(examples)), padding))
     scores = score(data.task, outputs.predictions.argmax(-1), examples.labels)
@@ -143,7 +143,7 @@ def _trainer(folder: Path, model: Any, rows: list[dict[str, Any]], collator: Any
     return Trainer(model=model, args=settings, train_dataset=rows, data_collator=collator)
 
 
-def _losses(gate: Gate, trainer: Trainer) -> list[float]:
+def _train(gate: Gate, trainer: Trainer) -> list[float]:
     """Trains, and returns the loss of every step."""
     with gate.after_optimizer_steps():
         trainer.train()
@@ -154,9 +154,9 @@ def _rows(batch: Batch) -> list[dict[str, Any]]:
     """A batch of actbench as Hugging Face's rows, each with a sequence's token ids and labels."""
     tokens = batch["tokens"]
     if "masked" in batch:
-        labels = torch.full_like(tokens, UNSCORED).scatter(1, batch["masked"], batch["targets"])
+        labels = torch.full_like(tokens, IGNORE_INDEX).scatter(1, batch["masked"], batch["targets"])
     else:  # the model shifts labels and the Trainer divides by their count; the first token has no context
-        labels = torch.cat((torch.full_like(tokens[:, :1], UNSCORED), tokens[:, 1:]), dim=1)
+        labels = torch.cat((torch.full_like(tokens[:, :1], IGNORE_INDEX), tokens[:, 1:]), dim=1)
     return [{"input_ids": ids, "labels": label} for ids, label in zip(tokens, labels, strict=True)]
 
 

@@ -33,7 +33,7 @@ LEGEND = (
 # Unoptimised implementations. Each replaces its base class and has the same parameters.
 
 
-class WholeLogits(CrossEntropy):
+class UnchunkedCrossEntropy(CrossEntropy):
     """Computes all logits at once and leaves the gradient to autograd."""
 
     def forward(self, hidden: Tensor, targets: Tensor, weight: Tensor, bias: Tensor | None) -> Tensor:
@@ -41,8 +41,8 @@ class WholeLogits(CrossEntropy):
         return self.part(hidden, targets, weight, bias, 1.0)
 
 
-class WholeLogitsPart(CrossEntropyChunk):
-    """The computation of WholeLogits, in the module that training compiles."""
+class UnchunkedLoss(CrossEntropyChunk):
+    """The computation of UnchunkedCrossEntropy, in the module that training compiles."""
 
     def forward(
         self, hidden: Tensor, targets: Tensor, weight: Tensor, bias: Tensor | None, scale: float, *_: Any
@@ -67,12 +67,12 @@ class TorchAttention(Attention):
         q, k, v = qkv.split(self.widths, dim=-1)
         q = q if at is None else pick(q, at)
         q, k, v = (y.unflatten(-1, (self.n_heads, -1)).transpose(1, 2) for y in (q, k, v))
-        dropped = self.dropout.p if self.dropout.active else 0.0
-        y = F.scaled_dot_product_attention(q, k, v, dropout_p=dropped, is_causal=self.causal)
+        dropout_p = self.dropout.p if self.dropout.active else 0.0
+        y = F.scaled_dot_product_attention(q, k, v, dropout_p=dropout_p, is_causal=self.causal)
         return y.transpose(1, 2).flatten(2)
 
 
-class WholeLastBlock(Bert):
+class AllPositionsBert(Bert):
     """Runs the last block at all positions, like the other blocks."""
 
     def encode(self, tokens: Tensor, segments: Any = None, real: Any = None, at: Tensor | None = None) -> Tensor:
@@ -89,13 +89,13 @@ class LoopOverExperts(MixtureOfExperts):
         """(..., D) -> (..., D), summed in fp32."""
         tokens = x.reshape(-1, x.shape[-1])
         _, experts, weights = self.router(tokens)
-        served = torch.zeros(tokens.shape, dtype=weights.dtype, device=x.device)
+        output = torch.zeros(tokens.shape, dtype=weights.dtype, device=x.device)
         for expert in range(self.router.out_features):
             rows, nth = torch.where(experts == expert)
             layers = [layer for layer in (self.gate, self.up) if layer is not None]
             hidden = self.activation(*(F.linear(tokens[rows], layer.weight[expert]) for layer in layers))
-            served = served.index_add(0, rows, F.linear(hidden, self.down.weight[expert]) * weights[rows, nth, None])
-        return served.view(x.shape)
+            output = output.index_add(0, rows, F.linear(hidden, self.down.weight[expert]) * weights[rows, nth, None])
+        return output.view(x.shape)
 
 
 @dataclass(frozen=True)
@@ -126,11 +126,11 @@ EXPERTS = {"layout": "llama", "moe": {"experts": 16, "top_k": 4, "d_expert": 256
 OPTIMISATIONS = (
     Optimisation(
         "loss-by-parts", "cross-entropy a few rows of logits at a time", "all logits at once",
-        modules={CrossEntropy: WholeLogits, CrossEntropyChunk: WholeLogitsPart},
+        modules={CrossEntropy: UnchunkedCrossEntropy, CrossEntropyChunk: UnchunkedLoss},
     ),
     Optimisation(
         "masked-only", "BERT's last block works at masked positions only", "at all positions",
-        modules={Bert: WholeLastBlock}, families=("bert",), changes_masks=True,
+        modules={Bert: AllPositionsBert}, families=("bert",), changes_masks=True,
     ),
     Optimisation(
         "dropout-by-hash", "dropout's masks are computed by hashing", "F.dropout, also in attention",

@@ -28,7 +28,7 @@ STEPS = {"cpu": {"pretrain": 1, "finetune": 5, "pack": 1}, "cuda": {"pretrain": 
 TEXT_BYTES = 8_000_000  # of the text to tokenise
 BATCH = 32  # examples in a batch of fine-tuning
 GPT2_SMALL = {"n_layers": 12, "d_model": 768, "n_heads": 12, "d_ff": 3072, "vocabulary": 50257, "length": 1024}
-NEW_WORD_EVERY = 100  # words; a text that only repeats itself would be tokenised from a cache
+NEW_WORD_EVERY = 100  # without new words, the tokenizer's cache would serve all of a repeated text
 LEGEND = (
     "Times faster is the median over rounds of the peer's time over actbench's [quartiles]; ✗ marks a missed target. "
     "Pairs are actbench's value / the peer's. Loss (over the last quarter of the steps) and score (on the task's "

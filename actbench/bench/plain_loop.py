@@ -10,7 +10,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from actbench.bench.sides import Gate, last_quarter
+from actbench.bench.sides import Gate, final_loss
 from actbench.config.schema import GptSection, Recipe
 from actbench.errors import silent
 from actbench.nn.build import build
@@ -85,4 +85,4 @@ def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, **_: Any) -> dict[str,
         optimizer.zero_grad(set_to_none=True)
         losses.append(loss.detach())
         gate.step_done()
-    return {"loss": last_quarter(torch.stack(losses).tolist())}
+    return {"loss": final_loss(torch.stack(losses).tolist())}

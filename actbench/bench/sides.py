@@ -1,4 +1,4 @@
-"""What runs in a side's own process: the gate at which it waits for its turn, and actbench's side of comparisons.
+"""Code for benchmark subprocesses: the Gate that pauses them between turns, and actbench's own workloads.
 
 torch is imported only to train, so that it counts in neither the time nor the memory of tokenising.
 """
@@ -72,7 +72,7 @@ def serve(pipe: Connection, function: str, arguments: dict[str, Any]) -> None:
         pipe.send(RunFailed(f"{type(error).__name__}: {first_line(error)} ({frame.name}, line {frame.lineno})"))
 
 
-def last_quarter(losses: list[float]) -> float:
+def final_loss(losses: list[float]) -> float:
     """The mean of the last quarter of the losses."""
     return fmean(losses[-max(1, len(losses) // 4) :])
 
@@ -84,7 +84,7 @@ def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, **_: Any) -> dict[str,
 
     with gate.after_optimizer_steps():
         run = pretrain.pretrain(plan.plan(recipe, folder, silent), resume=False, say=silent)
-    return {"loss": last_quarter([row["loss"] for row in run.metrics() if row["kind"] == "train"]), "run": run.folder}
+    return {"loss": final_loss([row["loss"] for row in run.metrics() if row["kind"] == "train"]), "run": run.folder}
 
 
 def finetune(

@@ -1,4 +1,4 @@
-"""A training step by itself, and `actbench bench step`, which profiles that of a recipe."""
+"""A standalone training step for benchmarks, and `actbench bench step`, which profiles a recipe's step."""
 
 import re
 from collections import defaultdict
@@ -30,11 +30,11 @@ from actbench.training.plan import plan
 from actbench.training.signals import interruptible
 
 FAMILIES = ("bert", "gpt")
-NEVER = 10**9  # steps
-PROFILED = 3  # steps
+NEVER = 10**9  # an interval in steps that is never reached
+PROFILED_STEPS = 3
 PHASES = ("data", "forward", "backward", "optimiser")
 # A kernel's class is the first whose pattern matches its name in the profile.
-CLASSES = {
+KERNEL_CLASSES = {
     "between kernels": r"^(phase:|(torch::)?autograd::|Torch-Compiled|Optimizer|cuda[A-Z]|cu[A-Z]|[A-Z]\w+$)",
     "compiled elementwise": r"CompiledFxGraph|cpp_fused|^triton_",
     "fused attention": r"scaled_dot_product|efficient_attention|flash|fmha",
@@ -90,7 +90,7 @@ def random_batch(
 
 
 class TrainingStep:
-    """A new model that takes a step of `actbench pretrain` in each call; without `batches`, on one random batch."""
+    """Each call trains a model for one step, as `actbench pretrain` does. By default one random batch is repeated."""
 
     def __init__(self, recipe: Recipe, hardware: Hardware, batches: Iterator[Batch] | None = None, vocabulary: int = 0):
         self.recipe, self.hardware, self.micro_batch = recipe, hardware, count()
@@ -135,7 +135,7 @@ def run(recipe: Recipe, *, steps: int, tflops: float | None, began: float) -> Re
     `began` is the command's start time, from time.perf_counter. Only the token cache is written.
     """
     batch = f"{recipe.batch.sequences} x {recipe.batch.length}"
-    settings = {"steps": steps, "warm_up": WARM_UP, "profiled": PROFILED, "batch": batch}
+    settings = {"steps": steps, "warm_up": WARM_UP, "profiled": PROFILED_STEPS, "batch": batch}
     results = Results("step", settings, f"{steps} steps after {WARM_UP} to warm up")
     planned = plan(recipe, Path(), say)
     machine = planned.hardware
@@ -143,7 +143,7 @@ def run(recipe: Recipe, *, steps: int, tflops: float | None, began: float) -> Re
         hint = "--set hardware.devices=1" if machine.processes > 1 else "--set hardware.device=cpu"
         raise BadInput(Problem("only one process on a CPU or a CUDA device can be profiled", key="hardware", hint=hint))
     with interruptible("stopped: nothing was measured"):
-        say(f"training {WARM_UP} steps to warm up, {steps} to measure and {PROFILED} to profile")
+        say(f"training {WARM_UP} steps to warm up, {steps} to measure and {PROFILED_STEPS} to profile")
         step = TrainingStep(recipe, machine, iter(planned.stream), planned.vocab_size)
         _timed(step)
         first_step = now(machine.device) - began
@@ -199,10 +199,12 @@ def _profile(step: TrainingStep) -> tuple[dict[str, float], list[Json], int]:
     """Returns the shares of time by class of kernel, the kernels, and the peak bytes of a step's own tensors."""
     timings: list[dict[str, float]] = []
     device = step.hardware.device
-    profile, peak_bytes = profiled(lambda: timings.extend(_timed(step) for _ in range(PROFILED)), device, kernels=True)
+    profile, peak_bytes = profiled(
+        lambda: timings.extend(_timed(step) for _ in range(PROFILED_STEPS)), device, kernels=True
+    )
     microseconds: dict[tuple[str, str, str], list[float]] = defaultdict(list)
     for event in profile.events() or []:
-        kind = next(kind for kind, pattern in CLASSES.items() if re.search(pattern, event.name))
+        kind = next(kind for kind, pattern in KERNEL_CLASSES.items() if re.search(pattern, event.name))
         if device == "cpu":
             phase = _phase(event)
             kind = phase if phase in ("data", "optimiser") else kind
@@ -212,13 +214,15 @@ def _profile(step: TrainingStep) -> tuple[dict[str, float], list[Json], int]:
         elif event.device_type == DeviceType.CUDA and not event.is_user_annotation:
             microseconds[event.name, kind, ""].append(event.time_range.elapsed_us())
     total = max(1e6 * sum(timing["step"] for timing in timings), sum(map(sum, microseconds.values())))
-    shares = dict.fromkeys([*CLASSES, "data"], 0.0)
+    shares = dict.fromkeys([*KERNEL_CLASSES, "data"], 0.0)
     kernels: list[Json] = []
     for (name, kind, phase), times in microseconds.items():
         if kind != "between kernels":
             share = sum(times) / total
             shares[kind] += share
-            kernels.append({"name": name, "class": kind, "part": phase, "calls": len(times) / PROFILED, "share": share})
+            kernels.append(
+                {"name": name, "class": kind, "part": phase, "calls": len(times) / PROFILED_STEPS, "share": share}
+            )
     shares["between kernels"] = 1 - sum(shares.values())
     return shares, sorted(kernels, key=lambda kernel: -kernel["share"]), peak_bytes
 
