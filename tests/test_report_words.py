@@ -149,7 +149,7 @@ def test_each_limitation_has_its_caveat(tmp_path):
     text = " ".join(caveats([*runs, fake_runs.pretrain(tmp_path, "relu", finished=False)], "gelu"))
     for expected in (
         *("1 run not finished", "not the papers' results", "built-in corpus stands in", "sst2 is a stand-in"),
-        *("same score on sst2", "a subset of 300 training examples", "differ in processor", "beside gelu: raf +50.0 %"),
+        *("same score on sst2", "a subset of 300 training examples", "differ in processor", "to gelu: raf +50.0 %"),
     ):
         assert text.count(expected) == 1, expected
     real = [fake_runs.finetune(tmp_path, parent, "rte", stand_in=False) for parent in runs[:2] + runs[3:4]]

@@ -76,7 +76,7 @@ def test_runs_that_reach_the_loss_never_or_before_their_first_log_give_bounds(tm
 def test_a_pair_without_a_loss_at_equal_cost_is_left_out_of_that_difference(tmp_path, gelu):
     runs = [run_with(tmp_path, "raf", seed, pace=2.0, first=first) for seed, first in enumerate((20, STEPS))]
     seconds = speedup_table(speedups(gelu + runs, "gelu")).rows[1]
-    assert "(no loss so early in 1 of 2 pairs" in seconds.cells[4] and seconds.values["loss_difference"]["pairs"] == 1
+    assert "(no loss logged yet in 1 of 2 pairs" in seconds.cells[4] and seconds.values["loss_difference"]["pairs"] == 1
 
 
 def test_a_loss_is_reached_when_the_curve_stays_below_it_and_smoothing_shifts_nothing():

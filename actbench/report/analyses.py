@@ -28,7 +28,7 @@ Quantities = dict[tuple[str, ...], dict[str, float]]  # by (slot,), or for the r
 AUTOSCALED = ("cosine", "stable_rank", "effective_rank_of_random")  # other y axes start at zero
 MATRICES = ("in", "gate", "out")  # in the order in which a block applies them
 MAX_HISTOGRAMS, MAX_MAPS = 12, 24  # limits on the layers (evenly spaced) and on the variants that are drawn
-BAND = "Several seeds: their mean, in a band from the lowest to the highest."
+BAND = "Lines are means over seeds; bands span the lowest to the highest seed."
 
 
 class Analysis(NamedTuple):
@@ -183,7 +183,7 @@ SIMILARITY = Analysis(
     {"cosine": "cosine"},
     {
         "": (plot_similarity, "Cosine of a token's states at two depths; 0 is the first block's input."),
-        "-adjacent": (plot_by_depth, f"Of each block's input and output. {BAND}"),
+        "-adjacent": (plot_by_depth, f"Cosine between each block's input and output. {BAND}"),
     },
 )
 ACTIVITY = Analysis(
@@ -210,7 +210,7 @@ ACTIVITY = Analysis(
     },
     {
         "": (plot_by_depth, BAND),
-        "-histograms": (plot_histograms, "Distribution of magnitudes; means over seeds."),
+        "-histograms": (plot_histograms, "Histograms of each activation's inputs and outputs; means over seeds."),
     },
 )
 ANALYSES = {"rank": RANK, "similarity": SIMILARITY, "activity": ACTIVITY}
@@ -339,7 +339,7 @@ def shapes_table(models: Sequence[ModelCurves], slots: Sequence[str] | None = No
     notes = [
         f"{monotone} of {len(rows)} curves are monotone, without a turn from rising to falling or back.",
         "rises: the share of the interval on which the curve rises. lowest, at: its minimum, and the input there.",
-        f"to: the root mean square difference, in brackets the largest. Where a curve began: {initial_label(models)}.",
+        f"to: the root mean square difference, in brackets the largest. Initial curve: {initial_label(models)}.",
         *whole_row_notes(models),
     ]
     return Table.of("shapes", "The shape of each curve on [−3, 3]", columns, rows, notes)

@@ -80,7 +80,7 @@ def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
         )
     corpora = [part for recipe in recipes for part in recipe["corpus"].get("parts", [recipe["corpus"]])]
     if any(corpus["source"] == "builtin" for corpus in corpora):
-        yield "The built-in corpus stands in for real text: it is documentation, of which there is little."
+        yield "The built-in corpus stands in for real text: it is a small collection of software documentation."
     if names := sorted({recipe["name"] for recipe in recipes if recipe["budget"].get("minutes")}):
         yield (
             f"{join(names)}: the budget is in minutes, so a slower activation, or a run on a busier machine, saw fewer "
@@ -136,7 +136,7 @@ def _same_scores(compared: Sequence[Cohort]) -> Iterator[str]:
             scores.setdefault(str(cohort.task), []).extend(map(result_of, cohort.runs))
     if constant := [f"on {task}" for task, values in scores.items() if len(values) > 2 and len(set(values)) == 1]:
         yield (
-            f"All runs have the same score {join(constant)}: they give one answer to every question, or nearly so. "
+            f"All runs have the same score {join(constant)}: they predict (nearly) the same label for every example. "
             "Models that have learnt more may differ there."
         )
 
@@ -151,8 +151,8 @@ def _unmatched_sizes(compared: Sequence[Cohort], baseline: str) -> Iterator[str]
                 f"{label} {fixed(1, '+')(100 * x)} %" for label, x in more.items() if abs(x) > SIZE_TOLERANCE
             ]:
                 yield (
-                    f"{cohort.name}: sizes are not matched. In parameters, beside {baseline}: {join(uneven)}. A "
-                    "difference there is one of size, too."
+                    f"{cohort.name}: sizes are not matched. Parameters relative to {baseline}: {join(uneven)}. "
+                    "Differences may be due to size."
                 )
 
 
@@ -180,7 +180,7 @@ def _shared_learning_rates(compared: Sequence[Cohort]) -> Iterator[str]:
     if single := sorted({rate for of_model in rates.values() if len(of_model) == 1 for rate in of_model}):
         yield (
             f"Every activation of a model was trained at the same learning rate ({join(f'{rate:g}' for rate in single)}"
-            "). If that was chosen for one of them, the others are at a disadvantage that no number of seeds shows."
+            "). If that was chosen for one of them, the others are at a disadvantage that more seeds cannot reveal."
         )
 
 
@@ -195,7 +195,7 @@ def _untuned(compared: Sequence[Cohort], trials: Sequence[Run]) -> Iterator[str]
         if 0 < len(untuned) < len(recipes):
             yield (
                 f"{cohort.name}: a grid tuned the other activations, but not {join(untuned)}. A difference there may "
-                "be one of settings, such as the learning rate."
+                "be due to settings, such as the learning rate."
             )
 
 

@@ -20,10 +20,10 @@ from actbench.store import Run
 UNITS = {"tokens": "tokens", "seconds": "seconds", "flops": "FLOPs"}
 COST = (
     "Measured during the runs, so other load on the machine affects them; actbench bench measures activations side "
-    "by side. Memory is the process's peak on a CPU, what torch held on a GPU. FLOPs count matrix products alone."
+    "by side. Memory is the process's peak on a CPU, and torch's peak on a GPU. FLOPs count matrix products alone."
 )
 BOUNDS = {  # a table gets the note if one of its cells contains the key
-    "no loss so early": "No loss so early: at equal cost one run of the pair had logged none yet, so the pair is "
+    "no loss logged yet": "No loss logged yet: one run of the pair had none at equal cost, so the pair is "
     "left out of that difference.",
     "at most": "At most: some runs never reach that loss, or the baseline had reached it by its first log. The "
     "ratio is an upper bound.",
@@ -126,7 +126,7 @@ def _speedup_row(speedup: Speedup) -> dict[str, Any]:
     shown = with_interval(difference.mean, difference.interval_95, LOSS.digits, "+")
     if too_early := pairs - difference.pairs:
         caution = difference.caution if difference.pairs and difference.caution != speedup.caution else ""
-        remarks = [f"no loss so early in {too_early} of {plural(pairs, 'pair')}", caution]
+        remarks = [f"no loss logged yet in {too_early} of {plural(pairs, 'pair')}", caution]
         shown += f" ({', '.join(filter(None, remarks))})"
 
     def spent(exact: bool) -> dict[str, float | None]:

@@ -24,18 +24,18 @@ from actbench.report.tables import ACTIVATION, MEAN_SCORE, MODEL, TASK, row_of, 
 
 MIN_PAIRS_TO_PLAN = 3  # with two pairs, the true standard deviation may be 32 times the measured one
 D_Z = (
-    "d_z: the mean difference in standard deviations of the paired differences, after Hedges. p: paired t-test; "
-    "permutation p: sign-flip test of the mean, in brackets the smallest p that this number of pairs allows."
+    "d_z: the mean difference in standard deviations of the paired differences, with Hedges' correction. "
+    "p: paired t-test; permutation p: sign-flip test of the mean, in brackets the smallest p that these pairs allow."
 )
 NOT_FOUND = "no model has finished runs of both, or one of them is the baseline"
 BOOTSTRAP = "Δ has a t-interval. With 6 pairs or more, a studentised bootstrap interval is given too."
 ONE_PRETRAINING = (
-    "Of these pre-trained models alone: another pre-training may reverse a difference, so none of them is tested. "
-    "Intervals are of the mean over fine-tuning seeds, paired t, and not corrected: of twenty, one misses by chance."
+    "These differences hold only for these pre-trained models and are not tested: another pre-training seed may "
+    "reverse them. Intervals are paired t-intervals over fine-tuning seeds, not corrected for multiple comparisons."
 )
 OVER_TASKS = (
-    "IQM: the mean of the middle half of all scores. P: how often a run beats one of the baseline of another seed, on "
-    "a task drawn at random. Only the last column's interval, paired t, is valid with few seeds."
+    "IQM: interquartile mean of all scores. P: the probability that a run beats a baseline run with another seed on "
+    "a random task. Only the last column's paired t-interval is valid with few seeds."
 )
 
 
@@ -213,9 +213,9 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
     ]
     notes = [
         f"Minimum detectable: the true difference that these seeds detect in {100 * power:g} % of studies. It and the "
-        "number of seeds are for the paired t-test at 5 %, before correction for many comparisons. In brackets: what "
-        f"the measured spread allows (95 %). Fewer than {ENOUGH_PAIRS} seeds show nothing, and are never enough; the "
-        f"spread of fewer than {MIN_PAIRS_TO_PLAN} is too uncertain to plan with."
+        "number of seeds are for the paired t-test at 5 %, before correction for many comparisons. Brackets follow "
+        f"from the 95 % interval of the sd. A conclusion needs at least {ENOUGH_PAIRS} seeds, and an estimate of the "
+        f"seeds needed at least {MIN_PAIRS_TO_PLAN} pairs."
     ]
     if difference is None:
         notes.append("The measured difference is itself uncertain: it is better to name one that would matter.")

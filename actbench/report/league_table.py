@@ -16,8 +16,8 @@ MIN_ACTIVATIONS = 4  # per model; with fewer, the table would only repeat the fi
 GROUPS = ("better", "baseline", "not shown", "worse", "too few seeds")
 NOTES = (
     "Within a group the names are in alphabetical order: each is tested against the baseline, not against the others.",
-    "Tokens, seconds: what it took to reach the baseline's final loss, in percent of what the baseline took. If that "
-    "is not known for every seed: how many seeds reached it.",
+    "Tokens, seconds: the cost of reaching the baseline's final loss, in percent of the baseline's cost. If that "
+    "is not known for every seed, the cell shows how many seeds reached it.",
     "Speed and seconds are those of each activation's fastest run, since other load on the machine only slows a run.",
 )
 

@@ -28,7 +28,7 @@ from actbench.store import Run, identity_hash
 
 MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes
 DIFFERENCES_CAPTION = (
-    "Bars are 95 % intervals. A hollow dot may be chance. A full dot is a significant difference: "
+    "Bars are 95 % intervals. A hollow dot may be chance. A filled dot is a significant difference: "
     f"{ENOUGH_PAIRS} seeds or more, and p ≤ 0.05 after correction for the number of comparisons."
 )
 
@@ -101,7 +101,7 @@ class Contents:
         return Picture(file, title, caption, problem, detail=detail)
 
     def _losses(self, cohort: Cohort) -> Picture:
-        caption = f"Thick: validation loss; thin: training loss. {BAND} The first fall of the loss is left out."
+        caption = f"Thick: validation loss; thin: training loss. {BAND} The initial drop is not shown."
         plot = partial(plot_curves, cohort.runs)
         picture = self._draw(f"{slug(cohort.name)}-loss", f"{cohort.name}: loss", caption, plot)
         return picture if picture.problem else replace(picture, chart=loss_chart(cohort, self.colour_of))
@@ -138,8 +138,8 @@ class Contents:
         yield self._draw(name, title, caption, lambda path: plot_by_model(curves_of_runs([*runs.values()]), path))
         for label, run in runs.items():
             caption = (
-                f"Run {run.id}, seed {run.seed}. Solid: after training; dotted: before; beneath: how often inputs "
-                "of that size reach the layer. A tail that few inputs reach may run off the panel."
+                f"Run {run.id}, seed {run.seed}. Solid: after training; dotted: before; beneath: a histogram of "
+                "the layer's inputs. The curve may be clipped where inputs are rare."
             )
             plot = partial(_plot_by_layer, run)
             yield self._draw(f"{name}-{slug(label)}", f"{cohort.name}: {label} by layer", caption, plot, detail=True)
@@ -173,9 +173,7 @@ class Contents:
         if len(fitted.fits) < fitted.requested:
             missing = f"{len(fitted.fits)} of {fitted.requested} fits are finished: the rest may change the slopes."
             slopes = replace(slopes, notes=(*slopes.notes, missing))
-        caption = (
-            "Networks of one hidden layer: the largest error by their parameters. Medians over seeds, and their range."
-        )
+        caption = "Largest error against parameter count of one-hidden-layer networks: median and range over seeds."
         plot = partial(plot_approximation, fitted.fits)
         yield from (slopes, errors, self._draw("approximation", "How fast functions are approximated", caption, plot))
 

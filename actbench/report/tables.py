@@ -121,7 +121,7 @@ def recipe_grid_table(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> Ta
                 values = sorted({point[key] for point in points if isinstance(point[key], int | float)})
                 if len(values) > 2 and points[0][key] in (values[0], values[-1]):
                     edges.append(variant.label)
-    notes = ["The first was taken. These runs have a seed of their own, and no part in any comparison."]
+    notes = ["The first value was chosen. These runs use a separate seed and are not part of any comparison."]
     if edges:
         notes.append(f"The best of {join(dict.fromkeys(edges))} is at the end of the grid: a wider grid may do better.")
     tried = text(f"{' '.join(keys)}: validation loss", "points", lambda points: ", ".join(map(show, points)))

@@ -89,7 +89,7 @@ def _notes(rows: Sequence[dict[str, Any]], baseline: str, failed: Sequence[str])
         + (f" Word frequencies alone give {unigram:.2f}." if unigram else ""),
         f"Δ loss: the mean difference to {baseline} with the same seed, and its interval. Below 0 is better.",
         f"To {baseline}'s loss: the tokens that it took to reach {baseline}'s last loss, if it did with every seed.",
-        "All had one learning rate. With each at its own best, the order may differ.",
+        "All activations used the same learning rate. Tuning it for each may change their order.",
     ]
     if any(row["verdict"].startswith("not shown") for row in rows):
         notes.append("Not shown: it may be chance, given how many comparisons there are.")
