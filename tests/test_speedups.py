@@ -81,12 +81,8 @@ def test_a_pair_without_a_loss_at_equal_cost_is_left_out_of_that_difference(tmp_
 
 def test_a_loss_is_reached_when_the_curve_stays_below_it_and_smoothing_shifts_nothing():
     curve = Curve(np.array([1.0, 2.0, 3.0, 4.0, 5.0]), np.array([5.0, 3.0, 4.0, 3.0, 2.0]))
-    assert [*map(curve.crossing, (3.5, 2.0, 1.9, 9.0))] == [
-        Crossing(3.5),
-        Crossing(5.0),
-        None,
-        Crossing(1.0, exact=False),
-    ]
+    crossings = [curve.crossing(loss) for loss in (3.5, 2.0, 1.9, 9.0)]
+    assert crossings == [Crossing(3.5), Crossing(5.0), None, Crossing(1.0, exact=False)]
     rises = Curve(np.array([1.0, 2.0, 3.0]), np.array([5.0, 3.0, 4.0]))
     assert rises.end() == Crossing(1.5) and Curve(np.array([2.0]), np.array([3.0])).end() == Crossing(2.0)
     line, noise = np.linspace(4, 2, 101), np.where(np.arange(101) % 2, 0.1, -0.1)

@@ -24,14 +24,13 @@ def compare(a: Run, b: Run) -> dict[str, Any]:
     losses = ({str(row["step"]): row["loss"] for row in run.metrics() if row["kind"] == "validation"} for run in (a, b))
     sets_a, sets_b = (run.info["data"].get("validation_sets", {}) for run in (a, b))
     mismatched = [name for name in sets_a if name in sets_b and sets_a[name]["hash"] != sets_b[name]["hash"]]
+    notes = [f"validation set {name} is another text in each" for name in mismatched]
     excluded_keys = tuple(f"validation_sets.{name}." for name in mismatched)
     return {
         "a": a.id,
         "b": b.id,
         "pair": pair,
-        "why": "; ".join(
-            [why, *unfinished, *(f"validation set {name} is another text in each" for name in mismatched)]
-        ),
+        "why": "; ".join([why, *unfinished, *notes]),
         "recipe": differing(settings_of_run(a), settings_of_run(b)),
         "environment": differing(*machines),
         "data": {"a": data_hash(a), "b": data_hash(b), "same": data_hash(a) == data_hash(b)},

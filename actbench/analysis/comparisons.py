@@ -182,9 +182,8 @@ def _to_baseline(cohort: Cohort, name: str) -> Iterator[Comparison]:
     baseline = cohort.find_variant(name)
     for variant in sorted(cohort.variants, key=lambda variant: (variant is not baseline, variant.label)):
         partner = None if variant is baseline else baseline
-        yield Comparison(
-            cohort, variant, partner, *_value_and_difference(variant, partner), is_baseline=variant is baseline
-        )
+        value, difference = _value_and_difference(variant, partner)
+        yield Comparison(cohort, variant, partner, value, difference, is_baseline=variant is baseline)
 
 
 def _stated(cohort: Cohort, pair: PlannedComparison, baseline: str) -> Comparison | None:

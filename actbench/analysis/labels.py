@@ -42,12 +42,10 @@ def treatment(model: BertSection | GptSection) -> list[str]:
     placed = placement(model)
     slots_of: dict[str, list[str]] = {}
     for slot, spec in placed.items():
-        if slot != POOLER:
+        if slot != POOLER and _describe(spec) != _describe(model.activation):
             slots_of.setdefault(_describe(spec), []).append(slot)
     parts = [f"{key}={value}" for key, value in _options(model.activation, long=False).items()]
-    parts += [
-        f"{format_slots(slots)} {name}" for name, slots in slots_of.items() if name != _describe(model.activation)
-    ]
+    parts += [f"{format_slots(slots)} {name}" for name, slots in slots_of.items()]
     if placed.get(POOLER, POOLER_DEFAULT) != POOLER_DEFAULT:
         parts.append(f"{POOLER} {_describe(placed[POOLER])}")
     if isinstance(model, GptSection) and model.moe and model.moe.activation_sharing == "expert":
@@ -62,9 +60,8 @@ def _describe(spec: ActivationSpec) -> str:
 
 
 def _options(spec: ActivationSpec, *, long: bool) -> dict[str, Any]:
-    return {
-        key: value for key, value in sorted(spec.options.items()) if (len(json.dumps(value)) > MAX_VALUE_LENGTH) == long
-    }
+    options = sorted(spec.options.items())
+    return {key: value for key, value in options if (len(json.dumps(value)) > MAX_VALUE_LENGTH) == long}
 
 
 def _optimizer_settings(run: Run, chosen: Collection[str]) -> list[str]:

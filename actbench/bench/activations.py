@@ -147,12 +147,10 @@ def run(
         if mode == "compiled" and not machine.compiled:
             results.note("skipped", f"compiled: no compiler found for {machine.device}")
             continue
-        jobs = {
-            f"{name} {kind} {dtype} {mode} {size[0]}x{size[1]}": partial(
-                _measure_function, kind, name, size, dtype, mode, rounds
-            )
-            for (kind, name), dtype, size in product(alone, dtypes, sizes)
-        }
+        jobs = {}
+        for (kind, name), dtype, size in product(alone, dtypes, sizes):
+            title = f"{name} {kind} {dtype} {mode} {size[0]}x{size[1]}"
+            jobs[title] = partial(_measure_function, kind, name, size, dtype, mode, rounds)
         for family, name in product(FAMILIES, in_steps if mode == step_mode else ()):
             jobs[f"{name} in a {family} step"] = partial(_measure_step, family, name, sequences, mode, rounds)
         cells = results.measure(jobs, lambda cell: "time {time}, memory {memory}".format_map(_row(cell)))

@@ -101,9 +101,8 @@ def _step_growth(results: Results, axis: str, rounds: int) -> None:
         points.append({**point, **times, **memory})
     costs = {"time": "seconds", "flops": "flops", "memory": "peak_bytes"}
     growth = {name: exponents(points, "value", cost) for name, cost in costs.items()}
-    results.data["axes"].append(
-        {"axis": axis, "points": points, "exponents": growth, "line": linear_fit(points, "value")}
-    )
+    line = linear_fit(points, "value")
+    results.data["axes"].append({"axis": axis, "points": points, "exponents": growth, "line": line})
     rows = [
         {
             axis: str(point["value"]),

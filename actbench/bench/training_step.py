@@ -218,11 +218,9 @@ def _profile(step: TrainingStep) -> tuple[dict[str, float], list[Json], int]:
     kernels: list[Json] = []
     for (name, kind, phase), times in microseconds.items():
         if kind != "between kernels":
-            share = sum(times) / total
+            share, calls = sum(times) / total, len(times) / PROFILED_STEPS
             shares[kind] += share
-            kernels.append(
-                {"name": name, "class": kind, "part": phase, "calls": len(times) / PROFILED_STEPS, "share": share}
-            )
+            kernels.append({"name": name, "class": kind, "part": phase, "calls": calls, "share": share})
     shares["between kernels"] = 1 - sum(shares.values())
     return shares, sorted(kernels, key=lambda kernel: -kernel["share"]), peak_bytes
 

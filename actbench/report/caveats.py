@@ -189,9 +189,7 @@ def _untuned(compared: Sequence[Cohort], trials: Sequence[Run]) -> Iterator[str]
     points = Counter((run.recipe.name, activation_label(run.recipe.model)) for run in trials)
     for cohort in (cohort for cohort in compared if cohort.measure == "pretrain"):
         recipes = {variant.label: variant.first.recipe for variant in cohort.variants}
-        untuned = [
-            label for label, recipe in recipes.items() if points[recipe.name, activation_label(recipe.model)] < 2
-        ]
+        untuned = [name for name, recipe in recipes.items() if points[recipe.name, activation_label(recipe.model)] < 2]
         if 0 < len(untuned) < len(recipes):
             yield (
                 f"{cohort.name}: a grid tuned the other activations, but not {join(untuned)}. A difference there may "

@@ -200,16 +200,13 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
     def detectable_range(detectable: Mapping[str, float]) -> str:
         return "{} [{} to {}]".format(*map(fixed(digits_for(detectable.values(), scale.digits)), detectable.values()))
 
+    target_name = "the measured one" if difference is None else f"{difference:g}"
     columns = [
         *_name_columns(comparisons),
         number("pairs"),
         number("sd of differences", "sd", lambda sd: significant(sd, scale.digits)),
         number("minimum detectable", "visible", detectable_range),
-        number(
-            f"seeds for {'the measured one' if difference is None else f'{difference:g}'}",
-            "seeds_needed",
-            _format_seeds,
-        ),
+        number(f"seeds for {target_name}", "seeds_needed", _format_seeds),
     ]
     notes = [
         f"Minimum detectable: the true difference that these seeds detect in {100 * power:g} % of studies. It and the "

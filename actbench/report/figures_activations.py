@@ -100,10 +100,7 @@ def plot_distances(
     maps = measure(models, slots)
     # The layers set the scale, as the pooler's distances can be far larger.
     vmax = _largest(measure(models, _layers(slots))) or _largest(maps) or 1.0
-    heat = [
-        HeatMap(_tick_label(m.title), [*map(_tick_label, m.rows)], [*map(_tick_label, m.columns)], m.values)
-        for m in maps
-    ]
+    heat = [HeatMap(_label(m.title), [*map(_label, m.rows)], [*map(_label, m.columns)], m.values) for m in maps]
     title = "RMS difference on [−3, 3]" + (f" to: {initial_label(models)}" if measure is drift else "")
     save(heat_figure(heat, title, vmax, whole_row_notes(models)), path)
     return maps
@@ -219,7 +216,7 @@ def _layers(slots: Sequence[str]) -> list[str]:
     return [slot for slot in slots if slot.startswith(LAYER)]
 
 
-def _tick_label(slot_or_label: str) -> str:
+def _label(slot_or_label: str) -> str:
     return panel_title(slot_or_label) if slot_or_label.startswith(LAYER) or slot_or_label == POOLER else slot_or_label
 
 

@@ -171,9 +171,7 @@ def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, Any]:
         means.append({"label": variant.label, **shared})
         if len(variant.runs) > 1:
             seeds += [{"label": f"{variant.label}, seed {run.seed}", **shared} for run in variant.runs.values()]
-    columns = {
-        kind: _columns(cohort, kind, reduction) for kind, reduction in (("validation", "last"), ("train", "mean"))
-    }
+    columns = {"validation": _columns(cohort, "validation", "last"), "train": _columns(cohort, "train", "mean")}
     return {"lines": [*means, *seeds], **columns}
 
 
@@ -215,10 +213,10 @@ def mean_curve(label: str, colour: str, curves: Sequence[Curve], width: float = 
         return Line(label, colour, np.empty(0), np.empty(0))
     start, end = max(curve.spent[0] for curve in curves), min(curve.spent[-1] for curve in curves)
     grid = np.unique(np.concatenate([curve.spent for curve in curves]))
-    # Runs that logged one loss each may have no time in common: their mean is then a point.
-    grid = (
-        grid[(grid >= max(start, SKIPPED_FRACTION * end)) & (grid <= end)] if start <= end else grid.mean(keepdims=True)
-    )
+    if start <= end:
+        grid = grid[(grid >= max(start, SKIPPED_FRACTION * end)) & (grid <= end)]
+    else:  # runs that logged one loss each may have no time in common: their mean is then a point
+        grid = grid.mean(keepdims=True)
     return mean_line(label, colour, grid, np.stack([np.interp(grid, c.spent, c.loss) for c in curves]), width)
 
 

@@ -72,7 +72,5 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
         }
 
 
-def _cost(crossing: dict[str, Any]) -> str:
-    return (
-        f"{crossing['percent']:.0f} %" if crossing["percent"] else f"{crossing['reached']} of {crossing['pairs']} seeds"
-    )
+def _cost(tokens: dict[str, Any]) -> str:
+    return f"{tokens['percent']:.0f} %" if tokens["percent"] else f"{tokens['reached']} of {tokens['pairs']} seeds"

@@ -50,13 +50,11 @@ def unigram_notes(compared: Iterable[Cohort]) -> list[str]:
     """The unigram loss as a yardstick: a sentence for each pre-trained model whose runs recorded it."""
     notes = []
     for cohort in compared:
-        unigram_loss = next((run.summary["unigram_loss"] for run in cohort.runs if "unigram_loss" in run.summary), None)
-        if cohort.measure == "pretrain" and unigram_loss is not None:
+        unigram = next((run.summary["unigram_loss"] for run in cohort.runs if "unigram_loss" in run.summary), None)
+        if cohort.measure == "pretrain" and unigram is not None:
             best = min(fmean(results(variant).values()) for variant in cohort.variants)
-            reached = (
-                f"the best activation reaches {best:.2f}" if best < unigram_loss else "no activation does better yet"
-            )
-            notes.append(f"{cohort.name}: a unigram model has a loss of {unigram_loss:.2f} nats; {reached}.")
+            reached = f"the best activation reaches {best:.2f}" if best < unigram else "no activation does better yet"
+            notes.append(f"{cohort.name}: a unigram model has a loss of {unigram:.2f} nats; {reached}.")
     return notes
 
 

@@ -36,17 +36,13 @@ def findings(family: Family) -> dict[str, list[str]]:
     """Returns each model's findings: its significant differences, then why the others are inconclusive."""
     by_model = grouped(family.all, lambda comparison: comparison.cohort.name)
     return {
-        model: [
-            *_significant_findings(comparisons),
-            *_inconclusive_findings(comparisons, family.baseline),
-            *_without_result(comparisons),
-        ]
+        model: [*_significant(comparisons), *_inconclusive(comparisons, family.baseline), *_without_result(comparisons)]
         or [f"Only {family.baseline} was run: there is nothing to compare."]
         for model, comparisons in by_model.items()
     }
 
 
-def _significant_findings(comparisons: Sequence[Comparison]) -> list[str]:
+def _significant(comparisons: Sequence[Comparison]) -> list[str]:
     """A sentence for each significant difference: losses before scores, the best first."""
     sentences = []
     for comparison in comparisons:
@@ -59,7 +55,7 @@ def _significant_findings(comparisons: Sequence[Comparison]) -> list[str]:
     return [sentence for *_, sentence in sorted(sentences, key=lambda item: item[:2])]
 
 
-def _inconclusive_findings(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str]:
+def _inconclusive(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str]:
     """Yields one sentence for all activations, tasks and texts that are inconclusive for the same reason."""
     seeds = "pre-training seeds" if any("finetune" in c.variant.first.info for c in comparisons) else "seeds"
     reasons: dict[tuple[str, str, str], list[str]] = {}
