@@ -1,6 +1,7 @@
 """Settings of fine-tuning: a protocol decides the examples, a mode what is trained, and a grid tries each once."""
 
 import random
+from dataclasses import replace
 
 import fake_runs
 import numpy as np
@@ -22,7 +23,7 @@ from actbench.evaluation.load import load, load_any, with_head
 from actbench.report.caveats import caveats
 from actbench.report.figures_activations import plot_over_training
 from actbench.store import identity_hash
-from actbench.training.finetune_plan import points
+from actbench.training.finetune_plan import trains_coefficients
 from actbench.training.trainable import set_trainable, tunable
 
 
@@ -161,4 +162,16 @@ def test_settings_of_coefficients_add_no_points_where_none_are_trained():
     grid = FinetuneGrid(lr=(1e-4, 1e-3), activation_lr=(1e-4, 1e-3, 1e-2), activation_weight_decay=(0.0, 0.1))
     for name, mode, expected in (("raf", "full", 12), ("raf", "bitfit", 2), ("gelu", "full", 2)):
         model = bert_section(activation=act(name))
-        assert len(points(FinetuneSettings(tune=mode), grid, model, spans=False)) == expected
+        learn = trains_coefficients(mode, model, spans=False)
+        assert len(grid.points(FinetuneSettings(tune=mode), coefficients_learn=learn)) == expected
+
+
+def test_the_coefficients_rate_makes_a_new_run_only_where_they_learn(encoder, tmp_path):
+    def plan(mode, rate):
+        return plans(encoder, tmp_path, tune=mode, activation_lr=rate)[0]
+
+    assert plan("full", 1e-4).folder != plan("full", None).folder
+    assert plan("fixed-activation", 1e-4).folder == plan("fixed-activation", None).folder
+    earlier = replace(plan("fixed-activation", 1e-4), coefficients_learn=True).folder  # the first release's name
+    earlier.mkdir()
+    assert plan("fixed-activation", 1e-4).folder == earlier

@@ -30,7 +30,7 @@ from actbench.training.finetune_plan import (
     check_request,
     has_coefficients_for,
     plan_finetuning,
-    points,
+    trains_coefficients,
 )
 
 KNOWN_TASKS = {"probes": list(probes.TASKS), "glue": list(glue.TASKS)} | {name: [name] for name in squad.TASKS}
@@ -235,7 +235,8 @@ def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[tuple[str, str | 
     model, spans, names = recipe.model, follow_up.finetune in squad.TASKS, follow_up.task_names
     if not isinstance(model, BertSection) or not has_coefficients_for(follow_up.settings.tune, model, spans=spans):
         return []
-    tried = points(follow_up.settings, follow_up.grid, model, spans=spans)
+    learn = trains_coefficients(follow_up.settings.tune, model, spans=spans)
+    tried = follow_up.grid.points(follow_up.settings, coefficients_learn=learn)
     tuned = [("finetune", name, settings) for name in names for settings in tried]
     tests = [("evaluate", f"{n} to {test.task}", None) for n in names for test in follow_up.transfer if test.follows(n)]
     return [*tuned, *tests] * len(set(follow_up.seeds))

@@ -8,7 +8,14 @@ from pathlib import Path
 from typing import Any
 
 from actbench.config import FinetuneSettings
-from actbench.config.finetuning import UNCLIPPED, WITHOUT_COEFFICIENTS, FinetuneGrid, random_biases, trained_kinds
+from actbench.config.finetuning import (
+    COEFFICIENT_SETTINGS,
+    UNCLIPPED,
+    WITHOUT_COEFFICIENTS,
+    FinetuneGrid,
+    random_biases,
+    trained_kinds,
+)
 from actbench.config.placement import activation_tag
 from actbench.config.schema import BertSection
 from actbench.data.tasks import TaskData, sample, shuffled
@@ -34,11 +41,22 @@ class FinetunePlan(PlannedRun):
     settings: FinetuneSettings
     seed: int
     runs: Path
+    coefficients_learn: bool
 
     @cached_property
     def folder(self) -> Path:
+        """Where no coefficients learn, their settings are not hashed, so that a baseline serves for every rate.
+
+        Earlier versions hashed them; such a run is still found.
+        """
+        folder = self._folder_ignoring()
+        if self.coefficients_learn or folder.exists():
+            return folder
+        return self._folder_ignoring(*COEFFICIENT_SETTINGS)
+
+    def _folder_ignoring(self, *settings: str) -> Path:
         assert self.parent.manifest is not None
-        excluded = {"keep_weights", "logger", "checkpoint_activations", "clip_norm"}
+        excluded = {"keep_weights", "logger", "checkpoint_activations", "clip_norm", *settings}
         changed = self.settings.model_dump(mode="json", exclude_defaults=True, exclude=excluded)
         identity = {
             "kind": "finetune",
@@ -111,12 +129,11 @@ def plan_finetuning(
     check_request(tasks, settings, model)
     if "clip_norm" not in settings.model_fields_set and predates_clipping(runs.resolve()):
         settings = settings.model_copy(update=UNCLIPPED)
-    plans = [
-        FinetunePlan(parent, data, point, seed, runs)
-        for data in tasks
-        for point in points(settings, grid, model, spans=data.task.kind == "spans")
-        for seed in seeds
-    ]
+    plans = []
+    for data in tasks:
+        learn = trains_coefficients(settings.tune, model, spans=data.task.kind == "spans")
+        for point in (grid or FinetuneGrid()).points(settings, coefficients_learn=learn):
+            plans += [FinetunePlan(parent, data, point, seed, runs, learn) for seed in seeds]
     manifests = {plan.run.id: plan.run.manifest for plan in plans if settings.keep_weights}
     if without := [name for name, manifest in manifests.items() if manifest and WEIGHTS not in manifest["files"]]:
         hint = f"actbench runs rm {' '.join(without)} removes them, and the same command trains them again"
@@ -138,14 +155,9 @@ def predates_clipping(runs: Path) -> bool:
     return False
 
 
-def points(
-    settings: FinetuneSettings, grid: FinetuneGrid | None, model: BertSection, *, spans: bool
-) -> list[FinetuneSettings]:
-    """The settings at each grid point for this model and task kind; without a grid, just `settings`."""
-    if grid is None or not grid.axes:
-        return [settings]
-    learn = "activation" in trained_kinds(settings.tune) and tunable(model, pools=not spans)["activation"] > 0
-    return grid.points(settings, coefficients_learn=learn)
+def trains_coefficients(mode: str, model: BertSection, *, spans: bool) -> bool:
+    """Whether a mode trains any of the model's activation coefficients. A task with `spans` uses no pooler."""
+    return "activation" in trained_kinds(mode) and tunable(model, pools=not spans)["activation"] > 0
 
 
 def has_coefficients_for(mode: str, model: BertSection, *, spans: bool) -> bool:
