@@ -60,11 +60,15 @@ def test_budgets_in_minutes_pass_in_parallel(study_file, tiny_recipe):
     assert [estimate(planned(study_file()), jobs)["hours"] for jobs in (1, 2)] == [1, 0.5]
 
 
-def test_many_seeds_and_rates_are_prepared_once(path, study_file, monkeypatch):
+@pytest.mark.parametrize("mixed", [False, True])
+def test_many_seeds_and_rates_are_prepared_once(path, study_file, corpus_file, monkeypatch, mixed):
     monkeypatch.setattr(tasks, "plan", mock.Mock(wraps=tasks.plan))
     monkeypatch.setattr(graph, "check_data", mock.Mock())
     many = experiment(seeds=range(10), follow_ups=[{"eval": "perplexity"}])
     many["axes"]["optimizer.lr"] = [1e-3, 2e-3]
+    if mixed:
+        parts = [{"source": "files", "files": [str(corpus_file)], "weight": weight} for weight in (1, 2)]
+        many["axes"]["corpus"] = [{"source": "mixture", "parts": parts}]
     assert len(planned(study_file(experiments=[many])).nodes) == 40
     assert tasks.plan.call_count == graph.check_data.call_count == 2
 

@@ -191,10 +191,10 @@ def plan_graph(loaded: LoadedStudy, runs: Path, say: Say) -> Graph:
 def _preparation_key(recipe: Recipe) -> str:
     """A key of everything that determines a run's data and model size. Recipes with equal keys are prepared once.
 
-    The seed decides the order of a mixture, and a checkpoint is imported for a whole recipe.
+    A checkpoint is imported for a whole recipe.
     """
     others = {"name", "seed", "optimizer", "schedule", "budget", "checkpoint"}
-    return recipe.model_dump_json(exclude=None if recipe.corpus.source in ("mixture", "checkpoint") else others)
+    return recipe.model_dump_json(exclude=None if recipe.corpus.source == "checkpoint" else others)
 
 
 def _replanned(plan: Plan | ImportPlan, recipe: Recipe, runs: Path) -> Plan | ImportPlan:
