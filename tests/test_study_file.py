@@ -135,6 +135,7 @@ def test_bad_options_are_quoted_as_they_were_typed(study_file):
         "--set budget.step=3": "--set budget.step=3: budget.step: unknown key",
         "--set glue.sise=3": "--set glue.sise=3: experiments.0.follow_ups.0.settings.sise: unknown key",
         "--set glue=3": "--set glue=3: 'glue' is a follow-up",
+        "--set activation_lr=1e-6": "(did you mean 'glue.activation_lr'?)",
         "--data glu=.": "--data glu: no follow-up is called 'glu' (did you mean 'glue'?)",
         "--data glue=nowhere": "--data glue=nowhere: experiments.0.follow_ups.0.data: no such folder",
         "--data glue": "expected NAME=DIR",

@@ -7,7 +7,8 @@ from functools import reduce
 from pathlib import Path
 from typing import Any
 
-from actbench.config import Recipe
+from actbench.config import FinetuneSettings, Recipe
+from actbench.config.problems import find_key
 from actbench.config.resolve import Source, apply_overrides, merge, override_source, read_chain, recipe_from, validate
 from actbench.config.shipped import find_file
 from actbench.data.pretrained import open_checkpoint
@@ -157,6 +158,8 @@ def _apply(changes: Changes, study: Source) -> Source:
     sections = dict(_sections(study.data))
     for key, section in sections.items():
         name = str(section.get("finetune"))
+        if "finetune" in section:
+            _check_prefixes(recipe_changes, name)
         if name not in recipe_changes.data:
             continue
         settings, place = recipe_changes.data[name], recipe_changes.place(name)
@@ -182,6 +185,14 @@ def _apply(changes: Changes, study: Source) -> Source:
             sections[key]["data"] = path
             study.places[f"{key}.data"] = f"--data {name}={path}"
     return recipe_changes
+
+
+def _check_prefixes(changes: Source, follow_up: str) -> None:
+    """Raises BadInput for a fine-tuning setting that is given without its follow-up's name."""
+    for key in changes.data:
+        if key in FinetuneSettings.model_fields and not find_key(key, Recipe):
+            hint = f"did you mean '{follow_up}.{key}'?"
+            raise BadInput(Problem(f"'{key}' is a setting of fine-tuning", changes.place(key), hint=hint))
 
 
 def _sections(study: Any) -> Iterator[tuple[str, dict[str, Any]]]:
