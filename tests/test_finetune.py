@@ -72,6 +72,14 @@ def test_a_run_with_a_damaged_checkpoint_starts_over(encoder, tmp_path, monkeypa
     assert "damaged checkpoint" in messages[0] and results(run) == results(finetuned(encoder, tmp_path / "whole"))
 
 
+def test_slurms_tasks_and_checkpoints_change_nothing(encoder, tmp_path, write, monkeypatch):
+    expected = results(finetuned(encoder, tmp_path / "plain"))
+    write("Lightning's Trainer would load this under Slurm.", "hpc_ckpt_1.ckpt")
+    slurm = {"SLURM_NTASKS": "2", "SLURM_JOB_ID": "7", "SLURM_JOB_NAME": "tune", "SLURM_PROCID": "0"}
+    monkeypatch.setattr(os, "environ", {**os.environ, **slurm})
+    assert results(finetuned(encoder, tmp_path)) == expected
+
+
 def test_a_changed_tokenizer_is_refused_by_finetuning_and_evaluation(encoder, corpus_file, tmp_path):
     parent = Run(shutil.copytree(encoder.folder, tmp_path / encoder.id))
     path = parent.folder / "tokenizer.json"
