@@ -166,10 +166,12 @@ def test_a_study_of_a_pretrained_checkpoint(bert, study_file):
 
     assert "give it a corpus" in refusal(planned, study({"eval": "perplexity"}))
     settings = {"train_size": 8, "epochs": 1}
-    path = study({"finetune": "probes", "tasks": ["probe_swap"], "seeds": [0], "settings": settings})
+    path = study({"finetune": "probes", "tasks": ["probe_swap"], "seeds": [0, 1], "settings": settings})
     assert estimate(planned(path))["tokens"] == 0
     report = carry_out(path).report.with_name("report.md").read_text()
     assert "is the pretrained checkpoint" in report and "swapped for raf" in report
+    assert "points (2 fine-tuning seeds)" in report and report.count("for this checkpoint only") == 2, "and the figure"
+    assert "probe_swap: learned activations" in report.replace("\\", ""), "the import itself has learned nothing"
     assert [line.state for line in status(planned(path))] == ["finished"] * 4
 
 

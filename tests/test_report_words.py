@@ -6,12 +6,12 @@ import pytest
 from fake_runs import pairs
 from scipy import stats
 
-from actbench.analysis.comparisons import PlannedComparison, compare
+from actbench.analysis.comparisons import PlannedComparison, checkpoint_comparisons, compare
 from actbench.report.caveats import caveats
 from actbench.report.difference_tables import result_tables
 from actbench.report.league_table import league_table
 from actbench.report.provenance import facts_table, hashes_table, runs_table
-from actbench.report.words import describe_runs, findings
+from actbench.report.words import ONE_CHECKPOINT, describe_runs, findings
 
 
 def tables(runs, baseline="gelu", stated=()):
@@ -163,3 +163,17 @@ def test_provenance_has_each_runs_changes_to_the_baseline_its_hashes_and_its_mac
     assert runs[0].manifest["files"]["metrics.jsonl"][:12] in hashes_table(runs).rows[0].cells
     runs[0].info["environment"]["processor"] = "another"
     assert {row.cells[0]: row.runs for row in facts_table("environment", runs).rows}["processor"] == (runs[0].id,)
+
+
+def test_a_checkpoint_has_estimates_over_finetuning_seeds_and_no_test(tmp_path):
+    checkpoint = {"corpus": {"source": "checkpoint", "checkpoint": "bert"}, "budget": {}}
+    gelu, raf = (fake_runs.pretrain(tmp_path, name, recipe=checkpoint) for name in ("gelu", "raf"))
+    runs = []
+    for seed in range(6):
+        for parent, rate, score in ((gelu, None, 0.8), (raf, 1e-6, 0.7 - seed / 100), (raf, 1e-2, 0.5)):
+            result = {"score": score, "selection": score, "settings": {"activation_lr": rate}}
+            runs.append(fake_runs.finetune(tmp_path, parent, "sst2", seed, stand_in=False, **result))
+    family = compare(runs, "gelu", ["activation_lr"])
+    estimate = "On sst2, raf at activation_lr=1e-06 minus gelu is −12.5 [−14.5, −10.5] points (6 fine-tuning seeds)."
+    assert findings(family) == {"bert-nano": [estimate, ONE_CHECKPOINT]}
+    assert [c.difference.is_significant for c in checkpoint_comparisons(family).values()] == [False]

@@ -76,6 +76,11 @@ class Cohort:
         """The name, and the task or text if there is one."""
         return [part for part in (self.name, self.task, self.text) if part]
 
+    @property
+    def from_checkpoint(self) -> bool:
+        """Whether its model is a pretrained checkpoint, of which there are no other pre-training seeds."""
+        return self.variants[0].first.recipe.corpus.source == "checkpoint"
+
     def find_variant(self, name: str) -> Variant | None:
         """Returns the variant labelled `name`, or else the only one with that activation.
 

@@ -168,14 +168,24 @@ def compare_finetuning_seeds(family: Family) -> list[Comparison]:
     return comparisons
 
 
+def checkpoint_comparisons(family: Family) -> dict[Comparison, Comparison]:
+    """Maps each comparison of a fine-tuned checkpoint to the same over fine-tuning seeds, without a p-value."""
+    over_seeds = {}
+    for comparison in family.all:
+        if comparison.cohort.from_checkpoint and "finetune" in comparison.variant.first.info:
+            value, difference = _value_and_difference(comparison.variant, comparison.partner, aggregate=dict)
+            if difference and difference.pairs:
+                over_seeds[comparison] = replace(comparison, value=value, difference=replace(difference, p_value=None))
+    return over_seeds
+
+
 def _value_and_difference(
     variant: Variant, partner: Variant | None, aggregate: Aggregate = mean_by_pretraining
 ) -> tuple[Spread, Difference | None]:
     """Returns the variant's mean result and its paired difference from `partner`, if there is one."""
     treatment = results(variant)
-    return spread(aggregate(treatment).values()), paired_difference(
-        treatment, results(partner), aggregate
-    ) if partner else None
+    difference = paired_difference(treatment, results(partner), aggregate) if partner else None
+    return spread(aggregate(treatment).values()), difference
 
 
 def _to_baseline(cohort: Cohort, name: str) -> Iterator[Comparison]:

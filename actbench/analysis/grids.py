@@ -79,7 +79,7 @@ def choose(runs: Sequence[Run], axes: Sequence[str]) -> Choice:
 
 
 def coefficients_learn(run: Run) -> bool:
-    """Whether fine-tuning updated the run's activation coefficients."""
+    """Whether the run has activation coefficients and, if it is a fine-tuning, updated them."""
     mode = run.info.get("finetune", {}).get("tune", FULL)
     return run.info["model"]["activation_parameters"] != 0 and "activation" in trained_kinds(mode)
 

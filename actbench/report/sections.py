@@ -9,7 +9,8 @@ from typing import Any, NamedTuple
 
 from actbench.analysis.approximation import StoredFits
 from actbench.analysis.cohorts import ANALYSIS, Cohort, cohorts, grouped, named_variants
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, Family, checkpoint_comparisons
+from actbench.analysis.grids import coefficients_learn
 from actbench.analysis.model_curves import curves_of_runs
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.analysis.tasks import over_tasks
@@ -24,6 +25,7 @@ from actbench.report.league_table import league_table
 from actbench.report.provenance import provenance_tables
 from actbench.report.table import Table
 from actbench.report.tables import recipe_grid_table
+from actbench.report.words import ONE_CHECKPOINT
 from actbench.store import Run, identity_hash
 
 MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes
@@ -67,15 +69,15 @@ class Contents:
 
     def overview(self) -> Picture | None:
         """Every difference to the baseline in the first kind of result that has any."""
-        plot = partial(plot_differences, self.headline, self.colour_of)
         title = f"Difference from {self.family.baseline}"
-        return self._draw("overview", title, DIFFERENCES_CAPTION, plot) if self.headline else None
+        return self._differences("overview", title, self.headline) if self.headline else None
 
     def sections(self, runs: Sequence[Run], fitted: StoredFits | None, grids: Sequence[Sequence[Run]]) -> list[Section]:
         """The sections that have something to show. `grids` are the runs that tried each grid's points."""
         family = self.family
         models = [cohort for cohort in family.cohorts if cohort.measure == "pretrain"]
-        with_curves = [cohort for cohort in family.cohorts if cohort.measure in ("pretrain", "import")]
+        # A checkpoint's activations learn only in fine-tuning.
+        with_curves = models + [c for c in family.cohorts if c.measure == "finetune" and c.from_checkpoint]
         recipe_keys = [key for key in self.chosen if "." in key]  # fine-tuning settings have no dot
         (_, losses), *tasks = tables_by_kind(family)
         losses += [stated_differences(family), recipe_grid_table(grids, recipe_keys)]
@@ -100,6 +102,12 @@ class Contents:
             problem = f"Not drawn: {error}"
         return Picture(file, title, caption, problem, detail=detail)
 
+    def _differences(self, name: str, title: str, comparisons: Sequence[Comparison], detail: bool = False) -> Picture:
+        untested = checkpoint_comparisons(self.family)
+        captions = {ONE_CHECKPOINT if c in untested else DIFFERENCES_CAPTION for c in comparisons if c.difference}
+        plot = partial(plot_differences, [untested.get(c, c) for c in comparisons], self.colour_of)
+        return self._draw(name, title, " ".join(sorted(captions)), plot, detail)
+
     def _losses(self, cohort: Cohort) -> Picture:
         caption = f"Thick: validation loss; thin: training loss. {BAND} The initial drop is not shown."
         plot = partial(plot_curves, cohort.runs)
@@ -112,8 +120,7 @@ class Contents:
         yield results
         if comparisons is not self.headline and any(comparison.difference for comparison in comparisons):
             title = f"{results.title.partition(':')[0]}: difference to {baseline}"
-            plot = partial(plot_differences, comparisons, self.colour_of)
-            yield self._draw(f"{results.name}-differences", title, DIFFERENCES_CAPTION, plot, detail=True)
+            yield self._differences(f"{results.name}-differences", title, comparisons, detail=True)
         yield from details
         if not (name := details[-1].name).endswith("over-tasks"):
             return
@@ -130,10 +137,11 @@ class Contents:
 
     def _activations(self, cohort: Cohort) -> Iterator[Picture]:
         """The learned activations of a model, by its runs of the lowest seed: all in one figure, then each by layer."""
-        runs = {v.label: v.first for v in cohort.variants if v.first.info["model"]["activation_parameters"]}
+        runs = {v.label: v.first for v in cohort.variants if coefficients_learn(v.first)}
         if not runs:
             return
-        name, title = f"{slug(cohort.name)}-activations", f"{cohort.name}: learned activations"
+        model = " ".join(cohort.title)
+        name, title = f"{slug(model)}-activations", f"{model}: learned activations"
         caption = "One line per layer, after training; dotted: before. Runs of the lowest seed."
         yield self._draw(name, title, caption, lambda path: plot_by_model(curves_of_runs([*runs.values()]), path))
         for label, run in runs.items():
@@ -142,7 +150,7 @@ class Contents:
                 "the layer's inputs. The curve may be clipped where inputs are rare."
             )
             plot = partial(_plot_by_layer, run)
-            yield self._draw(f"{name}-{slug(label)}", f"{cohort.name}: {label} by layer", caption, plot, detail=True)
+            yield self._draw(f"{name}-{slug(label)}", f"{model}: {label} by layer", caption, plot, detail=True)
 
     def _analyses(self, runs: Sequence[Run]) -> Iterator[Table | Picture]:
         """A table of means over layers for each analysis and text, and figures of each model."""

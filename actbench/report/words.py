@@ -7,7 +7,7 @@ from typing import Any
 
 from actbench.analysis.claims import Change, Claim, Finding, Statement, Verdict, changes, judge
 from actbench.analysis.cohorts import grouped, measure_of
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, Family, checkpoint_comparisons
 from actbench.analysis.statistics import ENOUGH_PAIRS, Difference
 from actbench.config.placement import short_name
 from actbench.report.numbers import join, p_value, plural, scale_of, significant, value_range, with_interval
@@ -15,6 +15,10 @@ from actbench.report.tables import task_name
 from actbench.store import Run
 
 PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
+ONE_CHECKPOINT = (
+    "Intervals (95 %) over fine-tuning seeds hold for this checkpoint only. They are not corrected for the number of "
+    "comparisons, and no difference is tested."
+)
 MEANING: dict[Verdict, str] = {
     "supported": "The difference has the claimed sign and is statistically significant.",
     "not supported": "The runs neither confirm the claim nor rule it out.",
@@ -34,12 +38,25 @@ def loss_verdict(difference: Difference) -> str:
 
 def findings(family: Family) -> dict[str, list[str]]:
     """Returns each model's findings: its significant differences, then why the others are inconclusive."""
-    by_model = grouped(family.all, lambda comparison: comparison.cohort.name)
-    return {
-        model: [*_significant(comparisons), *_inconclusive(comparisons, family.baseline), *_without_result(comparisons)]
-        or [f"Only {family.baseline} was run: there is nothing to compare."]
-        for model, comparisons in by_model.items()
-    }
+    untested, by_model = checkpoint_comparisons(family), {}
+    for model, comparisons in grouped(family.all, lambda comparison: comparison.cohort.name).items():
+        tested = [comparison for comparison in comparisons if comparison not in untested]
+        sentences = [*_significant(tested), *_inconclusive(tested, family.baseline)]
+        if estimates := [_estimate(untested[comparison]) for comparison in comparisons if comparison in untested]:
+            sentences += [*estimates, ONE_CHECKPOINT]
+        sentences += _without_result(comparisons)
+        by_model[model] = sentences or [f"Only {family.baseline} was run: there is nothing to compare."]
+    return by_model
+
+
+def _estimate(comparison: Comparison) -> str:
+    """A sentence with a checkpoint's difference over fine-tuning seeds, and the settings that a grid chose."""
+    variant, partner, difference = comparison.variant, comparison.partner, comparison.difference
+    assert partner and difference and difference.mean is not None
+    chosen = "".join(f" at {choice.chosen.words}" for choice in variant.choices.values() if choice.others)
+    amount = with_interval(difference.mean, difference.interval_95, 1, "+")
+    seeds = plural(difference.pairs, "fine-tuning seed")
+    return f"On {task_name(comparison)}, {variant.label}{chosen} minus {partner.label} is {amount} points ({seeds})."
 
 
 def _significant(comparisons: Sequence[Comparison]) -> list[str]:
