@@ -16,9 +16,9 @@ from actbench.analysis.statistics import Difference, holm, paired_difference
 from actbench.config.resolve import read_chain
 from actbench.config.shipped import FOLDER
 from actbench.report.figures import save, style
+from actbench.report.findings import loss_verdict
 from actbench.report.league_table import GROUPS as ORDER
 from actbench.report.numbers import fixed, mean_and_sd, mean_sd, p_value
-from actbench.report.words import loss_verdict
 
 DOCS = Path(__file__).parent
 DIFFERENCE = ["difference.mean", "difference.interval_95.low", "difference.interval_95.high"]

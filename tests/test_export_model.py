@@ -14,6 +14,7 @@ from tokenizers import decoders
 
 import actbench
 from actbench.cli.generate import generate
+from actbench.evaluation.generation import complete
 from actbench.evaluation.load import load
 from actbench.evaluation.scoring import Scorer
 from actbench.training.export_model import NEEDS_CODE, export_model, model_type
@@ -81,7 +82,7 @@ def test_a_published_decoder_reads_its_start_token_first(tmp_path):
     scorer, ids = Scorer(run, load(run), 1), bpe_tokenizer()("the house")["input_ids"][:-1]
     assert scorer.encode("the", " house") == (ids[:2], ids[2:]) and scorer.encode("", "the").context == ids[:1] == [0]
     expected = original.generate(torch.tensor([ids]), max_new_tokens=6, do_sample=False)[0]
-    assert "the house" + scorer.generate("the house", (), 6) == scorer.tokenizer.decode(expected.tolist())
+    assert "the house" + complete(scorer, "the house", (), 6) == scorer.tokenizer.decode(expected.tolist())
     export_model(run, tmp_path / "copy")
     config = json.loads((tmp_path / "copy" / "config.json").read_text())
     assert (config["bos_token_id"], config["rope_theta"]) == (0, 5e5), "transformers 4 reads the base there"
@@ -172,7 +173,7 @@ def test_a_continuation_keeps_a_space_that_the_decoder_strips_from_the_start_of_
     (word,) = scorer.tokens(" river")
     scorer.model.head.logits = lambda state: torch.eye(word + 1)[word]
     scorer.tokenizer.decoder = decoders.Sequence([decoders.ByteLevel(), decoders.Strip(" ", left=1)])  # as Llama 2's
-    assert scorer.generate("The old", (), 2) == " river river"
+    assert complete(scorer, "The old", (), 2) == " river river"
 
 
 def test_a_tilde_is_the_home_folder_in_a_runs_path_and_text_in_a_prompt(decoder, actbench, monkeypatch):

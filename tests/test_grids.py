@@ -11,7 +11,7 @@ from actbench.analysis.comparisons import compare
 from actbench.analysis.grids import choose
 from actbench.report.caveats import caveats
 from actbench.report.provenance import runs_table
-from actbench.report.tables import finetuning_table, grid_table
+from actbench.report.score_tables import finetuning_table, grid_table
 
 AXES = ("lr", "activation_lr")
 

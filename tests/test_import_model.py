@@ -11,7 +11,7 @@ from studies import carry_out, planned
 from toy_finetuning import toy_data
 
 from actbench.activations import create
-from actbench.analysis.compare import compare
+from actbench.analysis.two_runs import compare
 from actbench.cli import finetune
 from actbench.config.placement import placement
 from actbench.data.probes import TASKS

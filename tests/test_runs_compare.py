@@ -8,7 +8,7 @@ from conftest import command, refusal
 from fake_runs import finetune, pretrain
 from scipy import stats
 
-from actbench.analysis.compare import compare
+from actbench.analysis.two_runs import compare
 from actbench.cli.options import find_runs
 from actbench.config.resolve import read_recorded
 from actbench.report.caveats import caveats

@@ -8,9 +8,9 @@ import fake_runs
 import pytest
 from pretraining import plan_run
 
-from actbench.analysis.compare import compare as compare_two
 from actbench.analysis.comparisons import compare
-from actbench.report.tables import validation_sets_table
+from actbench.analysis.two_runs import compare as compare_two
+from actbench.report.score_tables import validation_sets_table
 from actbench.store import Run
 
 

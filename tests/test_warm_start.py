@@ -9,7 +9,7 @@ from checkpoints import LENGTH, RAF, imported, reference, save
 from conftest import command, refusal
 from pretraining import train
 
-from actbench.analysis.compare import compare
+from actbench.analysis.two_runs import compare
 from actbench.evaluation.load import load
 from actbench.nn.build import build
 from actbench.store import Run

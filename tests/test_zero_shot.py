@@ -20,7 +20,7 @@ from actbench.evaluation.load import load
 from actbench.evaluation.scoring import Request, Scorer, windows_of
 from actbench.evaluation.zero_shot import find_tasks, plan_zero_shot, summarize
 from actbench.report.caveats import caveats
-from actbench.report.tables import task_name
+from actbench.report.score_tables import task_name
 
 
 @pytest.fixture

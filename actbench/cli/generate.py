@@ -22,6 +22,7 @@ def generate(
 
     Example: actbench generate gpt-nano-gelu-s0 "The function returns" --temperature 0.8
     """
+    from actbench.evaluation.generation import complete
     from actbench.evaluation.load import load_on_device
     from actbench.evaluation.scoring import Scorer, check_decoder
     from actbench.store import find_run
@@ -29,7 +30,7 @@ def generate(
     if prompt.encode(errors="replace").decode() != prompt:
         raise BadInput(Problem("is not UTF-8", "PROMPT", hint="set the terminal's encoding to UTF-8"))
     decoder = check_decoder(find_run(run, runs))
-    text = Scorer(decoder, load_on_device(decoder), 1).generate(prompt, (), max_tokens, temperature, seed)
+    text = complete(Scorer(decoder, load_on_device(decoder), 1), prompt, (), max_tokens, temperature, seed)
     if as_json:
         print_json({"run": decoder.id, "prompt": prompt, "text": text})
     else:

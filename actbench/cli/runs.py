@@ -290,7 +290,7 @@ def compare(
 
     Example: actbench runs compare bert-nano-gelu-s0 bert-nano-raf-s0
     """
-    from actbench.analysis.compare import compare as compare_runs
+    from actbench.analysis.two_runs import compare as compare_runs
     from actbench.store import find_run
     from actbench.store.query import as_text
 
@@ -359,7 +359,7 @@ def test(
         raise BadInput(problems)
     from actbench.analysis.comparisons import compare as compare_with_baseline
     from actbench.report.difference_tables import result_tables
-    from actbench.report.words import findings
+    from actbench.report.findings import findings
 
     chosen = runs_to_compare(run, runs, where)
     family = compare_with_baseline(chosen, baseline or "gelu", settings)

@@ -17,6 +17,7 @@ from lm_eval.utils import get_rolling_token_windows, make_disjoint_window
 from actbench.data.tokenizer import END_OF_TEXT
 from actbench.errors import BadInput, Problem, RunFailed, did_you_mean, first_line
 from actbench.evaluation.evaluate import Result
+from actbench.evaluation.generation import complete
 from actbench.evaluation.load import load_on_device
 from actbench.evaluation.scoring import Request, Scorer
 from actbench.evaluation.zero_shot import LOCAL, HarnessTask
@@ -87,7 +88,7 @@ class ActbenchLM(TemplateLM):
             if settings["do_sample"]:
                 raise BadInput("only greedy generation is computed here, and the task asks for samples")
             until = handle_stop_sequences(settings["until"], END_OF_TEXT)
-            texts.append(self.scorer.generate(context, until, settings["max_gen_toks"]))
+            texts.append(complete(self.scorer, context, until, settings["max_gen_toks"]))
         return texts
 
 

@@ -90,7 +90,7 @@ class Scorer:
         self, rows: Sequence[tuple[int, ...]], windows: Sequence[tuple[int, list[int]]]
     ) -> list[tuple[float, bool]]:
         """Scores windows, each given as a row index and the target tokens for that row's last positions."""
-        hidden = self._hidden(rows)
+        hidden = self.hidden_states(rows)
         last = [hidden[row, len(rows[row]) - len(targets) : len(rows[row])] for row, targets in windows]
         expected = torch.tensor([token for _, targets in windows for token in targets], device=self.device)
         size, nats, greedy = CHUNK * hidden.shape[-1], list[Tensor](), list[Tensor]()
@@ -102,38 +102,12 @@ class Scorer:
         parts = zip(torch.cat(nats).cpu().split(sizes), torch.cat(greedy).cpu().split(sizes), strict=True)
         return [(float(likelihoods.sum()), bool(same.all())) for likelihoods, same in parts]
 
-    def _hidden(self, rows: Sequence[Sequence[int]]) -> Tensor:
+    def hidden_states(self, rows: Sequence[Sequence[int]]) -> Tensor:
         """Returns the hidden states (B, T, D) of rows padded at the right to the longest."""
         longest = max(map(len, rows))
         padded = torch.tensor([[*row, *[self.end_of_text] * (longest - len(row))] for row in rows], device=self.device)
         with torch.compiler.set_stance("force_eager"):
             return self.model.encode(padded)
-
-    @torch.no_grad()
-    def generate(
-        self, context: str, until: Sequence[str], max_tokens: int, temperature: float = 0.0, seed: int = 0
-    ) -> str:
-        """Generates until a stop string in `until`, the end-of-text token, or `max_tokens`.
-
-        Decoding is greedy unless `temperature` is positive, in which case it samples using `seed`.
-        """
-        row = self.start + self.tokens(context) or [self.end_of_text]
-        begun, text, generator = len(row), "", torch.Generator().manual_seed(seed)
-        prompt = self.tokenizer.decode(row)
-        while len(row) < begun + max_tokens and not any(stop in text for stop in until):
-            logits = self.model.head.logits(self._hidden([row[-self.length :]])[0, -1]).float().cpu()  # (V,)
-            token = int(logits.argmax())
-            if temperature > 0:
-                probabilities = ((logits - logits.max()).double() / temperature).softmax(-1).float()
-                token = int(probabilities.multinomial(1, generator=generator))
-            if token == self.end_of_text:
-                break
-            row.append(token)
-            whole = self.tokenizer.decode(row)  # alone, the continuation may lose its first space
-            text = whole[len(prompt) :] if whole.startswith(prompt) else self.tokenizer.decode(row[begun:])
-        for stop in until:
-            text = text.split(stop)[0]
-        return text
 
 
 def windows_of(request: Request, length: int) -> Iterator[tuple[tuple[int, ...], list[int]]]:

@@ -13,8 +13,8 @@ from actbench.analysis.speedups import LossKind, Speedup, cohort_speedups
 from actbench.errors import BadInput
 from actbench.report.caveats import machine_caveats
 from actbench.report.numbers import LOSS, count, duration, fixed, join, mean_and_sd, mean_sd, plural, with_interval
+from actbench.report.score_tables import ACTIVATION, MODEL, row_of
 from actbench.report.table import Table, number, text
-from actbench.report.tables import ACTIVATION, MODEL, row_of
 from actbench.store import Run
 
 UNITS = {"tokens": "tokens", "seconds": "seconds", "flops": "FLOPs"}

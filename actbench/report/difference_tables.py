@@ -7,7 +7,7 @@ from typing import Any
 from actbench.analysis import tasks
 from actbench.analysis.comparisons import Comparison, Family, compare_finetuning_seeds
 from actbench.analysis.statistics import ENOUGH_PAIRS, MAX_SEEDS, Difference, Spread, minimum_detectable, seeds_needed
-from actbench.report import tables
+from actbench.report import score_tables
 from actbench.report.numbers import (
     SCORE,
     digits_for,
@@ -19,8 +19,8 @@ from actbench.report.numbers import (
     significant,
     with_interval,
 )
+from actbench.report.score_tables import ACTIVATION, MEAN_SCORE, MODEL, TASK, row_of, task_name
 from actbench.report.table import Column, Table, estimate, number, text
-from actbench.report.tables import ACTIVATION, MEAN_SCORE, MODEL, TASK, row_of, task_name
 
 MIN_PAIRS_TO_PLAN = 3  # with two pairs, the true standard deviation may be 32 times the measured one
 D_Z = (
@@ -49,13 +49,13 @@ def tables_by_kind(
     family: Family, difference: float | None = None, power: float = 0.8
 ) -> Iterator[tuple[Sequence[Comparison], list[Table]]]:
     """Yields the comparisons and tables of each kind of result, pre-training first. Tables may have no rows."""
-    of_finetuning = [one_pretraining_table(family), tables.grid_table(family), tasks_table(family)]
+    of_finetuning = [one_pretraining_table(family), score_tables.grid_table(family), tasks_table(family)]
     for comparisons, results, others in (
-        (family.pretraining, tables.pretraining_table(family), [tables.validation_sets_table(family)]),
-        (family.finetuning, tables.finetuning_table(family), of_finetuning),
-        (family.transfer, tables.transfer_table(family), []),
-        (family.evaluation, tables.evaluation_table(family), []),
-        (family.zero_shot, tables.zero_shot_table(family), [tasks_table(family, zero_shot=True)]),
+        (family.pretraining, score_tables.pretraining_table(family), [score_tables.validation_sets_table(family)]),
+        (family.finetuning, score_tables.finetuning_table(family), of_finetuning),
+        (family.transfer, score_tables.transfer_table(family), []),
+        (family.evaluation, score_tables.evaluation_table(family), []),
+        (family.zero_shot, score_tables.zero_shot_table(family), [tasks_table(family, zero_shot=True)]),
     ):
         differences = differences_table(family, comparisons, results)
         yield comparisons, [results, differences, seeds_table(comparisons, difference, power), *others]

@@ -7,10 +7,10 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.speedups import token_speedups
 from actbench.errors import BadInput
+from actbench.report.findings import loss_verdict
 from actbench.report.numbers import fixed, join, p_value
+from actbench.report.score_tables import ACTIVATION, MODEL, row_of
 from actbench.report.table import Table, estimate, number, text, value_at
-from actbench.report.tables import ACTIVATION, MODEL, row_of
-from actbench.report.words import loss_verdict
 
 MIN_ACTIVATIONS = 4  # per model; with fewer, the table would only repeat the findings
 GROUPS = ("better", "baseline", "not shown", "worse", "too few seeds")

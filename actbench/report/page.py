@@ -20,11 +20,11 @@ from actbench.analysis.comparisons import PlannedComparison, compare
 from actbench.analysis.labels import label
 from actbench.errors import BadInput, plain
 from actbench.report.caveats import caveats
+from actbench.report.findings import PROVISIONAL, ClaimText, claim_text, describe_runs, findings, late_changes
 from actbench.report.numbers import plural
+from actbench.report.score_tables import unigram_notes
 from actbench.report.sections import Contents, Picture, Section
 from actbench.report.table import Table, markdown
-from actbench.report.tables import unigram_notes
-from actbench.report.words import PROVISIONAL, ClaimText, claim_text, describe_runs, findings, late_changes
 from actbench.store import Run
 from actbench.store.atomic import write_json, write_text
 

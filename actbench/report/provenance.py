@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from actbench.analysis.cohorts import ANALYSIS, cohorts, data_hash, grouped, seed_key
-from actbench.analysis.compare import differing, settings_of_run
 from actbench.analysis.comparisons import has_result, result_of
 from actbench.analysis.labels import labels
+from actbench.analysis.two_runs import differing, settings_of_run
 from actbench.report.numbers import NOTHING, duration, plural, scale_of
 from actbench.report.table import Column, Table, number, text
 from actbench.store import Run

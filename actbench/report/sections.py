@@ -21,11 +21,11 @@ from actbench.report.difference_tables import stated_differences, tables_by_kind
 from actbench.report.figures import variant_colours
 from actbench.report.figures_activations import plot_by_layer, plot_by_model
 from actbench.report.figures_results import loss_chart, plot_curves, plot_differences, plot_profiles
+from actbench.report.findings import ONE_CHECKPOINT
 from actbench.report.league_table import league_table
 from actbench.report.provenance import provenance_tables
+from actbench.report.score_tables import recipe_grid_table
 from actbench.report.table import Table
-from actbench.report.tables import recipe_grid_table
-from actbench.report.words import ONE_CHECKPOINT
 from actbench.store import Run, identity_hash
 
 MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes

@@ -8,9 +8,9 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, compare
 from actbench.analysis.speedups import Speedup, token_speedups
 from actbench.analysis.statistics import seeds_needed
+from actbench.report.findings import loss_verdict
 from actbench.report.numbers import count, fixed, join, plural, with_interval
 from actbench.report.table import Table, number, text
-from actbench.report.words import loss_verdict
 from actbench.store import Run
 
 DIGITS = 3

@@ -12,7 +12,7 @@ from actbench.store.outdated import has_wrong_mixture_weights
 from actbench.training import checkpoint
 from actbench.training.distributed import is_main_process
 from actbench.training.loop import budget_used
-from actbench.training.plan import Plan, namesakes, run_names
+from actbench.training.plan import Plan, run_names, sibling_runs
 from actbench.training.results import describe_run
 
 
@@ -25,7 +25,7 @@ def resume_shorter_run(planned: Plan, say: Say) -> None:
     if is_begun or not is_main_process(planned.hardware):
         return
     runs, schedule = planned.folder.parent, planned.recipe.schedule
-    begun = [Run(runs / name) for name in namesakes(planned.folder) if (runs / name / "run.json").is_file()]
+    begun = [Run(runs / name) for name in sibling_runs(planned.folder) if (runs / name / "run.json").is_file()]
     shorter = [run for run in begun if _differs_in_budget_alone(run, planned)]
     if shorter and (schedule.kind != "constant" or schedule.warmup_fraction):
         say(

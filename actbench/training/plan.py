@@ -167,7 +167,7 @@ def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[
     return folder
 
 
-def namesakes(folder: Path) -> list[str]:
+def sibling_runs(folder: Path) -> list[str]:
     """The other folders whose names differ from this run's only in the hash."""
     start = folder.name.rpartition("-")[0]
     return [name for name in subfolders(folder.parent) if name.rpartition("-")[0] == start and name != folder.name]
@@ -175,7 +175,7 @@ def namesakes(folder: Path) -> list[str]:
 
 def _data_hashes_beside(folder: Path) -> set[str]:
     hashes = set()
-    for name in namesakes(folder):
+    for name in sibling_runs(folder):
         with suppress(BadInput):  # not begun, or damaged
             hashes.add(_data_hash(folder.parent, name))
     return hashes

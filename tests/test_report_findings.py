@@ -9,9 +9,9 @@ from scipy import stats
 from actbench.analysis.comparisons import PlannedComparison, checkpoint_comparisons, compare
 from actbench.report.caveats import caveats
 from actbench.report.difference_tables import result_tables
+from actbench.report.findings import ONE_CHECKPOINT, describe_runs, findings
 from actbench.report.league_table import league_table
 from actbench.report.provenance import facts_table, hashes_table, runs_table
-from actbench.report.words import ONE_CHECKPOINT, describe_runs, findings
 
 
 def tables(runs, baseline="gelu", stated=()):

@@ -1,0 +1,35 @@
+"""Text generation with a decoder: greedy, or sampled at a temperature."""
+
+from collections.abc import Sequence
+
+import torch
+
+from actbench.evaluation.scoring import Scorer
+
+
+@torch.no_grad()
+def complete(
+    scorer: Scorer, context: str, until: Sequence[str], max_tokens: int, temperature: float = 0.0, seed: int = 0
+) -> str:
+    """Continues the context until a stop string in `until`, the end-of-text token, or `max_tokens`.
+
+    Decoding is greedy unless `temperature` is positive, in which case it samples using `seed`.
+    """
+    tokens = scorer.start + scorer.tokens(context) or [scorer.end_of_text]
+    prompt, prompt_length = scorer.tokenizer.decode(tokens), len(tokens)
+    text, generator = "", torch.Generator().manual_seed(seed)
+    while len(tokens) < prompt_length + max_tokens and not any(stop in text for stop in until):
+        state = scorer.hidden_states([tokens[-scorer.length :]])[0, -1]
+        logits = scorer.model.head.logits(state).float().cpu()
+        token = int(logits.argmax())
+        if temperature > 0:
+            probabilities = ((logits - logits.max()).double() / temperature).softmax(-1).float()
+            token = int(probabilities.multinomial(1, generator=generator))
+        if token == scorer.end_of_text:
+            break
+        tokens.append(token)
+        whole = scorer.tokenizer.decode(tokens)  # alone, the continuation may lose its first space
+        text = whole[len(prompt) :] if whole.startswith(prompt) else scorer.tokenizer.decode(tokens[prompt_length:])
+    for stop in until:
+        text = text.split(stop)[0]
+    return text
