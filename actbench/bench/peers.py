@@ -31,6 +31,7 @@ GPT2_SMALL = {"n_layers": 12, "d_model": 768, "n_heads": 12, "d_ff": 3072, "voca
 NEW_WORD_EVERY = 100  # without new words, the tokenizer's cache would serve all of a repeated text
 LEGEND = (
     "Times faster is the median over rounds of the peer's time over actbench's [quartiles]; ✗ marks a missed target. "
+    "The targets of the small models are for a processor with AMX; others gain less. "
     "Pairs are actbench's value / the peer's. Loss (over the last quarter of the steps) and score (on the task's "
     "development set) show that both sides learn the same; after so few steps they are not results."
 )
