@@ -24,7 +24,7 @@ DOCS = Path(__file__).parent
 DIFFERENCE = ["difference.mean", "difference.interval_95.low", "difference.interval_95.high"]
 GROUPS = {  # the legend's words and colour
     "better": ("better than GELU", "#0072b2"),
-    "not shown": ("no difference shown", "#707070"),
+    "not shown": ("not significant\nafter correction", "#707070"),
     "worse": ("worse than GELU", "#d55e00"),
 }
 PANELS = {  # title, and the ends of the axis in nats
@@ -32,8 +32,9 @@ PANELS = {  # title, and the ends of the axis in nats
     "league-wider": ("Decoder, 1.8 M: the best five", (-0.07, 0.11)),
     "league-bert": ("BERT, 0.2 M (wider axis)", (-0.12, 0.33)),
 }
+TITLE = "A tuned GELU is hard to beat in tiny language models. At 1.8 M, PolyNorm beats it."
 CAPTION = (
-    "Validation loss minus GELU's, in nats, with 95 % interval; left is better. "
+    "Validation loss minus GELU's, in nats, with 95 % interval. "
     "Rows are grouped by the left panel's verdict, not ranked.\n"
     "At 1.8 M, rbf's lead did not hold on another split and rate; "
     "post hoc, swiglu and geglu are 0.02 below GELU at its learning rate.\n"
@@ -145,12 +146,14 @@ def _raft(model: str) -> str:
 
 def _rates() -> str:
     """BERT-base's scores on the selection set by the rate of its RAFs, and the number of seeds of each rate."""
-    selection = _finetunings(BERT_BASE, "selection").xs("raf", level="activation", axis="columns")
-    by_task, seeds = (each.unstack("activation_lr").drop(columns=0) for each in (selection.mean(), selection.count()))
-    text = "".join(f"| {rate:g} " for rate in by_task) + f"|\n|---|{'---:|' * len(by_task.columns)}\n"
+    selection = _finetunings(BERT_BASE, "selection")
+    by_task = selection.mean().unstack(["activation", "activation_lr"]).drop(columns=[("raf", 0)]).dropna()
+    by_task = by_task.sort_index(axis="columns")
+    seeds = selection.count().unstack("task").min(axis="columns")[by_task.columns]
+    text = "".join(f"| {rate or '(GELU)'} " for _, rate in by_task) + f"|\n|---|{'---:|' * len(seeds)}\n"
     for task in (task for task in TASKS if task in by_task.index):
         text += f"| {TASKS[task][0]} | {' | '.join(map(fixed(1), by_task.loc[task]))} |\n"
-    return text + f"| seeds | {' | '.join(map(str, seeds.min()))} |\n"
+    return text + f"| seeds | {' | '.join(map(fixed(0), seeds))} |\n"
 
 
 def _clipping() -> str:
@@ -191,7 +194,7 @@ def draw_league() -> None:
     order = _differences("league").index
     with style():
         figure = Figure(figsize=(10.5, 7.1), layout="constrained")
-        figure.suptitle(f"{len(order)} activations in small language models", fontsize=14, fontweight="bold")
+        figure.suptitle(TITLE, fontsize=14, fontweight="bold")
         panels = figure.subplots(1, len(PANELS), sharey=True)
         legend: dict[str, Line2D] = {}
         for axes, (name, (title, reach)) in zip(panels, PANELS.items(), strict=True):
@@ -221,7 +224,9 @@ def _draw_panel(axes: Axes, rows: pd.DataFrame, reach: tuple[float, float]) -> d
         if label:
             legend.setdefault(label, dot)
             axes.text(1.03, place, nats(mean), transform=axes.get_yaxis_transform(), va="center")
-    axes.set_xlim(reach)
+    for place in range(1, len(rows), 2):
+        axes.axhspan(place - 0.5, place + 0.5, color="#f3f3f3", linewidth=0, zorder=0)
+    axes.set(xlim=reach, xlabel="← lower loss than GELU")
     axes.locator_params(axis="x", nbins=5)
     axes.grid(visible=False, axis="y")
     return legend

@@ -63,7 +63,7 @@ def commands(page):
     for line in prose.splitlines():
         spans = [] if re.search(NEEDS, line) else re.findall("`(actbench [^`]*)`", line)
         lines += [span for span in spans if not re.fullmatch("actbench( [a-z][a-z-]*){1,2}", span)]  # a command's name
-    return [line for line in lines if line and not line.startswith(("make", "source", "pip"))]
+    return [line for line in lines if line and not line.startswith(("#", "make", "source", "pip"))]
 
 
 RUN = [str(page.relative_to(ROOT)) for page in PAGES if commands(page) and page.stem not in ("studies", "install")]

@@ -1,4 +1,4 @@
-# RAFT's question on the BERT that it is about. For a GPU; with an activation swapped, the model itself is not trained anew:
+# RAFT's question on the BERT that it is about. Nothing is pre-trained, but the 270 fine-tunings take days on a CPU:
 #   actbench study run recipes/studies/raft-published.yaml --jobs 4 --data glue=GLUE
 # Without --data GLUE is downloaded.
 name: raft-published
