@@ -3,6 +3,7 @@
 A side is one of the implementations being compared. Sides are timed in turn, so background load affects all equally.
 """
 
+import json
 import math
 import os
 import shlex
@@ -15,7 +16,9 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from itertools import accumulate
 from multiprocessing import get_context
+from pathlib import Path
 from statistics import median, quantiles
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import torch
@@ -100,10 +103,11 @@ def profiled(work: Work, device: str, *, kernels: bool = False) -> tuple[profile
         return recorded, torch.cuda.max_memory_allocated() - before
     with profile(activities=[ProfilerActivity.CPU], profile_memory=True, record_shapes=kernels) as recorded:
         work()
-    raw: Any = recorded.profiler  # recorded.events() merges what a kernel allocates with what it frees
-    events = [event for event in raw.kineto_results.events() if event.name() == "[memory]"]
-    events.sort(key=lambda event: event.start_ns())
-    return recorded, max(accumulate(event.nbytes() for event in events), default=0)
+    with TemporaryDirectory() as folder:  # recorded.events() merges what a kernel allocates with what it frees
+        recorded.export_chrome_trace(f"{folder}/trace.json")
+        trace = json.loads(Path(folder, "trace.json").read_bytes())["traceEvents"]
+    events = sorted((event for event in trace if event.get("name") == "[memory]"), key=lambda event: event["ts"])
+    return recorded, max(accumulate(event["args"]["Bytes"] for event in events), default=0)
 
 
 class SideProcess:
