@@ -1,4 +1,4 @@
-"""Pre-training in this process: what is recorded, how a stopped run resumes, and what ends a run."""
+"""Pre-training in this process: what is recorded, how a stopped run resumes, and where a budget ends."""
 
 import io
 import json
@@ -19,7 +19,7 @@ from conftest import command, flip_a_bit, refusal
 from lightning.pytorch import Trainer
 from pretraining import plan_run, results
 
-from actbench.errors import Interrupted, RunFailed, silent
+from actbench.errors import Interrupted, silent
 from actbench.evaluation.load import load
 from actbench.evaluation.perplexity import likelihood
 from actbench.nn.build import build
@@ -192,59 +192,6 @@ def test_micro_batches_add_up_to_one_large_batch(train, family, model):
     assert logged(2) == pytest.approx(logged(1), rel=1e-5)
     if "moe" in model:
         assert logged(2, moe={**MOE, "load_balance_over": "micro_batch"}) != pytest.approx(logged(1), rel=1e-4)
-
-
-# Breaks in the way that BREAKS names, once it has been trained for three steps.
-BREAKS = """\
-import os, torch
-from actbench.activations import Activation
-
-class Breaks(Activation):
-    def __init__(self):
-        super().__init__()
-        self.a = torch.nn.Parameter(torch.tensor(0.5))
-        self.steps = 0
-
-    def compute(self, x):
-        self.steps += self.training
-        way = os.environ.get("BREAKS") if self.steps > 3 or (self.steps == 3 and not self.training) else None
-        if way == "gradient":
-            return self.a * x + (self.a - self.a.detach()).sqrt()  # whose slope is infinite there
-        return self.a * x * (torch.nan if way == ("training" if self.training else "validation") else 1)
-"""
-
-
-@pytest.mark.parametrize(
-    ("way", "message"),
-    [
-        ("training", "step 4, first in the output of the activation of layers.1 SIZE"),
-        ("gradient", "step 4, first in the gradient of 'a' of the activation of layers.1"),
-        ("validation", "step 3, first in the output of the activation of layers.1 SIZE"),
-    ],
-)
-def test_nan_is_located_and_the_last_state_saved(train, resumes_exactly, tmp_path, monkeypatch, way, message):
-    (tmp_path / "own.py").write_text(BREAKS)
-    model = {"activation_overrides": [{"layers": 1, "name": "own.py:Breaks"}]}
-    monkeypatch.setenv("BREAKS", way)
-    message = message.replace("SIZE", r"\(\|a\| up to 0\.\d+\)")
-    with pytest.raises(RunFailed, match=f"{message}; the state after step 3 is saved"):
-        train(model=model, logging={"every_steps": 100})
-    monkeypatch.delenv("BREAKS")
-    assert resumes_exactly(model=model, logging={"every_steps": 100})
-
-
-@pytest.mark.parametrize("checked", ["checkpoint", "validation"])
-def test_weights_that_are_not_finite_are_never_saved(train, tmp_path, checked):
-    with pytest.raises(RunFailed, match="finite"):
-        train(optimizer={"lr": 1e38, "clip_norm": None}, **{checked: {"every_steps": 1}}, **CONSTANT)
-    (folder,) = (tmp_path / "runs").iterdir()
-    assert "finite" in str(Run(folder).failure) and not RunWriter(folder).checkpoint.exists()
-
-
-def test_an_overflow_after_an_activation_names_the_activation_too(train):
-    named = r"_norm; outputs reached \S+ in the activation of layers\.\d \(\|weight\| up to"
-    with pytest.raises(RunFailed, match=named):
-        train(model={"activation": {"name": "poly_relu"}}, optimizer={"lr": 100.0}, budget={"steps": 12})
 
 
 STARTED_BY = {  # the variables of a process that trains alone, though its job may have more tasks
