@@ -276,10 +276,10 @@ def test_equal_keys_mean_equal_documents():
     assert files_source(["a.txt"]).key != first
 
 
-def test_an_evaluation_keeps_its_identity_unless_its_text_had_other_line_ends(tmp_path):
-    """Such text was once measured with its carriage returns."""
+def test_an_evaluation_keeps_its_identity_unless_its_text_had_other_line_ends_or_blank_rows(tmp_path):
+    """Such text was once measured with its carriage returns, and with a token for each blank row."""
     parent = Run(tmp_path / "never read")
-    for name, content, is_same in (("a.txt", TEXT, True), ("b.txt", WINDOWS, False)):
+    for name, content, is_same in (("a.txt", TEXT, True), ("b.txt", WINDOWS, False), ("c.json", '["a", ""]', False)):
         write(name, content)
         former = identity_hash({"text": files_source([name]).key})
         assert (Text(parent, (name,)).identity["text"] == former) == is_same

@@ -90,3 +90,11 @@ def test_evaluations_of_models_with_the_same_corpus_are_paired_by_seed(tmp_path)
     for run in runs[2:]:
         run.info["data"]["hash"] = "another corpus"
     assert not any(comparison.difference for comparison in compare(runs, "gelu").evaluation)
+
+
+def test_blank_rows_are_not_scored(decoder, tmp_path):
+    (file := tmp_path / "text.json").write_text(json.dumps(["one " * 50]))
+    _, plain = Text(decoder, (str(file),)).sequences(print)
+    file.write_text(json.dumps(["", "one " * 50, " \n"]))
+    _, tokens = Text(decoder, (str(file),)).sequences(print)
+    assert np.array_equal(tokens.ids, plain.ids) and tokens.n_bytes == plain.n_bytes

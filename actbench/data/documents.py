@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, replace
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -77,6 +77,21 @@ class Source:
         """Returns whether lines end in anything but `\\n`; reads the text once."""
         blocks = (block for document in self.documents(None) for block in document.blocks)
         return cache.memoized([self.key, "returns"], lambda: str(any("\r" in block for block in blocks))) == "True"
+
+    def has_blank_documents(self) -> bool:
+        """Returns whether a document is empty or all white space; reads the text once."""
+        texts = (unless_blank(document.blocks) for document in self.documents(None))
+        return cache.memoized([self.key, "blank"], lambda: str(None in texts)) == "True"
+
+
+def unless_blank(blocks: Iterable[str]) -> Iterator[str] | None:
+    """Returns a document's blocks, or None if they hold nothing but white space."""
+    start, rest = [], iter(blocks)
+    for block in rest:
+        start.append(block)
+        if block.strip():
+            return chain(start, rest)
+    return None
 
 
 def unix_lines(blocks: Iterable[str]) -> Iterator[str]:

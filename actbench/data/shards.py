@@ -30,7 +30,7 @@ from tokenizers import Tokenizer
 
 from actbench.data import cache, split
 from actbench.data.document_encoder import Encoder
-from actbench.data.documents import BLOCK, Document, Documents, Source, numbered, under_key, unix_lines
+from actbench.data.documents import BLOCK, Document, Documents, Source, numbered, under_key, unix_lines, unless_blank
 from actbench.errors import BadInput, Problem, RunFailed, Say
 from actbench.store.atomic import write_bytes, write_json
 
@@ -259,18 +259,16 @@ def _write_shard(documents: Iterator[Document], path: Path) -> dict[str, Any]:
     index, empty, position = [], 0, None
     with path.with_suffix(".text").open("wb") as file:
         for document in documents:
-            start, characters, is_blank, digest = file.tell(), 0, True, split.text_hash()
-            for block in unix_lines(document.blocks):
+            if not (blocks := unless_blank(document.blocks)):
+                empty += 1
+                continue
+            start, characters, digest = file.tell(), 0, split.text_hash()
+            for block in unix_lines(blocks):
                 data = block.encode()
                 file.write(data)
                 digest.update(data)
-                characters, is_blank = characters + len(block), is_blank and (not block or block.isspace())
-            if is_blank:
-                file.seek(start)
-                file.truncate()
-                empty += 1
-            else:
-                index.append((file.tell() - start, characters, split.rank(digest, document.held_out)))
+                characters += len(block)
+            index.append((file.tell() - start, characters, split.rank(digest, document.held_out)))
             if file.tell() >= SHARD_BYTES:
                 position = document.position() if callable(document.position) else document.position
                 break

@@ -11,7 +11,7 @@ import numpy as np
 from actbench.data import cache
 from actbench.data.batches import Sequences, cut
 from actbench.data.document_encoder import Encoder
-from actbench.data.documents import Source, files_source, unix_lines
+from actbench.data.documents import Source, files_source, unix_lines, unless_blank
 from actbench.data.packing import TOLERATED_UNKNOWN, prepare, unknown_share
 from actbench.data.tokenizer import DROPS, drops_characters, load
 from actbench.errors import BadInput, Problem, Say, silent
@@ -45,9 +45,10 @@ class Text:
         """A hash of the text. Raises BadInput for files that cannot be read, and where there is no text."""
         if self.files:
             source = self._source(silent)
-            # Earlier versions did not normalise these line ends, so their results must not be reused.
+            # Earlier versions scored carriage returns and blank documents, so their results must not be reused.
             other_lines = {"line_ends": "read as \\n"} if source.has_carriage_returns() else {}
-            return {"text": identity_hash({"text": source.key, **other_lines}), "held_out": False}
+            blank = {"blank_documents": "skipped"} if source.has_blank_documents() else {}
+            return {"text": identity_hash({"text": source.key, **other_lines, **blank}), "held_out": False}
         if self.parent.imported:
             message = f"{self.parent.id} is a pretrained checkpoint: the text that it was trained on is not known"
             raise BadInput(Problem(message, hint="name a text with --corpus"))
@@ -99,7 +100,8 @@ class Text:
         cache.root().mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=cache.root()) as file:
             for document in self._source(say).documents(None):
-                file.writelines(encoder.document(counted(document.blocks)))
+                if blocks := unless_blank(document.blocks):
+                    file.writelines(encoder.document(counted(blocks)))
             file.flush()
             ids = np.memmap(file, encoder.dtype, "r") if file.tell() else np.empty(0, encoder.dtype)
         warn_of_unknown(ids, self.name, self.parent, say)
