@@ -11,6 +11,7 @@ from conftest import refusal
 from studies import carry_out, experiment
 
 from actbench.analysis.comparisons import compare
+from actbench.data.documents import files_source
 from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.load import load
 from actbench.evaluation.perplexity import plan_perplexity
@@ -98,3 +99,13 @@ def test_blank_rows_are_not_scored(decoder, tmp_path):
     file.write_text(json.dumps(["", "one " * 50, " \n"]))
     _, tokens = Text(decoder, (str(file),)).sequences(print)
     assert np.array_equal(tokens.ids, plain.ids) and tokens.n_bytes == plain.n_bytes
+
+
+def test_training_text_is_reported_also_when_its_result_is_reused(decoder, tmp_path):
+    for name in ("train", "valid"):
+        (tmp_path / f"{name}.txt").write_text(f"{name} " * 50)
+    run = Run(decoder.folder)
+    run.info["data"]["corpus"] = files_source([str(tmp_path / "*.txt")]).facts
+    for name in ("valid", "train", "train", "*"):
+        list(evaluate([plan_perplexity(run, [str(tmp_path / f"{name}.txt")], tmp_path)], (messages := []).append))
+        assert (f"was trained on {tmp_path / 'train.txt'}" in " ".join(messages)) == (name != "valid")

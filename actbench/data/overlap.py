@@ -26,12 +26,17 @@ def overlaps(tokens: Facts, sets: Mapping[str, Facts], parent: Facts) -> Iterato
             yield f"warning: {path} is in two parts of the mixture: one may train on what the other holds out"
             break
     for name, text in sets.items():
-        if path := _shared(_files(text["corpus"]), _files(corpus, "train")):
+        if path := trained_file(text["corpus"], corpus):
             yield f"warning: validation.sets.{name} is not held out: the corpus has {path} too"
     if "corpus" not in parent or _holds_out_as_before(tokens, parent):
         return
     if path := _shared(_files(corpus, "validation"), _files(parent["corpus"], "train")):
         yield f"warning: the run to start from was trained on {path}, so it may have seen text that is now held out"
+
+
+def trained_file(text: Facts, corpus: Facts) -> str | None:
+    """Returns the first of a text's files that is among a corpus' training files."""
+    return _shared(_files(text), _files(corpus, "train"))
 
 
 def _is_split_by_hash(tokens: Facts) -> bool:

@@ -32,7 +32,7 @@ class Evaluation(PlannedRun):
     """A measurement of a finished run, by a function that takes its model.
 
     The result depends only on `identity` and the parent's files in `reads`; evaluations that agree on both share one
-    run in the folder `runs`. `record` goes into that run's run.json.
+    run in the folder `runs`. `record` goes into that run's run.json. `warn` is called for a reused result too.
     """
 
     parent: Run
@@ -42,6 +42,7 @@ class Evaluation(PlannedRun):
     record: dict[str, Any]
     measure: Callable[[Any, Say], Result]
     reads: tuple[str, ...] = (WEIGHTS, TOKENIZER)
+    warn: Callable[[Say], None] = lambda _: None
 
     @cached_property
     def folder(self) -> Path:
@@ -61,6 +62,7 @@ def evaluate(evaluations: Iterable[Evaluation], say: Say) -> Iterator[Run]:
     errors: list[Exception] = []
     for evaluation in evaluations:
         try:
+            evaluation.warn(say)
             yield evaluation.write_once(partial(_measure, evaluation, model_of, say))
         except Interrupted:
             raise

@@ -88,7 +88,9 @@ def plan_perplexity(parent: Run, files: Sequence[str] | None, runs: Path) -> Eva
     text = Text(parent, tuple(files or ()))
     identity = {"measure": "perplexity", **text.identity}
     record = {"kind": "evaluate", "data": text.record}
-    return Evaluation(parent, "perplexity", runs, identity, record, partial(_measure, text))
+    return Evaluation(
+        parent, "perplexity", runs, identity, record, partial(_measure, text), warn=text.warn_if_trained_on
+    )
 
 
 def _measure(text: Text, model: Bert | Gpt, say: Say) -> Result:

@@ -12,6 +12,7 @@ from actbench.data import cache
 from actbench.data.batches import Sequences, cut
 from actbench.data.document_encoder import Encoder
 from actbench.data.documents import Source, files_source, unix_lines, unless_blank
+from actbench.data.overlap import trained_file
 from actbench.data.packing import TOLERATED_UNKNOWN, prepare, unknown_share
 from actbench.data.tokenizer import DROPS, drops_characters, load
 from actbench.errors import BadInput, Problem, Say, silent
@@ -71,6 +72,13 @@ class Text:
         if len(sequences) == 0:
             raise BadInput(Problem(f"{self.name}: shorter than one sequence of {recipe.batch.length} tokens"))
         return sequences, tokens
+
+    def warn_if_trained_on(self, say: Say) -> None:
+        """Warns of a file that is in the parent's training text."""
+        corpus = self.parent.info["data"].get("corpus", {})
+        if self.files and (path := trained_file(self._source(silent).facts, corpus)):
+            hint = "name no text to measure the run's held-out documents"
+            say(f"warning: {self.parent.id} was trained on {path}, so this is not a held-out score ({hint})")
 
     def _source(self, say: Say) -> Source:
         return files_source(list(self.files), self._field, say)
