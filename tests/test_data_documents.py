@@ -309,13 +309,16 @@ HELD_OUT = [  # the last file of each
     "eval-a.train.txt more.txt eval-a.valid.txt",
     "news_train.txt train_part1.txt valid.txt",
     "train.txt valid_small.txt",
-    "a.txt b.txt c.txt d.txt e.txt f.txt g.txt train.txt valid.txt",
+    *(f"a b c d e f g train.txt {name}.txt" for name in ("valid", "Valid", "val", "validation")),
+    "train.txt train_val.txt",
     "trainset/a.txt devtest/a.txt",
 ]
 TITLES = [*"ABCDEFGH", "Training", "Test"]
 REPORTED = [
     *("corpus.txt valid.txt", "a/train.txt b/valid.txt", "train_a.txt valid_b.txt", "wikitrain.txt wikivalid.txt"),
     *("corpus/a.txt valid/b.txt", "train/a.txt held/valid/b.txt", "input.txt input_val.txt"),
+    *("wiki/a.txt wiki_test/a.txt", "books.txt wiki.valid.txt", "wiki_train/a.txt books_valid/a.txt"),
+    *("a b c d e f g train.py val.py", "a b c d e f g training.txt validation.txt"),
     *(" ".join(map(pattern.format, TITLES)) for pattern in ("{}.txt", "stories/The{}.txt", "manual/{}/index.txt")),
 ]
 ORDINARY = ["dev/Emma.txt dev/The_Acid_Test.txt", "test.txt valid.txt", "1984.txt 11._The_Test.txt"]
@@ -326,8 +329,14 @@ def test_a_validation_file_is_held_out_beside_a_training_file_and_else_reported(
         paths, messages = [*map(Path, names.split())], []
         assert validation_files(paths, messages.append) == ((len(paths) - 1,) if names in HELD_OUT else ()), names
         assert any("is not held out" in message for message in messages) == (names in REPORTED), names
-    write_names("dev/input.txt", "dev/train.txt", "dev/valid.txt")
-    assert "dev/input.txt belongs to no split" in said("dev") and said("dev/train.txt", "dev/valid.txt") == ""
+
+
+def test_a_file_beside_the_splits_is_trained_on_and_reported():
+    for name in ("input.txt", "train_valid.txt", "train_full.txt", "old/wiki.valid.txt", "old/train.txt"):
+        paths, messages = [Path("dev", name) for name in ("train.txt", "valid.txt", name)], []
+        assert validation_files(paths, messages.append) == (1,) and f"{name} belongs to no split" in messages[-1]
+    for names in ("dev/train.txt dev/valid.txt", "a_train.txt b_train.txt valid.txt", "train/val_a.txt valid/a.txt"):
+        validation_files([*map(Path, names.split())], pytest.fail)
 
 
 def test_linked_folders_are_read_and_a_broken_link_is_reported():

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from actbench.data.file_formats import EXTENSIONS
 from actbench.errors import Say, silent
 
 TOLERANCE = 2  # the held-out share of the text is half to twice the fraction, and leaves half of the training text
@@ -71,19 +72,20 @@ def cut_document(blocks: Iterable[str], size: int) -> Iterator[str]:
 
 
 _SPLIT_NAME = re.compile(
-    r"(?<![a-z])(?:(train)|valid|val|dev|eval|(?:dev)?test|h[eo]ld[-_ ]?out)"
+    r"(?<![a-z])(?:train|valid|val|dev|eval|(?:dev)?test|h[eo]ld[-_ ]?out)"
     r"(?:ing|ate|ation|uation)?(?:[-_ ]?(?:set|data))?(?![a-z])"
 )
 # What may differ between the names of two splits' files: extensions, the hub's hashes, numbers, and sizes such as 10M.
 _NUMBERING = re.compile(r"\..*|[0-9a-f]{16}|-of-|\d+[kmb]?|part|shard|chunk|[-_ ]")
 _NO_REST = ("", "")
+_TRAIN = "tra"
 
 
 class _SplitName(NamedTuple):
-    """A split in the name of a file or folder, and the `rest` of that name: the text before and after it."""
+    """A split in the name of a file or folder: its first three letters, and the `rest` before and after the word."""
 
     entry: Path
-    is_training: bool
+    word: str
     rest: tuple[str, str]
 
 
@@ -93,36 +95,53 @@ def validation_files(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...
     Two names match if their rests are equal, or if one has none, as valid.txt beside news_train.txt.
     """
     entries = {entry for path in paths for entry in (path, *path.parents)}  # files, and the folders above them
-    splits = [split for entry in entries for split in _split_names(entry)]
+    splits = _without_joined([split for entry in entries for split in _split_names(entry)])
     trained: defaultdict[Path, set[tuple[str, str]]] = defaultdict(set)
-    for entry, _, rest in (split for split in splits if split.is_training):
+    for entry, _, rest in (split for split in splits if split.word == _TRAIN):
         trained[entry.parent] |= {rest, _NO_REST}
-    with_bare_train = {entry.parent for entry, is_training, rest in splits if is_training and rest == _NO_REST}
-    named = [split for split in splits if not split.is_training]
+    with_bare_train = {entry.parent for entry, word, rest in splits if word == _TRAIN and rest == _NO_REST}
+    named = [split for split in splits if split.word != _TRAIN]
     matched = {entry for entry, _, rest in named if rest in trained[entry.parent] or entry.parent in with_bare_train}
     n_entries = Counter(entry.parent for entry in entries if entry.name)
     n_named = Counter(split.entry.parent for split in splits)
     held_out = {entry for entry in matched if n_named[entry.parent] >= NAMED_SHARE * n_entries[entry.parent]}
-    held_out |= {entry for entry in matched if entry.name.partition(".")[0] == "valid"}  # which is no title
+    held_out |= {entry for entry in matched if _is_no_title(entry, entries)}
     _warn_of_doubtful_names(paths, splits, matched, held_out, say)
+    _warn_of_other_files(paths, splits, held_out, say)
     return tuple(number for number, path in enumerate(paths) if _is_within(path, held_out))
+
+
+def _without_joined(splits: list[_SplitName]) -> list[_SplitName]:
+    """Leaves out a name like train_valid.txt beside train.txt and valid.txt: it is neither split."""
+    n_words = Counter(split.entry for split in splits)
+    alone = {(entry.parent, word) for entry, word, _ in splits if n_words[entry] == 1}
+    joined = {entry for entry, word, _ in splits if word == _TRAIN and n_words[entry] > 1}
+    joined -= {entry for entry, word, _ in splits if (entry.parent, word) not in alone}
+    return [split for split in splits if split.entry not in joined]
+
+
+def _is_no_title(entry: Path, entries: set[Path]) -> bool:
+    """Whether a name is a split's among any number of others. val.py, or validation.txt by training.txt, may not be."""
+    stem, ending = entry.name.partition(".")[0], "".join(entry.suffixes)
+    has_partner = ending.startswith(EXTENSIONS) and entry.with_name(f"train{ending}") in entries
+    return stem == "valid" or (has_partner and stem.lower() in ("val", "valid", "validation"))
 
 
 def _warn_of_doubtful_names(
     paths: Sequence[Path], splits: Sequence[_SplitName], matched: set[Path], held_out: set[Path], say: Say
 ) -> None:
-    """Warns of a name like a validation split's that is not held out, and of a file that lies beside the splits."""
-    n_files = Counter(folder for path in paths for folder in path.parents)
-    subfolders = {folder for folder, count in n_files.items() if count < len(paths)}
-    stems = {(path.parent, path.stem.lower(), "") for path in paths}
-    all_files, training = set(paths), {split.entry for split in splits if split.is_training}
-    files, with_training, doubtful = all_files - training, {entry.parent for entry in training}, set()
-    for entry, _, rest in (split for split in splits if not split.is_training):
-        # Its partner is named for training, or is as input.txt to input_val.txt.
+    """Warns of a name like a validation split's that is not held out."""
+    n_files, all_files = Counter(folder for path in paths for folder in path.parents), set(paths)
+    inside = all_files | {folder for folder, count in n_files.items() if count < len(paths)}
+    stems = {(entry.parent, entry.stem.lower(), "") for entry in inside}
+    training = {split.entry for split in splits if split.word == _TRAIN}
+    with_training, doubtful = {entry.parent for entry in training}, set()
+    for entry, word, rest in (split for split in splits if split.entry in inside and split.entry not in training):
+        # Its partner is named for training, or is as input.txt to input_val.txt. Few titles end in "valid".
         has_partner = entry.parent in with_training or (entry.parent, rest[0].rstrip("._- "), rest[1]) in stems
-        if (entry in files and has_partner) or (rest == _NO_REST and (entry in files or entry in subfolders)):
+        if has_partner or rest == _NO_REST or (word == "val" and not rest[1]):
             doubtful.add(entry)
-    for path in files:  # as wikivalid.txt beside wikitrain.txt
+    for path in all_files - training:  # as wikivalid.txt beside wikitrain.txt
         partner = path.with_name(re.sub("valid|val|dev|test", "train", path.name))
         if partner != path and partner in all_files:
             doubtful.add(path)
@@ -130,9 +149,17 @@ def _warn_of_doubtful_names(
     if missed and doubtful != all_files:
         hint = "to hold it out, put the texts into folders named train and valid"
         say(f"warning: {min(missed)} is not held out, but read like the other texts ({hint})")
-    named = held_out | ({split.entry for split in splits} & (all_files | subfolders))
+
+
+def _warn_of_other_files(paths: Sequence[Path], splits: Sequence[_SplitName], held_out: set[Path], say: Say) -> None:
+    """Warns of files beside the splits. Where train.txt matches valid.txt exactly, train_full.txt is one of them."""
+    rests = {(entry.parent, rest) for entry, _, rest in splits if entry in held_out}
+    exact = {entry for entry, word, rest in splits if word == _TRAIN and (entry.parent, rest) in rests}
+    without_exact = {entry.parent for entry in held_out} - {entry.parent for entry in exact}
+    named = held_out | exact | {entry for entry, word, _ in splits if word == _TRAIN and entry.parent in without_exact}
     if held_out and (others := [path for path in paths if not _is_within(path, named)]):
-        say(f"warning: {min(others)} belongs to no split, and is trained on: it must not contain the held-out text")
+        first = f"{min(others)} (like {len(others) - 1:,} more)" if others[1:] else others[0]
+        say(f"warning: {first} belongs to no split, and is trained on: it must not contain the held-out text")
 
 
 def _is_within(path: Path, entries: set[Path]) -> bool:
@@ -142,4 +169,4 @@ def _is_within(path: Path, entries: set[Path]) -> bool:
 def _split_names(path: Path) -> Iterator[_SplitName]:
     name = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", path.name).lower()  # myTrainData is my_train_data
     for match in _SPLIT_NAME.finditer(name):
-        yield _SplitName(path, bool(match[1]), (name[: match.start()], _NUMBERING.sub("", name[match.end() :])))
+        yield _SplitName(path, match[0][:3], (name[: match.start()], _NUMBERING.sub("", name[match.end() :])))
