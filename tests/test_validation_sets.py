@@ -10,6 +10,8 @@ from pretraining import plan_run
 
 from actbench.analysis.comparisons import compare
 from actbench.analysis.two_runs import compare as compare_two
+from actbench.data.packing import prepare, prepare_recipe
+from actbench.evaluation.text import Text
 from actbench.report.score_tables import validation_sets_table
 from actbench.store import Run
 
@@ -100,3 +102,15 @@ def test_two_texts_under_one_name_are_not_compared(tmp_path):
     assert [row.values["set"] for row in validation_sets_table(compare(runs, "gelu")).rows] == ["q", "q #bbbb"]
     result = compare_two(*runs)
     assert "validation set q is another text" in result["why"] and "validation_sets" not in str(result["results"])
+
+
+def test_only_a_text_that_is_split_is_warned_of_its_split(tiny_recipe, decoder, tmp_path):
+    for name in ("input", "train", "valid"):
+        (tmp_path / f"{name}.txt").write_text(f"{name} " * 50)
+    files, messages = [str(tmp_path / "*.txt")], []
+    recipe = plan_run(tiny_recipe("gpt", validation={"sets": {"all": files}})).recipe
+    prepare_recipe(recipe, messages.append)
+    Text(decoder, tuple(files)).sequences(messages.append)
+    assert "is trained on" not in " ".join(messages)
+    prepare(recipe.validation.sets["all"], recipe.tokenizer, 0.1, messages.append)
+    assert "input.txt belongs to no split, and is trained on" in " ".join(messages)

@@ -65,6 +65,7 @@ class Source:
     facts: JSON data for the manifest.
     documents: yields the documents from the first one (None) or after a document's position; raises BadInput.
     held_out: for text files, the indices of the validation files.
+    split_warnings: doubts about those, for a reader that splits the text.
     """
 
     name: str
@@ -72,6 +73,7 @@ class Source:
     facts: dict[str, Any]
     documents: Documents
     held_out: tuple[int, ...] = ()
+    split_warnings: Iterable[str] = ()
 
     def has_carriage_returns(self) -> bool:
         """Returns whether lines end in anything but `\\n`; reads the text once."""
@@ -139,7 +141,8 @@ def files_source(
     if validation_first:
         for_validation = {paths[number] for number in validation_files(paths)}
         paths.sort(key=lambda path: path not in for_validation)
-    hashes, held_out = [_sha256(path) for path in paths], validation_files(paths, say)
+    warnings: list[str] = []
+    hashes, held_out = [_sha256(path) for path in paths], validation_files(paths, warnings.append)
     kinds = {path: kind_of(path) for path in paths}
     _warn_of_misread_json(kinds, say)
 
@@ -156,7 +159,8 @@ def files_source(
     files = [[kinds[path], sha] for path, sha in zip(paths, hashes, strict=True)]
     key = {"source": "files", "files": files, "field": text_field}
     listed = [{"path": str(path), "sha256": sha} for path, sha in zip(paths, hashes, strict=True)]
-    return Source(name, key, {"source": "files", "files": listed, "text_field": text_field}, documents, held_out)
+    facts = {"source": "files", "files": listed, "text_field": text_field}
+    return Source(name, key, facts, documents, held_out, warnings)
 
 
 def _sha256(path: Path) -> str:

@@ -106,6 +106,8 @@ def prepare(
     dies or a connection is lost.
     """
     parts = _open(corpus, say, validation_fraction, jobs)
+    for warning in (warning for part in parts for warning in part.source.split_warnings):
+        say(warning)
     loaded = None if settings.file is None else tokenizing.load_checked(Path(settings.file), settings, say)
     key = {
         "tokenizer": _sha256(loaded.to_str()) if loaded else [settings.model_dump(mode="json"), shards.TOKENIZER_BYTES],
