@@ -196,6 +196,14 @@ def test_a_compressed_copy_is_read_once_and_equal_texts_are_reported():
     assert read("c.*") == [TEXT] and "b.jsonl and b.parquet are both read" in said("b.*")
 
 
+def test_a_copy_is_found_with_other_line_ends_and_under_a_long_suffix():
+    for name, text in (("a.txt", TEXT * 999), ("b.txt", WINDOWS * 999), ("c.txt", TEXT * 1000), ("d.csv", "text\na")):
+        write(name, text)
+    assert "a.txt and b.txt hold the same text, which counts 2 times" in said("*.txt")
+    write("d.csv.zstd", zstd(b"text\na"))
+    assert read("d.*") == read("d.csv.zstd") == ["a"]
+
+
 def test_a_file_name_need_not_be_utf_8(tiny_recipe, corpus_file):
     name = os.fsdecode(b"caf\xe9" + corpus_file.suffix.encode())
     write(name, corpus_file.read_bytes())

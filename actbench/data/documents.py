@@ -21,6 +21,7 @@ from actbench.data.file_formats import (
     COLUMNS,
     EXTENSIONS,
     JSON,
+    LONG_SUFFIXES,
     TEXT,
     Row,
     begins_as_json,
@@ -213,26 +214,27 @@ def _warn_of_other_formats(paths: Iterable[Path], say: Say) -> None:
 
 
 def _is_compressed(path: Path) -> bool:
-    return path.suffix.lower() in COMPRESSED
+    return path.suffix.lower() in (*COMPRESSED, *LONG_SUFFIXES)
 
 
 def _text_hashes(paths: list[Path]) -> list[str]:
-    """Returns hashes that are equal for equal texts. Only files with identical beginnings are fully decompressed."""
+    """Returns hashes that are equal for equal texts. Only files with identical beginnings are read whole, and once."""
 
-    def decompressed(path: Path, *, whole: bool) -> str:
-        if kind_of(path).startswith(COLUMNS):
-            return _sha256(path)
-        digest = hashlib.sha256()
-        with open_text(path) as file:  # which makes line ends alike
-            for block in islice(iter(lambda: file.read(1 << 16), ""), None if whole else 1):
-                digest.update(block.encode())
-        return digest.hexdigest()
+    def hashed(path: Path, n_blocks: int | None) -> str:
+        if not kind_of(path).startswith(COLUMNS):
+            digest = hashlib.sha256()
+            with suppress(BadInput), open_text(path) as file:  # which makes line ends alike
+                for block in islice(iter(lambda: file.read(1 << 12), ""), n_blocks):
+                    digest.update(block.encode())
+                return digest.hexdigest()
+        return _sha256(path)  # an unreadable text is reported when it is read
 
-    if not any(map(_is_compressed, paths)):
-        return [_sha256(path) for path in paths]
-    starts = {path: decompressed(path, whole=False) for path in paths}
+    def whole(path: Path) -> str:
+        return cache.memoized([_sha256(path), "text"], lambda: hashed(path, None))
+
+    starts = {path: hashed(path, 1) for path in paths}
     counts = Counter(starts.values())
-    return [decompressed(path, whole=True) if counts[start] > 1 else start for path, start in starts.items()]
+    return [whole(path) if counts[start] > 1 else start for path, start in starts.items()]
 
 
 def read_file(path: Path, text_field: str, skipped: int = 0) -> Iterator[Iterable[str]]:

@@ -13,6 +13,7 @@ TEXT = (".txt", ".tokens", ".raw")  # the last two are how WikiText names its pl
 JSON = (".jsonl", ".ndjson", ".json")  # C4's and Dolma's JSON lines end in .json.gz
 COLUMNS = (".parquet", ".arrow")
 EXTENSIONS = (*TEXT, *JSON, ".csv", ".tsv", *COLUMNS)
+LONG_SUFFIXES = (".gzip", ".zstd")  # such files are decompressed for their first bytes
 MIN_QUOTED_ROWS = 3  # in a shorter table, every row may be a quotation by chance
 
 T = TypeVar("T")
@@ -33,7 +34,7 @@ def kind_of(path: Path) -> str:
 
     Raises BadInput for a file that cannot be read.
     """
-    name = path.name.lower()
+    name = (path.stem if path.suffix.lower() in LONG_SUFFIXES else path.name).lower()
     compression = next((suffix for suffix in COMPRESSED if name.endswith(suffix)), "")
     for extension in EXTENSIONS:
         if name.endswith(extension + compression):
