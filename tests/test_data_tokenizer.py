@@ -97,6 +97,13 @@ def test_the_usual_files_are_loaded_however_an_editor_saved_them(tmp_path, encod
         assert loaded.token_to_id(tokenizing.END_OF_TEXT) == 0
 
 
+def test_a_vocabulary_with_a_prefix_takes_the_merges_with_that_prefix(tmp_path):
+    TOKENIZERS["byte_bpe"].model.save(str(tmp_path), "mine")
+    (tmp_path / "merges.txt").write_text("of another")
+    loaded = tokenizing.load(tmp_path / "mine-vocab.json")
+    assert loaded.encode(TEXTS[0]).ids == TOKENIZERS["byte_bpe"].encode(TEXTS[0]).ids
+
+
 def test_only_a_cased_vocabulary_in_lower_case_loses_capitals(write):
     """The Chinese BERTs, which lower-case their text, have <S>."""
     for word, lowercase, loses in (("The", True, True), ("The", False, False), ("<S>", True, False)):

@@ -199,7 +199,9 @@ def _from_json(path: Path) -> Tokenizer:
         return tokenizer
     if not isinstance(content, dict) or not all(type(index) is int for index in content.values()):
         raise _problem(path, "neither a tokenizer.json nor a vocabulary of tokens and ids")
-    merges_file = next((file for name in MERGES if (file := path.with_name(name)).is_file()), None)
+    prefix = path.name.removesuffix("vocab.json")  # `save_model` writes mine-vocab.json and mine-merges.txt
+    names = (*(prefix + name for name in MERGES), *MERGES)
+    merges_file = next((file for name in names if (file := path.with_name(name)).is_file()), None)
     if merges_file is None:
         raise _problem(path, "a vocabulary without its merges", f"put {' or '.join(MERGES)} beside it")
     lines = read_text(merges_file).rstrip("\n").split("\n")
