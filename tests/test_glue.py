@@ -184,6 +184,17 @@ def test_the_hubs_rows_are_read_as_datasets_exports_them_and_a_copied_shard_once
     assert load_glue("sst2", tmp_path).train == exported.train == exported.evaluation["dev"]
 
 
+def test_splits_are_read_from_val_parquet_and_from_a_folder_that_datasets_saved(tmp_path):
+    import datasets
+
+    rows = datasets.Dataset.from_list(ROWS["sst2"])
+    datasets.DatasetDict(train=rows, validation=rows).save_to_disk(tmp_path / "a" / "sst2", num_shards={"train": 2})
+    for split in ("train", "val"):
+        rows.to_parquet(tmp_path / "b" / "sst2" / f"{split}.parquet")
+    for data in (load_glue("sst2", tmp_path / folder) for folder in "ab"):
+        assert [example.label for example in data.train] == [1, 0] and data.train == data.evaluation["dev"]
+
+
 def test_a_file_and_a_folder_are_not_called_missing_in_each_others_place(tmp_path, monkeypatch):
     write(tmp_path / "SST-2", "train", "dev", content=SST2 + "a\t1\n")
     assert "dev.tsv: is a file, not a folder" in refusal(load_glue, "sst2", tmp_path / "SST-2" / "dev.tsv")

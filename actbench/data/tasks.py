@@ -14,7 +14,7 @@ from actbench.errors import BadInput, Problem
 from actbench.files import COMPRESSED
 
 MEAN = "mean"  # the headline of a task with two metrics, as on the GLUE leaderboard
-EXPORTS = (".tsv", ".csv", ".jsonl", ".json")  # as `datasets` and pandas write a split
+EXPORTS = (".tsv", ".csv", ".jsonl", ".json", ".parquet", "/data-*.arrow")  # as `datasets` and pandas write a split
 
 
 @dataclass(frozen=True)
@@ -126,8 +126,12 @@ def split_files(folder: Path, split: str, name: str, *, required: bool = True, s
     patterns = (name, f"{name}.gz", f"{name}.zst", shards, f"{hub}/[!.]*.parquet", f"{hub}.parquet", f"{split}.parquet")
     nested = sorted(file for file in folder.glob(f"*/{shards}") if file.parent.name != skip)
     stems = (hub, split, split.replace("dev", "valid"), split.replace("dev", "val"))
-    exports = [file for parts in product(stems, EXPORTS, ("", *COMPRESSED)) for file in folder.glob("".join(parts))]
-    files = next((files for pattern in patterns if (files := sorted(folder.glob(pattern)))), nested or exports[:1])
+    exports = map("".join, product(stems, EXPORTS, ("", *COMPRESSED)))
+
+    def first_found(patterns: Iterable[str]) -> list[Path]:
+        return next((files for pattern in patterns if (files := sorted(folder.glob(pattern)))), [])
+
+    files = first_found(patterns) or nested or first_found(exports)
     if len(files) > 1:
         files = list({_sha256([file]): file for file in files}.values())
     if required and not files:
