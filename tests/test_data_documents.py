@@ -251,6 +251,8 @@ BAD = [
     ("a.txt", b"one\n" * 2000 + ("two " * 20).encode("utf-16-le"), "a.txt:2001: the text continues in UTF-16"),
     ("a.txt", bytes(300), "a.txt: damaged: it begins with nothing but zero bytes"),
     ("a.csv", b"text,id\none,2\ntwo\n", "a.csv:3: 1 columns instead of 2"),
+    ("a.csv", b'text,id\n"one,1\ntwo,2\n', "a.csv:2: a quote opens a field but does not close it"),
+    ("a.csv", b'text\none\n"two\nthree\n"four"\n', "a.csv:3: a quote opens a field"),
     ("a.tsv", b'"text"\n"a \\"b\\""\n"C:\\"\n', "a.tsv:2: some quotes are escaped with a backslash"),
     ("a.txt.gz", GZIP[:-20], "a.txt.gz: not a whole gzip file"),
     ("a.jsonl.gz", b"not gzip at all", "a.jsonl.gz: not a gzip file (if a browser"),

@@ -30,7 +30,7 @@ from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.store.atomic import write_text
 
 FORMAT = 1  # part of a run's identity: raise with every change that alters the tokens of all unchanged corpora
-CACHE_FORMAT = 5  # raise with every change that alters the tokens of some
+CACHE_FORMAT = 6  # raise with every change that alters the tokens of some
 TOKENIZER_FILE = "tokenizer.json"
 TOLERATED_UNKNOWN = 0.01  # share of [UNK] among the tokens, above which the user is warned
 SPLITS = ("train", "validation")
