@@ -99,11 +99,12 @@ def test_a_row_of_a_table_is_one_document():
     table.dropna().to_csv("a.csv", index=False)
     table.dropna().to_csv("b.csv", index=False, sep=";", quoting=csv.QUOTE_ALL)
     table.dropna().to_csv("a.tsv.gz", sep="\t")
+    table.to_feather("a.feather")
     arrow = pyarrow.Table.from_pandas(table)
     for name, new in (("a.arrow", pyarrow.ipc.new_stream), ("b.arrow", pyarrow.ipc.new_file)):
         with new(name, arrow.schema) as file:
             file.write_table(arrow)
-    for name in ("a.parquet", "a.parquet.gz", "a.csv", "b.csv", "a.tsv.gz", "a.arrow", "b.arrow"):
+    for name in ("a.parquet", "a.parquet.gz", "a.csv", "b.csv", "a.tsv.gz", "a.arrow", "b.arrow", "a.feather"):
         assert read(name, field="story") == ['one, "two"', "three\nfour"], name
     assert "a.parquet: row 1: corpus.text_field: no field 'text'" in refusal(read, "a.parquet")
 
@@ -237,6 +238,7 @@ BAD = [
     ("a.jsonl", b"[" * 100_000, "a.jsonl:1: JSON that cannot be read: maximum recursion depth"),
     ("a.json", b'[{"text": "one"},\n{"text": }]', "a.json:2: not JSON: Expecting value at character 10"),
     ("a.json", b'[{"text": "one"}, {"text": []}]', "a.json: item 2: corpus.text_field: 'text' holds list"),
+    ("a.json", b'{"id":{"0":1,"1":2},"text":{"0":"a","1":"b"}}', 'orient="records"'),
     ("a.jsonl", b'{"text": "good"}\n["text"]\n', "expected an object"),
     ("a.jsonl", b'{"text": ""}\n\n{"txt": ""}', "a.jsonl:3: corpus.text_field: no field 'text' (did you mean 'txt'?)"),
     ("a.jsonl", b'{"text": "\\ud800"}\n', "a.jsonl:1: 'text' is not valid Unicode"),
@@ -272,6 +274,13 @@ def test_an_unreadable_file_is_reported_with_the_place(monkeypatch):
         assert message in refusal(read, name)
     write("many.jsonl", json.dumps({f"key {n} {'long ' * 100}": "one" for n in range(5000)}))
     assert "no field 'text'" in (message := refusal(read, "many.jsonl")) and len(message) < 1000
+
+
+def test_a_pipe_is_not_called_empty():
+    reader, writer = os.pipe()
+    os.close(writer)
+    with os.fdopen(reader):
+        assert "is a pipe" in refusal(read, f"/dev/fd/{reader}")
 
 
 def test_equal_keys_mean_equal_documents():

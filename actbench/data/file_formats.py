@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -34,14 +35,18 @@ def kind_of(path: Path) -> str:
 
     Raises BadInput for a file that cannot be read.
     """
+    with suppress(OSError):  # which is reported when the file is opened
+        if path.is_fifo():
+            raise BadInput(Problem("is a pipe, which can be read only once", str(path), hint="save it as a file"))
     name = (path.stem if path.suffix.lower() in LONG_SUFFIXES else path.name).lower()
     compression = next((suffix for suffix in COMPRESSED if name.endswith(suffix)), "")
     for extension in EXTENSIONS:
         if name.endswith(extension + compression):
             return extension + compression
     with open_bytes(path) as file:
-        if file.peek(4).startswith(b"PAR1"):
-            return ".parquet"
+        for magic, kind in ((b"PAR1", ".parquet"), (b"ARROW1\0\0", ".arrow")):
+            if file.peek(len(magic)).startswith(magic):
+                return kind
     return ".jsonl" if begins_as_json(path) else ".txt"
 
 
@@ -136,6 +141,9 @@ def _json_rows(path: Path, only: str | None) -> Iterator[Row]:
             value, where = parse_json(text, path, number), f"{path}:{number}"
             if is_first and only and isinstance(value, list) and all(isinstance(item, str | None) for item in value):
                 value = [{only: item} for item in value]
+            if is_first and isinstance(value, dict) and value and all(map(_is_column, value.values())):
+                hint = 'in pandas, save it with to_json(..., orient="records")'
+                raise BadInput(Problem("holds columns, not an object for each row", where, hint=hint))
             is_first = False
             items = [(f"{path}: item {i}", item) for i, item in enumerate(value, 1)] if text[0] == "[" else ()
             for location, item in items or [(where, value)]:
@@ -144,6 +152,10 @@ def _json_rows(path: Path, only: str | None) -> Iterator[Row]:
                 yield Row([*item], [*item.values()], location)
     if is_first:
         raise BadInput(Problem("the file is empty", str(path)))
+
+
+def _is_column(value: Any) -> bool:
+    return isinstance(value, dict) and all(map(str.isdecimal, value))
 
 
 def _arrow_rows(path: Path, only: str | None) -> Iterator[Row]:
@@ -167,7 +179,7 @@ def _batches(path: Path, only: str | None) -> Iterator[Any]:
     import pyarrow
     import pyarrow.parquet
 
-    if path.suffix.lower() != ".arrow":
+    if kind_of(path) != ".arrow":
         with pyarrow.parquet.ParquetFile(path) as file:
             yield from file.iter_batches(1024, columns=[only] if only in file.schema_arrow.names else None)
         return
