@@ -87,6 +87,11 @@ def test_a_failing_run_stops_no_other_and_is_retried_only_on_request(study, laun
     assert carry_out(path, launcher, retry=True) == first and launcher.submitted == [f"pretrain {failed}"]
 
 
+def test_an_evaluation_prints_its_warnings(study, no_report, corpus_file, capsys):
+    carry_out(study({**ONE_RUN, "follow_ups": [{**PERPLEXITY, "corpus": str(corpus_file)}]}))
+    assert "this is not a held-out score" in capsys.readouterr().err
+
+
 def test_each_activation_gets_the_best_value_of_a_grid(study, launcher):
     """0.01 is best for both after three steps, and a rate that diverges is not chosen."""
     path, axes = study(), {"seed": [0, 1], "model.activation.name": ["gelu", "raf"]}

@@ -103,5 +103,10 @@ def _follow_up(follow_up: FollowUp, parent: Run, run_ids: Sequence[str], runs: P
         )
     for _ in finetune([planned for planned in plans if isinstance(planned, FinetunePlan)], say):
         pass
-    for _ in evaluate([planned for planned in plans if isinstance(planned, Evaluation)], silent):
+    for _ in evaluate([planned for planned in plans if isinstance(planned, Evaluation)], _say_warnings):
         pass
+
+
+def _say_warnings(message: str) -> None:
+    if message.startswith("warning"):
+        say(message)
