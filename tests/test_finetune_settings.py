@@ -1,6 +1,7 @@
 """Settings of fine-tuning: a protocol decides the examples, a mode what is trained, and a grid tries each once."""
 
 import random
+import shutil
 from dataclasses import replace
 
 import fake_runs
@@ -175,3 +176,12 @@ def test_the_coefficients_rate_makes_a_new_run_only_where_they_learn(encoder, tm
     earlier = replace(plan("fixed-activation", 1e-4), coefficients_learn=True).folder  # the first release's name
     earlier.mkdir()
     assert plan("fixed-activation", 1e-4).folder == earlier
+
+
+def test_a_run_is_trained_again_only_if_it_lacks_the_weights_asked_for(encoder, tmp_path):
+    first = finetuned(encoder, tmp_path, tune="head", activation_lr=1e-4)
+    second = finetuned(encoder, tmp_path, tune="head", keep_weights=True)
+    assert "model.safetensors" in second.manifest["files"] and not first.damaged_files()
+    shutil.rmtree(first.folder)
+    assert finetuned(encoder, tmp_path, tune="head", keep_weights=True) == second
+    assert finetuned(encoder, tmp_path, keep_weights=True) == finetuned(encoder, tmp_path)

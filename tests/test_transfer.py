@@ -10,7 +10,7 @@ import squad_files
 from conftest import refusal
 from nli_files import labelled, mnli, pairs
 from studies import carry_out, experiment, planned
-from toy_finetuning import finetuned, plans
+from toy_finetuning import finetuned
 
 from actbench.analysis.comparisons import compare
 from actbench.cli import evaluate as command
@@ -62,10 +62,9 @@ def test_unsuitable_runs_tests_and_folders_are_refused(tuned, encoder, glue, tmp
         (tuned, "snl", snli, "did you mean 'snli'"),
         (encoder, "snli", snli, "not a fine-tuned run"),
         (finetuned(encoder, tmp_path / "kept", keep_weights=True), "snli", snli, "snli tests a task with the labels"),
-        (finetuned(encoder, tmp_path), "snli", snli, "keeps no weights (actbench runs rm"),
+        (finetuned(encoder, tmp_path), "snli", snli, "keeps no weights (fine-tune again"),
     ):
         assert expected in refusal(plan_transfer, run, test, file, tmp_path)
-    assert "finished without keeping weights" in refusal(plans, encoder, tmp_path, keep_weights=True)
     assert "not empty" in refusal(write_predictions, [tuned], glue, tmp_path)
     assert "both learned mnli" in refusal(write_predictions, [tuned, tuned], glue, tmp_path / "new")
 

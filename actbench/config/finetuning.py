@@ -66,7 +66,7 @@ class FinetuneSettings(Section):
     protocol: Literal["raft", "official"] = "raft"
     """the data that selects the epoch. `raft`: part of the training set. `official`: the reported development set"""
     keep_weights: bool = False
-    """keeps the fine-tuned model; not in the run's hash"""
+    """keeps the fine-tuned model; a run that finished without it is trained again"""
     epochs: Positive = 20
     """at most; on all of SQuAD the default is 10"""
     batch_size: Positive = 32

@@ -139,8 +139,7 @@ def check_keeps_weights(run: Run) -> None:
     if run.manifest is None:
         raise BadInput(Problem(f"run {run.id} is not finished ({run.status})", hint="the same command finishes it"))
     if WEIGHTS not in run.manifest["files"]:
-        again = f"actbench runs rm {run.id} removes it; fine-tune again with --keep-weights"
-        raise BadInput(Problem(f"run {run.id} keeps no weights", hint=again))
+        raise BadInput(Problem(f"run {run.id} keeps no weights", hint="fine-tune again with --keep-weights"))
 
 
 def _load_weights(model: nn.Module, run: Run) -> None:

@@ -45,18 +45,23 @@ class FinetunePlan(PlannedRun):
 
     @cached_property
     def folder(self) -> Path:
-        """Where no coefficients learn, their settings are not hashed, so that a baseline serves for every rate.
+        """Settings that change no result are not hashed, so that one baseline serves every rate of the coefficients.
 
-        Earlier versions hashed them; such a run is still found.
+        A finished run is never rewritten: if it lacks the weights that are now asked for, there is a second run.
         """
-        folder = self._folder_ignoring()
-        if self.coefficients_learn or folder.exists():
-            return folder
-        return self._folder_ignoring(*COEFFICIENT_SETTINGS)
+        unused = () if self.coefficients_learn else COEFFICIENT_SETTINGS
+        folder = self._folder_ignoring("keep_weights")  # earlier versions hashed the unused settings
+        if unused and not folder.exists():
+            folder = self._folder_ignoring("keep_weights", *unused)
+        if self.settings.keep_weights:
+            second, manifest = self._folder_ignoring(*unused), Run(folder).manifest
+            if second.exists() or (manifest and WEIGHTS not in manifest["files"]):
+                return second
+        return folder
 
     def _folder_ignoring(self, *settings: str) -> Path:
         assert self.parent.manifest is not None
-        excluded = {"keep_weights", "logger", "checkpoint_activations", "clip_norm", *settings}
+        excluded = {"logger", "checkpoint_activations", "clip_norm", *settings}
         changed = self.settings.model_dump(mode="json", exclude_defaults=True, exclude=excluded)
         identity = {
             "kind": "finetune",
@@ -116,11 +121,7 @@ def plan_finetuning(
     runs: Path,
     grid: FinetuneGrid | None = None,
 ) -> list[FinetunePlan]:
-    """One plan for each task, point of the grid and seed.
-
-    Raises BadInput if the parent or a task is unusable, or if `keep_weights` is set for runs that already finished
-    without saving weights: a finished run is never rewritten.
-    """
+    """One plan for each task, point of the grid and seed. Raises BadInput if the parent or a task is unusable."""
     check_pretrained(parent)
     model = recipe_of(parent).model
     if not isinstance(model, BertSection):
@@ -134,11 +135,6 @@ def plan_finetuning(
         learn = trains_coefficients(settings.tune, model, spans=data.task.kind == "spans")
         for point in (grid or FinetuneGrid()).points(settings, coefficients_learn=learn):
             plans += [FinetunePlan(parent, data, point, seed, runs, learn) for seed in seeds]
-    manifests = {plan.run.id: plan.run.manifest for plan in plans if settings.keep_weights}
-    if without := [name for name, manifest in manifests.items() if manifest and WEIGHTS not in manifest["files"]]:
-        hint = f"actbench runs rm {' '.join(without)} removes them, and the same command trains them again"
-        message = f"finished without keeping weights: {', '.join(without)}"
-        raise BadInput(Problem(message, key="keep_weights", hint=hint))
     return plans
 
 
