@@ -351,11 +351,17 @@ def test_a_validation_file_is_held_out_beside_a_training_file_and_else_reported(
 
 
 def test_a_file_beside_the_splits_is_trained_on_and_reported():
-    for name in ("input.txt", "train_valid.txt", "train_full.txt", "old/wiki.valid.txt", "old/train.txt"):
+    for name in ("input.txt", "train_full.txt", "old/wiki.valid.txt", "old/train.txt"):
         paths, messages = [Path("dev", name) for name in ("train.txt", "valid.txt", name)], []
         assert validation_files(paths, messages.append) == (1,) and f"{name} belongs to no split" in messages[-1]
     for names in ("dev/train.txt dev/valid.txt", "a_train.txt b_train.txt valid.txt", "train/val_a.txt valid/a.txt"):
         validation_files([*map(Path, names.split())], pytest.fail)
+
+
+def test_a_file_that_joins_two_splits_is_in_neither():
+    write_names("c/train.txt", "c/train_valid.txt", "c/valid.txt")
+    assert files_source(["c"]).key == files_source(["c/train.txt", "c/valid.txt"]).key
+    assert "c/train_valid.txt is skipped" in said("c") and said("c/train_valid.txt") == ""
 
 
 def test_linked_folders_are_read_and_a_broken_link_is_reported():

@@ -108,4 +108,7 @@ def test_training_text_is_reported_also_when_its_result_is_reused(decoder, tmp_p
     run.info["data"]["corpus"] = files_source([str(tmp_path / "*.txt")]).facts
     for name in ("valid", "train", "train", "*"):
         list(evaluate([plan_perplexity(run, [str(tmp_path / f"{name}.txt")], tmp_path)], (messages := []).append))
-        assert (f"was trained on {tmp_path / 'train.txt'}" in " ".join(messages)) == (name != "valid")
+        assert ("train.txt is in the corpus" in " ".join(messages)) == (name != "valid")
+    del run.info["data"]["unknown"]  # as in a run of the first release, which could train on valid.txt
+    Text(run, (str(tmp_path / "valid.txt"),)).warn_if_trained_on(messages.append)
+    assert "valid.txt is in the corpus" in messages[-1]

@@ -29,7 +29,7 @@ from actbench.data.file_formats import (
     kind_of,
     read_rows,
 )
-from actbench.data.split import validation_files
+from actbench.data.split import joined_files, validation_files
 from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, Say, nearest, rewriting_problems, silent
 from actbench.files import COMPRESSED, open_bytes, open_text, unreadable, user_path
 
@@ -139,6 +139,9 @@ def files_source(
     Raises BadInput for all patterns without a file, or the first unreadable file.
     """
     paths = _without_copies(expand(patterns, say), say)
+    if joined := set(joined_files(paths)):
+        say(f"warning: {min(joined)} is skipped: by its name, it joins two splits that are beside it")
+        paths = [path for path in paths if path not in joined]
     if validation_first:
         for_validation = {paths[number] for number in validation_files(paths)}
         paths.sort(key=lambda path: path not in for_validation)

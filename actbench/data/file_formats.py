@@ -221,7 +221,7 @@ def _fields(path: Path, is_csv: bool, doubled: bool) -> Iterator[Fields]:
         text, is_quoted = _without_escapes(path, lines, separator, is_quoted)
     rows = _split_quoted(text, separator) if is_quoted else enumerate((line.split(separator) for line in text), start=1)
     for number, fields in rows:
-        if any("\n" in field and not _is_quoted_field(field) for field in fields):
+        if any("\n" in field and not _is_quoted_field(field.rstrip()) for field in fields):
             hint = 'put the field in quotes and double those inside it, as in """Hello"", he said"'
             raise BadInput(Problem("a quote opens a field but does not close it", f"{path}:{number}", hint=hint))
         if "".join(fields).strip():

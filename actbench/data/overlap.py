@@ -26,17 +26,22 @@ def overlaps(tokens: Facts, sets: Mapping[str, Facts], parent: Facts) -> Iterato
             yield f"warning: {path} is in two parts of the mixture: one may train on what the other holds out"
             break
     for name, text in sets.items():
-        if path := trained_file(text["corpus"], corpus):
+        if path := trained_file(text["corpus"], tokens):
             yield f"warning: validation.sets.{name} is not held out: the corpus has {path} too"
     if "corpus" not in parent or _holds_out_as_before(tokens, parent):
         return
-    if path := _shared(_files(corpus, "validation"), _files(parent["corpus"], "train")):
+    if path := _shared(_files(corpus, "validation"), _training_files(parent)):
         yield f"warning: the run to start from was trained on {path}, so it may have seen text that is now held out"
 
 
-def trained_file(text: Facts, corpus: Facts) -> str | None:
-    """Returns the first of a text's files that is among a corpus' training files."""
-    return _shared(_files(text), _files(corpus, "train"))
+def trained_file(text: Facts, tokens: Facts) -> str | None:
+    """Returns the first of a text's files that training on these tokens may read."""
+    return _shared(_files(text), _training_files(tokens))
+
+
+def _training_files(tokens: Facts) -> dict[object, str]:
+    ignored_names = "unknown" not in tokens  # the first release lacks this fact, and split every corpus by hash
+    return _files(tokens.get("corpus", {}), None if ignored_names else "train")
 
 
 def _is_split_by_hash(tokens: Facts) -> bool:

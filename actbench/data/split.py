@@ -111,6 +111,14 @@ def validation_files(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...
     return tuple(number for number, path in enumerate(paths) if _is_within(path, held_out))
 
 
+def joined_files(paths: Sequence[Path]) -> list[Path]:
+    """Returns files like train_valid.txt beside train.txt and valid.txt, which would leak into either split."""
+    entries = {entry for path in paths for entry in (path, *path.parents)}
+    splits = [split for entry in entries for split in _split_names(entry)]
+    joined = {split.entry for split in set(splits).difference(_without_joined(splits))}
+    return [path for path in paths if _is_within(path, joined)] if joined and validation_files(paths) else []
+
+
 def _without_joined(splits: list[_SplitName]) -> list[_SplitName]:
     """Leaves out a name like train_valid.txt beside train.txt and valid.txt: it is neither split."""
     n_words = Counter(split.entry for split in splits)

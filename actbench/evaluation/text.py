@@ -75,10 +75,9 @@ class Text:
 
     def warn_if_trained_on(self, say: Say) -> None:
         """Warns of a file that is in the parent's training text."""
-        corpus = self.parent.info["data"].get("corpus", {})
-        if self.files and (path := trained_file(self._source(silent).facts, corpus)):
+        if self.files and (path := trained_file(self._source(silent).facts, self.parent.info["data"])):
             hint = "name no text to measure the run's held-out documents"
-            say(f"warning: {self.parent.id} was trained on {path}, so this is not a held-out score ({hint})")
+            say(f"warning: {path} is in the corpus of {self.parent.id}, so this may score training text ({hint})")
 
     def _source(self, say: Say) -> Source:
         return files_source(list(self.files), self._field, say)
