@@ -84,7 +84,9 @@ def write_report(
         raise BadInput("nothing to report: none of the runs is finished")
     family = compare(runs, baseline, chosen, text.comparisons)
     contents = Contents(folder, family, chosen)
-    missing = f"Not started: {plural(text.not_begun, 'run')} of the study. {PROVISIONAL}"
+    missing = f"Not started: {plural(text.not_begun, 'run')} of the study."
+    if any(not cohort.from_checkpoint for cohort in family.cohorts):  # a checkpoint gets no verdicts
+        missing += f" {PROVISIONAL}"
     report = Report(
         title=text.title,
         claim=claim_text(text.claim, family, text.statements, text.not_begun) if text.claim else None,
