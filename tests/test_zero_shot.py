@@ -16,6 +16,7 @@ from actbench.analysis.claims import Claim, judge
 from actbench.analysis.comparisons import compare
 from actbench.cli import evaluate as command
 from actbench.data import requests
+from actbench.evaluation.generation import complete
 from actbench.evaluation.load import load
 from actbench.evaluation.scoring import Request, Scorer, windows_of
 from actbench.evaluation.zero_shot import find_tasks, plan_zero_shot, summarize
@@ -95,8 +96,8 @@ def test_greedy_means_the_likeliest_token_every_time_and_generation_agrees(score
     scores = scorer.score([Request(context, tokens) for tokens in ([a, b, c], [a, b, c + 1], [a + 1, b, c])])
     assert [greedy for _, greedy in scores] == [True, False, False]
     text = scorer.tokenizer.decode(generated)
-    assert scorer.generate("The old river", [], 40) == text
-    assert scorer.generate("The old river", [text[6:9]], 40) == text[: text.index(text[6:9])]
+    assert complete(scorer, "The old river", [], 40) == text
+    assert complete(scorer, "The old river", [text[6:9]], 40) == text[: text.index(text[6:9])]
 
 
 def test_equal_inputs_share_a_row_and_keep_their_own_scores(scorer):

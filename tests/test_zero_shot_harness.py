@@ -7,6 +7,7 @@ import request_files as files
 from conftest import refusal
 
 from actbench.evaluation.evaluate import evaluate
+from actbench.evaluation.generation import complete
 from actbench.evaluation.zero_shot import HarnessTask, find_tasks, plan_zero_shot
 from actbench.training.export_model import export_model
 
@@ -88,7 +89,7 @@ def test_whole_texts_and_generation(harness, decoder):
         [Instance("generate_until", {}, ("The old", {"until": ["."], "max_gen_toks": 6, **settings}), 0)]
         for settings in ({}, {"do_sample": True, "temperature": 1.0})
     )
-    assert model.generate_until(greedy) == [model.scorer.generate("The old", ["."], 6)]
+    assert model.generate_until(greedy) == [complete(model.scorer, "The old", ["."], 6)]
     assert "only greedy" in refusal(model.generate_until, sampled)
 
 
