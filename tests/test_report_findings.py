@@ -6,7 +6,7 @@ import pytest
 from fake_runs import pairs
 from scipy import stats
 
-from actbench.analysis.comparisons import PlannedComparison, checkpoint_comparisons, compare
+from actbench.analysis.comparisons import PlannedComparison, compare
 from actbench.report.caveats import caveats
 from actbench.report.difference_tables import result_tables
 from actbench.report.findings import ONE_CHECKPOINT, describe_runs, findings
@@ -176,4 +176,4 @@ def test_a_checkpoint_has_estimates_over_finetuning_seeds_and_no_test(tmp_path):
     family = compare(runs, "gelu", ["activation_lr"])
     estimate = "On sst2, raf at activation_lr=1e-06 minus gelu is −12.5 [−14.5, −10.5] points (6 fine-tuning seeds)."
     assert findings(family) == {"bert-nano": [estimate, ONE_CHECKPOINT]}
-    assert [c.difference.is_significant for c in checkpoint_comparisons(family).values()] == [False]
+    assert [c.difference.is_significant for c in family.checkpoint_estimates.values()] == [False]

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 
 from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped, seed_key
 from actbench.analysis.statistics import (
@@ -75,6 +76,18 @@ class Family:
     def tested(self) -> int:
         """How many differences have a p-value."""
         return sum(c.difference is not None and c.difference.p_value is not None for c in self.all)
+
+    @cached_property
+    def checkpoint_estimates(self) -> dict[Comparison, Comparison]:
+        """Maps each comparison of a fine-tuned checkpoint to the same over fine-tuning seeds, without a p-value."""
+        estimates = {}
+        for comparison in self.all:
+            if comparison.cohort.from_checkpoint and "finetune" in comparison.variant.first.info:
+                value, difference = _value_and_difference(comparison.variant, comparison.partner, aggregate=dict)
+                if difference and difference.pairs:
+                    untested = replace(difference, p_value=None)
+                    estimates[comparison] = replace(comparison, value=value, difference=untested)
+        return estimates
 
 
 def compare(
@@ -166,17 +179,6 @@ def compare_finetuning_seeds(family: Family) -> list[Comparison]:
                 value, difference = _value_and_difference(comparison.variant, comparison.partner, aggregate=dict)
                 comparisons.append(replace(comparison, value=value, difference=difference))
     return comparisons
-
-
-def checkpoint_comparisons(family: Family) -> dict[Comparison, Comparison]:
-    """Maps each comparison of a fine-tuned checkpoint to the same over fine-tuning seeds, without a p-value."""
-    over_seeds = {}
-    for comparison in family.all:
-        if comparison.cohort.from_checkpoint and "finetune" in comparison.variant.first.info:
-            value, difference = _value_and_difference(comparison.variant, comparison.partner, aggregate=dict)
-            if difference and difference.pairs:
-                over_seeds[comparison] = replace(comparison, value=value, difference=replace(difference, p_value=None))
-    return over_seeds
 
 
 def _value_and_difference(

@@ -95,7 +95,7 @@ def validation_files(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...
     Two names match if their rests are equal, or if one has none, as valid.txt beside news_train.txt.
     """
     entries = {entry for path in paths for entry in (path, *path.parents)}  # files, and the folders above them
-    splits = _without_joined([split for entry in entries for split in _split_names(entry)])
+    splits, _ = _splits_and_joined(entries)
     trained: defaultdict[Path, set[tuple[str, str]]] = defaultdict(set)
     for entry, _, rest in (split for split in splits if split.word == _TRAIN):
         trained[entry.parent] |= {rest, _NO_REST}
@@ -113,19 +113,18 @@ def validation_files(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...
 
 def joined_files(paths: Sequence[Path]) -> list[Path]:
     """Returns files like train_valid.txt beside train.txt and valid.txt, which would leak into either split."""
-    entries = {entry for path in paths for entry in (path, *path.parents)}
-    splits = [split for entry in entries for split in _split_names(entry)]
-    joined = {split.entry for split in set(splits).difference(_without_joined(splits))}
+    _, joined = _splits_and_joined({entry for path in paths for entry in (path, *path.parents)})
     return [path for path in paths if _is_within(path, joined)] if joined and validation_files(paths) else []
 
 
-def _without_joined(splits: list[_SplitName]) -> list[_SplitName]:
-    """Leaves out a name like train_valid.txt beside train.txt and valid.txt: it is neither split."""
+def _splits_and_joined(entries: set[Path]) -> tuple[list[_SplitName], set[Path]]:
+    """Returns the splits in the entries' names and, apart from them, the entries that join two others."""
+    splits = [split for entry in entries for split in _split_names(entry)]
     n_words = Counter(split.entry for split in splits)
     alone = {(entry.parent, word) for entry, word, _ in splits if n_words[entry] == 1}
     joined = {entry for entry, word, _ in splits if word == _TRAIN and n_words[entry] > 1}
     joined -= {entry for entry, word, _ in splits if (entry.parent, word) not in alone}
-    return [split for split in splits if split.entry not in joined]
+    return [split for split in splits if split.entry not in joined], joined
 
 
 def _is_no_title(entry: Path, entries: set[Path]) -> bool:

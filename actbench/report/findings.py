@@ -7,7 +7,7 @@ from typing import Any
 
 from actbench.analysis.claims import Change, Claim, Finding, Statement, Verdict, changes, judge
 from actbench.analysis.cohorts import grouped, measure_of
-from actbench.analysis.comparisons import Comparison, Family, checkpoint_comparisons
+from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.statistics import ENOUGH_PAIRS, Difference
 from actbench.config.placement import short_name
 from actbench.report.numbers import join, p_value, plural, scale_of, significant, value_range, with_interval
@@ -38,7 +38,7 @@ def loss_verdict(difference: Difference) -> str:
 
 def findings(family: Family) -> dict[str, list[str]]:
     """Returns each model's findings: its significant differences, then why the others are inconclusive."""
-    untested, by_model = checkpoint_comparisons(family), {}
+    untested, by_model = family.checkpoint_estimates, {}
     for model, comparisons in grouped(family.all, lambda comparison: comparison.cohort.name).items():
         tested = [comparison for comparison in comparisons if comparison not in untested]
         sentences = [*_significant(tested), *_inconclusive(tested, family.baseline)]

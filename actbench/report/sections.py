@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from actbench.analysis.approximation import StoredFits
 from actbench.analysis.cohorts import ANALYSIS, Cohort, cohorts, grouped, named_variants
-from actbench.analysis.comparisons import Comparison, Family, checkpoint_comparisons
+from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.grids import coefficients_learn
 from actbench.analysis.model_curves import curves_of_runs
 from actbench.analysis.statistics import ENOUGH_PAIRS
@@ -103,7 +103,7 @@ class Contents:
         return Picture(file, title, caption, problem, detail=detail)
 
     def _differences(self, name: str, title: str, comparisons: Sequence[Comparison], detail: bool = False) -> Picture:
-        untested = checkpoint_comparisons(self.family)
+        untested = self.family.checkpoint_estimates
         captions = {ONE_CHECKPOINT if c in untested else DIFFERENCES_CAPTION for c in comparisons if c.difference}
         plot = partial(plot_differences, [untested.get(c, c) for c in comparisons], self.colour_of)
         return self._draw(name, title, " ".join(sorted(captions)), plot, detail)
