@@ -60,6 +60,10 @@ DEFINITIONS = [
      lambda x: 0.5 * x * (1 + torch.tanh((2 / torch.pi) ** 0.5 * (x + 0.044715 * x**3)))),
     ("silu", {}, {}, lambda x: x / (1 + torch.exp(-x))),
     ("mish", {}, {}, lambda x: x * torch.tanh(torch.log1p(torch.exp(x)))),
+    ("elu", {"alpha": 0.7}, {}, lambda x: torch.where(x > 0, x, 0.7 * (x.exp() - 1))),
+    ("selu", {}, {}, lambda x: 1.0507009873554805 * torch.where(x > 0, x, 1.6732632423543772 * (x.exp() - 1))),
+    ("softplus", {}, {}, lambda x: torch.log(1 + x.exp())),
+    ("softplus", {"beta": 2.0}, {}, lambda x: torch.log(1 + (2 * x).exp()) / 2),
     ("tanh", {}, {}, lambda x: (1 - torch.exp(-2 * x)) / (1 + torch.exp(-2 * x))),
     ("sigmoid", {}, {}, lambda x: 1 / (1 + torch.exp(-x))),
     ("swish_beta", {}, {"beta": -1.7}, lambda x: x / (1 + torch.exp(1.7 * x))),
@@ -110,6 +114,14 @@ def test_a_gated_activation_is_a_function_of_the_gate_times_the_value(name, opti
     torch.testing.assert_close(activation.curve(gate[0], gate), on_gate.curve(gate[0], gate))
     assert activation.whole_row == on_gate.whole_row
     assert len(list(activation.parameters())) == len(activation.symbols) == len(on_gate.symbols)
+
+
+def test_bilinear_is_the_product_and_clamped_swiglu_clamps_as_gpt_oss_does():
+    gate, value = tensor([-9, 1, 9, 2]), tensor([2, -9, 9, -1])
+    torch.testing.assert_close(create("bilinear")(gate, value), tensor([-18, -9, 81, -2]))
+    clamped = tensor([-9, 1, 7, 2])  # the gate has no lower limit
+    expected = clamped / (1 + torch.exp(-1.702 * clamped)) * tensor([3, -6, 8, 0])
+    torch.testing.assert_close(create("clamped_swiglu")(gate, value), expected, rtol=1e-9, atol=1e-12)
 
 
 def test_the_curve_is_the_mean_over_channels_with_different_coefficients():

@@ -3,6 +3,7 @@
 from typing import Literal
 
 import torch
+from pydantic import PositiveFloat
 from torch import Tensor
 from torch.nn import functional as F
 
@@ -103,6 +104,51 @@ class Mish(Activation):
 
     def compute(self, x: Tensor) -> Tensor:
         return F.mish(x)
+
+
+@register("elu")
+class ELU(Activation):
+    """x where it is positive, else an exponential that saturates at -`alpha`."""
+
+    formula = r"\max(0, x) + \alpha \min(0, e^x - 1)"
+    source = "Clevert, Unterthiner & Hochreiter 2016, Fast and Accurate Deep Network Learning by Exponential Linear \
+Units (ELUs), ICLR, arXiv 1511.07289"
+    native_low_precision = True
+
+    def __init__(self, alpha: float = 1.0):
+        super().__init__()
+        self.alpha = alpha
+
+    def compute(self, x: Tensor) -> Tensor:
+        return F.elu(x, self.alpha)
+
+
+@register("selu")
+class SELU(Activation):
+    """A scaled ELU that maps standard normal inputs to outputs of mean 0 and variance 1."""
+
+    formula = r"1.0507\, (\max(0, x) + 1.6733 \min(0, e^x - 1))"
+    source = "Klambauer, Unterthiner, Mayr & Hochreiter 2017, Self-Normalizing Neural Networks, arXiv 1706.02515"
+    native_low_precision = True
+
+    def compute(self, x: Tensor) -> Tensor:
+        return F.selu(x)
+
+
+@register("softplus")
+class Softplus(Activation):
+    """A smooth ReLU, whose derivative is the sigmoid. A larger `beta` brings it closer to ReLU."""
+
+    formula = r"\frac{1}{\beta} \ln(1 + e^{\beta x})"
+    source = "Dugas et al. 2000, Incorporating Second-Order Functional Knowledge for Better Option Pricing, NIPS"
+    native_low_precision = True
+
+    def __init__(self, beta: PositiveFloat = 1.0):
+        super().__init__()
+        self.beta = beta
+
+    def compute(self, x: Tensor) -> Tensor:
+        return F.softplus(x, self.beta)
 
 
 @register("tanh")

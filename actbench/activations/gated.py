@@ -2,6 +2,8 @@
 
 from typing import Any, Literal
 
+import torch
+from pydantic import PositiveFloat
 from torch import Tensor
 from torch.nn import functional as F
 
@@ -61,6 +63,39 @@ class ReGLU(_Gated):
 
     def gate(self, x: Tensor) -> Tensor:
         return F.relu(x)
+
+
+@register("bilinear")
+class Bilinear(_Gated):
+    """The product of the gate and the value, with no other non-linearity."""
+
+    formula = r"g\,v"
+    source = SHAZEER
+
+    def gate(self, x: Tensor) -> Tensor:
+        return x
+
+
+@register("clamped_swiglu")
+class ClampedSwiGLU(Activation):
+    """The SwiGLU of gpt-oss: a steeper sigmoid, both inputs clamped at `limit`, and 1 added to the value."""
+
+    formula = (
+        r"\bar{g}\,\sigma(\alpha \bar{g})\,(\bar{v} + 1), \quad \bar{g} = \min(g, L), "
+        r"\quad \bar{v} = \max(-L, \min(v, L))"
+    )
+    source = "OpenAI 2025, gpt-oss-120b & gpt-oss-20b Model Card, arXiv 2508.10925; constants as in transformers"
+    gated = True
+
+    def __init__(self, alpha: float = 1.702, limit: PositiveFloat = 7.0):
+        super().__init__()
+        self.alpha = alpha
+        self.limit = limit
+
+    def compute(self, gate: Tensor, value: Tensor) -> Tensor:
+        gate = gate.clamp(max=self.limit)
+        value = value.clamp(-self.limit, self.limit)
+        return gate * torch.sigmoid(self.alpha * gate) * (value + 1)
 
 
 @register("glu")
