@@ -16,7 +16,7 @@ import torch
 from torch import Tensor
 
 from actbench.config.schema import Recipe
-from actbench.data.keys import keyed_generator
+from actbench.data.keys import keyed_generator, keyed_generators
 from actbench.data.packing import TokenData
 from actbench.data.tokenizer import encoder_specials, end_of_text_id, load
 from actbench.errors import BadInput, Problem
@@ -38,13 +38,22 @@ class Masking:
         """Returns how many of the tokens are masked, at least one."""
         return max(1, round(self.fraction * n_tokens))
 
-    def apply(self, tokens: np.ndarray, random: np.random.Generator) -> tuple[np.ndarray, np.ndarray]:
-        """Returns the tokens (T,) with masks, and the masked positions (M,), ascending."""
-        positions = np.sort(random.permutation(len(tokens))[: self.count(len(tokens))])
-        draws = random.random(len(positions))
-        replaced = np.where(draws < 0.8, self.mask_id, random.integers(0, self.vocab_size, len(positions)))
+    def apply(self, tokens: np.ndarray, keys: Sequence[Key]) -> tuple[np.ndarray, np.ndarray]:
+        """Returns the tokens (B, T) with masks, and the masked positions (B, M), ascending. Each row has its key."""
+        B, T = tokens.shape
+        M = self.count(T)
+        positions, random_tokens = np.empty((2, B, M), dtype=np.int64)
+        draws = np.empty((B, M))
+        # Only the random numbers are made row by row: a GPU would wait for more.
+        for row, random in enumerate(keyed_generators(("mask", *key) for key in keys)):
+            positions[row] = random.permutation(T)[:M]
+            draws[row] = random.random(M)
+            random_tokens[row] = random.integers(0, self.vocab_size, M)
+        positions.sort(axis=1)
+        rows = np.arange(B)[:, None]
+        replaced = np.where(draws < 0.8, self.mask_id, random_tokens)
         masked = tokens.copy()
-        masked[positions] = np.where(draws < 0.9, replaced, tokens[positions])
+        masked[rows, positions] = np.where(draws < 0.9, replaced, tokens[rows, positions])
         return masked, positions
 
 
@@ -73,16 +82,12 @@ class MaskedSequences:
 
     def batch(self, samples: np.ndarray, keys: Sequence[Key]) -> Batch:
         """Returns the batch of those samples, each masked by its key."""
-        size, packed = self.length - 2, np.asarray(self.tokens)  # slices of a memory map are slow to make
+        places = self.starts[samples][:, None] + np.arange(self.length - 2)
+        original = np.asarray(self.tokens[places], dtype=np.int64)
         tokens = np.empty((len(samples), self.length), dtype=np.int64)
         tokens[:, 0], tokens[:, -1] = self.cls_id, self.sep_id
-        masked = np.empty((len(samples), self.masking.count(size)), dtype=np.int64)
-        targets = np.empty_like(masked)
-        for row, (start, key) in enumerate(zip(self.starts[samples], keys, strict=True)):
-            original = packed[start : start + size].astype(np.int64)
-            tokens[row, 1:-1], positions = self.masking.apply(original, keyed_generator("mask", *key))
-            masked[row], targets[row] = positions + 1, original[positions]
-        batch = {"tokens": tokens, "masked": masked, "targets": targets}
+        tokens[:, 1:-1], positions = self.masking.apply(original, keys)
+        batch = {"tokens": tokens, "masked": positions + 1, "targets": np.take_along_axis(original, positions, axis=1)}
         return {name: torch.from_numpy(values) for name, values in batch.items()}
 
 
