@@ -1,6 +1,7 @@
 """Pretrained checkpoints are imported and runs exported with the same logits as in `transformers`."""
 
 import json
+import logging
 from functools import partial
 
 import pytest
@@ -10,6 +11,7 @@ from checkpoints import LENGTH, WORDS, bpe_tokenizer, imported, reference, save
 from conftest import command, full_disk, refusal
 from model_sections import act, bert_section, gpt_section
 from pretraining import train
+from safetensors.torch import load_file, save_file
 from tokenizers import decoders
 
 import actbench
@@ -17,6 +19,7 @@ from actbench.cli.generate import generate
 from actbench.evaluation.generation import complete
 from actbench.evaluation.load import load
 from actbench.evaluation.scoring import Scorer
+from actbench.nn.build import skeleton
 from actbench.training.export_model import NEEDS_CODE, export_model, model_type
 
 CLOSE = {"rtol": 1e-5, "atol": 1e-5}
@@ -36,6 +39,19 @@ class Awkward(torch.nn.Module):
         with torch.no_grad():
             mask = x > 0
         return mask * x.float() + torch.linspace(0, 1, x.shape[-1], device=x.device) * x[..., self.order].sin()
+
+class Bounded(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.a, self.b, self.c = (torch.nn.Parameter(torch.tensor(0.25)) for _ in range(3))
+        self.register_buffer("shift", torch.tensor(0.5), persistent=False)
+
+    def forward(self, x):
+        self.a.data.clamp_(0, 1)
+        self.b.data = torch.clamp(self.b, 0, 2)
+        with torch.no_grad():
+            self.c.clamp_(0, 3)
+        return self.a * x.relu() + self.b * x.tanh() + (x + self.c + self.shift).sin()
 
 def branching(x):
     return x.relu() if x.isfinite().all() else x
@@ -111,6 +127,58 @@ def test_an_activation_that_transformers_lacks_is_exported_as_code(tmp_path, kin
         transformers.AutoModel.from_pretrained(tmp_path / "copy", trust_remote_code=False)
     if kind == "gpt2":  # on another device than the one that it was exported on
         assert copy.to("meta").transformer.h[0].mlp(torch.ones(2, 32, device="meta")).is_meta
+
+
+def test_a_model_made_from_an_exports_configuration_starts_as_the_activation_does(tiny_recipe, tmp_path):
+    section = {"activation": {"name": "raf", "sharing": "channel"}}
+    run = train(tiny_recipe("bert", model=section, budget={"steps": 3}))
+    trained = exported(run, tmp_path / "copy")
+    config = transformers.AutoConfig.from_pretrained(tmp_path / "copy")
+    config.num_hidden_layers += 1
+    new = transformers.AutoModelForMaskedLM.from_config(config, trust_remote_code=True)
+    weights = load_file(tmp_path / "copy" / "model.safetensors")
+    save_file({name: x for name, x in weights.items() if "act_fn" not in name}, tmp_path / "copy" / "model.safetensors")
+    without_coefficients = load_classifier(tmp_path / "copy")
+
+    x = torch.linspace(-3, 3, config.intermediate_size)[None]
+    start = skeleton(run.recipe.model, 8, 8).layers[0].feed_forward.activation(x)
+    for layer in (*new.bert.encoder.layer, *without_coefficients.bert.encoder.layer):
+        assert torch.equal(layer.intermediate.intermediate_act_fn(x), start)
+    assert not torch.equal(trained.bert.encoder.layer[0].intermediate.intermediate_act_fn(x), start)
+    assert (tmp_path / "copy" / "modeling_actbench.py").stat().st_size < 20_000, "equal channels are written once"
+
+
+@pytest.mark.parametrize("name", ["Awkward", "Bounded"])
+def test_a_users_buffers_and_constants_start_as_they_do_here(tmp_path, name):
+    run = swapped(tmp_path, "gpt2", f"{{name: mine.py:{name}}}")
+    config = exported(run, tmp_path / "copy").config
+    new = transformers.AutoModelForCausalLM.from_config(config, trust_remote_code=True)
+    original = load(run).layers[1].feed_forward
+    x = torch.randn(2, original.width)
+    torch.testing.assert_close(new.transformer.h[1].mlp.act(x), original.activation(x))
+
+
+def test_coefficients_that_are_clamped_in_place_stay_clamped_and_learn(tmp_path):
+    copy = exported(swapped(tmp_path, "gpt2", "{name: mine.py:Bounded}"), tmp_path / "copy")
+    coefficients = list(copy.transformer.h[0].mlp.act.parameters())
+    for coefficient in coefficients:
+        coefficient.data.fill_(9)
+    (copy(IDS, labels=IDS).loss + copy(IDS, labels=IDS).loss).backward()
+    assert [coefficient.item() for coefficient in coefficients] == [1, 2, 3]
+    assert all(coefficient.grad != 0 for coefficient in coefficients)
+
+
+@pytest.mark.parametrize(
+    ("kind", "tasks"), [("gpt2", ["text-generation"]), ("bert", ["fill-mask", "text-classification"])]
+)
+def test_pipelines_support_an_export_and_other_models_keep_their_classes(tmp_path, monkeypatch, kind, tasks):
+    export_model(swapped(tmp_path, kind, "{name: mish}"), tmp_path / "copy")
+    errors = []
+    monkeypatch.setattr(logging.getLogger("transformers.pipelines.base"), "error", errors.append)
+    for task in tasks:
+        pipeline = transformers.pipeline(task, str(tmp_path / "copy"), trust_remote_code=True)
+        assert type(pipeline.model).__name__.startswith("Actbench") and not errors
+    assert type(transformers.AutoModel.from_pretrained(tmp_path / "model")).__module__.startswith("transformers.models")
 
 
 def test_an_activation_that_branches_is_refused(tmp_path):

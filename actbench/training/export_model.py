@@ -4,8 +4,7 @@ An activation that `transformers` lacks is included as a small Python file.
 """
 
 import textwrap
-from contextlib import redirect_stderr, suppress
-from io import StringIO
+from contextlib import suppress
 from pathlib import Path
 from string import Template
 from typing import Any
@@ -13,18 +12,17 @@ from typing import Any
 import torch
 import yaml
 from safetensors.torch import save_file
-from torch import Tensor, nn
+from torch import Tensor
 
 from actbench import __version__
 from actbench.activations import Activation, canonical, get
-from actbench.activations.loading import error_text
 from actbench.config.placement import POOLER, POOLER_DEFAULT, activation_tag, placement
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import WEIGHTS, check_pretrained, load, recipe_of, tokenizer_of
 from actbench.files import read_object
 from actbench.nn.bert import Bert
-from actbench.nn.build import activation_slots
+from actbench.nn.build import activation_slots, skeleton
 from actbench.nn.gpt import Gpt
 from actbench.nn.hugging_face import (
     ACTIVATIONS,
@@ -39,6 +37,7 @@ from actbench.nn.hugging_face import (
 from actbench.nn.width import widths
 from actbench.store import Run
 from actbench.store.atomic import check_new, new_folder, write_json
+from actbench.training.export_code import write_code
 
 # The values of model settings that `transformers` can represent.
 SUPPORTED: dict[str, tuple[Any, ...]] = {
@@ -52,69 +51,6 @@ MODULE = "modeling_actbench"
 NEEDS_CODE = "load this model with trust_remote_code=True"  # as the activation's name, which an error then quotes
 # Besides the language model's; a decoder gets the first two.
 HEADS = ("ForSequenceClassification", "ForTokenClassification", "ForQuestionAnswering", "ForMultipleChoice")
-SUBCLASS = Template("""
-
-class Actbench$base(OwnActivations, $base):
-    pass
-
-
-Actbench$base.register_for_auto_class("$auto")
-""")
-CODE = Template('''"""Models with the activation functions that they were trained with, which transformers lacks.
-
-Each `activation_N` is a function's graph as torch.export writes it: coefficients and inputs (N, F) to outputs (N, F).
-"""
-
-from copy import copy
-
-import torch
-from torch import inf, nan, nn
-from transformers import $bases
-
-$functions
-
-LAYERS = [
-$layers]
-
-
-class Activation(nn.Module):
-    """A function of (..., F) with learned coefficients, computed in fp32."""
-
-    def __init__(self, function, tensors):
-        super().__init__()
-        self.function, self.names = function, list(tensors)
-        for name, (shape, dtype, learned) in tensors.items():
-            zeros = torch.zeros(shape, dtype=dtype)
-            self.register_parameter(name, nn.Parameter(zeros)) if learned else self.register_buffer(name, zeros)
-
-    def forward(self, *inputs):
-        self.device = inputs[0].device
-        tensors = [*(getattr(self, name) for name in self.names), *(x.flatten(0, -2) for x in inputs)]
-        (y,) = self.function(self, *(x.float() if x.is_floating_point() else x for x in tensors))
-        return y.reshape(inputs[0].shape).to(inputs[0].dtype)
-
-
-class GatedMLP(nn.ModuleDict):
-    """A Llama's feed-forward block whose activation receives both the gate and the value."""
-
-    def forward(self, x):
-        return self.down_proj(self.act_fn(self.gate_proj(x), self.up_proj(x)))
-
-
-class OwnActivations:
-    """Builds a model of transformers, and replaces its activations."""
-
-    def __init__(self, config):
-        unknown, config.$key = config.$key, "$placeholder"
-        super().__init__(config)
-        if hasattr(getattr(self, "classifier", None), "config"):  # RoFormer's looks its activation up at each call
-            self.classifier.config = copy(config)
-        config.$key = unknown  # so that loading without this file fails
-        for layer, (function, tensors) in zip(self.base_model.$layer, LAYERS):
-            layer.$activation = Activation(function, tensors)
-            if config.model_type == "llama":
-                layer.mlp = GatedMLP(layer.mlp.named_children())
-$classes''')
 CARD = Template("""$header
 # $name
 
@@ -143,6 +79,8 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     recipe = recipe_of(run)
     section = recipe.model
     kind = model_type(section)
+    # Made before the trained model is loaded, so that the two are never in memory together.
+    untrained = _layer_activations(skeleton(section, vocab_size=1, length=1))
     model, tokenizer, layout = load(run).eval(), tokenizer_of(run), layout_of(vars(section))
     specs = [spec for slot, spec in placement(section).items() if slot != POOLER]
     width = next(width for slot, width in widths(section).items() if slot != POOLER)  # which all layers have
@@ -179,7 +117,8 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
         key, family = KEYS.get(kind, KEYS["bert"]).activation, type(config).__name__.removesuffix("Config")
         heads = HEADS if section.family == "bert" else HEADS[:2]
         bases = {auto: base, "AutoModel": f"{family}Model", **{f"AutoModel{head}": family + head for head in heads}}
-        code, coefficients = _code(model, bases, layout, width, (key, getattr(config, key)))
+        trained = _layer_activations(model)
+        code, coefficients = write_code(trained, untrained, bases, NAMES[layout], width, (key, getattr(config, key)))
         tensors |= coefficients
         setattr(config, key, NEEDS_CODE)
         config.architectures = [f"Actbench{base}"]
@@ -199,6 +138,10 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
             (work / f"{MODULE}.py").write_text(code, encoding="utf-8")
         (work / "README.md").write_text(_card(run, auto, trust=bool(code)), encoding="utf-8")
     return {"run": run.id, "folder": str(folder), "class": auto, "trust_remote_code": bool(code)}
+
+
+def _layer_activations(model: Bert | Gpt) -> list[Activation]:
+    return [activation for slot, activation in activation_slots(model).items() if slot != POOLER]
 
 
 def _update(path: Path, **values: Any) -> None:
@@ -232,69 +175,6 @@ def library_activation(spec: ActivationSpec) -> str | None:
         if written in (known, {**known, "name": GLUS.get(known["name"])}):
             return name
     return None
-
-
-class _Compute(nn.Module):
-    """An activation's `compute` as a module."""
-
-    def __init__(self, activation: Activation):
-        super().__init__()
-        self.activation = activation
-
-    def forward(self, inputs: list[Tensor]) -> Tensor:
-        return self.activation.compute(*inputs)
-
-
-@torch.no_grad()  # otherwise a `with torch.no_grad()` in the activation becomes a subgraph
-def _graph(activation: Activation, width: int) -> torch.export.ExportedProgram:
-    """Exports the activation as a single graph with inputs (N, F). Raises BadInput if that fails."""
-    inputs = [torch.ones(3, width) for _ in range(1 + activation.gated)]
-    rows = [{0: torch.export.Dim.DYNAMIC} for _ in inputs]
-    try:
-        with redirect_stderr(StringIO()):  # torch prints the partial graph there
-            program = torch.export.export(_Compute(activation), (inputs,), dynamic_shapes=(rows,))
-        if list(program.graph_module.children()):
-            raise ValueError("it is several graphs")
-    except Exception as error:  # torch may raise anything while tracing user code
-        hint = "torch.export must make one graph of it: use torch.where in the place of `if`, and no autocast"
-        raise BadInput(Problem(f"cannot be exported: {error_text(error)}", key="model.activation", hint=hint)) from None
-    return program
-
-
-def _code(
-    model: Bert | Gpt, bases: dict[str, str], layout: str, width: int, setting: tuple[str, str]
-) -> tuple[str, dict[str, Tensor]]:
-    """Returns source for subclasses of `bases` with the activations of `model`, and their coefficients by their keys.
-
-    `bases` are by their Auto class. `setting` is the configuration's key for the activation, and the value that they
-    are built with.
-    """
-    names, functions, layers, coefficients = NAMES[layout], dict[str, str](), list[str](), dict[str, Tensor]()
-    activations = (activation for slot, activation in activation_slots(model).items() if slot != POOLER)
-    for number, activation in enumerate(activations):
-        program = _graph(activation, width)
-        tensors = {**program.state_dict, **program.constants}
-        targets = [spec.target for spec in program.graph_signature.input_specs if spec.target is not None]
-        shapes = {}
-        for target in targets:
-            name = target.removeprefix("activation.").replace(".", "_")
-            shapes[name] = (tuple(tensors[target].shape), tensors[target].dtype, tensors[target].requires_grad)
-            coefficients[f"{names.layer}.{number}.{names.activation}.{name}"] = tensors[target]
-        code = program.graph_module.code.strip().replace("device(type='cpu')", "self.device")
-        function = functions.setdefault(code, f"activation_{len(functions)}")
-        layers.append(f"    ({function}, {shapes}),\n")
-    written = "\n\n\n".join(code.replace("def forward(", f"def {name}(", 1) for code, name in functions.items())
-    source = CODE.substitute(
-        bases=", ".join(bases.values()),
-        functions=written,
-        layers="".join(layers),
-        key=setting[0],
-        placeholder=setting[1],
-        layer=names.layer.partition(".")[2],
-        activation=names.activation,
-        classes="".join(SUBCLASS.substitute(auto=auto, base=base) for auto, base in bases.items()),
-    )
-    return source, coefficients
 
 
 def _interleaved(qkv: Tensor, n_heads: int) -> Tensor:
