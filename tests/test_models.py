@@ -174,3 +174,10 @@ def test_no_product_makes_all_logits(gradients, monkeypatch):
         CrossEntropy()(*loss_inputs())
     rows = [len(call.args[0]) for call in linear.call_args_list if call.args[1].shape == (V, D)]
     assert sum(rows) == N and max(rows) == 10
+
+
+def test_logits_keep_documents_apart_as_the_loss_does():
+    model, tokens, targets = randomized(build(gpt_section(), VOCABULARY, LENGTH, seed=0)).eval(), ids(), ids(seed=2)
+    documents = (torch.arange(tokens.shape[1]) >= 3).long().expand_as(tokens)
+    loss = F.cross_entropy(model(tokens, documents=documents).flatten(0, 1), targets.flatten())
+    torch.testing.assert_close(loss, model(tokens, targets, documents))

@@ -54,9 +54,9 @@ class Gpt(nn.Module):
         """Embeddings (B, T, D), and (T, D) of positions if there are any -> the first block's input (B, T, D)."""
         return self.dropout(tokens if positions is None else tokens + positions)
 
-    def logits(self, tokens: Tensor) -> Tensor:
-        """Token ids (B, T) -> logits of each next token (B, T, V)."""
-        return self.head.logits(self.encode(tokens))
+    def logits(self, tokens: Tensor, documents: Tensor | None = None) -> Tensor:
+        """Token ids (B, T) -> logits of each next token (B, T, V). With `documents` as in `encode`."""
+        return self.head.logits(self.encode(tokens, documents))
 
     def forward(self, tokens: Tensor, targets: Tensor | None = None, documents: Tensor | None = None) -> Tensor:
         """Mean negative log-likelihood of the next tokens, in nats. `tokens` and `targets` are (B, T).
@@ -64,5 +64,5 @@ class Gpt(nn.Module):
         With `documents` as in `encode`. Without `targets`, the logits (B, T, V).
         """
         if targets is None:
-            return self.logits(tokens)
+            return self.logits(tokens, documents)
         return self.head(self.encode(tokens, documents).flatten(0, 1), targets.flatten())
