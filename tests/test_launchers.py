@@ -10,7 +10,7 @@ import time
 from unittest import mock
 
 import pytest
-from conftest import COMMAND, refusal
+from conftest import COMMAND, ROOT, refusal
 
 from actbench.config import load_recipe
 from actbench.store import Run
@@ -260,3 +260,33 @@ def test_times_are_read_as_slurm_reads_them():
     slurm = pytest.importorskip("actbench.study.launchers.slurm")
     times = {"90": 90, "1:30": 2, "2:00:00": 120, "1-0": 1440, "1-12:30": 2190, "0-0:0:1": 1, "1-2:3:4": 1564, "0": 0}
     assert {text: slurm.Options(time=text).time for text in times} == times
+
+
+@pytest.mark.parametrize(
+    ("variable", "gpus"),
+    [("-1", []), ("", []), ("NoDevFiles", []), ("0,2,-1,1", ["0", "2"]), ("GPU-89ab,MIG-7f", ["GPU-89ab", "MIG-7f"])],
+)
+def test_the_visible_gpus_end_at_the_first_entry_that_names_none(monkeypatch, variable, gpus):
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", variable)
+    assert local.visible_gpus() == gpus
+
+
+def test_a_job_in_a_hidden_partition_is_found(tmp_path, monkeypatch):
+    pytest.importorskip("submitit")
+    for name, text in {"srun": "", "squeue": 'case " $* " in *" --all "*) echo 7 RUNNING;; esac'}.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert open_launcher("slurm", tmp_path, tmp_path, {}).states == {"7": "RUNNING"}
+
+
+def test_a_documented_command_for_a_gpu_partition_asks_for_a_gpu():
+    files = [
+        ROOT / "README.md",
+        *ROOT.glob("docs/*.md"),
+        *ROOT.glob("recipes/**/*.md"),
+        *ROOT.glob("recipes/**/*.yaml"),
+    ]
+    for file in files:
+        for command in re.findall(r"actbench .*partition=gpu.*", file.read_text(encoding="utf-8")):
+            assert re.search(r"gpus_per_|gres=", command), file

@@ -1,5 +1,5 @@
 # league.yaml's question at GPT-2 small's size, for GELU and the five of the papers' claims: 54 runs of some hours each on a GPU.
-#   actbench study run recipes/studies/league-small.yaml --launcher slurm --launcher-set partition=gpu
+#   actbench study run recipes/studies/league-small.yaml --launcher slurm --launcher-set partition=gpu --launcher-set gpus_per_node=1
 # --set budget.tokens=200_000_000 makes them shorter. Without --set corpus the text is Wikipedia, from the hub.
 extends: league.yaml
 name: league-small

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import takewhile
 from multiprocessing.connection import Connection
 from multiprocessing.context import ForkServerContext
 from pathlib import Path
@@ -28,6 +29,7 @@ from actbench.training.signals import leave_signals_to_parent
 # A fork server imports these once and forks a clean process per task, which has no import cost and inherits no other
 # task's memory, threads or compiled code.
 PRELOADED = ["actbench.training.pretrain", "actbench.training.finetune", "actbench.study.tasks"]
+GPU_NAME = re.compile(r"\d+|(GPU|MIG)-.+")
 
 
 class Options(Section):
@@ -121,11 +123,15 @@ def default_jobs() -> int:
 
 
 def visible_gpus() -> list[str]:
-    """The machine's GPUs, or those that CUDA_VISIBLE_DEVICES names."""
+    """The machine's GPUs, or those that CUDA_VISIBLE_DEVICES names.
+
+    As in CUDA, the list ends before the first entry that is neither an index nor a UUID, such as -1 or NoDevFiles.
+    """
     names = os.environ.get("CUDA_VISIBLE_DEVICES")
     if names is None:
         return [str(number) for number in range(torch.cuda.device_count())]
-    return [name.strip() for name in names.split(",") if name.strip()]
+    entries = [entry.strip() for entry in names.split(",")]
+    return list(takewhile(GPU_NAME.fullmatch, entries))
 
 
 def _work(sender: Connection, task: Task, runs: Path, log: Path | None, threads: int, gpus: list[str]) -> None:

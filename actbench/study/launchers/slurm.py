@@ -142,9 +142,10 @@ def _is_running(job: str) -> bool:
 
 
 def _squeue(*options: str, timeout: float | None = None) -> subprocess.CompletedProcess[str]:
-    """Calls squeue without the user's default filters, such as SQUEUE_PARTITION."""
+    """Calls squeue on all partitions, hidden ones too, without the user's default filters, such as SQUEUE_PARTITION."""
     env = {name: value for name, value in os.environ.items() if not name.startswith("SQUEUE_")}
-    return subprocess.run(["squeue", "--noheader", *options], capture_output=True, text=True, timeout=timeout, env=env)
+    command = ["squeue", "--noheader", "--all", *options]
+    return subprocess.run(command, capture_output=True, text=True, timeout=timeout, env=env)
 
 
 class SlurmLauncher:
