@@ -27,6 +27,13 @@ LAST_WORD = {
     "doc_to_target": "{{' ' + choices[0]}}",
     "metric_list": [{"metric": "perplexity"}, {"metric": "acc"}],
 }
+SHUFFLING = """
+import random
+from datasets import Dataset
+
+def shuffled(docs):
+    return Dataset.from_list([{**doc, "query": " ".join(random.sample(doc["query"].split(), 3))} for doc in docs])
+"""
 KINDS = {"pick": CHOICE, "lambada": LAST_WORD, "blimp": {**CHOICE, "doc_to_text": "", "target_delimiter": ""}}
 
 
@@ -101,3 +108,14 @@ def test_a_task_that_cannot_be_loaded_is_named_and_stops_no_other(harness, decod
     assert (data["items"], data["of"], data["subset"]) == (3, 12, True)
     no_data, group = refusal(next, runs).splitlines()
     assert "sciq: the task's data set cannot be loaded" in no_data and "both: a set of 2 tasks" in group
+
+
+def test_a_task_that_draws_random_numbers_gives_every_model_the_same_items(harness, decoder, tmp_path):
+    (tmp_path / "shuffling.py").write_text(SHUFFLING)
+    config = (tmp_path / "pick.yaml").read_text().removesuffix("}")
+    (tmp_path / "pick.yaml").write_text(config + ', "process_docs": !function shuffling.shuffled}')
+    hashes = set()
+    for runs in ("first", "second"):
+        (run,) = evaluate(plan_zero_shot(decoder, [HarnessTask("pick", None)], tmp_path / runs), print)
+        hashes.add(run.info["data"]["items_sha256"])
+    assert len(hashes) == 1

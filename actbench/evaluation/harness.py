@@ -2,13 +2,17 @@
 
 import contextlib
 import os
+import random
 import sys
 from functools import cache
 from pathlib import Path
 from typing import Any
 
+import numpy as np
+import torch
 from lm_eval.api.model import TemplateLM
 from lm_eval.api.registry import register_model
+from lm_eval.defaults import DEFAULT_OTHER_SEED, DEFAULT_RANDOM_SEED
 from lm_eval.evaluator import evaluate
 from lm_eval.models.utils import handle_stop_sequences, normalize_gen_kwargs
 from lm_eval.tasks import TaskManager
@@ -112,6 +116,7 @@ def score_task(task: HarnessTask, scorer: Scorer) -> Result:
     Raises BadInput as `_load` does, and for tasks that the harness rejects as multimodal or unsafe; RunFailed for a
     task that reports none of the metrics in HEADLINES.
     """
+    _seed()
     loaded = _load(task.name)
     os.environ["DISABLE_MULTIPROC"] = "1"  # or the harness forks to bootstrap while torch's threads are running
     try:
@@ -151,6 +156,13 @@ def score_task(task: HarnessTask, scorer: Scorer) -> Result:
     return Result(summary, {"data": data})
 
 
+def _seed() -> None:
+    """Seeds the global generators as the harness' own command does: some tasks shuffle their choices with them."""
+    random.seed(DEFAULT_RANDOM_SEED)
+    np.random.seed(DEFAULT_OTHER_SEED)
+    torch.manual_seed(DEFAULT_OTHER_SEED)
+
+
 def _load(name: str) -> Any:
     """Loads a task or a group. Raises BadInput for a missing data set, and a group without an aggregate metric."""
     try:
@@ -166,4 +178,5 @@ def _load(name: str) -> Any:
         raise BadInput(Problem(f"a set of {len(tasks)} tasks, for which the harness reports no mean", name, hint=hint))
     for task in tasks.values():
         task.set_config(key="num_fewshot", value=0)
+        task.set_fewshot_seed(DEFAULT_OTHER_SEED)
     return loaded
