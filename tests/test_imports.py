@@ -2,8 +2,10 @@
 
 import ast
 import json
+import re
 import subprocess
 import sys
+import tomllib
 from functools import cache
 from importlib.util import resolve_name
 
@@ -105,3 +107,13 @@ def test_activations_and_tables_can_be_imported_without_torch():
     for module, heavy in (("activations", {"torch", "numpy"}), ("report.difference_tables", {"torch", "matplotlib"})):
         code = f"import sys, actbench.{module}; assert not {heavy} & set(sys.modules)"
         subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_every_imported_library_is_declared():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    extras = [names for extra, names in project["optional-dependencies"].items() if extra != "dev"]
+    requirements = [*project["dependencies"], *(name for names in extras for name in names)]
+    declared = {re.match(r"[\w-]+", requirement)[0].replace("-", "_") for requirement in requirements}
+    packages = {"PIL": "pillow", "yaml": "pyyaml", "mlflow": "mlflow_skinny"}
+    for _, place, (module, *_) in imports():
+        assert packages.get(module, module) in {*declared, *sys.stdlib_module_names, "actbench"}, place

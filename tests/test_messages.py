@@ -40,6 +40,10 @@ def test_a_name_is_shown_in_every_encoding_and_steers_no_terminal(installed, tmp
     assert listed["run"] == run.id
 
 
+needs_full_device = pytest.mark.skipif(not Path("/dev/full").exists(), reason="no /dev/full, as on macOS")
+
+
+@needs_full_device
 def test_a_full_disk_is_told(tmp_path):
     with Path("/dev/full").open("w") as full:
         command = [sys.executable, "-m", "actbench", "runs", "list", "--runs", str(tmp_path)]
@@ -47,6 +51,7 @@ def test_a_full_disk_is_told(tmp_path):
     assert (done.returncode, done.stderr) == (1, "error: cannot write any more: No space left on device\n")
 
 
+@needs_full_device
 def test_messages_that_cannot_be_written_change_no_exit_code(tmp_path):
     with Path("/dev/full").open("w") as full:
         command = [sys.executable, "-m", "actbench", "runs", "show", "none"]
