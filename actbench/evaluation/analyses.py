@@ -25,6 +25,7 @@ from actbench.evaluation.text import Text
 from actbench.evaluation.weight_rank import model_ranks
 from actbench.nn.bert import Bert
 from actbench.nn.build import activation_slots
+from actbench.nn.float64 import to_float64, where_float64_exists
 from actbench.nn.gpt import Gpt
 from actbench.store import FINDINGS, Run
 
@@ -108,7 +109,7 @@ def similarity(model: Bert | Gpt, batches: Iterable[Batch]) -> dict[str, Any]:
 def cosines(states: Tensor) -> Tensor:
     """(S, N, D) -> (S, S) in fp64: the cosine of each pair of states, summed over tokens. A state of zeros has 0."""
     unit = F.normalize(states.float(), dim=-1)
-    return torch.einsum("ind,jnd->ij", unit, unit).double()
+    return to_float64(torch.einsum("ind,jnd->ij", unit, unit))
 
 
 def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> dict[str, Any]:
@@ -153,7 +154,7 @@ def gradient_norms(model: nn.Module, tokens: int) -> dict[str, dict[str, float]]
             _, number, part, *_ = name.split(".")
             layer = squares.setdefault(f"layers.{number}", {"block": 0.0, "feed_forward": 0.0, "attention": 0.0})
             for key in {"block", part} & layer.keys():
-                layer[key] += parameter.grad.double().square().sum().item()
+                layer[key] += to_float64(parameter.grad).square().sum().item()
     return {name: {key: math.sqrt(value) / tokens for key, value in layer.items()} for name, layer in squares.items()}
 
 
@@ -168,16 +169,17 @@ class _Statistics:
         self.hook = activation.register_forward_hook(self._forward)
 
     def _forward(self, module: nn.Module, inputs: tuple[Tensor, ...], output: Tensor) -> None:
-        outputs = output.detach().float().flatten(0, -2)  # (R, F)
+        outputs = where_float64_exists(output.detach()).float().flatten(0, -2)  # (R, F)
         self.rows += len(outputs)
         self.has_output = (outputs != 0).any(0) | self.has_output
         self.squares = outputs.double().square().sum(0) + self.squares
-        self.inputs, self.outputs = self.inputs + _sums(inputs[0].detach().float()), self.outputs + _sums(outputs)
+        self.inputs = self.inputs + _sums(where_float64_exists(inputs[0].detach()).float())
+        self.outputs = self.outputs + _sums(outputs)
         for x in inputs:
             x.register_hook(self._backward)
 
     def _backward(self, gradient: Tensor) -> None:
-        self.has_gradient = (gradient != 0).flatten(0, -2).any(0) | self.has_gradient
+        self.has_gradient = where_float64_exists((gradient != 0).flatten(0, -2).any(0)) | self.has_gradient
 
 
 def _sums(x: Tensor) -> Tensor:

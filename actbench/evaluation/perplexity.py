@@ -54,7 +54,7 @@ def likelihood(
             if not counts:
                 before_repeat()
             count = batch["targets"].numel() if counts else 0
-            nats += model(**{key: value.to(device) for key, value in batch.items()}).double().item() * count
+            nats += model(**{key: value.to(device) for key, value in batch.items()}).item() * count
             tokens += count
     model.train(was_training)
     return Likelihood(nats, tokens)

@@ -11,6 +11,7 @@ from torch import Tensor
 from torch.distributed.tensor import DTensor
 
 from actbench.nn.bert import Bert
+from actbench.nn.float64 import where_float64_exists
 from actbench.nn.gpt import Gpt
 
 MATRICES = {"up": "in", "gate": "gate", "down": "out"}  # by the name of the module
@@ -39,7 +40,8 @@ def matrix_ranks(weight: Tensor) -> dict[str, float]:
     """
     if isinstance(weight, DTensor):  # sharded: every process takes part in gathering it
         weight = weight.full_tensor()
-    values, tiny = torch.linalg.svdvals(weight.detach().float()).double(), torch.finfo(torch.float64).tiny
+    values = torch.linalg.svdvals(where_float64_exists(weight.detach()).float()).double()
+    tiny = torch.finfo(torch.float64).tiny
     K, largest = values.shape[-1], values[..., :1]
     entropy = torch.special.entr(values / values.sum(-1, keepdim=True).clamp_min(tiny)).sum(-1)
     effective = torch.where(largest[..., 0] > 0, entropy.exp(), 0.0)

@@ -14,6 +14,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from actbench.config.model import MoeSection
+from actbench.nn.float64 import to_float64
 
 ROUTER_LOSSES = ("load_balance", "router_z")
 
@@ -110,12 +111,12 @@ def watch_routers(model: nn.Module) -> Iterator[dict[str, Tensor]]:
     sums: dict[str, Tensor] = {}
 
     def add(layer: str, router: nn.Module, inputs: Any, routing: Routing) -> None:
-        logits = routing.logits.detach().double()
+        logits = to_float64(routing.logits.detach())
         log_probabilities = logits.log_softmax(-1)
         probabilities = log_probabilities.exp()
         tokens, entropy = logits.new_tensor(len(logits)), -(probabilities * log_probabilities).sum()
         scalars = torch.stack([tokens, entropy, logits.logsumexp(-1).square().sum()])
-        choices = torch.bincount(routing.experts.flatten(), minlength=logits.shape[-1])
+        choices = torch.bincount(routing.experts.flatten().to(logits.device), minlength=logits.shape[-1])
         sums[layer] = sums.get(layer, 0) + torch.cat([scalars, choices, probabilities.sum(0)]).cpu()
 
     with contextlib.ExitStack() as hooks:

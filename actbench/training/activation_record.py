@@ -55,7 +55,7 @@ def coefficients_row(model: nn.Module, grads: Gradients) -> dict[str, Any]:
 def _summary(numbers: Tensor | None) -> Any:
     if numbers is None or numbers.numel() <= MAX_VALUES:
         return None if numbers is None else numbers.tolist()
-    exact = numbers.double()
+    exact = numbers.cpu().double()
     std = exact.std(correction=0)
     return {"mean": exact.mean().item(), "std": std.item(), "min": exact.min().item(), "max": exact.max().item()}
 

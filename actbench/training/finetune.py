@@ -117,8 +117,10 @@ class Finetuning(Loop):
         self.trained = set_trainable(model, plan.settings.tune, plan.seed)
         loss = partial(_loss, regression=plan.data.task.kind == "regression")
         recipe = _recipe(plan, self.examples, hardware)
-        encoder.tokens.sparse = recipe.batch.accumulate > 1  # avoids a dense embedding gradient per micro-batch
-        super().__init__(TrainingModule(model, recipe, loss), fabric_on(hardware), writer)
+        fabric = fabric_on(hardware)
+        # A dense gradient of the embeddings for each micro-batch is slow on a CPU. Apple's GPU has no other.
+        encoder.tokens.sparse = recipe.batch.accumulate > 1 and fabric.device.type == "cpu"
+        super().__init__(TrainingModule(model, recipe, loss), fabric, writer)
         self.epochs = self.best_epoch = 0
         self.best_score = -math.inf
         self.null_threshold: float | None = None  # SQuAD 2.0's, of the best epoch
@@ -172,7 +174,7 @@ class Finetuning(Loop):
     def validate(self, coefficient_gradients: Gradients) -> None:
         """Records the epoch that ended, and keeps its weights if they are the best."""
         scores, _, null_threshold = self._score(self.selection)
-        loss = torch.stack(self.module.losses).double().mean().item()
+        loss = torch.stack(self.module.losses).cpu().double().mean().item()
         if not math.isfinite(loss):
             raise RunFailed(f"the loss is no longer finite at step {self.step}")
         self.module.losses.clear()
