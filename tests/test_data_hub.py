@@ -26,6 +26,15 @@ def read(**options):
     source = documents.open_source(HubCorpus(source="hub", **{"dataset": "org/name", **options}), silent)
     return [source.key["revision"], *("".join(document.blocks) for document in source.documents(None))]
 
+def one_by_one(switches):
+    texts, position = [], None
+    for streaming in switches:
+        source = documents.open_source(HubCorpus(source="hub", dataset="org/name", streaming=streaming), silent)
+        document = next(source.documents(position))
+        texts.append("".join(document.blocks))
+        position = json.loads(json.dumps(document.position()))
+    return texts
+
 def download(dataset):
     return (hub.download(dataset, "train*", "look elsewhere") / "train.jsonl").read_text()
 
@@ -121,6 +130,12 @@ def test_packing_resumes_after_a_lost_connection(online, tmp_path):
         hub.unreachable, hub.requests = set(), []
         assert ask("pack", cache=cache, streaming=streaming) == unbroken
         assert not streaming or not [line for line in hub.requests if re.match("GET .*large-[12]", line)]
+
+
+def test_reading_resumes_again_after_a_switch_between_streamed_and_local_rows(online):
+    _, ask, _ = online
+    for switches in ([True, False, False, False], [False, True, True, False]):
+        assert ask("one_by_one", switches=switches) == ROWS[:4]
 
 
 @pytest.mark.parametrize("source", ["glue", "squad", "corpus"])

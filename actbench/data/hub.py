@@ -77,11 +77,13 @@ def _documents(corpus: HubCorpus, commit: str, position: Any) -> Iterator[Docume
     n_read, state, was_streamed = position or (0, None, False)
     try:
         rows, is_streamed = _rows(corpus, commit)
-        if n_read and is_streamed == was_streamed:
+        # A stream and a local copy have incompatible states, so after a switch the rows are read again and skipped.
+        # `rows.skip` would give them a third kind of state.
+        n_skipped = 0 if is_streamed == was_streamed else n_read
+        if n_read and not n_skipped:
             rows.load_state_dict(state)
-        elif n_read:  # a stream and a local copy have incompatible states
-            rows = rows.skip(n_read)
-        for row in islice(rows, None if corpus.max_documents is None else corpus.max_documents - n_read):
+        n_left = None if corpus.max_documents is None else corpus.max_documents - n_read
+        for row in islice(islice(rows, n_skipped, None), n_left):
             n_read += 1
             text = row_text(row, corpus.text_field, f"{corpus.dataset}: row {n_read}")
             if text is not None:
