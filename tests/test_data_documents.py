@@ -19,7 +19,7 @@ from actbench.data import documents
 from actbench.data.documents import files_source
 from actbench.data.split import validation_files
 from actbench.evaluation.text import Text
-from actbench.store import Run, identity_hash
+from actbench.store import identity_hash
 
 
 @pytest.fixture(autouse=True)
@@ -295,13 +295,12 @@ def test_equal_keys_mean_equal_documents():
     assert files_source(["a.txt"]).key != first
 
 
-def test_an_evaluation_keeps_its_identity_unless_its_text_had_other_line_ends_or_blank_rows(tmp_path):
+def test_an_evaluation_keeps_its_identity_unless_its_text_had_other_line_ends_or_blank_rows(decoder):
     """Such text was once measured with its carriage returns, and with a token for each blank row."""
-    parent = Run(tmp_path / "never read")
     for name, content, is_same in (("a.txt", TEXT, True), ("b.txt", WINDOWS, False), ("c.json", '["a", ""]', False)):
         write(name, content)
         former = identity_hash({"text": files_source([name]).key})
-        assert (Text(parent, (name,)).identity["text"] == former) == is_same
+        assert (Text(decoder, (name,)).identity["text"] == former) == is_same
 
 
 def test_a_folder_that_datasets_saved_is_read_with_its_splits():

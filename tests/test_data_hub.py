@@ -22,8 +22,8 @@ from actbench.data import documents, hub, packing, shards
 from actbench.errors import ActbenchError, silent
 shards.SHARD_BYTES = 1 << 14
 
-def read(**options):
-    source = documents.open_source(HubCorpus(source="hub", **{"dataset": "org/name", **options}), silent)
+def read(marks=(), **options):
+    source = documents.open_source(HubCorpus(source="hub", **{"dataset": "org/name", **options}), silent, marks)
     return [source.key["revision"], *("".join(document.blocks) for document in source.documents(None))]
 
 def one_by_one(switches):
@@ -130,6 +130,12 @@ def test_packing_resumes_after_a_lost_connection(online, tmp_path):
         hub.unreachable, hub.requests = set(), []
         assert ask("pack", cache=cache, streaming=streaming) == unbroken
         assert not streaming or not [line for line in hub.requests if re.match("GET .*large-[12]", line)]
+
+
+def test_a_row_is_split_at_a_written_out_end_of_text_token(online):
+    _, ask, _ = online
+    assert ask("read", marks=["ment"], max_documents=2) == [COMMIT, "docu", " 0", "docu", " 1"]
+    assert ask("read", marks=["ment"], literal_end_of_text=True) == [COMMIT, *ROWS]
 
 
 def test_reading_resumes_again_after_a_switch_between_streamed_and_local_rows(online):

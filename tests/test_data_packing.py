@@ -123,7 +123,7 @@ def test_one_long_block_is_cut_in_linear_time(monkeypatch):
 
 def test_each_text_decides_its_split_and_the_tokenizer_sees_training_text(seen):
     texts = ["A<|endoftext|>in a t\u00e9xt", *LINES]
-    data = pack(corpus_of([*texts, "", " \n"]), TRAINED)
+    data = pack(corpus_of([*texts, "", " \n"], literal_end_of_text=True), TRAINED)
     train, held_out = splits_of(data)
     assert held_out == [text for text in texts if split_hash(text) < FRACTION]
     assert train == [text for text in texts if text not in held_out] == seen[0]

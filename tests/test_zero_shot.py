@@ -107,9 +107,9 @@ def test_equal_inputs_share_a_row_and_keep_their_own_scores(scorer):
     assert shapes == [(1, 3)] and together == pytest.approx([scorer.score([one])[0][0] for one in equal], rel=1e-5)
 
 
-def test_a_tokenizer_without_end_of_text_is_refused(decoder, monkeypatch):
+def test_a_tokenizer_without_end_of_text_needs_a_context(decoder, monkeypatch):
     monkeypatch.setattr("actbench.data.tokenizer.ENDS_OF_TEXT", ("[END]",))
-    assert "no token that ends a text" in refusal(Scorer, decoder, load(decoder), 5)
+    assert "no token that ends a text" in refusal(Scorer(decoder, load(decoder), 5).encode, "", "the")
 
 
 def test_spaces_at_the_end_of_a_context_belong_to_the_continuation(scorer):

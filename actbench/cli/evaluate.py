@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from actbench.cli.options import RUNS, CorpusOption, JsonOption, RunsArgument, RunsOption, find_runs
+from actbench.cli.options import RUNS, CorpusOption, JsonOption, LiteralEndOption, RunsArgument, RunsOption, find_runs
 from actbench.cli.output import print_json, print_rows, readable
 from actbench.errors import say
 
@@ -91,6 +91,7 @@ def zero_shot(
     batch_size: Annotated[int, typer.Option(min=1, help="Sequences at once; scores do not depend on it.")] = 32,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
+    literal_end_of_text: LiteralEndOption = None,
 ) -> None:
     """Score decoders on tasks without training on them, by the likelihood of continuations, in fp32.
 
@@ -104,7 +105,9 @@ def zero_shot(
 
     parents = [check_decoder(parent) for parent in find_runs(run, runs)]
     chosen = find_tasks([name.strip() for name in tasks.split(",")], data, limit)
-    plans = [plan for parent in parents for plan in plan_zero_shot(parent, chosen, runs, batch_size)]
+    plans = [
+        plan for parent in parents for plan in plan_zero_shot(parent, chosen, runs, batch_size, literal_end_of_text)
+    ]
     try:
         for _ in evaluate(plans, say):
             pass

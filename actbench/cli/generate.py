@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from actbench.cli.options import RUNS, JsonOption, LookInOption, RunArgument
+from actbench.cli.options import RUNS, JsonOption, LiteralEndOption, LookInOption, RunArgument
 from actbench.cli.output import print_json
 from actbench.errors import BadInput, Problem
 
@@ -17,6 +17,7 @@ def generate(
     seed: Annotated[int, typer.Option(min=0, max=2**64 - 1, help="Sampling seed.")] = 0,
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
+    literal_end_of_text: LiteralEndOption = None,
 ) -> None:
     """Continue a text with a decoder: a run of a GPT.
 
@@ -30,7 +31,8 @@ def generate(
     if prompt.encode(errors="replace").decode() != prompt:
         raise BadInput(Problem("is not UTF-8", "PROMPT", hint="set the terminal's encoding to UTF-8"))
     decoder = check_decoder(find_run(run, runs))
-    text = complete(Scorer(decoder, load_on_device(decoder), 1), prompt, (), max_tokens, temperature, seed)
+    scorer = Scorer(decoder, load_on_device(decoder), 1, literal_end_of_text)
+    text = complete(scorer, prompt, (), max_tokens, temperature, seed)
     if as_json:
         print_json({"run": decoder.id, "prompt": prompt, "text": text})
     else:

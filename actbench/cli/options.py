@@ -83,6 +83,13 @@ CorpusOption = Annotated[
     list[str] | None,
     typer.Option(help="A text file or a quoted glob, repeatable; default: the run's own held-out documents."),
 ]
+LiteralEndOption = Annotated[
+    bool | None,
+    typer.Option(
+        "--literal-end-of-text/--no-literal-end-of-text",
+        help="Read <|endoftext|> in a text as ordinary text, not as that token; default: as the run's recipe says.",
+    ),
+]
 FigureOption = Annotated[Path, typer.Option("-o", "--output", help="An .svg, .png or .pdf file.")]
 JsonOption = Annotated[bool, typer.Option("--json", help="Print the result as one JSON object.")]
 LauncherOption = Annotated[str, typer.Option(help="Where to run: local, slurm or ray.")]

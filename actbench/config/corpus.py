@@ -29,6 +29,8 @@ class FilesCorpus(Section):
     """the key or column that holds a document's text"""
     max_tokens: Positive | None = None
     """training tokens to read, rounded up to a whole document"""
+    literal_end_of_text: bool = False
+    """`<|endoftext|>` written out in a text is ordinary text, instead of ending a document"""
 
 
 class HubCorpus(Section):
@@ -52,6 +54,8 @@ class HubCorpus(Section):
     """rows to read"""
     max_tokens: Positive | None = None
     """training tokens to read, rounded up to a whole document"""
+    literal_end_of_text: bool = False
+    """`<|endoftext|>` written out in a text is ordinary text, instead of ending a document"""
 
 
 PlainCorpus = Annotated[BuiltinCorpus | FilesCorpus | HubCorpus, Field(discriminator="source")]
@@ -97,3 +101,10 @@ class CheckpointCorpus(Section):
 Corpus = Annotated[
     BuiltinCorpus | FilesCorpus | HubCorpus | MixtureCorpus | CheckpointCorpus, Field(discriminator="source")
 ]
+
+
+def reads_end_literally(corpus: Corpus) -> bool:
+    """Returns whether the corpus, or every part of it that has the key, sets `literal_end_of_text`."""
+    parts = corpus.parts if isinstance(corpus, MixtureCorpus) else [corpus]
+    values = [part.literal_end_of_text for part in parts if isinstance(part, FilesCorpus | HubCorpus)]
+    return bool(values) and all(values)

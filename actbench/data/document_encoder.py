@@ -67,7 +67,7 @@ class Encoder(dict[str, bytes]):
 
     def __init__(self, tokenizer: Tokenizer, *, ends: bool = True):
         super().__init__()
-        tokenizer.encode_special_tokens = True  # "<|endoftext|>" in a text is text
+        tokenizer.encode_special_tokens = True  # documents are split at their end marks before; the rest is text
         separator = end_of_text_id(tokenizer) if ends else None
         self.dtype = token_type(tokenizer)
         self._end = b"" if separator is None else np.array(separator, self.dtype).tobytes()

@@ -8,15 +8,16 @@ import hashlib
 import io
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, replace
 from itertools import chain, islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from actbench.config.corpus import FilesCorpus, HubCorpus, PlainCorpus
+from actbench.config.corpus import FilesCorpus, HubCorpus, PlainCorpus, reads_end_literally
 from actbench.data import builtin, cache
+from actbench.data.end_marks import has_mark, split_blocks, split_text
 from actbench.data.file_formats import (
     COLUMNS,
     EXTENSIONS,
@@ -45,8 +46,8 @@ _UTF_16 = re.compile(r"(?:[^\0]\0){64}")  # ASCII text in UTF-16, read as UTF-8
 class Document(NamedTuple):
     """A document's text in blocks, so that a long one need not be in memory as a whole.
 
-    `position` is JSON data with which the source resumes after the document, or a function that returns it. `held_out`
-    says whether its file is for validation; None: a hash of the text decides.
+    `position` is JSON data with which the source resumes after the document, or a function that returns it; None
+    where it cannot. `held_out` says whether its file is for validation; None: a hash of the text decides.
     """
 
     blocks: Iterable[str]
@@ -62,11 +63,12 @@ class Source:
     """A corpus that can be read.
 
     name: for messages.
-    key: JSON data; equal keys mean equal documents in equal order.
+    key: JSON data; equal keys mean equal texts in equal order.
     facts: JSON data for the manifest.
     documents: yields the documents from the first one (None) or after a document's position; raises BadInput.
     held_out: for text files, the indices of the validation files.
     split_warnings: doubts about those, for a reader that splits the text.
+    marks: the strings at which the texts are split into documents.
     """
 
     name: str
@@ -75,11 +77,18 @@ class Source:
     documents: Documents
     held_out: tuple[int, ...] = ()
     split_warnings: Iterable[str] = ()
+    marks: Sequence[str] = ()
 
     def has_carriage_returns(self) -> bool:
         """Returns whether lines end in anything but `\\n`; reads the text once."""
         blocks = (block for document in self.documents(None) for block in document.blocks)
         return cache.memoized([self.key, "returns"], lambda: str(any("\r" in block for block in blocks))) == "True"
+
+    def has_marks(self, marks: Sequence[str]) -> bool:
+        """Returns whether a document has one of the end marks; reads the text once."""
+        blocks = (block for document in self.documents(None) for block in document.blocks)
+        marked = (has_mark(block, marks) for block in blocks)
+        return cache.memoized([self.key, "marks", marks], lambda: str(any(marked))) == "True"
 
     def has_blank_documents(self) -> bool:
         """Returns whether a document is empty or all white space; reads the text once."""
@@ -104,14 +113,16 @@ def unix_lines(blocks: Iterable[str]) -> Iterator[str]:
     yield lines.decode("", final=True)
 
 
-def open_source(corpus: PlainCorpus, say: Say) -> Source:
-    """Opens a corpus that is not a mixture. Raises BadInput when it cannot be found."""
+def open_source(corpus: PlainCorpus, say: Say, marks: Sequence[str] = ()) -> Source:
+    """Opens a corpus that is not a mixture, whose documents end at `marks`. Raises BadInput when it cannot be found."""
+    if reads_end_literally(corpus):
+        marks = ()
     if isinstance(corpus, FilesCorpus):
-        return files_source(corpus.files, corpus.text_field, say, validation_first=bool(corpus.max_tokens))
+        return files_source(corpus.files, corpus.text_field, say, marks, validation_first=bool(corpus.max_tokens))
     if isinstance(corpus, HubCorpus):
         from actbench.data.hub import hub_source
 
-        return hub_source(corpus, say)
+        return hub_source(corpus, say, marks)
     facts = {"source": "builtin", "versions": builtin.frozen_text(say).facts["versions"]}
     return Source("the builtin corpus", facts, facts, numbered(lambda: builtin.cached_documents(say)))
 
@@ -132,7 +143,12 @@ def numbered(read: Callable[[], Iterable[str]]) -> Documents:
 
 
 def files_source(
-    patterns: list[str], text_field: str = "text", say: Say = silent, *, validation_first: bool = False
+    patterns: list[str],
+    text_field: str = "text",
+    say: Say = silent,
+    marks: Sequence[str] = (),
+    *,
+    validation_first: bool = False,
 ) -> Source:
     """Opens text files. `validation_first` puts the validation files first, for a reader that stops early.
 
@@ -153,7 +169,7 @@ def files_source(
     def documents(position: Any) -> Iterator[Document]:
         first, n_read = position or (0, 0)
         for number, path in enumerate(paths[first:], start=first):
-            for blocks in read_file(path, text_field, n_read):
+            for blocks in read_file(path, text_field, n_read, marks):
                 n_read += 1
                 yield Document(blocks, (number, n_read), number in held_out if held_out else None)
             n_read = 0
@@ -164,7 +180,7 @@ def files_source(
     key = {"source": "files", "files": files, "field": text_field}
     listed = [{"path": str(path), "sha256": sha} for path, sha in zip(paths, hashes, strict=True)]
     facts = {"source": "files", "files": listed, "text_field": text_field}
-    return Source(name, key, facts, documents, held_out, warnings)
+    return Source(name, key, facts, documents, held_out, warnings, marks)
 
 
 def _sha256(path: Path) -> str:
@@ -240,18 +256,19 @@ def _text_hashes(paths: list[Path]) -> list[str]:
     return [whole(path) if counts[start] > 1 else start for path, start in starts.items()]
 
 
-def read_file(path: Path, text_field: str, skipped: int = 0) -> Iterator[Iterable[str]]:
+def read_file(path: Path, text_field: str, skipped: int = 0, marks: Sequence[str] = ()) -> Iterator[Iterable[str]]:
     """Yields documents after the first `skipped`: one per plain text file, or one per row with text in other formats.
 
-    Raises BadInput naming the file, and the line where there are lines.
+    Each of `marks` ends a document too. Raises BadInput naming the file, and the line where there are lines.
     """
     kind = kind_of(path)
     if kind.startswith(TEXT):
-        return iter([_blocks(path)][skipped:])
+        return islice(split_blocks(_blocks(path), marks), skipped, None)
     if kind.startswith(JSON) and _is_empty(path):  # a shard of which a filter left nothing
         return iter([])
     texts = (row_text(row, text_field, row.where) for row in read_rows(path, only=text_field))
-    return islice(([text] for text in texts if text is not None), skipped, None)
+    documents = (split_text(text, marks) for text in texts if text is not None)
+    return islice(([text] for text in chain.from_iterable(documents)), skipped, None)
 
 
 def _is_empty(path: Path) -> bool:

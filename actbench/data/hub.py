@@ -1,7 +1,7 @@
 """Data sets of the Hugging Face hub: the corpus `hub`, pinned to its revision's commit, and task examples."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -10,6 +10,7 @@ from typing import Any
 from actbench.config.corpus import HubCorpus
 from actbench.data import cache
 from actbench.data.documents import Document, Source, row_text
+from actbench.data.end_marks import split_text
 from actbench.errors import BadInput, Problem, RunFailed, Say, first_line
 
 TIMEOUT_S = 10.0
@@ -42,7 +43,7 @@ def download(dataset: str, pattern: str, hint: str) -> Path:
         raise unusable(error, dataset, None, "", hint) from error
 
 
-def hub_source(corpus: HubCorpus, say: Say) -> Source:
+def hub_source(corpus: HubCorpus, say: Say, marks: Sequence[str] = ()) -> Source:
     """Opens a data set at its revision's commit or, when offline, at the commit that an earlier run resolved.
 
     Raises BadInput when the data set cannot be found or reached.
@@ -58,8 +59,10 @@ def hub_source(corpus: HubCorpus, say: Say) -> Source:
                 raise _unusable(corpus, error) from error
             commit = cached_commit
             say(f"{corpus.dataset}: the hub cannot be reached, using commit {commit[:12]} of an earlier run")
-    key = corpus.model_dump(mode="json", exclude={"streaming", "max_tokens", "weight"}) | {"revision": commit}
-    return Source(corpus.dataset, key, key | {"revision_asked": corpus.revision}, partial(_documents, corpus, commit))
+    how_it_is_used = {"streaming", "max_tokens", "weight", "literal_end_of_text"}
+    key = corpus.model_dump(mode="json", exclude=how_it_is_used) | {"revision": commit}
+    facts = key | {"revision_asked": corpus.revision}
+    return Source(corpus.dataset, key, facts, partial(_documents, corpus, commit, marks), marks=marks)
 
 
 def _commit(dataset: str, revision: str | None) -> str:
@@ -69,7 +72,7 @@ def _commit(dataset: str, revision: str | None) -> str:
     return str(HfApi().dataset_info(dataset, revision=revision, timeout=TIMEOUT_S).sha)
 
 
-def _documents(corpus: HubCorpus, commit: str, position: Any) -> Iterator[Document]:
+def _documents(corpus: HubCorpus, commit: str, marks: Sequence[str], position: Any) -> Iterator[Document]:
     """Yields documents. A position is the number of rows read, the stream's state, and whether they were streamed.
 
     Raises BadInput when the data set cannot be read, RunFailed when the connection is lost on the way.
@@ -87,7 +90,9 @@ def _documents(corpus: HubCorpus, commit: str, position: Any) -> Iterator[Docume
             n_read += 1
             text = row_text(row, corpus.text_field, f"{corpus.dataset}: row {n_read}")
             if text is not None:
-                yield Document([text], partial(_position, n_read, rows, is_streamed))
+                *earlier, last = split_text(text, marks)
+                yield from (Document([piece], None) for piece in earlier)  # reading cannot resume inside a row
+                yield Document([last], partial(_position, n_read, rows, is_streamed))
     except BadInput:
         raise
     except Exception as error:  # a data set's own reader may raise anything

@@ -8,7 +8,7 @@ whatever their weights: batches choose among them (see batches.Mixed).
 import hashlib
 import json
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from itertools import accumulate, compress, islice, pairwise
@@ -30,7 +30,7 @@ from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.store.atomic import write_text
 
 FORMAT = 1  # part of a run's identity: raise with every change that alters the tokens of all unchanged corpora
-CACHE_FORMAT = 6  # raise with every change that alters the tokens of some
+CACHE_FORMAT = 7  # raise with every change that alters the tokens of some
 TOKENIZER_FILE = "tokenizer.json"
 TOLERATED_UNKNOWN = 0.01  # share of [UNK] among the tokens, above which the user is warned
 SPLITS = ("train", "validation")
@@ -105,10 +105,10 @@ def prepare(
     Raises BadInput when the corpus or tokenizer cannot be used, RunFailed when the cache cannot be written, a process
     dies or a connection is lost.
     """
-    parts = _open(corpus, say, validation_fraction, jobs)
+    loaded = None if settings.file is None else tokenizing.load_checked(Path(settings.file), settings, say)
+    parts = _open(corpus, say, tokenizing.end_marks(loaded), validation_fraction, jobs)
     for warning in (warning for part in parts for warning in part.source.split_warnings):
         say(warning)
-    loaded = None if settings.file is None else tokenizing.load_checked(Path(settings.file), settings, say)
     key = {
         "tokenizer": _sha256(loaded.to_str()) if loaded else [settings.model_dump(mode="json"), shards.TOKENIZER_BYTES],
         "validation_fraction": validation_fraction,
@@ -127,7 +127,8 @@ def prepare(
 
 def _prepare_set(corpus: Corpus, tokenizer: Tokenizer, say: Say) -> ValidationSet:
     """Packs all documents of a text into one file, text.bin."""
-    parts, key = _open(corpus, say), {"tokenizer_sha256": _sha256(tokenizer.to_str())}
+    parts = _open(corpus, say, tokenizing.end_marks(tokenizer))
+    key = {"tokenizer_sha256": _sha256(tokenizing.identity(tokenizer))}
 
     def build(folder: Path, _: Path) -> dict[str, Any]:
         for part in parts:
@@ -149,12 +150,14 @@ def pack_texts(tokenizer_file: Path, texts: Iterable[str], *, ends: bool = True)
     return np.frombuffer(b"".join(tokens for text in texts for tokens in encoder.document([text])), encoder.dtype)
 
 
-def _open(corpus: Corpus, say: Say, fraction: float = -math.inf, jobs: int = 1) -> list[ShardedCorpus]:
+def _open(
+    corpus: Corpus, say: Say, marks: Sequence[str], fraction: float = -math.inf, jobs: int = 1
+) -> list[ShardedCorpus]:
     """Opens a corpus, or each part of a mixture. Raises BadInput when it cannot be found."""
 
     def open_part(section: PlainCorpus, key: str, weight: float) -> ShardedCorpus:
         with under_key(key):
-            source = open_source(section, say)
+            source = open_source(section, say, marks)
         return ShardedCorpus(source, key, weight, getattr(section, "max_tokens", None), fraction, jobs, say)
 
     if isinstance(corpus, CheckpointCorpus):
@@ -170,9 +173,10 @@ def _fetch(
     kind: str, parts: list[ShardedCorpus], key: dict[str, Any], build: cache.Build, say: Say, *, weighted: bool = False
 ) -> cache.Entry:
     """Returns the cache entry with the parts' tokens. Weights count only if a tokenizer is trained on a mixture."""
-    listed = [
-        [part.source.key, part.source.held_out, part.max_tokens, part.weight if weighted else None] for part in parts
-    ]
+    listed = []
+    for part in parts:
+        weight = part.weight if weighted else None
+        listed.append([part.source.key, part.source.marks, part.source.held_out, part.max_tokens, weight])
     key = {"format": CACHE_FORMAT, "parts": listed, "library": tokenizers.__version__, **key}
     folder, title = cache.root() / kind / _sha256(key)[:32], f"tokens of {_name(parts)}"
     for number, part in enumerate(parts):
@@ -249,7 +253,7 @@ def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path
     identity = {
         "format": FORMAT,
         "text_sha256": texts[0] if len(parts) == 1 else _sha256(texts),
-        "tokenizer_sha256": _sha256(tokenizer.to_str()),
+        "tokenizer_sha256": _sha256(tokenizing.identity(tokenizer)),
         "validation_fraction": parts[0].fraction,
         **({"split_sha256": split_hashes} if any(split_hashes) else {}),
     }

@@ -15,7 +15,15 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
 from actbench.data.hub import TIMEOUT_S, unusable
-from actbench.data.tokenizer import BERT_SPECIALS, ROBERTA_SPECIALS, kind_of, loses_capitals, vocabulary_size
+from actbench.data.special_tokens import declared
+from actbench.data.tokenizer import (
+    BERT_SPECIALS,
+    ROBERTA_SPECIALS,
+    kind_of,
+    loses_capitals,
+    set_special_tokens,
+    vocabulary_size,
+)
 from actbench.errors import BadInput, Problem, Say, first_line
 from actbench.files import no_folder, read_object, read_text, reject_lfs_pointer, user_path
 from actbench.nn.hugging_face import (
@@ -135,7 +143,7 @@ class Checkpoint:
         }
 
     def tokenizer(self) -> Tokenizer:
-        """The tokenizer as `transformers` reads it, without truncation and padding.
+        """The tokenizer as `transformers` reads it, without truncation and padding; a decoder's has its special tokens.
 
         Raises BadInput when it cannot be read or does not fit the model. If the files do not specify casing, a BERT
         tokenizer lower-cases text only if its vocabulary has no capitals.
@@ -162,6 +170,8 @@ class Checkpoint:
         tokenizer.no_truncation()
         tokenizer.no_padding()
         self._check(tokenizer)
+        if self.architecture.model_type not in ENCODERS:
+            set_special_tokens(tokenizer, declared(self.folder, tokenizer))
         return tokenizer
 
     def _check(self, tokenizer: Tokenizer) -> None:
@@ -297,7 +307,7 @@ def _from_hub(name: str, revision: str | None) -> Checkpoint:
     # This call fails fast, whereas a download keeps retrying.
     siblings = [] if OFFLINE else HfApi().model_info(name, revision=revision, timeout=TIMEOUT_S).siblings or []
     disable_progress_bars()  # the library shows them even for cached files
-    checkpoint = download("config.json", "README.md", *TOKENIZER_FILES)
+    checkpoint = download("config.json", "generation_config.json", "README.md", *TOKENIZER_FILES)
     if OFFLINE or not checkpoint.architecture:  # reading it raises for what is not supported
         return checkpoint
     names = {sibling.rfilename for sibling in siblings}

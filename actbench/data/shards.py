@@ -259,17 +259,17 @@ def _write_shard(documents: Iterator[Document], path: Path) -> dict[str, Any]:
     index, empty, position = [], 0, None
     with path.with_suffix(".text").open("wb") as file:
         for document in documents:
-            if not (blocks := unless_blank(document.blocks)):
+            if blocks := unless_blank(document.blocks):
+                start, characters, digest = file.tell(), 0, split.text_hash()
+                for block in unix_lines(blocks):
+                    data = block.encode()
+                    file.write(data)
+                    digest.update(data)
+                    characters += len(block)
+                index.append((file.tell() - start, characters, split.rank(digest, document.held_out)))
+            else:
                 empty += 1
-                continue
-            start, characters, digest = file.tell(), 0, split.text_hash()
-            for block in unix_lines(blocks):
-                data = block.encode()
-                file.write(data)
-                digest.update(data)
-                characters += len(block)
-            index.append((file.tell() - start, characters, split.rank(digest, document.held_out)))
-            if file.tell() >= SHARD_BYTES:
+            if file.tell() >= SHARD_BYTES and document.position is not None:
                 position = document.position() if callable(document.position) else document.position
                 break
     write_bytes(path.with_suffix(".index"), np.array(index, INDEX).tobytes())

@@ -9,9 +9,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
-from tokenizers import AddedToken, Tokenizer, decoders, models, normalizers, pre_tokenizers, trainers
+from tokenizers import AddedToken, Tokenizer, decoders, models, normalizers, pre_tokenizers, processors, trainers
 
 from actbench.config.schema import TokenizerSection
+from actbench.data.special_tokens import SpecialTokens, declared, record, recorded
 from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.files import read_json, read_text, user_path
 
@@ -30,6 +31,11 @@ _PREFIX = "##"
 
 def end_of_text(tokenizer: Tokenizer) -> str | None:
     """Returns the token that ends a text, if there is one."""
+    tokens = recorded(tokenizer)
+    return _usual_end(tokenizer) if tokens is None else tokens.end
+
+
+def _usual_end(tokenizer: Tokenizer) -> str | None:
     return next((token for token in ENDS_OF_TEXT if tokenizer.token_to_id(token) is not None), None)
 
 
@@ -37,6 +43,46 @@ def end_of_text_id(tokenizer: Tokenizer) -> int | None:
     """Returns that token's id."""
     token = end_of_text(tokenizer)
     return None if token is None else tokenizer.token_to_id(token)
+
+
+def end_marks(tokenizer: Tokenizer | None) -> tuple[str, ...]:
+    """Returns the strings that end a document where a text has them: the tokenizer's own token, and GPT-2's.
+
+    Published texts use GPT-2's whatever model reads them. None stands for a tokenizer that is yet to be trained.
+    """
+    end = None if tokenizer is None else end_of_text(tokenizer)
+    if end is None or end == END_OF_TEXT or end.isspace():
+        return (END_OF_TEXT,)
+    return (end, END_OF_TEXT)
+
+
+def special_tokens(tokenizer: Tokenizer) -> SpecialTokens:
+    """Returns a decoder's special tokens: those recorded in the tokenizer, or else the usual ones."""
+    return recorded(tokenizer) or _with_usual(SpecialTokens(), tokenizer)
+
+
+def set_special_tokens(tokenizer: Tokenizer, tokens: SpecialTokens) -> None:
+    """Records the tokens in the tokenizer, unless they are the usual ones. The usual ones replace those left out."""
+    tokens = _with_usual(tokens, tokenizer)
+    if tokens != special_tokens(tokenizer):
+        record(tokenizer, tokens)
+
+
+def _with_usual(tokens: SpecialTokens, tokenizer: Tokenizer) -> SpecialTokens:
+    """Fills in a usual spelling for the end token; for the start token, the one put before a text, or else the end."""
+    end = tokens.end or _usual_end(tokenizer)
+    encoded = tokenizer.encode("a")
+    start = encoded.tokens[0] if encoded.special_tokens_mask[:1] == [1] else end
+    return tokens._replace(start=tokens.start or start, end=end)
+
+
+def identity(tokenizer: Tokenizer) -> str:
+    """Returns the tokenizer's JSON as far as it decides a corpus' tokens: of the special tokens, only the end does."""
+    if recorded(tokenizer) is None:
+        return str(tokenizer.to_str())
+    end, plain = end_of_text(tokenizer), Tokenizer.from_str(tokenizer.to_str())
+    record(plain, None if end == _usual_end(plain) else SpecialTokens(end=end))
+    return str(plain.to_str())
 
 
 def encoder_specials(tokenizer: Tokenizer) -> tuple[str, ...]:
@@ -227,6 +273,8 @@ def load_checked(path: Path, settings: TokenizerSection, say: Say) -> Tokenizer:
     kind = kind_of(tokenizer, path)
     if kind != settings.kind:
         raise _problem(path, f"holds a {kind} tokenizer, the recipe says {settings.kind}", f"set tokenizer.kind={kind}")
+    if kind != "wordpiece":
+        take_declared_tokens(tokenizer, path)
     check_specials(tokenizer, BERT_SPECIALS if kind == "wordpiece" else (end_of_text(tokenizer) or END_OF_TEXT,), path)
     if loses_capitals(tokenizer):
         hint = "with a vocab.txt, tokenizer.lowercase=false keeps them"
@@ -234,6 +282,14 @@ def load_checked(path: Path, settings: TokenizerSection, say: Say) -> Tokenizer:
     if drops_characters(tokenizer):
         say(f"warning: {path} {DROPS}")
     return tokenizer
+
+
+def take_declared_tokens(tokenizer: Tokenizer, path: Path) -> None:
+    """Records the special tokens that `transformers` declared beside a decoder's tokenizer, which was at `path`."""
+    path = user_path(path)
+    tokens = declared(path if path.is_dir() else path.parent, tokenizer)
+    if any(tokens) and not isinstance(tokenizer.post_processor, processors.RobertaProcessing):
+        set_special_tokens(tokenizer, tokens)
 
 
 def check_specials(tokenizer: Tokenizer, required: Sequence[str], path: Path) -> None:

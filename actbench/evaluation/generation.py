@@ -11,11 +11,11 @@ from actbench.evaluation.scoring import Scorer
 def complete(
     scorer: Scorer, context: str, until: Sequence[str], max_tokens: int, temperature: float = 0.0, seed: int = 0
 ) -> str:
-    """Continues the context until a stop string in `until`, the end-of-text token, or `max_tokens`.
+    """Continues the context until a stop string in `until`, an end token, or `max_tokens`.
 
     Decoding is greedy unless `temperature` is positive, in which case it samples using `seed`.
     """
-    tokens = scorer.start + scorer.tokens(context) or [scorer.end_of_text]
+    tokens = scorer.start + scorer.tokens(context) or scorer.empty_context
     prompt, prompt_length = scorer.tokenizer.decode(tokens), len(tokens)
     text, generator = "", torch.Generator().manual_seed(seed)
     while len(tokens) < prompt_length + max_tokens and not any(stop in text for stop in until):
@@ -25,7 +25,7 @@ def complete(
         if temperature > 0:
             probabilities = ((logits - logits.max()).double() / temperature).softmax(-1).float()
             token = int(probabilities.multinomial(1, generator=generator))
-        if token == scorer.end_of_text:
+        if token in scorer.stops:
             break
         tokens.append(token)
         whole = scorer.tokenizer.decode(tokens)  # alone, the continuation may lose its first space

@@ -13,9 +13,11 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from actbench.data.tokenizer import ENDS_OF_TEXT, end_of_text_id, load
+from actbench.data.end_marks import split_text
+from actbench.data.tokenizer import load, special_tokens
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.evaluation.load import TOKENIZER, check_pretrained, start_tokens
+from actbench.evaluation.text import end_marks_of
 from actbench.nn.gpt import Gpt
 from actbench.store import Run
 
@@ -30,24 +32,48 @@ class Request(NamedTuple):
 
 
 class Scorer:
-    """A decoder on its device, and its tokenizer. `length` is the largest number of tokens that it can attend to."""
+    """A decoder on its device, and its tokenizer. `length` is the largest number of tokens that it can attend to.
 
-    def __init__(self, run: Run, model: Any, batch_size: int):
-        """`model` is the run's. Raises BadInput as `check_decoder` does."""
+    Generation ends at any of the tokens in `stops`.
+    """
+
+    def __init__(self, run: Run, model: Any, batch_size: int, literal_end: bool | None = None):
+        """`model` is the run's; `literal_end` is as in Text. Raises BadInput as `check_decoder` does."""
         self.length = check_decoder(run).recipe.batch.length
         self.model: Gpt = model.eval()
         self.batch_size, self.device = batch_size, next(model.parameters()).device
         self.tokenizer = load(run.file(TOKENIZER))
-        self.tokenizer.encode_special_tokens = True  # as in training: "<|endoftext|>" in a text is text
-        end_of_text = end_of_text_id(self.tokenizer)
-        if end_of_text is None:
-            raise BadInput(f"the tokenizer of {run.id} has no token that ends a text: {', '.join(ENDS_OF_TEXT)}")
-        self.end_of_text, self.start = end_of_text, start_tokens(run)
-        self.empty_context = self.start or [end_of_text]
+        self.tokenizer.encode_special_tokens = True  # as in training: all but the end marks is text
+        self.start, special = start_tokens(run), special_tokens(self.tokenizer)
+        self._run_id, self._end = run.id, special.end
+        self._marks = () if special.end is None else end_marks_of(run, literal_end)
+        self.stops = {self.tokenizer.token_to_id(token) for token in special.ends}
+        self._before_texts = special.start if run.imported else special.end  # training here adds no start token
+
+    @property
+    def end_of_text(self) -> int:
+        """The token that ends a text. Raises BadInput if the tokenizer has none, as one of characters."""
+        return self._id(self._end)
+
+    @property
+    def empty_context(self) -> list[int]:
+        """The tokens that stand for no text. Raises BadInput if the tokenizer has none."""
+        return list(self.start) or [self._id(self._before_texts)]
+
+    def _id(self, special_token: str | None) -> int:
+        if special_token is None:
+            message = f"the tokenizer of {self._run_id} has no token that ends a text"
+            raise BadInput(Problem(message, hint="so a prompt or context must not be empty"))
+        return int(self.tokenizer.token_to_id(special_token))
 
     def tokens(self, text: str) -> list[int]:
-        """Returns a text's tokens, without special ones."""
-        return list(self.tokenizer.encode(text, add_special_tokens=False).ids)
+        """Returns a text's tokens. The only special one among them is the end of text, where the text has it."""
+        tokens: list[int] = []
+        for number, document in enumerate(split_text(text, self._marks)):
+            if number:
+                tokens.append(self.end_of_text)
+            tokens += self.tokenizer.encode(document, add_special_tokens=False).ids
+        return tokens
 
     def encode(self, context: str, continuation: str) -> Request:
         """Encodes both as one text and splits after the context's tokens. An empty context is `empty_context`.
@@ -96,16 +122,16 @@ class Scorer:
         size, nats, greedy = CHUNK * hidden.shape[-1], list[Tensor](), list[Tensor]()
         for states, targets in zip(torch.cat(last).split(size), expected.split(size), strict=True):  # (S, D) and (S,)
             logits = self.model.head.logits(states).float()  # (S, V)
-            nats.append(-F.cross_entropy(logits, targets, reduction="none").double())
+            nats.append(-F.cross_entropy(logits, targets, reduction="none"))
             greedy.append(logits.argmax(-1) == targets)
         sizes = [len(targets) for _, targets in windows]
-        parts = zip(torch.cat(nats).cpu().split(sizes), torch.cat(greedy).cpu().split(sizes), strict=True)
+        parts = zip(torch.cat(nats).cpu().double().split(sizes), torch.cat(greedy).cpu().split(sizes), strict=True)
         return [(float(likelihoods.sum()), bool(same.all())) for likelihoods, same in parts]
 
     def hidden_states(self, rows: Sequence[Sequence[int]]) -> Tensor:
         """Returns the hidden states (B, T, D) of rows padded at the right to the longest."""
         longest = max(map(len, rows))
-        padded = torch.tensor([[*row, *[self.end_of_text] * (longest - len(row))] for row in rows], device=self.device)
+        padded = torch.tensor([[*row, *[0] * (longest - len(row))] for row in rows], device=self.device)
         with torch.compiler.set_stance("force_eager"):
             return self.model.encode(padded)
 

@@ -1,20 +1,21 @@
 """The text that a pre-trained model is measured on: its own held-out documents, or any text files."""
 
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
 import numpy as np
 
+from actbench.config.corpus import Corpus, FilesCorpus, HubCorpus, MixtureCorpus, reads_end_literally
 from actbench.data import cache
 from actbench.data.batches import Sequences, cut
 from actbench.data.document_encoder import Encoder
 from actbench.data.documents import Source, files_source, unix_lines, unless_blank
 from actbench.data.overlap import trained_file
 from actbench.data.packing import TOLERATED_UNKNOWN, prepare, unknown_share
-from actbench.data.tokenizer import DROPS, drops_characters, load
+from actbench.data.tokenizer import DROPS, drops_characters, end_marks, load
 from actbench.errors import BadInput, Problem, Say, silent
 from actbench.evaluation.load import TOKENIZER, recipe_of
 from actbench.store import Run, identity_hash
@@ -32,10 +33,14 @@ class Tokens(NamedTuple):
 
 @dataclass(frozen=True)
 class Text:
-    """The text `parent` is measured on: text files, or its own held-out documents where there are none."""
+    """The text `parent` is measured on: text files, or its own held-out documents where there are none.
+
+    `literal_end` says whether an end-of-text token written out in the files is ordinary text; None: as in training.
+    """
 
     parent: Run
     files: tuple[str, ...]
+    literal_end: bool | None = None
 
     @property
     def name(self) -> str:
@@ -49,7 +54,11 @@ class Text:
             # Earlier versions scored carriage returns and blank documents, so their results must not be reused.
             other_lines = {"line_ends": "read as \\n"} if source.has_carriage_returns() else {}
             blank = {"blank_documents": "skipped"} if source.has_blank_documents() else {}
-            return {"text": identity_hash({"text": source.key, **other_lines, **blank}), "held_out": False}
+            ends = {"documents_end_at": self._marks} if self._marks and source.has_marks(self._marks) else {}
+            return {"text": identity_hash({"text": source.key, **other_lines, **blank, **ends}), "held_out": False}
+        if self.literal_end is not None:
+            message = "held-out documents are read as in training"
+            raise BadInput(Problem(message, "--literal-end-of-text", hint="leave it out, or name a text with --corpus"))
         if self.parent.imported:
             message = f"{self.parent.id} is a pretrained checkpoint: the text that it was trained on is not known"
             raise BadInput(Problem(message, hint="name a text with --corpus"))
@@ -79,8 +88,12 @@ class Text:
             hint = "name no text to measure the run's held-out documents"
             say(f"warning: {path} is in the corpus of {self.parent.id}, so this may score training text ({hint})")
 
-    def _source(self, say: Say) -> Source:
-        return files_source(list(self.files), self._field, say)
+    def _source(self, say: Say, marks: Sequence[str] = ()) -> Source:
+        return files_source(list(self.files), self._field, say, marks)
+
+    @cached_property
+    def _marks(self) -> tuple[str, ...]:
+        return end_marks_of(self.parent, self.literal_end)
 
     @cached_property
     def _field(self) -> str:
@@ -106,7 +119,7 @@ class Text:
         encoder = Encoder(load(self.parent.file(TOKENIZER)), ends=ends)
         cache.root().mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=cache.root()) as file:
-            for document in self._source(say).documents(None):
+            for document in self._source(say, self._marks).documents(None):
                 if blocks := unless_blank(document.blocks):
                     file.writelines(encoder.document(counted(blocks)))
             file.flush()
@@ -120,12 +133,30 @@ class Text:
         if settings.file is not None:  # which may have been moved or removed
             settings = settings.model_copy(update={"file": str(self.parent.file(TOKENIZER))})
         data = prepare(recipe.corpus, settings, recipe.validation.fraction, say)
-        if data.hash != self.parent.info["data"]["hash"]:
+        trained_on = self.parent.info["data"]["hash"]
+        if data.hash != trained_on:  # a run that is older than `literal_end_of_text` read every text that way
+            data = prepare(_read_literally(recipe.corpus), settings, recipe.validation.fraction, silent)
+        if data.hash != trained_on:
             changed = "has changed since it was trained, or is now read or split differently"
             raise BadInput(Problem(f"the corpus of {self.parent.id} {changed}", hint="name a text with --corpus"))
         if "parts" in data.facts:
             say("warning: the mixture's parts count by their sizes here, and by their weights in the validation loss")
         return Tokens(data.validation, data.facts["splits"]["validation"]["bytes"], None)
+
+
+def _read_literally(corpus: Corpus) -> Corpus:
+    if isinstance(corpus, MixtureCorpus):
+        return corpus.model_copy(update={"parts": [_read_literally(part) for part in corpus.parts]})
+    if isinstance(corpus, FilesCorpus | HubCorpus):
+        return corpus.model_copy(update={"literal_end_of_text": True})
+    return corpus
+
+
+def end_marks_of(run: Run, literal_end: bool | None) -> tuple[str, ...]:
+    """Returns the strings that stand for the run's end-of-text token in a text; for `literal_end` see Text."""
+    if literal_end is None:
+        literal_end = reads_end_literally(run.recipe.corpus)
+    return () if literal_end else end_marks(_load_once(run.file(TOKENIZER)))
 
 
 def warn_of_unknown(tokens: np.ndarray, name: str, run: Run, say: Say) -> None:

@@ -14,12 +14,14 @@ from pathlib import Path
 from statistics import fmean, stdev
 from typing import Any
 
+from actbench.data.end_marks import has_mark
 from actbench.data.requests import BLIMP, Item, RequestTask, load_blimp, load_requests, task_folder
 from actbench.errors import BadInput, Problem, Say, nearest
 from actbench.evaluation.evaluate import Evaluation, Result
 from actbench.evaluation.load import start_tokens
 from actbench.evaluation.perplexity import perplexity_of
 from actbench.evaluation.scoring import Scorer, check_decoder
+from actbench.evaluation.text import end_marks_of
 from actbench.files import no_folder
 from actbench.nn.gpt import Gpt
 from actbench.store import Run, identity_hash
@@ -77,40 +79,58 @@ def _find(name: str, data: Path | None, limit: int | None) -> RequestTask | Harn
 
 
 def plan_zero_shot(
-    parent: Run, tasks: Sequence[RequestTask | HarnessTask], runs: Path, batch_size: int = BATCH_SIZE
+    parent: Run,
+    tasks: Sequence[RequestTask | HarnessTask],
+    runs: Path,
+    batch_size: int = BATCH_SIZE,
+    literal_end: bool | None = None,
 ) -> list[Evaluation]:
-    """Plans an evaluation for each task. Raises BadInput as `check_decoder` does."""
+    """Plans an evaluation for each task; `literal_end` is as in Text. Raises BadInput as `check_decoder` does."""
     check_decoder(parent)
     plans = []
     for task in tasks:
         identity: dict[str, Any] = {"measure": "zero-shot", "task": task.name}
-        identity |= _start(parent)
+        reading = _reading(parent, task, literal_end)
+        identity |= reading
         if isinstance(task, HarnessTask):
             identity |= {"harness": version("lm_eval"), "limit": task.limit}
         else:
             identity |= {"items": task.facts["items_sha256"], "headline": task.headline}
             identity |= {"of": None} if task.facts["of"] is None else {}
         record = {"kind": "evaluate", "measure": "zero-shot", "hardware": {"batch_size": batch_size}}
-        record |= _sections(parent, {"name": task.name}, {})  # for a run that fails
-        measure = partial(_measure, parent, task, batch_size)
+        record |= _sections(parent, reading, {"name": task.name}, {})  # for a run that fails
+        measure = partial(_measure, parent, task, batch_size, literal_end)
         plans.append(Evaluation(parent, task.name, runs, identity, record, measure))
     return plans
 
 
-def _sections(parent: Run, task: dict[str, Any], data: dict[str, Any]) -> dict[str, Any]:
+def _sections(parent: Run, reading: dict[str, Any], task: dict[str, Any], data: dict[str, Any]) -> dict[str, Any]:
     """Returns two sections of run.json. The data hash covers the parent's training data and the items."""
-    digest = identity_hash({"parent": parent.info["data"]["hash"], "items": data.get("items_sha256"), **_start(parent)})
+    digest = identity_hash({"parent": parent.info["data"]["hash"], "items": data.get("items_sha256"), **reading})
     return {"task": {**task, "stand_in": False}, "data": {"hash": digest, **data}}
 
 
-def _start(parent: Run) -> dict[str, list[int]]:
-    """Keeps scores with a start token apart from stored ones without."""
-    return {"start": start} if (start := start_tokens(parent)) else {}
+def _reading(parent: Run, task: RequestTask | HarnessTask, literal_end: bool | None) -> dict[str, Any]:
+    """Keeps scores with a start token, or with end-of-text tokens inside the items, apart from those without."""
+    reading: dict[str, Any] = {}
+    if start := start_tokens(parent):
+        reading["start"] = start
+    if isinstance(task, HarnessTask):  # whose items are not known yet
+        if literal_end is not None:
+            reading["literal_end_of_text"] = literal_end
+        return reading
+    marks = end_marks_of(parent, literal_end)
+    texts = (request.context + request.continuation for item in task.items for request in item.requests)
+    if any(has_mark(text, marks) for text in texts):
+        reading["documents_end_at"] = marks
+    return reading
 
 
-def _measure(parent: Run, task: RequestTask | HarnessTask, batch_size: int, model: Gpt, say: Say) -> Result:
+def _measure(
+    parent: Run, task: RequestTask | HarnessTask, batch_size: int, literal_end: bool | None, model: Gpt, say: Say
+) -> Result:
     say(f"{task.name}: scoring {parent.id}")
-    scorer = Scorer(parent, model, batch_size)
+    scorer = Scorer(parent, model, batch_size, literal_end)
     if isinstance(task, HarnessTask):
         from actbench.evaluation.harness import score_task
 
@@ -121,7 +141,8 @@ def _measure(parent: Run, task: RequestTask | HarnessTask, batch_size: int, mode
         kind, result = task.kind, _score_requests(task, scorer)
     summary, headline = {"task": task.name, **result.summary}, result.summary["headline"]["metric"]
     about = {"name": task.name, "kind": kind, "metrics": list(summary["scores"]), "headline": headline}
-    return replace(result, summary=summary, record=_sections(parent, about, result.record["data"]))
+    record = _sections(parent, _reading(parent, task, literal_end), about, result.record["data"])
+    return replace(result, summary=summary, record=record)
 
 
 def _score_requests(task: RequestTask, scorer: Scorer) -> Result:

@@ -26,6 +26,7 @@ from actbench.data.batches import Batch, cut, fixed_batches
 from actbench.data.builtin import documents
 from actbench.data.packing import pack_texts
 from actbench.data.pretrained import Checkpoint, open_checkpoint
+from actbench.data.special_tokens import recorded
 from actbench.errors import BadInput, Problem, Say
 from actbench.evaluation.load import TOKENIZER, WEIGHTS
 from actbench.files import read_json
@@ -158,10 +159,12 @@ def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
     original = recipe_from(checkpoint_source(checkpoint))
     if problems := list(_contradictions(recipe, original, checkpoint.architecture.length)):
         raise BadInput(problems)
-    origin = checkpoint.facts()
+    origin, tokenizer = checkpoint.facts(), checkpoint.tokenizer()
     identity = {"kind": "import", "recipe": recipe.identity(), "data": origin["sha256"]}
+    if special := recorded(tokenizer):  # an import that assumed the usual ones is another model
+        identity["data"] = origin["sha256"] | {"special_tokens": special._asdict()}
     # The file hashes do not cover a normaliser that differs from tokenizer.json's or from BERT's default.
-    path, normalizer = checkpoint.vocabulary, json.loads(checkpoint.tokenizer().to_str())["normalizer"]
+    path, normalizer = checkpoint.vocabulary, json.loads(tokenizer.to_str())["normalizer"]
     usual = read_json(path).get("normalizer") if path.name == "tokenizer.json" else None
     if normalizer != (UNCASED if path.name == "vocab.txt" else usual):
         identity["normalizer"] = normalizer
@@ -213,7 +216,7 @@ def import_model(plan: ImportPlan, say: Say) -> Run:
     def write(writer: RunWriter) -> None:
         facts = {
             "origin": {**plan.origin, "new": new, "length": plan.checkpoint.architecture.length},
-            "data": {"hash": identity_hash(plan.origin["sha256"]), "vocabulary_size": vocab_size},
+            "data": {"hash": identity_hash(plan.identity["data"]), "vocabulary_size": vocab_size},
             "model": plan.model,
             "hardware": {"device": "cpu", "precision": "fp32", "compiled": False, "threads": torch.get_num_threads()},
         }
