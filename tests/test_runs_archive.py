@@ -1,5 +1,6 @@
 """`runs export` and `import`: all that a reader needs is sent, and nothing damaged or foreign arrives."""
 
+import bz2
 import gzip
 import hashlib
 import io
@@ -189,10 +190,20 @@ def test_a_bad_archive_is_refused_and_nothing_arrives(run):
         assert message in refusal(import_archive, TAR, THERE) and set(Path().iterdir()) == {RUNS, TAR}
 
 
-def test_a_compressed_archive_is_not_called_cut(run):
+def test_a_gzipped_archive_is_read_unless_it_is_damaged(run):
     export([run], TAR)
-    TAR.write_bytes(gzip.compress(TAR.read_bytes()))
-    assert "is not a tar file (if it is compressed, decompress it" in refusal(import_archive, TAR, THERE)
+    whole = gzip.compress(TAR.read_bytes())
+    for damaged in (whole[: len(whole) // 2], whole[:40] + bytes(40) + whole[80:], whole[:5]):
+        TAR.write_bytes(damaged)
+        assert refusal(import_archive, TAR, THERE) and not THERE.exists()
+    TAR.write_bytes(whole)
+    assert import_archive(TAR, THERE)["imported"] == [run.id] and not Run(THERE / run.id).damaged_files()
+
+
+def test_an_archive_that_is_compressed_otherwise_is_not_called_cut(run):
+    export([run], TAR)
+    TAR.write_bytes(bz2.compress(TAR.read_bytes()))
+    assert "is not a tar file (if it is compressed with another program" in refusal(import_archive, TAR, THERE)
 
 
 def test_a_cut_archive_or_one_with_a_flipped_bit_is_refused_or_harmless(run):

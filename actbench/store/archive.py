@@ -6,6 +6,7 @@ imported until the whole archive has been verified.
 """
 
 import contextlib
+import gzip
 import hashlib
 import io
 import json
@@ -13,12 +14,14 @@ import re
 import secrets
 import shutil
 import tarfile
+import zlib
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
 from actbench.activations.loading import UNTRUSTED_MARKER
 from actbench.errors import BadInput, Problem, RunFailed
+from actbench.files import COMPRESSED
 from actbench.store.atomic import flush, replacing, sha256
 from actbench.store.index import READ_ERRORS, read_row
 from actbench.store.remove import IMPORTING, clean
@@ -82,7 +85,7 @@ def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | 
 
 
 def import_archive(archive: Path, root: Path) -> dict[str, Any]:
-    """Imports an archive's runs into `root`. On any problem, raises BadInput and leaves `root` unchanged.
+    """Imports the runs of an archive, also a gzipped one. On any problem, raises BadInput and leaves `root` unchanged.
 
     Returns JSON data: the new runs, and the runs already present with the files they lack. It also lists the recorded
     files that new runs came without, and the new runs that contain Python code, which is not executed until the user
@@ -91,8 +94,10 @@ def import_archive(archive: Path, root: Path) -> dict[str, Any]:
     if not archive.is_file():
         raise BadInput(Problem("is a folder, not an archive" if archive.is_dir() else "no such file", str(archive)))
     with archive.open("rb") as file:
-        if file.read(262)[257:] not in (b"ustar", b""):
-            raise _bad(archive, "is not a tar file", "if it is compressed, decompress it first, as with gunzip")
+        start = file.read(262)
+    is_gzip = start.startswith(COMPRESSED[".gz"])
+    if not is_gzip and start[257:] not in (b"ustar", b""):
+        raise _bad(archive, "is not a tar file", "if it is compressed with another program than gzip, decompress it")
     existed = root.exists()
     root.mkdir(parents=True, exist_ok=True)
     clean(root)
@@ -100,7 +105,7 @@ def import_archive(archive: Path, root: Path) -> dict[str, Any]:
     folder.mkdir()
     try:
         with lock_of(folder):  # marks the folder as in use
-            sums = _unpack(archive, folder)
+            sums = _unpack(archive, folder, is_gzip=is_gzip)
             names = sorted({name.partition("/")[0] for name in sums})
             for name in names:
                 _check_run(Run(folder / name), sums, archive)
@@ -124,12 +129,12 @@ def import_archive(archive: Path, root: Path) -> dict[str, Any]:
     return {"imported": new, "already_here": lacking, "left_out": left_out, "with_code": with_code}
 
 
-def _unpack(archive: Path, folder: Path) -> dict[str, str]:
+def _unpack(archive: Path, folder: Path, *, is_gzip: bool) -> dict[str, str]:
     """Writes the archive's files into `folder` and returns their hashes by name, each verified."""
     sums: dict[str, str] = {}
     seen: set[str] = set()
     try:
-        with tarfile.open(archive, "r:") as tar:
+        with tarfile.open(archive, "r:gz" if is_gzip else "r:") as tar:
             for member in tar:
                 if not sums:
                     sums = _read_sums(tar, member, archive)
@@ -139,6 +144,8 @@ def _unpack(archive: Path, folder: Path) -> dict[str, str]:
                 if member.name in seen or member.name not in sums:  # `sums` has no path that escapes the folder
                     where = "occurs twice" if member.name in seen else f"is not in its {SUMS}"
                     raise _bad(archive, f"{member.name!r} {where}")
+                if is_gzip and member.size > shutil.disk_usage(folder).free:  # a small file may unpack to any size
+                    raise _bad(archive, f"{member.name} has {member.size:,} bytes, more than the disk has free")
                 seen.add(member.name)
                 path, source = folder / member.name, tar.extractfile(member)
                 assert source is not None
@@ -150,7 +157,7 @@ def _unpack(archive: Path, folder: Path) -> dict[str, str]:
                     raise _bad(archive, f"{member.name} is damaged: its sha256 is not the one in {SUMS}")
     except (FileExistsError, NotADirectoryError):
         raise _bad(archive, f"{member.name!r} collides with another name") from None
-    except (tarfile.TarError, EOFError, ValueError, OverflowError) as error:
+    except (tarfile.TarError, EOFError, ValueError, OverflowError, gzip.BadGzipFile, zlib.error) as error:
         raise _bad(archive, f"cannot be read as an archive of runs: {error}", "it may have been cut short") from None
     if missing := sorted(sums.keys() - seen):
         raise _bad(archive, f"{missing[0]} is missing", "it may have been cut short")
