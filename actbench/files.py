@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import IO, Any, TextIO, cast
 
-from actbench.errors import BadInput, Problem
+from actbench.errors import BadInput, Problem, plain
 
 COMPRESSED = {".gz": b"\x1f\x8b", ".zst": b"\x28\xb5\x2f\xfd"}  # suffixes and their magic bytes
 
@@ -36,6 +36,7 @@ _NO_TEXT = {  # keyed by (offset, magic bytes)
 }
 _LFS_POINTER = b"version https://git-lfs.github.com/spec/"
 _NO_LETTER = re.compile(r"[\x00-\x08\x0e-\x1a\ufffd]")  # what UTF-16 is full of, read as UTF-8
+_FORMULA = re.compile(r"\s*[=+\-@＝＋－＠].", re.DOTALL)  # a spreadsheet would evaluate such a cell as a formula
 _START = 4096  # bytes inspected to detect a file's type
 
 
@@ -156,6 +157,18 @@ def open_bytes(path: Path) -> Iterator[io.BufferedReader]:
         if error.errno is None:  # raised by the decompressor, not the OS
             raise BadInput(Problem(f"not a whole zstd file: {error}", str(path))) from None
         raise unreadable(path, error) from None
+
+
+def csv_cell(value: Any) -> Any:
+    """Prevents CSV injection: text that a spreadsheet would evaluate gets a leading apostrophe."""
+    if not isinstance(value, str):
+        return value
+    text = plain(value)
+    try:
+        float(text)
+    except ValueError:
+        return f"'{text}" if _FORMULA.match(value) else text
+    return text
 
 
 def unreadable(path: Path, error: OSError) -> BadInput:

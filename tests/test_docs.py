@@ -83,6 +83,8 @@ def write_readers_files(folder):
     rte = [f"{text}\tBirds see it.\t{'not_' * (i % 2)}entailment" for i, text in enumerate(sentences)]
     cola = [f"own\t{i % 2}\t\t{text}" for i, text in enumerate(sentences)]
     files = {"papers/one.txt": [f"{text}\n" for text in sentences]}
+    reviews = ["review,sentiment", *(f'"{text}",{("bad", "good")[i % 2]}' for i, text in enumerate(sentences))]
+    files |= {"reviews.csv": reviews, "more-reviews.csv": reviews[:8]}
     for task, rows in (("RTE", ["sentence1\tsentence2\tlabel", *rte]), ("CoLA", cola)):
         files |= {f"GLUE/{task}/train.tsv": rows, f"GLUE/{task}/dev.tsv": rows[:8]}
     for path, rows in files.items():

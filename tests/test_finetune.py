@@ -13,8 +13,9 @@ from unittest.mock import Mock
 import fake_runs
 import pytest
 import torch
-from conftest import flip_a_bit, refusal
+from conftest import flip_a_bit, refusal, write_recipe
 from nli_files import mnli
+from studies import experiment, finetuning
 from toy_finetuning import SCORES, finetuned, plans, toy_data
 
 from actbench.cli import finetune as command
@@ -24,8 +25,10 @@ from actbench.errors import Interrupted, RunFailed, silent
 from actbench.evaluation import text
 from actbench.evaluation.predict import encode_examples
 from actbench.store import Run, claim
+from actbench.study import open_study
 from actbench.training import finetune as training
 from actbench.training import hardware
+from actbench.training.finetune_plan import predates_clipping
 
 
 def results(run):
@@ -140,9 +143,9 @@ def test_gradients_are_clipped_where_the_settings_say_so(encoder, tmp_path):
     assert unclipped.metrics() == loose.metrics() != tight.metrics()
 
 
-def test_released_runs_are_found_and_new_ones_beside_them_do_not_clip_either(encoder, tmp_path):
+def test_released_runs_are_found_and_new_ones_beside_them_do_not_clip_either(encoder, corpus_file, tmp_path):
     def norm(**changes):
-        training.predates_clipping.cache_clear()
+        predates_clipping.cache_clear()
         return plans(encoder, tmp_path, **changes)[0].settings.clip_norm
 
     run = finetuned(encoder, tmp_path, clip_norm=None)
@@ -151,9 +154,18 @@ def test_released_runs_are_found_and_new_ones_beside_them_do_not_clip_either(enc
     (run.folder / "run.json").write_text(json.dumps(run.info))
     fake_runs.reseal(run)
     assert norm() is None and norm(clip_norm=1.0) == 1.0
-    messages = []
-    released, _ = training.finetune(plans(encoder, tmp_path, seeds=2), messages.append)
-    assert released.id == run.id and "gradients are not clipped" in messages[0]
+    assert plans(encoder, tmp_path)[0].run.id == run.id
+
+    def planned(**settings):
+        follow_up = finetuning(tmp_path, **settings)
+        study = {"name": "a", "title": "A", "experiments": [experiment(follow_ups=[follow_up])]}
+        (tmp_path / "study.yaml").write_text(json.dumps(study))
+        messages = []
+        open_study(tmp_path / "study.yaml", tmp_path, messages.append)
+        return " ".join(messages)
+
+    write_recipe(tmp_path, corpus_file)
+    assert planned().count("warning: gradients are not clipped") == 1 and "clipped" not in planned(clip_norm=1.0)
 
 
 def test_a_large_batch_is_split_and_has_the_same_gradient(encoder, tmp_path, monkeypatch):

@@ -120,3 +120,9 @@ def test_the_chosen_threshold_reaches_the_highest_f1(cases):
         return squad_v2(questions, {q.id: "" if s.null_margin > threshold else s.text for q, s in pairs})["f1"]
 
     assert f1(choose_threshold(questions, spans)) == pytest.approx(max(f1(x) for x in np.arange(-5, 5, 0.5)))
+
+
+def test_macro_f1_weighs_every_class_that_occurs_alike():
+    task = Task("own", "classification", ("a", "b", "c", "absent"), ("macro_f1",))
+    predictions, labels = np.array([0, 0, 0, 0, 1]), np.array([0.0, 0, 0, 2, 1])
+    assert score(task, predictions, labels)["macro_f1"] == pytest.approx((6 / 7 + 1 + 0) / 3)

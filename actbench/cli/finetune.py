@@ -12,13 +12,14 @@ import typer
 from actbench.cli.options import RUNS, JsonOption, RunsOption, parse_seeds, shared_options
 from actbench.cli.output import print_json, print_rows, readable
 from actbench.errors import BadInput, Problem, RunFailed, nearest, say
+from actbench.files import user_path
 
 if TYPE_CHECKING:
     from actbench.analysis.grids import Choice
     from actbench.analysis.statistics import Spread
     from actbench.data.tasks import TaskData
     from actbench.store import Run
-    from actbench.study.follow_ups import LabelsFollowUp, SquadFollowUp
+    from actbench.study.follow_ups import AnyFinetuning
     from actbench.training.finetune_plan import FinetunePlan
     from actbench.training.import_model import ImportPlan
 
@@ -97,8 +98,43 @@ def glue(
     From a published model: actbench finetune glue --from hf:bert-base-uncased --activation raf --data GLUE
     """
     from actbench.data.glue import GROUPS, TASKS
+    from actbench.data.table import own_table_in
 
-    _finetune(options, {"finetune": "glue", "tasks": _task_names(tasks, list(TASKS), GROUPS), "data": data})
+    names = _task_names(tasks, list(TASKS), GROUPS)
+    if len(names) == 1 and (folder := own_table_in(names[0], user_path(data))):
+        say(f"{folder} lacks GLUE's columns, so it is read as your own table: actbench finetune table --data {folder}")
+        _finetune(options, {"finetune": "table", "data": str(folder)})
+    else:
+        _finetune(options, {"finetune": "glue", "tasks": names, "data": data})
+
+
+@app.command()
+@shared_options
+def table(
+    options: Options,
+    data: Annotated[
+        str, typer.Option(help="A CSV, TSV, JSON Lines or Parquet file, or a folder with train and validation files.")
+    ],
+    validation: Annotated[
+        str | None, typer.Option(metavar="FILE", help="The table to score on; without one, a fifth is held out.")
+    ] = None,
+    text: Annotated[
+        list[str] | None, typer.Option(metavar="COLUMN", help="The column of the text; give it twice for a pair.")
+    ] = None,
+    label: Annotated[str | None, typer.Option(metavar="COLUMN", help="The column of the label.")] = None,
+    kind: Annotated[
+        str | None, typer.Option(metavar="classes|score", help="What the labels are, where their values do not tell.")
+    ] = None,
+    name: Annotated[str | None, typer.Option(help="The task's name in runs and reports, if not the file's.")] = None,
+) -> None:
+    """Fine-tune on your own table of one or two texts and a label: classes, as words or numbers, or a score.
+
+    Columns with usual names, such as text and label, are found without options.
+
+    Example: actbench finetune table --from bert-nano-raf-s0 --data reviews.csv --text review --label stars
+    """
+    keys = {"data": data, "validation": validation, "text": text or None, "label": label, "kind": kind, "name": name}
+    _finetune(options, {"finetune": "table", **keys})
 
 
 @app.command()
@@ -156,7 +192,7 @@ def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
     from actbench.analysis.grids import choose
     from actbench.analysis.tasks import mean_over_tasks
     from actbench.store import Run
-    from actbench.study.follow_ups import check_data, plan_tuned_runs
+    from actbench.study.follow_ups import announce, check_data, plan_tuned_runs
 
     follow_up, parent = _follow_up(options, task_keys), _parent(options)
     if not isinstance(parent, Run):
@@ -165,6 +201,7 @@ def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
         check_data(follow_up, parent.recipe)
         parent = import_model(parent, say)
     plans, grid = plan_tuned_runs(parent, follow_up, options.runs), follow_up.grid
+    announce(follow_up, options.runs, say)
     if not all(plan.run.manifest for plan in plans):
         if options.jobs > 1:
             _train_in_jobs(plans, follow_up, options)
@@ -193,13 +230,13 @@ def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
         raise RunFailed("\n".join(lines))
 
 
-def _follow_up(options: Options, task_keys: dict[str, Any]) -> LabelsFollowUp | SquadFollowUp:
+def _follow_up(options: Options, task_keys: dict[str, Any]) -> AnyFinetuning:
     """Converts the options to a study's follow-up. --set overrides the dedicated options."""
     from actbench.config import FinetuneSettings, SquadSettings
     from actbench.config.finetuning import FinetuneGrid, SquadGrid, read_grid
     from actbench.config.resolve import apply_overrides, validate
     from actbench.config.yaml_source import Source
-    from actbench.study.follow_ups import LabelsFollowUp, SquadFollowUp
+    from actbench.study.follow_ups import LabelsFollowUp, SquadFollowUp, TableFollowUp
 
     size = options.train_size
     if size != "all" and not (size.isdecimal() and len(size) <= 18):
@@ -219,10 +256,12 @@ def _follow_up(options: Options, task_keys: dict[str, Any]) -> LabelsFollowUp | 
     )
     grid = read_grid(options.grid or [], SquadGrid if is_squad else FinetuneGrid)
     section = {**task_keys, "seeds": parse_seeds(options.seeds), "settings": settings, "grid": grid}
+    if task_keys["finetune"] == "table":
+        return validate(Source(section, {key: f"--{key}" for key in task_keys}), TableFollowUp)
     return validate(Source(section), SquadFollowUp) if is_squad else validate(Source(section), LabelsFollowUp)
 
 
-def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: LabelsFollowUp | SquadFollowUp, options: Options) -> None:
+def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: AnyFinetuning, options: Options) -> None:
     """Trains the unfinished runs in several processes, each with a share of the cores. Their folders have the results.
 
     Raises Interrupted after a signal; finished runs are kept.

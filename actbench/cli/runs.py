@@ -172,8 +172,8 @@ def export(
 ) -> None:
     """Write finished runs into one archive, with all that a reader needs to check them.
 
-    Exports the named runs and those that match --where. With --to-hf, a run's model becomes a folder that
-    Hugging Face's transformers loads: configuration, weights, tokenizer and a model card.
+    Exports the named runs and those that match --where. With --to-hf, a pre-trained model or a fine-tuned classifier
+    becomes a folder that transformers loads: configuration, weights, tokenizer and a model card.
 
     Example: actbench runs export bert-nano-raf-s0 bert-nano-gelu-s0 -o pair.tar
     """

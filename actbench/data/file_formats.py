@@ -212,10 +212,13 @@ def _fields(path: Path, is_csv: bool, doubled: bool) -> Iterator[Fields]:
     characters that a csv reader treats as line ends.
     """
     with open_text(path, "\n") as file:
-        has_newlines = file.readline().endswith("\n")  # Excel for Mac ends lines with a carriage return alone
+        first_line = file.readline()
+    has_newlines = first_line.endswith("\n")  # Excel for Mac ends lines with a carriage return alone
     lines = partial(_lines, path, "\n" if has_newlines and not is_csv else None)
     # Spreadsheets use another separator in decimal-comma locales.
     separator = max(",;\t", key=next(filter(str.strip, lines()), "").count) if is_csv else "\t"
+    if declared := _SEPARATOR_LINE.fullmatch(first_line.splitlines()[0] if first_line else ""):
+        separator = declared[1]
     text, is_quoted = lines(), separator != "\t" or _is_quoted(_split_quoted(lines(), separator), doubled)
     if any('\\"' in line for line in lines()):
         text, is_quoted = _without_escapes(path, lines, separator, is_quoted)
@@ -228,6 +231,7 @@ def _fields(path: Path, is_csv: bool, doubled: bool) -> Iterator[Fields]:
             yield number, [*map(_unquoted, fields)] if is_quoted else fields
 
 
+_SEPARATOR_LINE = re.compile(r'"?sep=([,;:|\t])"?[,;\t ]*', re.IGNORECASE)  # a first line that Excel obeys
 _ESCAPE = re.compile(r'\\(["\\])')
 _UNESCAPED = re.compile(r'"|\\[^\t\r]')  # a quote, or a backslash that escapes nothing, as in LaTeX
 _OPEN_QUOTE = '"(?:[^"]|"")*+'  # only at the start of a field; elsewhere a quote is text, as in: a 5" disk
@@ -235,10 +239,16 @@ _is_quoted_field = re.compile(f'{_OPEN_QUOTE}"').fullmatch
 
 
 def _lines(path: Path, newline: str | None, quote: str = r"\"", backslash: str = r"\\") -> Iterator[str]:
-    """Yields the lines, with `quote` in place of each escaped quote and `backslash` of each escaped backslash."""
+    """Yields the lines, with `quote` in place of each escaped quote and `backslash` of each escaped backslash.
+
+    A line that declares the separator is yielded as a blank one.
+    """
     with open_text(path, newline) as file:
-        for line in file:
-            yield _ESCAPE.sub(lambda match: quote if match[1] == '"' else backslash, line.rstrip("\r\n"))
+        for number, line in enumerate(file):
+            text = line.rstrip("\r\n")
+            if number == 0 and _SEPARATOR_LINE.fullmatch(text):
+                text = ""
+            yield _ESCAPE.sub(lambda match: quote if match[1] == '"' else backslash, text)
 
 
 def _without_escapes(
@@ -268,8 +278,9 @@ def _without_escapes(
 
 def _split_quoted(lines: Iterable[str], separator: str) -> Iterator[Fields]:
     """Splits lines into rows in which a quoted field may hold separators and line ends. Fields keep their quotes."""
-    split = re.compile(rf'(?:\A|{separator})({_OPEN_QUOTE}"(?={separator}|\Z)|[^{separator}]*)').findall
-    ends_in_quotes = re.compile(f'(?:(?:{_OPEN_QUOTE}"|(?!"))[^{separator}]*+{separator})*+{_OPEN_QUOTE}').fullmatch
+    between = re.escape(separator)
+    split = re.compile(rf'(?:\A|{between})({_OPEN_QUOTE}"(?={between}|\Z)|[^{between}]*)').findall
+    ends_in_quotes = re.compile(f'(?:(?:{_OPEN_QUOTE}"|(?!"))[^{between}]*+{between})*+{_OPEN_QUOTE}').fullmatch
     row: list[str] = []
     first = 1
     for line in lines:
@@ -295,7 +306,7 @@ def _is_quoted(rows: Iterable[Fields], doubled: bool) -> bool:
     """
     has_bare_comma = has_quoted_comma = has_needless_quotes = has_unquoted_row = False
     quoted_rows = 0
-    for number, (_, fields) in enumerate(rows):
+    for number, fields in enumerate(fields for _, fields in rows if fields != [""]):
         quoted = [field for field in fields if '"' in field]
         for field in quoted:
             inner = _unquoted(field)

@@ -6,15 +6,16 @@ a leaderboard submission file, a TSV with the columns `index` and `prediction`.
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 from actbench.data.file_formats import Row, find_columns, parse_rows, text_of
 from actbench.data.hub import download
+from actbench.data.labels import parse_number
 from actbench.data.tasks import Example, T, Task, TaskData, digest, file_facts, split_files, task_data
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, nearest, rewriting_problems
 from actbench.files import no_folder
 
 HUB_DATASET = "nyu-mll/glue"
@@ -110,12 +111,21 @@ def load_glue(name: str, data: Path | None) -> TaskData[Example]:
         hint = f"give --data DIR (in a study --data glue=DIR), a folder with GLUE's TSV files in {_FOLDERS}; "
         hint += "or try the built-in stand-in tasks: actbench finetune probes"
         source, data = HUB_DATASET, download(HUB_DATASET, f"{name}/*.parquet", hint)
-    folder, splits, files_read = _task_folder(name, data), {}, {}
+    folder, splits, files_read = task_folder(name, data), {}, {}
     for split in LAYOUTS[name].official:
         if files := split_files(folder, split, f"{split}.tsv", required=split != "dev_mismatched"):
-            splits[split], files_read[split] = _read(name, files, partial(_example, name), tolerance)
+            with rewriting_problems(_suggest_table):
+                splits[split], files_read[split] = _read(name, files, partial(_example, name), tolerance)
     facts = {"source": source, "folder": str(folder), "splits": files_read}
     return task_data(TASKS[name], splits, LAYOUTS[name].official, facts, tolerance)
+
+
+def _suggest_table(problem: Problem) -> Problem:
+    """Points to the command for one's own table, where columns or labels are not GLUE's."""
+    if not problem.message.startswith(("no column", "unknown label")):
+        return problem
+    hints = (problem.hint, "for data of your own there is `finetune table`")
+    return replace(problem, hint="; ".join(filter(None, hints)))
 
 
 def expand(names: Iterable[str]) -> list[str]:
@@ -123,7 +133,7 @@ def expand(names: Iterable[str]) -> list[str]:
     return list(dict.fromkeys(task for name in names for task in GROUPS.get(name, (name,))))
 
 
-def _task_folder(name: str, data: Path) -> Path:
+def task_folder(name: str, data: Path) -> Path:
     """Returns the task's folder in `data`, in any usual spelling, or `data` itself."""
     if not data.is_dir():
         raise no_folder(data, "give the folder that holds GLUE's task folders")
@@ -176,10 +186,10 @@ def _label_of(text: str, classes: Mapping[str, float]) -> float:
         if word not in classes:
             raise ValueError(f"unknown label '{text}', accepted: {', '.join(classes)}")
         return classes[word]
-    score = text.strip().replace(",", ".")  # some locales' spreadsheets write a decimal comma
-    if not score.replace(".", "", 1).isdecimal() or float(score) > 5:
+    score = parse_number(text)
+    if score is None or not 0 <= score <= 5:
         raise ValueError(f"'{text}' is not a score from 0 to 5")
-    return float(score)
+    return score
 
 
 _NLI_COLUMNS, _HUB_COLUMNS = ("sentence1", "sentence2", "gold_label"), ("premise", "hypothesis", "label")
@@ -233,7 +243,7 @@ def load_tests(task: str, data: Path) -> list[TestSet]:
     Raises BadInput for a missing folder or file and, since every row must be answered, for any broken row. AX may be
     absent.
     """
-    folder, layout, tests = _task_folder(task, data), LAYOUTS[task], []
+    folder, layout, tests = task_folder(task, data), LAYOUTS[task], []
     for name, official in layout.tests.items():
         if name == "AX":
             files = [file for path in _AX_FILES if (file := data / path).is_file()][:1]

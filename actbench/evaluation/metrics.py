@@ -22,7 +22,8 @@ def score(task: Task, predictions: np.ndarray, labels: np.ndarray) -> Scores:
 
     `predictions` and `labels` are (N,): class indices, or scores where the task is a regression.
     Matthews, Pearson and Spearman correlation are in [-1, 1], and 0 if either side is constant up to rounding (GLUE
-    leaves that undefined). Accuracy and F1 (of class 1; 0 if there are no positives) are in [0, 1].
+    leaves that undefined). Accuracy and F1 (of class 1; 0 if there are no positives) are in [0, 1], as is
+    macro F1, the mean F1 of the classes that occur on either side.
     """
     scores = {metric: _metric(metric, predictions, labels) for metric in task.metrics}
     return {**scores, MEAN: sum(scores.values()) / len(scores)} if task.headline == MEAN else scores
@@ -32,8 +33,9 @@ def _metric(name: str, predictions: np.ndarray, labels: np.ndarray) -> float:
     if name == "accuracy":
         return float(np.mean(predictions == labels))
     if name == "f1":
-        positive = int((predictions == 1).sum() + (labels == 1).sum())
-        return float(2 * ((predictions == 1) & (labels == 1)).sum() / max(1, positive))
+        return _f1(predictions == 1, labels == 1)
+    if name == "macro_f1":
+        return float(np.mean([_f1(predictions == each, labels == each) for each in np.union1d(predictions, labels)]))
     if _is_constant(predictions) or _is_constant(labels):
         return 0.0  # a constant prediction says nothing about the labels
     if name in ("pearson", "spearman"):
@@ -45,6 +47,11 @@ def _metric(name: str, predictions: np.ndarray, labels: np.ndarray) -> float:
     x, y = (side[:, None] == classes for side in (predictions, labels))  # (N, classes); Gorodkin 2004
     x, y = x - x.mean(0), y - y.mean(0)
     return float((x * y).sum() / np.sqrt((x * x).sum() * (y * y).sum()))
+
+
+def _f1(predicted: np.ndarray, actual: np.ndarray) -> float:
+    """Returns the F1 of one class, given as two masks (N,)."""
+    return float(2 * (predicted & actual).sum() / max(1, predicted.sum() + actual.sum()))
 
 
 def _is_constant(values: np.ndarray) -> bool:

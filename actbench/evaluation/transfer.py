@@ -1,28 +1,33 @@
-"""Fine-tuned models on other data: scores on a data set of the same kind, and predictions for GLUE's test sets."""
+"""Fine-tuned models on other data: scores on a data set of the same kind, and predictions for rows without labels."""
 
-from collections.abc import Sequence
+import csv
+import io
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, replace
 from functools import cache
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple, get_args
 
 import numpy as np
 
 from actbench.data import squad
 from actbench.data.encoding import EncodedExamples
 from actbench.data.glue import NLI, SUBMITTED, load_tests, read_nli
-from actbench.data.tasks import AnyExample, digest
+from actbench.data.table import labels_of, read_labelled, read_unlabelled
+from actbench.data.tasks import AnyExample, digest, file_facts
 from actbench.errors import BadInput, Problem, RunFailed, Say, nearest
 from actbench.evaluation.evaluate import Evaluation, Result
 from actbench.evaluation.load import check_keeps_weights, load_on_device, settings_of, task_of
 from actbench.evaluation.predict import are_finite, encode_examples, predict, predicted_labels, score_outputs
+from actbench.files import csv_cell
 from actbench.store import Run, identity_hash
 from actbench.store.atomic import check_new, new_folder, write_json, write_text
 
-TestName = Literal["snli", "nli", "squad", "triviaqa"]
+TestName = Literal["snli", "nli", "squad", "triviaqa", "table"]
 
 INFERENCE = ("snli", "nli")  # sentence pairs with MNLI's labels
 QUESTIONS = ("squad", "triviaqa")  # in SQuAD's format
+TABLE = "table"  # with the columns and labels of the user's table that the run learned
 SNLI_ROWS = 9_824  # labelled pairs of SNLI's test set; its development set has more
 
 
@@ -38,7 +43,19 @@ def read_test(test: str, file: Path) -> tuple[Sequence[Any], dict[str, Any]]:
         unanswerable = sum(not question.answers for question in questions)
         counts = {"rows": len(questions), "without_answer": unanswerable, "examples_sha256": digest(questions)}
         return questions, {**facts, **counts}
-    raise BadInput(Problem(f"there is no test '{test}'", "--task", hint=nearest(test, [*INFERENCE, *QUESTIONS])))
+    raise BadInput(Problem(f"there is no test '{test}'", "--task", hint=nearest(test, get_args(TestName))))
+
+
+def _read_table(run: Run, file: Path) -> tuple[Sequence[Any], dict[str, Any]]:
+    check_keeps_weights(run)
+    if not _learned_table(run):
+        message = f"{run.id} learned {task_of(run).name}, not a table of your own"
+        raise BadInput(Problem(message, hint="a run of actbench finetune table"))
+    return read_labelled(file, task_of(run), run.info["data"])
+
+
+def _learned_table(run: Run) -> bool:
+    return run.kind == "finetune" and run.info["data"].get("source") == TABLE
 
 
 def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
@@ -46,7 +63,7 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
 
     Raises BadInput if the run kept no weights, its task does not match the test, or the file is unusable.
     """
-    examples, facts = read_test(test, file)
+    examples, facts = _read_table(parent, file) if test == TABLE else read_test(test, file)
     check_keeps_weights(parent)
     learned, sha256 = task_of(parent), facts["examples_sha256"]
     mismatch = f"{parent.id} learned {learned.name}" + (f" ({', '.join(learned.labels)})" if learned.labels else "")
@@ -78,26 +95,63 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
 def write_predictions(runs: Sequence[Run], data: Path, folder: Path) -> dict[str, Any]:
     """Predicts GLUE's test sets in `data`, then creates `folder` atomically with all the predictions.
 
+    For runs that learned the user's own table, `data` is a file with the same columns of text.
+
     Returns JSON data: the folder, its files with the run behind each, and the files missing from a full submission.
     Raises BadInput for unsuitable runs, broken files and a `folder` that is not empty; RunFailed as `_outputs` does.
     """
     check_new(folder)
-    planned = [(run, load_tests(task, data)) for task, run in _by_glue_task(runs).items()]
+    are_tables = all(map(_learned_table, runs))
+    if are_tables:
+        planned = [(run, [_table_test(run, data)]) for run in runs]
+    else:
+        planned = [(run, _glue_tests(task, data)) for task, run in _by_glue_task(runs).items()]
     texts: dict[str, str] = {}
     files: list[dict[str, Any]] = []
     for run, tests in planned:
         model, task = load_on_device(run), task_of(run)
         for test in tests:
             _, outputs = _outputs(model, run, test.examples)
-            texts[f"{test.name}.tsv"] = test.written(predicted_labels(task, outputs).astype(float).tolist())
-            files.append({"file": f"{test.name}.tsv", "task": task.name, "run": run.id, "test": test.facts})
+            texts[test.file] = test.written(predicted_labels(task, outputs).astype(float).tolist())
+            files.append({"file": test.file, "task": task.name, "run": run.id, "test": test.facts})
     folder = folder.resolve()  # before it is replaced: it may be the working folder
     with new_folder(folder) as complete:
         for name, text in texts.items():
             write_text(complete / name, text)
         write_json(complete / "provenance.json", {"files": files})
-    expected = [f"{name}.tsv" for names in SUBMITTED.values() for name in names]
-    return {"folder": str(folder), "files": files, "missing": [name for name in expected if name not in texts]}
+    submission = [f"{name}.tsv" for names in SUBMITTED.values() for name in names]
+    missing = [] if are_tables else [name for name in submission if name not in texts]
+    return {"folder": str(folder), "files": files, "missing": missing}
+
+
+class _Unlabelled(NamedTuple):
+    """Examples to predict, the name of the file for their predictions, and the function that gives its content."""
+
+    file: str
+    examples: Sequence[AnyExample]
+    facts: dict[str, Any]
+    written: Callable[[Sequence[float]], str]
+
+
+def _glue_tests(task: str, data: Path) -> list[_Unlabelled]:
+    return [_Unlabelled(f"{test.name}.tsv", test.examples, test.facts, test.written) for test in load_tests(task, data)]
+
+
+def _table_test(run: Run, file: Path) -> _Unlabelled:
+    """The rows of a file, whose predictions go into a CSV file that is named after the run."""
+    check_keeps_weights(run)
+    examples, labels = read_unlabelled(file, run.info["data"]), labels_of(task_of(run), run.info["data"])
+
+    def written(predictions: Sequence[float]) -> str:
+        content = io.StringIO()
+        writer = csv.writer(content, lineterminator="\n")
+        writer.writerow(["index", "prediction"])
+        for index, prediction in enumerate(predictions):
+            writer.writerow([index, csv_cell(labels.written(prediction))])
+        return content.getvalue()
+
+    facts = file_facts([file]) | {"rows": len(examples), "official_rows": None}
+    return _Unlabelled(f"{run.id}.csv", examples, facts, written)
 
 
 def _by_glue_task(runs: Sequence[Run]) -> dict[str, Run]:

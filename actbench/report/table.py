@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import Any
 
 from actbench.errors import BadInput, Problem, nearest, plain
+from actbench.files import csv_cell
 from actbench.report.numbers import NOTHING, with_interval
 from actbench.store.index import flat
 
 Key = str | Callable[[Mapping[str, Any]], Any]
 
 GAP = "  "  # between columns on a terminal
-FORMULA = re.compile(r"\s*[=+\-@＝＋－＠].", re.DOTALL)  # a spreadsheet would evaluate such a cell as a formula
 # Characters that are commands in LaTeX, and some that the fonts of pdfTeX lack.
 LATEX: dict[str, str | int | None] = {
     "\\": r"\textbackslash{}",
@@ -178,8 +178,8 @@ class Table:
         headers = [key for key in keys if not any(other.startswith(f"{key}.") for other in keys)]
         file = io.StringIO()
         writer = csv.writer(file, lineterminator="\n")
-        writer.writerow(map(_csv_cell, [*headers, "runs"]))
-        writer.writerows([_csv_cell(row.get(header)) for header in [*headers, "runs"]] for row in rows)
+        writer.writerow(map(csv_cell, [*headers, "runs"]))
+        writer.writerows([csv_cell(row.get(header)) for header in [*headers, "runs"]] for row in rows)
         return file.getvalue()
 
 
@@ -237,18 +237,6 @@ def _latex_row(cells: Iterable[str]) -> str:
     # A bracket or star after a line's end would be read as that command's option.
     texts = [latex(cell) for cell in cells]
     return "    " + " & ".join("{" + text + "}" if text.startswith(("[", "*")) else text for text in texts) + r" \\"
-
-
-def _csv_cell(value: Any) -> Any:
-    """Prevents CSV injection: text that a spreadsheet would evaluate gets a leading apostrophe."""
-    if not isinstance(value, str):
-        return value
-    text = plain(value)
-    try:
-        float(text)
-    except ValueError:
-        return f"'{text}" if FORMULA.match(value) else text
-    return text
 
 
 def _flat(values: dict[str, Any]) -> Iterator[tuple[str, Any]]:

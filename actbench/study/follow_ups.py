@@ -14,23 +14,27 @@ from actbench.config.corpus import FilesCorpus
 from actbench.config.finetuning import FinetuneGrid, SquadGrid
 from actbench.config.schema import BertSection
 from actbench.config.section import PathText, Positive, Section, Seed, Several
+from actbench.config.table import TableSection
 from actbench.data import glue, probes, squad
 from actbench.data.documents import open_source
+from actbench.data.table import BUILT_IN, describe_table, load_table, read_labelled, table_name
 from actbench.data.tasks import TaskData
-from actbench.errors import BadInput, Problem, silent
+from actbench.errors import BadInput, Problem, Say, silent
 from actbench.evaluation.analyses import SEQUENCES, Analysis, plan_analysis
 from actbench.evaluation.evaluate import Evaluation
 from actbench.evaluation.load import recipe_of
 from actbench.evaluation.perplexity import plan_perplexity
-from actbench.evaluation.transfer import INFERENCE, QUESTIONS, TestName, plan_transfer, read_test
+from actbench.evaluation.transfer import QUESTIONS, TABLE, TestName, plan_transfer, read_test
 from actbench.evaluation.zero_shot import find_tasks, plan_zero_shot
 from actbench.store import Run
 from actbench.training.finetune_plan import (
+    NOT_CLIPPED,
     FinetunePlan,
     check_request,
     has_coefficients_for,
     plan_finetuning,
     trains_coefficients,
+    turns_clipping_off,
 )
 
 KNOWN_TASKS = {"probes": list(probes.TASKS), "glue": list(glue.TASKS)} | {name: [name] for name in squad.TASKS}
@@ -45,6 +49,8 @@ class TransferTest(Section):
 
     def follows(self, task: str) -> bool:
         """Whether this test applies to runs fine-tuned on `task`."""
+        if self.task == TABLE:
+            return task not in BUILT_IN
         return task in squad.TASKS if self.task in QUESTIONS else task == "mnli"
 
 
@@ -66,7 +72,8 @@ class FinetuneFollowUp(BaseFollowUp):
     """Fine-tune each BERT on every task with each of these seeds."""
 
     finetune: str
-    """`squad`, `squad_v2`, `glue` or `probes`; the last two take a list of `tasks`"""
+    """`table` ([with more keys](tasks.md#your-own-table)), `squad`, `squad_v2`, `glue` or `probes`; the last two take a
+    list of `tasks`"""
     seeds: Annotated[Several[Seed], Field(min_length=1)]
     """of fine-tuning"""
     data: PathText | None = None
@@ -82,7 +89,9 @@ class FinetuneFollowUp(BaseFollowUp):
     def _check(self) -> FinetuneFollowUp:
         for test in self.transfer:
             if not any(map(test.follows, self.task_names)):
-                needed = "mnli among its tasks" if test.task in INFERENCE else "finetune: squad or squad_v2"
+                needed = "finetune: squad or squad_v2" if test.task in QUESTIONS else "mnli among its tasks"
+                if test.task == TABLE:
+                    needed = "finetune: table"
                 raise ValueError(f"transfer to {test.task} needs {needed}")
         if self.transfer and self.grid.axes:
             raise ValueError("transfer cannot be combined with a grid: put the chosen values under settings")
@@ -112,12 +121,25 @@ class LabelsFollowUp(FinetuneFollowUp):
         return glue.expand(self.tasks or KNOWN_TASKS[self.finetune])
 
 
+class TableFollowUp(TableSection, FinetuneFollowUp):
+    """On one's own table of texts and labels."""
+
+    finetune: Literal["table"]
+
+    @property
+    def task_names(self) -> list[str]:
+        return [table_name(self)]
+
+
 class SquadFollowUp(FinetuneFollowUp):
     """On questions: `squad` is SQuAD 1.1, `squad_v2` 2.0, from their JSON files."""
 
     finetune: Literal["squad", "squad_v2"]
     settings: SquadSettings = SquadSettings()
     grid: SquadGrid = SquadGrid()
+
+
+AnyFinetuning = LabelsFollowUp | TableFollowUp | SquadFollowUp
 
 
 class TextFollowUp(BaseFollowUp):
@@ -171,6 +193,8 @@ class ZeroShotFollowUp(BaseFollowUp):
 def _kind(data: Any) -> str | None:
     """The kind of follow-up that a mapping describes, by its keys."""
     section = dict(data) if isinstance(data, dict | Section) else {}
+    if section.get("finetune") == TABLE:
+        return "own-table"
     if "finetune" in section:
         return "questions" if str(section["finetune"]).startswith("squad") else "labels"
     if "eval" in section:
@@ -180,6 +204,7 @@ def _kind(data: Any) -> str | None:
 
 FollowUp = Annotated[
     Annotated[LabelsFollowUp, Tag("labels")]
+    | Annotated[TableFollowUp, Tag("own-table")]
     | Annotated[SquadFollowUp, Tag("questions")]
     | Annotated[EvaluateFollowUp, Tag("evaluation")]
     | Annotated[ZeroShotFollowUp, Tag("zero-shot")]
@@ -187,7 +212,7 @@ FollowUp = Annotated[
     Discriminator(
         _kind,
         custom_error_type="follow_up",
-        custom_error_message="needs a key that says what to do: 'finetune' (probes, glue, squad or squad_v2), "
+        custom_error_message="needs a key that says what to do: 'finetune' (probes, glue, table, squad or squad_v2), "
         "'eval' (perplexity or zero-shot) or 'analyze' (rank, similarity or activity)",
     ),
 ]
@@ -246,9 +271,13 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
     """Raises BadInput when data are missing that the follow-up needs for a model pre-trained by `recipe`."""
     if isinstance(follow_up, FinetuneFollowUp):
         assert isinstance(recipe.model, BertSection)
-        check_request(_load_tasks(follow_up, recipe), follow_up.settings, recipe.model)
+        tasks = _load_tasks(follow_up, recipe)
+        check_request(tasks, follow_up.settings, recipe.model)
         for test in follow_up.transfer:
-            read_test(test.task, Path(test.data))
+            if test.task == TABLE:
+                read_labelled(Path(test.data), tasks[0].task, tasks[0].facts)
+            else:
+                read_test(test.task, Path(test.data))
     elif isinstance(follow_up, ZeroShotFollowUp):
         _requests(follow_up)
     elif follow_up.files:
@@ -260,8 +289,21 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
         raise BadInput(Problem(message, hint="give it a corpus"))
 
 
+def announce(follow_up: FollowUp, runs: Path, say: Say) -> None:
+    """Says what was decided for the user: how a table was understood, and that the folder turns clipping off."""
+    if isinstance(follow_up, TableFollowUp):
+        for line in describe_table(_table(follow_up)):
+            say(line)
+    if not isinstance(follow_up, FinetuneFollowUp) or "clip_norm" in follow_up.grid.axes:
+        return
+    if turns_clipping_off(runs, follow_up.settings):
+        say(NOT_CLIPPED)
+
+
 def _load_tasks(follow_up: FinetuneFollowUp, recipe: Recipe) -> list[TaskData]:
     """The tasks' data for a model pre-trained by `recipe`. Raises BadInput when they are missing."""
+    if isinstance(follow_up, TableFollowUp):
+        return [_table(follow_up)]
     built_in = probes.probes_for(recipe) if follow_up.finetune == "probes" else {}
     return [built_in.get(name) or _load(name, follow_up.data or HUB) for name in follow_up.task_names]
 
@@ -270,6 +312,9 @@ def _load_tasks(follow_up: FinetuneFollowUp, recipe: Recipe) -> list[TaskData]:
 def _load(name: str, data: str) -> TaskData:
     load = squad.load_squad if name in squad.TASKS else glue.load_glue
     return load(name, None if data == HUB else Path(data))
+
+
+_table = cache(load_table)
 
 
 @cache

@@ -15,7 +15,7 @@ from actbench.data.hub import Unreachable
 from actbench.errors import BadInput, Problem, Say, nearest, rewriting_problems
 from actbench.store import Run
 from actbench.study.file import Changes, LoadedStudy, load_study
-from actbench.study.follow_ups import FollowUp, check_data, expected_runs, plan_follow_up
+from actbench.study.follow_ups import FollowUp, announce, check_data, expected_runs, plan_follow_up
 from actbench.study.labels import follow_up_titles
 from actbench.study.schema import Study
 from actbench.study.tasks import Task, plan_run
@@ -185,6 +185,8 @@ def plan_graph(loaded: LoadedStudy, runs: Path, say: Say) -> Graph:
         nodes[folders] = Node(tuple(plans), follow_ups, tuple(trial.folder for trial in trials))
     if problems:
         raise BadInput(list(dict.fromkeys(problems)))
+    for follow_up in dict.fromkeys(follow_up for node in nodes.values() for follow_up in node.follow_ups):
+        announce(follow_up, runs, say)
     return Graph(loaded.study, tuple(nodes.values()), runs)
 
 

@@ -11,7 +11,14 @@ from actbench.analysis.labels import treatment
 from actbench.config import Recipe
 from actbench.config.finetuning import FULL
 from actbench.store.index import flat
-from actbench.study.follow_ups import FinetuneFollowUp, FollowUp, LabelsFollowUp, TextFollowUp, ZeroShotFollowUp
+from actbench.study.follow_ups import (
+    FinetuneFollowUp,
+    FollowUp,
+    LabelsFollowUp,
+    TableFollowUp,
+    TextFollowUp,
+    ZeroShotFollowUp,
+)
 
 MAX_WORDS = 3  # in a label
 MAX_TASKS = 4  # named in a title
@@ -46,6 +53,8 @@ def follow_up_titles(follow_ups: Iterable[FollowUp]) -> dict[FollowUp, str]:
     def kind(follow_up: FollowUp) -> str:
         tune = follow_up.settings.tune if isinstance(follow_up, FinetuneFollowUp) else FULL
         words = [f"{key} {value}" for key, value in follow_up if key in ("finetune", "eval", "analyze")]
+        if isinstance(follow_up, TableFollowUp):
+            words += follow_up.task_names
         return " ".join([*words, *([] if tune == FULL else [tune])])
 
     titles: dict[FollowUp, str] = {}

@@ -18,10 +18,20 @@ from actbench import __version__
 from actbench.activations import Activation, canonical, get
 from actbench.config.placement import POOLER, POOLER_DEFAULT, activation_tag, placement
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
+from actbench.data.table import labels_of
 from actbench.errors import BadInput, Problem
-from actbench.evaluation.load import WEIGHTS, check_pretrained, load, recipe_of, tokenizer_of
+from actbench.evaluation.load import (
+    WEIGHTS,
+    check_keeps_weights,
+    check_pretrained,
+    load_any,
+    recipe_of,
+    settings_of,
+    task_of,
+    tokenizer_of,
+)
 from actbench.files import read_object
-from actbench.nn.bert import Bert
+from actbench.nn.bert import Bert, BertClassifier
 from actbench.nn.build import activation_slots, skeleton
 from actbench.nn.gpt import Gpt
 from actbench.nn.hugging_face import (
@@ -69,19 +79,24 @@ $facts""")
 
 
 def export_model(run: Run, folder: Path) -> dict[str, Any]:
-    """Writes a pre-trained run's model into a new folder, and returns facts as JSON data.
+    """Writes a pre-trained model or a fine-tuned classifier into a new folder, and returns facts as JSON data.
 
-    Raises BadInput for a run that is not a finished pre-training, for a model with no `transformers` equivalent, and
-    for a non-empty folder.
+    Raises BadInput for a run without such a model, for one with no `transformers` equivalent, and for a non-empty
+    folder.
     """
     check_new(folder)
-    check_pretrained(run)
+    is_classifier = run.kind == "finetune"
+    if is_classifier:
+        _check_classifier(run)
+    else:
+        check_pretrained(run)
     recipe = recipe_of(run)
     section = recipe.model
     kind = model_type(section)
     # Made before the trained model is loaded, so that the two are never in memory together.
     untrained = _layer_activations(skeleton(section, vocab_size=1, length=1))
-    model, tokenizer, layout = load(run).eval(), tokenizer_of(run), layout_of(vars(section))
+    whole, tokenizer, layout = load_any(run).eval(), tokenizer_of(run), layout_of(vars(section))
+    model = whole if isinstance(whole, Bert | Gpt) else whole.encoder
     specs = [spec for slot, spec in placement(section).items() if slot != POOLER]
     width = next(width for slot, width in widths(section).items() if slot != POOLER)  # which all layers have
     config = write_config({**vars(section), "d_ff": width}, kind, len(model.tokens.weight), recipe.batch.length)
@@ -90,6 +105,10 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     auto, classes = "AutoModelForCausalLM", import_transformers().MODEL_FOR_CAUSAL_LM_MAPPING
     if section.family == "bert":
         auto, classes = "AutoModelForMaskedLM", import_transformers().MODEL_FOR_MASKED_LM_MAPPING
+    if is_classifier:
+        auto = "AutoModelForSequenceClassification"
+        classes = import_transformers().MODEL_FOR_SEQUENCE_CLASSIFICATION_MAPPING
+        tokenizer.model_max_length = min(settings_of(run).length, recipe.batch.length)
     base = classes[type(config)].__name__
     config.architectures, config.dtype = [base], "float32"
 
@@ -100,13 +119,17 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
         state |= {name: _interleaved(state[name], section.n_heads) for name in state if ".qkv." in name}
     tensors = to_transformers(state, layout, section.n_layers)
     unused = ("cls.predictions.decoder.", *(["lm_head."] if config.tie_word_embeddings else []))
-    # Only a published checkpoint's pooler is trained, and `transformers` has it with tanh alone.
-    if "pooler" in _origin(run).get("new", ["pooler"]) or placement(section).get(POOLER) != POOLER_DEFAULT:
+    if isinstance(whole, BertClassifier):
+        tensors |= _classifier(run, whole, config)
+        unused = ("cls.",)
+    # Otherwise only a published checkpoint's pooler is trained, and `transformers` has it with tanh alone.
+    elif "pooler" in _origin(run).get("new", ["pooler"]) or placement(section).get(POOLER) != POOLER_DEFAULT:
         unused += (f"{kind}.pooler.",)
     tensors = {name: tensor for name, tensor in tensors.items() if not name.startswith(unused)}
 
     known = {library_activation(spec) for spec in specs}
-    if section.family == "bert":  # config.json sets one activation for both the blocks and the head
+    if section.family == "bert" and not is_classifier:
+        # config.json sets one activation for both the blocks and the language-model head.
         head = "gelu_new" if section.head_gelu == "tanh" else "gelu"
         config.hidden_act = head
         known |= {head}
@@ -138,6 +161,29 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
             (work / f"{MODULE}.py").write_text(code, encoding="utf-8")
         (work / "README.md").write_text(_card(run, auto, trust=bool(code)), encoding="utf-8")
     return {"run": run.id, "folder": str(folder), "class": auto, "trust_remote_code": bool(code)}
+
+
+def _check_classifier(run: Run) -> None:
+    """Raises BadInput unless the fine-tuned run has a model that BertForSequenceClassification can hold."""
+    check_keeps_weights(run)
+    section, hint = run.recipe.model, "its pre-trained run can be exported, and fine-tuned in transformers"
+    if task_of(run).kind == "spans":
+        raise BadInput(Problem(f"{run.id} answers questions, and only classifiers are exported", hint=hint))
+    if layout_of(vars(section)) != "bert":
+        raise BadInput(Problem("transformers has another classifier for rotary positions", run.id, hint=hint))
+    if placement(section)[POOLER] != POOLER_DEFAULT:
+        raise BadInput(Problem("transformers has no classifier whose pooler is not tanh", run.id, hint=hint))
+
+
+def _classifier(run: Run, model: BertClassifier, config: Any) -> dict[str, Tensor]:
+    """Puts the task's labels into `config`, and returns the last layer. It gives a score in the table's unit."""
+    labels = labels_of(task_of(run), run.info["data"])
+    names = labels.classes or ("score",)
+    config.id2label = dict(enumerate(names))
+    config.label2id = {name: index for index, name in enumerate(names)}
+    config.problem_type = "single_label_classification" if labels.classes else "regression"
+    dense = model.classifier.dense
+    return {"classifier.weight": labels.sd * dense.weight, "classifier.bias": labels.sd * dense.bias + labels.mean}
 
 
 def _layer_activations(model: Bert | Gpt) -> list[Activation]:
@@ -203,6 +249,10 @@ def _card(run: Run, auto: str, *, trust: bool) -> str:
 
 def _origin(run: Run) -> dict[str, Any]:
     """The source and licence of the pretrained checkpoint that the run is or was trained from; empty if unknown."""
+    if run.kind == "finetune":
+        with suppress(BadInput, OSError):
+            return _origin(Run(run.folder.parent / run.info["parent"]))
+        return {}
     start = run.recipe.start
     if start is None:
         return dict(run.info.get("origin", {}))

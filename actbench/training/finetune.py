@@ -30,7 +30,7 @@ from actbench.store.atomic import replacing, write_bytes, write_json
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row, save_activations
 from actbench.training.distributed import fabric_on
-from actbench.training.finetune_plan import HOW_TO_RESUME, FinetunePlan, predates_clipping
+from actbench.training.finetune_plan import HOW_TO_RESUME, FinetunePlan
 from actbench.training.hardware import Hardware, choose, compile_for_any_shape, reset_compiler, warm_up_compiler
 from actbench.training.loop import Loop, TrainingModule
 from actbench.training.memory import return_freed_memory
@@ -68,8 +68,6 @@ def _warn(plan: FinetunePlan, say: Say) -> None:
     check_activations(recipe_of(plan.parent), say)
     if "length" in settings.model_fields_set and settings.length > length:
         say(f"warning: length is {length}, not {settings.length}: {plan.parent.id} was pre-trained with no more")
-    if settings.clip_norm is None and predates_clipping(plan.runs.resolve()):
-        say("gradients are not clipped, as in this folder's earlier fine-tunings (--set clip_norm=1 clips them)")
     if plan.parent.imported and "activation" in trained_kinds(settings.tune):
         warn_of_raf_rate(plan.parent.recipe, settings.activation_lr or settings.lr, "activation_lr", say)
     examples = next(iter(plan.data.evaluation.values()))  # the same for every seed

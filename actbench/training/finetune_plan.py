@@ -30,6 +30,10 @@ SPLIT_SEED, TRAIN_FRACTION = 96, 0.75  # of RAFT's code
 SAMPLING = "2022-RAFT"  # hashed, to distinguish earlier runs that sampled 2 N examples from one order
 MIN_EXAMPLES = 4  # leaves one example for epoch selection
 HOW_TO_RESUME = "the same command resumes from there, and keeps finished runs"
+NOT_CLIPPED = (
+    "warning: gradients are not clipped, as in this folder's earlier fine-tunings; to clip them, give "
+    "--set clip_norm=1, or in a study clip_norm: 1 under settings"
+)
 
 
 @dataclass(frozen=True)
@@ -128,7 +132,7 @@ def plan_finetuning(
         raise BadInput(Problem(f"{parent.id} is not a pre-trained BERT", hint="fine-tuning starts from one"))
     tasks, seeds = list(tasks), list(seeds)
     check_request(tasks, settings, model)
-    if "clip_norm" not in settings.model_fields_set and predates_clipping(runs.resolve()):
+    if turns_clipping_off(runs, settings):
         settings = settings.model_copy(update=UNCLIPPED)
     plans = []
     for data in tasks:
@@ -136,6 +140,11 @@ def plan_finetuning(
         for point in (grid or FinetuneGrid()).points(settings, coefficients_learn=learn):
             plans += [FinetunePlan(parent, data, point, seed, runs, learn) for seed in seeds]
     return plans
+
+
+def turns_clipping_off(runs: Path, settings: FinetuneSettings) -> bool:
+    """Whether `clip_norm` is left to its default, and that is no clipping in this folder."""
+    return "clip_norm" not in settings.model_fields_set and predates_clipping(runs.resolve())
 
 
 @cache  # a study calls this once per run

@@ -1,0 +1,133 @@
+"""Interprets the label column of a table: classes, as words or numbers, or a score."""
+
+import math
+import re
+import unicodedata
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from statistics import fmean, pstdev
+
+from actbench.config.table import LabelKind
+from actbench.errors import BadInput, Problem, nearest
+
+NUMBER = re.compile(r"[+-]?(\d+[.,]?\d*|[.,]\d+)(e[+-]?\d+)?", re.IGNORECASE)
+THOUSANDS = re.compile(r"[+-]?[1-9]\d{0,2},\d{3}")  # or a decimal comma with three digits
+MISSING = ("", "nan", "n/a", "#n/a", "<na>", "na", "null")  # as pandas, R, spreadsheets and databases write it
+SCORE_COLUMNS = ("score", "similarity", "similarityscore", "relatedness", "relatednessscore")
+FEW_CLASSES = 20  # more are doubted if most of them have a single row
+
+Cell = tuple[str, str]  # a label as it is written, and where
+
+
+def parse_number(text: str) -> float | None:
+    """Returns the finite number that a text spells, also as a spreadsheet does (0,75 or 7.5E-01); or else None."""
+    text = text.strip().replace("\N{MINUS SIGN}", "-")
+    if not NUMBER.fullmatch(text):
+        return None
+    number = float(text.replace(",", "."))
+    return number if math.isfinite(number) else None
+
+
+@dataclass(frozen=True)
+class Labels:
+    """The names of the classes, in the order of their indices; empty for a score.
+
+    A model learns (score - mean) / sd, so that the unit of a score does not matter.
+    """
+
+    classes: tuple[str, ...] = ()
+    mean: float = 0.0
+    sd: float = 1.0
+
+    def target(self, cell: Cell) -> float:
+        """Returns a label's class index, or its standardised score. Raises BadInput for one that is neither."""
+        text, where = cell
+        if not self.classes:
+            return (_score(cell) - self.mean) / self.sd
+        if _key(text) not in self._indices:
+            message = f"the training rows have no label '{text}'"
+            raise BadInput(Problem(message, where, hint=nearest(text, self.classes)))
+        return float(self._indices[_key(text)])
+
+    def written(self, prediction: float) -> str:
+        """Returns a predicted class by its name, or a score in the table's unit."""
+        return self.classes[int(prediction)] if self.classes else f"{self.mean + self.sd * prediction:.7g}"
+
+    @cached_property
+    def _indices(self) -> dict[str | float, int]:
+        return {_key(name): index for index, name in enumerate(self.classes)}
+
+
+def find_labels(cells: Sequence[Cell], column: str, kind: LabelKind | None) -> Labels:
+    """Returns the classes, or the scale of the score, that a column holds.
+
+    Without a `kind`, words and whole numbers are classes, and other numbers a score, as are those of a column that is
+    called so. Raises BadInput where that is in doubt, and if all labels are the same.
+    """
+    if len({_key(text) for text, _ in cells}) < 2:
+        text, where = cells[0]
+        raise BadInput(Problem(f"every row has the label '{text}': there is nothing to learn", where))
+    if (kind or _infer_kind(cells, column)) == "classes":
+        return Labels(_class_names(cells))
+    with_comma = [cell for cell in cells if "," in cell[0]]
+    if with_comma and all(THOUSANDS.fullmatch(text) for text, _ in with_comma):
+        text, where = with_comma[0]
+        hint = f"write {text.replace(',', '')} or {text.replace(',', '.')}"
+        raise BadInput(Problem(f"the comma in '{text}' may mark thousands or decimals", where, hint=hint))
+    scores = [_score(cell) for cell in cells]
+    return Labels((), fmean(scores), pstdev(scores))
+
+
+def _infer_kind(cells: Sequence[Cell], column: str) -> LabelKind:
+    """Tells classes from a score. Raises BadInput for what looks like gaps in the column, or like another column."""
+    keys = [_key(text) for text, _ in cells]
+    words = [cell for cell, key in zip(cells, keys, strict=True) if isinstance(key, str)]
+    numbers = [key for key in keys if isinstance(key, float)]
+    for text, where in words:
+        if text.casefold() in MISSING:
+            hint = "remove the row; if that is a class, give --kind classes"
+            raise BadInput(Problem(f"the label '{text}' looks like a missing value", where, hint=hint))
+    if words and numbers:
+        text, where = words[0]
+        hint = "correct it; if they all are classes, give --kind classes"
+        raise BadInput(Problem(f"the label '{text}' is no number, but others are", where, hint=hint))
+    counts = Counter(keys)
+    has_fractions = not all(number.is_integer() for number in numbers)
+    if has_fractions or (numbers and column in SCORE_COLUMNS and len(counts) > 2):
+        return "score"
+    n_single = sum(count == 1 for count in counts.values())
+    if len(counts) > FEW_CLASSES and 2 * n_single > len(counts):
+        message = f"the labels would be {len(counts):,} classes, most of them with one row"
+        hint = "name another column with --label, or give --kind score or --kind classes"
+        raise BadInput(Problem(message, cells[0][1], hint=hint))
+    return "classes"
+
+
+def _class_names(cells: Sequence[Cell]) -> tuple[str, ...]:
+    """Returns each class in its commonest spelling: numbers by size, then words by the alphabet."""
+    spellings: dict[str | float, Counter[str]] = defaultdict(Counter)
+    for text, _ in cells:
+        key = _key(text)
+        is_number = isinstance(key, float)
+        spellings[key][text.removesuffix(".0") if is_number else text] += 1  # pandas writes 1 as 1.0 beside a gap
+    in_order = sorted(spellings, key=lambda key: (isinstance(key, str), key))
+    return tuple(max(sorted(spellings[key]), key=spellings[key].__getitem__) for key in in_order)
+
+
+def _key(text: str) -> str | float:
+    """Returns what the spellings of one label have in common: 1 and 1.0, or Yes and yes, also with a full stop."""
+    text = unicodedata.normalize("NFKC", text)  # an accent may be a character of its own
+    number = parse_number(text)
+    if number is not None:
+        return number
+    return " ".join(text.casefold().split()).removesuffix(".")
+
+
+def _score(cell: Cell) -> float:
+    text, where = cell
+    number = parse_number(text)
+    if number is None:
+        raise BadInput(Problem(f"the score '{text}' is not a number", where))
+    return number
