@@ -1,6 +1,7 @@
 """Mixtures, separate documents and batches: parts are drawn by weight, and a batch is a function of its number."""
 
 import json
+import re
 from pathlib import Path
 
 import numpy as np
@@ -228,3 +229,14 @@ def test_causal_targets_are_the_next_tokens_and_no_token_is_lost_between_sequenc
 def test_validation_does_not_depend_on_the_batch_size():
     large, small = (torch.cat([b["tokens"] for b in fixed_batches(masked(), size, 70)]) for size in (50, 16))
     assert len(large) == 70 and torch.equal(large, small)
+
+
+def test_too_little_held_out_text_gets_a_hint_that_helps(tiny_recipe, write):
+    rows = [json.dumps({"text": f"The river of the {n}th stone house."}) + "\n" for n in range(200)]
+    recipe = tiny_recipe("gpt", corpus={"files": [str(write("".join(rows), "train.jsonl"))]}, batch={"sequences": 1})
+    small = ("validation.fraction=0.02", "batch.length=200")
+    fraction = re.search(r"raise validation.fraction to ([0-9.]+),", refusal(plan_run, recipe, *small))[1]
+    assert len(plan_run(recipe, "batch.length=200", f"validation.fraction={fraction}").validation) > 0
+    assert "tokens: give more text, or lower batch.length" in refusal(plan_run, recipe, "batch.length=2000")
+    write(rows[0].replace("river", "wind"), "valid.jsonl")
+    assert "(give a longer validation file" in refusal(plan_run, recipe, "corpus.files=['*.jsonl']")

@@ -35,6 +35,9 @@ def one_by_one(switches):
         position = json.loads(json.dumps(document.position()))
     return texts
 
+def tokenizer(file):
+    return sorted(path.name for path in hub.tokenizer_path(file).iterdir())
+
 def download(dataset):
     return (hub.download(dataset, "train*", "look elsewhere") / "train.jsonl").read_text()
 
@@ -117,6 +120,13 @@ def test_without_a_connection_a_copy_is_read_or_the_error_comes_at_once(online, 
             else:
                 assert "HF_HUB_OFFLINE=1 reads a downloaded copy" in ask("read")
     assert "waited" not in capfd.readouterr().err
+
+
+def test_a_tokenizer_is_downloaded_by_its_models_name_without_the_weights(tmp_path):
+    files = {"tokenizer.json": b"{}", "tokenizer_config.json": b"{ }", "model.safetensors": b"large"}
+    with HubStandIn(files, kind="models") as hub, client(hub.environment(tmp_path)) as ask:
+        assert ask("tokenizer", file=f"hf:{REPO}") == ["tokenizer.json", "tokenizer_config.json"]
+        assert "hf:org/other: tokenizer.file: not found on the hub" in ask("tokenizer", file="hf:org/other")
 
 
 def test_packing_resumes_after_a_lost_connection(online, tmp_path):

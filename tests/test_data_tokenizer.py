@@ -120,7 +120,7 @@ BAD = [
     ("vocab.txt", "[UNK]\na\na\n", "duplicate token 'a' in lines 2 and 3"),
     ("vocab.txt", "[PAD]\n[UNK]\n[CLS]\n[SEP]\nfox\n", "has no [MASK]"),
     ("bpe.json", TOKENIZERS["byte_bpe"].to_str(), "set tokenizer.kind=byte_bpe"),
-    ("vocab.model", "", "not a tokenizer"),
+    ("vocab.bin", "", "not a tokenizer"),
     ("absent.json", None, "no such file"),
     ("gpt2", None, "no such file"),  # a missing folder is not called a wrong tokenizer
 ]

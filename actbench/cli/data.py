@@ -39,19 +39,20 @@ def prepare(
     with interruptible("stopped; the same command resumes from the finished shards"):
         corpus, texts = prepare_recipe(loaded, say, jobs or cores)
     seconds, splits = time.perf_counter() - began, corpus.facts["splits"]
-    size = sum(split["bytes"] for split in splits.values())
+    is_text = "bytes" in splits["train"]  # of token files only the tokens are known
+    size = sum(split["bytes"] for split in splits.values()) if is_text else None
     sets = {name: text.facts for name, text in texts.items()}
     facts = {
         "folder": str(corpus.tokenizer_file.parent),
         "hash": corpus.hash,
         "vocabulary": corpus.facts["vocabulary_size"],
         "text_bytes": size,
-        "documents": {name: split["documents"] for name, split in splits.items()},
+        "documents": {name: split.get("documents") for name, split in splits.items()},
         "tokens": {name: split["tokens"] for name, split in splits.items()},
         **({"parts": corpus.facts["parts"]} if "parts" in corpus.facts else {}),
         **({"validation_sets": sets} if sets else {}),
         "seconds": seconds,
-        "mb_per_second": size / 1e6 / seconds if corpus.built else None,
+        "mb_per_second": size / 1e6 / seconds if corpus.built and size else None,
     }
     print_facts(facts, as_json=as_json)
 

@@ -6,7 +6,7 @@ import typer
 
 from actbench.cli.options import RUNS, JsonOption, LiteralEndOption, LookInOption, RunArgument
 from actbench.cli.output import print_json
-from actbench.errors import BadInput, Problem
+from actbench.errors import BadInput, Problem, say
 
 
 def generate(
@@ -23,6 +23,7 @@ def generate(
 
     Example: actbench generate gpt-nano-gelu-s0 "The function returns" --temperature 0.8
     """
+    from actbench.data.tokenizer import drops_characters
     from actbench.evaluation.generation import complete
     from actbench.evaluation.load import load_on_device
     from actbench.evaluation.scoring import Scorer, check_decoder
@@ -32,6 +33,8 @@ def generate(
         raise BadInput(Problem("is not UTF-8", "PROMPT", hint="set the terminal's encoding to UTF-8"))
     decoder = check_decoder(find_run(run, runs))
     scorer = Scorer(decoder, load_on_device(decoder), 1, literal_end_of_text)
+    if drops_characters(scorer.tokenizer) and (unknown := [char for char in prompt if not scorer.tokens(char)]):
+        say(f"warning: the tokenizer of {decoder.id} has no token for {unknown[0]!r}: the model does not see it")
     text = complete(scorer, prompt, (), max_tokens, temperature, seed)
     if as_json:
         print_json({"run": decoder.id, "prompt": prompt, "text": text})

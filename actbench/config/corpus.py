@@ -22,7 +22,7 @@ class FilesCorpus(Section):
     """Text files, JSON lines or lists, or tables, also compressed: a document per file, object or row."""
 
     source: Literal["files"]
-    """text files, JSON lines or lists, or tables: one document per file, item or row"""
+    """text files, JSON lines or lists, or tables: one document per file, item or row; or [token files](#token-files)"""
     files: Annotated[list[str], Field(min_length=1), BeforeValidator(_listed)]
     """files, folders and globs, relative to the working folder"""
     text_field: str = "text"

@@ -5,10 +5,11 @@ So a resumed run seeks its next batch and never replays those before it.
 Shapes: B batch, T sequence length, M masked positions per sequence.
 """
 
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property, lru_cache
-from itertools import count
+from functools import lru_cache
+from itertools import count, islice
 from pathlib import Path
 
 import numpy as np
@@ -17,7 +18,10 @@ from torch import Tensor
 
 from actbench.config.schema import Recipe
 from actbench.data.keys import keyed_generator, keyed_generators
+from actbench.data.order import Computed, shuffled_index
 from actbench.data.packing import TokenData
+from actbench.data.split import TOLERANCE, validation_files
+from actbench.data.token_files import FileTokens, Packed
 from actbench.data.tokenizer import encoder_specials, end_of_text_id, load
 from actbench.errors import BadInput, Problem
 
@@ -64,26 +68,25 @@ class MaskedSequences:
     `offsets` are where sequences start in the packed tokens; with None, sequences are consecutive.
     """
 
-    tokens: np.ndarray
+    tokens: Packed
     length: int
     cls_id: int
     sep_id: int
     masking: Masking
     offsets: np.ndarray | None = None
 
-    @cached_property
-    def starts(self) -> np.ndarray:
+    @property
+    def starts(self) -> np.ndarray | range:
         """The start offset of each sequence in the packed tokens."""
         size = self.length - 2
-        return np.arange(0, len(self.tokens) - size + 1, size) if self.offsets is None else self.offsets
+        return range(0, len(self.tokens) - size + 1, size) if self.offsets is None else self.offsets
 
     def __len__(self) -> int:
         return len(self.starts)
 
     def batch(self, samples: np.ndarray, keys: Sequence[Key]) -> Batch:
         """Returns the batch of those samples, each masked by its key."""
-        places = self.starts[samples][:, None] + np.arange(self.length - 2)
-        original = np.asarray(self.tokens[places], dtype=np.int64)
+        original = _windows(self.tokens, self.starts, samples, self.length - 2)
         tokens = np.empty((len(samples), self.length), dtype=np.int64)
         tokens[:, 0], tokens[:, -1] = self.cls_id, self.sep_id
         tokens[:, 1:-1], positions = self.masking.apply(original, keys)
@@ -99,23 +102,22 @@ class CausalSequences:
     document within its sequence. A separator belongs to the next document, whose first token it predicts.
     """
 
-    tokens: np.ndarray
+    tokens: Packed
     length: int
     separator: int | None = None
     offsets: np.ndarray | None = None
 
-    @cached_property
-    def starts(self) -> np.ndarray:
+    @property
+    def starts(self) -> np.ndarray | range:
         """The start offset of each sequence in the packed tokens."""
-        return np.arange(0, len(self.tokens) - self.length, self.length) if self.offsets is None else self.offsets
+        return range(0, len(self.tokens) - self.length, self.length) if self.offsets is None else self.offsets
 
     def __len__(self) -> int:
         return len(self.starts)
 
     def batch(self, samples: np.ndarray, keys: Sequence[Key]) -> Batch:
         """Returns the batch of those samples, in which nothing is random."""
-        rows = [self.tokens[start : start + self.length + 1] for start in self.starts[samples]]
-        window = torch.from_numpy(np.stack(rows).astype(np.int64))
+        window = torch.from_numpy(_windows(self.tokens, self.starts, samples, self.length + 1))
         batch = {"tokens": window[:, :-1].contiguous(), "targets": window[:, 1:].contiguous()}
         if self.separator is not None:
             batch["documents"] = (batch["tokens"] == self.separator).cumsum(1)
@@ -123,6 +125,14 @@ class CausalSequences:
 
 
 Sequences = MaskedSequences | CausalSequences
+
+
+def _windows(tokens: Packed, starts: np.ndarray | range, samples: np.ndarray, size: int) -> np.ndarray:
+    """Returns `size` tokens from the start of each sample (B,) on, as int64 (B, size)."""
+    firsts = [starts[sample] for sample in samples.tolist()]
+    if isinstance(tokens, FileTokens):
+        return np.stack([np.asarray(tokens[first : first + size], dtype=np.int64) for first in firsts])
+    return np.asarray(tokens[np.array(firsts)[:, None] + np.arange(size)], dtype=np.int64)
 
 
 class Shuffled:
@@ -216,7 +226,9 @@ class TrainingStream:
             message = f"the training text gives {len(sequences)} sequences, fewer than one batch of {batch_size}"
             raise BadInput(Problem(message, hint="use more text, shorter sequences or smaller batches"))
         self.sequences, self.batch_size, self.seed = sequences, batch_size, seed
-        self.order = order or Shuffled(len(sequences), seed)
+        # Token files may hold billions of sequences, too many for Shuffled's table.
+        shuffled = Computed if isinstance(sequences.tokens, FileTokens) else Shuffled
+        self.order = order or shuffled(len(sequences), seed)
         self._rows = range(batch_size)
 
     def take_part(self, part: int, parts: int) -> None:
@@ -239,10 +251,16 @@ def fixed_batches(sequences: Sequences, batch_size: int, limit: int | None = Non
 
     No sequence is dropped: the last batch may be smaller.
     """
-    order = keyed_generator("fixed order").permutation(len(sequences))[:limit]
-    for start in range(0, len(order), batch_size):
-        samples = order[start : start + batch_size]
-        yield sequences.batch(samples, [("fixed", sample) for sample in samples])
+    order = islice(_fixed_order(sequences), limit)
+    while samples := list(islice(order, batch_size)):
+        yield sequences.batch(np.array(samples), [("fixed", sample) for sample in samples])
+
+
+def _fixed_order(sequences: Sequences) -> Iterable[int]:
+    n = len(sequences)
+    if isinstance(sequences.tokens, FileTokens):
+        return (shuffled_index(index, n, "fixed order") for index in range(n))
+    return map(int, keyed_generator("fixed order").permutation(n))
 
 
 @dataclass(frozen=True)
@@ -262,7 +280,9 @@ def sequences_for(recipe: Recipe, data: TokenData) -> Split:
     train, validation = (cut(recipe, data.tokenizer_file, tokens) for tokens in (data.train, data.validation))
     if "parts" not in data.facts:
         if len(validation) == 0:
-            raise BadInput(Problem("the held-out text is shorter than one sequence", hint="raise validation.fraction"))
+            sizes = f"{len(data.validation):,} tokens, and batch.length is {recipe.batch.length:,}"
+            message = f"the held-out text is shorter than one sequence: it has {sizes}"
+            raise BadInput(Problem(message, hint=_how_to_hold_out_more(recipe, data)))
         return Split(train, validation)
     starts = _starts_by_part(train, data.spans("train"))
     held_out = _starts_by_part(validation, data.spans("validation"))
@@ -272,12 +292,28 @@ def sequences_for(recipe: Recipe, data: TokenData) -> Split:
     return Split(replace(train, offsets=np.concatenate(starts)), replace(validation, offsets=offsets), order)
 
 
+def _how_to_hold_out_more(recipe: Recipe, data: TokenData) -> str:
+    """Returns a hint, which names a fraction only if that holds out a sequence and leaves a batch to train on."""
+    files = data.facts["corpus"].get("files", ())
+    if validation_files([Path(file["path"]) for file in files]):
+        return "give a longer validation file, or lower batch.length"
+    n_tokens, per_sequence = len(data.train) + len(data.validation), recipe.batch.length + 1
+    per_batch = recipe.batch.sequences // recipe.batch.accumulate * per_sequence
+    # Whole documents are held out, so their share may miss the fraction by the tolerance, either way.
+    fraction = math.ceil(100 * TOLERANCE * per_sequence / n_tokens) / 100
+    if recipe.validation.fraction < fraction < 0.5 and n_tokens * (1 - TOLERANCE * fraction) >= per_batch:
+        return f"raise validation.fraction to {fraction:g}, or lower batch.length"
+    more = "raise corpus.max_tokens" if getattr(recipe.corpus, "max_tokens", None) else "give more text"
+    return f"all the text has {n_tokens:,} tokens: {more}, or lower batch.length"
+
+
 def _starts_by_part(sequences: Sequences, spans: Sequence[slice]) -> list[np.ndarray]:
     """Returns the sequence start offsets of each part of a mixture. No sequence spans two parts."""
-    return [span.start + replace(sequences, tokens=sequences.tokens[span]).starts for span in spans]
+    parts = (replace(sequences, tokens=sequences.tokens[span]) for span in spans)
+    return [span.start + np.array(part.starts, dtype=np.int64) for span, part in zip(spans, parts, strict=True)]
 
 
-def cut(recipe: Recipe, tokenizer_file: Path, tokens: np.ndarray) -> Sequences:
+def cut(recipe: Recipe, tokenizer_file: Path, tokens: Packed) -> Sequences:
     """Returns packed tokens (1-D) as sequences: masked for BERT, causal for GPT."""
     length = recipe.batch.length
     if recipe.model.family == "gpt" and not recipe.batch.separate_documents:

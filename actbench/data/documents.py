@@ -31,10 +31,12 @@ from actbench.data.file_formats import (
     read_rows,
 )
 from actbench.data.split import joined_files, validation_files
+from actbench.data.token_files import all_or_no_token_files, is_token_file
 from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, Say, nearest, rewriting_problems, silent
 from actbench.files import COMPRESSED, open_bytes, open_text, unreadable, user_path
 
 BLOCK = 1 << 20  # characters that are read at a time
+TOKEN_IDS = "token ids"  # a kind of file
 
 # Files that `datasets` stores next to a data set's Arrow files: metadata, and cached results of `map` and `filter`.
 _DATASETS_SIDECARS = re.compile(r"(dataset_info|dataset_dict|state)\.json|cache-.*\.arrow")
@@ -69,6 +71,7 @@ class Source:
     held_out: for text files, the indices of the validation files.
     split_warnings: doubts about those, for a reader that splits the text.
     marks: the strings at which the texts are split into documents.
+    token_files: its files, if they hold token ids. It has no documents then.
     """
 
     name: str
@@ -78,6 +81,7 @@ class Source:
     held_out: tuple[int, ...] = ()
     split_warnings: Iterable[str] = ()
     marks: Sequence[str] = ()
+    token_files: Sequence[Path] = ()
 
     def has_carriage_returns(self) -> bool:
         """Returns whether lines end in anything but `\\n`; reads the text once."""
@@ -154,7 +158,9 @@ def files_source(
 
     Raises BadInput for all patterns without a file, or the first unreadable file.
     """
-    paths = _without_copies(expand(patterns, say), say)
+    paths = expand(patterns, say)
+    hold_ids = all_or_no_token_files(paths)
+    paths = _without_copies(paths, say)
     if joined := set(joined_files(paths)):
         say(f"warning: {min(joined)} is skipped: by its name, it joins two splits that are beside it")
         paths = [path for path in paths if path not in joined]
@@ -163,7 +169,7 @@ def files_source(
         paths.sort(key=lambda path: path not in for_validation)
     warnings: list[str] = []
     hashes, held_out = [_sha256(path) for path in paths], validation_files(paths, warnings.append)
-    kinds = {path: kind_of(path) for path in paths}
+    kinds = {path: _kind(path) for path in paths}
     _warn_of_misread_json(kinds, say)
 
     def documents(position: Any) -> Iterator[Document]:
@@ -180,7 +186,11 @@ def files_source(
     key = {"source": "files", "files": files, "field": text_field}
     listed = [{"path": str(path), "sha256": sha} for path, sha in zip(paths, hashes, strict=True)]
     facts = {"source": "files", "files": listed, "text_field": text_field}
-    return Source(name, key, facts, documents, held_out, warnings, marks)
+    return Source(name, key, facts, documents, held_out, warnings, marks, paths if hold_ids else ())
+
+
+def _kind(path: Path) -> str:
+    return TOKEN_IDS if is_token_file(path) else kind_of(path)
 
 
 def _sha256(path: Path) -> str:
@@ -240,7 +250,7 @@ def _text_hashes(paths: list[Path]) -> list[str]:
     """Returns hashes that are equal for equal texts. Only files with identical beginnings are read whole, and once."""
 
     def hashed(path: Path, n_blocks: int | None) -> str:
-        if not kind_of(path).startswith(COLUMNS):
+        if not _kind(path).startswith((*COLUMNS, TOKEN_IDS)):
             digest = hashlib.sha256()
             with suppress(BadInput), open_text(path) as file:  # which makes line ends alike
                 for block in islice(iter(lambda: file.read(1 << 12), ""), n_blocks):
@@ -261,7 +271,9 @@ def read_file(path: Path, text_field: str, skipped: int = 0, marks: Sequence[str
 
     Each of `marks` ends a document too. Raises BadInput naming the file, and the line where there are lines.
     """
-    kind = kind_of(path)
+    kind = _kind(path)
+    if kind == TOKEN_IDS:
+        raise BadInput(Problem("holds token ids, not text", str(path), hint="token files cannot be part of a mixture"))
     if kind.startswith(TEXT):
         return islice(split_blocks(_blocks(path), marks), skipped, None)
     if kind.startswith(JSON) and _is_empty(path):  # a shard of which a filter left nothing
@@ -354,13 +366,14 @@ def _walk(folder: Path, roots: tuple[Path, ...]) -> Iterator[Path]:
 
 
 def _files_in(folder: Path, say: Say) -> list[Path]:
-    """Lists a folder's texts: without pictures and metadata, and only those with known extensions if there are any."""
+    """Lists a folder's texts: those with known extensions, else token files, else all but pictures and metadata."""
     files = list(_walk(folder, (folder.resolve(),)))
     if any(path.name == "dataset_info.json" for path in files):
         files = [path for path in files if not _DATASETS_SIDECARS.fullmatch(path.name)]
     extensions = tuple(extension + suffix for extension in EXTENSIONS for suffix in ("", *COMPRESSED))
     texts = [path for path in files if not _NO_TEXT.fullmatch(path.name)]
-    known = [path for path in texts if path.name.lower().endswith(extensions)] or texts or files
+    known = [path for path in texts if path.name.lower().endswith(extensions)]
+    known = known or [path for path in texts if is_token_file(path)] or texts or files
     if others := set(files) - set(known):
         left_out = f"{len(others):,} of {len(files):,} files are skipped for their names, first {min(others)}"
         say(f"warning: {folder}: {left_out} (a glob takes files of any name)")

@@ -1,4 +1,4 @@
-"""Data sets of the Hugging Face hub: the corpus `hub`, pinned to its revision's commit, and task examples."""
+"""Reads the Hugging Face hub: the corpus `hub`, pinned to its revision's commit, task examples, and tokenizers."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -11,7 +11,9 @@ from actbench.config.corpus import HubCorpus
 from actbench.data import cache
 from actbench.data.documents import Document, Source, row_text
 from actbench.data.end_marks import split_text
+from actbench.data.special_tokens import NAMED_IN, NUMBERED_IN
 from actbench.errors import BadInput, Problem, RunFailed, Say, first_line
+from actbench.files import user_path
 
 TIMEOUT_S = 10.0
 # Matched by name: depending on its version, the client raises its own errors, its HTTP library's or the system's.
@@ -41,6 +43,27 @@ def download(dataset: str, pattern: str, hint: str) -> Path:
             message = "the hub cannot be reached, and there is no copy on this machine"
             raise Unreachable(Problem(message, dataset, hint=hint)) from error
         raise unusable(error, dataset, None, "", hint) from error
+
+
+def tokenizer_path(file: str) -> Path:
+    """Returns the path that `tokenizer.file` names. For hf:ID or hf:ID@REVISION, the model's tokenizer is downloaded.
+
+    Without a connection an earlier download is used. Raises BadInput when there is none, or no such model.
+    """
+    if not file.startswith("hf:"):
+        return Path(file)
+    from huggingface_hub import snapshot_download
+    from huggingface_hub.utils.tqdm import disable_progress_bars
+
+    name, _, revision = file.removeprefix("hf:").partition("@")
+    if user_path(name).is_dir():
+        return Path(name)
+    files = ["tokenizer.json", "vocab.json", "merges.txt", "vocab.txt", "tokenizer.model", *NAMED_IN, *NUMBERED_IN]
+    disable_progress_bars()  # the library shows them even for cached files
+    try:
+        return Path(snapshot_download(name, revision=revision or None, allow_patterns=files, etag_timeout=TIMEOUT_S))
+    except Exception as error:
+        raise unusable(error, file, revision, "tokenizer.file", "name a tokenizer's file or folder") from error
 
 
 def hub_source(corpus: HubCorpus, say: Say, marks: Sequence[str] = ()) -> Source:

@@ -2,7 +2,8 @@
 
 The documents are read into shards (shards.py) and some are held out (split.py). A tokenizer is loaded, or trained on
 the others, and each split's tokens are streamed into its file. The parts of a mixture follow one another in both files,
-whatever their weights: batches choose among them (see batches.Mixed).
+whatever their weights: batches choose among them (see batches.Mixed). Files of token ids need no packing
+(token_corpus.py).
 """
 
 import hashlib
@@ -21,12 +22,14 @@ from tokenizers import Tokenizer
 
 from actbench.config.corpus import CheckpointCorpus, Corpus, FilesCorpus, HubCorpus, MixtureCorpus, PlainCorpus
 from actbench.config.schema import Recipe, TokenizerSection
-from actbench.data import cache, shards
+from actbench.data import cache, shards, token_corpus
 from actbench.data import tokenizer as tokenizing
 from actbench.data.document_encoder import Encoder, cut_between_words
-from actbench.data.documents import BLOCK, open_source, under_key
+from actbench.data.documents import BLOCK, Source, open_source, under_key
+from actbench.data.hub import tokenizer_path
 from actbench.data.shards import ShardedCorpus
-from actbench.errors import BadInput, Problem, Say, rewriting_problems
+from actbench.data.token_files import FileTokens, Packed
+from actbench.errors import BadInput, Problem, Say, rewriting_problems, silent
 from actbench.store.atomic import write_text
 
 FORMAT = 1  # part of a run's identity: raise with every change that alters the tokens of all unchanged corpora
@@ -42,6 +45,7 @@ class TokenData:
 
     train, validation: 1-D memory-mapped uint16 or uint32 token ids of the split's documents, in order.
         Byte-level BPE puts the end-of-text token after each document; WordPiece puts nothing between them.
+        Of token files, these are FileTokens, and `splits` counts only their tokens.
     tokenizer_file: the tokenizer.json in the cache.
     hash: sha256 over everything that decides the tokens.
     facts: JSON data for the manifest; `splits` holds each split's documents, characters, UTF-8 bytes, tokens. Of a
@@ -49,8 +53,8 @@ class TokenData:
     built: it was packed just now, not read from the cache.
     """
 
-    train: np.ndarray
-    validation: np.ndarray
+    train: Packed
+    validation: Packed
     tokenizer_file: Path
     hash: str
     facts: dict[str, Any]
@@ -68,9 +72,9 @@ class TokenData:
 
 
 class ValidationSet(NamedTuple):
-    """A text's tokens, 1-D and memory-mapped, and JSON data for the manifest with their `hash`."""
+    """A text's tokens, 1-D and on disk, and JSON data for the manifest with their `hash`."""
 
-    tokens: np.ndarray
+    tokens: Packed
     facts: dict[str, Any]
 
 
@@ -90,6 +94,8 @@ def prepare_recipe(recipe: Recipe, say: Say, jobs: int = 1) -> tuple[TokenData, 
             with under_set(name):
                 open_source(text, say)
     corpus = prepare(recipe.corpus, recipe.tokenizer, recipe.validation.fraction, say, jobs)
+    if recipe.batch.separate_documents and not corpus.facts.get("has_separator", True):
+        say("warning: batch.separate_documents may have no effect: no token ends a text among the first token ids")
     sets = {}
     for name, text in recipe.validation.sets.items():
         with under_set(name):
@@ -105,7 +111,9 @@ def prepare(
     Raises BadInput when the corpus or tokenizer cannot be used, RunFailed when the cache cannot be written, a process
     dies or a connection is lost.
     """
-    loaded = None if settings.file is None else tokenizing.load_checked(Path(settings.file), settings, say)
+    if isinstance(corpus, FilesCorpus) and token_corpus.has_token_files(corpus):
+        return _open_token_files(corpus, settings, validation_fraction, say)
+    loaded = None if settings.file is None else tokenizing.load_checked(tokenizer_path(settings.file), settings, say)
     parts = _open(corpus, say, tokenizing.end_marks(loaded), validation_fraction, jobs)
     for warning in (warning for part in parts for warning in part.source.split_warnings):
         say(warning)
@@ -125,10 +133,61 @@ def prepare(
     return TokenData(train, validation, entry.folder / TOKENIZER_FILE, entry.facts["hash"], entry.facts, entry.built)
 
 
+def _open_token_files(corpus: FilesCorpus, settings: TokenizerSection, fraction: float, say: Say) -> TokenData:
+    """Checks and splits files of token ids, which are used in place. Only their tokenizer goes into the cache."""
+    source = open_source(corpus, say)
+    if settings.file is None:
+        raise token_corpus.no_tokenizer(source)
+    for warning in source.split_warnings:
+        say(warning)
+    path = tokenizer_path(settings.file)
+    tokenizer = tokenizing.load(path, settings.lowercase)
+    tokenizing.take_declared_tokens(tokenizer, path)
+    files = token_corpus.checked_files(source, tokenizer, "tokenizer.file must be the tokenizer that made it", say)
+    train, validation = token_corpus.split_tokens(source, files, fraction, say)
+    has_separator = token_corpus.find_separator(tokenizer, train)
+    train = train[: corpus.max_tokens]
+    say(f"tokens of {source.name}: {len(train):,} train tokens and {len(validation):,} held-out tokens, read in place")
+    identity = {
+        "format": FORMAT,
+        "text_sha256": _sha256(source.key["files"]),
+        "tokenizer_sha256": _sha256(tokenizing.identity(tokenizer)),
+        "validation_fraction": fraction,
+        "split_sha256": _sha256([source.held_out, len(train), len(validation)]),
+    }
+    facts = {
+        **identity,
+        "hash": _sha256(identity),
+        "corpus": source.facts,
+        "unknown": None,
+        "has_separator": has_separator,
+        "vocabulary_size": tokenizing.vocabulary_size(tokenizer),
+        "splits": {"train": {"tokens": len(train)}, "validation": {"tokens": len(validation)}},
+    }
+    return TokenData(train, validation, _cached_tokenizer(tokenizer, source), str(facts["hash"]), facts, built=False)
+
+
+def _cached_tokenizer(tokenizer: Tokenizer, source: Source) -> Path:
+    content = tokenizer.to_str()
+
+    def build(folder: Path, _: Path) -> dict[str, Any]:
+        (folder / TOKENIZER_FILE).write_text(content, encoding="utf-8")
+        return {}
+
+    entry = cache.fetch(cache.root() / "tokens" / _sha256(content)[:32], build, silent, f"tokenizer of {source.name}")
+    return entry.folder / TOKENIZER_FILE
+
+
 def _prepare_set(corpus: Corpus, tokenizer: Tokenizer, say: Say) -> ValidationSet:
-    """Packs all documents of a text into one file, text.bin."""
+    """Packs all documents of a text into one file, text.bin. Token files are used in place."""
     parts = _open(corpus, say, tokenizing.end_marks(tokenizer))
     key = {"tokenizer_sha256": _sha256(tokenizing.identity(tokenizer))}
+    source = parts[0].source
+    if source.token_files:
+        files = token_corpus.checked_files(source, tokenizer, "the corpus' tokenizer must have made it", say)
+        tokens, identity = FileTokens.of(files), {"text_sha256": _sha256(source.key["files"]), **key}
+        facts = {"hash": _sha256(identity), **identity, "tokens": len(tokens), "corpus": source.facts}
+        return ValidationSet(tokens, facts)
 
     def build(folder: Path, _: Path) -> dict[str, Any]:
         for part in parts:

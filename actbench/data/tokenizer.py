@@ -13,14 +13,22 @@ from tokenizers import AddedToken, Tokenizer, decoders, models, normalizers, pre
 
 from actbench.config.schema import TokenizerSection
 from actbench.data.special_tokens import SpecialTokens, declared, record, recorded
+from actbench.data.vocabularies import from_meta, from_sentencepiece
 from actbench.errors import BadInput, Problem, Say, rewriting_problems
-from actbench.files import read_json, read_text, user_path
+from actbench.files import open_bytes, read_json, read_text, user_path
 
 END_OF_TEXT = "<|endoftext|>"
 ENDS_OF_TEXT = (END_OF_TEXT, "<|end_of_text|>", "</s>")  # GPT-2's, Llama 3's and Llama 2's
 BERT_SPECIALS = ("[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]")  # ids 0..4
 ROBERTA_SPECIALS = ("<pad>", "<unk>", "<s>", "</s>", "<mask>")  # the same roles, in the same order
-FILES = ("tokenizer.json", "encoder.json", "vocab.json", "vocab.txt")  # of which a folder holds one
+FILES = (
+    "tokenizer.json",
+    "encoder.json",
+    "vocab.json",
+    "vocab.txt",
+    "tokenizer.model",
+    "meta.pkl",
+)  # of which a folder holds one
 MERGES = ("vocab.bpe", "merges.txt")  # the first one found next to encoder.json is used
 MIN_ALPHABET = 1000  # characters that a WordPiece vocabulary holds if it has room, however rare they are
 MAX_UNKNOWN = 1e-4  # share of a text's characters that may be [UNK], to leave room for words
@@ -197,7 +205,7 @@ def _wordpiece(model: models.WordPiece, lowercase: bool) -> Tokenizer:
 
 
 def load(path: Path, lowercase: bool = True) -> Tokenizer:
-    """Loads a tokenizer.json, a BERT vocab.txt, a GPT-2 encoder.json, or the one in a folder.
+    """Loads a tokenizer.json, a BERT vocab.txt, a GPT-2 encoder.json, a .model, a meta.pkl, or the one in a folder.
 
     encoder.json (or vocab.json) needs vocab.bpe or merges.txt next to it. `lowercase` applies to vocab.txt, which does
     not record casing. Truncation and padding set in tokenizer.json are switched off. Raises BadInput naming the file
@@ -205,7 +213,7 @@ def load(path: Path, lowercase: bool = True) -> Tokenizer:
     """
     path = user_path(path)
     if not path.exists():
-        raise _problem(path, "no such file")
+        raise _problem(path, "no such file", "" if path.suffix else f"a tokenizer of the Hugging Face hub is hf:{path}")
     if path.is_dir():
         files = [path / name for name in FILES if (path / name).is_file()]
         if not files:
@@ -213,11 +221,28 @@ def load(path: Path, lowercase: bool = True) -> Tokenizer:
         path = files[0]
     try:
         with rewriting_problems(lambda problem: replace(problem, key="tokenizer.file")):
-            return _from_vocab_txt(path, lowercase) if path.suffix == ".txt" else _from_json(path)
+            return _from_file(path, lowercase)
     except BadInput:
         raise
     except Exception as error:  # the tokenizers library raises bare Exception
         raise _problem(path, f"cannot be read as a tokenizer: {error}") from None
+
+
+def _from_file(path: Path, lowercase: bool) -> Tokenizer:
+    if path.suffix == ".txt":
+        return _from_vocab_txt(path, lowercase)
+    if path.suffix == ".json":
+        return _from_json(path)
+    if path.suffix not in (".pkl", ".model"):
+        known = "known: tokenizer.json, vocab.txt, encoder.json, SentencePiece's .model, nanoGPT's meta.pkl"
+        raise _problem(path, "not a tokenizer", known)
+    with open_bytes(path) as file:
+        content = file.read()
+    if path.suffix == ".pkl":
+        return from_meta(content)
+    tokenizer, tokens = from_sentencepiece(content)
+    set_special_tokens(tokenizer, tokens)
+    return tokenizer
 
 
 def _from_vocab_txt(path: Path, lowercase: bool) -> Tokenizer:
@@ -235,8 +260,6 @@ def _from_vocab_txt(path: Path, lowercase: bool) -> Tokenizer:
 
 def _from_json(path: Path) -> Tokenizer:
     """Loads a tokenizer.json, or GPT-2's vocabulary of tokens and ids."""
-    if path.suffix != ".json":
-        raise _problem(path, "not a tokenizer", "known: tokenizer.json, vocab.txt, encoder.json")
     content = read_json(path)
     if isinstance(content, dict) and isinstance(content.get("model"), dict):  # GPT-2's vocabulary has a token "model"
         tokenizer = Tokenizer.from_str(read_text(path))
@@ -273,8 +296,7 @@ def load_checked(path: Path, settings: TokenizerSection, say: Say) -> Tokenizer:
     kind = kind_of(tokenizer, path)
     if kind != settings.kind:
         raise _problem(path, f"holds a {kind} tokenizer, the recipe says {settings.kind}", f"set tokenizer.kind={kind}")
-    if kind != "wordpiece":
-        take_declared_tokens(tokenizer, path)
+    take_declared_tokens(tokenizer, path)
     check_specials(tokenizer, BERT_SPECIALS if kind == "wordpiece" else (end_of_text(tokenizer) or END_OF_TEXT,), path)
     if loses_capitals(tokenizer):
         hint = "with a vocab.txt, tokenizer.lowercase=false keeps them"
@@ -286,9 +308,12 @@ def load_checked(path: Path, settings: TokenizerSection, say: Say) -> Tokenizer:
 
 def take_declared_tokens(tokenizer: Tokenizer, path: Path) -> None:
     """Records the special tokens that `transformers` declared beside a decoder's tokenizer, which was at `path`."""
+    is_bert = isinstance(tokenizer.model, models.WordPiece)
+    if is_bert or isinstance(tokenizer.post_processor, processors.RobertaProcessing):
+        return
     path = user_path(path)
     tokens = declared(path if path.is_dir() else path.parent, tokenizer)
-    if any(tokens) and not isinstance(tokenizer.post_processor, processors.RobertaProcessing):
+    if any(tokens):
         set_special_tokens(tokenizer, tokens)
 
 
@@ -296,7 +321,8 @@ def check_specials(tokenizer: Tokenizer, required: Sequence[str], path: Path) ->
     """Raises BadInput when a loaded tokenizer lacks some of the tokens."""
     absent = [token for token in required if tokenizer.token_to_id(token) is None]
     if absent:
-        raise _problem(path, f"has no {', '.join(absent)}")
+        hint = "it is for token files: name train.bin and val.bin in corpus.files" if path.suffix == ".pkl" else ""
+        raise _problem(path, f"has no {', '.join(absent)}", hint)
 
 
 def _problem(path: Path, message: str, hint: str = "") -> BadInput:

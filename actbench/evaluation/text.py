@@ -1,4 +1,4 @@
-"""The text that a pre-trained model is measured on: its own held-out documents, or any text files."""
+"""The text that a pre-trained model is measured on: its own held-out documents, or any text files or token files."""
 
 import tempfile
 from collections.abc import Iterable, Iterator, Sequence
@@ -15,6 +15,8 @@ from actbench.data.document_encoder import Encoder
 from actbench.data.documents import Source, files_source, unix_lines, unless_blank
 from actbench.data.overlap import trained_file
 from actbench.data.packing import TOLERATED_UNKNOWN, prepare, unknown_share
+from actbench.data.token_corpus import checked_files, text_bytes
+from actbench.data.token_files import FileTokens, Packed
 from actbench.data.tokenizer import DROPS, drops_characters, end_marks, load
 from actbench.errors import BadInput, Problem, Say, silent
 from actbench.evaluation.load import TOKENIZER, recipe_of
@@ -24,9 +26,9 @@ _load_once = lru_cache(maxsize=1)(load)  # each of a model's many fine-tunings l
 
 
 class Tokens(NamedTuple):
-    """A text's tokens (1-D, memory-mapped), its byte count and, for files, its word count."""
+    """A text's tokens (1-D, on disk), its byte count and, for text files, its word count."""
 
-    ids: np.ndarray
+    ids: Packed
     n_bytes: int
     n_words: int | None
 
@@ -51,6 +53,8 @@ class Text:
         """A hash of the text. Raises BadInput for files that cannot be read, and where there is no text."""
         if self.files:
             source = self._source(silent)
+            if source.token_files:
+                return {"text": identity_hash({"text": source.key}), "held_out": False}
             # Earlier versions scored carriage returns and blank documents, so their results must not be reused.
             other_lines = {"line_ends": "read as \\n"} if source.has_carriage_returns() else {}
             blank = {"blank_documents": "skipped"} if source.has_blank_documents() else {}
@@ -76,7 +80,7 @@ class Text:
         Raises BadInput if it is shorter than one sequence, or if the held-out documents changed since training.
         """
         recipe = recipe_of(self.parent)
-        tokens = self._from_files(say) if self.files else self._held_out(say)
+        tokens = self._tokens(say)
         sequences = cut(recipe, self.parent.file(TOKENIZER), tokens.ids)
         if len(sequences) == 0:
             raise BadInput(Problem(f"{self.name}: shorter than one sequence of {recipe.batch.length} tokens"))
@@ -104,7 +108,23 @@ class Text:
             return str(self.parent.info["recipe"]["corpus"].get("text_field", "text"))
         return "text"
 
-    def _from_files(self, say: Say) -> Tokens:
+    def _tokens(self, say: Say) -> Tokens:
+        if not self.files:
+            return self._held_out(say)
+        source = self._source(say, self._marks)
+        if not source.token_files:
+            return self._from_texts(source, say)
+        tokenizer = _load_once(self.parent.file(TOKENIZER))
+        ids = FileTokens.of(
+            checked_files(source, tokenizer, f"the tokenizer of {self.parent.id} must have made it", say)
+        )
+        return self._decoded(ids)
+
+    def _decoded(self, ids: FileTokens) -> Tokens:
+        """Counts the bytes that token files stand for."""
+        return Tokens(ids, text_bytes(_load_once(self.parent.file(TOKENIZER)), ids), None)
+
+    def _from_texts(self, source: Source, say: Say) -> Tokens:
         """Writes the tokens to an anonymous temporary file, so that the text need not fit in memory."""
         n_bytes = n_words = 0
 
@@ -119,7 +139,7 @@ class Text:
         encoder = Encoder(load(self.parent.file(TOKENIZER)), ends=ends)
         cache.root().mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=cache.root()) as file:
-            for document in self._source(say, self._marks).documents(None):
+            for document in source.documents(None):
                 if blocks := unless_blank(document.blocks):
                     file.writelines(encoder.document(counted(blocks)))
             file.flush()
@@ -139,6 +159,8 @@ class Text:
         if data.hash != trained_on:
             changed = "has changed since it was trained, or is now read or split differently"
             raise BadInput(Problem(f"the corpus of {self.parent.id} {changed}", hint="name a text with --corpus"))
+        if isinstance(data.validation, FileTokens):
+            return self._decoded(data.validation)
         if "parts" in data.facts:
             say("warning: the mixture's parts count by their sizes here, and by their weights in the validation loss")
         return Tokens(data.validation, data.facts["splits"]["validation"]["bytes"], None)

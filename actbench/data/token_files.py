@@ -1,0 +1,221 @@
+"""Files of token ids, as nanoGPT, llm.c and modded-nanogpt write them. They are read in place, a few ids at a time.
+
+nanoGPT's are bare ids. Those of llm.c and modded-nanogpt begin with 256 little-endian int32: a magic number, a version,
+the number of ids, and zeros (karpathy/llm.c, dev/data/data_common.py). NumPy's .npy files are read too.
+"""
+
+from __future__ import annotations
+
+import codecs
+import os
+import struct
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import accumulate
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from actbench.data import cache
+from actbench.data.file_formats import EXTENSIONS
+from actbench.errors import BadInput, Problem, RunFailed, first_line
+from actbench.files import COMPRESSED, unreadable
+
+HEADER_BYTES = 1024
+# By magic number: the version, and the bytes that an id may have. Some forks write uint32 under the first.
+HEADERS = {20240520: (1, (2, 4)), 20240801: (7, (4,))}
+NPY = b"\x93NUMPY"
+READ_AT_ONCE = 1 << 20  # ids
+
+_START = 4096  # bytes that tell ids from text, and the width of bare ids
+_HOLD_TEXT = (
+    *(b"\x1f\x8b\x08", COMPRESSED[".zst"], b"PK\x03\x04", b"PAR1", b"ARROW1"),
+    *(codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE),
+)
+
+
+def is_token_file(path: Path) -> bool:
+    """Returns whether a file has the header of token ids, or is a .bin that holds no text."""
+    if path.name.lower().endswith(EXTENSIONS):
+        return False
+    try:
+        if not path.is_file():
+            return False
+        start = _start(path)
+    except OSError:  # which is reported when the file is read
+        return False
+    if start.startswith(NPY) or int.from_bytes(start[:4], "little") in HEADERS:
+        return True
+    if path.suffix.lower() != ".bin" or start.startswith(_HOLD_TEXT):
+        return False
+    try:
+        text = codecs.getincrementaldecoder("utf-8")().decode(start)  # its last character may be cut off
+    except UnicodeDecodeError:
+        return True
+    return not text or "\0" in text
+
+
+def all_or_no_token_files(paths: Sequence[Path]) -> bool:
+    """Returns whether the files hold token ids. Raises BadInput if only some do."""
+    hold_ids = [is_token_file(path) for path in paths]
+    if any(hold_ids) and not all(hold_ids):
+        message = f"holds token ids, and {paths[hold_ids.index(False)]} does not"
+        raise BadInput(Problem(message, str(paths[hold_ids.index(True)]), hint="name only token files, or only texts"))
+    return any(hold_ids)
+
+
+def _start(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return file.read(_START)
+
+
+@dataclass(frozen=True)
+class TokenFile:
+    """`length` ids of an unsigned `dtype` from the byte `offset` on, in a file that was last modified at `mtime_ns`."""
+
+    path: Path
+    dtype: np.dtype
+    offset: int
+    length: int
+    mtime_ns: int
+
+    def read(self, start: int, stop: int) -> np.ndarray:
+        """Returns the ids (stop - start,). Raises RunFailed if the file is no longer as it was.
+
+        A memory map would count all that was read as the process's memory, and keep every shard open.
+        """
+        try:
+            with self.path.open("rb", buffering=0) as file:
+                file.seek(self.offset + start * self.dtype.itemsize)
+                data = file.read((stop - start) * self.dtype.itemsize)
+                is_unchanged = os.fstat(file.fileno()).st_mtime_ns == self.mtime_ns
+        except OSError as error:
+            raise RunFailed(f"{self.path}: cannot be read any more: {error.strerror}") from None
+        if not is_unchanged or len(data) != (stop - start) * self.dtype.itemsize:
+            raise RunFailed(f"{self.path}: was modified while it was in use")
+        return np.frombuffer(data, self.dtype)
+
+    def blocks(self) -> Iterator[np.ndarray]:
+        """Yields all ids, READ_AT_ONCE at a time."""
+        for start in range(0, self.length, READ_AT_ONCE):
+            yield self.read(start, min(start + READ_AT_ONCE, self.length))
+
+    def largest_id(self) -> int:
+        """Returns the largest id; reads the file once."""
+        key = [cache.file_sha256(self.path), self.dtype.str, "largest id"]
+        return int(cache.memoized(key, lambda: str(max(block.max() for block in self.blocks()))))
+
+
+def open_token_file(path: Path, vocabulary_size: int) -> TokenFile:
+    """Reads a file's layout. Raises BadInput for one that cannot be read, is empty or has a wrong length."""
+    try:
+        start, stat = _start(path), path.stat()
+    except OSError as error:
+        raise unreadable(path, error) from None
+    if start.startswith(NPY):
+        dtype, offset = _npy_layout(path)
+    elif int.from_bytes(start[:4], "little") in HEADERS:
+        dtype, offset = _type_by_header(start, stat.st_size, path), HEADER_BYTES
+    else:
+        dtype, offset = _bare_type(start, vocabulary_size), 0
+    length, rest = divmod(stat.st_size - offset, dtype.itemsize)
+    if rest:
+        raise _wrong_length(path, f"its {stat.st_size:,} bytes are no whole number of {dtype.name} token ids")
+    if not length:
+        raise _wrong_length(path, "holds no token ids")
+    return TokenFile(path, dtype, offset, length, stat.st_mtime_ns)
+
+
+def _npy_layout(path: Path) -> tuple[np.dtype, int]:
+    """Returns the type and the offset. A signed type is read as unsigned, so a negative id is beyond any vocabulary."""
+    try:
+        array = np.load(path, mmap_mode="r", allow_pickle=False)
+    except (ValueError, EOFError) as error:
+        raise _wrong_length(path, f"is no whole array of token ids: {first_line(error)}") from None
+    if array.dtype.kind not in "iu" or array.ndim != 1:
+        message = f"holds {array.dtype.name} of shape {array.shape}, expected one row of integer token ids"
+        raise BadInput(Problem(message, str(path)))
+    if array.offset + array.nbytes != path.stat().st_size:
+        raise _wrong_length(path, f"goes on after the {len(array):,} token ids that its header announces")
+    return np.dtype(array.dtype.str.replace("i", "u")), array.offset
+
+
+def _type_by_header(start: bytes, size: int, path: Path) -> np.dtype:
+    if size < HEADER_BYTES:
+        raise _wrong_length(path, f"its {size:,} bytes end inside the header of its token ids")
+    magic, version, length = struct.unpack_from("<3i", start)
+    known_version, widths = HEADERS[magic]
+    if version != known_version:
+        raise BadInput(Problem(f"its header of token ids has version {version}, expected {known_version}", str(path)))
+    for width in widths:
+        if size == HEADER_BYTES + width * length:
+            return np.dtype(f"<u{width}")
+    expected = HEADER_BYTES + widths[0] * length
+    raise _wrong_length(path, f"has {size:,} bytes, but the {length:,} token ids of its header make {expected:,}")
+
+
+def _bare_type(start: bytes, vocabulary_size: int) -> np.dtype:
+    """Returns uint16, or a wider type in which nearly all of the first ids are small, as two narrow ones are not."""
+    for dtype in (np.dtype("<u8"), np.dtype("<u4")):
+        ids = np.frombuffer(start, dtype, len(start) // dtype.itemsize)
+        ids = ids[ids > 0]  # zeros are alike in every type
+        if len(ids) and np.mean(ids < max(vocabulary_size, 1 << 16)) > 0.9:
+            return dtype
+    return np.dtype("<u2")
+
+
+def _wrong_length(path: Path, message: str) -> BadInput:
+    return BadInput(Problem(message, str(path), hint="download or write it again"))
+
+
+def check_ids(file: TokenFile, vocabulary_size: int, hint: str) -> None:
+    """Raises BadInput, naming the first, if an id is beyond the vocabulary."""
+    if file.largest_id() < vocabulary_size:
+        return
+    for number, block in enumerate(file.blocks()):
+        beyond = np.flatnonzero(block >= vocabulary_size)
+        if len(beyond):
+            place = f"token {number * READ_AT_ONCE + beyond[0] + 1:,} of {file.length:,} ({file.dtype.name})"
+            message = f"{place} has id {block[beyond[0]]}, beyond the tokenizer's vocabulary of {vocabulary_size:,}"
+            raise BadInput(Problem(message, str(file.path), hint=hint))
+
+
+@dataclass(frozen=True)
+class FileTokens:
+    """The ids of several files as one sequence. A slice reads nothing; `np.asarray` reads it, as uint32.
+
+    `bounds` are where each file begins, and the last ends; `span` is the part of all ids that this stands for.
+    """
+
+    files: tuple[TokenFile, ...]
+    bounds: tuple[int, ...]
+    span: range
+
+    @classmethod
+    def of(cls, files: Sequence[TokenFile]) -> FileTokens:
+        """Returns all ids of the files, which follow one another."""
+        bounds = tuple(accumulate((file.length for file in files), initial=0))
+        return cls(tuple(files), bounds, range(bounds[-1]))
+
+    def __len__(self) -> int:
+        return len(self.span)
+
+    def __getitem__(self, part: slice) -> FileTokens:
+        assert part.step is None
+        return FileTokens(self.files, self.bounds, self.span[part])
+
+    def __array__(self, dtype: Any = None, copy: bool | None = None) -> np.ndarray:
+        ids = np.empty(len(self), dtype or np.uint32)
+        position = self.span.start
+        while position < self.span.stop:
+            number = bisect_right(self.bounds, position) - 1
+            first, stop = self.bounds[number], min(self.span.stop, self.bounds[number + 1])
+            place = slice(position - self.span.start, stop - self.span.start)
+            ids[place] = self.files[number].read(position - first, stop - first)
+            position = stop
+        return ids
+
+
+Packed = np.ndarray | FileTokens  # 1-D token ids
