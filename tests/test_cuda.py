@@ -12,8 +12,9 @@ from pretraining import killed_after, results, rows_of, the_run
 
 from actbench.activations import available, create, get
 from actbench.config.model import MoeSection
+from actbench.nn.attention import use_fused_dropout
 from actbench.nn.build import build
-from actbench.nn.dropout import Dropout
+from actbench.nn.dropout import Dropout, set_keys
 from actbench.nn.experts import MixtureOfExperts, _has_kernel
 from actbench.nn.router import with_router_losses
 from actbench.training.hardware import compile_blocks
@@ -116,7 +117,7 @@ def test_a_run_killed_and_resumed_ends_with_the_same_bits(actbench, tiny_recipe,
     recipe = tiny_recipe(
         family,
         model=model,
-        hardware={"device": "cuda", "compile": compile_},
+        hardware={"device": "cuda", "compile": compile_, "deterministic": True},
         budget={"steps": 150},
         checkpoint={"every_steps": 9},
         logging={"every_steps": 10},  # so that checkpoints hold losses not logged yet
@@ -139,11 +140,30 @@ def test_the_losses_are_the_cpus(actbench, tiny_recipe, tmp_path, kind, compile_
     results = []
     for device in ("cpu", "cuda"):
         hardware = {"device": device, "precision": precision, "compile": compile_ if device == "cuda" else "never"}
+        hardware["deterministic"] = True  # with the CPU's dropout masks
         actbench("pretrain", "-r", tiny_recipe(family, model=model, hardware=hardware), "--runs", device, check=0)
         results.append([row for row in rows_of(the_run(tmp_path / device)) if row["kind"] == "train"])
     for on_cpu, on_gpu in zip(*results, strict=True):
         assert on_gpu["loss"] == pytest.approx(on_cpu["loss"], abs=close)
         assert on_gpu["grad_norm"] == pytest.approx(on_cpu["grad_norm"], rel=10 * close)
+
+
+@pytest.mark.parametrize("compiled", [False, True])
+def test_fused_dropout_repeats_its_masks_and_stores_no_attention_weights(compiled):
+    length, config = 2048, gpt_section(d_model=128, n_heads=2, dropout=0.1)
+    model, tokens = build(config, 64, length, seed=0).cuda().train(), torch.randint(64, (8, length)).cuda()
+    use_fused_dropout(model, True)
+    if compiled:
+        compile_blocks(model)
+
+    def loss(step):
+        set_keys(model, 0, step)
+        with torch.autocast("cuda", torch.bfloat16):
+            return model(tokens, tokens)
+
+    assert loss(1).item() == loss(1).item() != loss(2).item()
+    before, kept = torch.cuda.memory_allocated(), loss(1)
+    assert kept.requires_grad and torch.cuda.memory_allocated() - before < 4 * 8 * 2 * length**2  # one layer's, in fp32
 
 
 def test_what_follows_training_runs_there_too(actbench, tiny_recipe, tmp_path):

@@ -12,8 +12,10 @@ from conftest import refusal
 from forked import Forked
 from pretraining import plan_run, results, the_run, train
 from studies import planned
+from torch import nn
 
 from actbench.errors import BadInput, Interrupted, RunFailed
+from actbench.nn.block import Block
 from actbench.store import Run
 from actbench.training import processes
 from actbench.training.distributed import launch_variables
@@ -71,6 +73,23 @@ def test_two_processes_train_as_one_does(tiny_recipe, family, model, strategy, n
             processes.spawn(TWO, partial(train_until_the_second_process_gets_a_signal, recipe))
         assert "hardware.strategy" in refusal(train, recipe, *ALONE)
         assert results(train(recipe).folder) == results(run.folder)
+
+
+def train_without_moving_the_whole_model(recipe):
+    move = nn.Module.to
+
+    def checked(module, *arguments, **options):
+        assert not any(isinstance(part, Block) for part in module.modules()), "a device got the whole model"
+        return move(module, *arguments, **options)
+
+    nn.Module.to = checked
+    train(recipe)
+
+
+def test_fsdp_never_puts_the_whole_model_on_a_device(tiny_recipe, tmp_path):
+    recipe = tiny_recipe(hardware={"strategy": "fsdp", "devices": 2}, budget={"steps": 1})
+    processes.spawn(TWO, partial(train_without_moving_the_whole_model, recipe))
+    assert Run(the_run(tmp_path / "runs")).file("activation_inputs.safetensors").stat().st_size > 1000
 
 
 def test_a_process_validates_no_more_sequences_at_once_than_it_trains_on(tiny_recipe):

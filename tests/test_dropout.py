@@ -1,12 +1,15 @@
 """Dropout masks depend only on seed, step and position, and are statistically sound."""
 
 import math
+from functools import partial
 
 import pytest
 import torch
-from model_sections import LENGTH, VOCABULARY, act, bert_section, ids
+from model_sections import LENGTH, VOCABULARY, act, bert_section, gpt_section, ids
 from torch import nn
+from torch.nn import functional as F
 
+from actbench.nn.attention import use_fused_dropout
 from actbench.nn.build import build
 from actbench.nn.dropout import Dropout, set_keys
 
@@ -81,3 +84,28 @@ def test_a_pair_of_models_drops_the_same_elements():
     pairs = list(zip(masks("gelu"), masks("raf"), strict=True))
     assert len(pairs) == 1 + 2 * 3
     assert all(mask.any() and torch.equal(mask, other) for mask, other in pairs)
+
+
+def fused_masks(monkeypatch, family, activation=None, step=7, rank=0):
+    """What torch's fused attention is given in each layer: the dropout rate, and the state of its generator."""
+    calls, attention = [], F.scaled_dot_product_attention
+
+    def watched(*inputs, dropout_p, **options):
+        calls.append((dropout_p, torch.get_rng_state().numpy().tobytes()))
+        return attention(*inputs, dropout_p=dropout_p, **options)
+
+    model = build(family(dropout=0.3, activation=activation or act("gelu")), VOCABULARY, LENGTH, 0).train()
+    use_fused_dropout(model, True)
+    set_keys(model, 0, step, rank)
+    with monkeypatch.context() as patched:
+        patched.setattr(F, "scaled_dot_product_attention", watched)
+        model.encode(ids())
+    return calls
+
+
+@pytest.mark.parametrize("family", [bert_section, gpt_section])
+def test_fused_dropout_is_seeded_by_step_layer_and_process_even_beside_a_random_activation(monkeypatch, family):
+    masks = partial(fused_masks, monkeypatch, family)
+    assert [rate for rate, _ in masks()] == [0.3, 0.3]
+    assert masks() == masks(act("raf", version="D"))
+    assert len({*masks(), *masks(step=8), *masks(rank=1)}) == 6

@@ -1,23 +1,32 @@
-"""Precision, compilation, memory and threads."""
+"""Precision, compilation, determinism, memory and threads."""
 
 import functools
 import os
 import re
 import subprocess
 import sys
+import threading
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
 import torch
+from conftest import refusal
 from model_sections import LENGTH, VOCABULARY, act, gpt_section, ids
-from pretraining import train
+from pretraining import plan_run, results, train
+from toy_finetuning import finetuned
 
 from actbench.config.schema import HardwareSection, OptimizerSection
+from actbench.data.keys import keyed_generator, keyed_generators
+from actbench.errors import silent
 from actbench.nn.build import build
 from actbench.nn.dropout import set_keys
+from actbench.report.caveats import caveats
 from actbench.study.tasks import Task, perform
 from actbench.training import hardware, memory, peak
+from actbench.training.loop import Loop
 from actbench.training.optimizer import make_optimizer, unfreeze
+from actbench.training.pretrain import Pretraining, pretrain
 
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs glibc and /proc")
 
@@ -54,6 +63,84 @@ def test_compiled_layers_of_different_kinds_learn_as_uncompiled_ones(monkeypatch
     with torch._dynamo.config.patch(fail_on_recompile_limit_hit=True, recompile_limit=1):
         torch.testing.assert_close(gradients(compiled=True), gradients(compiled=False))
     torch.compiler.reset()
+
+
+def test_a_gpu_fuses_attentions_dropout_unless_the_run_is_deterministic(monkeypatch):
+    monkeypatch.setattr(hardware, "bf16_is_faster", lambda device: True)
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: 1)
+    assert hardware.choose(HardwareSection()).facts()["fused_dropout"]
+    for section in (HardwareSection(deterministic=True), HardwareSection(device="cpu")):
+        assert "fused_dropout" not in hardware.choose(section).facts()
+
+
+def test_a_deterministic_run_avoids_apples_gpu(monkeypatch):
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
+    monkeypatch.setattr(torch.backends.mps, "is_available", lambda: True)
+    assert hardware.choose(HardwareSection(deterministic=True)).device == "cpu"
+    assert "hardware.deterministic" in refusal(hardware.choose, HardwareSection(device="mps", deterministic=True))
+
+
+def test_a_deterministic_run_and_its_fine_tuning_use_deterministic_algorithms(tiny_recipe, tmp_path, monkeypatch):
+    modes, forward_backward = set(), Loop.forward_backward
+
+    def watched(loop, batches):
+        modes.add(torch.are_deterministic_algorithms_enabled())
+        forward_backward(loop, batches)
+
+    monkeypatch.setattr(Loop, "forward_backward", watched)
+    recipe = tiny_recipe(budget={"steps": 1})
+    run = train(recipe, "hardware.deterministic=true")
+    assert finetuned(run, tmp_path).info["hardware"]["deterministic"]
+    assert modes == {True} and not torch.are_deterministic_algorithms_enabled()
+    assert run.id != plan_run(recipe).folder.name == plan_run(recipe, "hardware.deterministic=false").folder.name
+
+
+def test_a_resumed_run_keeps_its_kind_of_dropout_and_a_report_says_if_kinds_differ(tiny_recipe, monkeypatch):
+    recipe = tiny_recipe(budget={"steps": 6}, hardware={"device": "cpu"})
+
+    def trained(fused, runs, *changes):
+        planned = plan_run(recipe, *changes, runs=runs)
+        planned = replace(planned, hardware=replace(planned.hardware, fused_dropout=fused))
+        return pretrain(planned, resume=True, say=silent)
+
+    whole = {}
+    for fused in (False, True):
+        with monkeypatch.context() as patched, pytest.raises(ZeroDivisionError):
+            patched.setattr(Pretraining, "validate", Mock(side_effect=ZeroDivisionError))  # after a checkpoint
+            trained(fused, f"resumed-{fused}")
+        whole[fused] = trained(fused, f"whole-{fused}")
+        assert results(trained(True, f"resumed-{fused}").folder) == results(whole[fused].folder)
+    assert results(whole[True].folder) != results(whole[False].folder)
+    relu = trained(True, "whole-True", "model.activation.name=relu")
+    assert ["dropout masks" in " ".join(caveats([gelu, relu], "gelu")) for gelu in whole.values()] == [True, False]
+
+
+def test_the_next_steps_batches_are_built_while_a_step_is_taken(tiny_recipe, monkeypatch):
+    planned, forward_backward = plan_run(tiny_recipe(budget={"steps": 3})), Loop.forward_backward
+    build_batch, built = planned.stream.batch, [threading.Event() for _ in range(4)]
+
+    def announced(number):
+        built[number].set()
+        return build_batch(number)
+
+    def waiting(loop, batches):
+        assert built[loop.step + 1].wait(timeout=30)
+        expected = plan_run(tiny_recipe()).stream.batch(loop.step)
+        torch.testing.assert_close(batches, [expected], check_device=False)
+        forward_backward(loop, batches)
+
+    monkeypatch.setattr(planned.stream, "batch", announced)
+    monkeypatch.setattr(Loop, "forward_backward", waiting)
+    pretrain(planned, resume=False, say=silent)
+    assert not any(thread.name.startswith("batches") for thread in threading.enumerate())
+
+
+def test_a_keyed_generator_that_is_used_again_draws_what_a_new_one_does():
+    keys = [("mask", 0, number) for number in range(5)]
+    for key, reused in zip(keys, keyed_generators(keys), strict=True):
+        new = keyed_generator(*key)
+        assert (reused.integers(0, 99, 3) == new.integers(0, 99, 3)).all()  # leaves half of a 64-bit number unused
 
 
 def test_a_run_measures_the_peak_throughput_for_its_utilisation(tiny_recipe, monkeypatch):

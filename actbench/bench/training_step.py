@@ -19,6 +19,7 @@ from actbench.bench.harness import WARM_UP, Json, Results, profiled, quartiles, 
 from actbench.config.schema import BertSection, GptSection, HardwareSection, Recipe
 from actbench.data.batches import Batch, CausalSequences, MaskedSequences, Masking, Sequences
 from actbench.errors import BadInput, Problem, say
+from actbench.nn.attention import use_fused_dropout
 from actbench.nn.build import build
 from actbench.nn.dropout import set_keys
 from actbench.nn.router import with_router_losses
@@ -99,6 +100,7 @@ class TrainingStep:
         self.batches = batches or repeat(random_batch(recipe.model, *shape, vocabulary, hardware.device))
         self.model = build(recipe.model, vocabulary, recipe.batch.length, recipe.seed).to(hardware.device)
         self.model.recompute = recipe.hardware.checkpoint_activations
+        use_fused_dropout(self.model, hardware.fused_dropout)
         self.optimizer = make_optimizer(self.model, recipe.optimizer)
         unfreeze(self.optimizer, step=max(group["unfreeze_after"] or 0 for group in self.optimizer.param_groups))
         if hardware.compiled:
@@ -142,7 +144,7 @@ def run(recipe: Recipe, *, steps: int, tflops: float | None, began: float) -> Re
     if machine.device not in ("cpu", "cuda") or machine.processes > 1:
         hint = "--set hardware.devices=1" if machine.processes > 1 else "--set hardware.device=cpu"
         raise BadInput(Problem("only one process on a CPU or a CUDA device can be profiled", key="hardware", hint=hint))
-    with interruptible("stopped: nothing was measured"):
+    with interruptible("stopped: nothing was measured"), machine.algorithms():
         say(f"training {WARM_UP} steps to warm up, {steps} to measure and {PROFILED_STEPS} to profile")
         step = TrainingStep(recipe, machine, iter(planned.stream), planned.vocab_size)
         _timed(step)

@@ -39,7 +39,17 @@ class Attention(nn.Module):
         self.key_norm = nn.RMSNorm(K, eps=config.norm_eps) if qk_norm else None
         self.output = nn.Linear(D, D, bias=bias)
         self.dropout = Dropout(config.dropout)
+        self.fused_dropout = False  # see `use_fused_dropout`
         self.rotary = rotary
+
+    def seed_fused_dropout(self, device: torch.device) -> None:
+        """Seeds the generator that the fused kernel draws from, so that nothing drawn before shifts its mask.
+
+        Call it before the block: compiled code cannot seed.
+        """
+        if self.fused_dropout and self.dropout.active:
+            manual_seed = torch.cuda.manual_seed if device.type == "cuda" else torch.default_generator.manual_seed
+            manual_seed(self.dropout.seed)
 
     def forward(
         self, x: Tensor, padding: Padding | None = None, at: Tensor | None = None, allowed: Tensor | None = None
@@ -81,12 +91,17 @@ class Attention(nn.Module):
         if self.queries_per_key > 1:
             k, v = (y.repeat_interleave(self.queries_per_key, dim=1) for y in (k, v))
         causal = self.causal and allowed is None
-        if not self.dropout.active and (q.is_cuda or not torch.is_grad_enabled()):
+        if self.dropout.active:
+            is_fused = self.fused_dropout
+        else:  # the fused kernel's backward pass is slower on a CPU
+            is_fused = q.is_cuda or not torch.is_grad_enabled()
+        if is_fused:
             mask = None if allowed is None else allowed[:, None]
             if last is not None:
                 mask = torch.arange(k.shape[2], device=k.device) <= last.view(*q.shape[:3], 1)
-            y = F.scaled_dot_product_attention(q, k, v, attn_mask=mask, is_causal=causal)
-        else:  # the fused kernel cannot use our dropout, and its backward pass is slower on a CPU
+            dropout_p = self.dropout.p if self.dropout.active else 0.0
+            y = F.scaled_dot_product_attention(q, k, v, attn_mask=mask, dropout_p=dropout_p, is_causal=causal)
+        else:
             weights = self._weights(q @ k.transpose(-1, -2), causal, allowed, last)
             y = self.dropout(weights.to(v.dtype), first).view(*q.shape[:3], -1) @ v
         return y.transpose(1, 2).flatten(2)
@@ -102,6 +117,16 @@ class Attention(nn.Module):
             keys = torch.arange(scores.shape[-1], device=scores.device)
             scores = scores.masked_fill(keys > last[:, None], -torch.inf)
         return scores.softmax(-1)
+
+
+def use_fused_dropout(model: nn.Module, enabled: bool) -> None:
+    """Lets torch's fused kernel drop attention weights, so that the (B, H, T, T) weights are never stored.
+
+    Its masks depend on seed, step and layer, as Dropout's do, but also on the kernel and the number of processes.
+    """
+    for module in model.modules():
+        if isinstance(module, Attention):
+            module.fused_dropout = enabled
 
 
 def pick(x: Tensor, at: Tensor) -> Tensor:

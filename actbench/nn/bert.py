@@ -52,10 +52,9 @@ class Bert(nn.Module):
             tokens, segments = tokens[rows], None if segments is None else segments[rows]
         segment = self.segments.weight[0] if segments is None else self.segments(segments)
         x = self.embedded(self.tokens(tokens), None if self.positions is None else self.positions(position), segment)
-        *first, last = self.layers
-        for layer in first:
-            x = run(layer, x, padding, recompute=self.recompute)
-        x = run(last, x, padding, at, recompute=self.recompute)
+        for layer in self.layers:
+            layer.attention.seed_fused_dropout(x.device)
+            x = run(layer, x, padding, at if layer is self.layers[-1] else None, recompute=self.recompute)
         if self.final_norm is not None:
             x = self.final_norm(x)
         return x if padding is None or at is not None else padding.restore(x)[:, :T]

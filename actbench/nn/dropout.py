@@ -23,6 +23,7 @@ class Dropout(nn.Module):
         super().__init__()
         self.p = p
         self.rank = 0  # each process has an equal slice of the batch; indices refer to the global batch
+        self.seed = 0  # of a kernel that draws the mask itself
         self.register_buffer("key", torch.zeros((), dtype=torch.int32), persistent=False)
 
     @property
@@ -54,6 +55,7 @@ def set_keys(model: nn.Module, seed: int, step: int, rank: int = 0) -> None:
             digest = hashlib.blake2b(f"{seed}/{step}/{name}".encode(), digest_size=4).digest()
             module.key.fill_(int.from_bytes(digest, "little", signed=True))
             module.rank = rank
+            module.seed = int.from_bytes(digest, "little") + rank
 
 
 def _int32(number: int) -> int:

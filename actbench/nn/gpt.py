@@ -47,6 +47,7 @@ class Gpt(nn.Module):
         x = self.embedded(self.tokens(tokens), positions)
         allowed = None if documents is None else (documents[:, :, None] == documents[:, None, :]).tril()
         for layer in self.layers:
+            layer.attention.seed_fused_dropout(x.device)
             x = run(layer, x, None, None, allowed, recompute=self.recompute)
         return self.final_norm(x)
 

@@ -46,6 +46,7 @@ def caveats(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), tria
         *_same_scores(compared),
         *_unmatched_sizes(compared, baseline),
         *machine_caveats(compared),
+        *_unequal_dropout(compared),
         *_shared_learning_rates([cohort for cohort in compared if cohort.runs[0].recipe.name not in tuned]),
         *_untuned(compared, trials),
         *_unequal_searches(compared, baseline),
@@ -168,6 +169,22 @@ def machine_caveats(compared: Iterable[Cohort]) -> Iterator[str]:
         yield (
             f"Runs that are compared differ in {join(differing)}: rounding differs, and speeds are not comparable. "
             f"This applies to {join(names)}."
+        )
+
+
+def _unequal_dropout(compared: Sequence[Cohort]) -> Iterator[str]:
+    """Yields a caveat where the runs' attention weights were dropped by different masks."""
+
+    def drawn_by(run: Run) -> int:
+        """The number of processes whose fused kernels drew the masks; 0 if they were hashed."""
+        hardware = run.info["hardware"]
+        return hardware.get("devices", 1) * hardware.get("nodes", 1) if hardware.get("fused_dropout") else 0
+
+    with_dropout = [cohort for cohort in compared if cohort.runs[0].recipe.model.dropout]
+    if names := [" ".join(cohort.title) for cohort in with_dropout if len(set(map(drawn_by, cohort.runs))) > 1]:
+        yield (
+            f"{join(names)}: the runs do not share attention's dropout masks, because only some used the fused kernel "
+            "or their numbers of GPUs differ. That adds noise to their differences, but favours no activation."
         )
 
 

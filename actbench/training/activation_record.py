@@ -68,7 +68,14 @@ def save_activations(
     batch: Batch,
     autocast: AbstractContextManager[None],
 ) -> None:
-    """Writes each slot's activation, width, and `initial` and final coefficients, and a sample of its inputs."""
+    """Like `write_activations`, with a sample of the inputs on that batch."""
+    write_activations(folder, model, config, initial, sample_inputs(model, batch, autocast))
+
+
+def write_activations(
+    folder: Path, model: nn.Module, config: BertSection | GptSection, initial: dict[str, Any], inputs: dict[str, Tensor]
+) -> None:
+    """Writes each slot's activation, width, and `initial` and final coefficients, and the sample of its `inputs`."""
     final, specs = coefficients(model), placement(config)
     slots = [
         {
@@ -82,7 +89,7 @@ def save_activations(
     ]
     write_json(folder / "activations.json", {"slots": slots})
     with replacing(folder / "activation_inputs.safetensors") as temporary:
-        save_file(sample_inputs(model, batch, autocast), str(temporary))
+        save_file(inputs, str(temporary))
 
 
 @torch.no_grad()

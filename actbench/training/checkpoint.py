@@ -5,6 +5,7 @@ lost metrics.
 """
 
 import zipfile
+from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
@@ -22,10 +23,17 @@ from actbench.training.hardware import SINGLE, Hardware
 State = dict[str, Any]
 
 
-def save(writer: RunWriter, model: nn.Module, optimizer: torch.optim.Optimizer, world: World, progress: State) -> None:
+def save(
+    writer: RunWriter,
+    model: nn.Module,
+    optimizer: torch.optim.Optimizer,
+    world: World,
+    progress: State,
+    unsealed: Collection[str] = (),
+) -> None:
     """Saves the weights, the optimiser and `progress`; a crash at any moment leaves the last checkpoint.
 
-    Raises RunFailed rather than save weights that are not finite.
+    The files named in `unsealed` may change afterwards. Raises RunFailed rather than save weights that are not finite.
     """
     broken = next((name for name, weight in model.named_parameters() if not local(weight).isfinite().all()), None)
     if names := [name for name in world.all_gather(broken) if name]:
@@ -33,15 +41,16 @@ def save(writer: RunWriter, model: nn.Module, optimizer: torch.optim.Optimizer, 
     state: State = {"model": model.state_dict(), "optimizer": optimizer.state_dict()}
     if any(isinstance(weight, DTensor) for weight in model.parameters()):
         state = gather(state, keep=world.is_rank_zero)
-    world.on_rank_zero(lambda: write(state | progress, writer))
+    world.on_rank_zero(lambda: write(state | progress, writer, unsealed))
 
 
-def write(state: State, writer: RunWriter) -> None:
-    """Writes the checkpoint, sealed with the hashes of the run's other files."""
+def write(state: State, writer: RunWriter, unsealed: Collection[str] = ()) -> None:
+    """Writes the checkpoint, sealed with the hashes of the run's other files, except those in `unsealed`."""
+    seal = {name: size_and_hash for name, size_and_hash in writer.seal().items() if name not in unsealed}
     writer.checkpoint.parent.mkdir(exist_ok=True)
     # An open file, not a path: torch then says why it could not write.
     with replacing(writer.checkpoint) as temporary, temporary.open("wb") as file:
-        torch.save({**state, "seal": writer.seal()}, file)
+        torch.save({**state, "seal": seal}, file)
 
 
 def read(writer: RunWriter) -> State | None:
@@ -96,8 +105,21 @@ def _from_trainer(state: State) -> State:
     }
 
 
+def hardware_as_started(writer: RunWriter, hardware: Hardware) -> Hardware:
+    """The hardware for a run that may have been started: it keeps its kind of dropout, and does not compile in vain."""
+    try:
+        recorded = Run(writer.folder).info["hardware"]
+    except BadInput:  # not started, or damaged, which `check` reports
+        return hardware
+    if recorded.get("compile_failed"):
+        hardware = replace(hardware, compiled=False, compile_failed=True)
+    if writer.checkpoint.exists() and not recorded.get("fused_dropout"):
+        hardware = replace(hardware, fused_dropout=False)
+    return hardware
+
+
 def check(writer: RunWriter, hardware: Hardware) -> None:
-    """Raises BadInput if the run cannot resume bit-identically from its checkpoint on this hardware.
+    """Raises BadInput if the run cannot resume from its checkpoint on this hardware as if it had never stopped.
 
     The checkpoint and the files that a run resumes with must be as they were saved, and the hardware of the same kind.
     The first checkpoints of run format 1 have no seal, only their own checksums.

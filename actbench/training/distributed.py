@@ -13,6 +13,7 @@ import re
 import warnings
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Any, TypeVar
 
 import torch
@@ -28,10 +29,11 @@ from torch.nn.utils import clip_grads_with_norm_, get_total_norm
 from actbench.config import Recipe
 from actbench.config.placement import coefficient_settings, slot_names
 from actbench.errors import ActbenchError, BadInput, Problem
-from actbench.nn.build import activation_parameters
+from actbench.nn.build import activation_parameters, activation_slots
 from actbench.training.hardware import Hardware
 
 T = TypeVar("T")
+ARRIVAL = timedelta(minutes=2)  # by which processes that do the same work may differ, if they compile
 
 
 @dataclass(frozen=True)
@@ -53,6 +55,15 @@ class World:
         if self.size > 1:
             dist.all_gather_object(values, value, group=self.group)
         return values
+
+    def all_arrive(self) -> bool:
+        """Waits for the other processes to call this too, and returns whether they did so in time."""
+        try:
+            if self.size > 1:
+                dist.monitored_barrier(self.group, ARRIVAL)
+        except RuntimeError:
+            return False
+        return True
 
     def on_rank_zero(self, work: Callable[[], T]) -> T:
         """Calls `work` in the first process alone and returns its result in all.
@@ -164,12 +175,29 @@ def _strategy(recipe: Recipe, hardware: Hardware) -> Strategy:
 
 
 def _shard(module: nn.Module, mesh: Any) -> nn.Module:
-    """Shards a TrainingModule's model block by block, but not the coefficients of its activations."""
+    """Shards a TrainingModule's model block by block, but not the coefficients of its activations.
+
+    The model is on the CPU. FSDP moves each block to the device as it shards it, so that only one is whole there.
+    """
     model: Any = module.model
+    for activation in activation_slots(model).values():
+        activation.to(mesh.device_type)
     coefficients = activation_parameters(model)
     for part in (*model.layers, model):
         fully_shard(part, mesh=mesh["data_parallel"], ignored_params=coefficients)
     return module
+
+
+def abandon_sharded_passes(model: Any) -> bool:
+    """Readies a sharded model for a new pass after an error in one. Returns False if torch is too old for that."""
+    if not hasattr(model, "reset_iter_state"):
+        return False
+    model.reset_iter_state()
+    for part in (*model.layers, model):  # the gathered weights may hold gradients that were not yet averaged
+        part.unshard()
+        part.zero_grad()
+        part.reshard()
+    return True
 
 
 def average_unsharded_gradients(model: nn.Module, world: World) -> None:

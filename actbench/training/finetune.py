@@ -80,8 +80,10 @@ def _finetune(plan: FinetunePlan, hardware: Hardware, say: Say) -> str:
     """Trains a run, and returns its score or why it has none."""
 
     def train(writer: RunWriter) -> None:
-        loop = Finetuning(plan, writer, hardware, say)
-        loop.train(checkpoint.read_if_usable(writer, hardware, say) if writer.checkpoint.exists() else None)
+        as_started = checkpoint.hardware_as_started(writer, hardware)
+        with hardware.algorithms():
+            loop = Finetuning(plan, writer, as_started, say)
+            loop.train(checkpoint.read_if_usable(writer, as_started, say) if writer.checkpoint.exists() else None)
 
     try:
         headline = plan.write_once(train).summary["headline"]
@@ -99,10 +101,11 @@ class Finetuning(Loop):
 
     saves_regularly = False  # a run is short, and its state large
     how_to_resume = HOW_TO_RESUME
+    compile_key = "compile"
     best_file: IO[bytes]  # while it trains
 
     def __init__(self, plan: FinetunePlan, writer: RunWriter, hardware: Hardware, say: Say):
-        self.plan, self.hardware, self.say = plan, hardware, say
+        self.plan, self.say = plan, say
         self.began = time.perf_counter()
         self.saves_on_failure = plan.settings.keep_weights
         self.encode = partial(encode_examples, plan.parent, plan.settings)
@@ -118,15 +121,18 @@ class Finetuning(Loop):
         fabric = fabric_on(hardware)
         # A dense gradient of the embeddings for each micro-batch is slow on a CPU. Apple's GPU has no other.
         encoder.tokens.sparse = recipe.batch.accumulate > 1 and fabric.device.type == "cpu"
-        super().__init__(TrainingModule(model, recipe, loss), fabric, writer)
+        super().__init__(TrainingModule(model, recipe, loss), fabric, writer, hardware)
         self.epochs = self.best_epoch = 0
         self.best_score = -math.inf
         self.null_threshold: float | None = None  # SQuAD 2.0's, of the best epoch
-        if hardware.compiled:
-            compile_for_any_shape(encoder)
-            first_and_last = (*self.micro_batches(0), *self.micro_batches(recipe.validation.every_steps - 1))
-            with self.fabric.autocast():
-                warm_up_compiler(self.model, {len(batch["tokens"]) for batch in first_and_last})
+        self.compile(partial(compile_for_any_shape, encoder))
+        if self.hardware.compiled:
+            self.compiled_if_possible(self._warm_up_compiler)
+
+    def _warm_up_compiler(self) -> None:
+        first_and_last = (*self.micro_batches(0), *self.micro_batches(self.recipe.validation.every_steps - 1))
+        with self.fabric.autocast():
+            warm_up_compiler(self.model, {len(batch["tokens"]) for batch in first_and_last})
 
     def describe(self) -> None:
         (self.writer.folder / WEIGHTS).unlink(missing_ok=True)
@@ -281,6 +287,8 @@ def _loss(model: Finetuned, batch: Batch, *, regression: bool) -> Tensor:
     outputs = model(batch["tokens"], batch["segments"], batch["attention"]).float()
     if regression:
         return batch["weight"] * F.mse_loss(outputs[:, 0], batch["labels"])
+    if torch.are_deterministic_algorithms_enabled():  # CUDA's own mean over starts and ends is not
+        return batch["weight"] * F.cross_entropy(outputs, batch["labels"].long(), reduction="none").mean()
     return batch["weight"] * F.cross_entropy(outputs, batch["labels"].long())
 
 
@@ -304,7 +312,7 @@ def _recipe(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -
         "optimizer": optimizer,
         "schedule": schema.ScheduleSection(kind="linear", warmup_fraction=settings.warmup_fraction),
         "validation": schema.ValidationSection(every_steps=steps_per_epoch),
-        "hardware": schema.HardwareSection(),
+        "hardware": schema.HardwareSection(compile=settings.compile),
         "logging": schema.LoggingSection.model_validate({settings.logger: True} if settings.logger else {}),
     }
     return recipe_of(plan.parent).model_copy(update=changes)
@@ -329,6 +337,7 @@ def _hardware(plan: FinetunePlan) -> Hardware:
         device="cpu" if recipe.hardware.device == "cpu" else "auto",  # the pre-training GPU may not be available
         precision=settings.precision,
         compile=compile_,
+        deterministic=recipe.hardware.deterministic,
     )
     hardware = choose(section, width, compile_key="compile")
     if compile_ == "auto" and hardware.device != "cpu":  # the speed-up is only measured on CPUs

@@ -1,9 +1,11 @@
 """Chooses the best device, precision and compiler for this machine, and compiles models."""
 
 import os
+import re
 import shutil
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from importlib.util import find_spec
 from typing import Any
@@ -12,7 +14,7 @@ import torch
 from torch import nn
 
 from actbench.config.schema import HardwareSection
-from actbench.errors import BadInput, Problem
+from actbench.errors import BadInput, Problem, first_line
 from actbench.nn.bert import Bert, Finetuned
 from actbench.nn.block import Block
 from actbench.nn.gpt import Gpt
@@ -22,7 +24,8 @@ from actbench.nn.loss import CrossEntropyChunk
 # run would not be bit-identical.
 COMPILER: dict[str, Any] = {"deterministic": True}
 
-SINGLE: dict[str, Any] = {"strategy": "single", "devices": 1, "nodes": 1}  # the default, which records leave out
+SINGLE: dict[str, Any] = {"strategy": "single", "devices": 1, "nodes": 1}
+LEFT_OUT = SINGLE | {"deterministic": False, "fused_dropout": False, "compile_failed": False}  # of a run's record
 GRAPHS_PER_LAYER = 4  # training and validating, before and after its coefficients are unfrozen
 FIRST_BATCH = (64, 32)  # sequences and tokens of the warm-up batch that triggers compilation
 BF16_WIDTH = 128  # d_model from which bf16 is mostly faster than fp32 on a CPU without a compiler
@@ -39,18 +42,34 @@ class Hardware:
     strategy: str = "single"
     devices: int = 1  # processes per node
     nodes: int = 1
+    deterministic: bool = False  # torch uses deterministic algorithms only
+    fused_dropout: bool = False  # attention's fused kernel draws its own dropout masks
+    compile_failed: bool = False  # and so the run is uncompiled from some step on, mostly the first
 
     @property
     def processes(self) -> int:
         return self.devices * self.nodes
 
     def facts(self) -> dict[str, Any]:
-        """JSON data for the run's record, without the defaults of a single process."""
-        return {key: value for key, value in asdict(self).items() if SINGLE.get(key) != value}
+        """JSON data for the run's record, without the values in LEFT_OUT."""
+        return {key: value for key, value in asdict(self).items() if LEFT_OUT.get(key) != value}
 
     def autocast(self) -> torch.autocast:
         """Matrix products in this precision."""
         return torch.autocast(self.device, torch.bfloat16, enabled=self.precision == "bf16")
+
+    @contextmanager
+    def algorithms(self) -> Iterator[None]:
+        """Restricts torch to deterministic algorithms, if the run asks for that."""
+        if not self.deterministic or torch.are_deterministic_algorithms_enabled():
+            yield
+            return
+        os.environ.setdefault("CUBLAS_WORKSPACE_CONFIG", ":4096:8")  # cuBLAS needs it to be deterministic
+        torch.use_deterministic_algorithms(True)
+        try:
+            yield
+        finally:
+            torch.use_deterministic_algorithms(False)
 
 
 def choose(section: HardwareSection, width: int | None = None, *, compile_key: str = "hardware.compile") -> Hardware:
@@ -59,6 +78,10 @@ def choose(section: HardwareSection, width: int | None = None, *, compile_key: s
     Raises BadInput for a device or compiler that is required and missing; `compile_key` names the compiler's setting.
     """
     device = _device(section.device)
+    if device == "mps" and section.deterministic:
+        if section.device == "mps":
+            raise BadInput(Problem("mps has no deterministic mode", key="hardware.deterministic", hint="device: cpu"))
+        device = "cpu"
     if device == "mps" and section.processes > 1:
         raise BadInput(Problem("mps supports only one device", key="hardware.strategy", hint="single"))
     if device == "cuda" and section.devices > (gpus := torch.cuda.device_count()):
@@ -71,7 +94,10 @@ def choose(section: HardwareSection, width: int | None = None, *, compile_key: s
         narrow = device == "cpu" and not compiled and width is not None and width < BF16_WIDTH
         precision = "bf16" if bf16_is_faster(device) and not narrow else "fp32"
     topology = (section.strategy, section.devices, section.nodes)
-    return Hardware(device, precision, compiled, torch.get_num_threads(), *topology)
+    fused_dropout = device == "cuda" and not section.deterministic
+    return Hardware(
+        device, precision, compiled, torch.get_num_threads(), *topology, section.deterministic, fused_dropout
+    )
 
 
 def bf16_is_faster(device: str) -> bool:
@@ -89,6 +115,14 @@ def has_compiler(device: str) -> bool:
     if device == "cuda":
         return find_spec("triton") is not None and any(map(shutil.which, ("cc", "gcc", "clang")))
     return device == "cpu" and any(map(shutil.which, (os.environ.get("CXX", "g++"), "g++", "clang++")))
+
+
+def compiler_error(error: Exception) -> str:
+    """One line on why compiling failed: the C compiler's first error if it is known, else the start of torch's."""
+    if "Python.h" in str(error):
+        return "Python's headers are missing (on Debian and Ubuntu: apt install python3-dev)"
+    diagnostic = re.search(r": ((?:fatal )?error: .{1,200})", str(error))
+    return diagnostic[1] if diagnostic else first_line(error).rstrip(":")
 
 
 def compile_blocks(model: Bert | Gpt) -> None:

@@ -41,7 +41,8 @@ def resume_shorter_run(planned: Plan, say: Say) -> None:
         return
     run, state = max(states, key=lambda pair: pair[1]["step"])
     with claim(planned.folder) as writer:
-        describe_run(planned, writer)
+        fused_dropout = bool(run.info["hardware"].get("fused_dropout"))  # the masks stay of one kind
+        describe_run(replace(planned, hardware=replace(planned.hardware, fused_dropout=fused_dropout)), writer)
         _copy(run, state, planned, writer)
     same_compilation = run.info["hardware"]["compiled"] == planned.hardware.compiled
     rounding = "" if same_compilation else " (only one of the two is compiled, which changes the rounding)"

@@ -1,9 +1,11 @@
 """The training loop of pre-training and fine-tuning: batch, forward, backward, clip, step, log, validate, save."""
 
 import contextlib
+import gc
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, NoReturn
 
@@ -14,14 +16,17 @@ from torch import Tensor, nn
 
 from actbench.config import Recipe
 from actbench.data.batches import Batch
-from actbench.errors import Interrupted, RunFailed
-from actbench.nn.build import activation_slots
+from actbench.errors import ActbenchError, BadInput, Interrupted, Problem, RunFailed, say
+from actbench.nn.attention import use_fused_dropout
 from actbench.nn.dropout import set_keys
 from actbench.nn.router import take_decisions, with_router_losses
-from actbench.store import RunWriter
+from actbench.store import Run, RunWriter
+from actbench.store.atomic import write_json
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, gradients
-from actbench.training.distributed import World, average_unsharded_gradients, clip_gradients, local
+from actbench.training.distributed import World, abandon_sharded_passes, average_unsharded_gradients, clip_gradients
+from actbench.training.divergence import watch_finite
+from actbench.training.hardware import Hardware, compiler_error
 from actbench.training.loggers import Logger, enabled_loggers, log_row, open_loggers
 from actbench.training.optimizer import make_optimizer, set_learning_rates, unfreeze
 from actbench.training.signals import Stop, stoppable
@@ -79,20 +84,25 @@ class TrainingModule(pl.LightningModule):
 class Loop(ABC):
     """Trains a model by a recipe. Pre-training and fine-tuning define their batches, and what they log and validate.
 
-    Batches and all randomness depend only on the seed and the step, so a resumed run is bit-identical.
+    Batches and all randomness depend only on the seed and the step, so a resumed run is bit-identical wherever the
+    kernels are deterministic.
     """
 
     saves_regularly = True  # and not only after a signal
     saves_on_failure = True
     how_to_resume = "--resume continues from there"
+    compile_key = "hardware.compile"  # the user's name for that setting
     loggers: Sequence[Logger] = ()
 
-    def __init__(self, module: TrainingModule, fabric: Fabric, writer: RunWriter):
+    def __init__(self, module: TrainingModule, fabric: Fabric, writer: RunWriter, hardware: Hardware):
         self.recipe, self.world, self.fabric = module.recipe, module.world, fabric
-        self.writer = writer
-        self.module = module.to(fabric.device)
+        self.writer, self.module = writer, module
+        self.hardware = self.recorded_hardware = hardware  # they differ for a moment if compiling fails
         self.model: Any = module.model
-        self.wrapped = fabric.setup_module(module)
+        use_fused_dropout(self.model, hardware.fused_dropout)
+        if hardware.strategy != "fsdp":  # FSDP moves a block at a time: the whole model may not fit
+            module.to(fabric.device)
+        self.wrapped = fabric.setup_module(module, move_to_device=False)
         self.optimizer = module.configure_optimizers()
         # The weights whose gradients are sparse, which AdamW does not take. Only fine-tuning has one.
         self.sparse = [part.weight for part in self.model.modules() if isinstance(part, nn.Embedding) and part.sparse]
@@ -172,7 +182,7 @@ class Loop(ABC):
             set_learning_rates(optimizer, recipe.schedule, self.progress + (0.5 / total_steps if total_steps else 0.0))
 
             batches = self.fabric.to_device(self.micro_batches(self.step))
-            self.forward_backward(batches)
+            self.compiled_if_possible(partial(self.forward_backward, batches))
             may_validate = total_steps in (None, self.step + 1) or (self.step + 1) % recipe.validation.every_steps == 0
             coefficient_gradients = gradients(self.model) if may_validate else {}
             grad_norm = clip_gradients(self.model, recipe.optimizer.clip_norm or float("inf"))
@@ -190,6 +200,8 @@ class Loop(ABC):
                 self.log(grad_norm)
             if self._due(recipe.validation.every_steps):
                 self.pending_validation = coefficient_gradients
+            if self.hardware != self.recorded_hardware:
+                self._record_hardware()
             if max(signals):
                 self._interrupt(max(signals))
             self._validate_if_pending(stop)
@@ -212,6 +224,70 @@ class Loop(ABC):
             weight.grad = None if weight.grad is None else weight.grad.to_dense()
         if self.recipe.hardware.strategy == "fsdp":
             average_unsharded_gradients(self.model, self.world)
+
+    def compile(self, compile_model: Callable[[], object]) -> None:
+        """Has the model compiled, if the run is. The compiler does most of its work later, in the passes."""
+        if self.hardware.compiled:
+            try:
+                compile_model()
+            except Exception as error:
+                self._stop_compiling(compiler_error(error))
+
+    def compiled_if_possible(self, passes: Callable[[], object]) -> None:
+        """Runs forward and backward passes; if they fail when compiled, runs them again, and all later ones, without.
+
+        Any pass may compile, the backward one too, and a failure can have any type. It was the compiler's if the same
+        passes succeed without it.
+        """
+        reason = None
+        if self.hardware.compiled:
+            n_losses = len(self.module.losses)
+            try:
+                passes()
+                return
+            except (ActbenchError, torch.OutOfMemoryError):
+                raise
+            except Exception as error:
+                if not self.world.all_arrive():  # the others are in the middle of the step
+                    raise
+                reason = compiler_error(error)
+            self._discard_passes(n_losses, reason)
+        with torch.compiler.set_stance("force_eager"):
+            passes()
+        if reason is not None:
+            self._stop_compiling(reason)
+
+    def _discard_passes(self, n_losses: int, reason: str) -> None:
+        """Undoes passes that ended in an error; there were `n_losses` losses before them."""
+        if self.hardware.strategy == "fsdp" and not abandon_sharded_passes(self.model):
+            raise self._cannot_compile(reason)
+        if self.hardware.strategy == "ddp":  # its wrapper would wait for the missing gradients
+            del self.wrapped
+            gc.collect()
+            self.wrapped = self.fabric.setup_module(self.module, move_to_device=False)
+        self.model.zero_grad()
+        del self.module.losses[n_losses:]
+
+    def _stop_compiling(self, reason: str) -> None:
+        """The precision stays, so that the run can be compared with one that was compiled."""
+        if self.recipe.hardware.compile == "always":
+            raise self._cannot_compile(reason)
+        self.hardware = replace(self.hardware, compiled=False, compile_failed=True)
+        if self.world.is_rank_zero:
+            say(f"warning: compiling failed, so training is uncompiled and slower: {reason}")
+
+    def _cannot_compile(self, reason: str) -> BadInput:
+        return BadInput(Problem(f"compiling failed: {reason}", key=self.compile_key, hint="never trains without"))
+
+    def _record_hardware(self) -> None:
+        """Corrects run.json. A checkpoint first gives up its hash of that file, so that a crash loses nothing."""
+        if self.world.on_rank_zero(self.writer.checkpoint.exists):
+            self.save(unsealed=["run.json"])
+        record = self.writer.folder / "run.json"
+        self.world.on_rank_zero(
+            lambda: write_json(record, Run(record.parent).info | {"hardware": self.hardware.facts()})
+        )
+        self.recorded_hardware = self.hardware
 
     def _due(self, every_steps: int) -> bool:
         return self.step % every_steps == 0 or self.progress >= 1
@@ -260,7 +336,7 @@ class Loop(ABC):
 
     def locate(self, compute: Callable[[], object]) -> str:
         """Repeats a computation that was not finite. Returns ", first in ..." for a message, or "" if it now is."""
-        with _watch_finite(self.model) as places, torch.compiler.set_stance("force_eager"):
+        with watch_finite(self.model) as places, torch.compiler.set_stance("force_eager"):
             compute()
         return next((f", first in {places[0]}" for places in self.world.all_gather(places) if places), "")
 
@@ -273,16 +349,17 @@ class Loop(ABC):
             "unvalidated": self.pending_validation,
         }
 
-    def save(self) -> None:
-        """Saves the state. Raises RunFailed rather than save weights that are not finite."""
+    def save(self, unsealed: Collection[str] = ()) -> None:
+        """Saves the state, as `checkpoint.save` does. Raises RunFailed rather than save weights that are not finite."""
         losses = self.world.all_gather([loss.cpu() for loss in self.module.losses])
-        checkpoint.save(self.writer, self.model, self.optimizer, self.world, {**self.state(), "losses": losses})
+        progress = {**self.state(), "losses": losses}
+        checkpoint.save(self.writer, self.model, self.optimizer, self.world, progress, unsealed)
 
     def restore(self, state: checkpoint.State) -> None:
         """Restores a saved state."""
         self.step, self.seconds, self.pending_validation = state["step"], state["seconds"], state.get("unvalidated")
         self.start_up = state.get("start_up", 0.0)
-        self.module.losses = [loss.to(self.module.device) for loss in state["losses"][self.world.rank]]
+        self.module.losses = [loss.to(self.fabric.device) for loss in state["losses"][self.world.rank]]
         checkpoint.restore(state, self.model, self.optimizer)
 
 
@@ -292,49 +369,3 @@ def budget_used(recipe: Recipe, step: int, seconds: float) -> float:
         return step / recipe.total_steps
     assert recipe.budget.minutes is not None
     return seconds / (60 * recipe.budget.minutes)
-
-
-@contextlib.contextmanager
-def _watch_finite(model: nn.Module) -> Iterator[list[str]]:
-    """Yields a list that receives the name of the first non-finite value computed inside the `with` block.
-
-    A huge but finite output of an activation overflows in a later module, so the largest one is named too.
-    """
-    places: list[str] = []
-    peaks: dict[Any, float] = {}  # the largest finite output of each activation
-    activations = {activation: f"the activation of {slot}" for slot, activation in activation_slots(model).items()}
-
-    def check(place: str, value: Any) -> None:
-        if places or not isinstance(value, Tensor) or local(value.detach()).to_dense().isfinite().all():
-            return
-        if peaks and "the activation of" not in place:
-            largest, peak = max(peaks.items(), key=lambda item: item[1])
-            place += f"; outputs reached {peak:.3g} in {activations[largest]}{_largest(largest)}"
-        places.append(place)
-
-    def check_pass(name: str, module: nn.Module, inputs: tuple[Any, ...], output: Any) -> None:
-        check(f"the output of {name}{_largest(module) if module in activations else ''}", output)
-        if module in activations and output.numel() and not places:
-            peaks[module] = max(peaks.get(module, 0.0), output.detach().abs().max().item())
-        for x in inputs:
-            if isinstance(x, Tensor) and x.requires_grad:
-                x.register_hook(partial(check, f"the gradient of the input of {name}"))
-
-    with contextlib.ExitStack() as hooks:
-        for path, module in model.named_modules():
-            name, is_activation = activations.get(module, path), module in activations
-            parameters = dict(module.named_parameters(recurse=is_activation))
-            if parameters or is_activation:
-                hooks.enter_context(module.register_forward_hook(partial(check_pass, name)))
-            for parameter_name, parameter in parameters.items():
-                place = f"'{parameter_name}' of {name}"
-                check(place, parameter)
-                if parameter.requires_grad:
-                    hooks.enter_context(parameter.register_hook(partial(check, f"the gradient of {place}")))
-        yield places
-
-
-def _largest(activation: nn.Module) -> str:
-    """The largest magnitude of each coefficient, as in " (|numerator| up to 0.51)"; finite ones can be at fault too."""
-    sizes = [f"|{name}| up to {local(x.detach()).abs().max():.3g}" for name, x in activation.named_parameters()]
-    return f" ({', '.join(sizes)})" if sizes else ""

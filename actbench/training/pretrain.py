@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack, closing, nullcontext
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -27,12 +28,13 @@ from actbench.store import Run, RunWriter, claim
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row
 from actbench.training.distributed import World, connected, launch_variables
-from actbench.training.hardware import compile_blocks, has_compiler
+from actbench.training.hardware import choose, compile_blocks, has_compiler
 from actbench.training.loop import Loop, TrainingModule
 from actbench.training.memory import peak_memory_bytes
 from actbench.training.plan import Plan, plan
+from actbench.training.prefetch import Prefetcher
 from actbench.training.processes import spawn
-from actbench.training.results import describe_run, save_results, summary
+from actbench.training.results import activation_inputs, describe_run, save_results, summary
 from actbench.training.signals import Stop
 from actbench.training.warm_start import load_initial_weights
 
@@ -54,7 +56,8 @@ def pretrain(planned: Plan, *, resume: bool, say: Say) -> Run:
     if hardware.processes > 1 and not is_worker:
         spawn(hardware, partial(_pretrain_in_worker, planned.recipe, folder.parent, resume))
         return Run(folder)
-    with connected(planned.recipe, hardware) as (fabric, world), ExitStack() as lock:
+    planned = _as_started(planned)
+    with connected(planned.recipe, planned.hardware) as (fabric, world), hardware.algorithms(), ExitStack() as lock:
         if not world.on_rank_zero(lambda: _claim(planned, resume, lock)):
             return _finished(folder, say if world.is_rank_zero else silent)
         if hardware.device == "cpu" and not has_compiler("cpu") and world.is_rank_zero:
@@ -62,6 +65,14 @@ def pretrain(planned: Plan, *, resume: bool, say: Say) -> Run:
         writer = RunWriter(folder)
         Pretraining(planned, writer, fabric, world).train(checkpoint.read(writer))
     return Run(folder)
+
+
+def _as_started(planned: Plan) -> Plan:
+    """The plan with the choices of hardware that the run was started with, if it was."""
+    hardware = checkpoint.hardware_as_started(RunWriter(planned.folder), planned.hardware)
+    if hardware.compile_failed:  # it has the precision of a compiled run, which does not depend on the width
+        hardware = replace(hardware, precision=choose(planned.recipe.hardware).precision)
+    return replace(planned, hardware=hardware)
 
 
 def _pretrain_in_worker(recipe: Recipe, runs: Path, resume: bool) -> None:
@@ -98,9 +109,9 @@ class Pretraining(Loop):
         load_initial_weights(model, recipe)
         model.recompute = recipe.hardware.checkpoint_activations
         self.initial_coefficients = coefficients(model)
-        if planned.hardware.compiled:
-            compile_blocks(model)
-        super().__init__(TrainingModule(model, recipe, world=world), fabric, writer)
+        super().__init__(TrainingModule(model, recipe, world=world), fabric, writer, planned.hardware)
+        self.compile(partial(compile_blocks, model))
+        self.prefetcher = Prefetcher(partial(_build_step, planned))
         self._first_log: tuple[int, float] | None = None  # (step, seconds); everything is compiled by then
 
     def describe(self) -> None:
@@ -113,23 +124,23 @@ class Pretraining(Loop):
             progress = f": going on from {self.progress:.0%}" if self.step else ""
             say(f"{self.writer.folder.name}: {size['parameters']:,} parameters{active}{progress}")
         self.display = Display(self.progress)
-        with self.display.bar if self.world.is_rank_zero else nullcontext():
+        with closing(self.prefetcher), self.display.bar if self.world.is_rank_zero else nullcontext():
             if self.step == 0:
                 self._record_ranks()
             super().run(stop)
 
     def finish(self, stop: Stop) -> None:
         memory = max(self.world.all_gather(peak_memory_bytes(self.planned.hardware.device)))
+        inputs = activation_inputs(self.model, self.planned)  # in every process, because the model may be sharded
 
         def commit() -> None:
-            save_results(self.writer, self.model, self.initial_coefficients, self.planned)
+            save_results(self.writer, self.model, self.initial_coefficients, inputs, self.planned)
             self.writer.commit(summary(self.planned, self.writer, self.tokens_per_second(), memory))
 
         self.world.on_rank_zero(commit)
 
     def micro_batches(self, step: int) -> list[Batch]:
-        count = self.recipe.batch.accumulate
-        return [self.planned.stream.batch(step * count + number) for number in range(count)]
+        return self.prefetcher.get(step)
 
     def log(self, grad_norm: Tensor) -> None:
         """Records the mean loss since the last call. Raises RunFailed if it is not finite."""
@@ -197,6 +208,11 @@ class Pretraining(Loop):
             self.display.show(row, min(1.0, self.progress))
 
         self.world.on_rank_zero(write)
+
+
+def _build_step(planned: Plan, step: int) -> list[Batch]:
+    count = planned.recipe.batch.accumulate
+    return [planned.stream.batch(step * count + number) for number in range(count)]
 
 
 def _with_perplexity(loss: float) -> dict[str, float | None]:

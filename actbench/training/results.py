@@ -4,6 +4,7 @@ from typing import Any
 
 import numpy as np
 from safetensors.torch import save_model
+from torch import Tensor
 
 from actbench.config import dump
 from actbench.data.batches import fixed_batches
@@ -13,7 +14,7 @@ from actbench.nn.gpt import Gpt
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import replacing, write_text
 from actbench.training import checkpoint
-from actbench.training.activation_record import save_activations
+from actbench.training.activation_record import sample_inputs, write_activations
 from actbench.training.peak import Peak, measured_peak
 from actbench.training.plan import Plan, write_description
 
@@ -34,19 +35,24 @@ def describe_run(planned: Plan, writer: RunWriter) -> None:
     write_description(writer, planned.recipe, planned.tokens.tokenizer_file.read_text(encoding="utf-8"), facts)
 
 
-def save_results(writer: RunWriter, model: Bert | Gpt, initial: dict[str, Any], planned: Plan) -> None:
-    """Writes the weights, and each activation's coefficients and a sample of its inputs."""
-    # A sharded model holds only this process's shard, so the full weights come from the checkpoint.
+def activation_inputs(model: Bert | Gpt, planned: Plan) -> dict[str, Tensor]:
+    """A sample of what each activation receives on held-out text."""
+    batch = next(fixed_batches(planned.validation, planned.stream.batch_size, limit=16))
+    return sample_inputs(model, batch, planned.hardware.autocast())
+
+
+def save_results(
+    writer: RunWriter, model: Bert | Gpt, initial: dict[str, Any], inputs: dict[str, Tensor], planned: Plan
+) -> None:
+    """Writes the weights, and each activation's coefficients and `inputs`."""
+    # A sharded model holds only this process's shard. The full weights come from the checkpoint and stay on the CPU.
     if planned.hardware.strategy == "fsdp" and (state := checkpoint.read(writer)) is not None:
-        device = next(model.parameters()).device
         model = skeleton(planned.recipe.model, planned.vocab_size, planned.recipe.batch.length)
         model.load_state_dict(state["model"])
-        model.to(device)
     with replacing(writer.folder / "model.safetensors") as temporary:
         save_model(model, str(temporary))
     recorded = Run(writer.folder).recipe  # names the copy of a user's file that the run began with
-    batch = next(fixed_batches(planned.validation, planned.stream.batch_size, limit=16))
-    save_activations(writer.folder, model, recorded.model, initial, batch, planned.hardware.autocast())
+    write_activations(writer.folder, model, recorded.model, initial, inputs)
 
 
 def summary(planned: Plan, writer: RunWriter, tokens_per_second: float, peak_memory: int) -> dict[str, Any]:

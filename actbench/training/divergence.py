@@ -1,0 +1,57 @@
+"""Finds the place in a model where a number first stops being finite."""
+
+import contextlib
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+from torch import Tensor, nn
+
+from actbench.nn.build import activation_slots
+from actbench.training.distributed import local
+
+
+@contextlib.contextmanager
+def watch_finite(model: nn.Module) -> Iterator[list[str]]:
+    """Yields a list that receives the name of the first non-finite value computed inside the `with` block.
+
+    A huge but finite output of an activation overflows in a later module, so the largest one is named too.
+    """
+    places: list[str] = []
+    peaks: dict[Any, float] = {}  # the largest finite output of each activation
+    activations = {activation: f"the activation of {slot}" for slot, activation in activation_slots(model).items()}
+
+    def check(place: str, value: Any) -> None:
+        if places or not isinstance(value, Tensor) or local(value.detach()).to_dense().isfinite().all():
+            return
+        if peaks and "the activation of" not in place:
+            largest, peak = max(peaks.items(), key=lambda item: item[1])
+            place += f"; outputs reached {peak:.3g} in {activations[largest]}{_largest(largest)}"
+        places.append(place)
+
+    def check_pass(name: str, module: nn.Module, inputs: tuple[Any, ...], output: Any) -> None:
+        check(f"the output of {name}{_largest(module) if module in activations else ''}", output)
+        if module in activations and output.numel() and not places:
+            peaks[module] = max(peaks.get(module, 0.0), output.detach().abs().max().item())
+        for x in inputs:
+            if isinstance(x, Tensor) and x.requires_grad:
+                x.register_hook(partial(check, f"the gradient of the input of {name}"))
+
+    with contextlib.ExitStack() as hooks:
+        for path, module in model.named_modules():
+            name, is_activation = activations.get(module, path), module in activations
+            parameters = dict(module.named_parameters(recurse=is_activation))
+            if parameters or is_activation:
+                hooks.enter_context(module.register_forward_hook(partial(check_pass, name)))
+            for parameter_name, parameter in parameters.items():
+                place = f"'{parameter_name}' of {name}"
+                check(place, parameter)
+                if parameter.requires_grad:
+                    hooks.enter_context(parameter.register_hook(partial(check, f"the gradient of {place}")))
+        yield places
+
+
+def _largest(activation: nn.Module) -> str:
+    """The largest magnitude of each coefficient, as in " (|numerator| up to 0.51)"; finite ones can be at fault too."""
+    sizes = [f"|{name}| up to {local(x.detach()).abs().max():.3g}" for name, x in activation.named_parameters()]
+    return f" ({', '.join(sizes)})" if sizes else ""
