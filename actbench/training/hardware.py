@@ -1,5 +1,6 @@
 """Chooses the best device, precision and compiler for this machine, and compiles models."""
 
+import logging
 import os
 import re
 import shutil
@@ -23,6 +24,8 @@ from actbench.nn.loss import CrossEntropyChunk
 # Reduction order must not depend on kernel autotuning: another process could pick a different kernel, and a resumed
 # run would not be bit-identical.
 COMPILER: dict[str, Any] = {"deterministic": True}
+# Logs a traceback if a backward graph of any shape does not compile. The backward pass then raises the same error.
+BACKWARD_LOG = "torch._functorch._aot_autograd.graph_compile"
 
 SINGLE: dict[str, Any] = {"strategy": "single", "devices": 1, "nodes": 1}
 LEFT_OUT = SINGLE | {"deterministic": False, "fused_dropout": False, "compile_failed": False}  # of a run's record
@@ -143,6 +146,7 @@ def compile_for_any_shape(encoder: Bert) -> None:
 
     Not whole blocks: removing and restoring padding depends on the batch.
     """
+    logging.getLogger(BACKWARD_LOG).setLevel(logging.ERROR)
     _compile_method(encoder, "embedded", dynamic=True)
     for block in encoder.modules():
         if isinstance(block, Block):
