@@ -74,7 +74,7 @@ def _numbered(settings: list[dict[str, Any]], key: str, tokenizer: Tokenizer) ->
 
     A configuration that nobody filled in has default ids, so one that names an ordinary token does not count.
     """
-    value = next((file[key] for file in settings if file.get(key) is not None), [])
+    value: Any = next((file[key] for file in settings if file.get(key) is not None), [])
     added, tokens = tokenizer.get_added_tokens_decoder(), []
     for number in value if isinstance(value, list) else [value]:
         token = tokenizer.id_to_token(number) if type(number) is int and 0 <= number < 2**32 else None

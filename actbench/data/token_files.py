@@ -159,7 +159,7 @@ def _type_by_header(start: bytes, size: int, path: Path) -> np.dtype:
 def _bare_type(start: bytes, vocabulary_size: int) -> np.dtype:
     """Returns uint16, or a wider type in which nearly all of the first ids are small, as two narrow ones are not."""
     for dtype in (np.dtype("<u8"), np.dtype("<u4")):
-        ids = np.frombuffer(start, dtype, len(start) // dtype.itemsize)
+        ids: np.ndarray = np.frombuffer(start, dtype, len(start) // dtype.itemsize)
         ids = ids[ids > 0]  # zeros are alike in every type
         if len(ids) and np.mean(ids < max(vocabulary_size, 1 << 16)) > 0.9:
             return dtype

@@ -61,10 +61,11 @@ class Scorer:
         return list(self.start) or [self._id(self._before_texts)]
 
     def _id(self, special_token: str | None) -> int:
-        if special_token is None:
+        token_id = None if special_token is None else self.tokenizer.token_to_id(special_token)
+        if token_id is None:
             message = f"the tokenizer of {self._run_id} has no token that ends a text"
             raise BadInput(Problem(message, hint="so a prompt or context must not be empty"))
-        return int(self.tokenizer.token_to_id(special_token))
+        return token_id
 
     def tokens(self, text: str) -> list[int]:
         """Returns a text's tokens. The only special one among them is the end of text, where the text has it."""
