@@ -141,6 +141,14 @@ def test_list_shows_plug_ins_such_as_that_of_the_docs_and_skips_broken_or_shadow
     assert code_hash("cube") is not None and code_hash("gelu") is None
 
 
+def test_a_file_or_a_plug_in_keeps_a_name_that_has_since_been_built_in(install, write):
+    write(CUBE.replace("cube", "selu"), "mine.py")
+    two = torch.tensor(2.0)
+    assert create("mine.py:selu")(two) == 8 != create("selu")(two)
+    install("cubes", {"elu": "cubes:Cube", "swish": "cubes:Cube"})
+    assert create("elu")(two) == create("swish")(two) == 8 and code_hash("elu") and not registry.clashes()
+
+
 def test_a_whole_number_may_be_written_with_an_exponent():
     assert canonical("apl", {"hinges": 1e1}) == {"hinges": 10} and create("apl", hinges=1e1).slopes.shape == (10,)
     assert "integer" in refusal(create, "apl", hinges=2.5)

@@ -10,7 +10,7 @@ from torch.nn import functional as F
 from actbench.activations import Activation, code_hash, create, get, option_problems, registry
 from actbench.activations.check import check
 from actbench.activations.cost import flops_per_element
-from actbench.activations.loading import definition_hash
+from actbench.activations.source_hash import definition_hash
 from actbench.config import load_recipe
 from actbench.nn.width import widths
 from actbench.training.plan import names_by_identity, run_folder
@@ -110,6 +110,40 @@ class Dropped(nn.Dropout):
     def __init__(self, p: float = 0.0):
         super().__init__(p)
 
+class StaticForward(nn.Module):
+    @staticmethod
+    def forward(x):
+        return x * x.sigmoid()
+
+class ClassForward(StaticForward):
+    SLOPE = 2
+
+    @classmethod
+    def forward(cls, x):
+        return cls.SLOPE * x
+
+class OnlyCall(nn.Module):
+    def __call__(self, x):
+        return x.tanh()
+
+class ByOption(nn.Module):
+    def __init__(self, backend="kernel", normalise=False):
+        super().__init__()
+        self.backend, self.normalise = backend, normalise
+
+    def forward(self, x):
+        assert self.backend == "torch"
+        batch, time, features = x.shape
+        return x.softmax(2) if self.normalise else x.sin()
+
+class GatedByOption(nn.Module):
+    def __init__(self, halves=False):
+        super().__init__()
+        self.halves = halves
+
+    def forward(self, x):
+        return F.glu(x) if self.halves else x.sigmoid()
+
 @dataclasses.dataclass
 class Slope:
     slope: float
@@ -171,6 +205,10 @@ KINDS = [  # name, options, what it should compute
     ("Step", {}, torch.relu),
     ("surrogate", {}, torch.relu),
     ("Static", {}, torch.relu),
+    ("StaticForward", {}, F.silu),
+    ("ClassForward", {}, lambda x: 2 * x),
+    ("OnlyCall", {}, torch.tanh),
+    ("ByOption", {"backend": "torch"}, torch.sin),
     ("Overwrites", {}, torch.relu),
     ("Dropped", {"p": 0.1}, lambda x: x),
     ("instance", {}, lambda x: 2 * x),
@@ -199,12 +237,17 @@ def test_plain_code_is_computed_as_written_and_passes_the_checks(name, options, 
     assert [verdict for verdict in verdicts if verdict.status == "fail"] == []
 
 
+def test_layout_and_behaviour_are_detected_with_the_options():
+    assert create("plain.py:ByOption", backend="torch", normalise=True).whole_row
+    assert "is gated only with these options" in refusal(create, "plain.py:GatedByOption", halves=True)
+
+
 def test_a_functions_arguments_are_its_options():
     assert option_problems("plain.py:leaky", {}) == [("slope", "missing", "this option is required")]
     assert option_problems("plain.py:interleaved", {"limits": 1.0})[0][2] == "did you mean 'limit'?"
 
 
-def test_code_that_cannot_train_is_refused_with_its_cause(write):
+def test_code_that_cannot_train_is_refused_with_its_cause():
     for name, cause in {
         "centred": "centred mixes tokens",
         "Scaled": "backward through the graph a second time",
@@ -213,8 +256,6 @@ def test_code_that_cannot_train_is_refused_with_its_cause(write):
     }.items():
         assert cause in refusal(create, f"plain.py:{name}", width=32)
     assert option_problems("plain.py:Cached", {}) == []
-    for module in ("plain", "not_installed"):
-        assert ("must stand alone" in refusal(get, f"{write(f'import {module}', 'other.py')}:f")) == (module == "plain")
 
 
 def test_faults_that_spoil_a_comparison_get_a_warning(tiny_recipe):

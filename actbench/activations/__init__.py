@@ -25,7 +25,8 @@ from actbench.activations.options import (
     has_coefficients,
     option_problems,
 )
-from actbench.activations.registry import available, clashes, code_hash, distribution, get, register
+from actbench.activations.registry import available, clashes, distribution, get, register
+from actbench.activations.sources import code_hash
 
 if TYPE_CHECKING:
     from actbench.activations.base import Activation, ElementwiseActivation

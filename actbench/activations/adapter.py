@@ -18,7 +18,7 @@ from torch import Tensor, nn
 from torch.autograd import Function
 
 from actbench.activations.base import Activation, ElementwiseActivation
-from actbench.activations.loading import seeded
+from actbench.activations.isolation import isolated, on_cpu
 from actbench.activations.options import construct, options_model, parameters_of
 
 Layout = Callable[..., tuple[Tensor, ...]]
@@ -51,12 +51,27 @@ class Plain(Activation):
     arguments: ClassVar[Layout] = staticmethod(ONE_INPUT[0])
     noisy: ClassVar[bool] = False  # draws random numbers in training
     in_place: ClassVar[bool] = False  # overwrites its input
+    by_options: ClassVar[dict[str, type["Plain"]] | None] = None  # the subclasses of `for_options`; None in these
 
     def compute(self, *inputs: Tensor) -> Tensor:
         """(..., F), or a gate and a value, -> (..., F)."""
         rows = (torch.atleast_2d(x.clone() if self.in_place else x).flatten(0, -2) for x in inputs)
         output = self.call(*self.arguments(*rows))
         return output.reshape(inputs[0].shape) if output.numel() == inputs[0].numel() else output
+
+    @classmethod
+    def for_options(cls, options: Mapping[str, Any]) -> type["Plain"]:
+        """A subclass with the layout and behaviour that these options give. Raises ValueError if they add a gate."""
+        if cls.by_options is None or not options:
+            return cls
+        key = repr(sorted(options.items()))
+        if key not in cls.by_options:
+            body = {"by_options": None, "__module__": cls.__module__, "__doc__": cls.__doc__}
+            cls.by_options[key] = _detect_layout(type(cls.__name__, (cls,), body), options)
+        if cls.by_options[key].gated != cls.gated:
+            hint = "make them its defaults, or write a subclass that sets them"
+            raise ValueError(f"{cls.__name__} is {'not ' * cls.gated}gated only with these options: {hint}")
+        return cls.by_options[key]
 
     @classmethod
     def fixed_width(cls, options: Mapping[str, Any]) -> int | None:
@@ -67,8 +82,10 @@ class Plain(Activation):
     @classmethod
     def working_width(cls, options: Mapping[str, Any], preferred: int) -> int:
         """An F at which it works; falls back to `preferred` if none is found."""
-        with torch.device("cpu"), torch.no_grad(), contextlib.suppress(Exception):
-            return _first_fit(cls, options, [cls.arguments], preferred)[1]
+        with on_cpu(), torch.no_grad(), contextlib.suppress(Exception):
+            variant = cls.for_options(options)
+            with isolated():
+                return _first_fit(variant, options, [variant.arguments], preferred)[1]
         return preferred
 
     @property
@@ -83,19 +100,24 @@ def as_activation(original: Any, name: str) -> type[Activation] | None:
         return None if original in (Activation, ElementwiseActivation) else original
     is_plain = issubclass(original, nn.Module | Function) if isinstance(original, type) else callable(original)
     if is_plain and (id(original), name) not in _WRAPPED:
-        _WRAPPED[id(original), name] = original, _wrap_plain(original, name)
+        cls = _wrap_plain(original, name)
+        cls.by_options = {}
+        _WRAPPED[id(original), name] = original, cls
     return _WRAPPED[id(original), name][1] if is_plain else None
 
 
-def _wrap_plain(original: Any, name: str) -> type[Activation]:
+def _wrap_plain(original: Any, name: str) -> type[Plain]:
     body = {key: getattr(original, key) for key in COPIED_ATTRIBUTES if hasattr(original, key)}
-    body |= {"name": name, "__module__": original.__module__, "__doc__": original.__doc__}
+    body |= {"name": name, "__module__": getattr(original, "__module__", None) or __name__, "__doc__": original.__doc__}
     if isinstance(original, type) and issubclass(original, Function):
         original = original.apply
     if isinstance(original, type):
-        body["call"] = original.forward  # type: ignore[attr-defined]
+        method = "forward"
+        if original.forward is nn.Module.forward and original.__call__ is not nn.Module.__call__:  # type: ignore[attr-defined]
+            method, body["__call__"] = "__call__", nn.Module.__call__
+        body["call"] = inspect.getattr_static(original, method)  # a static method stays one
         with contextlib.suppress(OSError, TypeError):  # it has no source
-            clash = re.search(r"self\.(compute|curve)\(", inspect.getsource(body["call"]))
+            clash = re.search(r"self\.(compute|curve)\(", inspect.getsource(getattr(original, method)))
             if clash and hasattr(original, clash[1]):
                 raise ValueError(f"rename {name}.{clash[1]}: actbench gives every activation such a method")
         return _detect_layout(type(name, (Plain, original), body))
@@ -131,12 +153,17 @@ def _constructor(function: Callable[..., Any], options: list[inspect.Parameter])
     return __init__
 
 
-def _detect_layout(cls: type[Any]) -> type[Any]:
-    """Detects the input layout and behaviour on an example and sets them on the class, unless no layout fits."""
-    with torch.device("cpu"), torch.no_grad(), seeded(), contextlib.suppress(Exception):  # `create` reports the error
-        required = {key: 2 for key, field in options_model(cls).model_fields.items() if field.is_required()}
-        module, width, layout = _first_fit(cls, required, (*ONE_INPUT, *GATE_AND_VALUE))
-        cls.arguments, cls.gated = staticmethod(layout), layout in GATE_AND_VALUE
+def _detect_layout(cls: type[Any], options: Mapping[str, Any] | None = None) -> type[Any]:
+    """Detects the input layout and behaviour on an example and sets them on the class, unless no layout fits.
+
+    Without `options`, it is constructed with its defaults.
+    """
+    layouts = (cls.arguments, *ONE_INPUT, *GATE_AND_VALUE)
+    with on_cpu(), torch.no_grad(), isolated(), contextlib.suppress(Exception):  # `create` reports the error
+        if options is None:
+            options = {key: 2 for key, field in options_model(cls).model_fields.items() if field.is_required()}
+        module, width, layout = _first_fit(cls, options, layouts)
+        cls.arguments, cls.gated, cls.in_place = staticmethod(layout), layout in GATE_AND_VALUE, False
         inputs = _example(3, width)[: 1 + cls.gated]
         copies = [x.clone() for x in inputs]
         before = module.compute(*copies).nan_to_num()  # nan differs even from itself

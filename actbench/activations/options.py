@@ -15,8 +15,10 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeGuard, Union, get
 from pydantic import BaseModel, BeforeValidator, ConfigDict, ValidationError, create_model
 from pydantic.errors import PydanticUserError
 
-from actbench.activations.loading import error_text, seeded
-from actbench.activations.registry import get, is_built_in
+from actbench.activations.execution import constants_to_fp32, working_folder
+from actbench.activations.isolation import DEVICE, DTYPE, isolated, on_cpu, seeded
+from actbench.activations.loading import error_text
+from actbench.activations.registry import get, is_built_in, is_import_path
 from actbench.errors import BadInput, Problem, nearest
 
 if TYPE_CHECKING:
@@ -27,6 +29,7 @@ if TYPE_CHECKING:
 
 MIXES_TOKENS = "mixes tokens, which would leak future tokens in a decoder: reduce over dim=-1"
 UNREGISTERED = "uses a parameter that is neither trained nor saved: make it an attribute, or use nn.ParameterList"
+TOO_LATE = "too late to be trained or loaded: make it in __init__, whose argument `width` receives the width"
 WIDTH = "width"  # a constructor argument of this name is not an option: it receives F
 WIDTH_ALIASES = {  # arguments of these names receive F too, where they have no default
     "c1", "channels", "d_ff", "d_mlp", "d_model", "dim", "features", "hidden_dim", "hidden_size", "in_channels",
@@ -49,7 +52,7 @@ def _create(name: str, options: Mapping[str, Any], width: int | None) -> Activat
 
     options = expand_single(name, options)
     device = torch.get_default_device()
-    with torch.device("cpu"):  # the constructor may read tensor values, even if the model is on the meta device
+    with on_cpu():  # the constructor may read tensor values, even if the model is on the meta device
         if problems := option_problems(name, options, width):
             keys = [name if key == "name" else f"{name}.{key}" for key, _, _ in problems]
             raise BadInput([Problem(m, key=key, hint=h) for key, (_, m, h) in zip(keys, problems, strict=True)])
@@ -158,22 +161,44 @@ def _problem(key: str, items: list[Any], model: type[BaseModel]) -> Problem:
     return Problem(f"{prefix}{text}, not {first['input']!r}", key=key)
 
 
-def construct(cls: Callable[..., Activation], options: Mapping[str, Any], width: int | None) -> Activation:
+def construct(cls: type[Activation], options: Mapping[str, Any], width: int | None) -> Activation:
     """Builds the activation, passing the width if it takes one. Raises ValueError if a required width is unknown.
 
-    Random initialisation is the same in every run and leaves the global RNG state unchanged.
+    Its coefficients and buffers are fp32, whatever dtype its code makes them in: in bf16, small updates would be lost.
+    Random initialisation is the same in every run, and the constructor changes no setting of the process.
     """
+    return construct_as_written(cls, options, width)[0].float()
+
+
+def construct_as_written(
+    cls: type[Activation], options: Mapping[str, Any], width: int | None
+) -> tuple[Activation, set[str]]:
+    """The activation in the dtypes of its own code, and the names of torch's settings that its constructor set."""
+    if _is_plain(cls):
+        cls = cls.for_options(options)
     arguments = dict(options)
     for parameter in parameters_of(cls):
         if arguments.get(parameter.name) is None and _is_width(cls, parameter):
             if width is None and parameter.default is parameter.empty:
                 raise ValueError(f"{parameter.name}: it needs to know the width")
             arguments[parameter.name] = width
-    with seeded():
+    is_ours = cls.__module__.startswith("actbench.")
+    with seeded() if is_ours else isolated(working_folder(cls)) as changed:
         activation = cls(**arguments)
+    changed = changed or set()
+    if DTYPE in changed:  # `float` casts only parameters and buffers
+        for part in activation.modules():
+            constants_to_fp32(vars(part))
     if activation.block_width is None:
         activation.block_width = width
-    return activation
+    return activation, changed
+
+
+def example_inputs(activation: Activation, width: int) -> list[Tensor]:
+    """Two rows (2, F) for each input of the activation."""
+    import torch
+
+    return [torch.linspace(-1, 2, 2 * width).view(2, width) for _ in range(1 + activation.gated)]
 
 
 def option_problems(name: str, options: Mapping[str, Any], width: int | None = None) -> list[tuple[str, str, str]]:
@@ -185,7 +210,8 @@ def option_problems(name: str, options: Mapping[str, Any], width: int | None = N
             checked = validate_options(cls, expanded)
             attempt = (cls, repr(sorted(checked.items())), width or suitable_width(cls, checked, 4))
             if attempt not in _SMOKE_TESTED:  # a study repeats this check for every run
-                _smoke_test(cls, checked, attempt[-1])
+                with isolated():
+                    _smoke_test(cls, checked, attempt[-1])
                 _SMOKE_TESTED.add(attempt)
     except BadInput as error:
         return [(p.key or "name", ": ".join(filter(None, (p.where, p.message))), p.hint) for p in error.problems]
@@ -208,7 +234,11 @@ def _smoke_test(cls: type[Activation], options: Mapping[str, Any], width: int) -
         raise ValueError(f"{cls.__name__} has no compute(self, x)")
     x = torch.linspace(-1, 1, 2 * width).view(2, width).requires_grad_()
     inputs = [x] * (1 + cls.gated)  # cloned for each call: in a model they are not leaves
-    activation = construct(cls, options, width).eval()
+    activation, changed = construct_as_written(cls, options, width)
+    if DEVICE in changed:  # torch cannot undo that where models are built on the meta device
+        raise ValueError(f"{cls.__name__}'s constructor sets the default device: leave that to hardware.device")
+    activation.float().eval()
+    state, _alive = _state_of(activation), list(activation.parameters())  # so that no new parameter gets an old id
     shape = activation.compute(*map(torch.clone, inputs)).shape
     y = activation(*map(torch.clone, inputs))
     for kind, before, after in (("shape", tuple(x.shape), tuple(shape)), ("dtype", x.dtype, y.dtype)):
@@ -218,8 +248,24 @@ def _smoke_test(cls: type[Activation], options: Mapping[str, Any], width: int) -
         raise ValueError(f"{cls.__name__} {MIXES_TOKENS}")
     if y.requires_grad:
         y.sum().backward()
-        with seeded():  # a second step fails if the constructor has computed with a parameter
-            activation.train()(*map(torch.clone, inputs)).sum().backward()
+        # A second step fails if the constructor has computed with a parameter.
+        activation.train()(*map(torch.clone, inputs)).sum().backward()
+    if late := sorted({key for key, _ in _state_of(activation).items() ^ state.items()}):
+        raise ValueError(f"{cls.__name__} makes {late[0]} when it is called, {TOO_LATE}")
+
+
+def _state_of(activation: Activation) -> dict[str, Any]:
+    """What the optimiser and a checkpoint rely on: the shape of each tensor, and each parameter's identity."""
+    from torch import Tensor
+    from torch.nn.parameter import is_lazy
+
+    state: dict[str, Any] = {}
+    for key, tensor in activation.state_dict(keep_vars=True).items():
+        if isinstance(tensor, Tensor) and not is_lazy(tensor):
+            state[key] = tensor.shape
+    for key, parameter in activation.named_parameters():
+        state[key] = state.get(key), id(parameter)
+    return state
 
 
 def mixes_tokens(build: Callable[[], Activation], width: int) -> bool:
@@ -241,15 +287,20 @@ def changes_buffers(activation: Activation, width: int) -> bool:
 
     before = [buffer.clone() for buffer in activation.buffers()]
     with seeded():
-        activation(*(torch.linspace(-1, 2, 2 * width).view(2, width) for _ in range(1 + activation.gated)))
+        activation(*example_inputs(activation, width))
     return not all(map(torch.equal, before, activation.buffers()))
+
+
+def changed_settings(activation: Activation, width: int) -> set[str]:
+    """The names of torch's settings that a call of the activation changes. In training, nothing would restore them."""
+    with isolated() as changed:
+        activation(*example_inputs(activation, width))
+    return changed
 
 
 def has_unregistered_parameters(activation: Activation, width: int) -> bool:
     """Whether the output depends on a learnable tensor that is not among the parameters. Freezes the activation."""
-    import torch
-
-    inputs = (torch.linspace(-1, 2, 2 * width).view(2, width) for _ in range(1 + activation.gated))
+    inputs = example_inputs(activation, width)
     return bool(activation.requires_grad_(False).eval()(*inputs).requires_grad)
 
 
@@ -301,6 +352,7 @@ def inner_activation(
     name: str, options: Mapping[str, Any] | None = None, width: int | None = None, key: str = "inner"
 ) -> Activation:
     """Builds the single-input activation that another one's option `key` names. Raises ValueError."""
+    refuse_import_path(name, key)
     try:
         inner = _create(name, options or {}, width)
     except BadInput as error:
@@ -313,6 +365,12 @@ def inner_activation(
     if inner.gated:
         raise ValueError(f"{key}: '{name}' is gated; it must be a function of one input")
     return inner
+
+
+def refuse_import_path(name: str, key: str) -> None:
+    """Raises ValueError if the option `key` is an import path: the options may come from a run that is not trusted."""
+    if is_import_path(name):
+        raise ValueError(f"{key}: an option cannot name an activation by its import path, as '{name}' does")
 
 
 def groups(options: Mapping[str, Any]) -> int:

@@ -12,7 +12,7 @@ from torch import Tensor
 from actbench.activations.base import Activation, ElementwiseActivation, Sharing, horner
 from actbench.activations.coefficients import Entry, load, names_file, read
 from actbench.activations.fitting import ALIASES, C_OFFSET, MAX_DEGREE, Version, fit, function_of
-from actbench.activations.options import validate_options
+from actbench.activations.options import refuse_import_path, validate_options
 from actbench.activations.registry import get, is_built_in, register
 from actbench.errors import BadInput
 
@@ -148,6 +148,7 @@ class RAF(ElementwiseActivation):
             except ValueError as error:
                 raise ValueError(f"init: {error}") from None
             return [_with_entry(others, entry) for entry in entries]
+        refuse_import_path(str(init), "init")
         try:
             if not isinstance(init, str) or is_built_in(ALIASES.get(init, init)):
                 return [dict(options)]

@@ -1,20 +1,22 @@
-"""Finds an activation by name: built in, from an installed plug-in, or in a user's file ("mine.py:MyAct")."""
+"""Finds an activation by name: built in, from an installed plug-in, or in a user's file, or by its import path."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
-import hashlib
 import importlib
 import inspect
 import pkgutil
+import sys
 from collections.abc import Callable
 from importlib.metadata import EntryPoint, EntryPoints, distributions
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from actbench.activations import loading
-from actbench.errors import BadInput, Problem, nearest
+from actbench.activations.execution import is_users_module
+from actbench.activations.isolation import isolated
+from actbench.errors import BadInput, Problem, did_you_mean, nearest
 
 if TYPE_CHECKING:
     from actbench.activations.base import Activation
@@ -22,6 +24,8 @@ if TYPE_CHECKING:
 C = TypeVar("C", bound="type[Activation]")
 
 PACKAGE = "actbench.activations"  # also the group of entry points that plug-ins use: name = "module:Class"
+# Stored runs may have a user's own activation under one of these names, so a user's or a plug-in's comes first.
+YIELDING = {"bilinear", "clamped_swiglu", "elu", "selu", "softplus"}
 
 _registered: dict[str, type[Activation]] = {}
 
@@ -30,11 +34,13 @@ def register(name: str) -> Callable[[C], C]:
     """Class decorator that makes an `Activation` known as `name`. Raises ValueError when the name is taken."""
 
     def add(cls: C) -> C:
-        other = _registered.get(name)
+        other = None if name in YIELDING else _registered.get(name)
         if other is not None and inspect.getsourcefile(other) != inspect.getsourcefile(cls):
             raise ValueError(f"an activation named '{name}' is already registered by {other.__module__}")
         cls.name = name
-        if not cls.__module__.startswith(loading.USER_MODULE):  # looked up by file: a process may load two versions
+        if name in YIELDING and cls.__module__.startswith(f"{PACKAGE}."):
+            _registered.setdefault(name, cls)
+        elif not is_users_module(cls.__module__):  # looked up by file: a process may load two versions
             _registered[name] = cls
         return cls
 
@@ -50,41 +56,45 @@ def available() -> list[str]:
 def get(name: str) -> type[Activation]:
     """The class known as `name`, or the one a user's file holds ("mine.py:MyAct" or "mine.py:my_name").
 
+    The names of torch.nn and transformers are known too, and so is an import path such as "timm.layers:GELUTanh".
     Raises BadInput, naming the nearest known activation, when there is none, and when a plug-in does not load.
     """
+    from actbench.activations import library
+
     _load_built_in()
     file = loading.source_file(name)
     if file is not None:
         return loading.from_file(file, name.rpartition(":")[2])
-    if name in _registered:
+    if name in _registered and not (name in YIELDING and name in plugins().names):
         return _registered[name]
     if name in plugins().names:
         return _from_plugin(name)
-    hint = loading.NAME_HINT if ":" in name or name.endswith(".py") else nearest(name, available())
+    if cls := library.find(name):
+        return cls
+    if import_path := loading.split_import_path(name):
+        return loading.from_module(*import_path)
+    hint = did_you_mean(name, [*library.names(), *available()]) or nearest(name, available())
+    if ":" in name or name.endswith(".py"):
+        hint = loading.NAME_HINT
     raise BadInput(Problem(f"unknown activation '{name}'", hint=hint))
 
 
-def code_hash(name: str, whole_file: bool = False) -> str | None:
-    """A hash of a user's or a plug-in's activation code; None if it is built in or has no source file.
-
-    It stays the same when comments, docstrings or other parts of the file change. With `whole_file` it is the sha256 of
-    the file, which earlier versions used in a run's identity. Raises BadInput as `get` does.
-    """
-    if is_built_in(name):
-        return None
-    cls, file = get(name), loading.source_file(name)
-    try:
-        code = (file or Path(inspect.getfile(cls))).read_bytes()
-    except (OSError, TypeError):  # typed into an interactive session
-        return None
-    if whole_file:
-        return hashlib.sha256(code).hexdigest()
-    return loading.definition_hash(code, name.rpartition(":")[2] if file else cls.__name__)
-
-
 def is_built_in(name: str) -> bool:
-    """Whether the activation ships with actbench. Raises BadInput as `get` does."""
-    return get(name).__module__.startswith(f"{PACKAGE}.") and loading.source_file(name) is None
+    """Whether the activation ships with actbench or torch. Raises BadInput as `get` does.
+
+    Nothing is imported for an import path, which may come from a run that is not trusted.
+    """
+    if is_import_path(name):
+        return False
+    cls = get(name)
+    if name in _registered or name in plugins().names:
+        return cls.__module__.startswith(f"{PACKAGE}.")
+    return loading.source_file(name) is None
+
+
+def is_import_path(name: str) -> bool:
+    """Whether the name is "package.module:MyAct" or "package.module.MyAct"."""
+    return loading.split_import_path(name) is not None and name not in _registered and name not in plugins().names
 
 
 def distribution(name: str) -> str | None:
@@ -123,13 +133,20 @@ def _from_plugin(name: str) -> type[Activation]:
         raise BadInput(Problem(f"'{name}' is offered by {_providers(name)}", hint="uninstall all but one"))
     broken = f"activation '{name}' of {_providers(name)} does not load"
     try:
-        cls = as_activation(point.load(), name)
+        cls = as_activation(_load_plugin(point), name)
     except (Exception, SystemExit) as error:  # a plug-in's code may raise anything
         raise BadInput(Problem(f"{broken}: {loading.error_text(error)}")) from error
     if cls is None:
         raise BadInput(Problem(f"{broken}: {point.value} is not a subclass of actbench.activations.Activation"))
     cls.name = cls.__dict__.get("name") or name
     return cls
+
+
+def _load_plugin(point: EntryPoint) -> Any:
+    if point.module in sys.modules:
+        return point.load()
+    with isolated():
+        return point.load()
 
 
 @functools.cache

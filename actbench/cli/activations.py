@@ -103,13 +103,15 @@ def check(
 
     Example: actbench activations check ./mine.py:MyAct
     """
-    from actbench.activations import available
+    from actbench.activations import available, source_file
     from actbench.activations.check import Verdict, check
 
     options, results, failed = _options(set_), [], []
     for activation in name or available():
         try:
             verdicts = check(activation, options)
+            if source_file(activation) and all(verdict.status != "fail" for verdict in verdicts):
+                verdicts.append(_copy(activation, options))
         except BadInput as error:
             if name:
                 raise
@@ -128,6 +130,23 @@ def check(
         print_json({"activations": results})
     if failed:
         raise RunFailed(f"{len(failed)} of {len(results)} activations fail: {', '.join(failed)}")
+
+
+def _copy(name: str, options: dict[str, Any]) -> Verdict:
+    """Whether a run can keep the activation of a user's file, and with which files."""
+    from actbench.activations.check import Verdict
+    from actbench.activations.options import example
+    from actbench.activations.rehearsal import rehearse
+    from actbench.activations.sources import sources
+
+    try:
+        width = example(name, options, near=64).block_width or 64
+        rehearse(name, options, width)
+    except BadInput as error:
+        return Verdict("copy", "fail", str(error))
+    kept = sources(name, options)
+    names = [copy.partition("/")[2] or "the file" for copy in kept.copies] if kept else []
+    return Verdict("copy", "pass", f"a run keeps {', '.join(names)}")
 
 
 def _speed(name: str, options: dict[str, Any]) -> Verdict:

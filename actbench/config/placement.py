@@ -8,7 +8,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from actbench.activations import canonical, code_hash, source_file
-from actbench.activations.loading import definition_hash
+from actbench.activations.execution import COPY
+from actbench.activations.registry import is_import_path
+from actbench.activations.source_hash import definition_hash
+from actbench.activations.sources import TAG, sources
 from actbench.config.model import (
     ActivationOverride,
     ActivationSpec,
@@ -90,8 +93,9 @@ def format_slots(slots: Iterable[str]) -> str:
 
 
 def short_name(activation: str) -> str:
-    """The name without its file: "MyAct" for "path/to/mine.py:MyAct"."""
-    return activation.rpartition(":")[2]
+    """The name without its file: "MyAct" for "path/to/mine.py:MyAct" and for "package.module.MyAct"."""
+    name = activation.rpartition(":")[2]
+    return name.rpartition(".")[2] if is_import_path(name) else name
 
 
 def activation_in_label(label: str) -> str:
@@ -105,29 +109,32 @@ def activation_tag(model: BertSection | GptSection) -> str:
     return "+".join(names).lower().replace("/", "-") if len(names) <= 3 else "mixed"  # a run is one folder
 
 
-def user_files(recipe: Recipe) -> dict[str, Path]:
-    """The user files that the recipe refers to, keyed by the name of their copy in the run's folder."""
-    names = [recipe.model.activation.name, *(override.name for override in recipe.model.activation_overrides)]
-    files = {name: source_file(name) for name in names}
-    return {_copy_name(name): file for name, file in files.items() if file is not None}
+def user_files(recipe: Recipe) -> dict[str, Path | bytes]:
+    """The files of the recipe's own activations, or their contents, keyed by their copy's path in the run's folder."""
+    files: dict[str, Path | bytes] = {}
+    for spec in (recipe.model.activation, *recipe.model.activation_overrides):
+        if kept := sources(spec.name, spec.__pydantic_extra__ or {}):
+            files |= kept.copies
+    return files
 
 
 def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
     """The `code_hash` of every slot whose activation does not ship with actbench."""
-    hashes = {slot: code_hash(spec.name, whole_file) for slot, spec in placement(recipe.model).items()}
+    hashes = {slot: code_hash(spec.name, whole_file, spec.options) for slot, spec in placement(recipe.model).items()}
     return {slot: digest for slot, digest in hashes.items() if digest is not None}
 
 
 def recorded_code(recipe: Recipe, code: Mapping[str, str], folder: Path) -> dict[str, str]:
-    """A run's recorded code hashes, recomputed from the copy of the code in its folder if there is one.
+    """A run's recorded code hashes, recomputed from the copy of the code in its folder if that is a single file.
 
-    Earlier versions recorded the hash of the whole file. The code is not executed.
+    Earlier versions hashed more of the file, or less. The code is not executed.
     """
     hashes = dict(code)
     for slot, spec in placement(recipe.model).items():
         file = source_file(spec.name)
-        if file is not None and (copy := folder / file.name).is_file():
-            hashes[slot] = definition_hash(copy.read_bytes(), short_name(spec.name))
+        if file is not None and _in_run(file) == file.name and (copy := folder / file.name).is_file():
+            _, *tags = code.get(slot, "").split(TAG)
+            hashes[slot] = TAG.join([definition_hash(copy.read_bytes(), short_name(spec.name)), *tags])
     return hashes
 
 
@@ -139,8 +146,10 @@ def as_recorded(recipe: Recipe) -> Recipe:
 
     def recorded(spec: Spec) -> Spec:
         keys = {key: getattr(spec, key) for key in spec.model_fields_set & set(type(spec).model_fields)}
-        name = _in_file(spec.name, lambda _: Path(_copy_name(spec.name)))
-        return type(spec)(**{**keys, "name": name}, **canonical(spec.name, spec.__pydantic_extra__ or {}))
+        options = spec.__pydantic_extra__ or {}
+        if kept := sources(spec.name, options):
+            keys["name"] = f"{kept.main}:{short_name(spec.name)}"
+        return type(spec)(**keys, **canonical(spec.name, options))
 
     return _with_specs(recipe, recorded)
 
@@ -151,8 +160,14 @@ def with_copied_files(recipe: Recipe, copy: Callable[[str], Path]) -> Recipe:
 
 
 def find_copy(name: str, copy: Callable[[str], Path]) -> str:
-    """One activation's recorded name, with the path that `copy` gives for its file."""
-    return _in_file(name, lambda file: copy(file.name))
+    """One activation's recorded name, with the path that `copy` gives for its file.
+
+    Raises BadInput for an import path. No run records one, and importing it would run code that nobody has trusted.
+    """
+    if is_import_path(name):
+        raise BadInput(Problem(f"the run's activation '{name}' is neither installed as a plug-in nor kept in the run"))
+    file = source_file(name)
+    return name if file is None else f"{copy(_in_run(file))}:{short_name(name)}"
 
 
 def _with_specs(recipe: Recipe, change: Callable[[Any], Any]) -> Recipe:
@@ -161,10 +176,7 @@ def _with_specs(recipe: Recipe, change: Callable[[Any], Any]) -> Recipe:
     return recipe.model_copy(update={"model": recipe.model.model_copy(update=changes)})
 
 
-def _in_file(name: str, move: Callable[[Path], Path]) -> str:
-    file = source_file(name)
-    return name if file is None else f"{move(file)}:{short_name(name)}"
-
-
-def _copy_name(name: str) -> str:
-    return f"activation-{str(code_hash(name))[:8]}.py"
+def _in_run(file: Path) -> str:
+    """A recorded file's path in the run's folder, which it cannot lead out of."""
+    is_in_folder = len(file.parts) > 1 and COPY.fullmatch(file.parts[0]) and ".." not in file.parts
+    return file.as_posix() if is_in_folder else file.name

@@ -80,7 +80,18 @@ class Run:
         return manifest
 
     def file(self, name: str) -> Path:
-        """The path of one of the run's files, verified against the manifest if the run is finished."""
+        """The path of one of the run's files, verified against the manifest if the run is finished.
+
+        An activation's file is verified together with the files that were kept for it.
+        """
+        if self.manifest and name.startswith("activation-") and "/" in name:
+            folder = name.partition("/")[0]
+            for other in self.manifest["files"]:
+                if other.startswith(f"{folder}/"):
+                    self._verified(other)
+        return self._verified(name)
+
+    def _verified(self, name: str) -> Path:
         path = self.folder / name
         digest = self.manifest["files"].get(name) if self.manifest else None
         if digest is None:

@@ -21,7 +21,7 @@ from actbench.store.run import FORMAT, LEFT_OUT, Run, data_sha256, lock_of, read
 JOURNALS = ("tensorboard", "trackio", "wandb", "mlflow")  # other tools' folders, which they may change later
 LOCK_TIMEOUT_S = 1.0  # a status check holds the run's lock briefly
 UNRECORDED = ("checkpoints", *JOURNALS, "manifest.json", "failure.json", LEFT_OUT)
-SEALED = ("run.json", "recipe.yaml", "tokenizer.json", "metrics.jsonl", "activation-*.py")
+SEALED = ("run.json", "recipe.yaml", "tokenizer.json", "metrics.jsonl", "activation-*.py", "activation-*/**/*")
 START_OVER = "remove the run's folder to start over"
 LIBRARIES = ("torch", "lightning", "tokenizers", "datasets", "numpy", "scipy", "safetensors")
 
@@ -67,8 +67,8 @@ class RunWriter:
     def seal(self) -> dict[str, tuple[int, str]]:
         """The size and sha256 of each file needed to resume, to be stored with the checkpoint."""
         self._flush_metrics()
-        files = [path for name in SEALED for path in self.folder.glob(name)]
-        return {path.name: _size_and_hash(path.read_bytes()) for path in files}
+        files = [path for name in SEALED for path in self.folder.glob(name) if path.is_file()]
+        return {path.relative_to(self.folder).as_posix(): _size_and_hash(path.read_bytes()) for path in files}
 
     def check_seal(self, seal: Mapping[str, tuple[int, str]]) -> None:
         """Raises BadInput naming the files that changed since `seal` was made; metrics.jsonl may have grown."""

@@ -7,17 +7,28 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
-from actbench.activations import create
+from actbench.activations import code_hash, create
 from actbench.activations.options import (
     MIXES_TOKENS,
     UNREGISTERED,
+    changed_settings,
     changes_buffers,
     has_unregistered_parameters,
     mixes_tokens,
 )
-from actbench.activations.registry import code_hash, is_built_in
+from actbench.activations.registry import is_built_in
+from actbench.activations.rehearsal import rehearse
+from actbench.activations.sources import contents
 from actbench.config import Recipe
-from actbench.config.placement import POOLER, activation_tag, as_recorded, code_hashes, placement, user_files
+from actbench.config.placement import (
+    POOLER,
+    activation_tag,
+    as_recorded,
+    code_hashes,
+    placement,
+    recorded_code,
+    user_files,
+)
 from actbench.data.batches import Batch, Mixed, Sequences, TrainingStream, cut, fixed_batches, sequences_for
 from actbench.data.overlap import overlaps
 from actbench.data.packing import TokenData, ValidationSet, prepare_recipe
@@ -94,6 +105,7 @@ def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
     hardware = choose(recipe.hardware, recipe.model.d_model)
     check_installed(enabled_loggers(recipe.logging))
     check_activations(recipe, say)  # fail before the slow tokenisation
+    check_copies(recipe)
     if any(override.slot == POOLER for override in recipe.optimizer.activation_overrides):
         say("warning: optimizer.activation_overrides of the pooler have no effect: it learns in fine-tuning alone")
     tokens, texts = prepare_recipe(recipe, say)
@@ -102,7 +114,7 @@ def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
     for warning in overlaps(tokens.facts, facts, parent.info["data"] if parent and parent.manifest else {}):
         say(warning)
     code, folder = code_hashes(recipe), folder_of(recipe, runs, tokens, facts)
-    names = run_names(recipe, tokens, facts)
+    names = _names_by_kept_code(recipe, runs, tokens, facts)
     for name in sorted(_with_wrong_mixture_weights(runs, names, tokens)):
         say(f"warning: {name} was trained with the mixture weights of another recipe; {folder.name} takes its place")
     if folder.name not in names:
@@ -133,6 +145,8 @@ def check_activations(recipe: Recipe, say: Say) -> None:
     width_of, placed = widths(recipe.model), placement(recipe.model)
     for name, slot in {spec.name: slot for slot, spec in placed.items() if not is_built_in(spec.name)}.items():
         build = partial(create, name, width=width_of[slot], **placed[slot].options)
+        if changed := sorted(changed_settings(build(), width_of[slot])):
+            raise BadInput(Problem(f"each call changes {changed[0]} for the whole model", key=name, hint="remove that"))
         if mixes_tokens(build, width_of[slot]):
             say(f"warning: {name} {MIXES_TOKENS}")
         if changes_buffers(build(), width_of[slot]):
@@ -145,8 +159,16 @@ def check_activations(recipe: Recipe, say: Say) -> None:
             say(f"warning: {name} {UNREGISTERED}")
         if slot != POOLER and (excess := excess_parameters(recipe.model, placed[slot], width_of[slot])):
             say(f"warning: the sizes are not matched: a block with {name} has {excess:.0%} more parameters than GELU's")
-        if code_hash(name) is None:
+        if code_hash(name, options=placed[slot].options) is None:
             say(f"warning: {name} has no source file, so an edit to it makes no new run (put it in a file)")
+
+
+def check_copies(recipe: Recipe) -> None:
+    """Raises BadInput for a user's activation that would compute something else from the files that its run keeps."""
+    if user_files(recipe):
+        width_of = widths(recipe.model)
+        for slot, spec in placement(recipe.model).items():
+            rehearse(spec.name, spec.options, width_of[slot])
 
 
 def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any]) -> Path:
@@ -155,16 +177,39 @@ def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[
     The built-in text depends on the packages installed when a machine first used it. So if there is no exact match, a
     finished run that differs only in that text is accepted.
     """
-    names = run_names(recipe, tokens, set_facts)
+    names = _names_by_kept_code(recipe, runs, tokens, set_facts)
     wrong = _with_wrong_mixture_weights(runs, names, tokens)
     folder = run_folder(runs, [name for name in names if name not in wrong])
     if recipe.corpus.source != "builtin" or recipe.tokenizer.file or folder.exists():
         return folder
     for data_hash in sorted(_data_hashes_beside(folder) - {tokens.hash}):
-        for name in run_names(recipe, replace(tokens, hash=data_hash), set_facts):
+        for name in _names_by_kept_code(recipe, runs, replace(tokens, hash=data_hash), set_facts):
             if (runs / name / "manifest.json").exists():
                 return runs / name
     return folder
+
+
+def _names_by_kept_code(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any]) -> list[str]:
+    """The recipe's `run_names`, corrected by the code that the stored runs have kept.
+
+    A stored run's name may come from a hash that overlooked a statement. So a run that has kept this code is found
+    under that name, and one that has kept other code is passed over: a spare name takes the place of its name.
+    """
+    first, *others = names = run_names(recipe, tokens, set_facts)
+    if not user_files(recipe):
+        return names
+    code = code_hashes(recipe)
+    names = [first, *run_names(recipe, tokens, set_facts, code | {"name": "spare"}), *others]
+    for name in (first, *sibling_runs(runs / first)):
+        with suppress(BadInput, KeyError):  # not begun, or damaged
+            run = Run(runs / name)
+            stored = run.info["code"]
+            is_candidate = name in names or (stored != code and name in run_names(recipe, tokens, set_facts, stored))
+            if is_candidate and recorded_code(run.recipe, stored, run.folder) == code:
+                names.append(name)
+            elif is_candidate:
+                names = [other for other in names if other != name]
+    return names
 
 
 def sibling_runs(folder: Path) -> list[str]:
@@ -191,7 +236,9 @@ def _with_wrong_mixture_weights(runs: Path, names: Sequence[str], tokens: TokenD
     return {name for name in begun if has_wrong_mixture_weights(Run(runs / name))}
 
 
-def run_names(recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, Any]) -> list[str]:
+def run_names(
+    recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, Any], code: Mapping[str, str] | None = None
+) -> list[str]:
     """The name of the recipe's run on these tokens, and the one that earlier versions gave it.
 
     A mixture also has fallback names, in case a run with the wrong weights has taken its name.
@@ -199,18 +246,18 @@ def run_names(recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, Any]) -
     identity: dict[str, Any] = {"kind": "pretrain", "recipe": recipe.identity(), "data": tokens.hash}
     if set_facts:  # what is recorded depends on them, though training does not
         identity["validation_sets"] = {name: facts["hash"] for name, facts in set_facts.items()}
-    fallbacks = names_by_identity(recipe, identity | {"weights": "its own"}) if "parts" in tokens.facts else []
-    return [*names_by_identity(recipe, identity), *fallbacks]
+    fallbacks = names_by_identity(recipe, identity | {"weights": "its own"}, code) if "parts" in tokens.facts else []
+    return [*names_by_identity(recipe, identity, code), *fallbacks]
 
 
-def names_by_identity(recipe: Recipe, identity: dict[str, Any]) -> list[str]:
+def names_by_identity(recipe: Recipe, identity: dict[str, Any], code: Mapping[str, str] | None = None) -> list[str]:
     """Run names ending in a hash of all that the result depends on: `identity` and the code of user activations.
 
-    Earlier versions hashed the whole source file; that name comes second.
+    Earlier versions hashed the whole source file; that name comes second. `code` takes the place of both hashes.
     """
     start = f"{recipe.name}-{activation_tag(recipe.model)}-s{recipe.seed}"
-    codes = (code_hashes(recipe, whole_file) for whole_file in (False, True))
-    return [f"{start}-{identity_hash({**identity, 'code': code})}" for code in codes]
+    codes = [code] if code else [code_hashes(recipe, whole_file) for whole_file in (False, True)]
+    return [f"{start}-{identity_hash({**identity, 'code': hashes})}" for hashes in codes]
 
 
 def run_folder(runs: Path, names: Sequence[str]) -> Path:
@@ -220,8 +267,10 @@ def run_folder(runs: Path, names: Sequence[str]) -> Path:
 
 def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: dict[str, Any]) -> None:
     """Writes the tokenizer's JSON, the code of the user's activations, and run.json with the recipe and `facts`."""
-    for name, file in user_files(recipe).items():
-        write_bytes(writer.folder / name, file.read_bytes())
+    check_copies(recipe)  # an imported checkpoint has no plan that has done so
+    for name, source in user_files(recipe).items():
+        (writer.folder / name).parent.mkdir(parents=True, exist_ok=True)
+        write_bytes(writer.folder / name, contents(source))
     write_text(writer.folder / "tokenizer.json", tokenizer)
     recorded = as_recorded(recipe).model_dump(mode="json")
     code, machine = code_hashes(recipe), environment()

@@ -1,0 +1,192 @@
+"""Keeps a user's code from changing the process: its settings are undone, and its output goes to stderr.
+
+Otherwise a line such as `torch.set_default_dtype(torch.float64)` would change the whole model, in one run of a pair.
+"""
+
+import contextlib
+import io
+import logging
+import os
+import random
+import sys
+import warnings
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+DTYPE, DEVICE, MATMUL_PRECISION = "the default dtype", "the default device", "the precision of matrix products"
+
+Setting = tuple[str, Callable[[], Any], Callable[[Any], Any]]  # what it is called, its getter and its setter
+
+
+@contextlib.contextmanager
+def seeded() -> Iterator[None]:
+    """Seeds the global RNGs for the body, and restores their state afterwards."""
+    import numpy as np
+    import torch
+
+    states = torch.get_rng_state(), random.getstate(), np.random.get_state()
+    torch.default_generator.manual_seed(0)
+    random.seed(0)
+    np.random.seed(0)
+    try:
+        yield
+    finally:
+        torch.set_rng_state(states[0])
+        random.setstate(states[1])
+        np.random.set_state(states[2])
+
+
+def on_cpu() -> contextlib.AbstractContextManager[Any]:
+    """Makes the CPU the default device for the body, unless it is already."""
+    import torch
+
+    return contextlib.nullcontext() if torch.get_default_device().type == "cpu" else torch.device("cpu")
+
+
+@contextlib.contextmanager
+def isolated(folder: Path | None = None) -> Iterator[set[str]]:
+    """Runs the body seeded, in fp32 and in `folder`, and then restores the settings of torch and of the process.
+
+    Yields a set that afterwards holds the names of the torch settings that the body changed.
+    """
+    import torch
+
+    changed: set[str] = set()
+    with _restoring(_torch_settings() + _process_settings(), set()), contextlib.chdir(folder or "."), seeded():
+        torch.set_default_dtype(torch.float32)
+        if _read(torch.get_float32_matmul_precision) != "highest":
+            torch.set_float32_matmul_precision("highest")
+        with _restoring(_torch_settings(), changed), contextlib.redirect_stdout(sys.stderr):
+            yield changed
+
+
+@contextlib.contextmanager
+def as_script(path: Path) -> Iterator[None]:
+    """Lets the body run a script's top level without a user: it gets no arguments and no input, and opens no window.
+
+    What it writes to stdout, also from a subprocess or from C, goes to stderr. Its warning filters and its set-up of
+    logging are undone.
+    """
+    root = logging.getLogger()
+    with contextlib.ExitStack() as undo:
+        for owner, attribute in ((sys, "argv"), (sys, "stdin"), (root, "handlers")):
+            undo.callback(setattr, owner, attribute, getattr(owner, attribute))
+        undo.callback(root.setLevel, root.level)
+        sys.argv, sys.stdin, root.handlers = [str(path)], io.StringIO(), list(root.handlers)
+        os.environ["MPLBACKEND"] = "agg"  # `isolated` restores the environment
+        undo.enter_context(warnings.catch_warnings())
+        with contextlib.suppress(OSError):  # one of the two streams is closed
+            stdout = os.dup(1)
+            undo.callback(os.close, stdout)
+            undo.callback(os.dup2, stdout, 1)
+            os.dup2(2, 1)
+        yield
+
+
+@contextlib.contextmanager
+def silenced() -> Iterator[None]:
+    """Drops what the body prints, for code that the user has seen run once already."""
+    with contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
+        yield
+
+
+@contextlib.contextmanager
+def unpatched() -> Iterator[None]:
+    """Raises ValueError if the body replaces a layer or function of torch.nn, which the model is built from.
+
+    Undoing it alone would not do: the activation itself may rely on the replacement.
+    """
+    from torch import nn
+
+    originals = {module: dict(vars(module)) for module in (nn, nn.functional)}
+    replaced = []
+    try:
+        yield
+    finally:
+        for module, values in originals.items():
+            for name, value in values.items():
+                if callable(value) and vars(module).get(name) is not value:
+                    setattr(module, name, value)
+                    replaced.append(f"{module.__name__}.{name}")
+    if replaced:
+        raise ValueError(f"it replaces {replaced[0]}, which would change the whole model: use a name of your own")
+
+
+@contextlib.contextmanager
+def _restoring(settings: list[Setting], changed: set[str]) -> Iterator[None]:
+    """Restores the settings that the body changes, and adds their names to `changed`."""
+    before = [_read(get) for _, get, _ in settings]
+    try:
+        yield
+    finally:
+        for (name, get, put), value in zip(settings, before, strict=True):
+            if value is not None and _read(get) != value:
+                changed.add(name)
+                put(value)
+
+
+def _read(get: Callable[[], Any]) -> Any:
+    try:
+        return get()
+    except RuntimeError:  # torch's older getters of the precision refuse once its newer setters have been used
+        return None
+
+
+def _torch_settings() -> list[Setting]:
+    import torch
+    from torch.backends import cuda, cudnn, mkldnn
+
+    def attribute(name: str, owner: Any, key: str) -> Setting:
+        return name, partial(getattr, owner, key), partial(setattr, owner, key)
+
+    def default_device() -> tuple[torch.device, bool]:
+        """With whether one is set at all: even "cpu" sends every operation through Python."""
+        return torch.get_default_device(), torch.overrides.has_torch_function((None,))
+
+    def set_default_device(before: tuple[torch.device, bool]) -> None:
+        torch.set_default_device(None)
+        if default_device() != before:
+            torch.set_default_device(before[0])
+
+    def flushes_denormals() -> bool:
+        return sys.float_info.min / 2 == 0
+
+    settings: list[Setting] = [
+        (DTYPE, torch.get_default_dtype, torch.set_default_dtype),
+        (MATMUL_PRECISION, torch.get_float32_matmul_precision, torch.set_float32_matmul_precision),
+        *(attribute(MATMUL_PRECISION, of, "fp32_precision") for of in (torch.backends, cuda.matmul, mkldnn.matmul)),
+        attribute("reductions in bf16", cuda.matmul, "allow_bf16_reduced_precision_reduction"),
+        attribute("reductions in fp16", cuda.matmul, "allow_fp16_reduced_precision_reduction"),
+        (DEVICE, default_device, set_default_device),
+        ("the gradient mode", torch.is_grad_enabled, torch.set_grad_enabled),
+        ("anomaly detection", torch.is_anomaly_enabled, torch.set_anomaly_enabled),
+        ("the number of threads", torch.get_num_threads, torch.set_num_threads),
+        ("deterministic algorithms", torch.get_deterministic_debug_mode, torch.set_deterministic_debug_mode),
+        ("the flushing of denormals", flushes_denormals, torch.set_flush_denormal),
+        ("the attention kernels", cuda.flash_sdp_enabled, cuda.enable_flash_sdp),
+        ("the attention kernels", cuda.mem_efficient_sdp_enabled, cuda.enable_mem_efficient_sdp),
+        ("the attention kernels", cuda.math_sdp_enabled, cuda.enable_math_sdp),
+        ("the attention kernels", cuda.cudnn_sdp_enabled, cuda.enable_cudnn_sdp),
+        *(attribute("cuDNN's settings", cudnn, key) for key in ("enabled", "benchmark", "deterministic", "allow_tf32")),
+        attribute("oneDNN's settings", mkldnn, "enabled"),
+    ]
+    for device in ("cpu", "cuda"):
+        is_enabled, enable = partial(torch.is_autocast_enabled, device), partial(torch.set_autocast_enabled, device)
+        settings.append(("autocast", is_enabled, enable))
+    return settings
+
+
+def _process_settings() -> list[Setting]:
+    import numpy as np
+
+    def set_environment(variables: dict[str, str]) -> None:
+        for name in os.environ.keys() - variables.keys():
+            del os.environ[name]
+        os.environ.update(variables)
+
+    return [
+        ("the environment", os.environ.copy, set_environment),
+        ("NumPy's error handling", np.geterr, lambda handling: np.seterr(**handling)),
+    ]

@@ -1,0 +1,191 @@
+"""Hashes the part of a Python file that an activation depends on, for the identity of its runs. Nothing is executed."""
+
+import ast
+import hashlib
+from collections.abc import Iterable
+from typing import Any
+
+DISPLAY_ONLY = {"formula", "source", "symbols"}  # class attributes that change nothing but how an activation is shown
+DEFINITIONS = (ast.ClassDef, ast.FunctionDef)
+IMMUTABLE = (ast.Constant, ast.Tuple, ast.UnaryOp, ast.BinOp, ast.unaryop, ast.operator, ast.Load)
+
+
+def file_hash(code: bytes) -> str:
+    """A sha256 of a whole Python file, without its comments, docstrings, layout and `if __name__ == "__main__":`."""
+    try:
+        statements = [node for node in ast.parse(code).body if not _is_main_guard(node)]
+    except (SyntaxError, ValueError):
+        return hashlib.sha256(code).hexdigest()
+    return hashlib.sha256(repr(_serialised(statements)).encode()).hexdigest()
+
+
+def definition_hash(code: bytes, name: str) -> str:
+    """A sha256 of the definition of `name` and everything in the file that it depends on.
+
+    Ignores comments, docstrings, layout, DISPLAY_ONLY attributes, unused definitions and `if __name__ == "__main__":`.
+    Statements other than imports, definitions and assignments may have side effects, so they are always hashed.
+    An unused assignment or definition is hashed if executing it may change what is used, as `_ = init(W, 2)` does.
+    """
+    try:
+        statements = [node for node in ast.parse(code).body if not _is_main_guard(node)]
+    except (SyntaxError, ValueError):  # corrupted, or written for a later version of Python
+        return hashlib.sha256(code).hexdigest()
+    nodes = [node for statement in statements for node in ast.walk(statement)]
+    unread = DISPLAY_ONLY - {n.attr for n in nodes if isinstance(n, ast.Attribute) and isinstance(n.ctx, ast.Load)}
+    statements = [node for node in statements if not _sets(node, unread, ast.Attribute)]
+    binds = [_bound_names(statement) for statement in statements]
+    classes = (node for node in statements if isinstance(node, ast.ClassDef))
+    registered = [node.name for node in classes if any(repr(name) in ast.dump(d) for d in node.decorator_list)]
+    bound_names = set.union(set(), *binds)
+    names = {name, *registered} & bound_names  # a helper function may have the registered name too
+    if not names or _is_indirect(nodes):
+        names = bound_names
+    used: set[int] = set()
+    while True:
+        new = {i for i, bound in enumerate(binds) if not bound or bound & names} - used
+        new = new or _with_side_effects(statements, used)
+        if not new:
+            break
+        used |= new
+        names = names.union(*(_names(statements[i]) for i in new))
+    for cls in (node for node in nodes if isinstance(node, ast.ClassDef)):
+        cls.body = [part for part in cls.body if not _sets(part, unread, ast.Name)]
+    return hashlib.sha256(repr([_serialised(statements[i]) for i in sorted(used)]).encode()).hexdigest()
+
+
+def _with_side_effects(statements: list[ast.stmt], used: set[int]) -> set[int]:
+    """The indices of the unused statements whose execution may change what the used ones compute."""
+    used_statements = [statements[i] for i in used]
+    variables = _variables(used_statements, statements)
+    definitions = {node.name for node in used_statements if isinstance(node, DEFINITIONS)}
+    last_call = max((i for i in used if _targets(statements[i]) and _calls([statements[i]])), default=-1)
+    effective = set()
+    for i, statement in enumerate(statements):
+        if i in used:
+            continue
+        executed = _executed_parts(statement)
+        reached = _reached(executed, statements)
+        may_move_generator = i < last_call and bool(_targets(statement)) and _calls(executed)
+        is_discarded = _bound_names(statement) == {"_"} and _calls(executed)
+        if may_move_generator or is_discarded or _all_names(reached) & variables or _handed_on(reached) & definitions:
+            effective.add(i)
+    return effective
+
+
+def _variables(used: list[ast.stmt], statements: list[ast.stmt]) -> set[str]:
+    """The names in the used statements whose values can change: mutable ones, and those that are bound again."""
+    variables = set()
+    for statement in statements:
+        is_constant = isinstance(statement, ast.Assign | ast.AnnAssign) and _is_immutable(statement.value)
+        binds_variables = not is_constant and not isinstance(statement, DEFINITIONS)
+        for node in ast.walk(statement):
+            if isinstance(node, ast.Global):
+                variables.update(node.names)
+            elif binds_variables and isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
+                variables.add(node.id)
+    return variables & _all_names(used)
+
+
+def _is_immutable(value: ast.expr | None) -> bool:
+    return value is None or all(isinstance(node, IMMUTABLE) for node in ast.walk(value))
+
+
+def _executed_parts(statement: ast.stmt) -> list[ast.AST]:
+    """The parts of a statement that may do more than bind a name when the file is imported."""
+    if isinstance(statement, ast.FunctionDef):
+        return [*statement.decorator_list, *([statement.args] if _calls([statement.args]) else [])]
+    if isinstance(statement, ast.ClassDef):
+        parts: list[ast.AST] = [*statement.decorator_list, *statement.keywords]
+        parts += [ast.Call(base, [], []) for base in statement.bases]  # its __init_subclass__ is called
+        for member in statement.body:
+            parts += _executed_parts(member)
+        return parts
+    if isinstance(statement, ast.Assign | ast.AnnAssign):
+        sets_a_part = any(isinstance(node, ast.Attribute | ast.Subscript) for node in _walk(_targets(statement)))
+        is_lambda = isinstance(statement.value, ast.Lambda)
+        return [statement] if sets_a_part or (_calls([statement]) and not is_lambda) else []
+    return [] if isinstance(statement, ast.Import | ast.ImportFrom) else [statement]
+
+
+def _reached(parts: list[ast.AST], statements: list[ast.stmt]) -> list[ast.AST]:
+    """The parts, and all the statements that bind a name which they mention, directly or not."""
+    reached = list(parts)
+    while True:
+        names = _all_names(reached)
+        new = [node for node in statements if node not in reached and _bound_names(node) & names]
+        if not new:
+            return reached
+        reached += new
+
+
+def _handed_on(parts: list[ast.AST]) -> set[str]:
+    """The names that are used in another way than by calling them or deriving from them."""
+    nodes = _walk(parts)
+    called = {node.func for node in nodes if isinstance(node, ast.Call)}
+    called |= {base for node in nodes if isinstance(node, ast.ClassDef) for base in node.bases}
+    return {node.id for node in nodes if isinstance(node, ast.Name) and node not in called}
+
+
+def _calls(parts: Iterable[ast.AST]) -> bool:
+    return any(isinstance(node, ast.Call | ast.NamedExpr) for node in _walk(parts))
+
+
+def _walk(parts: Iterable[ast.AST]) -> list[ast.AST]:
+    return [node for part in parts for node in ast.walk(part)]
+
+
+def _all_names(parts: Iterable[ast.AST]) -> set[str]:
+    return set().union(*map(_names, parts))
+
+
+def _is_main_guard(node: ast.stmt) -> bool:
+    return isinstance(node, ast.If) and ast.unparse(node.test).startswith("__name__ ==") and not node.orelse
+
+
+def _is_indirect(nodes: list[ast.AST]) -> bool:
+    """Whether the code may use a definition without naming it: via eval, globals or a decorator from the same file."""
+    definitions = [node for node in nodes if isinstance(node, ast.ClassDef | ast.FunctionDef)]
+    decorators = {name for node in definitions for decorator in node.decorator_list for name in _names(decorator)}
+    is_dynamic = any(isinstance(node, ast.Name) and node.id in ("eval", "globals") for node in nodes)
+    return is_dynamic or any(node.name in decorators for node in definitions)
+
+
+def _sets(statement: ast.stmt, attributes: set[str], target_type: type[ast.expr]) -> bool:
+    """Whether it assigns only to these attributes. Targets are Names in a class body and Attributes outside it."""
+    targets = _targets(statement)
+    return bool(targets) and all(
+        isinstance(target, target_type) and ast.unparse(target).rpartition(".")[2] in attributes for target in targets
+    )
+
+
+def _targets(statement: ast.stmt) -> list[ast.expr]:
+    if isinstance(statement, ast.Assign):
+        return statement.targets
+    return [statement.target] if isinstance(statement, ast.AnnAssign | ast.AugAssign) else []
+
+
+def _bound_names(statement: ast.stmt) -> set[str]:
+    """The names that an import, a definition or an assignment binds or changes; empty for other statements."""
+    if isinstance(statement, ast.ClassDef | ast.FunctionDef):
+        return {statement.name}
+    if isinstance(statement, ast.Import | ast.ImportFrom):
+        return {alias.asname or alias.name.partition(".")[0] for alias in statement.names if alias.name != "*"}
+    return set().union(*map(_names, _targets(statement)))
+
+
+def _names(node: ast.AST) -> set[str]:
+    return {part.id for part in ast.walk(node) if isinstance(part, ast.Name)}
+
+
+def _serialised(node: Any) -> Any:
+    """A syntax tree as lists and strings, without docstrings and independent of the Python version."""
+    if isinstance(node, list):
+        return [
+            _serialised(part)
+            for part in node
+            if not (isinstance(part, ast.Expr) and isinstance(part.value, ast.Constant))
+        ]
+    if not isinstance(node, ast.AST):
+        return repr(node)
+    fields = ((key, value) for key, value in ast.iter_fields(node) if value is not None and value != [])
+    return [type(node).__name__, *((key, _serialised(value)) for key, value in fields)]
