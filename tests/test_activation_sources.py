@@ -182,6 +182,7 @@ def test_a_statement_that_changes_the_activation_in_passing_is_hashed(code):
         USES_W + "def g(x): return 2 * W * x",
         USES_W + "g = lambda x: f(2 * x)",
         USES_W + "other = torch.nn.LeakyReLU(2)",
+        "import torch\nother = torch.nn.LeakyReLU(2)\nf = lambda x: torch.sin(x)",
         "K = 1" + USES_K + "\ny = f(2)\nL = max(K, 2)",
         "class f: k = 1\nclass G(f): k = 2\ninstance = f(2)",
     ],
@@ -199,6 +200,7 @@ def test_a_run_whose_hash_overlooked_a_statement_is_found_by_the_code_that_it_ke
         overlooking.setattr(source_hash, "_with_side_effects", lambda *_: set())
         name = project({"act.py": USES_W + "_ = W.fill_(2)"})
         stored = train(tiny_recipe("gpt"), f"model.activation.name={name}", "budget.steps=1")
+    definition_hash.cache_clear()
     assert folder_for("_ = W.fill_(2)  # as before") == stored.folder
     assert folder_for("_ = W.fill_(3)") != stored.folder
     assert folder_for("") != stored.folder  # its hash is the one that the stored run is named by
@@ -210,6 +212,21 @@ def test_a_run_in_fp32_is_kept_apart_from_a_stored_one_in_the_dtype_of_its_code(
     stored = dict.fromkeys(run.info["code"], definition_hash(code.encode(), "f"))
     assert recorded_code(run.recipe, run.info["code"], run.folder) == run.info["code"] != stored
     assert recorded_code(run.recipe, stored, run.folder) == stored
+
+
+def test_a_neighbour_that_is_imported_at_a_call_is_refused(project, tiny_recipe, monkeypatch):
+    name = project({"act.py": "def f(x):\n  from late import K\n  return K * x", "late.py": "K = 2"})
+    assert "import the modules of your project at the top" in refusal(create, name)
+    monkeypatch.syspath_prepend(Path.cwd())  # as with python -m
+    assert "a copy of its files fails" in refusal(plan_run, tiny_recipe("gpt"), f"model.activation.name={name}")
+    del sys.modules["late"]
+
+
+def test_a_file_that_cannot_be_executed_twice_in_a_process_trains(project, tiny_recipe):
+    once = "import torch\nLIBRARY = torch.library.Library('once_only', 'DEF')\n"
+    name = project({"act.py": f"{once}from helpers import K{USES_K}", "helpers.py": "K = 2"})
+    run = train(tiny_recipe("gpt"), f"model.activation.name={name}", "budget.steps=1")
+    assert sorted(path.name for path in run.folder.glob("activation-*/*")) == ["act.py", "helpers.py"]
 
 
 def test_modules_of_a_project_can_be_compiled_and_registered(project):

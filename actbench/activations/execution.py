@@ -126,6 +126,19 @@ def watching_reads() -> Iterator[set[Path]]:
         _watchers.pop()
 
 
+@contextlib.contextmanager
+def without_project(file: Path) -> Iterator[None]:
+    """Keeps the body from importing the modules of the file's project, even if its folders are on `sys.path`."""
+    folders, path_before = _project_folders(absolute(file)), list(sys.path)
+    hidden = _take_namesakes(folders)
+    sys.path[:] = [entry for entry in sys.path if Path(entry).resolve() not in folders or is_installed(Path(entry))]
+    try:
+        yield
+    finally:
+        sys.path[:] = [*path_before, *(entry for entry in sys.path if entry not in path_before)]
+        sys.modules.update(hidden)
+
+
 @functools.cache
 def _installed_folders() -> tuple[Path, Path]:
     return Path(sysconfig.get_path("stdlib")).resolve(), Path(__file__).resolve().parents[1]

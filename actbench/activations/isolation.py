@@ -76,6 +76,8 @@ def as_script(path: Path) -> Iterator[None]:
         undo.callback(root.setLevel, root.level)
         sys.argv, sys.stdin, root.handlers = [str(path)], io.StringIO(), list(root.handlers)
         os.environ["MPLBACKEND"] = "agg"  # `isolated` restores the environment
+        if "matplotlib" in sys.modules and "matplotlib.pyplot" not in sys.modules:  # it has read that variable already
+            sys.modules["matplotlib"].use("agg")
         undo.enter_context(warnings.catch_warnings())
         with contextlib.suppress(OSError):  # one of the two streams is closed
             stdout = os.dup(1)

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from actbench.activations.base import Activation
 
 NAME_HINT = "an activation in a file is named path/to/file.py:its_name"
+IMPORT_HINT = "import the modules of your project at the top of the file"
 UNTRUSTED_MARKER = ".code-not-allowed"  # in the folder of a run that was imported with code
 
 Stamps = dict[Path, Any]  # tell whether files have changed
@@ -52,7 +53,7 @@ def from_file(path: Path, name: str) -> type[Activation]:
         if (folder / UNTRUSTED_MARKER).exists():
             hint = f"read it, then allow it with: actbench runs trust {folder}"
             raise BadInput(Problem("came with an imported run and is not allowed to run", str(path), hint=hint))
-    return activation_in(_file_globals(path), name, str(path))
+    return activation_in(loaded(path).values, name, str(path))
 
 
 def from_module(module_name: str, name: str) -> type[Activation]:
@@ -104,8 +105,8 @@ def stamps(files: Iterable[Path]) -> Stamps:
     return by_file
 
 
-def _file_globals(path: Path) -> dict[str, Any]:
-    """The file's globals. It is executed again only after an edit of it, or of a file that it imports or reads."""
+def loaded(path: Path) -> Execution:
+    """The file's execution. There is a new one only after an edit of it, or of a file that it imports or reads."""
     key = absolute(path)
     if key not in _executed or stamps(_executed[key][1]) != _executed[key][1]:
         try:
@@ -113,7 +114,7 @@ def _file_globals(path: Path) -> dict[str, Any]:
         except (Exception, SystemExit) as error:
             raise BadInput(Problem(error_text(error, where=str(path)), hint=_hint(error))) from error
         _executed[key] = execution, stamps(execution.module_files() | execution.read)
-    return _executed[key][0].values
+    return _executed[key][0]
 
 
 def _hint(error: BaseException) -> str:

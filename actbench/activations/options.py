@@ -17,7 +17,7 @@ from pydantic.errors import PydanticUserError
 
 from actbench.activations.execution import constants_to_fp32, working_folder
 from actbench.activations.isolation import DEVICE, DTYPE, isolated, on_cpu, seeded
-from actbench.activations.loading import error_text
+from actbench.activations.loading import IMPORT_HINT, error_text
 from actbench.activations.registry import get, is_built_in, is_import_path
 from actbench.errors import BadInput, Problem, nearest
 
@@ -219,6 +219,8 @@ def option_problems(name: str, options: Mapping[str, Any], width: int | None = N
         message = str(error)
         key = next((word for word in re.findall(r"\w+", message) if word in options), "name")
         return [(key, message.removeprefix(f"{key}: "), "")]
+    except ModuleNotFoundError as error:
+        return [("name", f"{cls.__name__} does not work: {error_text(error)}", f"install it, or {IMPORT_HINT}")]
     except (Exception, SystemExit) as error:  # a user's own code may raise anything
         fixed = cls.fixed_width(checked)
         hint = f"it works at a width of {fixed} only: set model.d_ff={fixed}, or take `width` in __init__"

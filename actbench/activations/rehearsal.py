@@ -17,12 +17,12 @@ import torch
 from torch import Tensor
 
 from actbench.activations.base import Activation
-from actbench.activations.execution import execute, watching_reads
+from actbench.activations.execution import execute, watching_reads, without_project
 from actbench.activations.isolation import isolated, on_cpu, silenced
-from actbench.activations.loading import activation_in, error_text, shown, source_file
+from actbench.activations.loading import IMPORT_HINT, activation_in, error_text, shown, source_file
 from actbench.activations.options import construct, validate_options
 from actbench.activations.registry import get
-from actbench.activations.sources import Sources, contents, sources
+from actbench.activations.sources import Sources, can_be_executed_again, contents, sources
 from actbench.errors import BadInput, Problem
 
 SCALES = (0.1, 1.0, 5.0, 100.0)  # of the rows that the copy is compared on
@@ -33,18 +33,19 @@ _rehearsed: set[tuple[type[Activation], str, str, int]] = set()  # a study asks 
 
 def rehearse(name: str, options: Mapping[str, Any], width: int) -> None:
     """Raises BadInput, naming the cause where it is known, unless the run's copy would equal the activation."""
-    kept = sources(name, options)
-    if kept is None or source_file(name) is None:
+    file, kept = source_file(name), sources(name, options)
+    if file is None or kept is None:
         return
     attempt = get(name), kept.digest, repr(sorted(options.items())), width
-    if attempt in _rehearsed:
-        return
     for copy in kept.copies:
         if any(part.startswith(".") for part in copy.split("/")):
             raise _refusal(name, f"it needs {copy.partition('/')[2]}, and a run keeps no hidden files", "rename it")
+    if attempt in _rehearsed or not can_be_executed_again(name, options):
+        return
     with silenced():
         first, second = (_behaviour(get(name), options, width) for _ in range(2))
-        of_copy = _behaviour_of_copy(name, kept, options, width)
+        with without_project(file):
+            of_copy = _behaviour_of_copy(name, kept, options, width)
     repeatable = [key for key in first if _equal(first[key], second.get(key))]
     for key in repeatable:
         if not _equal(first[key], of_copy.get(key)):
@@ -117,7 +118,7 @@ def _without_variables(names: list[str]) -> Iterator[None]:
 def _likely_cause(kept: Sources) -> str:
     if variables := _variables(kept):
         return f"a run does not keep the environment: make {', '.join(variables)} an option"
-    return f"import the modules of your project at the top of the file; if it needs data, {BESIDE}"
+    return f"{IMPORT_HINT}; if it needs data, {BESIDE}"
 
 
 def _refusal(name: str, reason: str, hint: str) -> BadInput:

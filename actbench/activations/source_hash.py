@@ -1,6 +1,7 @@
 """Hashes the part of a Python file that an activation depends on, for the identity of its runs. Nothing is executed."""
 
 import ast
+import functools
 import hashlib
 from collections.abc import Iterable
 from typing import Any
@@ -19,6 +20,7 @@ def file_hash(code: bytes) -> str:
     return hashlib.sha256(repr(_serialised(statements)).encode()).hexdigest()
 
 
+@functools.lru_cache  # every slot of every run of a study asks
 def definition_hash(code: bytes, name: str) -> str:
     """A sha256 of the definition of `name` and everything in the file that it depends on.
 
@@ -58,7 +60,8 @@ def _with_side_effects(statements: list[ast.stmt], used: set[int]) -> set[int]:
     used_statements = [statements[i] for i in used]
     variables = _variables(used_statements, statements)
     definitions = {node.name for node in used_statements if isinstance(node, DEFINITIONS)}
-    last_call = max((i for i in used if _targets(statements[i]) and _calls([statements[i]])), default=-1)
+    assignments = [i for i in used if _targets(statements[i])]
+    last_call = max((i for i in assignments if _calls(_executed_parts(statements[i]))), default=-1)
     effective = set()
     for i, statement in enumerate(statements):
         if i in used:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from actbench.activations.execution import Execution, copy_folder, execute, watching_reads
 from actbench.activations.isolation import DTYPE, MATMUL_PRECISION, isolated, on_cpu, silenced
-from actbench.activations.loading import Stamps, activation_in, source_file, split_import_path, stamps
+from actbench.activations.loading import Stamps, activation_in, loaded, source_file, split_import_path, stamps
 from actbench.activations.options import construct_as_written, example_inputs, suitable_width, validate_options
 from actbench.activations.registry import get, is_built_in, is_import_path
 from actbench.activations.source_hash import definition_hash, file_hash
@@ -46,6 +46,7 @@ class _Trace:
     tags: list[str] = field(default_factory=list)
     stamps: Stamps = field(default_factory=dict)
     digest: str = ""  # of all the files, if there are several
+    is_repeatable: bool = True  # whether one process can execute the file again
 
 
 _traces: dict[tuple[type[Activation], str, str], _Trace] = {}
@@ -94,6 +95,11 @@ def sources(name: str, options: Mapping[str, Any]) -> Sources | None:
     return Sources(trace.digest, main, dict(copies))
 
 
+def can_be_executed_again(name: str, options: Mapping[str, Any]) -> bool:
+    """Whether this process can execute the activation's file once more, and so a copy of it."""
+    return _trace(name, options).is_repeatable
+
+
 def contents(source: Path | bytes) -> bytes:
     """The bytes of one of the `copies`."""
     return source if isinstance(source, bytes) else source.read_bytes()
@@ -126,11 +132,15 @@ def _new_trace(name: str, options: Mapping[str, Any]) -> _Trace:
     if file is None:
         return _Trace(tags=_tags(_try_out(get(name), options)))
     with watching_reads() as read:
-        execution = execute(file)
+        try:
+            execution = execute(file)
+        except (Exception, SystemExit):  # it registers something that can be registered only once
+            execution = loaded(file)
         changed = _try_out(activation_in(execution.values, name.rpartition(":")[2], str(file)), options)
-    opened = read | execution.module_files()
+    opened = read | execution.read | execution.module_files()
     files = {path for path in opened if path.is_file()}
     trace = _Trace(files, tags=_tags(changed | execution.changed), stamps=stamps(opened))
+    trace.is_repeatable = execution is not loaded(file)
     if len(trace.files) > 1:
         trace.root = _root(execution, trace.files)
         trace.digest = _hash_of_files(trace.files, trace.root, execution.path)
