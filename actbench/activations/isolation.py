@@ -155,10 +155,11 @@ def _torch_settings() -> list[Setting]:
     def flushes_denormals() -> bool:
         return sys.float_info.min / 2 == 0
 
+    precision_owners = torch.backends, cuda.matmul, mkldnn.matmul  # type: ignore[attr-defined]
     settings: list[Setting] = [
         (DTYPE, torch.get_default_dtype, torch.set_default_dtype),
         (MATMUL_PRECISION, torch.get_float32_matmul_precision, torch.set_float32_matmul_precision),
-        *(attribute(MATMUL_PRECISION, of, "fp32_precision") for of in (torch.backends, cuda.matmul, mkldnn.matmul)),
+        *(attribute(MATMUL_PRECISION, owner, "fp32_precision") for owner in precision_owners),
         attribute("reductions in bf16", cuda.matmul, "allow_bf16_reduced_precision_reduction"),
         attribute("reductions in fp16", cuda.matmul, "allow_fp16_reduced_precision_reduction"),
         (DEVICE, default_device, set_default_device),

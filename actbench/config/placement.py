@@ -112,8 +112,8 @@ def activation_tag(model: BertSection | GptSection) -> str:
 def user_files(recipe: Recipe) -> dict[str, Path | bytes]:
     """The files of the recipe's own activations, or their contents, keyed by their copy's path in the run's folder."""
     files: dict[str, Path | bytes] = {}
-    for spec in (recipe.model.activation, *recipe.model.activation_overrides):
-        if kept := sources(spec.name, spec.__pydantic_extra__ or {}):
+    for spec in (recipe.model.activation, *(override.spec for override in recipe.model.activation_overrides)):
+        if kept := sources(spec.name, spec.options):
             files |= kept.copies
     return files
 
