@@ -4,7 +4,7 @@ Shapes: F is the width an activation sees, (..., F) in and (..., F) out; G is th
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Annotated, Any, ClassVar, Literal
+from typing import Annotated, Any, ClassVar, Literal, NamedTuple
 
 import torch
 from pydantic import Field
@@ -14,6 +14,16 @@ from torch.utils.checkpoint import checkpoint
 Sharing = Literal["layer", "channel"] | Annotated[int, Field(ge=1, le=65536)]
 LOW_PRECISION = (torch.bfloat16, torch.float16)
 PROBES = 8  # number of elements averaged to plot a row-wise function
+
+
+class Scale(NamedTuple):
+    """The constants of c f(k x): k scales the input, or the gate of a gated function, and c the output."""
+
+    input: float
+    output: float
+
+
+UNSCALED = Scale(1.0, 1.0)
 
 
 class Activation(nn.Module):
@@ -36,6 +46,7 @@ class Activation(nn.Module):
     native_low_precision: ClassVar[bool] = False  # True: torch's own kernel already computes in fp32 inside
     compute: Callable[..., Tensor]  # the function itself: (..., F) -> (..., F)
     block_width: int | None = None  # F, where the activation was made for a certain width
+    matched_scale: Scale = UNSCALED  # set by a recipe that matches scales; `compute` stays as it is written
 
     def forward(self, *inputs: Tensor) -> Tensor:
         """(..., F) -> (..., F) in the inputs' dtype; computed in fp32, or wider if the inputs are."""
@@ -48,12 +59,18 @@ class Activation(nn.Module):
 
     def _in_fp32(self, *inputs: Tensor) -> Tensor:
         x = inputs[0]
-        if self.native_low_precision:
-            return self.compute(*inputs)
+        if self.native_low_precision and self.matched_scale == UNSCALED:
+            return self.compute_at_scale(*inputs)
         with torch.autocast(x.device.type, enabled=False):
             if x.dtype in LOW_PRECISION:
-                return self.compute(*(tensor.float() for tensor in inputs)).to(x.dtype)
-            return self.compute(*inputs)
+                return self.compute_at_scale(*(tensor.float() for tensor in inputs)).to(x.dtype)
+            return self.compute_at_scale(*inputs)
+
+    def compute_at_scale(self, x: Tensor, *value: Tensor) -> Tensor:
+        """c `compute`(k x), with the constants of `matched_scale`. A gated function also receives its `value`."""
+        k, c = self.matched_scale
+        y = self.compute(x if k == 1 else k * x, *value)
+        return y if c == 1 else c * y
 
     @property
     def draws(self) -> bool:

@@ -383,9 +383,10 @@ def groups(options: Mapping[str, Any]) -> int:
 
 
 def curve(module: Activation, x: Tensor, inputs: Tensor) -> Tensor:
-    """`module.curve`, which a user may have written. Raises BadInput when it does not work."""
+    """`module.curve`, which a user may have written, at the module's scale. Raises BadInput when it does not work."""
+    k, c = module.matched_scale
     try:
-        return module.curve(x, inputs)
+        return c * module.curve(k * x, k * inputs)
     except Exception as error:
         hint = "curve(self, x, inputs) must turn any (N,) into (N,)"
         raise BadInput(Problem(f"{type(module).__name__} cannot be drawn: {error}", hint=hint)) from None

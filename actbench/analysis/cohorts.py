@@ -162,6 +162,7 @@ def setup(run: Run, chosen: Sequence[str] = ()) -> dict[str, Any]:
     for section in (recipe["model"], recipe["optimizer"]):
         section.pop("activation")
         section.pop("activation_overrides")
+    del recipe["model"]["activation_scale"]  # it is part of labels
     del recipe["validation"]["every_steps"]  # it changes no result
     if run.recipe.start is not None:  # the checkpoint fixes the width, but swapping the activation changes these keys
         del recipe["model"]["d_ff"], recipe["model"]["ffn_width"]

@@ -13,10 +13,13 @@ from numpy.typing import NDArray
 from safetensors import SafetensorError
 from safetensors.numpy import load_file
 
-from actbench.activations import Activation, create, curve
+from actbench.activations import Activation, curve
 from actbench.activations.describe import normal_inputs
 from actbench.config.finetuning import FULL, trained_kinds
+from actbench.config.model import ActivationSpec
 from actbench.config.placement import find_copy
+from actbench.config.resolve import read_recorded_settings
+from actbench.config.scale import create_scaled
 from actbench.errors import BadInput, Problem
 from actbench.store import Run
 from actbench.store.schema import Activations
@@ -130,8 +133,8 @@ def _slot_curve(run: Run, slot: Mapping[str, Any], sample: NDArray[np.float32] |
 def _rebuild(run: Run, slot: Mapping[str, Any], coefficients: Mapping[str, Any]) -> Activation:
     """Returns the slot's activation with these coefficients."""
     where = f"run {run.id}, slot {slot['name']}"
-    options = {key: value for key, value in slot["activation"].items() if key != "name"}
-    module = create(find_copy(slot["activation"]["name"], run.file), width=slot.get("width"), **options)
+    recorded = {**slot["activation"], "name": find_copy(slot["activation"]["name"], run.file)}
+    module = create_scaled(read_recorded_settings(recorded, ActivationSpec, where), slot.get("width"))
     expected = {name for name, _ in module.named_parameters()}
     if expected != set(coefficients):
         raise BadInput(f"{where}: coefficients {sorted(coefficients)}, expected {sorted(expected)}")

@@ -7,11 +7,12 @@ from typing import Any
 
 from actbench.analysis.grids import coefficients_learn
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, FULL
-from actbench.config.placement import POOLER, POOLER_DEFAULT, format_slots, placement, short_name
+from actbench.config.placement import POOLER, POOLER_DEFAULT, format_slots, is_scaled, placement, short_name
 from actbench.config.schema import ActivationOptimizer, ActivationSpec, BertSection, GptSection, Selector
 from actbench.store import Run, identity_hash
 
 MAX_VALUE_LENGTH = 16  # a value whose JSON has more characters than this is replaced by a hash
+MATCHED = "matched scale"
 
 
 def label(run: Run, chosen: Collection[str] = (), *, optimizer: bool = True) -> str:
@@ -38,7 +39,7 @@ def labels(runs: Sequence[Run], chosen: Collection[str] = ()) -> list[str]:
 
 
 def treatment(model: BertSection | GptSection) -> list[str]:
-    """Returns the activation's options, its per-layer overrides, and a hash of all long options."""
+    """Returns the activation's options, its per-layer overrides, a matched scale, and a hash of all long options."""
     placed = placement(model)
     slots_of: dict[str, list[str]] = {}
     for slot, spec in placed.items():
@@ -48,6 +49,8 @@ def treatment(model: BertSection | GptSection) -> list[str]:
     parts += [f"{format_slots(slots)} {name}" for name, slots in slots_of.items()]
     if placed.get(POOLER, POOLER_DEFAULT) != POOLER_DEFAULT:
         parts.append(f"{POOLER} {_describe(placed[POOLER])}")
+    if is_scaled(model):
+        parts.append(MATCHED)
     if isinstance(model, GptSection) and model.moe and model.moe.activation_sharing == "expert":
         parts.append("one an expert")
     long = {slot: options for slot, spec in placed.items() if (options := _options(spec, long=True))}

@@ -6,6 +6,7 @@ A slot is a place in the model that holds an activation: "layers.0" is the first
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Iterable
 from typing import Annotated, Any, Literal
 
@@ -38,11 +39,26 @@ def _normalised_layers(value: object) -> str | None:
     return layers_text(numbers_in(",".join(map(str, value)) if isinstance(value, list) else str(value), "layer"))
 
 
+class MatchedScale(Section):
+    """The constants of c f(k x), which `model.activation_scale: matched` finds."""
+
+    input: PositiveFloat
+    """k"""
+    output: PositiveFloat
+    """c"""
+
+
 class ActivationSpec(BaseModel):
     """An activation by its registered name; every other key is an option of that activation."""
 
     model_config = ConfigDict(frozen=True, extra="allow")
     name: str
+    matched_scale: MatchedScale | None = None
+
+    @model_serializer(mode="wrap")
+    def _without_null_scale(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
+        unused = {"matched_scale"} if self.matched_scale is None else set()
+        return {key: value for key, value in dict(write(self)).items() if key not in unused}
 
     @property
     def options(self) -> dict[str, Any]:
@@ -75,11 +91,12 @@ class ActivationOverride(Selector):
 
     model_config = ConfigDict(frozen=True, extra="allow", strict=True)
     name: str
+    matched_scale: MatchedScale | None = None
 
     @property
     def spec(self) -> ActivationSpec:
         """The activation without its slots."""
-        return ActivationSpec(name=self.name, **(self.__pydantic_extra__ or {}))
+        return ActivationSpec(name=self.name, matched_scale=self.matched_scale, **(self.__pydantic_extra__ or {}))
 
 
 class MoeSection(Section):
@@ -129,6 +146,8 @@ class ModelSection(Section):
     """[where it differs](#which-activation-goes-where)"""
     ffn_width: Literal["matched", "matched_flops", "fixed"] = "matched"
     """see [Matched size](#matched-size)"""
+    activation_scale: Literal["as_written", "matched"] = "as_written"
+    """`matched`: each block's activation f becomes c f(k x), [at GELU's scale](#matched-scale)"""
     init_std: PositiveFloat | Literal["small"] = 0.02
     """standard deviation of the initial weights; `small`: sqrt(2 / (5 `d_model`)), as in PolyCom's code"""
 
@@ -139,6 +158,11 @@ class ModelSection(Section):
         if self.rotary and self.d_model // self.n_heads % 2:
             raise ValueError(f"rotary positions need an even head width, not {self.d_model // self.n_heads}")
         return self
+
+    @property
+    def weight_std(self) -> float:
+        """`init_std` as a number."""
+        return math.sqrt(2 / (5 * self.d_model)) if self.init_std == "small" else self.init_std
 
     @property
     def rotary(self) -> bool:
@@ -170,6 +194,12 @@ class BertSection(ModelSection):
     @property
     def rotary(self) -> bool:
         return self.positions == "rotary"
+
+    @model_validator(mode="after")
+    def _one_rule_for_scale(self) -> BertSection:
+        if self.activation_scale == "matched" and self.ffn_in_std == "as_released":
+            raise ValueError("ffn_in_std as_released gives each activation its own scale: it cannot be matched too")
+        return self
 
 
 class GptSection(ModelSection):

@@ -48,6 +48,11 @@ def placement(model: BertSection | GptSection) -> dict[str, ActivationSpec]:
     return placed
 
 
+def is_scaled(model: BertSection | GptSection) -> bool:
+    """Whether matching has changed any of the model's activations. It leaves GELU as it is."""
+    return any(spec.matched_scale for spec in placement(model).values())
+
+
 def coefficient_settings(section: OptimizerSection, slots: Sequence[str]) -> dict[str, ActivationOptimizer]:
     """The optimiser settings of every slot's coefficients. Raises BadInput when an override names no slot."""
     by_slot = dict.fromkeys(slots, section.activation)
@@ -151,7 +156,11 @@ def as_recorded(recipe: Recipe) -> Recipe:
             keys["name"] = f"{kept.main}:{short_name(spec.name)}"
         return type(spec)(**keys, **canonical(spec.name, options))
 
-    return _with_specs(recipe, recorded)
+    normalised = _with_specs(recipe, recorded)
+    if is_scaled(recipe.model):
+        return normalised
+    as_written = normalised.model.model_copy(update={"activation_scale": "as_written"})  # matching changed nothing
+    return normalised.model_copy(update={"model": as_written})
 
 
 def with_copied_files(recipe: Recipe, copy: Callable[[str], Path]) -> Recipe:

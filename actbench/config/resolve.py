@@ -6,20 +6,21 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import yaml
-from pydantic import ValidationError
+from pydantic import BaseModel, ValidationError
 
 from actbench.activations import expand
 from actbench.config import yaml_source
 from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection
-from actbench.config.placement import POOLER, selected_slots, slot_names
+from actbench.config.placement import POOLER, is_scaled, selected_slots, slot_names
 from actbench.config.problems import activation_problems, explain
+from actbench.config.scale import with_matched_scales
 from actbench.config.schema import Recipe
 from actbench.config.section import Section
 from actbench.config.shipped import find_file
 from actbench.config.yaml_source import Source
 from actbench.errors import BadInput, Problem
 
-S = TypeVar("S", bound=Section)
+S = TypeVar("S", bound=BaseModel)
 
 # If an override changes one of these keys, the mapping's other keys no longer apply and are dropped.
 KIND_KEYS = ("name", "source", "family")
@@ -49,7 +50,13 @@ def recipe_from(source: Source) -> Recipe:
         raise BadInput([*error.problems, *problems]) from None
     if problems:
         raise BadInput(problems)
-    return recipe.model_copy(update={"model": _with_file_contents(recipe.model, source)})
+    model = _with_file_contents(recipe.model, source)
+    if model.activation_scale == "matched":
+        model = with_matched_scales(model)
+    elif is_scaled(recipe.model):
+        key, hint = "model.activation_scale", "set it to matched, or matched_scale to null"
+        raise BadInput(Problem("is as_written, but an activation has a matched_scale", source.place(key), key, hint))
+    return recipe.model_copy(update={"model": model})
 
 
 def _with_file_contents(model: BertSection | GptSection, source: Source) -> BertSection | GptSection:

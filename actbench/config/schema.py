@@ -131,10 +131,14 @@ Beta = Annotated[float, Field(ge=0, lt=1)]
 
 
 class OptimizerSection(Section):
-    """AdamW (Loshchilov & Hutter 2019)."""
+    """AdamW (Loshchilov & Hutter 2019), alone or with Muon (Jordan et al. 2024)."""
 
+    kind: Literal["adamw", "muon"] = "adamw"
+    """`muon`: [Muon](#muon) for the matrices of the blocks, and AdamW for everything else"""
     lr: PositiveFloat = 1e-3
     """peak learning rate"""
+    muon_lr: PositiveFloat | None = None
+    """peak learning rate of Muon, whose steps are scaled to the size of AdamW's; null: `lr`"""
     betas: Annotated[tuple[Beta, Beta], Strict(False)] = (0.9, 0.98)
     """of AdamW"""
     eps: PositiveFloat = 1e-8
@@ -147,6 +151,12 @@ class OptimizerSection(Section):
     """[the activations' own coefficients](#coefficients)"""
     activation_overrides: Several[ActivationOptimizerOverride] = ()
     """the same for some slots, where it differs"""
+
+    @model_validator(mode="after")
+    def _muon_lr_needs_muon(self) -> OptimizerSection:
+        if self.muon_lr is not None and self.kind != "muon":
+            raise ValueError("muon_lr: only with kind muon")
+        return self
 
 
 class ScheduleSection(Section):
@@ -277,7 +287,7 @@ class Recipe(Section):
     budget: BudgetSection
     """how long to train"""
     optimizer: OptimizerSection = OptimizerSection()
-    """AdamW's settings"""
+    """AdamW or Muon, and its settings"""
     schedule: ScheduleSection = ScheduleSection()
     """of the learning rate"""
     validation: ValidationSection = ValidationSection()
@@ -311,6 +321,8 @@ class Recipe(Section):
         if micro_batch % processes:
             shared = f"{micro_batch} sequences (batch.sequences / accumulate)"
             raise ValueError(f"hardware: {processes} processes cannot split {shared} evenly")
+        if self.optimizer.kind == "muon" and self.hardware.strategy == "fsdp":
+            raise ValueError("optimizer.kind muon needs whole matrices, which fsdp splits: use hardware.strategy ddp")
         if self.batch.separate_documents and self.model.family != "gpt":
             raise ValueError("batch.separate_documents needs a GPT: no token separates a BERT's documents")
         return self
@@ -347,9 +359,8 @@ class Recipe(Section):
         placed = placement(self.model)
         for section in ("model", "optimizer"):
             data.setdefault(section, {}).pop("activation_overrides", None)
-        data["model"]["activation"] = {
-            slot: {**canonical(spec.name, spec.options), "name": short_name(spec.name)} for slot, spec in placed.items()
-        }
+        data["model"].pop("activation_scale", None)  # the constants that it found are listed instead
+        data["model"]["activation"] = {slot: _activation_identity(spec) for slot, spec in placed.items()}
         slots = slot_names(self.model.family, self.model.n_layers)
         data["optimizer"]["activation"] = {
             slot: section.model_dump(mode="json", exclude_defaults=True)
@@ -357,6 +368,11 @@ class Recipe(Section):
         }
         _keep_run_ids(data["model"], self, any(has_coefficients(spec.name, spec.options) for spec in placed.values()))
         return data
+
+
+def _activation_identity(spec: ActivationSpec) -> dict[str, Any]:
+    scale = {"matched_scale": spec.matched_scale.model_dump()} if spec.matched_scale else {}
+    return {**canonical(spec.name, spec.options), "name": short_name(spec.name), **scale}
 
 
 def _keep_run_ids(model: dict[str, Any], recipe: Recipe, has_coefficients: bool) -> None:

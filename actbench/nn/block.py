@@ -9,8 +9,8 @@ import torch
 from torch import Tensor, nn
 from torch.utils.checkpoint import checkpoint
 
-from actbench import activations
 from actbench.activations import Activation
+from actbench.config.scale import create_scaled
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.nn.attention import Attention, Padding, Rotary, pick
 from actbench.nn.dropout import Dropout
@@ -22,7 +22,7 @@ class FeedForward(nn.Module):
 
     def __init__(self, d_model: int, width: int, spec: ActivationSpec, *, bias: bool):
         super().__init__()
-        self.activation: Activation = activations.create(spec.name, width=width, **spec.options)
+        self.activation: Activation = create_scaled(spec, width)
         self.width = width
         self.up = nn.Linear(d_model, width, bias=bias)
         self.gate = nn.Linear(d_model, width, bias=bias) if self.activation.gated else None

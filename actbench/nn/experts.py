@@ -15,9 +15,9 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from actbench import activations
 from actbench.activations import Activation
 from actbench.config.model import MoeSection
+from actbench.config.scale import create_scaled
 from actbench.config.schema import ActivationSpec
 from actbench.nn.attention import ROWS
 from actbench.nn.router import Router
@@ -34,7 +34,7 @@ class MixtureOfExperts(nn.Module):
 
     def __init__(self, d_model: int, width: int, spec: ActivationSpec, moe: MoeSection):
         super().__init__()
-        activation = activations.create(spec.name, width=width, **spec.options)
+        activation = create_scaled(spec, width)
         self.activation: Activation | ExpertActivations = activation
         if moe.activation_sharing == "expert" and next(activation.parameters(), None) is not None:
             self.activation = ExpertActivations([copy.deepcopy(activation) for _ in range(moe.experts)])

@@ -36,7 +36,7 @@ def initialize(model: nn.Module, config: BertSection | GptSection, seed: int) ->
         if module in authored:
             continue
         if isinstance(module, nn.Embedding):
-            _normal(module.weight, _init_std(config), f"{name}.weight", seed)
+            _normal(module.weight, config.weight_std, f"{name}.weight", seed)
         elif isinstance(module, ExpertLinear):
             for expert, weight in enumerate(module.weight):
                 _normal(weight, _linear_std(name, weight, config), f"{name}.weight.{expert}", seed)
@@ -59,24 +59,20 @@ def initialize_head(head: nn.Module, config: BertSection, seed: int) -> None:
 def _linear_std(name: str, weight: Tensor, config: BertSection | GptSection) -> float:
     if config.family == "gpt":
         is_scaled = config.init_outputs == "scaled" and name.endswith(RESIDUAL_OUTPUTS)
-        return _init_std(config) / math.sqrt(2 * config.n_layers) if is_scaled else _init_std(config)
+        return config.weight_std / math.sqrt(2 * config.n_layers) if is_scaled else config.weight_std
     if config.ffn_in_std == "as_released":
         return _released_std(name, weight, config)
     if isinstance(config.ffn_in_std, float) and name.endswith(FFN_IN):
         return config.ffn_in_std
     if config.norm_placement == "deepnet" and name.startswith("layers."):
         return _xavier(weight) * _deepnet_gain(config.n_layers)
-    return _init_std(config)
+    return config.weight_std
 
 
 def _normal(tensor: Tensor, std: float, key: str, seed: int) -> None:
     digest = hashlib.blake2b(f"{seed}/{key}".encode(), digest_size=8).digest()
     generator = torch.Generator().manual_seed(int.from_bytes(digest, "little") >> 1)
     tensor.copy_(torch.empty(tensor.shape).normal_(0.0, std, generator=generator))
-
-
-def _init_std(config: BertSection | GptSection) -> float:
-    return math.sqrt(2 / (5 * config.d_model)) if config.init_std == "small" else config.init_std
 
 
 def _released_std(name: str, weight: Tensor, config: BertSection) -> float:
@@ -87,7 +83,7 @@ def _released_std(name: str, weight: Tensor, config: BertSection) -> float:
     (0.0073 in BERT-base), and PyTorch's default, sqrt(1 / (3 fan_in)), elsewhere (0.0208).
     """
     if not name.endswith(FUSED):
-        return _init_std(config)
+        return config.weight_std
     if name.endswith(FFN_IN) and placement(config)[name.rsplit(".", 2)[0]].name == "raf":
         return _xavier(weight) * _deepnet_gain(RAFT_LAYERS)
     return math.sqrt(1 / (3 * weight.shape[1]))

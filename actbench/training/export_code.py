@@ -200,7 +200,7 @@ class _ThroughDetach(TorchFunctionMode):
 
 
 class _Compute(nn.Module):
-    """An activation's `compute` as a module."""
+    """An activation's `compute`, at its matched scale, as a module."""
 
     def __init__(self, activation: Activation):
         super().__init__()
@@ -208,7 +208,7 @@ class _Compute(nn.Module):
 
     def forward(self, inputs: list[Tensor]) -> Tensor:
         with _ThroughDetach():
-            return self.activation.compute(*inputs)
+            return self.activation.compute_at_scale(*inputs)
 
 
 @torch.no_grad()  # otherwise a `with torch.no_grad()` in the activation becomes a subgraph

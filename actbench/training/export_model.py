@@ -216,6 +216,8 @@ def model_type(model: BertSection | GptSection) -> str:
 
 def library_activation(spec: ActivationSpec) -> str | None:
     """The name that `transformers` has for an activation, or None."""
+    if spec.matched_scale is not None:
+        return None
     written = {"name": spec.name, **canonical(spec.name, spec.options)}
     for name, known in ACTIVATIONS.items():
         if written in (known, {**known, "name": GLUS.get(known["name"])}):

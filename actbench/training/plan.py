@@ -29,6 +29,7 @@ from actbench.config.placement import (
     recorded_code,
     user_files,
 )
+from actbench.config.scale import scale_caveats
 from actbench.data.batches import Batch, Mixed, Sequences, TrainingStream, cut, fixed_batches, sequences_for
 from actbench.data.overlap import overlaps
 from actbench.data.packing import TokenData, ValidationSet, prepare_recipe
@@ -161,6 +162,8 @@ def check_activations(recipe: Recipe, say: Say) -> None:
             say(f"warning: the sizes are not matched: a block with {name} has {excess:.0%} more parameters than GELU's")
         if code_hash(name, options=placed[slot].options) is None:
             say(f"warning: {name} has no source file, so an edit to it makes no new run (put it in a file)")
+    for name, caveat in scale_caveats(recipe.model).items():
+        say(f"warning: {name}: {caveat}")
 
 
 def check_copies(recipe: Recipe) -> None:

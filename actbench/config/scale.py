@@ -1,0 +1,76 @@
+"""Resolves `model.activation_scale: matched` into the two constants of each feed-forward block's activation.
+
+The constants are part of the resolved recipe. So a run records them, is named by them, and is loaded with them.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+import math
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from actbench.activations import code_hash, create, get
+from actbench.activations.options import suitable_width
+from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection, MatchedScale
+from actbench.config.placement import POOLER, placement
+
+if TYPE_CHECKING:
+    from actbench.activations import Activation
+    from actbench.activations.scale import Match
+
+Spec = TypeVar("Spec", ActivationSpec, ActivationOverride)
+
+
+def with_matched_scales(model: BertSection | GptSection) -> BertSection | GptSection:
+    """The model with the constants that bring its blocks' activations to GELU's scale. The pooler stays as it is."""
+
+    def matched(spec: Spec) -> Spec:
+        k, c = _match(model, spec.name, spec.__pydantic_extra__ or {}).scale
+        scale = None if (k, c) == (1, 1) else MatchedScale(input=k, output=c)
+        return spec.model_copy(update={"matched_scale": scale})
+
+    overrides = tuple(each if each.slot == POOLER else matched(each) for each in model.activation_overrides)
+    return model.model_copy(update={"activation": matched(model.activation), "activation_overrides": overrides})
+
+
+def scale_caveats(model: BertSection | GptSection) -> dict[str, str]:
+    """Says for each activation of a matched model to which the rule does not apply in full, by its name, why."""
+    if model.activation_scale != "matched":
+        return {}
+    specs = [spec for slot, spec in placement(model).items() if slot != POOLER]
+    caveats = {spec.name: _match(model, spec.name, spec.options).caveat for spec in specs}
+    return {name: caveat for name, caveat in caveats.items() if caveat}
+
+
+def create_scaled(spec: ActivationSpec, width: int | None) -> Activation:
+    """A new module for an activation of a recipe, at its matched scale if it has one. Raises BadInput as `create`."""
+    from actbench.activations.base import Scale
+
+    activation = create(spec.name, width=width, **spec.options)
+    if spec.matched_scale is not None:
+        activation.matched_scale = Scale(spec.matched_scale.input, spec.matched_scale.output)
+    return activation
+
+
+def input_std(model: BertSection | GptSection) -> float:
+    """The standard deviation of GELU's inputs in a new model: sums of `d_model` normalised numbers times weights."""
+    weight_std = model.weight_std
+    if model.family == "bert" and isinstance(model.ffn_in_std, float):
+        weight_std = model.ffn_in_std
+    elif model.family == "bert" and model.norm_placement == "deepnet":  # Xavier's, with DeepNet's gain
+        weight_std = math.sqrt(2 / (model.d_model + model.d_ff)) * (8 * model.n_layers) ** -0.25
+    return weight_std * math.sqrt(model.d_model)
+
+
+def _match(model: BertSection | GptSection, name: str, options: dict[str, Any]) -> Match:
+    return _cached_match(name, code_hash(name, options=options), json.dumps(options), model.d_ff, input_std(model))
+
+
+@functools.cache  # a study asks for every seed and rate; `code` is in the key because a user may edit the file
+def _cached_match(name: str, code: str | None, options_json: str, d_ff: int, std: float) -> Match:
+    from actbench.activations.scale import match
+
+    options = json.loads(options_json)
+    width = suitable_width(get(name), options, d_ff)
+    return match(create(name, width=width, **options), width, std)
