@@ -1,4 +1,4 @@
-"""AdamW and its groups of parameters, and the learning rate as a function of progress."""
+"""The optimiser and its groups of parameters, and the learning rate as a function of progress."""
 
 import math
 from typing import Any
@@ -10,6 +10,7 @@ from actbench.activations import Activation
 from actbench.config.placement import coefficient_settings, format_slots, recipe_slot
 from actbench.config.schema import ActivationOptimizer, OptimizerSection, ScheduleSection
 from actbench.nn.build import activation_parameters, activation_slots
+from actbench.training.muon import MUON, AdamWWithMuon, block_matrices
 
 
 def make_optimizer(model: nn.Module, section: OptimizerSection) -> torch.optim.AdamW:
@@ -17,17 +18,21 @@ def make_optimizer(model: nn.Module, section: OptimizerSection) -> torch.optim.A
 
     Coefficients with equal settings share a group, named "activation" or with its slots. Frozen ones are in no group.
     Each group has its peak rate as "peak_lr", its schedule as "schedule", and as "unfreeze_after" the number of steps
-    for which `unfreeze` keeps it frozen.
+    for which `unfreeze` keeps it frozen. If the section asks for Muon, the blocks' matrices are a group of their own.
     """
     coefficients = activation_parameters(model)
-    others = [p for p in model.parameters() if p.requires_grad and p not in coefficients]
+    trained = [p for p in model.parameters() if p.requires_grad and p not in coefficients]
+    for_muon = block_matrices(model) if section.kind == "muon" else set()
+    others = [p for p in trained if p not in for_muon]
     groups = [
         _group("matrices", [p for p in others if p.ndim >= 2], section.lr, section.weight_decay),
         _group("vectors", [p for p in others if p.ndim < 2], section.lr, 0.0),
         *_activation_groups(model, section),
+        _group(MUON, [p for p in trained if p in for_muon], section.muon_lr or section.lr, section.weight_decay),
     ]
     groups = [group for group in groups if group["params"]]
-    return torch.optim.AdamW(groups, betas=section.betas, eps=section.eps, fused=True)
+    optimizer = AdamWWithMuon if section.kind == "muon" else torch.optim.AdamW
+    return optimizer(groups, betas=section.betas, eps=section.eps, fused=True)
 
 
 def unfreeze(optimizer: torch.optim.Optimizer, step: int) -> None:

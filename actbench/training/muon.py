@@ -1,0 +1,76 @@
+"""Muon (Jordan et al. 2024, kellerjordan.github.io/posts/muon): momentum whose singular values are all set near 1.
+
+Its steps are scaled to the size of AdamW's, so that both can share a rate and a weight decay (Liu et al. 2025, Muon is
+Scalable for LLM Training, arXiv 2502.16982). torch.optim.Muon does the same, but it always computes in bf16, which is
+several times slower on a CPU without bf16 units, and it takes no stack of experts' matrices.
+
+Shapes: O outputs and I inputs of a matrix; the matrices of E experts are (E, O, I).
+"""
+
+import math
+from collections.abc import Callable
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from actbench.nn.attention import Attention
+from actbench.nn.block import FeedForward
+from actbench.nn.experts import MixtureOfExperts
+
+MUON = "muon"  # the name of the group of parameters that Muon trains
+MOMENTUM = 0.95
+ITERATIONS, COEFFICIENTS = 5, (3.4445, -4.7750, 2.0315)  # of the Newton-Schulz iteration, as Jordan et al. tuned them
+ADAMW_RMS = 0.2  # the typical root mean square of AdamW's update
+
+
+class AdamWWithMuon(torch.optim.AdamW):
+    """Trains the group named MUON with Muon and all others with AdamW. It is one optimiser, with one state to save."""
+
+    def step(self, closure: Callable[[], Any] | None = None) -> Any:
+        """Takes one step. Muon's parameters have no gradient afterwards, which is why AdamW passes over them."""
+        with torch.enable_grad():
+            loss = None if closure is None else closure()
+        for group in self.param_groups:
+            if group["name"] == MUON:
+                for weight in group["params"]:
+                    self._muon_step(weight, group["lr"], group["weight_decay"])
+        super().step()
+        return loss
+
+    @torch.no_grad()
+    def _muon_step(self, weight: Tensor, lr: float, weight_decay: float) -> None:
+        gradient, state = weight.grad, self.state[weight]
+        if gradient is None:
+            return
+        if not state:  # AdamW loads no state without a `step`
+            state.update(step=torch.zeros(()), momentum=torch.zeros_like(weight))
+        state["momentum"].lerp_(gradient, 1 - MOMENTUM)
+        direction = orthogonalized(gradient.lerp(state["momentum"], MOMENTUM))  # Nesterov's momentum
+        weight.mul_(1 - lr * weight_decay)
+        weight.add_(direction, alpha=-lr * ADAMW_RMS * math.sqrt(max(weight.shape[-2:])))
+        weight.grad = None
+
+
+def orthogonalized(matrices: Tensor) -> Tensor:
+    """(..., O, I) -> matrices with the same singular vectors, and singular values between about 0.7 and 1.2."""
+    is_tall = matrices.shape[-2] > matrices.shape[-1]
+    x = matrices.mT if is_tall else matrices  # so that x x' is the smaller square
+    x = x.bfloat16() if x.is_cuda and torch.cuda.is_bf16_supported(including_emulation=False) else x
+    x = x / x.norm(dim=(-2, -1), keepdim=True).clamp(min=1e-7)  # no singular value is above 1 now
+    a, b, c = COEFFICIENTS
+    for _ in range(ITERATIONS):
+        gram = x @ x.mT
+        x = a * x + (b * gram + c * gram @ gram) @ x
+    return x.mT if is_tall else x
+
+
+def block_matrices(model: nn.Module) -> set[Tensor]:
+    """The weights of attention and of the feed-forward blocks or experts, without routers, biases and norms."""
+    layers: list[Any] = []
+    for module in model.modules():
+        if isinstance(module, Attention):
+            layers += [module.qkv, module.output]
+        elif isinstance(module, FeedForward | MixtureOfExperts):
+            layers += [module.gate, module.up, module.down]
+    return {layer.weight for layer in layers if layer is not None}
