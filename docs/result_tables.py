@@ -1,7 +1,6 @@
 """The league's tables and figure and RAFT's tables in results.md, from the measurements in results/."""
 
 from collections.abc import Callable
-from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from statistics import fmean
@@ -12,11 +11,10 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
 from actbench.analysis.grids import GRID_SEED
-from actbench.analysis.statistics import Difference, holm, paired_difference
+from actbench.analysis.statistics import Difference, corrected, paired_difference
 from actbench.config.resolve import read_chain
 from actbench.config.shipped import FOLDER
 from actbench.report.figures import save, style
-from actbench.report.findings import loss_verdict
 from actbench.report.league_table import GROUPS as ORDER
 from actbench.report.numbers import fixed, mean_and_sd, mean_sd, p_value
 
@@ -32,13 +30,13 @@ PANELS = {  # title, and the ends of the axis in nats
     "league-wider": ("Decoder, 1.8 M: the best five", (-0.07, 0.11)),
     "league-bert": ("BERT, 0.2 M (wider axis)", (-0.12, 0.33)),
 }
-TITLE = "A tuned GELU is hard to beat in tiny language models. At 1.8 M, PolyNorm beats it."
+TITLE = "Activations as written, in short runs: much of a difference here may be scale"
 CAPTION = (
     "Validation loss minus GELU's, in nats, with 95 % interval. "
     "Rows are grouped by the left panel's verdict, not ranked.\n"
     "At 1.8 M, rbf's lead did not hold on another split and rate; "
     "post hoc, swiglu and geglu are 0.02 below GELU at its learning rate.\n"
-    "500 steps, best of 3 learning rates each, 6 paired seeds; verdicts are corrected for multiple tests. By actbench."
+    "500 steps, best of 3 learning rates each, 6 paired seeds; intervals are corrected for multiple tests. By actbench."
 )
 BERT_BASE = "bert-base-uncased"
 PUBLISHED = {BERT_BASE: "BERT-base", "distilbert-base-uncased": "DistilBERT"}
@@ -66,7 +64,7 @@ def _read(name: str) -> pd.DataFrame:
 
 @cache
 def _differences_by_test(study: str, *models: str) -> dict[tuple[str, str, str], Difference]:
-    """A study's differences by model, activation and partner, with p-values corrected for all of them together."""
+    """A study's differences by model, activation and partner, corrected as one family of tests."""
     runs, differences = _read("league-runs").query(f"seed != {GRID_SEED}"), {}
     stated = read_chain(FOLDER / "studies" / f"{study}.yaml").data.get("comparisons", ())
     pairs = [(pair["activation"], pair["against"]) for pair in stated]
@@ -74,18 +72,18 @@ def _differences_by_test(study: str, *models: str) -> dict[tuple[str, str, str],
         losses = runs[runs["model"] == model].pivot(index="seed", columns="activation", values="validation_loss")
         for name, partner in [*((name, "gelu") for name in losses if name != "gelu"), *pairs]:
             differences[model, name, partner] = paired_difference(dict(losses[name]), dict(losses[partner]))
-    adjusted = zip(differences, holm([difference.p_value for difference in differences.values()]), strict=True)
-    return {key: replace(differences[key], holm_p=p) for key, p in adjusted}
+    return dict(zip(differences, corrected(list(differences.values())), strict=True))
 
 
 def _rows(name: str) -> pd.DataFrame:
-    """A league's table with each activation's `group` and corrected `p`, by group and then by name."""
+    """A league's table with each activation's `group`, corrected `p` and interval, by group and then by name."""
     rows = _read(name).assign(group="baseline", p=float("nan"))
     tests = _differences_by_test("league", "gpt-nano", "bert-short")
     tests = tests | _differences_by_test("league-wider", "gpt-nano-256")
     for index, row in rows.iterrows():
         if difference := tests.get((row["model"], row["activation"], "gelu")):
-            rows.loc[index, ["group", "p"]] = loss_verdict(difference), difference.holm_p
+            rows.loc[index, ["group", "p"]] = difference.loss_verdict, difference.holm_p
+            rows.loc[index, DIFFERENCE[1:]] = difference.interval
     return rows.assign(rank=rows["group"].map(ORDER.index)).sort_values(["rank", "activation"])
 
 

@@ -30,7 +30,8 @@ def test_results_and_differences_hold_the_paired_statistics_and_name_what_is_lef
     runs += [fake_runs.pretrain(tmp_path, "swiglu", 9), fake_runs.pretrain(tmp_path, "relu", finished=False)]
     results, differences, seeds = tables(runs).values()
     assert cells(results, "raf")["validation loss"] == "4.9467 ± 0.0208"
-    assert cells(differences, "raf")["Δ [95 %]"] == "−0.0533 [−0.0677, −0.0390]"
+    assert cells(differences, "raf")["Δ [95 %]"] == "−0.0533 [−0.0740, −0.0326]", "the interval of one of two tests"
+    assert differences.rows[0].values["difference"]["interval_95"] == pytest.approx((-0.0677, -0.0390), abs=1e-4)
     assert cells(differences, "swiglu")["pairs"] == "0 (no seed in common, 4 dropped)"
     assert "5 runs without a partner" in differences.notes[-1] and f"{runs[-1].id} (interrupted)" in results.notes[-1]
     assert [row.values["seeds_needed"] is None for row in seeds.rows] == [False, True], "two pairs are too few to plan"
@@ -55,7 +56,7 @@ def test_stated_comparisons_count_in_the_correction_unless_a_side_is_missing_or_
     table = tables(fake_runs.over_seeds(tmp_path, losses), stated=stated)["stated-differences"]
     first, *others = (row.values["difference"] for row in table.rows)
     assert first["p_value"] == pytest.approx(stats.ttest_rel(losses["raf"], losses["swiglu"]).pvalue)
-    assert others == [None] * 3 and len(table.rows[0].runs) == 6 and "p, Holm of 3" in table.to_text(200)
+    assert others == [None] * 3 and len(table.rows[0].runs) == 6 and first["tests"] == 3
 
 
 def test_all_scores_stand_beside_the_headline(tmp_path):

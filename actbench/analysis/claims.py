@@ -1,7 +1,8 @@
 """A study's pre-registered claim: its verdict, and when it was stated.
 
 A claim is one-sided: in every model it is about, the activation's result is lower (or higher) than the baseline's by
-more than a margin. Its paired t-test replaces that comparison's usual test in Holm's correction.
+more than a margin. Stated before the runs, it is a family of tests of its own; stated later, its paired t-test is
+corrected together with the model's other comparisons.
 """
 
 import math
@@ -40,6 +41,13 @@ class Claim(Section):
     def expected_direction(self) -> Literal["lower", "higher"]:
         """The direction, with its default resolved."""
         return self.direction or ("lower" if self.task is None else "higher")
+
+    def is_about(self, comparison: Comparison) -> bool:
+        """Whether this is the claim's activation against the baseline, in one of the claim's models."""
+        cohort = comparison.cohort
+        if comparison.stated or cohort.text is not None or not _covers(self, cohort):
+            return False
+        return cohort.find_variant(self.activation) is comparison.variant
 
 
 class Statement(Section):
@@ -100,12 +108,11 @@ def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
     if not covered:
         finding = Finding(claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, comparisons))
         return finding.verdict, (finding,)
-    claimed = {
-        c.cohort: c for c in comparisons if c.cohort in covered and c.cohort.find_variant(claim.activation) is c.variant
-    }
-    p_values = {c: c.difference.p_value for c in family.all if c.difference}
-    p_values |= {c: _p_value(claim, c.difference) for c in claimed.values() if c.difference}
-    adjusted = dict(zip(p_values, holm(list(p_values.values())), strict=True))
+    claimed = {c.cohort: c for c in comparisons if claim.is_about(c)}
+    adjusted: dict[Comparison, float | None] = {}
+    for question in family.questions:
+        p_values = [_p_value(claim, comparison) for comparison in question]
+        adjusted |= zip(question, holm(p_values), strict=True)
     findings = [
         _finding(claim, claimed[cohort], family.baseline, adjusted.get(claimed[cohort]))
         if cohort in claimed
@@ -154,9 +161,15 @@ def _excess(claim: Claim, difference: Difference) -> float:
     return (mean if claim.expected_direction == "higher" else -mean) - claim.margin
 
 
-def _p_value(claim: Claim, difference: Difference) -> float | None:
-    """Returns the two-sided p of the paired t-test against the margin; None where the differences have no interval."""
-    if difference.sd is None:
+def _p_value(claim: Claim, comparison: Comparison) -> float | None:
+    """Returns the two-sided p of the paired t-test, against the claim's margin if the claim is about the comparison.
+
+    None where the differences have no interval.
+    """
+    difference = comparison.difference
+    if difference is None or difference.sd is None:
         return None
+    if not claim.is_about(comparison):
+        return difference.p_value
     t = _excess(claim, difference) / difference.sd * math.sqrt(difference.pairs)
     return float(2 * stats.t.sf(abs(t), difference.pairs - 1))

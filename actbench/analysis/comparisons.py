@@ -1,19 +1,21 @@
 """Compares every finished run with its cohort's baseline, and any additional pairs that a study lists."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 
 from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped, seed_key
 from actbench.analysis.statistics import (
+    MARGIN,
     Aggregate,
     Difference,
     Spread,
-    holm,
+    corrected,
     mean_by_pretraining,
     paired_difference,
     spread,
 )
+from actbench.config.placement import is_scaled
 from actbench.config.section import Section
 from actbench.store import Run
 
@@ -40,10 +42,16 @@ class Comparison:
     is_baseline: bool = False
     stated: bool = False
 
+    @property
+    def is_at_matched_scale(self) -> bool:
+        """Whether either side's activation was brought to GELU's scale."""
+        sides = [self.variant] if self.partner is None else [self.variant, self.partner]
+        return any(is_scaled(side.first.recipe.model) for side in sides)
+
 
 @dataclass(frozen=True)
 class Family:
-    """All comparisons with `baseline`, plus the `stated` pairs; their p-values are adjusted together."""
+    """All comparisons with `baseline`, plus the `stated` pairs."""
 
     baseline: str
     cohorts: Sequence[Cohort]  # those with a result, including pretrained checkpoints
@@ -56,12 +64,25 @@ class Family:
     unfinished: Sequence[Run]
     without_results: Sequence[Cohort]  # training cohorts with no finished run
     chosen: Sequence[str]  # settings chosen by grid search on the selection set
+    is_claimed: Callable[[Comparison], bool]  # by a claim that was stated before the runs
 
     @property
     def all(self) -> tuple[Comparison, ...]:
         """The comparisons with the baseline, followed by the stated pairs."""
         to_baseline = self.pretraining + self.finetuning + self.transfer + self.evaluation + self.zero_shot
         return to_baseline + tuple(comparison for _, comparisons in self.stated for comparison in comparisons)
+
+    @property
+    def questions(self) -> list[list[Comparison]]:
+        """The comparisons whose tests are corrected together.
+
+        A claim that was stated in advance is a question of its own. So is each model, as written and at matched scale.
+        """
+
+        def question(comparison: Comparison) -> tuple[str, bool] | None:
+            return None if self.is_claimed(comparison) else (comparison.cohort.name, comparison.is_at_matched_scale)
+
+        return list(grouped(self.all, question).values())
 
     @property
     def on_tasks(self) -> tuple[Comparison, ...]:
@@ -91,12 +112,18 @@ class Family:
 
 
 def compare(
-    runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), stated: Sequence[PlannedComparison] = ()
+    runs: Sequence[Run],
+    baseline: str,
+    chosen: Sequence[str] = (),
+    stated: Sequence[PlannedComparison] = (),
+    margin: float = MARGIN,
+    is_claimed: Callable[[Comparison], bool] = lambda comparison: False,
 ) -> Family:
     """Compares the finished runs within their cohorts, the baseline first.
 
     Analyses and runs with a non-finite score have no result and are skipped.
-    `chosen` are the fine-tuning settings of a grid, see `cohorts`.
+    `chosen` are the fine-tuning settings of a grid, see `cohorts`. Losses within `margin` are level.
+    `is_claimed` picks the comparisons of a claim that was stated in advance, see `Family.questions`.
     """
     runs = [run for run in runs if run.kind != ANALYSIS]
     finished, without_results = cohorts_by_result(runs, chosen)
@@ -117,11 +144,18 @@ def compare(
         unfinished=[run for run in runs if run.status != "finished"],
         without_results=without_results,
         chosen=[key for key in chosen if "." not in key],
+        is_claimed=is_claimed,
     )
-    p_values = holm([c.difference.p_value if c.difference else None for c in family.all])
-    for comparison, p in zip(family.all, p_values, strict=True):
-        comparison.difference = comparison.difference and replace(comparison.difference, holm_p=p)
+    for comparisons in family.questions:
+        _correct(comparisons, margin)
     return family
+
+
+def _correct(comparisons: Sequence[Comparison], margin: float) -> None:
+    """Corrects the comparisons' differences as one family of tests, and gives those of losses their margin."""
+    differences = {comparison: comparison.difference for comparison in comparisons if comparison.difference}
+    for comparison, difference in zip(differences, corrected(list(differences.values())), strict=True):
+        comparison.difference = replace(difference, margin=margin if comparison.cohort.task is None else None)
 
 
 def cohorts_by_result(runs: Sequence[Run], chosen: Sequence[str] = ()) -> tuple[list[Cohort], list[Cohort]]:

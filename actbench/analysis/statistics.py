@@ -11,20 +11,22 @@ bootstrap intervals, docs/statistics.md shows the numbers.
 import math
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import groupby
 from statistics import fmean, stdev
-from typing import Any
+from typing import Any, Literal
 
 import numpy as np
 from scipy import optimize, special, stats
 
 Interval = tuple[float, float]
 Aggregate = Callable[[Mapping[Any, float]], Mapping[Any, float]]  # reduces values by seed to independent samples
+LossVerdict = Literal["better", "worse", "level", "not shown", "too few seeds"]
 
 ENOUGH_PAIRS = 6  # the minimum for a permutation test to reach significance at 5 %: 2 / 2**6 = 0.031
 CONFIDENCE = 0.95
+MARGIN = 0.01  # nats, or 1 % of perplexity: losses that differ by less are level, unless a study says otherwise
 TAIL = (1 - CONFIDENCE) / 2
 RESAMPLES = 9_999  # a permutation test is exact up to 13 pairs, 2**13 = 8192; above, it samples this many sign flips
 RANDOM_SEED = 0  # the same runs give the same numbers
@@ -62,12 +64,39 @@ class Difference:
     pairs: int
     dropped: int  # runs without a partner
     caution: str  # why the result is inconclusive, or empty
+    tests: int = 1  # the size of its family of tests
+    interval: Interval | None = None  # `interval_95` as wide as Holm's correction makes it; see `corrected`
+    margin: float | None = None  # within which it counts as level; None for a score
 
     @property
     def is_significant(self) -> bool:
         """Whether the difference is significant: enough pairs, and an adjusted p of at most 5 %."""
         p = self.p_value if self.holm_p is None else self.holm_p
         return self.pairs >= ENOUGH_PAIRS and p is not None and p <= 1 - CONFIDENCE
+
+    @property
+    def is_level(self) -> bool:
+        """Whether the two are equivalent: enough pairs, and the whole interval within the margin.
+
+        That is two one-sided tests (Schuirmann 1987), each at 2.5 % or less.
+        """
+        if self.margin is None or self.pairs < ENOUGH_PAIRS:
+            return False
+        if self.interval is None:
+            return self.mean == 0  # every pair has one loss
+        low, high = self.interval
+        return -self.margin < low and high < self.margin
+
+    @property
+    def loss_verdict(self) -> LossVerdict:
+        """The verdict on a difference of losses. One that is significant but within the margin is level."""
+        if self.pairs < ENOUGH_PAIRS:
+            return "too few seeds"
+        if self.is_level:
+            return "level"
+        if self.mean is None or not self.is_significant:
+            return "not shown"
+        return "better" if self.mean < 0 else "worse"
 
 
 def spread(values: Iterable[float]) -> Spread:
@@ -107,6 +136,7 @@ def paired_difference(
     return difference(
         sd=sd,
         interval_95=(float(low), float(high)),
+        interval=(float(low), float(high)),
         bootstrap_interval_95=studentised_interval(values) if n >= ENOUGH_PAIRS else None,
         p_value=float(test.pvalue),
         permutation_p=permutation_p(values),
@@ -186,6 +216,34 @@ def holm(p_values: Sequence[float | None]) -> list[float | None]:
     for rank, (p, index) in enumerate(tested):
         adjusted[index] = highest = max(highest, min(1.0, (len(tested) - rank) * p))
     return adjusted
+
+
+def corrected(family: Sequence[Difference]) -> list[Difference]:
+    """Corrects a family of tests by Holm's method: p-values, and intervals that agree with them.
+
+    The method tests the smallest of m p-values at 5 % / m, the next at 5 % / (m - 1), and so on, until one is too
+    large. Each interval has the level at which its difference was tested; after that one, all share its level. So an
+    interval excludes zero exactly if the adjusted p is at most 5 %.
+    """
+    adjusted = holm([difference.p_value for difference in family])
+    p_values = [difference.p_value for difference in family if difference.p_value is not None]
+    not_rejected = sum(p > 1 - CONFIDENCE for p in adjusted if p is not None)
+    results = []
+    for difference, holm_p in zip(family, adjusted, strict=True):
+        interval = None
+        if difference.p_value is not None:
+            remaining = sum(p >= difference.p_value for p in p_values)
+            interval = _t_interval(difference, tests=max(remaining, not_rejected))
+        results.append(replace(difference, holm_p=holm_p, tests=len(p_values), interval=interval))
+    return results
+
+
+def _t_interval(difference: Difference, tests: int) -> Interval:
+    """The t-interval at a level of 5 % / `tests`."""
+    assert difference.mean is not None and difference.sd is not None
+    error = difference.sd / math.sqrt(difference.pairs)
+    half_width = float(stats.t.isf(TAIL / tests, difference.pairs - 1)) * error
+    return difference.mean - half_width, difference.mean + half_width
 
 
 def power(difference: float, sd: float, n: int, tests: int = 1) -> float:

@@ -48,6 +48,12 @@ def _expanded(folder: Path) -> Path:
     return user_path(folder)
 
 
+def _positive(parameter: typer.CallbackParam, number: float) -> float:
+    if not 0 < number < float("inf"):
+        raise BadInput(Problem(f"{number:g} is not a positive number", f"--{parameter.name}", hint="as in 0.01"))
+    return number
+
+
 def _existing(context: typer.Context, parameter: typer.CallbackParam, folder: Path) -> Path:
     """The folder. Raises BadInput when it was named on the command line and does not exist."""
     source = context.get_parameter_source(str(parameter.name))
@@ -56,6 +62,9 @@ def _existing(context: typer.Context, parameter: typer.CallbackParam, folder: Pa
     return _expanded(folder)
 
 
+MarginOption = Annotated[
+    float, typer.Option(help="Losses that surely differ by less, in nats, are level.", callback=_positive)
+]
 RunsOption = Annotated[
     Path, typer.Option("--runs", envvar="ACTBENCH_RUNS", help="Folder that holds the runs.", callback=_expanded)
 ]

@@ -11,6 +11,7 @@ from actbench.cli.options import (
     AllRunsArgument,
     JsonOption,
     LookInOption,
+    MarginOption,
     OptionalRunsArgument,
     RunArgument,
     RunsOption,
@@ -336,6 +337,7 @@ def test(
         str, typer.Option(metavar="KEYS", help="Fine-tuning settings chosen on the selection set, as in lr.")
     ] = "",
     power: Annotated[float, typer.Option(help="Statistical power, between 0.05 and 1.")] = 0.8,
+    margin: MarginOption = 0.01,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
@@ -362,7 +364,7 @@ def test(
     from actbench.report.findings import findings
 
     chosen = runs_to_compare(run, runs, where)
-    family = compare_with_baseline(chosen, baseline or "gelu", settings)
+    family = compare_with_baseline(chosen, baseline or "gelu", settings, margin=margin)
     if not family.all:
         message = f"there are no runs in {runs}/" if where is None else f"no run in {runs}/ matches '{where}'"
         if any(run.manifest is not None for run in chosen):

@@ -27,6 +27,10 @@ D_Z = (
     "d_z: the mean difference in standard deviations of the paired differences, with Hedges' correction. "
     "p: paired t-test; permutation p: sign-flip test of the mean, in brackets the smallest p that these pairs allow."
 )
+HOLM = (
+    "Holm: corrected for the number of comparisons in brackets. The interval of Δ is corrected too, so it excludes "
+    "zero exactly if that p is at most 0.05. The other intervals are not corrected."
+)
 NOT_FOUND = "no model has finished runs of both, or one of them is the baseline"
 BOOTSTRAP = "Δ has a t-interval. With 6 pairs or more, a studentised bootstrap interval is given too."
 ONE_PRETRAINING = (
@@ -68,7 +72,7 @@ def differences_table(family: Family, comparisons: Sequence[Comparison], results
     better = ", in points; above zero is better" if result == "score" else "; below zero is better"
     title = f"{results.title.partition(':')[0]}: paired difference of {result} to {family.baseline}{better}"
     rows = [{**row_of(c), "difference": asdict(c.difference)} for c in comparisons if c.difference]
-    return _differences(family, f"{results.name}-differences", title, columns, rows)
+    return _differences(f"{results.name}-differences", title, columns, rows)
 
 
 def stated_differences(family: Family) -> Table:
@@ -86,7 +90,7 @@ def stated_differences(family: Family) -> Table:
         text("of", lambda row: row.get("_task") or row.get("text") or ("model" in row and "pre-training") or None),
         text("difference", lambda row: f"{row['activation']} − {row['against']}"),
     ]
-    return _differences(family, "stated-differences", title, columns, rows)
+    return _differences("stated-differences", title, columns, rows)
 
 
 def one_pretraining_table(family: Family) -> Table:
@@ -243,20 +247,22 @@ def _format_pairs(difference: Mapping[str, Any]) -> str:
     return f"{difference['pairs']} ({remarks})" if remarks else str(difference["pairs"])
 
 
-def _differences(
-    family: Family, name: str, title: str, names: Sequence[Column], rows: Sequence[Mapping[str, Any]]
-) -> Table:
+def _differences(name: str, title: str, names: Sequence[Column], rows: Sequence[Mapping[str, Any]]) -> Table:
     """A table of differences; its notes say where the bootstrap disagrees, and how many runs have no partner."""
     compared = [(row, row["difference"]) for row in rows if row["difference"]]
     resampled = any(difference["bootstrap_interval_95"] for _, difference in compared)
 
     def change(row: Mapping[str, Any]) -> str | None:
         difference, digits = row["difference"], scale_of(row.get("task")).digits
-        return difference and with_interval(difference["mean"], difference["interval_95"], digits, "+")
+        return difference and with_interval(difference["mean"], difference["interval"], digits, "+")
 
     def bootstrap(row: Mapping[str, Any]) -> str | None:
         ends = row["difference"] and row["difference"]["bootstrap_interval_95"]
         return ends and interval(ends, scale_of(row.get("task")).digits)
+
+    def holm(difference: Mapping[str, Any]) -> str:
+        p = difference["holm_p"]
+        return "–" if p is None else f"{p_value(p)} ({difference['tests']})"
 
     def permutation(difference: Mapping[str, Any]) -> str:
         p = difference["permutation_p"]
@@ -268,11 +274,11 @@ def _differences(
         *([number("bootstrap [95 %]", bootstrap)] if resampled else []),
         estimate("d_z [95 %]", "difference", "d_z", 2, "+", interval="d_z_interval_95"),
         number("p", "difference.p_value", p_value),
-        number(f"p, Holm of {family.tested}" if family.tested else "p, Holm", "difference.holm_p", p_value),
+        number("p, Holm (of)", "difference", holm),
         number("permutation p (least)", "difference", permutation),
         text("pairs", lambda row: _format_pairs(row["difference"]) if row["difference"] else NOT_FOUND),
     ]
-    notes = [D_Z, *([BOOTSTRAP] if resampled else [])]
+    notes = [HOLM, D_Z, *([BOOTSTRAP] if resampled else [])]
     for row, difference in compared:
         t, studentised = difference["interval_95"], difference["bootstrap_interval_95"]
         if studentised and (t[0] <= 0 <= t[1]) != (studentised[0] <= 0 <= studentised[1]):

@@ -75,7 +75,7 @@ def _dots(comparisons: Sequence[Comparison]) -> list[Dot]:
             dots.append(Dot(label, 0.0, (0.0, 0.0), True, "baseline"))
         elif difference is not None and (mean := difference.mean) is not None:
             text = significant(mean, scale.digits - 1, "+")
-            dots.append(Dot(label, mean, difference.interval_95 or (mean, mean), difference.is_significant, text))
+            dots.append(Dot(label, mean, difference.interval or (mean, mean), difference.is_significant, text))
     return sorted(dots, key=lambda dot: -scale.better * dot.mean)
 
 

@@ -8,7 +8,7 @@ from typing import Any
 from actbench.analysis.claims import Change, Claim, Finding, Statement, Verdict, changes, judge
 from actbench.analysis.cohorts import grouped, measure_of
 from actbench.analysis.comparisons import Comparison, Family
-from actbench.analysis.statistics import ENOUGH_PAIRS, Difference
+from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config.placement import short_name
 from actbench.report.numbers import join, p_value, plural, scale_of, significant, value_range, with_interval
 from actbench.report.score_tables import task_name
@@ -27,21 +27,12 @@ MEANING: dict[Verdict, str] = {
 }
 
 
-def loss_verdict(difference: Difference) -> str:
-    """The verdict on a difference of losses."""
-    if difference.pairs < ENOUGH_PAIRS:
-        return "too few seeds"
-    if difference.mean is None or not difference.is_significant:
-        return "not shown"
-    return "better" if difference.mean < 0 else "worse"
-
-
 def findings(family: Family) -> dict[str, list[str]]:
-    """Returns each model's findings: its significant differences, then why the others are inconclusive."""
+    """Returns each model's findings: what is better or worse, what is level, and why the others are inconclusive."""
     untested, by_model = family.checkpoint_estimates, {}
     for model, comparisons in grouped(family.all, lambda comparison: comparison.cohort.name).items():
         tested = [comparison for comparison in comparisons if comparison not in untested]
-        sentences = [*_significant(tested), *_inconclusive(tested, family.baseline)]
+        sentences = [*_significant(tested), *_level(tested), *_inconclusive(tested, family.baseline)]
         if estimates := [_estimate(untested[comparison]) for comparison in comparisons if comparison in untested]:
             sentences += [*estimates, ONE_CHECKPOINT]
         sentences += _without_result(comparisons)
@@ -64,12 +55,25 @@ def _significant(comparisons: Sequence[Comparison]) -> list[str]:
     sentences = []
     for comparison in comparisons:
         difference, partner, scale = comparison.difference, comparison.partner, scale_of(comparison.cohort.task)
-        if partner and difference and difference.is_significant and difference.mean is not None:
+        if partner and difference and difference.mean and difference.is_significant and not difference.is_level:
             gain, where = scale.better * difference.mean, _task_or_text(comparison)
             amount = f"{significant(abs(gain), scale.digits - 1)} {scale.unit} {'better' if gain > 0 else 'worse'}"
             sentence = f"{f'On {where}, ' if where else ''}{comparison.variant.label} is {amount} than {partner.label}."
             sentences.append((scale.better, -gain, sentence))
     return [sentence for *_, sentence in sorted(sentences, key=lambda item: item[:2])]
+
+
+def _level(comparisons: Sequence[Comparison]) -> Iterator[str]:
+    """Yields one sentence for all activations that are level with the same partner on the same text."""
+    labels: dict[tuple[str, str, float | None], list[str]] = {}
+    for comparison in comparisons:
+        difference, partner = comparison.difference, comparison.partner
+        if partner and difference and difference.is_level:
+            key = (_task_or_text(comparison), partner.label, difference.margin)
+            labels.setdefault(key, []).append(comparison.variant.label)
+    for (where, against, margin), level in labels.items():
+        subject = f"{join(level)} {'is' if len(level) == 1 else 'are'}"
+        yield f"{f'On {where}, ' if where else ''}{subject} level with {against}: within {margin:g} nats of it."
 
 
 def _inconclusive(comparisons: Sequence[Comparison], baseline: str) -> Iterator[str]:
@@ -78,7 +82,7 @@ def _inconclusive(comparisons: Sequence[Comparison], baseline: str) -> Iterator[
     reasons: dict[tuple[str, str, str], list[str]] = {}
     for comparison in comparisons:
         difference = comparison.difference
-        if comparison.is_baseline or (difference and difference.is_significant):
+        if comparison.is_baseline or (difference and (difference.is_significant or difference.is_level)):
             continue
         against, reason = "", comparison.cohort.why_not_found(baseline)
         if difference and comparison.partner:
@@ -188,7 +192,7 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
             for result in results
         ],
     }
-    reasons = tuple(f"{result.model}: {result.verdict}, {_reason(result, claim, family)}." for result in results)
+    reasons = tuple(f"{result.model}: {result.verdict}, {_reason(result, claim)}." for result in results)
     tested = " ".join(filter(None, (tested, preregistration(statements))))
     meaning = MEANING[verdict] + ("" if statements else " No record says that the claim was stated before the runs.")
     if missing := len(family.unfinished) + not_begun:
@@ -216,12 +220,12 @@ def _late(change: Change) -> str:
     return f"{parts.capitalize()} {be} {change.verb} after {runs}."
 
 
-def _reason(finding: Finding, claim: Claim, family: Family) -> str:
+def _reason(finding: Finding, claim: Claim) -> str:
     difference = finding.difference
     if difference is None or difference.mean is None:
         return finding.why
     scale = scale_of(claim.task)
-    measured = with_interval(difference.mean, difference.interval_95, scale.digits, "+")
+    measured = with_interval(difference.mean, difference.interval, scale.digits, "+")
     over = f"{measured} {scale.unit} over {plural(difference.pairs, 'seed')}"
     if finding.why == "too few seeds":
         return f"{over}; it takes {ENOUGH_PAIRS} to conclude"
@@ -229,4 +233,5 @@ def _reason(finding: Finding, claim: Claim, family: Family) -> str:
         return f"{over}; {finding.why}"
     against = f" against the margin of {claim.margin:g}" if claim.margin else ""
     p = f"p = {p_value(finding.p_value)}".replace("= <", "<")
-    return f"{over}; paired t-test{against}, {p} after Holm's correction for {plural(family.tested, 'comparison')}"
+    correction = f" after Holm's correction for {difference.tests} comparisons" if difference.tests > 1 else ""
+    return f"{over}; paired t-test{against}, {p}{correction}"

@@ -7,14 +7,15 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.speedups import token_speedups
 from actbench.errors import BadInput
-from actbench.report.findings import loss_verdict
 from actbench.report.numbers import fixed, join, p_value
 from actbench.report.score_tables import ACTIVATION, MODEL, row_of
 from actbench.report.table import Table, estimate, number, text, value_at
 
 MIN_ACTIVATIONS = 4  # per model; with fewer, the table would only repeat the findings
-GROUPS = ("better", "baseline", "not shown", "worse", "too few seeds")
+GROUPS = ("better", "baseline", "level", "not shown", "worse", "too few seeds")
+EXPORTED = ("mean", "interval_95", "holm_p", "interval", "margin")  # of a difference
 NOTES = (
+    "Intervals are corrected for the number of comparisons. Level: the whole interval is within the study's margin.",
     "Within a group the names are in alphabetical order: each is tested against the baseline, not against the others.",
     "Tokens, seconds: the cost of reaching the baseline's final loss, in percent of the baseline's cost. If that "
     "is not known for every seed, the cell shows how many seeds reached it.",
@@ -35,7 +36,7 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
         MODEL,
         text("group"),
         ACTIVATION,
-        estimate("Δ loss [95 %]", "difference", "mean", 3, "+"),
+        estimate("Δ loss [95 %]", "difference", "mean", 3, "+", interval="interval"),
         number("p, Holm", "difference.holm_p", p_value),
         *(number(key, f"_recipe.{key}") for key in keys),
         number(f"best speed × {family.baseline}", "speed_ratio", fixed(2)),
@@ -61,9 +62,9 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
         percent = 100 / speedup.ratio if speedup and speedup.ratio else None
         yield {
             **row_of(comparison),
-            "group": loss_verdict(difference) if difference else "baseline",
+            "group": difference.loss_verdict if difference else "baseline",
             "validation_loss": comparison.value.mean,
-            "difference": difference and {key: getattr(difference, key) for key in ("mean", "interval_95", "holm_p")},
+            "difference": difference and {key: getattr(difference, key) for key in EXPORTED},
             "chosen": {key: value_at(variant.first.info["recipe"], key) for key in keys},
             "speed_ratio": speed,
             "tokens": speedup and {"percent": percent, "reached": speedup.reached, "pairs": len(speedup.crossings)},

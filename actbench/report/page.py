@@ -16,11 +16,20 @@ from markupsafe import Markup
 from actbench.analysis.approximation import StoredFits
 from actbench.analysis.claims import Claim, Statement
 from actbench.analysis.cohorts import ANALYSIS, seed_key
-from actbench.analysis.comparisons import PlannedComparison, compare
+from actbench.analysis.comparisons import Comparison, PlannedComparison, compare
 from actbench.analysis.labels import label
+from actbench.analysis.statistics import MARGIN
 from actbench.errors import BadInput, plain
 from actbench.report.caveats import caveats
-from actbench.report.findings import PROVISIONAL, ClaimText, claim_text, describe_runs, findings, late_changes
+from actbench.report.findings import (
+    PROVISIONAL,
+    ClaimText,
+    claim_text,
+    describe_runs,
+    findings,
+    late_changes,
+    preregistration,
+)
 from actbench.report.numbers import plural
 from actbench.report.score_tables import unigram_notes
 from actbench.report.sections import Contents, Picture, Section
@@ -46,6 +55,11 @@ class StudyText:
     comparisons: tuple[PlannedComparison, ...] = ()
     statements: tuple[Statement, ...] = ()
     not_begun: int = 0  # the number of runs that have not started
+    margin: float = MARGIN  # nats within which losses are level
+
+    def is_claimed(self, comparison: Comparison) -> bool:
+        """Whether the comparison is one of the claim's, and the claim was stated before any run was finished."""
+        return self.claim is not None and bool(preregistration(self.statements)) and self.claim.is_about(comparison)
 
 
 @dataclass(frozen=True)
@@ -82,7 +96,7 @@ def write_report(
     finished = [run for run in runs if run.status == "finished"]
     if not finished:
         raise BadInput("nothing to report: none of the runs is finished")
-    family = compare(runs, baseline, chosen, text.comparisons)
+    family = compare(runs, baseline, chosen, text.comparisons, text.margin, text.is_claimed)
     contents = Contents(folder, family, chosen)
     missing = f"Not started: {plural(text.not_begun, 'run')} of the study."
     if any(not cohort.from_checkpoint for cohort in family.cohorts):  # a checkpoint gets no verdicts

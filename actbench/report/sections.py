@@ -30,8 +30,8 @@ from actbench.store import Run, identity_hash
 
 MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes
 DIFFERENCES_CAPTION = (
-    "Bars are 95 % intervals. A hollow dot may be chance. A filled dot is a significant difference: "
-    f"{ENOUGH_PAIRS} seeds or more, and p ≤ 0.05 after correction for the number of comparisons."
+    "Bars are 95 % intervals, corrected for the number of comparisons. A filled dot is a significant difference: "
+    f"{ENOUGH_PAIRS} seeds or more, and a bar that excludes zero. A hollow dot may be chance."
 )
 
 

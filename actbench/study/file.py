@@ -39,13 +39,14 @@ class Changes:
 class Job:
     """One pre-training run of a study and its follow-ups; `places` has each follow-up's (location, key) in the file.
 
-    `points` are its recipes at the other points of the experiment's grid.
+    `points` are its recipes at the other points of the experiment's grid, which may be extended if `extend_grid`.
     """
 
     recipe: Recipe
     follow_ups: tuple[FollowUp, ...]
     places: tuple[tuple[str, str], ...]
     points: tuple[Recipe, ...] = ()
+    extend_grid: bool = False
 
 
 @dataclass(frozen=True)
@@ -92,7 +93,7 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
             in_recipes.update(*(point.places for point in points))
             try:
                 first, *others = map(resolve, points)
-                jobs[-1].append(Job(first, experiment.follow_ups, places, tuple(others)))
+                jobs[-1].append(Job(first, experiment.follow_ups, places, tuple(others), experiment.extend_grid))
             except BadInput as error:
                 problems += error.problems
         warnings += _without_effect(recipe_changes, experiment, i + 1, in_recipes)

@@ -22,17 +22,21 @@ from actbench.study.tasks import Task, plan_run
 from actbench.training.import_model import ImportPlan
 from actbench.training.plan import Plan, folder_of
 
+MAX_EXTENSIONS = 6  # rates that are added to a grid: one that doubles them then reaches 64 times as far
+
 
 @dataclass(frozen=True)
 class Node:
     """One pre-training run, or a published checkpoint, and its follow-ups.
 
     With a grid there is one plan per point; `trials`, which are runs with a separate seed, select the best.
+    `extensions` is the number of rates that may still be added to the grid.
     """
 
     plans: tuple[Plan | ImportPlan, ...]
     follow_ups: tuple[FollowUp, ...]
     trials: tuple[Path, ...] = ()
+    extensions: int = 0
 
     @property
     def best(self) -> int | None:
@@ -43,6 +47,17 @@ class Node:
         losses = {point: run.summary["validation_loss"] for point, run in enumerate(runs) if run.manifest is not None}
         ended = all(point in losses or run.diverged for point, run in enumerate(runs))
         return min(losses, key=lambda point: losses[point]) if ended and losses else None
+
+    def next_rate(self) -> float | None:
+        """The learning rate to add to the grid: a step beyond the best, if that is the lowest or the highest."""
+        if not self.extensions or self.best is None:
+            return None
+        best = self.plan.recipe.optimizer.lr
+        rates = sorted({plan.recipe.optimizer.lr for plan in self.plans})
+        if rates[0] < best < rates[-1]:
+            return None
+        neighbour = rates[1] if best == rates[0] else rates[-2]
+        return float(f"{best * best / neighbour:.3g}")
 
     @property
     def plan(self) -> Plan | ImportPlan:
@@ -85,6 +100,21 @@ class Graph:
     def titles(self) -> dict[FollowUp, str]:
         """A short, unique title for each follow-up."""
         return follow_up_titles(follow_up for node in self.nodes for follow_up in node.follow_ups)
+
+    def extended(self) -> "Graph":
+        """The study with the rates that its finished trials ask for, and with trials of those rates."""
+        nodes, new_trials = [], {}
+        for node in self.nodes:
+            while (rate := node.next_rate()) is not None:
+                recipe = node.plan.recipe
+                recipe = recipe.model_copy(update={"optimizer": recipe.optimizer.model_copy(update={"lr": rate})})
+                point = _replanned(node.plan, recipe, self.runs)
+                trial = _replanned(node.plan, recipe.model_copy(update={"seed": GRID_SEED}), self.runs)
+                node = Node((*node.plans, point), node.follow_ups, (*node.trials, trial.folder), node.extensions - 1)
+                if trial.folder not in self.trials:
+                    new_trials[trial.folder] = Node((trial,), ())
+            nodes.append(node)
+        return replace(self, nodes=(*new_trials.values(), *nodes))
 
     def follow_up_runs(self, node: Node, follow_up: FollowUp) -> list[Run]:
         """The runs of a finished node's follow-up, as they are now. Raises BadInput when its data cannot be read."""
@@ -182,12 +212,13 @@ def plan_graph(loaded: LoadedStudy, runs: Path, say: Say) -> Graph:
         others = nodes[folders].follow_ups if folders in nodes else ()
         possible = (follow_up for follow_up in job.follow_ups if expected_runs(follow_up, recipe))
         follow_ups = tuple(dict.fromkeys([*others, *possible]))
-        nodes[folders] = Node(tuple(plans), follow_ups, tuple(trial.folder for trial in trials))
+        extensions = MAX_EXTENSIONS if job.extend_grid else 0
+        nodes[folders] = Node(tuple(plans), follow_ups, tuple(trial.folder for trial in trials), extensions)
     if problems:
         raise BadInput(list(dict.fromkeys(problems)))
     for follow_up in dict.fromkeys(follow_up for node in nodes.values() for follow_up in node.follow_ups):
         announce(follow_up, runs, say)
-    return Graph(loaded.study, tuple(nodes.values()), runs)
+    return Graph(loaded.study, tuple(nodes.values()), runs).extended()
 
 
 def _preparation_key(recipe: Recipe) -> str:

@@ -59,6 +59,7 @@ def run_study(
     tasks = scheduler.first_tasks()
     say(f"finished runs: {finished}; tasks to do: {scheduler.total}")
     run_tasks(launcher, tasks, scheduler.ended, STOPPED)
+    graph, part = graph.extended(), scheduler.graph
     if waiting := sum(node.best is None for node in part.nodes):
         say(f"not started: {plural(waiting, 'run')}, since trials of the grid have failed")
     with interruptible(STOPPED):
@@ -84,7 +85,8 @@ def report_study(graph: Graph, say: Say) -> tuple[Path | None, int]:
     report = graph.folder / "report.html"
     say(f"writing {report}")
     missing = sum(node.best is None for node in graph.nodes) + len(known) - len(begun)
-    text = StudyText(study.title, study.about, study.claim, study.comparisons, _statements(graph, finished), missing)
+    statements = _statements(graph, finished)
+    text = StudyText(study.title, study.about, study.claim, study.comparisons, statements, missing, study.margin)
     fits = None
     if study.approximation is not None:
         from actbench.analysis.approximation import stored_fits
@@ -183,7 +185,16 @@ class _Scheduler:
         return tasks
 
     def _after_trials(self) -> list[Task]:
-        return [] if self.trials else self._new_tasks(node for node in self.graph.nodes if node.trials)
+        """Once all trials have ended: the trials of rates that extend a grid or, without any, the runs that waited."""
+        if self.trials:
+            return []
+        known, self.graph = self.graph.trials, self.graph.extended()
+        added = self.graph.trials - known
+        if tasks := self._new_tasks(node for node in self.graph.nodes if node.run.id in added):
+            self.trials = {task.run_ids[0] for task in tasks}
+            self.total += len(tasks)
+            return tasks
+        return self._new_tasks(node for node in self.graph.nodes if node.trials)
 
     def _new_tasks(self, nodes: Iterable[Node]) -> list[Task]:
         """The nodes' runnable tasks, without the runs that were already submitted."""

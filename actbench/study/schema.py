@@ -10,12 +10,12 @@ from pydantic import Field
 
 from actbench.analysis.claims import Claim
 from actbench.analysis.comparisons import PlannedComparison
-from actbench.analysis.statistics import ENOUGH_PAIRS
+from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
 from actbench.config import Recipe
 from actbench.config.approximation import ApproximationSection
 from actbench.config.finetuning import WITHOUT_COEFFICIENTS
 from actbench.config.placement import activation_in_label, short_name
-from actbench.config.section import PathText, Section, Several
+from actbench.config.section import PathText, PositiveFloat, Section, Several
 from actbench.errors import BadInput, nearest
 from actbench.files import why_no_folder
 from actbench.study.follow_ups import HUB, KNOWN_TASKS, FinetuneFollowUp, FollowUp, ZeroShotFollowUp, expected_runs
@@ -23,6 +23,7 @@ from actbench.training.import_model import PREFIX
 
 Problems = Iterator[tuple[str, str, str]]  # the key, what is wrong there, and a hint
 Seeds = Mapping[str, set[int]]  # of one model's runs, by activation
+RATE = "optimizer.lr"
 
 
 class Experiment(Section):
@@ -38,6 +39,8 @@ class Experiment(Section):
     """keys that are tuned separately for each activation, as in `{optimizer.lr: [2e-3, 4e-3, 8e-3]}`. All
     are tried on one extra seed; the lowest validation loss wins. Not for keys that change what the loss measures: text,
     tokenizer, validation, length and masking"""
+    extend_grid: bool = False
+    """while an activation's best `optimizer.lr` is the lowest or highest of its grid, one more is tried beyond it"""
     follow_ups: Several[FollowUp] = ()
     """[what is done with each run](#follow-ups)"""
 
@@ -57,6 +60,8 @@ class Study(Section):
     """the activation that the others are compared with, or a label as the report shows it"""
     comparisons: Several[PlannedComparison] = ()
     """extra pairs, each as `{activation: poly_norm, against: swiglu}`"""
+    margin: PositiveFloat = MARGIN
+    """nats: two losses are [level](statistics.md#better-worse-level-or-not-shown) if they surely differ by less"""
     approximation: ApproximationSection | None = None
     """[fits of smooth functions](runs.md#looking-into-models) by small networks"""
     experiments: Annotated[list[Experiment], Field(min_length=1)]
@@ -91,6 +96,10 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
                 yield f"{key}.grid.{name}", "it changes what the loss measures, so none is best", "put it under axes"
             elif "." not in name:
                 yield f"{key}.grid.{name}", "a grid tries single keys of a section", "as optimizer.lr"
+        rates = set(map(str, experiment.grid.get(RATE, ())))
+        if experiment.extend_grid and (len(experiment.grid) > 1 or len(rates) < 2):
+            hint = f"as in grid: {{{RATE}: [2e-3, 4e-3, 8e-3]}}"
+            yield f"{key}.extend_grid", f"needs a grid with several values of {RATE}, and no other key", hint
         if experiment.grid and experiment.recipe.startswith(PREFIX):
             yield f"{key}.grid", "a published model is not trained, so nothing can be chosen", "leave it out"
         for j, follow_up in enumerate(experiment.follow_ups):
