@@ -5,19 +5,32 @@ import re
 import shlex
 from dataclasses import replace
 from pathlib import Path
+from statistics import fmean
 
 import fake_runs
 import pytest
 from conftest import command, refusal
 from studies import Here, experiment, planned
 
+from actbench.analysis.comparisons import compare
 from actbench.analysis.speedups import speedups
 from actbench.config import load_recipe
-from actbench.report.trial_table import results, tables
-from actbench.study import load_study, trial
-from actbench.study.trial import Trial, activation_spec, plan_trial, split_activations, steps_that_fit, trial_results
+from actbench.store import Run
+from actbench.study import load_study, open_study, trial_plan
+from actbench.study.tasks import perform
+from actbench.study.trial import Trial, activation_spec, split_activations
+from actbench.study.trial_plan import plan_trial, steps_that_fit
+from actbench.study.trial_results import trial_results
 
 FUNCTIONS = "def broken(x):\n    return x.clamp(min=0) / 0\n\ndef squared(x):\n    return x.relu() ** 2\n"
+DISGUISES = """from torch.nn import functional as F
+
+def quiet_gelu(x):
+    return 0.25 * F.gelu(x)
+
+def loud_silu(x):
+    return 4 * F.silu(2 * x)
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -47,7 +60,7 @@ def test_pairs_are_trained_as_a_study_does_and_the_printed_command_repeats_them(
     monkeypatch.setenv("COLUMNS", "200")  # or a verdict may wrap, depending on the width of the measured speed
     recipe = tiny_recipe("gpt", budget={"steps": 3})
     first = command("try", "mine.py:squared", "--against", "gelu", "--recipe", recipe, "--seeds", 2, "--json")
-    assert "4 of 4 runs finished" in first.stderr and "too few seeds" in first.stderr
+    assert "6 of 6 runs finished" in first.stderr and "too few seeds" in first.stderr
     report = json.loads(first.stdout)
     baseline, mine = report["results"]
     assert (baseline["activation"], mine["activation"], mine["pairs"]) == ("gelu", "squared", 2)
@@ -57,7 +70,7 @@ def test_pairs_are_trained_as_a_study_does_and_the_printed_command_repeats_them(
     assert "| squared | " in text and text.endswith(f"`{report['command']}`\n")
     assert f"{report['command']}\nTo run it as it ran here, append: {site}\n" in command(*words, *site.split()).stdout
     by_hand = study_file(experiments=[experiment("gpt.yaml", ["gelu", "mine.py:squared"], [0, 1])])
-    assert len(planned(by_hand).finished()) == len(list(Path("runs").glob("tiny-*"))) == 4
+    assert len(planned(by_hand).finished()) == 4 and len(list(Path("runs").glob("tiny-*"))) == 6, "and two matched"
 
 
 def test_activations_of_one_name_are_told_with_their_files(tiny_recipe, write):
@@ -68,32 +81,88 @@ def test_activations_of_one_name_are_told_with_their_files(tiny_recipe, write):
     assert len(set(labels)) == 2 and all(label in done.stdout for label in labels)
 
 
-def test_the_table_says_what_is_shown_and_how_many_seeds_would_show_the_rest(tmp_path):
-    losses = {"gelu": [4.0] * 6, "relu": [3.9 + seed / 1000 for seed in range(6)], "silu": [4.015, 3.955] * 3}
-    (table,) = tables(trial_results(fake_runs.over_seeds(tmp_path, losses), "gelu"), "gelu")
-    relu, silu = (line.strip() for line in table.to_text(200).splitlines() if line.startswith(("relu ", "silu ")))
-    assert relu.endswith("better") and "−0.098 [−0.099, −0.096]" in relu and "1.00x" in relu
-    assert silu.endswith("not shown; needs about 49 seeds"), "it is one of two comparisons; alone it would take 40"
+def test_a_disguise_is_named_and_runs_that_would_be_equal_are_trained_once(tiny_recipe, write):
+    write(DISGUISES, "placebo.py")
+    words = ["try", "placebo.py:quiet_gelu", "placebo.py:loud_silu", "--against", "gelu,silu", "--seeds", 2]
+    words += ["--recipe", tiny_recipe("gpt", budget={"steps": 1})]
+    gelu, quiet, loud, silu = json.loads(command(*words, "--json").stdout)["results"]
+    assert len(list(Path("runs").glob("tiny-*"))) == 2 * 5, "four as written, and SiLU matched"
+    level = {"difference": 0, "interval": [0, 0], "verdict": "level", "p": None, "runs": gelu["runs"]}
+    assert quiet["matched"] == {"input_scale": 1, "output_scale": 4, **level} and 0 < quiet["p"] <= 1
+    assert loud["matched"]["runs"] == silu["matched"]["runs"] != silu["runs"]
+    assert loud["matched"]["input_scale"] == pytest.approx(silu["matched"]["input_scale"] / 2, rel=1e-3)
+    text = command(*words, "--markdown").stdout
+    assert "| the same function | gelu at another scale: multiply it by 4 |" in text
+    assert "quiet_gelu is gelu at another scale, so there is nothing new to test" in command(*words).stdout
 
 
-def test_failed_runs_are_named_and_means_over_other_seeds_are_not_shown(tmp_path):
-    runs = fake_runs.over_seeds(tmp_path, {"gelu": [4.0, 4.1, 4.5], "relu": [3.9, 4.05]})
-    text = tables(trial_results(runs, "gelu"), "gelu", ["relu-s2"])[0].to_markdown()
-    assert "| relu | – | −0.075" in text and "(2 pairs)" in text and "Failed and left out: relu-s2" in text
+def test_a_baseline_other_than_gelu_is_matched_too(tiny_recipe, write):
+    write(DISGUISES, "placebo.py")
+    words = ["try", "placebo.py:loud_silu", "gelu", "--against", "silu", "--seeds", 2, "--json"]
+    report = json.loads(command(*words, "--recipe", tiny_recipe("gpt", budget={"steps": 1})).stdout)
+    silu, loud, gelu = report["results"]
+    matched_silu = fmean(Run(Path("runs", name)).summary["validation_loss"] for name in silu["matched"]["runs"])
+    assert gelu["matched"]["difference"] == pytest.approx(gelu["loss"] - matched_silu, abs=1e-9)
+    assert gelu["matched"]["difference"] != gelu["difference"] and loud["matched"]["verdict"] == "level"
 
 
-def test_no_variant_stands_in_for_a_baseline_that_has_no_finished_run(tmp_path):
-    runs = [fake_runs.pretrain(tmp_path, options={"approximate": "tanh"}, name=name) for name in ("narrow", "wide")]
-    runs += [fake_runs.pretrain(tmp_path, "gelu", name="narrow"), fake_runs.pretrain(tmp_path, "relu", name="wide")]
-    verdicts = [row["verdict"] for row in trial_results(runs, "gelu")]
-    assert verdicts == ["baseline", "too few seeds", "no pair", "no pair"]
+def test_no_variant_stands_in_for_a_baseline_that_has_no_finished_run(tiny_recipe):
+    request = Trial(("gelu(approximate='tanh')",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
+    graph = open_study(plan_trial(request, Path("runs"), None, 1, print)[1], Path("runs"), print)
+    for node in graph.nodes:
+        if node.plan.recipe.model.activation.options:
+            perform(*graph.next_tasks(node, retry=False), graph.runs)
+    assert [result.written_verdict for result in trial_results(request, graph)] == ["no pair"]
+
+
+def test_a_thorough_trial_says_its_time_first_and_tunes_the_rate_in_four_settings(tiny_recipe, monkeypatch):
+    monkeypatch.setattr(trial_plan, "TIMED_STEPS", 2)
+    monkeypatch.setattr("actbench.study.graph.MAX_EXTENSIONS", 1)
+    recipe = tiny_recipe("gpt", model={"n_layers": 1}, budget={"steps": 1}, optimizer={"lr": 1e-4})
+    words = ["try", "gelu(approximate='tanh')", "--against", "gelu", "--recipe", recipe, "--seeds", 2, "--thorough"]
+    done = command(*words, "--json")
+    assert done.stderr.index("this takes about") < done.stderr.index("[1/")
+    report = json.loads(done.stdout)
+    runs = [Run(Path("runs", row["runs"][0])) for row in report["results"][1::2]]
+    settings = [(run.summary["steps"], run.recipe.model.d_model, run.recipe.optimizer.kind) for run in runs]
+    assert settings == [(1, 32, "adamw"), (4, 32, "adamw"), (1, 64, "adamw"), (1, 32, "muon")]
+    assert {row["lr"] for row in report["results"]} == {4e-4}, "the grid ended at 2e-4, and was extended"
+    assert report["trends"] == {"gelu (approximate=tanh)": None} and "--thorough" in report["command"]
+    again = command(*words)
+    assert "tasks to do: 0" in again.stderr and "this takes about 0 s" in again.stderr
+    assert again.stdout.count("as written  ") == 1 and "with Muon" in again.stdout
+
+
+def test_the_printed_command_names_its_recipe_and_released_commands_keep_theirs(monkeypatch):
+    def planned_trial(*words):
+        def stop(request, *_):
+            raise LookupError(request)
+
+        monkeypatch.setattr(trial_plan, "plan_trial", stop)
+        with pytest.raises(LookupError) as caught:
+            command("try", "relu", *words)
+        return caught.value.args[0]
+
+    assert (planned_trial().recipe, planned_trial().minutes) == (Path("femto/gpt"), 10)
+    for request in (planned_trial("--recipe", "nano/gpt"), replace(planned_trial(), minutes=None, steps=900)):
+        assert planned_trial(*shlex.split(request.command)[3:]) == request
+    (recipe,) = planned_trial("--set", "hardware.compile=never", "--steps", 310, "--seeds", 6).recipes
+    assert (recipe.name, recipe.validation.every_steps) == ("gpt-nano-try", 25)
+    assert planned_trial("--steps", 310, "--set", "validation.every_steps=7").recipes[0].validation.every_steps == 7
+
+
+def test_several_passes_over_the_text_are_announced(tiny_recipe, monkeypatch):
+    monkeypatch.setattr("actbench.study.run.run_tasks", lambda *arguments: None)
+    for steps, is_warned in {10: False, 1000: True}.items():
+        done = command("try", "relu", "--against", "gelu", "--recipe", tiny_recipe("gpt"), "--steps", steps)
+        assert ("passes over its text" in done.stderr) == is_warned
 
 
 def test_no_variant_stands_in_for_an_unfinished_baseline_in_any_comparison(tmp_path):
     runs = [fake_runs.pretrain(tmp_path, options={"approximate": "tanh"}), fake_runs.pretrain(tmp_path, "relu")]
-    assert [row["verdict"] for row in results(runs, "gelu")] == ["baseline", "too few seeds"]
+    assert [each.is_baseline for each in compare(runs, "gelu").pretraining] == [True, False]
     runs.append(fake_runs.pretrain(tmp_path, "gelu", finished=False))
-    assert [row["verdict"] for row in results(runs, "gelu")] == ["no pair", "no pair"]
+    assert [each.partner for each in compare(runs, "gelu").pretraining] == [None, None]
     assert "no finished run with gelu" in refusal(speedups, runs, "gelu")
 
 
@@ -103,6 +172,8 @@ def test_faults_are_reported_before_anything_trains():
         Trial(("gelu",)): "gelu is the baseline itself",
         Trial(("mine.py:gelu",)): "it has the baseline's name",
         Trial(("relu",), changes=("budget.steps=9",), steps=5): "give one of them",
+        Trial(("relu",), changes=("model.activation_scale=matched",)): "both as written and matched",
+        Trial(("relu",), thorough=True, minutes=10): "takes as long as it needs",
     }.items():
         assert message in refusal(plan, request) and not Path("runs").exists()
 
@@ -117,13 +188,13 @@ def test_a_changed_recipe_or_activation_is_read_again(write, tiny_recipe):
 
 def test_the_baseline_keeps_its_options_and_others_may_share_a_name():
     _, loaded = plan(Trial(("mine.py:swiglu",), ("gelu(approximate='tanh')", "swiglu")))
-    assert loaded.study.baseline == "gelu (approximate=tanh)" and len(loaded.jobs) == 18
+    assert loaded.study.baseline == "gelu (approximate=tanh)" and len(loaded.jobs) == 30
     for slope, label in {0.01: "leaky_relu", 1: "leaky_relu (slope=1.0)"}.items():  # as its runs record them
         assert plan(Trial(("leaky_relu(slope=0.2)",), (f"leaky_relu(slope={slope})",)))[1].study.baseline == label
 
 
 def test_a_short_trial_is_not_compiled_begins_at_the_recipes_seed_and_widens_experts(monkeypatch):
-    monkeypatch.setattr(trial, "_train_briefly", lambda request, *_: [(request.recipes[0], 0.01)])
+    monkeypatch.setattr(trial_plan, "_train_briefly", lambda request, *_: [(request.recipes[0], 0.01)])
     request = Trial(("relu",), recipe=Path("polycom/moe-nano"), changes=("seed=10",), minutes=10, seeds=2, sizes=2)
     recipes = [job.recipe for job in plan(request)[1].jobs]
     assert {(recipe.seed, recipe.hardware.compile) for recipe in recipes} == {(10, "never"), (11, "never")}
@@ -138,12 +209,12 @@ def test_the_minutes_decide_how_long_each_run_trains():
 
 
 def test_the_machine_is_timed_once_and_more_seeds_keep_the_runs(tiny_recipe, monkeypatch):
-    monkeypatch.setattr(trial, "TIMED_STEPS", 4)
+    monkeypatch.setattr(trial_plan, "TIMED_STEPS", 4)
     request = Trial(("relu",), recipe=tiny_recipe("gpt"), minutes=60)
     fitted, study = plan(request)
     assert [path.name for path in Path("runs").iterdir()] == [request.name], "the timed runs are gone"
     assert {job.recipe.budget.steps for job in study.jobs} == {fitted.steps}
     assert f"--steps {fitted.steps}" in fitted.command and "--minutes" not in fitted.command
-    monkeypatch.delattr(trial, "_train_briefly")
+    monkeypatch.delattr(trial_plan, "_train_briefly")
     assert plan(request) == (fitted, study)
     assert [job for job in plan(replace(fitted, seeds=7))[1].jobs if job.recipe.seed < 6] == study.jobs

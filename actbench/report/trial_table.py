@@ -1,98 +1,90 @@
-"""The output of `actbench try`: a small table for each model, with a verdict on each activation."""
+"""The tables of `actbench try`: each activation as it is written and at GELU's scale, with a verdict."""
 
-from collections.abc import Mapping, Sequence
-from statistics import median
-from typing import Any
+from collections.abc import Sequence
 
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.comparisons import Comparison, compare
-from actbench.analysis.speedups import Speedup, token_speedups
-from actbench.analysis.statistics import seeds_needed
-from actbench.report.findings import loss_verdict
-from actbench.report.numbers import count, fixed, join, plural, with_interval
+from actbench.analysis.statistics import Difference
+from actbench.report.numbers import NOTHING, count, join, plural, with_interval
 from actbench.report.table import Table, number, text
-from actbench.store import Run
+from actbench.report.trial_result import Result
 
 DIGITS = 3
+WRITTEN, MATCHED = "as written", "at GELU's scale"
 
 
-def results(runs: Sequence[Run], baseline: str) -> list[dict[str, Any]]:
-    """A row for each model and activation, from the runs that are finished, as JSON data."""
-    family = compare(runs, baseline)
+def tables(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str] = ()) -> list[Table]:
+    """A table for each model. The last one explains the columns."""
+    by_model = grouped(results, lambda result: result.model)
+    columns = (text("activation"), number(WRITTEN), number(MATCHED), text("verdict"))
+    made = []
+    for model, of_model in by_model.items():
+        notes = _speeds(of_model)
+        if model == results[-1].model:
+            notes += [*_notes(results, baseline, margin, failed), "All activations had the same learning rate."]
+        rows = [_row(result, baseline) for result in of_model if not result.is_baseline]
+        made.append(Table.of("try", _title(of_model[0]), columns, rows, notes))
+    return made
+
+
+def thorough_table(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str] = ()) -> Table:
+    """One table for all settings of a thorough trial, by activation."""
     rows = []
-    for cohort, comparisons in grouped(family.pretraining, lambda comparison: comparison.cohort).items():
-        speedups = token_speedups(cohort, baseline)
-        rows += [_row(comparison, speedups.get(comparison.variant), family.tested) for comparison in comparisons]
-    return rows
+    for of_activation in grouped(results, lambda result: result.text).values():
+        compared = [result for result in of_activation if not result.is_baseline]
+        rows += [{**_row(result, baseline), "setting": result.setting} for result in compared]
+    columns = (text("activation"), text("setting"), number(WRITTEN), number(MATCHED), text("verdict"))
+    rates = "In every setting each activation had its best learning rate, found with another seed (see the report)."
+    return Table.of("try", _title(results[0]), columns, rows, [*_notes(results, baseline, margin, failed), rates])
 
 
-def _row(comparison: Comparison, speedup: Speedup | None, tests: int) -> dict[str, Any]:
-    variant, difference = comparison.variant, comparison.difference
-    row: dict[str, Any] = {
-        "model": comparison.cohort.name,
-        "activation": variant.label,
-        "loss": comparison.value.mean,
-        "seeds": comparison.value.seeds,
-        **{key: variant.first.summary.get(key) for key in ("tokens", "unigram_loss")},
-        "parameters": variant.first.info["model"]["parameters"],
-        "tokens_per_second": median(variant.summary_values("tokens_per_second")),
-        "runs": variant.ids,
-    }
-    if difference is None or difference.mean is None:
-        return {**row, "verdict": "baseline" if comparison.is_baseline else "no pair"}
-    verdict = loss_verdict(difference)
-    if verdict == "not shown" and difference.sd:
-        seeds = seeds_needed(difference.mean, difference.sd, difference.pairs, tests=tests)[0]
-        verdict += "" if seeds is None else f"; needs about {seeds} seeds"
-    row |= {"difference": difference.mean, "interval": difference.interval_95, "pairs": difference.pairs}
-    return {**row, "times_fewer_tokens": speedup and speedup.ratio, "verdict": verdict}
+def _title(first: Result) -> str:
+    run = first.written.first
+    size = f"{count(run.info['model']['parameters'])} parameters, {count(run.summary['tokens'])} tokens"
+    return f"{first.model}: {size}, {plural(first.loss.seeds, 'seed')}; {first.label}'s loss is {first.loss.mean:.3f}"
 
 
-def tables(rows: Sequence[dict[str, Any]], baseline: str, failed: Sequence[str] = ()) -> list[Table]:
-    """The rows of `results` as a table for each model. The last one explains the columns."""
-    return [
-        _table(of_model, baseline, _notes(rows, baseline, failed) if model == rows[-1]["model"] else [])
-        for model, of_model in grouped(rows, lambda row: row["model"]).items()
-    ]
+def _row(result: Result, baseline: str) -> dict[str, str]:
+    matched = _cell(result.at_matched_scale)
+    if result.is_baseline_in_disguise:
+        matched = "the same function"
+    elif result.is_unchanged_by_matching:
+        matched = "the same runs"
+    verdict = result.verdict(baseline)
+    if incomplete := [each.pairs for each in (result.as_written, result.at_matched_scale) if each and each.dropped]:
+        verdict += f" ({plural(min(incomplete), 'pair')})"
+    return {"activation": result.label, WRITTEN: _cell(result.as_written), MATCHED: matched, "verdict": verdict}
 
 
-def _table(rows: Sequence[dict[str, Any]], baseline: str, notes: Sequence[str]) -> Table:
-    """One model's table. Its first row is the baseline's if any row has a difference."""
-    first = rows[0]
-
-    def speed(row: Mapping[str, Any]) -> str:
-        tokens = row["tokens_per_second"]
-        return f"{tokens / first['tokens_per_second']:.2f}x" if "difference" in row else f"{tokens:,.0f}"
-
-    def comparable(row: dict[str, Any]) -> dict[str, Any]:
-        """Hides the mean loss if its seeds differ from the baseline's."""
-        if "pairs" not in row or row["pairs"] == row["seeds"] == first["seeds"]:
-            return row
-        return {**row, "loss": None, "verdict": f"{row['verdict']} ({plural(row['pairs'], 'pair')})"}
-
-    columns = (
-        text("activation"),
-        number("loss", show=fixed(DIGITS)),
-        number("Δ loss [95 %]", lambda row: with_interval(row.get("difference"), row.get("interval"), DIGITS, "+")),
-        number("tokens/s", speed),
-        number(f"to {baseline}'s loss", "times_fewer_tokens", lambda ratio: f"{100 / ratio:.0f} % of tokens"),
-        text("verdict"),
-    )
-    size = f"{count(first['parameters'])} parameters, {count(first['tokens'])} tokens, {plural(first['seeds'], 'seed')}"
-    return Table.of("try", f"{first['model']}: {size}", columns, map(comparable, rows), notes)
+def _cell(difference: Difference | None) -> str:
+    return NOTHING if difference is None else with_interval(difference.mean, difference.interval, DIGITS, "+")
 
 
-def _notes(rows: Sequence[dict[str, Any]], baseline: str, failed: Sequence[str]) -> list[str]:
-    unigram = rows[0]["unigram_loss"]
+def _speeds(of_model: Sequence[Result]) -> list[str]:
+    first, *others = of_model
+    if not others:
+        return []
+    ratios = [f"{other.label} {other.tokens_per_second / first.tokens_per_second:.2f}x" for other in others]
+    return [f"Speed: {first.label} {first.tokens_per_second:,.0f} tokens/s, {', '.join(ratios)}."]
+
+
+def _notes(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str]) -> list[str]:
+    unigram = results[0].written.first.summary.get("unigram_loss")
     notes = [
-        "Loss: on held-out text, in nats per token."
-        + (f" Word frequencies alone give {unigram:.2f}." if unigram else ""),
-        f"Δ loss: the mean difference to {baseline} with the same seed, and its interval. Below 0 is better.",
-        f"To {baseline}'s loss: the tokens that it took to reach {baseline}'s last loss, if it did with every seed.",
-        "All activations used the same learning rate. Tuning it for each may change their order.",
+        f"Each number is the held-out loss minus {baseline}'s with the same seed, in nats per token, with a 95 % "
+        "interval that is corrected for the number of comparisons. Below 0 is better."
+        + (f" Word frequencies alone give a loss of {unigram:.2f}." if unigram else ""),
+        f"At GELU's scale: f became c f(kx), as nonlinear and as large as GELU at the start{_constants(results)}.",
+        f"Level: the interval is within ±{margin:g}. Not shown: it includes 0, and is too wide for that.",
     ]
-    if any(row["verdict"].startswith("not shown") for row in rows):
-        notes.append("Not shown: it may be chance, given how many comparisons there are.")
+    caveats = {result.label: result.caveat for result in results if result.caveat}
+    notes += [f"{label}: {caveat}." for label, caveat in caveats.items()]
     if failed:
         notes.append(f"Failed and left out: {join(failed)}.")
     return notes
+
+
+def _constants(results: Sequence[Result]) -> str:
+    """The constants of the first model, as in " (silu: c = 0.579, k = 1.72)"."""
+    scaled = [result for result in results if result.model == results[0].model and result.scaling]
+    constants = [f"{result.label}: c = {result.output_scale:.3g}, k = {result.input_scale:.3g}" for result in scaled]
+    return f" ({'; '.join(constants)})" if constants else ""
