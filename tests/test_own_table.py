@@ -7,8 +7,10 @@ import pandas
 import pytest
 import torch
 import transformers
+import yaml
 from conftest import command, refusal, write_recipe
 from pretraining import train
+from studies import carry_out, experiment
 
 from actbench.config.table import TableSection
 from actbench.data.glue import load_glue
@@ -197,3 +199,16 @@ def test_a_table_in_a_folder_of_glue_is_not_called_glue(bert, tmp_path):
     assert "own-sst2" in done.stdout and "your own table" in done.stderr and "subset" not in done.stderr
     assert "`finetune table`" in command("finetune", "glue", "--tasks", "sst2,rte", *options, check=2).stderr
     assert "--kind" in command("finetune", "table", "--kind", "scores", *options, check=2).stderr
+
+
+def test_a_study_fine_tunes_on_a_table_and_reports_it_by_its_name(tmp_path, corpus_file):
+    write_recipe(tmp_path, corpus_file, budget={"steps": 1})
+    table = learnable(tmp_path / "notes.csv")
+    follow_up = {"finetune": "table", "data": str(table), "text": "note", "label": "mood", "seeds": [0]}
+    follow_up |= {"settings": {"epochs": 1}, "transfer": [{"task": "table", "data": str(table)}]}
+    study = {"name": "own", "title": "Own", "experiments": [experiment(follow_ups=[follow_up])]}
+    (tmp_path / "study.yaml").write_text(yaml.safe_dump(study))
+    outcome = carry_out(tmp_path / "study.yaml")
+    assert (outcome.finished, outcome.failed) == (6, {})
+    page = outcome.report.read_text()
+    assert "notes to table" in page and "GLUE" not in page and "published set" not in page

@@ -210,7 +210,7 @@ def _sections(study: Any) -> Iterator[tuple[str, dict[str, Any]]]:
 def _name(section: Mapping[str, Any]) -> str:
     """The name by which --data finds a follow-up or a transfer test; empty where it reads no data."""
     scored = ZERO_SHOT if section.get("eval") == ZERO_SHOT else ""
-    return str(section.get("finetune") or section.get("task") or scored)
+    return str(section.get("name") or section.get("finetune") or section.get("task") or scored)
 
 
 def _mapping(value: Any) -> dict[str, Any]:

@@ -18,7 +18,15 @@ from actbench.config.placement import activation_in_label, short_name
 from actbench.config.section import PathText, PositiveFloat, Section, Several
 from actbench.errors import BadInput, nearest
 from actbench.files import why_no_folder
-from actbench.study.follow_ups import HUB, KNOWN_TASKS, FinetuneFollowUp, FollowUp, ZeroShotFollowUp, expected_runs
+from actbench.study.follow_ups import (
+    HUB,
+    KNOWN_TASKS,
+    FinetuneFollowUp,
+    FollowUp,
+    TableFollowUp,
+    ZeroShotFollowUp,
+    expected_runs,
+)
 from actbench.training.import_model import PREFIX
 
 Problems = Iterator[tuple[str, str, str]]  # the key, what is wrong there, and a hint
@@ -142,13 +150,15 @@ def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]
     if mode in WITHOUT_COEFFICIENTS and recipes and not any(expected_runs(follow_up, recipe) for recipe in recipes):
         hint = f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"
         yield f"{key}.settings.tune", f"'{mode}': no run has an activation with coefficients", hint
+    for k, test in enumerate(follow_up.transfer):
+        if not (file := Path(test.data)).is_file():
+            yield f"{key}.transfer.{k}.data", f"{'not a' if file.exists() else 'no such'} file: {test.data}", ""
+    if isinstance(follow_up, TableFollowUp):  # its files are checked when they are read
+        return
     known = KNOWN_TASKS[follow_up.finetune]
     for name in follow_up.task_names:
         if name not in known:
             yield f"{key}.tasks", f"unknown task '{name}'", nearest(name, known)
-    for k, test in enumerate(follow_up.transfer):
-        if not (file := Path(test.data)).is_file():
-            yield f"{key}.transfer.{k}.data", f"{'not a' if file.exists() else 'no such'} file: {test.data}", ""
     if follow_up.data is not None and follow_up.data != HUB and not Path(follow_up.data).is_dir():
         yield f"{key}.data", f"{why_no_folder(follow_up.data)}: {follow_up.data}", ""
 
