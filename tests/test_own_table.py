@@ -15,7 +15,6 @@ from studies import carry_out, experiment
 from actbench.config.table import TableSection
 from actbench.data.glue import load_glue
 from actbench.data.table import describe_table, labels_of, load_table, own_table_in, table_name
-from actbench.evaluation.transfer import write_predictions
 from actbench.store import Run
 from actbench.training.export_model import export_model
 
@@ -179,7 +178,7 @@ def test_predictions_tests_and_exports_keep_the_labels(bert, tmp_path, labels):
 
     texts = [f"{word} 3" for word in WORDS.values()]
     (tmp_path / "new.csv").write_text("\n".join(["note", *texts]))
-    assert write_predictions([run], tmp_path / "new.csv", tmp_path / "out")["missing"] == []
+    assert not command("eval", "predictions", run.folder, "--data", tmp_path / "new.csv", "-o", tmp_path / "out").stderr
     predicted = pandas.read_csv(tmp_path / "out" / f"{run.id}.csv")["prediction"].tolist()
     export_model(run, tmp_path / "model")
     pipeline = transformers.pipeline("text-classification", str(tmp_path / "model"), trust_remote_code=True)

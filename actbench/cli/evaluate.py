@@ -22,7 +22,7 @@ PERPLEXITY = ("run", "text", "loss", "perplexity", "scored_tokens", "text_tokens
 @app.command()
 def transfer(
     run: Annotated[list[str], typer.Argument(help="Runs fine-tuned with --keep-weights: folders or names.")],
-    task: Annotated[str, typer.Option(help="The test task: snli, nli, squad or triviaqa.")],
+    task: Annotated[str, typer.Option(help="snli, nli, squad or triviaqa; or table, for more rows of your own.")],
     data: Annotated[Path, typer.Option(help="The test file, as in snli_1.0_test.txt or .jsonl, or SQuAD's JSON.")],
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
@@ -53,12 +53,12 @@ def transfer(
 @app.command()
 def predictions(
     run: Annotated[list[str], typer.Argument(help="One run per task, tuned with --keep-weights.")],
-    data: Annotated[Path, typer.Option(help="The folder with GLUE's TSV files, the test sets among them.")],
+    data: Annotated[Path, typer.Option(help="The folder with GLUE's test sets; or a file like your own table.")],
     out: Annotated[Path, typer.Option("--out", "-o", help="A new folder for the files.")] = Path("submission"),
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Predict GLUE's unlabelled test sets with fine-tuned runs, in the leaderboard's file format.
+    """Predict GLUE's unlabelled test sets with fine-tuned runs, in the leaderboard's file format; or your own rows.
 
     Example: actbench eval predictions bert-nano-raf-s0-1a2b3c4d-cola --data GLUE -o submission
     """
@@ -71,7 +71,7 @@ def predictions(
     rows = []
     for file in written["files"]:
         answered, official = file["test"]["rows"], file["test"]["official_rows"]
-        remark = "" if answered == official else f"the official test set has {official:,}"
+        remark = "" if official in (None, answered) else f"the official test set has {official:,}"
         rows.append([file["file"], file["run"], f"{answered:,}", remark])
     print_rows(["file", "run", "rows", ""], rows)
     if written["missing"]:
