@@ -4,6 +4,7 @@ import json
 
 import pytest
 import torch
+import transformers
 from checkpoints import imported, reference
 from pretraining import plan_run
 from tokenizers import Tokenizer, decoders, models, pre_tokenizers, processors
@@ -15,6 +16,7 @@ from actbench.evaluation.generation import complete
 from actbench.evaluation.load import load
 from actbench.evaluation.scoring import Scorer
 from actbench.evaluation.text import Text
+from actbench.training.export_model import export_model
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
 from actbench.training.warm_start import warm_start_recipe
@@ -124,3 +126,13 @@ def test_an_import_with_other_tokens_is_another_run(llama, tmp_path):
     (tmp_path / "model" / "generation_config.json").write_text(json.dumps({"eos_token_id": [3, 4]}))
     other = imported(tmp_path / "model")
     assert other.id != usual.id and other.info["data"]["hash"] != usual.info["data"]["hash"]
+
+
+def test_an_export_has_them_also_after_training_further(llama, tiny_recipe, tmp_path):
+    for run in (llama, trained_further(llama, tiny_recipe("gpt"))[1]):
+        export_model(run, folder := tmp_path / run.id)
+        config = transformers.AutoConfig.from_pretrained(folder)
+        tokenizer = transformers.AutoTokenizer.from_pretrained(folder)
+        assert (config.bos_token_id, config.eos_token_id, config.pad_token_id) == (0, [1, 4], 2)
+        assert {name: getattr(tokenizer, name) for name in NAMED} == NAMED
+        assert recorded(tokenizer.backend_tokenizer) is None

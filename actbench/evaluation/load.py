@@ -13,8 +13,9 @@ from actbench.config import FinetuneSettings, Recipe, SquadSettings
 from actbench.config.placement import with_copied_files
 from actbench.config.resolve import read_recorded_settings
 from actbench.data.encoding import encoder_tokenizer
+from actbench.data.special_tokens import record
 from actbench.data.tasks import Task
-from actbench.data.tokenizer import encoder_specials, end_of_text
+from actbench.data.tokenizer import encoder_specials, special_tokens
 from actbench.data.tokenizer import load as load_tokenizer
 from actbench.errors import BadInput, Problem
 from actbench.nn.bert import Bert, BertClassifier, BertSpans, Finetuned
@@ -44,11 +45,13 @@ def tokenizer_of(run: Run) -> PreTrainedTokenizerFast:
         specials = dict(zip(("pad", "unk", "cls", "sep", "mask"), encoder_specials(tokenizer), strict=True))
     else:
         tokenizer = load_tokenizer(run.file(TOKENIZER))
-        end = end_of_text(tokenizer)
-        start = next(map(tokenizer.id_to_token, start_tokens(run)), None)
+        start, end, padding, _ = special_tokens(tokenizer)
+        record(tokenizer, None)  # `transformers` keeps them in files of its own
+        if not run.imported and run.recipe.start is None:  # trained from scratch: every text follows an end token
+            start = end
         if not run.imported and tokenizer.encode("").ids:  # it was trained without these
             tokenizer.post_processor = None
-        specials = {"bos": start or end, "eos": end} if end else {}
+        specials = {name: token for name, token in (("bos", start), ("eos", end), ("pad", padding)) if token}
     return PreTrainedTokenizerFast(
         tokenizer_object=tokenizer,
         model_max_length=run.recipe.batch.length,

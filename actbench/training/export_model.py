@@ -19,8 +19,11 @@ from actbench.activations import Activation, canonical, get
 from actbench.config.placement import POOLER, POOLER_DEFAULT, activation_tag, placement
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.data.table import labels_of
+from actbench.data.tokenizer import load as load_tokenizer
+from actbench.data.tokenizer import special_tokens
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import (
+    TOKENIZER,
     WEIGHTS,
     check_keeps_weights,
     check_pretrained,
@@ -102,6 +105,8 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     config = write_config({**vars(section), "d_ff": width}, kind, len(model.tokens.weight), recipe.batch.length)
     for token in ("bos", "eos", "pad"):
         setattr(config, f"{token}_token_id", getattr(tokenizer, f"{token}_token_id"))
+    if len(ends := special_tokens(load_tokenizer(run.file(TOKENIZER))).ends) > 1:  # as in chat models
+        config.eos_token_id = tokenizer.convert_tokens_to_ids(list(ends))
     auto, classes = "AutoModelForCausalLM", import_transformers().MODEL_FOR_CAUSAL_LM_MAPPING
     if section.family == "bert":
         auto, classes = "AutoModelForMaskedLM", import_transformers().MODEL_FOR_MASKED_LM_MAPPING
