@@ -106,3 +106,11 @@ def test_a_run_on_literal_text_is_measured_that_way_also_if_it_is_older_than_the
     older = Run(Path(run.folder))
     del older.info["recipe"]["corpus"]["literal_end_of_text"]
     assert len(Text(older, ()).sequences(silent)[1].ids) == run.info["data"]["splits"]["validation"]["tokens"]
+
+
+def test_perplexity_has_an_option_to_keep_it_literal(decoder, write):
+    words = ("eval", "perplexity", decoder.folder, "--corpus", write(JOINED[:2000], "a.txt"), "--json")
+    token, literal = (
+        json.loads(command(*words, *more).stdout)["results"][0] for more in ([], ["--literal-end-of-text"])
+    )
+    assert token["text_tokens"] < literal["text_tokens"] and token["evaluation"] != literal["evaluation"]

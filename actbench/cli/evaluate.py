@@ -120,7 +120,11 @@ def zero_shot(
 
 @app.command()
 def perplexity(
-    run: RunsArgument, corpus: CorpusOption = None, runs: RunsOption = RUNS, as_json: JsonOption = False
+    run: RunsArgument,
+    corpus: CorpusOption = None,
+    runs: RunsOption = RUNS,
+    as_json: JsonOption = False,
+    literal_end_of_text: LiteralEndOption = None,
 ) -> None:
     """Perplexity on a run's held-out documents or any text, over whole sequences; for BERT at fixed masked tokens.
 
@@ -131,7 +135,7 @@ def perplexity(
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.perplexity import plan_perplexity
 
-    plans = [plan_perplexity(parent, corpus, runs) for parent in find_runs(run, runs)]
+    plans = [plan_perplexity(parent, corpus, runs, literal_end_of_text) for parent in find_runs(run, runs)]
     keys = ("run", "evaluation", *PERPLEXITY[1:])
     results = [{key: _facts(done).get(key) for key in keys} for done in evaluate(plans, say)]
     _print(results, PERPLEXITY, [[readable(key, result[key]) for key in PERPLEXITY] for result in results], as_json)

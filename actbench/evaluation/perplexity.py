@@ -79,13 +79,15 @@ def perplexity_of(loss: float) -> float | None:
     return math.exp(loss) if loss < 700 else None
 
 
-def plan_perplexity(parent: Run, files: Sequence[str] | None, runs: Path) -> Evaluation:
+def plan_perplexity(
+    parent: Run, files: Sequence[str] | None, runs: Path, literal_end: bool | None = None
+) -> Evaluation:
     """Plans to measure a finished run on files or its held-out documents. Raises BadInput for what cannot be used."""
     check_pretrained(parent)
     if has_untrained_head(parent):
         message = f"{parent.id} was imported without a masked-LM head, and its new one is untrained"
         raise BadInput(Problem(message, hint="train it further first: actbench pretrain --from"))
-    text = Text(parent, tuple(files or ()))
+    text = Text(parent, tuple(files or ()), literal_end)
     identity = {"measure": "perplexity", **text.identity}
     record = {"kind": "evaluate", "data": text.record}
     return Evaluation(
