@@ -18,7 +18,8 @@ def trial_results(trial: Trial, graph: Graph) -> list[Result]:
     """A result for each setting and activation that has a finished run, the baseline first in each setting."""
     graph = graph.extended()
     runs = [run for run in graph.finished() if run.id not in graph.trials]
-    study, results = graph.study, []
+    study = graph.study
+    results: list[Result] = []
     for setting, scaled in zip(trial.settings, trial.scaled, strict=True):
         of_setting = [run for run in runs if run.recipe.name == setting.recipe.name]
         if not of_setting:
