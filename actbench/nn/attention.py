@@ -6,6 +6,8 @@ N rows of a batch without its padding (its real tokens, then some unused rows).
 
 from __future__ import annotations
 
+from typing import cast
+
 import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
@@ -41,15 +43,6 @@ class Attention(nn.Module):
         self.dropout = Dropout(config.dropout)
         self.fused_dropout = False  # see `use_fused_dropout`
         self.rotary = rotary
-
-    def seed_fused_dropout(self, device: torch.device) -> None:
-        """Seeds the generator that the fused kernel draws from, so that nothing drawn before shifts its mask.
-
-        Call it before the block: compiled code cannot seed.
-        """
-        if self.fused_dropout and self.dropout.active:
-            manual_seed = torch.cuda.manual_seed if device.type == "cuda" else torch.default_generator.manual_seed
-            manual_seed(self.dropout.seed)
 
     def forward(
         self, x: Tensor, padding: Padding | None = None, at: Tensor | None = None, allowed: Tensor | None = None
@@ -127,6 +120,17 @@ def use_fused_dropout(model: nn.Module, enabled: bool) -> None:
     for module in model.modules():
         if isinstance(module, Attention):
             module.fused_dropout = enabled
+
+
+def seed_fused_dropout(block: nn.Module, device: torch.device) -> None:
+    """Seeds the generator that a block's fused attention draws from, so that nothing drawn before shifts its mask.
+
+    Call it before the block: compiled code cannot seed.
+    """
+    attention = cast(Attention, block.attention)
+    if attention.fused_dropout and attention.dropout.active:
+        manual_seed = torch.cuda.manual_seed if device.type == "cuda" else torch.default_generator.manual_seed
+        manual_seed(attention.dropout.seed)
 
 
 def pick(x: Tensor, at: Tensor) -> Tensor:

@@ -8,7 +8,7 @@ from torch import Tensor, nn
 
 from actbench.config.placement import POOLER, placement
 from actbench.config.schema import BertSection
-from actbench.nn.attention import Padding, Rotary
+from actbench.nn.attention import Padding, Rotary, seed_fused_dropout
 from actbench.nn.block import Block, make_norm, run
 from actbench.nn.dropout import Dropout
 from actbench.nn.heads import Classifier, MaskedLanguageModelHead, Pooler, Spans
@@ -53,7 +53,7 @@ class Bert(nn.Module):
         segment = self.segments.weight[0] if segments is None else self.segments(segments)
         x = self.embedded(self.tokens(tokens), None if self.positions is None else self.positions(position), segment)
         for layer in self.layers:
-            layer.attention.seed_fused_dropout(x.device)
+            seed_fused_dropout(layer, x.device)
             x = run(layer, x, padding, at if layer is self.layers[-1] else None, recompute=self.recompute)
         if self.final_norm is not None:
             x = self.final_norm(x)

@@ -10,7 +10,7 @@ from torch import Tensor, nn
 
 from actbench.config.placement import placement
 from actbench.config.schema import GptSection
-from actbench.nn.attention import Rotary
+from actbench.nn.attention import Rotary, seed_fused_dropout
 from actbench.nn.block import Block, make_norm, run
 from actbench.nn.dropout import Dropout
 from actbench.nn.heads import LanguageModelHead
@@ -47,7 +47,7 @@ class Gpt(nn.Module):
         x = self.embedded(self.tokens(tokens), positions)
         allowed = None if documents is None else (documents[:, :, None] == documents[:, None, :]).tril()
         for layer in self.layers:
-            layer.attention.seed_fused_dropout(x.device)
+            seed_fused_dropout(layer, x.device)
             x = run(layer, x, None, None, allowed, recompute=self.recompute)
         return self.final_norm(x)
 
