@@ -15,7 +15,7 @@ from actbench.activations.source_hash import definition_hash
 from actbench.config.placement import recorded_code
 from actbench.evaluation.load import load
 from actbench.nn.build import activation_slots
-from actbench.store import Run
+from actbench.store import Run, RunWriter
 from actbench.store.archive import export, import_archive
 
 HEAD = "import json, os, sys\nfrom pathlib import Path\nimport torch\nfrom torch import nn\n"
@@ -111,7 +111,9 @@ def test_kept_files_are_verified_archived_and_not_run_without_trust(project, tin
     assert slope_of(theirs) == 2
     command("plot", "activations", theirs.folder, "-o", "curves.svg")
     (data,) = theirs.folder.glob("activation-*/two.json")
+    seal = RunWriter(theirs.folder).seal()
     flip_a_bit(data)
+    assert "two.json: changed since the last checkpoint" in refusal(RunWriter(theirs.folder).check_seal, seal)
     assert "two.json: damaged" in refusal(load, theirs)
     data.unlink()
     assert "two.json: this file" in refusal(load, theirs)
