@@ -9,6 +9,7 @@ import pytest
 import torch
 from conftest import command, flip_a_bit, refusal
 from pretraining import plan_run, train
+from toy_finetuning import finetuned
 
 from actbench.activations import code_hash, create, source_hash
 from actbench.activations.source_hash import definition_hash
@@ -98,6 +99,13 @@ def test_the_files_of_an_option_come_along_and_comments_do_not_count(project):
     project({"five.json": "5.5", "helpers.py": "K = 1  # one"})
     assert code_hash(name) == by_default and code_hash(name, options={"start": "five"}) != with_option
     assert "a run keeps act.py, helpers.py, two.json" in command("activations", "check", name).stdout
+
+
+def test_a_fine_tuned_run_keeps_the_files_too(project, tiny_recipe, tmp_path):
+    name = project(PROJECTS["data beside the code"])
+    parent = train(tiny_recipe("bert"), f"model.activation.name={name}", "budget.steps=1")
+    run = finetuned(parent, tmp_path / "runs", epochs=1)
+    assert sorted(path.name for path in run.folder.glob("activation-*/*")) == ["act.py", "two.json"]
 
 
 def test_kept_files_are_verified_archived_and_not_run_without_trust(project, tiny_recipe, tmp_path):

@@ -234,7 +234,7 @@ def import_(
     for name, left_out in facts["left_out"].items():
         say(f"{name} came without {', '.join(left_out)}")
     for name in facts["with_code"]:
-        say(f"{name} contains Python code: read its activation-*.py, then allow it with: actbench runs trust {name}")
+        say(f"{name} contains Python code: read its activation-*, then allow it with: actbench runs trust {name}")
     for name in facts["imported"] if not as_json else ():
         print(name)
 

@@ -27,6 +27,7 @@ from actbench.nn.bert import Finetuned
 from actbench.nn.build import activation_parameters
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import replacing, write_bytes, write_json
+from actbench.store.writer import files_in
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row, save_activations
 from actbench.training.distributed import fabric_on
@@ -274,8 +275,10 @@ class Finetuning(Loop):
             with replacing(folder / WEIGHTS) as temporary:
                 save_model(self.model, str(temporary))
             write_bytes(folder / TOKENIZER, parent.file(TOKENIZER).read_bytes())
-        for code in parent.folder.glob("activation-*.py"):
-            write_bytes(folder / code.name, code.read_bytes())
+        for name in files_in(parent.folder, without=()):
+            if name.startswith("activation-"):  # the code of a user's activation, and the files that it needs
+                (folder / name).parent.mkdir(parents=True, exist_ok=True)
+                write_bytes(folder / name, parent.file(name).read_bytes())
         config, initial = parent.recipe.model, self.initial_coefficients
         batch = next(batches(self.examples, 16, np.arange(len(self.examples))))
         del batch["labels"]
