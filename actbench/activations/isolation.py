@@ -42,7 +42,7 @@ def on_cpu() -> contextlib.AbstractContextManager[Any]:
     """Makes the CPU the default device for the body, unless it is already."""
     import torch
 
-    return contextlib.nullcontext() if torch.get_default_device().type == "cpu" else torch.device("cpu")
+    return contextlib.nullcontext() if torch.empty(0).is_cpu else torch.device("cpu")
 
 
 @contextlib.contextmanager
