@@ -93,7 +93,7 @@ def plan_zero_shot(
         reading = _reading(parent, task, literal_end)
         identity |= reading
         if isinstance(task, HarnessTask):
-            identity |= {"harness": version("lm_eval"), "limit": task.limit}
+            identity |= {"harness": version("lm_eval"), "limit": task.limit, "seeded": True}
         else:
             identity |= {"items": task.facts["items_sha256"], "headline": task.headline}
             identity |= {"of": None} if task.facts["of"] is None else {}
