@@ -26,7 +26,6 @@ from actbench.cli.options import (
 from actbench.cli.output import print_json, terminal_width
 from actbench.errors import RunFailed, Say, plain, redraws, say
 from actbench.report.numbers import count, duration, join, plural
-from actbench.report.table import markdown as escape
 
 if TYPE_CHECKING:
     from actbench.report.table import Table
@@ -72,6 +71,7 @@ def try_(
 
     Example: actbench try mine.py:SoftCube --minutes 10
     """
+    from actbench.report.table import markdown as escape
     from actbench.study import open_study, run_study
     from actbench.study.launchers import open_launcher
     from actbench.study.launchers.local import default_jobs
