@@ -45,6 +45,8 @@ def written_labels(data):
         ("label", ["spam", "Ham", " ham", "ham"], ("ham", "spam"), "spam"),
         ("label", ["é", "e\u0301", "é", "no", "no", "No."], ("no", "é"), "é"),
         ("Stars", ["10", "2", "2.0", "-1"], ("-1", "2", "10"), "10"),
+        ("label", ["1", "01", "001", "1.0"], ("001", "01", "1"), "1"),
+        ("score", ['"2,5"', "1"], (), "2.5"),
         ("score", ["1", "0"], ("0", "1"), "1"),
         ("score", ["1", "4", "2"], (), "1"),
         ("label", ["7.5E-01", '"2,5"', "-3"], (), "0.75"),
@@ -54,6 +56,21 @@ def test_labels_are_classes_or_a_score(tmp_path, column, labels, classes, first)
     data = load(write(tmp_path / "a.csv", f"text,{column}", labels))
     assert data.task.labels == classes and written_labels(data)["text 0"] == first
     assert data.task.kind == ("classification" if classes else "regression")
+
+
+def test_codes_that_spell_the_same_number_are_different_classes(tmp_path):
+    codes = ("1.1", "1.10", "1.2", "2", "2.0.0")
+    data = load(write(tmp_path / "a.csv", "text,label", codes), kind="classes")
+    assert data.task.labels == codes and written_labels(data)["text 1"] == "1.10"
+
+
+@pytest.mark.parametrize(
+    ("labels", "warns"),
+    [("0 1 2 -1", True), ("yes no -", True), ("-1 0 1", False), ("-2 -1 0 1 2", False), ("+ -", False)],
+)
+def test_a_class_that_may_mean_no_label_gets_a_warning(tmp_path, labels, warns):
+    lines = describe_table(load(write(tmp_path / "a.csv", "text,label", labels.split())))
+    assert ("if it means no label" in lines[-1]) == warns
 
 
 def test_what_the_labels_mean_names_the_run_and_the_format_does_not(tmp_path):
@@ -93,7 +110,9 @@ def test_columns_are_found_by_their_usual_names_or_given(tmp_path, header, keys,
         ("text,label", ["a", "b", "NaN"], {}, "a.csv:4: the label 'NaN' looks like a missing value"),
         ("text,label", ["0.5", "?"], {}, "a.csv:3: the label '?' is no number"),
         ("text,label", "ab", {"kind": "score"}, "a.csv:2: the score 'a' is not a number"),
-        ("text,label", ["900", '"1,250"'], {}, "a.csv:3: the comma in '1,250' may mark thousands"),
+        ("text,label", ["900", '"1,250"'], {"kind": "score"}, "a.csv:3: the comma in '1,250' may mark thousands"),
+        ("text,label", ["1", '"2,5"', '"0,4"'], {}, "a.csv:3: the label '2,5' may be one number or several labels"),
+        ("text,label", ["1.5", "1.50"], {}, "nothing to learn"),
         ("text,label", "a", {}, "nothing to learn"),
         ("text,label", range(30), {}, "would be 30 classes"),
         ("text,label", ["a", "b, or c"], {}, "a.csv:3: 3 columns instead of 2"),

@@ -14,6 +14,7 @@ from actbench.errors import BadInput, Problem, nearest
 
 NUMBER = re.compile(r"[+-]?(\d+[.,]?\d*|[.,]\d+)(e[+-]?\d+)?", re.IGNORECASE)
 THOUSANDS = re.compile(r"[+-]?[1-9]\d{0,2},\d{3}")  # or a decimal comma with three digits
+WHOLE_AS_FLOAT = re.compile(r"([+-]?\d+)\.0")  # pandas writes 1 as 1.0 beside a gap
 MISSING = ("", "nan", "n/a", "#n/a", "<na>", "na", "null")  # as pandas, R, spreadsheets and databases write it
 SCORE_COLUMNS = ("score", "similarity", "similarityscore", "relatedness", "relatednessscore")
 FEW_CLASSES = 20  # more are doubted if most of them have a single row
@@ -55,8 +56,15 @@ class Labels:
         """Returns a predicted class by its name, or a score in the table's unit."""
         return self.classes[int(prediction)] if self.classes else f"{self.mean + self.sd * prediction:.7g}"
 
+    @property
+    def placeholders(self) -> list[str]:
+        """The classes that may stand for no label: the hub's -1 beside 0, 1 and 2, and SNLI's dash."""
+        signed = [name for name in self.classes if name.startswith(("-", "+"))]
+        is_scale = self.classes in (("-1", "1"), ("-1", "0", "1"))
+        return signed if signed in (["-1"], ["-"]) and not is_scale else []
+
     @cached_property
-    def _indices(self) -> dict[str | float, int]:
+    def _indices(self) -> dict[str, int]:
         return {_key(name): index for index, name in enumerate(self.classes)}
 
 
@@ -66,9 +74,7 @@ def find_labels(cells: Sequence[Cell], column: str, kind: LabelKind | None) -> L
     Without a `kind`, words and whole numbers are classes, and other numbers a score, as are those of a column that is
     called so. Raises BadInput where that is in doubt, and if all labels are the same.
     """
-    if len({_key(text) for text, _ in cells}) < 2:
-        text, where = cells[0]
-        raise BadInput(Problem(f"every row has the label '{text}': there is nothing to learn", where))
+    _check_varied([_key(text) for text, _ in cells], cells[0])
     if (kind or _infer_kind(cells, column)) == "classes":
         return Labels(_class_names(cells))
     with_comma = [cell for cell in cells if "," in cell[0]]
@@ -77,14 +83,21 @@ def find_labels(cells: Sequence[Cell], column: str, kind: LabelKind | None) -> L
         hint = f"write {text.replace(',', '')} or {text.replace(',', '.')}"
         raise BadInput(Problem(f"the comma in '{text}' may mark thousands or decimals", where, hint=hint))
     scores = [_score(cell) for cell in cells]
+    _check_varied(scores, cells[0])
     return Labels((), fmean(scores), pstdev(scores))
+
+
+def _check_varied(values: Sequence[str | float], first: Cell) -> None:
+    if len(set(values)) < 2:
+        text, where = first
+        raise BadInput(Problem(f"every row has the label '{text}': there is nothing to learn", where))
 
 
 def _infer_kind(cells: Sequence[Cell], column: str) -> LabelKind:
     """Tells classes from a score. Raises BadInput for what looks like gaps in the column, or like another column."""
-    keys = [_key(text) for text, _ in cells]
-    words = [cell for cell, key in zip(cells, keys, strict=True) if isinstance(key, str)]
-    numbers = [key for key in keys if isinstance(key, float)]
+    parsed = {cell: parse_number(cell[0]) for cell in cells}
+    words = [cell for cell, number in parsed.items() if number is None]
+    numbers = {cell: number for cell, number in parsed.items() if number is not None}
     for text, where in words:
         if text.casefold() in MISSING:
             hint = "remove the row; if that is a class, give --kind classes"
@@ -93,10 +106,16 @@ def _infer_kind(cells: Sequence[Cell], column: str) -> LabelKind:
         text, where = words[0]
         hint = "correct it; if they all are classes, give --kind classes"
         raise BadInput(Problem(f"the label '{text}' is no number, but others are", where, hint=hint))
-    counts = Counter(keys)
-    has_fractions = not all(number.is_integer() for number in numbers)
-    if has_fractions or (numbers and column in SCORE_COLUMNS and len(counts) > 2):
+    fractions = [cell for cell, number in numbers.items() if not number.is_integer()]
+    if column in SCORE_COLUMNS and (fractions or len(set(numbers.values())) > 2):
         return "score"
+    if any("," not in text for text, _ in fractions):
+        return "score"
+    if fractions:
+        text, where = fractions[0]
+        hint = "give --kind score, or --kind classes to make each combination a class"
+        raise BadInput(Problem(f"the label '{text}' may be one number or several labels", where, hint=hint))
+    counts = Counter(_key(text) for text, _ in cells)
     n_single = sum(count == 1 for count in counts.values())
     if len(counts) > FEW_CLASSES and 2 * n_single > len(counts):
         message = f"the labels would be {len(counts):,} classes, most of them with one row"
@@ -107,22 +126,31 @@ def _infer_kind(cells: Sequence[Cell], column: str) -> LabelKind:
 
 def _class_names(cells: Sequence[Cell]) -> tuple[str, ...]:
     """Returns each class in its commonest spelling: numbers by size, then words by the alphabet."""
-    spellings: dict[str | float, Counter[str]] = defaultdict(Counter)
+    spellings: dict[str, Counter[str]] = defaultdict(Counter)
     for text, _ in cells:
-        key = _key(text)
-        is_number = isinstance(key, float)
-        spellings[key][text.removesuffix(".0") if is_number else text] += 1  # pandas writes 1 as 1.0 beside a gap
-    in_order = sorted(spellings, key=lambda key: (isinstance(key, str), key))
+        spellings[_key(text)][_without_point_zero(text)] += 1
+    in_order = sorted(spellings, key=_rank)
     return tuple(max(sorted(spellings[key]), key=spellings[key].__getitem__) for key in in_order)
 
 
-def _key(text: str) -> str | float:
-    """Returns what the spellings of one label have in common: 1 and 1.0, or Yes and yes, also with a full stop."""
+def _rank(key: str) -> tuple[float, str]:
+    number = parse_number(key)
+    return (math.inf if number is None else number, key)
+
+
+def _key(text: str) -> str:
+    """Returns what the spellings of one class have in common: 1 and 1.0, or Yes and yes, also with a full stop.
+
+    Other spellings of a number are classes of their own, as the codes 1.1 and 1.10, or 01 and 001.
+    """
     text = unicodedata.normalize("NFKC", text)  # an accent may be a character of its own
-    number = parse_number(text)
-    if number is not None:
-        return number
+    if parse_number(text) is not None:
+        return _without_point_zero(text.replace("\N{MINUS SIGN}", "-"))
     return " ".join(text.casefold().split()).removesuffix(".")
+
+
+def _without_point_zero(text: str) -> str:
+    return text.removesuffix(".0") if WHOLE_AS_FLOAT.fullmatch(text) else text
 
 
 def _score(cell: Cell) -> float:

@@ -109,6 +109,8 @@ def describe_table(data: TaskData[Example]) -> list[str]:
     ]
     if rare := [name for index, name in enumerate(task.labels) if counts[index] == 1]:
         lines.append(f"warning: {task.name}: classes with one row, perhaps misspelt: {', '.join(rare[:MAX_SHOWN])}")
+    for name in labels_of(task, data.facts).placeholders:
+        lines.append(f"warning: {task.name}: '{name}' is learnt as a class; if it means no label, remove its rows")
     known = {(example.text_a, example.text_b) for example in data.train}
     if n_seen := sum((example.text_a, example.text_b) in known for example in dev):
         lines.append(f"warning: {task.name}: training rows have the same text as {n_seen:,} of the scored rows")
