@@ -17,6 +17,7 @@ from actbench.evaluation.load import load
 from actbench.evaluation.scoring import Scorer
 from actbench.evaluation.text import Text
 from actbench.training.export_model import export_model
+from actbench.training.import_model import plan_checkpoint
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
 from actbench.training.warm_start import warm_start_recipe
@@ -126,6 +127,13 @@ def test_an_import_with_other_tokens_is_another_run(llama, tmp_path):
     (tmp_path / "model" / "generation_config.json").write_text(json.dumps({"eos_token_id": [3, 4]}))
     other = imported(tmp_path / "model")
     assert other.id != usual.id and other.info["data"]["hash"] != usual.info["data"]["hash"]
+
+
+def test_a_padding_token_does_not_rename_an_import(tmp_path):
+    folder = save_llama(tmp_path / "model", dict.fromkeys(NAMED, "</s>"), [3])
+    planned = plan_checkpoint(str(folder), [], tmp_path)
+    assert recorded(planned.checkpoint.tokenizer()).padding == "</s>"
+    assert planned.identity["data"] == planned.origin["sha256"]
 
 
 def test_an_export_has_them_also_after_training_further(llama, tiny_recipe, tmp_path):

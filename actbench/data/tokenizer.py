@@ -76,6 +76,12 @@ def set_special_tokens(tokenizer: Tokenizer, tokens: SpecialTokens) -> None:
         record(tokenizer, tokens)
 
 
+def unusual_tokens(tokenizer: Tokenizer) -> SpecialTokens | None:
+    """Returns the start and end tokens, unless they are the usual ones. Padding is left out: it changes no result."""
+    tokens = special_tokens(tokenizer)._replace(padding=None)
+    return None if tokens == _with_usual(SpecialTokens(), tokenizer) else tokens
+
+
 def _with_usual(tokens: SpecialTokens, tokenizer: Tokenizer) -> SpecialTokens:
     """Fills in a usual spelling for the end token; for the start token, the one put before a text, or else the end."""
     end = tokens.end or _usual_end(tokenizer)

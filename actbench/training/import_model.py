@@ -26,7 +26,7 @@ from actbench.data.batches import Batch, cut, fixed_batches
 from actbench.data.builtin import documents
 from actbench.data.packing import pack_texts
 from actbench.data.pretrained import Checkpoint, open_checkpoint
-from actbench.data.special_tokens import recorded
+from actbench.data.tokenizer import unusual_tokens
 from actbench.errors import BadInput, Problem, Say
 from actbench.evaluation.load import TOKENIZER, WEIGHTS
 from actbench.files import read_json
@@ -161,7 +161,7 @@ def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
         raise BadInput(problems)
     origin, tokenizer = checkpoint.facts(), checkpoint.tokenizer()
     identity = {"kind": "import", "recipe": recipe.identity(), "data": origin["sha256"]}
-    if special := recorded(tokenizer):  # an import that assumed the usual ones is another model
+    if special := unusual_tokens(tokenizer):  # an import that assumed the usual ones is another model
         identity["data"] = origin["sha256"] | {"special_tokens": special._asdict()}
     # The file hashes do not cover a normaliser that differs from tokenizer.json's or from BERT's default.
     path, normalizer = checkpoint.vocabulary, json.loads(tokenizer.to_str())["normalizer"]
