@@ -7,6 +7,7 @@ import pytest
 from conftest import command, refusal
 from pretraining import plan_run, train
 
+from actbench.analysis.cohorts import setup
 from actbench.config.corpus import FilesCorpus
 from actbench.config.schema import TokenizerSection
 from actbench.data import documents, packing, shards
@@ -66,6 +67,19 @@ def test_the_key_keeps_it_literal_and_changes_no_other_text(write):
     assert sum(split["documents"] for split in literal.facts["splits"].values()) == 1 + len(STORIES)
     assert literal.hash != pack(file).hash
     assert pack(plain, literal_end_of_text=True).hash == pack(plain).hash
+
+
+@pytest.mark.parametrize("mixed", [False, True])
+def test_the_key_finds_a_run_that_is_older_than_it(decoder, mixed):
+    def run_with(**keys):
+        corpus = {"source": "files", "files": ["a.txt"], **keys}
+        run = Run(Path(decoder.folder))
+        run.info["recipe"]["corpus"] = {"source": "mixture", "parts": [corpus | {"weight": 1}] * 2} if mixed else corpus
+        return run
+
+    older, literal = run_with(), run_with(literal_end_of_text=True)
+    assert literal.recipe != older.recipe
+    assert literal.recipe.identity() == older.recipe.identity() and setup(literal) == setup(older)
 
 
 def test_evaluation_and_validation_sets_read_the_tokens_that_the_library_gives(decoder, tiny_recipe, write):

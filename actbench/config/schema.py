@@ -258,9 +258,14 @@ class LoggingSection(Section):
     """for MLflow"""
 
 
-# Keys that locate data. A run's identity uses hashes of the data instead.
+# Keys that locate data or say how to read it. A run's identity uses hashes of the data instead.
 DATA_PATH_KEYS: dict[str, Any] = {
-    "corpus": {"files": True, "checkpoint": True, "parts": {"__all__": {"files"}}},
+    "corpus": {
+        "files": True,
+        "checkpoint": True,
+        "literal_end_of_text": True,
+        "parts": {"__all__": {"files", "literal_end_of_text"}},
+    },
     "tokenizer": {"file"},
     "validation": {"sets"},
     "start": {"run"},
