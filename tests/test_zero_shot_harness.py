@@ -8,6 +8,8 @@ from conftest import refusal
 
 from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.generation import complete
+from actbench.evaluation.load import load
+from actbench.evaluation.scoring import Scorer
 from actbench.evaluation.zero_shot import HarnessTask, find_tasks, plan_zero_shot
 from actbench.training.export_model import export_model
 
@@ -83,6 +85,14 @@ def test_the_harness_has_the_same_scores_with_the_exported_model_and_with_ours(h
             assert summary["scores"][metric] == pytest.approx(values[f"{metric},none"])
             if name != "blimp":  # whose paradigms the harness does not know
                 assert summary["standard_errors"][metric] == pytest.approx(values[f"{metric}_stderr,none"])
+
+
+@pytest.mark.parametrize(("query", "differ"), [("The end.<|endoftext|>The", True), ("The end. The", False)])
+def test_items_with_the_end_of_text_token_are_not_those_read_literally(harness, decoder, tmp_path, query, differ):
+    files.lines(tmp_path / "pick.jsonl", [{"query": query, "choices": ["river", "stone"], "gold": 0}] * 2)
+    scorers = [Scorer(decoder, load(decoder), 2, literal_end) for literal_end in (None, True)]
+    token, literal = (harness.score_task(HarnessTask("pick", None), scorer).record["data"] for scorer in scorers)
+    assert (token["items_sha256"] != literal["items_sha256"]) == differ
 
 
 def test_whole_texts_and_generation(harness, decoder):

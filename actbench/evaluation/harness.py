@@ -18,6 +18,7 @@ from lm_eval.models.utils import handle_stop_sequences, normalize_gen_kwargs
 from lm_eval.tasks import TaskManager
 from lm_eval.utils import get_rolling_token_windows, make_disjoint_window
 
+from actbench.data.end_marks import has_mark
 from actbench.data.tokenizer import END_OF_TEXT
 from actbench.errors import BadInput, Problem, RunFailed, did_you_mean, first_line
 from actbench.evaluation.evaluate import Result
@@ -134,9 +135,7 @@ def score_task(task: HarnessTask, scorer: Scorer) -> Result:
     headline = min(scores, key=lambda key: HEADLINES.index(key.partition(",")[0]))
     errors = {key: values.get("_stderr,".join(key.split(",")) if "," in key else f"{key}_stderr") for key in scores}
     items, of = (sum(count[key] for count in output["n-samples"].values()) for key in ("effective", "original"))
-    hashes = [
-        [sample["doc_hash"], sample["prompt_hash"]] for samples in output["samples"].values() for sample in samples
-    ]
+    samples = [sample for of_task in output["samples"].values() for sample in of_task]
     summary = {
         "scores": scores,
         **({"perplexity": numbers["perplexity"]} if "perplexity" in numbers else {}),
@@ -151,9 +150,18 @@ def score_task(task: HarnessTask, scorer: Scorer) -> Result:
         "items": items,
         "of": of,
         "subset": items < of,
-        "items_sha256": identity_hash({"items": hashes}),
+        "items_sha256": _items_hash(samples, scorer.end_marks),
     }
     return Result(summary, {"data": data})
+
+
+def _items_hash(samples: list[dict[str, Any]], marks: tuple[str, ...]) -> str:
+    """Hashes the items. Those with an end-of-text token are other items than those that have it as ordinary text."""
+    content: dict[str, Any] = {"items": [[sample["doc_hash"], sample["prompt_hash"]] for sample in samples]}
+    arguments = (argument for sample in samples for request in sample["arguments"] for argument in request)
+    if any(isinstance(argument, str) and has_mark(argument, marks) for argument in arguments):
+        content["documents_end_at"] = marks
+    return identity_hash(content)
 
 
 def _seed() -> None:

@@ -46,7 +46,7 @@ class Scorer:
         self.tokenizer.encode_special_tokens = True  # as in training: all but the end marks is text
         self.start, special = start_tokens(run), special_tokens(self.tokenizer)
         self._run_id, self._end = run.id, special.end
-        self._marks = () if special.end is None else end_marks_of(run, literal_end)
+        self.end_marks = () if special.end is None else end_marks_of(run, literal_end)
         self.stops = {self.tokenizer.token_to_id(token) for token in special.ends}
         self._before_texts = special.start if run.imported else special.end  # training here adds no start token
 
@@ -70,7 +70,7 @@ class Scorer:
     def tokens(self, text: str) -> list[int]:
         """Returns a text's tokens. The only special one among them is the end of text, where the text has it."""
         tokens: list[int] = []
-        for number, document in enumerate(split_text(text, self._marks)):
+        for number, document in enumerate(split_text(text, self.end_marks)):
             if number:
                 tokens.append(self.end_of_text)
             tokens += self.tokenizer.encode(document, add_special_tokens=False).ids
