@@ -156,6 +156,15 @@ def test_every_epoch_has_each_sequence_once(n):
         assert [sample for _, sample in first[:3]] == [288, 39, 106], "or every run would be another experiment"
 
 
+def test_the_unigram_loss_of_large_files_is_that_of_an_evenly_spaced_sample(recipe, monkeypatch):
+    Path("data/train.bin").write_bytes(bare(np.sort(TRAIN)))  # so that its start is no fair sample
+    planned = plan_run(recipe)
+    exact = unigram_loss(planned)
+    monkeypatch.setattr("actbench.training.results.SAMPLE_BLOCKS", 200)
+    monkeypatch.setattr("actbench.training.results.SAMPLE_BLOCK", 2)
+    assert 0 < abs(unigram_loss(planned) - exact) < 0.02
+
+
 def test_memory_does_not_grow_with_the_files(recipe, monkeypatch):
     monkeypatch.setattr(token_files, "READ_AT_ONCE", 1 << 14)
     monkeypatch.setattr("actbench.training.results.COUNTED_AT_ONCE", 1 << 14)

@@ -1,5 +1,7 @@
 """The files of a pre-training run: its description before training, and its results afterwards."""
 
+import math
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
@@ -8,6 +10,7 @@ from torch import Tensor
 
 from actbench.config import dump
 from actbench.data.batches import fixed_batches
+from actbench.data.token_files import FileTokens, Packed
 from actbench.nn.bert import Bert
 from actbench.nn.build import skeleton
 from actbench.nn.gpt import Gpt
@@ -19,6 +22,7 @@ from actbench.training.peak import Peak, measured_peak
 from actbench.training.plan import Plan, write_description
 
 COUNTED_AT_ONCE = 1 << 22  # tokens: counting takes 8 bytes for each
+SAMPLE_BLOCKS, SAMPLE_BLOCK = 1000, 100_000  # of token files, at most so many blocks of so many tokens are counted
 ROUTER_STATISTICS = (
     *("router_entropy", "busiest_expert", "idle_experts", "dropped_tokens"),
     *("load_balance", "router_z"),
@@ -96,10 +100,18 @@ def unigram_loss(planned: Plan) -> float:
     """
     tokens, frequencies = planned.tokens, np.zeros(planned.vocab_size)
     for span, weight in zip(tokens.spans("train"), tokens.weights, strict=True):
-        text = tokens.train[span]
         counts = np.ones(planned.vocab_size)  # add-one smoothing keeps every probability above 0
-        for start in range(0, len(text), COUNTED_AT_ONCE):
-            counts += np.bincount(text[start : start + COUNTED_AT_ONCE], minlength=planned.vocab_size)
+        for block in _counted_blocks(tokens.train[span]):
+            counts += np.bincount(block, minlength=planned.vocab_size)
         frequencies += weight * counts / counts.sum()
     targets = np.concatenate([batch["targets"].numpy().ravel() for batch in planned.validation_batches()])
     return float(-np.log(frequencies[targets]).mean())
+
+
+def _counted_blocks(text: Packed) -> Iterator[Packed]:
+    """Yields all tokens in blocks; of large token files, an evenly spaced sample."""
+    size = stride = COUNTED_AT_ONCE
+    if isinstance(text, FileTokens) and len(text) > SAMPLE_BLOCKS * SAMPLE_BLOCK:
+        size, stride = SAMPLE_BLOCK, math.ceil(len(text) / SAMPLE_BLOCKS)
+    for start in range(0, len(text), stride):
+        yield text[start : start + size]
