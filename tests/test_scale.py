@@ -14,7 +14,7 @@ from torch.nn import functional as F
 import actbench
 from actbench.activations import Activation, create
 from actbench.activations.base import UNSCALED, Scale
-from actbench.activations.scale import NO_INPUT_SCALE, NO_OUTPUT_SCALE, are_same_function, match
+from actbench.activations.scale import NO_INPUT_SCALE, NO_OUTPUT_SCALE, OWN_FORWARD, are_same_function, match
 from actbench.analysis.comparisons import compare
 from actbench.analysis.curves import X, slot_curves
 from actbench.config import dump, load_recipe
@@ -22,6 +22,7 @@ from actbench.config.scale import input_std
 from actbench.nn.build import activation_slots, build
 from actbench.training.activation_record import sample_inputs
 from actbench.training.export_model import export_model
+from actbench.training.warm_start import warm_start_recipe
 
 WIDTH, MATCHED = 64, "model.activation_scale=matched"
 
@@ -63,6 +64,8 @@ def test_gelu_stays_and_silu_becomes_its_known_approximation():
 def test_where_the_rule_does_not_apply_it_says_so(tiny_recipe):
     assert [match(create(name), WIDTH, 0.63).caveat for name in ("relu", "bilinear", "poly_norm")] == [""] * 3
     assert match(Disguise("gelu", 0, 1), WIDTH, 0.63) == (UNSCALED, NO_OUTPUT_SCALE)
+    own_forward = type("Own", (Disguise,), {"forward": lambda self, x: self.compute(x)})
+    assert match(own_forward("gelu", 0.25, 1), WIDTH, 0.63) == (UNSCALED, OWN_FORWARD)
     messages = []
     planned = plan_run(tiny_recipe("gpt"), "model.activation.name=poly_relu", MATCHED, say=messages.append)
     assert f"warning: poly_relu: {NO_INPUT_SCALE}" in messages
@@ -122,6 +125,14 @@ def test_constants_follow_the_activation_and_are_not_set_by_hand(write):
     assert load_recipe(saved, ["model.activation.name=gelu"]).model.activation.matched_scale is None
     assert "an activation has a matched_scale" in refusal(load_recipe, saved, ["model.activation_scale=as_written"])
     assert "cannot be matched" in refusal(load_recipe, Path("nano/bert"), ["model.ffn_in_std=as_released", MATCHED])
+
+
+def test_a_run_that_goes_on_from_a_matched_one_keeps_its_constants(tiny_recipe):
+    model = {"d_ff": 256, "activation": {"name": "glu", "inner": "raf"}, "activation_scale": "matched"}
+    recipe, messages = tiny_recipe("gpt", budget={"steps": 1}, model=model), []
+    parent = train(recipe)
+    child = warm_start_recipe(recipe, ["model.dropout=0.05", "seed=1"], parent, messages.append)
+    assert child.model.activation == parent.recipe.model.activation and "another activation" not in str(messages)
 
 
 @pytest.mark.parametrize("name", ["silu", "swiglu"])

@@ -202,3 +202,16 @@ def test_a_full_disk_fails_a_task_without_a_traceback(study, launcher, capsys):
     with full_disk(20_000):
         assert tasks.perform(task, launcher.runs).endswith("last.ckpt: File too large")
     assert "Traceback" not in capsys.readouterr().err
+
+
+def test_a_grid_of_rates_is_extended_until_its_best_is_inside(tiny_recipe, study_file):
+    """Rates so high that every trial diverges lead downwards too."""
+    tiny_recipe("gpt", model={"n_layers": 1}, budget={"steps": 3}, optimizer={"clip_norm": None})
+    for name, rates in {"low": [1e-4, 1e-3], "diverging": [1e20, 1e24]}.items():
+        tuned = experiment("gpt.yaml", ["gelu"], grid={"optimizer.lr": rates}, extend_grid=True)
+        file = study_file(name=name, experiments=[tuned])
+        assert not carry_out(file).failed
+        (node,) = (node for node in planned(file).nodes if node.trials)
+        tried = sorted(plan.recipe.optimizer.lr for plan in node.plans)
+        assert len(tried) > 2 and node.run.status == "finished"
+        assert tried[0] < node.plan.recipe.optimizer.lr < tried[-1] or not node.extensions

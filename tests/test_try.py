@@ -85,7 +85,7 @@ def test_a_disguise_is_named_and_runs_that_would_be_equal_are_trained_once(tiny_
     write(DISGUISES, "placebo.py")
     words = ["try", "placebo.py:quiet_gelu", "placebo.py:loud_silu", "--against", "gelu,silu", "--seeds", 2]
     words += ["--recipe", tiny_recipe("gpt", budget={"steps": 1})]
-    gelu, quiet, loud, silu = json.loads(command(*words, "--json").stdout)["results"]
+    gelu, loud, quiet, silu = json.loads(command(*words, "--json").stdout)["results"]
     assert len(list(Path("runs").glob("tiny-*"))) == 2 * 5, "four as written, and SiLU matched"
     level = {"difference": 0, "interval": [0, 0], "verdict": "level", "p": None, "runs": gelu["runs"]}
     assert quiet["matched"] == {"input_scale": 1, "output_scale": 4, **level} and 0 < quiet["p"] <= 1
@@ -98,12 +98,37 @@ def test_a_disguise_is_named_and_runs_that_would_be_equal_are_trained_once(tiny_
 
 def test_a_baseline_other_than_gelu_is_matched_too(tiny_recipe, write):
     write(DISGUISES, "placebo.py")
-    words = ["try", "placebo.py:loud_silu", "gelu", "--against", "silu", "--seeds", 2, "--json"]
+    words = [
+        "try",
+        "placebo.py:loud_silu",
+        "gelu",
+        "gelu(approximate='none')",
+        "relu",
+        "--against",
+        "silu",
+        "--seeds",
+        2,
+        "--json",
+    ]
     report = json.loads(command(*words, "--recipe", tiny_recipe("gpt", budget={"steps": 1})).stdout)
-    silu, loud, gelu = report["results"]
+    silu, gelu, loud, relu = report["results"]
     matched_silu = fmean(Run(Path("runs", name)).summary["validation_loss"] for name in silu["matched"]["runs"])
     assert gelu["matched"]["difference"] == pytest.approx(gelu["loss"] - matched_silu, abs=1e-9)
     assert gelu["matched"]["difference"] != gelu["difference"] and loud["matched"]["verdict"] == "level"
+    matched_relu = fmean(Run(Path("runs", name)).summary["validation_loss"] for name in relu["matched"]["runs"])
+    assert relu["matched"]["difference"] == pytest.approx(matched_relu - matched_silu, abs=1e-9)
+    text = command(*shlex.split(report["command"])[1:], "--markdown").stdout
+    assert "silu at another scale: use 0.25 f(0.5x)" in text
+
+
+def test_a_function_that_trains_only_once_it_is_scaled_keeps_its_row(tiny_recipe):
+    request = Trial(("silu",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
+    graph = open_study(plan_trial(request, Path("runs"), None, 1, print)[1], Path("runs"), print)
+    for node in graph.nodes:
+        if node.activation == "gelu" or node.plan.recipe.model.activation.matched_scale:
+            perform(*graph.next_tasks(node, retry=False), graph.runs)
+    _, silu = trial_results(request, graph)
+    assert (silu.as_written, silu.at_matched_scale.pairs, silu.label) == (None, 2, "silu (matched scale)")
 
 
 def test_no_variant_stands_in_for_a_baseline_that_has_no_finished_run(tiny_recipe):
@@ -125,12 +150,14 @@ def test_a_thorough_trial_says_its_time_first_and_tunes_the_rate_in_four_setting
     report = json.loads(done.stdout)
     runs = [Run(Path("runs", row["runs"][0])) for row in report["results"][1::2]]
     settings = [(run.summary["steps"], run.recipe.model.d_model, run.recipe.optimizer.kind) for run in runs]
-    assert settings == [(1, 32, "adamw"), (4, 32, "adamw"), (1, 64, "adamw"), (1, 32, "muon")]
+    assert settings == [(1, 32, "adamw"), (1, 64, "adamw"), (4, 32, "adamw"), (1, 32, "muon")]
     assert {row["lr"] for row in report["results"]} == {4e-4}, "the grid ended at 2e-4, and was extended"
     assert report["trends"] == {"gelu (approximate=tanh)": None} and "--thorough" in report["command"]
     again = command(*words)
     assert "tasks to do: 0" in again.stderr and "this takes about 0 s" in again.stderr
     assert again.stdout.count("as written  ") == 1 and "with Muon" in again.stdout
+    figure = Path(re.search("^Figure: (.*)", again.stdout, re.MULTILINE)[1])
+    assert figure.read_text().count('<g id="ytick_') == 4
 
 
 def test_the_printed_command_names_its_recipe_and_released_commands_keep_theirs(monkeypatch):

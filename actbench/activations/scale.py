@@ -37,6 +37,7 @@ EQUAL = 2e-3  # the relative difference up to which two functions are the same
 
 NO_INPUT_SCALE = "no input scale makes it as nonlinear as GELU, so only the size of its outputs is matched"
 NO_OUTPUT_SCALE = "its first outputs are zero or not finite, so its scale is not matched"
+OWN_FORWARD = "it has its own `forward`, so its scale is not matched (write `compute` alone)"
 
 
 class Match(NamedTuple):
@@ -49,6 +50,8 @@ class Match(NamedTuple):
 @torch.no_grad()
 def match(activation: Activation, width: int, std: float) -> Match:
     """Matches an activation of that `width` to GELU, for normal inputs with the standard deviation `std`."""
+    if type(activation).forward is not Activation.forward:
+        return Match(UNSCALED, OWN_FORWARD)
     gate, value = _normal_inputs(width)
     function = _of_one_input(activation.eval())
     x = min(std, MAX_STD) * gate

@@ -3,8 +3,10 @@
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
+from typing import Literal
 
 from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped, seed_key
+from actbench.analysis.labels import without_scale
 from actbench.analysis.statistics import (
     MARGIN,
     Aggregate,
@@ -43,10 +45,11 @@ class Comparison:
     stated: bool = False
 
     @property
-    def is_at_matched_scale(self) -> bool:
-        """Whether either side's activation was brought to GELU's scale."""
-        sides = [self.variant] if self.partner is None else [self.variant, self.partner]
-        return any(is_scaled(side.first.recipe.model) for side in sides)
+    def scale(self) -> Literal["as written", "matched", "itself"]:
+        """Whether a side was brought to GELU's scale; "itself" if an activation is compared with its matched self."""
+        if self.partner is None or not any(is_scaled(side.first.recipe.model) for side in (self.variant, self.partner)):
+            return "as written"
+        return "itself" if without_scale(self.variant.label) == self.partner.label else "matched"
 
 
 @dataclass(frozen=True)
@@ -79,8 +82,8 @@ class Family:
         A claim that was stated in advance is a question of its own. So is each model, as written and at matched scale.
         """
 
-        def question(comparison: Comparison) -> tuple[str, bool] | None:
-            return None if self.is_claimed(comparison) else (comparison.cohort.name, comparison.is_at_matched_scale)
+        def question(comparison: Comparison) -> tuple[str, str] | None:
+            return None if self.is_claimed(comparison) else (comparison.cohort.name, comparison.scale)
 
         return list(grouped(self.all, question).values())
 
@@ -227,13 +230,23 @@ def _value_and_difference(
 def _to_baseline(cohort: Cohort, name: str) -> Iterator[Comparison]:
     baseline = cohort.find_variant(name)
     for variant in sorted(cohort.variants, key=lambda variant: (variant is not baseline, variant.label)):
-        partner = None if variant is baseline else baseline
+        partner = _usual_partner(cohort, variant, baseline)
         value, difference = _value_and_difference(variant, partner)
         yield Comparison(cohort, variant, partner, value, difference, is_baseline=variant is baseline)
 
 
+def _usual_partner(cohort: Cohort, variant: Variant, baseline: Variant | None) -> Variant | None:
+    """The baseline; for a variant at matched scale, the baseline at matched scale, if the cohort has that too."""
+    if baseline is None or variant is baseline:
+        return None
+    if not is_scaled(variant.first.recipe.model):
+        return baseline
+    scaled = [other for other in cohort.variants if without_scale(other.label) == baseline.label != other.label]
+    return scaled[0] if scaled and scaled[0] is not variant else baseline
+
+
 def _stated(cohort: Cohort, pair: PlannedComparison, baseline: str) -> Comparison | None:
-    """Compares the two, if the cohort has both and neither is the baseline, which has its own comparisons.
+    """Compares the two, if the cohort has both and they are not compared anyway, as all are with the baseline.
 
     Here a label with a tuning mode matches only the fine-tuned model.
     """
@@ -242,5 +255,7 @@ def _stated(cohort: Cohort, pair: PlannedComparison, baseline: str) -> Compariso
         for name in (pair.activation, pair.against)
     )
     if variant is None or partner is None or variant is partner or cohort.find_variant(baseline) in (variant, partner):
+        return None
+    if partner is _usual_partner(cohort, variant, cohort.find_variant(baseline)):
         return None
     return Comparison(cohort, variant, partner, *_value_and_difference(variant, partner), stated=True)

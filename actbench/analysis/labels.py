@@ -31,6 +31,13 @@ def activation_label(model: BertSection | GptSection, extra: Sequence[str] = ())
     return f"{name} ({', '.join(parts)})" if parts else name
 
 
+def without_scale(label: str) -> str:
+    """Returns the label of the same activation as it is written."""
+    for with_scale, without in ((f" ({MATCHED})", ""), (f", {MATCHED}", ""), (f"({MATCHED}, ", "(")):
+        label = label.replace(with_scale, without)
+    return label
+
+
 def labels(runs: Sequence[Run], chosen: Collection[str] = ()) -> list[str]:
     """Returns a label per run, with the coefficients' optimiser settings only where needed to disambiguate."""
     pairs = [(label(run, optimizer=False), label(run, chosen)) for run in runs]

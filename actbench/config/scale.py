@@ -8,6 +8,7 @@ from __future__ import annotations
 import functools
 import json
 import math
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from actbench.activations import code_hash, create, get
@@ -30,8 +31,27 @@ def with_matched_scales(model: BertSection | GptSection) -> BertSection | GptSec
         scale = None if (k, c) == (1, 1) else MatchedScale(input=k, output=c)
         return spec.model_copy(update={"matched_scale": scale})
 
-    overrides = tuple(each if each.slot == POOLER else matched(each) for each in model.activation_overrides)
-    return model.model_copy(update={"activation": matched(model.activation), "activation_overrides": overrides})
+    return _with_block_specs(model, matched)
+
+
+def with_inherited_scales(
+    model: BertSection | GptSection, parent: BertSection | GptSection
+) -> BertSection | GptSection:
+    """The model with the parent's constants for every activation that it takes over: the weights were trained so."""
+    parents = [spec for slot, spec in placement(parent).items() if slot != POOLER]
+
+    def inherited(spec: Spec) -> Spec:
+        for other in parents:
+            if (other.name, other.options) == (spec.name, spec.__pydantic_extra__):
+                return spec.model_copy(update={"matched_scale": other.matched_scale})
+        return spec
+
+    return _with_block_specs(model, inherited)
+
+
+def _with_block_specs(model: BertSection | GptSection, change: Callable[[Any], Any]) -> BertSection | GptSection:
+    overrides = tuple(each if each.slot == POOLER else change(each) for each in model.activation_overrides)
+    return model.model_copy(update={"activation": change(model.activation), "activation_overrides": overrides})
 
 
 def scale_caveats(model: BertSection | GptSection) -> dict[str, str]:
@@ -64,13 +84,16 @@ def input_std(model: BertSection | GptSection) -> float:
 
 
 def _match(model: BertSection | GptSection, name: str, options: dict[str, Any]) -> Match:
-    return _cached_match(name, code_hash(name, options=options), json.dumps(options), model.d_ff, input_std(model))
+    width = model.d_ff
+    if get(name).whole_row and get(name).gated and model.ffn_width != "fixed":
+        width = 2 * width // 3  # about that of its narrower block, on which a row-wise function may depend
+    return _cached_match(name, code_hash(name, options=options), json.dumps(options), width, input_std(model))
 
 
 @functools.cache  # a study asks for every seed and rate; `code` is in the key because a user may edit the file
-def _cached_match(name: str, code: str | None, options_json: str, d_ff: int, std: float) -> Match:
+def _cached_match(name: str, code: str | None, options_json: str, near: int, std: float) -> Match:
     from actbench.activations.scale import match
 
     options = json.loads(options_json)
-    width = suitable_width(get(name), options, d_ff)
+    width = suitable_width(get(name), options, near)
     return match(create(name, width=width, **options), width, std)

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from actbench.analysis.cohorts import Cohort, Variant, grouped, measure_of
 from actbench.analysis.comparisons import cohorts_by_result, result_of
-from actbench.analysis.labels import activation_label
+from actbench.analysis.labels import activation_label, without_scale
 from actbench.report.numbers import fixed, join, plural, value_range
 from actbench.store import Run
 from actbench.store.outdated import corrected_faults
@@ -45,12 +45,20 @@ def caveats(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), tria
         *_task_data(finished),
         *_same_scores(compared),
         *_unmatched_sizes(compared, baseline),
+        *_two_baselines(compared, baseline),
         *machine_caveats(compared),
         *_unequal_dropout(compared),
         *_shared_learning_rates([cohort for cohort in compared if cohort.runs[0].recipe.name not in tuned]),
         *_untuned(compared, trials),
         *_unequal_searches(compared, baseline),
     ]
+
+
+def _two_baselines(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
+    labels = {variant.label for cohort in compared for variant in cohort.variants}
+    for label in sorted(labels - {baseline}):
+        if baseline in labels and without_scale(label) == baseline:
+            yield f"The difference of any other activation at matched scale is to {label}. Costs are beside {baseline}."
 
 
 def _unfinished(runs: Sequence[Run]) -> Iterator[str]:

@@ -74,27 +74,32 @@ def speedups_of_report(models: Sequence[Cohort], baseline: str) -> Table:
             speedups += cohort_speedups(cohort, baseline)
         except BadInput as error:  # a damaged run removes only its model's rows
             unread.append(f"Left out: {cohort.name}: {error}.")
-    table = speedup_table(speedups)
+    table = speedup_table(speedups, with_intervals=False)  # the report has the differences' corrected ones
     return replace(table, notes=(*table.notes, *unread), detail=True)
 
 
-def speedup_table(speedups: Sequence[Speedup], kind: LossKind = "validation", runs: Sequence[Run] = ()) -> Table:
+def speedup_table(
+    speedups: Sequence[Speedup], kind: LossKind = "validation", runs: Sequence[Run] = (), with_intervals: bool = True
+) -> Table:
     """A row for each variant and kind of cost. The notes give caveats and list unpaired `runs`."""
     baseline = join(dict.fromkeys(speedup.baseline.label for speedup in speedups))
     loss = "validation loss" if kind == "validation" else "smoothed training loss"
+    difference = number(f"Δ loss to {baseline} at equal cost [95 %]", "_difference")
+    if not with_intervals:
+        difference = number(f"Δ loss to {baseline} at equal cost", "loss_difference.mean", fixed(LOSS.digits, "+"))
     columns = [
         MODEL,
         ACTIVATION,
         text("spent", show=UNITS.__getitem__),
         number("pairs", "_pairs"),
-        number(f"Δ loss to {baseline} at equal cost [95 %]", "_difference"),
+        difference,
         number("reach its final loss", lambda row: f"{row['reached']} of {row['pairs']}"),
         number(f"speed-up over {baseline} [95 %]", "speedup", _ratio),
     ]
     notes = [
         f"By {loss}, paired by seed. Equal cost: the most that both runs of a pair spent. Speed-up: what {baseline} "
         "took to reach its final loss and stay there, divided by what the other took; above 1 is "
-        "sooner; geometric mean over seeds.",
+        "sooner; geometric mean over seeds. Intervals here are not corrected for the number of comparisons.",
         "FLOPs count matrix products alone; seconds are affected by other load on the machine.",
         *machine_caveats(dict.fromkeys(speedup.cohort for speedup in speedups)),
         *_left_out(runs, speedups),

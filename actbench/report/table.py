@@ -22,6 +22,7 @@ from actbench.store.index import flat
 Key = str | Callable[[Mapping[str, Any]], Any]
 
 GAP = "  "  # between columns on a terminal
+NARROW = 12  # characters: a column of text gets narrower than this only when the numbers have been wrapped too
 # Characters that are commands in LaTeX, and some that the fonts of pdfTeX lack.
 LATEX: dict[str, str | int | None] = {
     "\\": r"\textbackslash{}",
@@ -195,9 +196,12 @@ def aligned(
     columns = list(map(set, zip(*lines, strict=True)))
     widths = [max(map(len, column)) for column in columns]
     words = [max(map(len, " ".join(column).split(" "))) for column in columns]
+    numbers = {index for index, is_numeric in enumerate(numeric) if is_numeric}
     while sum(widths) + len(GAP) * (len(widths) - 1) > width and widths != words:
-        widest = max((size, index) for index, size in enumerate(widths) if size > words[index])
-        widths[widest[1]] -= 1
+        shrinkable = [index for index, size in enumerate(widths) if size > words[index]]
+        # Text is wrapped before numbers are, so that an interval stays on one line.
+        roomy = [index for index in shrinkable if index not in numbers and widths[index] > NARROW]
+        widths[max(roomy or shrinkable, key=lambda index: (widths[index], index))] -= 1
     lines.insert(1, ["─" * size for size in widths])
     layout = GAP.join(f"{{:{'>' if right else '<'}{size}}}" for size, right in zip_longest(widths, numeric))
     for cells in lines:

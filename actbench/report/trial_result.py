@@ -4,11 +4,12 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Any
 
+from actbench.activations.base import Scale
 from actbench.analysis.cohorts import Variant
 from actbench.analysis.statistics import Difference, Spread, seeds_needed
 
 NO_PAIR = "no pair"
-BEST_FIRST = ("better", "level", "not shown", "worse")
+VERDICTS = ("better", "level", "not shown", "worse")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -18,27 +19,27 @@ class Result:
     model: str
     setting: str  # what sets this model apart in a thorough trial, as in "with Muon"
     text: str  # the activation as it was typed
-    written: Variant
-    matched: Variant | None  # the runs that show it at GELU's scale, which may be `written` or another activation's
+    variant: Variant  # its runs as written or, if none of those is finished, at GELU's scale
+    matched: Variant | None  # the runs that show it at GELU's scale, which may be the same or another activation's
     loss: Spread
     is_baseline: bool
     is_baseline_in_disguise: bool  # at GELU's scale, it and the baseline are the same function
     as_written: Difference | None
     at_matched_scale: Difference | None
-    input_scale: float
-    output_scale: float
+    scale: Scale  # brings it to GELU's
+    baseline_scale: Scale
     caveat: str  # where the rule of matching does not apply
     times_fewer_tokens: float | None
 
     @property
     def label(self) -> str:
         """The activation's name in tables."""
-        return self.written.label
+        return self.variant.label
 
     @property
     def tokens_per_second(self) -> float:
-        """The median speed of its runs as written."""
-        return float(median(self.written.summary_values("tokens_per_second")))
+        """The median speed of its runs."""
+        return float(median(self.variant.summary_values("tokens_per_second")))
 
     @property
     def is_unchanged_by_matching(self) -> bool:
@@ -57,12 +58,15 @@ class Result:
 
     @property
     def scaling(self) -> str:
-        """What to do to the function to bring it to GELU's scale; empty if it is there already."""
-        k, c = self.input_scale, self.output_scale
+        """What to do to the function to bring it to GELU's scale, or to undo its disguise; empty if nothing."""
+        k, c = self.scale
+        if self.is_baseline_in_disguise:
+            k, c = k / self.baseline_scale.input, c / self.baseline_scale.output
+        k, c = (float(f"{constant:.3g}") for constant in (k, c))
         if k == 1:
-            return "" if c == 1 else f"multiply it by {c:.3g}"
-        factor = "" if c == 1 else f"{c:.3g} "
-        return f"use {factor}f({k:.3g}x)"
+            return "" if c == 1 else f"multiply it by {c:g}"
+        factor = "" if c == 1 else f"{c:g} "
+        return f"use {factor}f({k:g}x)"
 
     def verdict(self, baseline: str) -> str:
         """Both verdicts in a few words, with the scale to use where that helps."""
@@ -70,17 +74,17 @@ class Result:
         advice = f": {self.scaling}" if self.scaling else ""
         if self.is_baseline_in_disguise:
             return f"{baseline} at another scale{advice}"
-        if self.is_unchanged_by_matching or written not in BEST_FIRST:
+        if self.is_unchanged_by_matching:
             return written
         if written == matched:
-            return f"{written} either way"
-        if matched in ("better", "level") and BEST_FIRST.index(matched) < BEST_FIRST.index(written):
+            return f"{written} either way" if written in ("better", "level", "worse") else written
+        if matched == "better" or (matched == "level" and written != "better"):
             return f"{'better than' if matched == 'better' else 'level with'} {baseline} once scaled{advice}"
         return f"{written} as written, {matched} once scaled"
 
     def facts(self) -> dict[str, Any]:
         """JSON data. The keys at the top describe the activation as it is written."""
-        first, difference = self.written.first, self.as_written
+        first, difference = self.variant.first, self.as_written
         row: dict[str, Any] = {
             "model": self.model,
             "activation": self.label,
@@ -89,7 +93,7 @@ class Result:
             **{key: first.summary.get(key) for key in ("tokens", "unigram_loss")},
             "parameters": first.info["model"]["parameters"],
             "tokens_per_second": self.tokens_per_second,
-            "runs": self.written.ids,
+            "runs": self.variant.ids,
             "lr": first.recipe.optimizer.lr,
         }
         verdict = self.written_verdict
@@ -102,14 +106,14 @@ class Result:
 
     def _matched_facts(self) -> dict[str, Any]:
         measured, verdict = self.at_matched_scale, self.matched_verdict
-        facts: dict[str, Any] = {"input_scale": self.input_scale, "output_scale": self.output_scale}
+        facts: dict[str, Any] = {"input_scale": self.scale.input, "output_scale": self.scale.output}
         if self.is_baseline or self.is_baseline_in_disguise:
             facts |= {"difference": 0.0, "interval": (0.0, 0.0)}
         else:
             facts |= {"difference": measured and measured.mean, "interval": measured and measured.interval}
         return {
             **facts,
-            "verdict": verdict if verdict in BEST_FIRST else "not shown",
+            "verdict": verdict if verdict in VERDICTS else "not shown",
             "p": measured and measured.holm_p,
             "runs": self.matched.ids if self.matched else (),
         }

@@ -2,9 +2,10 @@
 
 from collections.abc import Sequence
 
+from actbench.activations.base import UNSCALED
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.statistics import Difference
-from actbench.report.numbers import NOTHING, count, join, plural, with_interval
+from actbench.report.numbers import NOTHING, count, digits_for, fixed, interval, join, plural
 from actbench.report.table import Table, number, text
 from actbench.report.trial_result import Result
 
@@ -29,16 +30,18 @@ def tables(results: Sequence[Result], baseline: str, margin: float, failed: Sequ
 def thorough_table(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str] = ()) -> Table:
     """One table for all settings of a thorough trial, by activation."""
     rows = []
-    for of_activation in grouped(results, lambda result: result.text).values():
-        compared = [result for result in of_activation if not result.is_baseline]
-        rows += [{**_row(result, baseline), "setting": result.setting} for result in compared]
-    columns = (text("activation"), text("setting"), number(WRITTEN), number(MATCHED), text("verdict"))
-    rates = "In every setting each activation had its best learning rate, found with another seed (see the report)."
-    return Table.of("try", _title(results[0]), columns, rows, [*_notes(results, baseline, margin, failed), rates])
+    compared = [result for result in results if not result.is_baseline]
+    for of_activation in grouped(compared, lambda result: result.text).values():
+        rows.append({"setting": f"{of_activation[0].label}:", WRITTEN: "", MATCHED: "", "verdict": ""})
+        rows += [{**_row(result, baseline), "setting": result.setting} for result in of_activation]
+    columns = (text("setting"), number(WRITTEN), number(MATCHED), text("verdict"))
+    rates = "In every setting each activation's learning rate was tuned with another seed. The report lists the rates."
+    notes = [*_notes(results, baseline, margin, failed), rates]
+    return Table.of("try", f"Starting from {_title(results[0])}", columns, rows, notes)
 
 
 def _title(first: Result) -> str:
-    run = first.written.first
+    run = first.variant.first
     size = f"{count(run.info['model']['parameters'])} parameters, {count(run.summary['tokens'])} tokens"
     return f"{first.model}: {size}, {plural(first.loss.seeds, 'seed')}; {first.label}'s loss is {first.loss.mean:.3f}"
 
@@ -56,7 +59,11 @@ def _row(result: Result, baseline: str) -> dict[str, str]:
 
 
 def _cell(difference: Difference | None) -> str:
-    return NOTHING if difference is None else with_interval(difference.mean, difference.interval, DIGITS, "+")
+    if difference is None or difference.mean is None:
+        return NOTHING
+    ends = difference.interval
+    mean = fixed(digits_for(ends or (), DIGITS), "+")(difference.mean)
+    return mean if ends is None else f"{mean} {interval(ends, DIGITS)}"
 
 
 def _speeds(of_model: Sequence[Result]) -> list[str]:
@@ -68,7 +75,7 @@ def _speeds(of_model: Sequence[Result]) -> list[str]:
 
 
 def _notes(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str]) -> list[str]:
-    unigram = results[0].written.first.summary.get("unigram_loss")
+    unigram = results[0].variant.first.summary.get("unigram_loss")
     notes = [
         f"Each number is the held-out loss minus {baseline}'s with the same seed, in nats per token, with a 95 % "
         "interval that is corrected for the number of comparisons. Below 0 is better."
@@ -85,6 +92,6 @@ def _notes(results: Sequence[Result], baseline: str, margin: float, failed: Sequ
 
 def _constants(results: Sequence[Result]) -> str:
     """The constants of the first model, as in " (silu: c = 0.579, k = 1.72)"."""
-    scaled = [result for result in results if result.model == results[0].model and result.scaling]
-    constants = [f"{result.label}: c = {result.output_scale:.3g}, k = {result.input_scale:.3g}" for result in scaled]
+    scaled = [result for result in results if result.model == results[0].model and result.scale != UNSCALED]
+    constants = [f"{result.label}: c = {result.scale.output:.3g}, k = {result.scale.input:.3g}" for result in scaled]
     return f" ({'; '.join(constants)})" if constants else ""

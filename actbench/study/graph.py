@@ -49,11 +49,19 @@ class Node:
         return min(losses, key=lambda point: losses[point]) if ended and losses else None
 
     def next_rate(self) -> float | None:
-        """The learning rate to add to the grid: a step beyond the best, if that is the lowest or the highest."""
-        if not self.extensions or self.best is None:
+        """The learning rate to add to the grid: a step beyond the best, if that is the lowest or the highest.
+
+        Where every trial has diverged, the lowest counts as the best.
+        """
+        if not self.extensions:
             return None
-        best = self.plan.recipe.optimizer.lr
         rates = sorted({plan.recipe.optimizer.lr for plan in self.plans})
+        if self.best is not None:
+            best = self.plan.recipe.optimizer.lr
+        elif all(Run(folder).diverged for folder in self.trials):
+            best = rates[0]
+        else:
+            return None
         if rates[0] < best < rates[-1]:
             return None
         neighbour = rates[1] if best == rates[0] else rates[-2]

@@ -10,7 +10,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
-from actbench.activations import source_file
+from actbench.activations import canonical, source_file
 from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
 from actbench.config import Recipe, dump, load_recipe
 from actbench.config.placement import short_name
@@ -57,7 +57,12 @@ class Trial:
     @cached_property
     def specs(self) -> dict[str, dict[str, Any]]:
         """The spec of each distinct activation, baseline first, keyed by its command-line text."""
-        return {text: activation_spec(text) for text in (*self.against[:1], *self.activations, *self.against[1:])}
+        specs: dict[str, dict[str, Any]] = {}
+        for text in (*self.against[:1], *self.activations, *self.against[1:]):
+            spec = activation_spec(text)
+            if _canonical(spec) not in map(_canonical, specs.values()):
+                specs[text] = spec
+        return specs
 
     @cached_property
     def settings(self) -> list[Setting]:
@@ -80,7 +85,8 @@ class Trial:
         """For each setting, the activations as written and at GELU's scale, the baseline first."""
         by_setting = []
         for setting in self.settings:
-            by_text = at_both_scales((*self.against, *self.activations), partial(self._recipe_with, setting))
+            known_first = [text for text in (*self.against, *self.activations) if text in self.specs]
+            by_text = at_both_scales(known_first, partial(self._recipe_with, setting))
             by_setting.append([by_text[text] for text in self.specs])
         return by_setting
 
@@ -92,7 +98,7 @@ class Trial:
     @property
     def name(self) -> str:
         """The study's name, which is deterministic so that the same request resumes it."""
-        names = "-".join(short_name(self.specs[text]["name"]) for text in self.activations)
+        names = "-".join(short_name(activation_spec(text)["name"]) for text in self.activations)
         # The margin changes no run, so it must not make `minutes` be measured again.
         digest = identity_hash({**asdict(self), "recipe": dump(self.recipes[0]), "margin": None})
         return f"try-{re.sub(r'[^a-z0-9_-]', '_', names.lower())[:46]}-{digest}"
@@ -146,6 +152,12 @@ class Trial:
             self._wider(first, recipe.name),
             self._setting(title, [*first.changes, *optimizer]),
         ]
+
+
+def _canonical(spec: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+    """An activation's name and the options that differ from its defaults."""
+    options = {key: value for key, value in spec.items() if key != "name"}
+    return spec["name"], canonical(spec["name"], options)
 
 
 def _length(steps: int) -> list[str]:

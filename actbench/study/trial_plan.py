@@ -19,6 +19,7 @@ from actbench.config import Recipe, dump, load_recipe
 from actbench.config.placement import as_recorded, is_scaled, short_name
 from actbench.errors import BadInput, Problem, RunFailed, Say
 from actbench.files import read_object
+from actbench.store import Run
 from actbench.store.atomic import write_json, write_text
 from actbench.study.graph import Graph, open_study
 from actbench.study.launchers import Launcher, run_tasks
@@ -121,13 +122,13 @@ def _write_study(trial: Trial, folder: Path, *, tuned: bool = True) -> Path:
 
 
 def _matched_pairs(scaled: Sequence[Scaled]) -> list[dict[str, str]]:
-    """Where matching changes the baseline too, the others are compared with its matched runs."""
+    """Where matching changes the baseline, the activations that it leaves as they are meet its matched runs too."""
     baseline, *others = scaled
     if not is_scaled(baseline.matched.model):
         return []
     against = _label(baseline.matched)
-    labels = dict.fromkeys(_label(other.trained) for other in others)
-    return [{"activation": label, "against": against} for label in labels if label != against]
+    labels = dict.fromkeys(_label(other.trained) for other in others if not is_scaled(other.trained.model))
+    return [{"activation": label, "against": against} for label in labels]
 
 
 def _label(recipe: Recipe) -> str:
@@ -136,10 +137,13 @@ def _label(recipe: Recipe) -> str:
 
 def _train_briefly(trial: Trial, runs: Path, launcher: OpenLauncher, say: Say) -> Timed:
     """Returns the seconds per step for each setting and activation, measured with the trial's launcher."""
+    failures: list[str] = []
 
     def ended(task: Task, reason: str) -> list[Task]:
         if reason:
-            raise RunFailed(f"{task.title}: {reason.partition(' (see ')[0]}")  # its log is deleted with the folder
+            failures.append(f"{task.title}: {reason.partition(' (see ')[0]}")  # its log is deleted with the folder
+            if not Run(graph.runs / task.run_ids[0]).diverged:  # another scale or rate may still train
+                raise RunFailed(failures[-1])
         return []
 
     runs.mkdir(parents=True, exist_ok=True)
@@ -149,7 +153,12 @@ def _train_briefly(trial: Trial, runs: Path, launcher: OpenLauncher, say: Say) -
         say("timing a few steps with each activation")
         tasks = [task for node in graph.nodes for task in graph.next_tasks(node, retry=False)]
         run_tasks(launcher(graph.runs, graph.folder), tasks, ended, "stopped before anything was planned")
-        return [(run.recipe, run.recipe.tokens_per_step / run.summary["tokens_per_second"]) for run in graph.finished()]
+        speeds = {run.id: run.summary["tokens_per_second"] for run in graph.finished()}
+        if not speeds:
+            raise RunFailed(failures[0])
+        slowest = min(speeds.values())  # stands in for a run that diverged
+        recipes = {node.run.id: node.plan.recipe for node in graph.nodes}
+        return [(recipe, recipe.tokens_per_step / speeds.get(run, slowest)) for run, recipe in recipes.items()]
 
 
 def _validations(trial: Trial) -> int | None:

@@ -6,8 +6,8 @@ from actbench.analysis.cohorts import Cohort, Variant
 from actbench.analysis.comparisons import Family, PlannedComparison, compare
 from actbench.analysis.speedups import token_speedups
 from actbench.analysis.statistics import Difference
-from actbench.config import Recipe
-from actbench.config.placement import placement
+from actbench.config import ActivationSpec, Recipe
+from actbench.config.placement import as_recorded, placement
 from actbench.report.trial_result import Result
 from actbench.study.graph import Graph
 from actbench.study.trial import Setting, Trial
@@ -38,14 +38,19 @@ class _Variants:
 
     def __init__(self, graph: Graph, cohorts: Sequence[Cohort]):
         self.cohort_of = {variant: cohort for cohort in cohorts for variant in cohort.variants}
-        self.model_of = {plan.folder.name: plan.recipe.model for node in graph.nodes for plan in node.plans}
+        self.recipe_of = {plan.folder.name: plan.recipe for node in graph.nodes for plan in node.plans}
 
     def of(self, recipe: Recipe) -> Variant | None:
         """The variant with the recipe's activations; None if no run of it is finished."""
         for variant in self.cohort_of:
-            if placement(self.model_of[variant.first.id]) == placement(recipe.model):
+            if _activations(self.recipe_of[variant.first.id]) == _activations(recipe):
                 return variant
         return None
+
+
+def _activations(recipe: Recipe) -> dict[str, ActivationSpec]:
+    """The activation of each slot as a run records it, so that two spellings or two copies of a file are equal."""
+    return placement(as_recorded(recipe).model)
 
 
 def _matched_pairs(scaled: Sequence[Scaled], variants: _Variants) -> Iterator[PlannedComparison]:
@@ -64,22 +69,23 @@ def _results(setting: Setting, scaled: Sequence[Scaled], family: Family, variant
     speedups = token_speedups(variants.cohort_of[baseline], baseline.label) if baseline else {}
     for each in scaled:
         written, matched = variants.of(each.written), variants.of(each.trained)
-        if written is None:
+        shown = written or (matched if each.needs_runs else None)  # it may train only once it is scaled
+        if shown is None:
             continue
-        scale, speedup = each.matched.model.activation.matched_scale, speedups.get(written)
+        speedup = speedups.get(written) if written else None
         yield Result(
-            model=variants.cohort_of[written].name,
+            model=variants.cohort_of[shown].name,
             setting=setting.title,
             text=each.activation,
-            written=written,
+            variant=shown,
             matched=matched,
-            loss=losses[written],
+            loss=losses[shown],
             is_baseline=each is scaled[0],
             is_baseline_in_disguise=each.same_as is scaled[0],
             as_written=differences.get((written, baseline)),
             at_matched_scale=differences.get((matched, matched_baseline)),
-            input_scale=scale.input if scale else 1.0,
-            output_scale=scale.output if scale else 1.0,
+            scale=each.scale,
+            baseline_scale=scaled[0].scale,
             caveat=each.caveat,
             times_fewer_tokens=speedup.ratio if speedup else None,
         )

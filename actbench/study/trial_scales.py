@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
+from actbench.activations.base import UNSCALED, Scale
 from actbench.activations.scale import are_same_function
 from actbench.config import Recipe
 from actbench.config.placement import is_scaled, placement
@@ -30,6 +31,12 @@ class Scaled:
     def trained(self) -> Recipe:
         """The recipe of the runs that show it at GELU's scale."""
         return self.matched if self.same_as is None else self.same_as.matched
+
+    @property
+    def scale(self) -> Scale:
+        """The constants that bring it to GELU's scale."""
+        constants = self.matched.model.activation.matched_scale
+        return UNSCALED if constants is None else Scale(constants.input, constants.output)
 
     @property
     def needs_runs(self) -> bool:

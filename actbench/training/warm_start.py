@@ -9,8 +9,9 @@ import torch
 
 from actbench.config import Recipe
 from actbench.config.model import ActivationSpec
-from actbench.config.placement import POOLER, as_recorded, format_slots, placement, recipe_slot
+from actbench.config.placement import POOLER, as_recorded, format_slots, is_scaled, placement, recipe_slot
 from actbench.config.resolve import apply_overrides, read_chain, recipe_from
+from actbench.config.scale import with_inherited_scales
 from actbench.config.yaml_source import Source
 from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of
@@ -82,6 +83,8 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say)
             changed = {**changed, "d_ff": width.pop(), "ffn_width": "fixed"}
         source = Source({**source.data, "model": changed}, source.places)
     recipe = recipe_from(source)
+    if is_scaled(before.model):
+        recipe = recipe.model_copy(update={"model": with_inherited_scales(recipe.model, before.model)})
     problems += gate_problems(recipe, before)
     if not recipe.model.rotary and recipe.batch.length > before.batch.length:
         message = f"{parent.id} has positions for {before.batch.length} tokens, not {recipe.batch.length}"

@@ -1,0 +1,71 @@
+"""The tables of the study `controls` in statistics.md, from its runs in results/controls-runs.csv."""
+
+from itertools import combinations
+from pathlib import Path
+
+import pandas as pd
+
+from actbench.analysis.statistics import Difference, corrected, paired_difference
+from actbench.report.numbers import with_interval
+
+RUNS = Path(__file__).parent / "results" / "controls-runs.csv"
+SCALES = ("as_written", "matched")
+# The final held-out losses of T5-base in Narang et al. 2021, arXiv 2102.11972, where bilinear is called LiGLU.
+PUBLISHED = {
+    "swiglu": 1.789, "geglu": 1.792, "bilinear": 1.798, "reglu": 1.803, "glu": 1.814, "gelu": 1.838, "relu": 1.838,
+    "silu": 1.847, "softplus": 1.850, "sigmoid": 1.867, "elu": 1.932, "selu": 1.948,
+}  # fmt: skip
+APART = 0.02  # nats: published losses that differ by this much have an order that ours should repeat
+
+
+def tables() -> dict[str, str]:
+    """Each table without its first heading, by that heading."""
+    runs = pd.read_csv(RUNS)
+    originals = runs[runs["disguise"].isna()]
+    losses = originals.pivot(index="seed", columns=["scale", "activation"], values="validation_loss")
+    losses["matched", "gelu"] = losses["as_written", "gelu"]  # GELU matched is GELU
+    return {"disguise": _disguises(runs, losses), "control": _functions(losses), "published pairs": _order(losses)}
+
+
+def _difference(losses: pd.Series, baseline: pd.Series) -> Difference:
+    return paired_difference(dict(losses), dict(baseline))
+
+
+def _cell(difference: Difference, digits: int = 3) -> str:
+    return with_interval(difference.mean, difference.interval, digits, "+")
+
+
+def _disguises(runs: pd.DataFrame, losses: pd.DataFrame) -> str:
+    """Each disguise against its original. The intervals are not corrected, which makes the control harder to pass."""
+    text = "| to its original, both matched [95 %] |\n|---|---:|\n"
+    for disguise, of_disguise in runs.groupby("disguise", sort=False):
+        original = losses["matched", of_disguise["activation"].iloc[0]]
+        difference = _difference(of_disguise.set_index("seed")["validation_loss"], original)
+        text += f"| {disguise} | {_cell(difference, 4)} |\n"
+    return text
+
+
+def _functions(losses: pd.DataFrame) -> str:
+    """Each function against GELU, in the published order. Each scale is a family of tests."""
+    names = [*(name for name in PUBLISHED if name != "gelu"), "tanh", "Identity"]
+    gelu = losses["as_written", "gelu"]
+    by_scale = [corrected([_difference(losses[scale, name], gelu) for name in names]) for scale in SCALES]
+    text = "| published | as written [95 %] | at GELU's scale [95 %] |\n|---|---:|---:|---:|\n"
+    for name, *differences in zip(names, *by_scale, strict=True):
+        published = PUBLISHED[name] - PUBLISHED["gelu"] if name in PUBLISHED else None
+        text += f"| {name} | {with_interval(published, None, 3, '+')} | {' | '.join(map(_cell, differences))} |\n"
+    return text
+
+
+def _order(losses: pd.DataFrame) -> str:
+    """How many of the pairs with a clear published order have it here. The pairs of a scale are a family of tests."""
+    pairs = [(low, high) for low, high in combinations(PUBLISHED, 2) if PUBLISHED[high] - PUBLISHED[low] > APART - 1e-9]
+    text = "| in the published order | significantly the other way |\n|---|---:|---|\n"
+    for scale, title in zip(SCALES, ("as written", "at GELU's scale"), strict=True):
+        differences = corrected([_difference(losses[scale, low], losses[scale, high]) for low, high in pairs])
+        reverse = {pair: each for pair, each in zip(pairs, differences, strict=True) if (each.mean or 0) > 0}
+        in_order = len(pairs) - len(reverse)
+        significant = [f"{high} beats {low}" for (low, high), each in reverse.items() if each.is_significant]
+        share = f"{in_order} of {len(pairs)} ({100 * in_order / len(pairs):.0f} %)"
+        text += f"| {title} | {share} | {', '.join(significant) or 'none'} |\n"
+    return text
