@@ -3,6 +3,7 @@
 import json
 import logging
 import os
+import subprocess
 import sys
 import warnings
 
@@ -117,7 +118,7 @@ def test_a_change_that_cannot_be_undone_is_refused(write, tiny_recipe):
     assert torch.get_float32_matmul_precision() == before
 
 
-@pytest.mark.parametrize("dtype", ["bfloat16", "float16", "float64"])
+@pytest.mark.parametrize("dtype", ["bfloat16", "float16"])
 def test_coefficients_and_buffers_are_fp32_and_name_the_run_anew(dtype, write):
     tensor = f"torch.ones(1, dtype=torch.{dtype})"
     constructor = f"self.a = torch.nn.Parameter({tensor}); self.b = torch.nn.Buffer({tensor})"
@@ -125,6 +126,45 @@ def test_coefficients_and_buffers_are_fp32_and_name_the_run_anew(dtype, write):
     dtypes = [tensor.dtype for tensor in create("mine.py:Mine").state_dict().values()]
     assert dtypes == [torch.float32, torch.float32, torch.int64]
     assert code_hash("mine.py:Mine").endswith("+fp32") and code_hash("mine.py:Mine", whole_file=True).endswith("+fp32")
+
+
+def test_coefficients_in_float64_stay_so_unless_that_is_the_files_default(write):
+    constructor = "self.c = torch.nn.Parameter(torch.ones(1, dtype=torch.float64))"
+    write(module(constructor=constructor, call="x = (x.double()[..., None] @ self.c).to(x.dtype)"), "mine.py")
+    assert create("mine.py:Mine").c.dtype == torch.float64 and "+" not in code_hash("mine.py:Mine")
+    write(module(SETTINGS[0], constructor, "x = x[..., None] @ self.c"), "mine.py")
+    assert create("mine.py:Mine").c.dtype == torch.float32
+
+
+@pytest.mark.parametrize("place", ["top", "constructor", "call"])
+@pytest.mark.parametrize(
+    "patch",
+    [
+        "torch.nn.LayerNorm.forward = lambda self, x: x",
+        "torch.nn.LayerNorm.forward = torch.no_grad()(lambda self, x: x)",
+        "torch.nn.LayerNorm.__call__ = torch.nn.Identity.forward",
+        "torch.nn.init.normal_ = torch.nn.init.uniform_",
+        "torch.tanh = torch.sigmoid",
+        "torch.Tensor.tanh = torch.Tensor.sigmoid",
+        "torch.nn.modules.module.register_module_forward_hook(lambda module, x, y: 2 * y)",
+    ],
+)
+def test_a_patch_of_torch_is_refused_and_undone(patch, place, write):
+    def results():
+        x = torch.arange(3.0)
+        drawn = torch.nn.init.normal_(x.clone(), generator=torch.Generator().manual_seed(0))
+        return torch.stack([torch.nn.LayerNorm(3)(x), drawn, torch.tanh(x), x.tanh()])
+
+    before = results()
+    write(module(**{place: patch}), "mine.py")
+    assert "would change the whole model" in refusal(create, "mine.py:Mine")
+    assert torch.equal(results(), before)
+
+
+def test_what_torch_wraps_when_it_first_compiles_is_not_blamed_on_the_file(write):
+    write(module(top="torch.compile(torch.nn.Tanh(), backend='eager')(torch.ones(1))"), "mine.py")
+    script = "from actbench.activations import create; create('mine.py:Mine')"
+    subprocess.run([sys.executable, "-c", script], check=True)  # this process may have compiled already
 
 
 def test_a_scripts_top_level_neither_spoils_json_nor_sees_the_commands_arguments(write, actbench):

@@ -72,6 +72,20 @@ def test_another_version_of_the_installed_code_makes_a_new_run(package):
     assert code_hash("theirs:double") != before
 
 
+def test_loading_a_run_warns_if_the_installed_code_has_changed(package, tiny_recipe, capsys):
+    run = train(tiny_recipe("gpt"), "model.activation.name=theirs:double", "budget.steps=1")
+    load(run)
+    assert "has changed" not in capsys.readouterr().err
+    package.write_text("def double(x):\n    return 3 * x\n")
+    load(run)
+    assert "warning: the installed code of double has changed" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("name", ["nn.SELU", "F.selu"])
+def test_a_name_as_code_spells_it_gets_the_known_name_as_a_hint(name):
+    assert "did you mean 'selu'?" in refusal(create, name)
+
+
 def test_an_import_path_in_a_runs_record_is_never_imported(package, tmp_path):
     assert "neither installed as a plug-in nor kept" in refusal(find_copy, "theirs:double", tmp_path.joinpath)
     for name, option in (("glu", "inner"), ("polycom", "inner"), ("raf", "init"), ("rbf", "init")):

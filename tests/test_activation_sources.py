@@ -1,5 +1,6 @@
 """A run keeps the files that its activation needs and is named by them, or it is refused before training."""
 
+import importlib
 import json
 import shutil
 import sys
@@ -13,11 +14,12 @@ from toy_finetuning import finetuned
 
 from actbench.activations import code_hash, create, source_hash
 from actbench.activations.source_hash import definition_hash
-from actbench.config.placement import recorded_code
-from actbench.evaluation.load import load
+from actbench.config.placement import recorded_code, single_file_hashes
+from actbench.evaluation.load import load, recipe_of
 from actbench.nn.build import activation_slots
 from actbench.store import Run, RunWriter
 from actbench.store.archive import export, import_archive
+from actbench.training import plan
 
 HEAD = "import json, os, sys\nfrom pathlib import Path\nimport torch\nfrom torch import nn\n"
 READS = f"""{HEAD}
@@ -93,6 +95,29 @@ def test_the_files_that_it_needs_name_the_run_and_come_along(kind, project, tiny
     assert sys.path == path_before and not list(run.folder.rglob("__pycache__"))
 
 
+@pytest.mark.parametrize("name", ["own/act.py:f", "pkg.acts:f", "pkg.acts.f"])
+def test_own_code_elsewhere_on_the_path_comes_along(name, project, tiny_recipe, monkeypatch):
+    package = {"src/pkg/__init__.py": "", "src/pkg/acts.py": f"from pkg.k import K{USES_K}", "src/pkg/k.py": "K = 2"}
+    project({"own/act.py": "from pkg.acts import f", **package})
+    monkeypatch.syspath_prepend(Path.cwd() / "src")
+    monkeypatch.setitem(sys.modules, "pkg", importlib.import_module("pkg"))  # as in a notebook
+    run = train(tiny_recipe("gpt"), f"model.activation.name={name}", "budget.steps=1")
+    project({"src/pkg/k.py": "K = 3.0"})
+    assert create(name)(torch.ones(1)) == 3
+    assert plan_run(tiny_recipe("gpt"), f"model.activation.name={name}", "budget.steps=1").folder != run.folder
+    assert slope_of(run) == 2
+    assert code_hash(recipe_of(run).model.activation.name) == run.info["code"]["layers.0"]
+    monkeypatch.undo()
+    del sys.modules["pkg"]
+
+
+def test_own_code_elsewhere_on_the_path_that_is_imported_at_a_call_is_refused(project, tiny_recipe, monkeypatch):
+    name = project({"act.py": "def f(x):\n  from late import K\n  return K * x", "src/late.py": "K = 2"})
+    monkeypatch.syspath_prepend(Path.cwd() / "src")
+    assert "imports late only when" in refusal(plan_run, tiny_recipe("gpt"), f"model.activation.name={name}")
+    del sys.modules["late"]
+
+
 def test_the_files_of_an_option_come_along_and_comments_do_not_count(project):
     name = project({"act.py": BESIDE + "import helpers", "helpers.py": "K = 1", "two.json": "2", "five.json": "5"})
     by_default, with_option = code_hash(name), code_hash(name, options={"start": "five"})
@@ -134,14 +159,32 @@ def test_kept_files_are_verified_archived_and_not_run_without_trust(project, tin
         (f"{HEAD}K = 2 if os.path.exists('two.json') else 7{USES_K}", "differs from it in its output"),
         (f"{HEAD}K = os.path.getsize('two.json'){USES_K}", "a copy of its files fails: act.py:5: FileNotFoundError"),
         (f"{HEAD}K = float(os.environ.get('SLOPE_OF_F', 7)){USES_K}", "make SLOPE_OF_F an option"),
+        (f"{HEAD}K = float(os.environ.get('K', 7)){USES_K}", "make K an option"),
         (READS % 'Path(__file__).with_name(".two.json")', "it needs .two.json, and a run keeps no hidden files"),
     ],
-    ids=["absolute path", "fallback", "unseen file", "environment", "hidden file"],
+    ids=["absolute path", "fallback", "unseen file", "environment", "one letter", "hidden file"],
 )
 def test_what_cannot_come_along_is_refused_before_training(code, cause, project, tiny_recipe, monkeypatch):
     monkeypatch.setenv("SLOPE_OF_F", "2")
+    monkeypatch.setenv("K", "2")
     name = project({"act.py": code.replace("FOLDER", str(Path.cwd())), "two.json": "2", ".two.json": "2"})
     assert cause in refusal(plan_run, tiny_recipe("gpt"), f"model.activation.name={name}")
+
+
+@pytest.mark.parametrize("value", ["float(os.environ['K'])", "json.load(open('FOLDER/two.json'))"])
+def test_a_stored_run_of_a_refused_activation_is_found(value, project, tiny_recipe, monkeypatch):
+    monkeypatch.setenv("K", "2")
+    name = project({"act.py": f"{HEAD}K = {value}{USES_K}".replace("FOLDER", str(Path.cwd())), "two.json": "2"})
+    arguments = tiny_recipe("gpt"), f"model.activation.name={name}", "budget.steps=1"
+    with monkeypatch.context() as unchecked:
+        unchecked.setattr(plan, "check_copies", lambda _: None)
+        unchecked.setattr(plan, "code_hashes", lambda recipe, *_: single_file_hashes(recipe))
+        unchecked.setattr("actbench.training.pretrain.code_hashes", single_file_hashes)
+        stored = train(*arguments)
+    said = []
+    assert plan_run(*arguments, say=said.append).folder == stored.folder
+    assert any("depends on more than it has kept" in line for line in said)
+    assert "a run cannot keep this activation" in refusal(plan_run, *arguments, "budget.steps=2")
 
 
 @pytest.mark.parametrize(
@@ -180,6 +223,8 @@ USES_W = "import torch\nW = torch.ones(1)\ndef f(x): return W * x\n"
         "class f: k = 1\ndone = setattr(f, 'k', 2)",
         "K = 1\nother = (K := 2)" + USES_K,
         "import torch\ngenerator = torch.manual_seed(2)\nK = torch.randn(())" + USES_K,
+        "import torch\ng = torch.manual_seed(2)\nclass f: W = torch.randn(3)",
+        "import torch\ng = torch.manual_seed(2)\ndef f(x, W=torch.randn(3)): return W * x",
     ],
 )
 def test_a_statement_that_changes_the_activation_in_passing_is_hashed(code):

@@ -11,14 +11,16 @@ import itertools
 import os
 import re
 import sys
-import sysconfig
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import FrameType, ModuleType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from actbench.activations.isolation import DTYPE, as_script, isolated, unpatched
+from actbench.activations.isolation import DTYPE, as_script, is_installed, isolated
+
+if TYPE_CHECKING:
+    from torch import nn
 
 USER_MODULE = "actbench_user_activation_"
 COPY = re.compile(r"activation-[0-9a-f]{8}")  # a run's copy: a file of this name with .py, or a folder of files
@@ -37,6 +39,7 @@ class Execution:
     values: dict[str, Any] = field(default_factory=dict)  # its globals
     read: set[Path] = field(default_factory=set)  # the data files that its top level has read
     import_roots: set[Path] = field(default_factory=set)  # the folders that its absolute imports have started from
+    other_roots: set[Path] = field(default_factory=set)  # the same, if PYTHONPATH or an editable install led there
     changed: set[str] = field(default_factory=set)  # torch's settings that it set, and that were restored
 
     def modules(self) -> list[ModuleType]:
@@ -54,7 +57,7 @@ class Execution:
 
 _numbers = itertools.count()
 _running: list[Execution] = []
-_working_folders: dict[str, Path | None] = {}  # by package
+_executions: dict[str, Execution] = {}  # by package
 _watchers: list[tuple[set[Path], set[Path]]] = []  # the files read and the files written
 
 
@@ -62,7 +65,7 @@ def execute(file: Path) -> Execution:
     """Executes the file anew, and leaves the process as it was. Raises whatever the file raises."""
     path = absolute(file)
     execution = Execution(f"{USER_MODULE}{next(_numbers)}", path, _project_folders(path))
-    _working_folders[execution.package] = copy_folder(path)
+    _executions[execution.package] = execution
     root = _package_root(path)
     package = sys.modules[execution.package] = ModuleType(execution.package)
     package.__path__ = [str(root)]
@@ -74,7 +77,7 @@ def execute(file: Path) -> Execution:
     with contextlib.ExitStack() as scope:
         execution.changed = scope.enter_context(isolated(copy_folder(path)))
         execution.read = scope.enter_context(watching_reads())
-        for context in (as_script(path), unpatched(), _importing_from_project(execution)):
+        for context in (as_script(path), _importing_from_project(execution)):
             scope.enter_context(context)
         exec(compile(path.read_bytes(), str(path), "exec"), vars(module))  # an import loader might use stale bytecode
     for each in execution.modules():
@@ -100,7 +103,14 @@ def copy_folder(path: Path) -> Path | None:
 
 def working_folder(cls: type) -> Path | None:
     """The folder to construct the class in, so that relative paths lead to a run's copies; None if there are none."""
-    return _working_folders.get(cls.__module__.partition(".")[0])
+    execution = _executions.get(cls.__module__.partition(".")[0])
+    return copy_folder(execution.path) if execution else None
+
+
+def file_sets_dtype(cls: type) -> bool:
+    """Whether the class is from a user's file whose top level sets the default dtype."""
+    execution = _executions.get(cls.__module__.partition(".")[0])
+    return execution is not None and DTYPE in execution.changed
 
 
 def is_users_module(name: str) -> bool:
@@ -108,10 +118,10 @@ def is_users_module(name: str) -> bool:
     return name.startswith(USER_MODULE) or any(_project_root(name, execution) for execution in _running)
 
 
-def is_installed(path: Path) -> bool:
-    """Whether the file belongs to Python, to an installed package or to actbench."""
-    in_packages = not {"site-packages", "dist-packages"}.isdisjoint(path.parts)
-    return in_packages or any(path.is_relative_to(folder) for folder in _installed_folders())
+def own_modules() -> list[str]:
+    """The names of the imported modules that are a user's own code, outside any execution."""
+    packages = {name for name in list(sys.modules) if "." not in name and _is_own(name)}
+    return [name for name in list(sys.modules) if name.partition(".")[0] in packages]
 
 
 @contextlib.contextmanager
@@ -130,18 +140,13 @@ def watching_reads() -> Iterator[set[Path]]:
 def without_project(file: Path) -> Iterator[None]:
     """Keeps the body from importing the modules of the file's project, even if its folders are on `sys.path`."""
     folders, path_before = _project_folders(absolute(file)), list(sys.path)
-    hidden = _take_namesakes(folders)
+    hidden = _take_own_modules()
     sys.path[:] = [entry for entry in sys.path if Path(entry).resolve() not in folders or is_installed(Path(entry))]
     try:
         yield
     finally:
         sys.path[:] = [*path_before, *(entry for entry in sys.path if entry not in path_before)]
         sys.modules.update(hidden)
-
-
-@functools.cache
-def _installed_folders() -> tuple[Path, Path]:
-    return Path(sysconfig.get_path("stdlib")).resolve(), Path(__file__).resolve().parents[1]
 
 
 @functools.cache  # a hook cannot be removed
@@ -202,7 +207,18 @@ def _project_root(name: str, execution: Execution) -> Path | None:
     if location is None or is_installed(location):
         return None
     root = location.parents[min(name.count("."), len(location.parents) - 1)]
-    return root if root in execution.folders or str(root) in _added_to_path(execution) else None
+    if root in execution.folders or str(root) in _added_to_path(execution):
+        return root
+    has_project = bool(execution.folders)  # a run's copy of a single file has none
+    return root if has_project and _is_own(name.partition(".")[0]) else None
+
+
+def _is_own(package: str) -> bool:
+    """Whether an imported top-level module or package is Python code that is not installed, and not the program."""
+    if package.startswith(("__", USER_MODULE)):
+        return False
+    location = _location(sys.modules.get(package))
+    return location is not None and not is_installed(location) and (location.suffix == ".py" or location.is_dir())
 
 
 def _location(module: Any) -> Path | None:
@@ -226,7 +242,7 @@ def _added_to_path(execution: Execution) -> list[str]:
 def _importing_from_project(execution: Execution) -> Iterator[None]:
     """Lets the body import the modules of its project, and afterwards moves them into the execution's package."""
     entries = [str(folder) for folder in execution.folders]
-    hidden = _take_namesakes(execution.folders)
+    hidden = _take_own_modules() if execution.folders else {}
     known, wrote_no_bytecode = set(sys.modules), sys.dont_write_bytecode
     # Installed packages come before a project's modules, so a neighbour named datasets.py breaks nothing. But a run's
     # copy comes before its original, which may be on the path too.
@@ -250,22 +266,9 @@ def _importing_from_project(execution: Execution) -> Iterator[None]:
         sys.path[:] = [*execution.path_before, *of_libraries]
 
 
-def _take_namesakes(folders: list[Path]) -> dict[str, ModuleType]:
-    """Takes those modules out of `sys.modules` that would be found instead of the project's, as in a notebook."""
-    names = set()
-    for folder in folders:
-        with contextlib.suppress(OSError):
-            names |= {path.stem for path in folder.iterdir()}
-    names.discard("__main__")
-    taken = {}
-    for name in list(sys.modules):
-        if name.partition(".")[0] in names:
-            location = _location(sys.modules[name])
-            if location is not None and not is_installed(location):
-                taken[name] = sys.modules[name]
-    for name in taken:
-        del sys.modules[name]
-    return taken
+def _take_own_modules() -> dict[str, ModuleType]:
+    """Takes a user's modules out of `sys.modules`, as in a notebook, so that they are imported anew."""
+    return {name: sys.modules.pop(name) for name in own_modules()}
 
 
 def _adopt(name: str, root: Path, execution: Execution) -> None:
@@ -277,7 +280,8 @@ def _adopt(name: str, root: Path, execution: Execution) -> None:
         if isinstance(value, type) and value.__module__ == name:
             value.__module__ = module.__name__
     if vars(module).get("__file__"):
-        execution.import_roots.add(root)
+        is_found_by_copy = execution.path.is_relative_to(root) or str(root) in _added_to_path(execution)
+        (execution.import_roots if is_found_by_copy else execution.other_roots).add(root)
 
 
 def constants_to_fp32(values: dict[str, Any]) -> None:
@@ -287,3 +291,12 @@ def constants_to_fp32(values: dict[str, Any]) -> None:
     for value in values.values():
         if isinstance(value, torch.Tensor) and value.is_floating_point():
             value.data = value.data.float()
+
+
+def widen(module: "nn.Module") -> bool:
+    """Casts the parameters and buffers of a narrower floating-point type to fp32. Returns whether there were any."""
+    tensors = [*module.parameters(), *module.buffers()]
+    narrow = [tensor for tensor in tensors if tensor.dtype.is_floating_point and tensor.dtype.itemsize < 4]
+    for tensor in narrow:
+        tensor.data = tensor.data.float()
+    return bool(narrow)

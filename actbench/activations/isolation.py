@@ -4,20 +4,39 @@ Otherwise a line such as `torch.set_default_dtype(torch.float64)` would change t
 """
 
 import contextlib
+import inspect
 import io
 import logging
 import os
 import random
 import sys
+import sysconfig
 import warnings
 from collections.abc import Callable, Iterator
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
+from types import FunctionType
 from typing import Any
 
 DTYPE, DEVICE, MATMUL_PRECISION = "the default dtype", "the default device", "the precision of matrix products"
 
 Setting = tuple[str, Callable[[], Any], Callable[[Any], Any]]  # what it is called, its getter and its setter
+
+
+def is_installed(path: Path) -> bool:
+    """Whether the file belongs to Python, to an installed package or to actbench."""
+    in_packages = not {"site-packages", "dist-packages"}.isdisjoint(path.parts)
+    return in_packages or any(path.is_relative_to(folder) for folder in _installed_folders())
+
+
+@cache
+def _installed_folders() -> list[Path]:
+    import torch
+
+    beside_torch = Path(torch.__file__).parents[1]  # it has another name after `pip install --target`
+    return [
+        folder.resolve() for folder in (Path(sysconfig.get_path("stdlib")), Path(__file__).parents[1], beside_torch)
+    ]
 
 
 @contextlib.contextmanager
@@ -49,7 +68,8 @@ def on_cpu() -> contextlib.AbstractContextManager[Any]:
 def isolated(folder: Path | None = None) -> Iterator[set[str]]:
     """Runs the body seeded, in fp32 and in `folder`, and then restores the settings of torch and of the process.
 
-    Yields a set that afterwards holds the names of the torch settings that the body changed.
+    Yields a set that afterwards holds the names of the torch settings that the body changed. Raises ValueError if it
+    patches torch.
     """
     import torch
 
@@ -58,7 +78,7 @@ def isolated(folder: Path | None = None) -> Iterator[set[str]]:
         torch.set_default_dtype(torch.float32)
         if _read(torch.get_float32_matmul_precision) != "highest":
             torch.set_float32_matmul_precision("highest")
-        with _restoring(_torch_settings(), changed), contextlib.redirect_stdout(sys.stderr):
+        with _unpatched(), _restoring(_torch_settings(), changed), contextlib.redirect_stdout(sys.stderr):
             yield changed
 
 
@@ -95,25 +115,67 @@ def silenced() -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def unpatched() -> Iterator[None]:
-    """Raises ValueError if the body replaces a layer or function of torch.nn, which the model is built from.
+def _unpatched() -> Iterator[None]:
+    """Raises ValueError if the body replaces a part of torch that the model is built from, or hooks into all modules.
 
-    Undoing it alone would not do: the activation itself may rely on the replacement.
+    Undoing it alone would not do: the activation itself may rely on the change.
     """
+    import torch
     from torch import nn
 
-    originals = {module: dict(vars(module)) for module in (nn, nn.functional)}
-    replaced = []
+    layers = [value for value in vars(nn).values() if isinstance(value, type)]
+    owners: list[Any] = [torch, torch.Tensor, nn, nn.functional, nn.init, *layers]
+    originals = {owner: dict(vars(owner)) for owner in owners}
+    hooks_before = [set(hooks) for hooks in _global_hooks()]
+    changes = []
     try:
         yield
     finally:
-        for module, values in originals.items():
-            for name, value in values.items():
-                if callable(value) and vars(module).get(name) is not value:
-                    setattr(module, name, value)
-                    replaced.append(f"{module.__name__}.{name}")
-    if replaced:
-        raise ValueError(f"it replaces {replaced[0]}, which would change the whole model: use a name of your own")
+        for owner, values in originals.items():
+            changes += [f"replaces {owner.__name__}.{name}" for name in _undo_patches(owner, values)]
+        for hooks, before in zip(_global_hooks(), hooks_before, strict=True):
+            for key in hooks.keys() - before:
+                del hooks[key]
+                changes.append("adds a hook to all modules")
+    if changes:
+        raise ValueError(f"it {changes[0]}, which would change the whole model: keep the change to the activation")
+
+
+def _undo_patches(owner: Any, originals: dict[str, Any]) -> list[str]:
+    """Restores the functions and classes of a module or class, also inherited ones. Returns the replaced names."""
+    replaced = []
+    for name, value in list(vars(owner).items()):
+        if originals.get(name) is value:
+            continue
+        inherited = (vars(base)[name] for base in getattr(owner, "__mro__", ())[1:] if name in vars(base))
+        original = originals.get(name, next(inherited, None))
+        if callable(original) and value is not original and not _is_librarys_wrapper(value):
+            replaced.append(name)
+            if name in originals:
+                setattr(owner, name, original)
+            else:
+                delattr(owner, name)
+    return replaced
+
+
+def _is_librarys_wrapper(value: Any) -> bool:
+    """Whether a library has made the function around one of its own, as torch.compile does with Module.__init__."""
+    if not isinstance(value, FunctionType) or not value.__closure__:
+        return False
+    functions = [function for function in (value, inspect.unwrap(value)) if isinstance(function, FunctionType)]
+    return all(is_installed(Path(function.__code__.co_filename).resolve()) for function in functions)
+
+
+@cache
+def _global_hooks() -> list[dict[int, Any]]:
+    """The hooks that run before and after the forward pass of every module. Only a hook's handle leads to them."""
+    from torch.nn.modules.module import register_module_forward_hook, register_module_forward_pre_hook
+
+    registries: list[Any] = []
+    for register in (register_module_forward_pre_hook, register_module_forward_hook):
+        with register(lambda *_: None) as handle:
+            registries.append(handle.hooks_dict_ref())
+    return registries
 
 
 @contextlib.contextmanager

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import importlib
+import importlib.util
 import sys
 import traceback
 from collections.abc import Iterable
+from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from actbench.activations.execution import USER_MODULE, Execution, absolute, execute
-from actbench.activations.isolation import isolated
+from actbench.activations.isolation import is_installed, isolated
 from actbench.errors import BadInput, Problem, first_line, nearest
 from actbench.files import user_path
 
@@ -38,6 +39,21 @@ def split_import_path(name: str) -> tuple[str, str] | None:
     words = [*module.split("."), attribute]
     is_file = name.endswith(".py") or module.endswith(".py")
     return (module, attribute) if all(word.isidentifier() for word in words) and not is_file else None
+
+
+def module_file(module: str) -> Path | None:
+    """The Python file of a module that is a user's own code, and not installed. Nothing is imported."""
+    package, *parts = module.split(".")
+    try:
+        spec = importlib.util.find_spec(package)
+    except ValueError:  # made in memory, as __main__ is in a notebook
+        return None
+    for part in parts:
+        spec = spec and PathFinder.find_spec(part, list(spec.submodule_search_locations or []))
+    if spec is None or not str(spec.origin).endswith(".py"):
+        return None
+    file = absolute(str(spec.origin))
+    return None if is_installed(file) else file
 
 
 def from_file(path: Path, name: str) -> type[Activation]:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeGuard, Union, get
 from pydantic import BaseModel, BeforeValidator, ConfigDict, ValidationError, create_model
 from pydantic.errors import PydanticUserError
 
-from actbench.activations.execution import constants_to_fp32, working_folder
+from actbench.activations.execution import constants_to_fp32, file_sets_dtype, widen, working_folder
 from actbench.activations.isolation import DEVICE, DTYPE, isolated, on_cpu, seeded
 from actbench.activations.loading import IMPORT_HINT, error_text
 from actbench.activations.registry import get, is_built_in, is_import_path
@@ -164,16 +164,18 @@ def _problem(key: str, items: list[Any], model: type[BaseModel]) -> Problem:
 def construct(cls: type[Activation], options: Mapping[str, Any], width: int | None) -> Activation:
     """Builds the activation, passing the width if it takes one. Raises ValueError if a required width is unknown.
 
-    Its coefficients and buffers are fp32, whatever dtype its code makes them in: in bf16, small updates would be lost.
+    Its coefficients and buffers are at least fp32: in bf16, small updates would be lost.
     Random initialisation is the same in every run, and the constructor changes no setting of the process.
     """
-    return construct_as_written(cls, options, width)[0].float()
+    activation, _ = construct_as_written(cls, options, width)
+    widen(activation)
+    return activation
 
 
 def construct_as_written(
     cls: type[Activation], options: Mapping[str, Any], width: int | None
 ) -> tuple[Activation, set[str]]:
-    """The activation in the dtypes of its own code, and the names of torch's settings that its constructor set."""
+    """The activation in the dtypes that its code names, and the names of torch's settings that its constructor set."""
     if _is_plain(cls):
         cls = cls.for_options(options)
     arguments = dict(options)
@@ -186,8 +188,8 @@ def construct_as_written(
     with seeded() if is_ours else isolated(working_folder(cls)) as changed:
         activation = cls(**arguments)
     changed = changed or set()
-    if DTYPE in changed:  # `float` casts only parameters and buffers
-        for part in activation.modules():
+    if DTYPE in changed or file_sets_dtype(cls):
+        for part in activation.float().modules():  # `float` casts only parameters and buffers
             constants_to_fp32(vars(part))
     if activation.block_width is None:
         activation.block_width = width
@@ -239,7 +241,7 @@ def _smoke_test(cls: type[Activation], options: Mapping[str, Any], width: int) -
     activation, changed = construct_as_written(cls, options, width)
     if DEVICE in changed:  # torch cannot undo that where models are built on the meta device
         raise ValueError(f"{cls.__name__}'s constructor sets the default device: leave that to hardware.device")
-    activation.float().eval()
+    widen(activation.eval())
     state, _alive = _state_of(activation), list(activation.parameters())  # so that no new parameter gets an old id
     shape = activation.compute(*map(torch.clone, inputs)).shape
     y = activation(*map(torch.clone, inputs))

@@ -26,6 +26,7 @@ C = TypeVar("C", bound="type[Activation]")
 PACKAGE = "actbench.activations"  # also the group of entry points that plug-ins use: name = "module:Class"
 # Stored runs may have a user's own activation under one of these names, so a user's or a plug-in's comes first.
 YIELDING = {"bilinear", "clamped_swiglu", "elu", "selu", "softplus"}
+TORCH_ALIASES = {"nn", "F", "nn.functional"}  # as code names these modules
 
 _registered: dict[str, type[Activation]] = {}
 
@@ -62,6 +63,7 @@ def get(name: str) -> type[Activation]:
     from actbench.activations import library
 
     _load_built_in()
+    name = by_file(name)
     file = loading.source_file(name)
     if file is not None:
         return loading.from_file(file, name.rpartition(":")[2])
@@ -72,7 +74,10 @@ def get(name: str) -> type[Activation]:
     if cls := library.find(name):
         return cls
     if import_path := loading.split_import_path(name):
-        return loading.from_module(*import_path)
+        module, attribute = import_path
+        if module in TORCH_ALIASES and library.find(attribute):
+            raise BadInput(Problem(f"unknown activation '{name}'", hint=f"did you mean '{attribute.lower()}'?"))
+        return loading.from_module(module, attribute)
     hint = did_you_mean(name, [*library.names(), *available()]) or nearest(name, available())
     if ":" in name or name.endswith(".py"):
         hint = loading.NAME_HINT
@@ -95,6 +100,14 @@ def is_built_in(name: str) -> bool:
 def is_import_path(name: str) -> bool:
     """Whether the name is "package.module:MyAct" or "package.module.MyAct"."""
     return loading.split_import_path(name) is not None and name not in _registered and name not in plugins().names
+
+
+def by_file(name: str) -> str:
+    """Turns an import path that leads to a user's own code into "file.py:MyAct". Any other name stays as it is."""
+    import_path = loading.split_import_path(name)
+    if import_path and is_import_path(name) and (file := loading.module_file(import_path[0])):
+        return f"{file}:{import_path[1]}"
+    return name
 
 
 def distribution(name: str) -> str | None:

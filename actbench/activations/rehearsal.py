@@ -17,11 +17,11 @@ import torch
 from torch import Tensor
 
 from actbench.activations.base import Activation
-from actbench.activations.execution import execute, watching_reads, without_project
+from actbench.activations.execution import execute, own_modules, watching_reads, without_project
 from actbench.activations.isolation import isolated, on_cpu, silenced
 from actbench.activations.loading import IMPORT_HINT, activation_in, error_text, shown, source_file
 from actbench.activations.options import construct, validate_options
-from actbench.activations.registry import get
+from actbench.activations.registry import by_file, get
 from actbench.activations.sources import Sources, can_be_executed_again, contents, sources
 from actbench.errors import BadInput, Problem
 
@@ -33,6 +33,7 @@ _rehearsed: set[tuple[type[Activation], str, str, int]] = set()  # a study asks 
 
 def rehearse(name: str, options: Mapping[str, Any], width: int) -> None:
     """Raises BadInput, naming the cause where it is known, unless the run's copy would equal the activation."""
+    name = by_file(name)
     file, kept = source_file(name), sources(name, options)
     if file is None or kept is None:
         return
@@ -72,6 +73,8 @@ def _behaviour_of_copy(name: str, kept: Sources, options: Mapping[str, Any], wid
         for file in sorted(read | execution.module_files()):
             if file.is_file() and not file.is_relative_to(folder):
                 raise _refusal(name, f"it reads {shown(file)} by a path that does not move with the code", BESIDE)
+    if late := own_modules():
+        raise _refusal(name, f"it imports {late[0]} only when it is used", IMPORT_HINT)
     return behaviour
 
 
@@ -102,7 +105,7 @@ def _variables(kept: Sources) -> list[str]:
     code = b"\n".join(contents(source) for copy, source in kept.copies.items() if copy.endswith(".py"))
     if not re.search(rb"environ|getenv", code):
         return []
-    quoted = {word.decode() for word in re.findall(rb"""["'](\w\w+)["']""", code)}
+    quoted = {word.decode() for word in re.findall(rb"""["'](\w+)["']""", code)}
     return sorted(quoted & os.environ.keys())
 
 

@@ -60,8 +60,7 @@ def _with_side_effects(statements: list[ast.stmt], used: set[int]) -> set[int]:
     used_statements = [statements[i] for i in used]
     variables = _variables(used_statements, statements)
     definitions = {node.name for node in used_statements if isinstance(node, DEFINITIONS)}
-    assignments = [i for i in used if _targets(statements[i])]
-    last_call = max((i for i in assignments if _calls(_executed_parts(statements[i]))), default=-1)
+    last_call = max((i for i in used if _keeps_a_result(statements[i])), default=-1)
     effective = set()
     for i, statement in enumerate(statements):
         if i in used:
@@ -73,6 +72,15 @@ def _with_side_effects(statements: list[ast.stmt], used: set[int]) -> set[int]:
         if may_move_generator or is_discarded or _all_names(reached) & variables or _handed_on(reached) & definitions:
             effective.add(i)
     return effective
+
+
+def _keeps_a_result(statement: ast.stmt) -> bool:
+    """Whether executing it stores what a call returns, perhaps random: as a variable, class attribute or default."""
+    if isinstance(statement, ast.ClassDef):
+        return any(map(_keeps_a_result, statement.body))
+    if isinstance(statement, ast.FunctionDef):
+        return _calls([*statement.args.defaults, *filter(None, statement.args.kw_defaults)])
+    return bool(_targets(statement)) and _calls(_executed_parts(statement))
 
 
 def _variables(used: list[ast.stmt], statements: list[ast.stmt]) -> set[str]:

@@ -15,17 +15,23 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from actbench.activations.execution import Execution, copy_folder, execute, watching_reads
+from actbench.activations.execution import Execution, copy_folder, execute, watching_reads, widen
 from actbench.activations.isolation import DTYPE, MATMUL_PRECISION, isolated, on_cpu, silenced
 from actbench.activations.loading import Stamps, activation_in, loaded, source_file, split_import_path, stamps
-from actbench.activations.options import construct_as_written, example_inputs, suitable_width, validate_options
-from actbench.activations.registry import get, is_built_in, is_import_path
+from actbench.activations.options import (
+    construct_as_written,
+    example_inputs,
+    suitable_width,
+    validate_options,
+)
+from actbench.activations.registry import by_file, get, is_built_in, is_import_path
 from actbench.activations.source_hash import definition_hash, file_hash
 
 if TYPE_CHECKING:
     from actbench.activations.base import Activation
 
 TAG = "+"  # follows the hash of the kept code in a `code_hash`, before each further thing that the result depends on
+FP32 = "fp32"
 
 
 @dataclass(frozen=True)
@@ -41,8 +47,7 @@ class Sources:
 class _Trace:
     """What an activation did when it was loaded, constructed and called."""
 
-    files: set[Path] = field(default_factory=set)
-    root: Path | None = None  # the folder that holds them all
+    files: dict[str, Path] = field(default_factory=dict)  # by their path in a run's copy, if there are several
     tags: list[str] = field(default_factory=list)
     stamps: Stamps = field(default_factory=dict)
     digest: str = ""  # of all the files, if there are several
@@ -61,6 +66,7 @@ def code_hash(name: str, whole_file: bool = False, options: Mapping[str, Any] | 
     """
     if is_built_in(name):
         return None
+    name = by_file(name)
     cls, file = get(name), source_file(name)
     trace, kept = _trace(name, options or {}), sources(name, options or {})
     tags = list(trace.tags)
@@ -77,8 +83,18 @@ def code_hash(name: str, whole_file: bool = False, options: Mapping[str, Any] | 
     return TAG.join([digest, *tags])
 
 
+def is_updated(name: str, recorded: str) -> bool:
+    """Whether the installed code that a run's copy imports has changed since the run recorded this `code_hash`."""
+    hashes = [tag for tag in recorded.split(TAG)[1:] if tag != FP32]
+    if not hashes:
+        return False
+    cls = get(name)
+    return definition_hash(_installed_code(cls) or b"", cls.__name__) not in hashes
+
+
 def sources(name: str, options: Mapping[str, Any]) -> Sources | None:
     """What a run keeps of the activation; None for one that is known by its name. Raises BadInput as `get` does."""
+    name = by_file(name)
     file = source_file(name)
     if file is None:
         if not is_import_path(name):
@@ -87,10 +103,10 @@ def sources(name: str, options: Mapping[str, Any]) -> Sources | None:
         module, attribute = split_import_path(name) or ("", "")
         return _single_file(f"from {module} import {attribute}\n".encode(), attribute)
     trace = _trace(name, options)
-    if trace.root is None:
+    if not trace.files:
         return _single_file(file.read_bytes(), name.rpartition(":")[2])
     folder = f"activation-{trace.digest[:8]}"
-    copies = {f"{folder}/{path.relative_to(trace.root).as_posix()}": path for path in sorted(trace.files)}
+    copies = {f"{folder}/{place}": path for place, path in trace.files.items()}
     main = next(copy for copy, path in copies.items() if path.samefile(file))
     return Sources(trace.digest, main, dict(copies))
 
@@ -139,48 +155,51 @@ def _new_trace(name: str, options: Mapping[str, Any]) -> _Trace:
         changed = _try_out(activation_in(execution.values, name.rpartition(":")[2], str(file)), options)
     opened = read | execution.read | execution.module_files()
     files = {path for path in opened if path.is_file()}
-    trace = _Trace(files, tags=_tags(changed | execution.changed), stamps=stamps(opened))
+    trace = _Trace(tags=_tags(changed | execution.changed), stamps=stamps(opened))
     trace.is_repeatable = execution is not loaded(file)
-    if len(trace.files) > 1:
-        trace.root = _root(execution, trace.files)
-        trace.digest = _hash_of_files(trace.files, trace.root, execution.path)
+    if len(files) > 1:
+        trace.files = _places(execution, files)
+        trace.digest = _hash_of_files(trace.files, execution.path)
     return trace
 
 
 def _try_out(cls: type[Activation], options: Mapping[str, Any]) -> set[str]:
-    """Constructs and calls the activation. Returns the settings that it changes, with DTYPE if it is not in fp32."""
-    import torch
+    """Constructs and calls the activation. Returns the settings that it changes, with DTYPE if it has to be widened."""
 
     changed: set[str] = set()
     with on_cpu(), contextlib.suppress(Exception):  # `option_problems` reports the error
         checked = validate_options(cls, options)
         width = suitable_width(cls, checked, 4)
         activation, changed = construct_as_written(cls, checked, width)
-        tensors = [*activation.parameters(), *activation.buffers()]
-        if any(tensor.is_floating_point() and tensor.dtype != torch.float32 for tensor in tensors):
+        if widen(activation):
             changed.add(DTYPE)
         with isolated():
             for is_training in (True, False):
-                activation.float().train(is_training)(*example_inputs(activation, width))
+                activation.train(is_training)(*example_inputs(activation, width))
     return changed
 
 
 def _tags(changed: set[str]) -> list[str]:
     """Keeps the runs apart from stored ones that were trained in the dtype or the precision that the code asks for."""
-    return ["fp32"] if changed & {DTYPE, MATMUL_PRECISION} else []
+    return [FP32] if changed & {DTYPE, MATMUL_PRECISION} else []
 
 
-def _root(execution: Execution, files: set[Path]) -> Path:
-    """The lowest folder from which the files, and the imports between them, can be reached."""
-    folders = [file.parents[1] if file.name == "__init__.py" else file.parent for file in files]
+def _places(execution: Execution, files: set[Path]) -> dict[str, Path]:
+    """The files by their path in a run's copy: from the lowest folder that holds them and the roots of their imports.
+
+    What was imported from another place on Python's path goes to the top of the copy, where the copy's imports look.
+    """
+    roots = {file: root for root in sorted(execution.other_roots) for file in files if file.is_relative_to(root)}
+    folders = [file.parents[1] if file.name == "__init__.py" else file.parent for file in files - roots.keys()]
     folders += [*execution.import_roots, *filter(None, [copy_folder(execution.path)])]
-    return Path(os.path.commonpath(folders))
+    top = Path(os.path.commonpath(folders))
+    return {file.relative_to(roots.get(file, top)).as_posix(): file for file in sorted(files)}
 
 
-def _hash_of_files(files: set[Path], root: Path, main: Path) -> str:
+def _hash_of_files(files: dict[str, Path], main: Path) -> str:
     digests = {}
-    for file in sorted(files):
-        content = file.read_bytes()
-        digest = file_hash(content) if file.suffix == ".py" else hashlib.sha256(content).hexdigest()
-        digests[file.relative_to(root).as_posix()] = digest
-    return hashlib.sha256(repr((main.relative_to(root).as_posix(), digests)).encode()).hexdigest()
+    for place in sorted(files, key=Path):
+        content = files[place].read_bytes()
+        digests[place] = file_hash(content) if place.endswith(".py") else hashlib.sha256(content).hexdigest()
+    main_place = next(place for place, file in files.items() if file == main)
+    return hashlib.sha256(repr((main_place, digests)).encode()).hexdigest()

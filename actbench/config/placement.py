@@ -129,6 +129,21 @@ def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
     return {slot: digest for slot, digest in hashes.items() if digest is not None}
 
 
+def single_file_hashes(recipe: Recipe) -> dict[str, str]:
+    """The `code_hashes` of a stored run that has kept each activation's file, and nothing that this reads."""
+    hashes = code_hashes(recipe)
+    for slot, spec in placement(recipe.model).items():
+        if file := source_file(spec.name):
+            hashes[slot] = _rehashed(hashes[slot], file, spec.name)
+    return hashes
+
+
+def _rehashed(code: str, file: Path, name: str) -> str:
+    """A code hash with its tags, for an activation that is this single file."""
+    _, *tags = code.split(TAG)
+    return TAG.join([definition_hash(file.read_bytes(), short_name(name)), *tags])
+
+
 def recorded_code(recipe: Recipe, code: Mapping[str, str], folder: Path) -> dict[str, str]:
     """A run's recorded code hashes, recomputed from the copy of the code in its folder if that is a single file.
 
@@ -138,8 +153,7 @@ def recorded_code(recipe: Recipe, code: Mapping[str, str], folder: Path) -> dict
     for slot, spec in placement(recipe.model).items():
         file = source_file(spec.name)
         if file is not None and _in_run(file) == file.name and (copy := folder / file.name).is_file():
-            _, *tags = code.get(slot, "").split(TAG)
-            hashes[slot] = TAG.join([definition_hash(copy.read_bytes(), short_name(spec.name)), *tags])
+            hashes[slot] = _rehashed(code.get(slot, ""), copy, spec.name)
     return hashes
 
 

@@ -9,15 +9,16 @@ from safetensors import SafetensorError
 from safetensors.torch import load_model
 from torch import nn
 
+from actbench.activations.sources import is_updated
 from actbench.config import FinetuneSettings, Recipe, SquadSettings
-from actbench.config.placement import with_copied_files
+from actbench.config.placement import placement, short_name, with_copied_files
 from actbench.config.resolve import read_recorded_settings
 from actbench.data.encoding import encoder_tokenizer
 from actbench.data.special_tokens import record
 from actbench.data.tasks import Task
 from actbench.data.tokenizer import encoder_specials, special_tokens
 from actbench.data.tokenizer import load as load_tokenizer
-from actbench.errors import BadInput, Problem
+from actbench.errors import BadInput, Problem, say
 from actbench.nn.bert import Bert, BertClassifier, BertSpans, Finetuned
 from actbench.nn.build import skeleton
 from actbench.nn.gpt import Gpt
@@ -145,7 +146,15 @@ def check_keeps_weights(run: Run) -> None:
         raise BadInput(Problem(f"run {run.id} keeps no weights", hint="fine-tune again with --keep-weights"))
 
 
+def _warn_of_updates(run: Run) -> None:
+    code, placed = run.info.get("code") or {}, placement(recipe_of(run).model)
+    updated = {short_name(spec.name) for slot, spec in placed.items() if is_updated(spec.name, code.get(slot, ""))}
+    for name in sorted(updated):
+        say(f"warning: the installed code of {name} has changed since {run.id} was trained, so its results may differ")
+
+
 def _load_weights(model: nn.Module, run: Run) -> None:
+    _warn_of_updates(run)
     try:
         load_model(model, run.file(WEIGHTS))
     except (SafetensorError, RuntimeError) as error:

@@ -27,6 +27,7 @@ from actbench.config.placement import (
     code_hashes,
     placement,
     recorded_code,
+    single_file_hashes,
     user_files,
 )
 from actbench.config.scale import scale_caveats
@@ -106,7 +107,7 @@ def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
     hardware = choose(recipe.hardware, recipe.model.d_model)
     check_installed(enabled_loggers(recipe.logging))
     check_activations(recipe, say)  # fail before the slow tokenisation
-    check_copies(recipe)
+    refusal = _refusal_of_copies(recipe, runs)
     if any(override.slot == POOLER for override in recipe.optimizer.activation_overrides):
         say("warning: optimizer.activation_overrides of the pooler have no effect: it learns in fine-tuning alone")
     tokens, texts = prepare_recipe(recipe, say)
@@ -114,8 +115,13 @@ def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
     parent = Run(Path(recipe.start.run)) if recipe.start else None
     for warning in overlaps(tokens.facts, facts, parent.info["data"] if parent and parent.manifest else {}):
         say(warning)
-    code, folder = code_hashes(recipe), folder_of(recipe, runs, tokens, facts)
-    names = _names_by_kept_code(recipe, runs, tokens, facts)
+    kept_code = single_file_hashes(recipe) if refusal else None
+    code, folder = code_hashes(recipe), folder_of(recipe, runs, tokens, facts, kept_code)
+    if refusal and not (folder / "run.json").exists():
+        raise refusal
+    if refusal:
+        say(f"warning: {folder.name} depends on more than it has kept, and could not be started anew: {refusal}")
+    names = _names_by_kept_code(recipe, runs, tokens, facts, kept_code)
     for name in sorted(_with_wrong_mixture_weights(runs, names, tokens)):
         say(f"warning: {name} was trained with the mixture weights of another recipe; {folder.name} takes its place")
     if folder.name not in names:
@@ -174,34 +180,49 @@ def check_copies(recipe: Recipe) -> None:
             rehearse(spec.name, spec.options, width_of[slot])
 
 
-def folder_of(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any]) -> Path:
-    """Returns the folder of the recipe's run on these tokens.
+def _refusal_of_copies(recipe: Recipe, runs: Path) -> BadInput | None:
+    """What `check_copies` raises. It holds for new runs only, so it is raised here if no stored run can be meant."""
+    try:
+        check_copies(recipe)
+    except BadInput as refusal:
+        if not sibling_runs(runs / f"{_name_start(recipe)}-"):
+            raise
+        return refusal
+    return None
+
+
+def folder_of(
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any], code: Mapping[str, str] | None = None
+) -> Path:
+    """Returns the folder of the recipe's run on these tokens. `code` takes the place of its `code_hashes`.
 
     The built-in text depends on the packages installed when a machine first used it. So if there is no exact match, a
     finished run that differs only in that text is accepted.
     """
-    names = _names_by_kept_code(recipe, runs, tokens, set_facts)
+    names = _names_by_kept_code(recipe, runs, tokens, set_facts, code)
     wrong = _with_wrong_mixture_weights(runs, names, tokens)
     folder = run_folder(runs, [name for name in names if name not in wrong])
     if recipe.corpus.source != "builtin" or recipe.tokenizer.file or folder.exists():
         return folder
     for data_hash in sorted(_data_hashes_beside(folder) - {tokens.hash}):
-        for name in _names_by_kept_code(recipe, runs, replace(tokens, hash=data_hash), set_facts):
+        for name in _names_by_kept_code(recipe, runs, replace(tokens, hash=data_hash), set_facts, code):
             if (runs / name / "manifest.json").exists():
                 return runs / name
     return folder
 
 
-def _names_by_kept_code(recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any]) -> list[str]:
+def _names_by_kept_code(
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any], code: Mapping[str, str] | None
+) -> list[str]:
     """The recipe's `run_names`, corrected by the code that the stored runs have kept.
 
     A stored run's name may come from a hash that overlooked a statement. So a run that has kept this code is found
     under that name, and one that has kept other code is passed over: a spare name takes the place of its name.
     """
-    first, *others = names = run_names(recipe, tokens, set_facts)
+    first, *others = names = run_names(recipe, tokens, set_facts, code)
     if not user_files(recipe):
         return names
-    code = code_hashes(recipe)
+    code = dict(code or code_hashes(recipe))
     names = [first, *run_names(recipe, tokens, set_facts, code | {"name": "spare"}), *others]
     for name in (first, *sibling_runs(runs / first)):
         with suppress(BadInput, KeyError):  # not begun, or damaged
@@ -258,9 +279,12 @@ def names_by_identity(recipe: Recipe, identity: dict[str, Any], code: Mapping[st
 
     Earlier versions hashed the whole source file; that name comes second. `code` takes the place of both hashes.
     """
-    start = f"{recipe.name}-{activation_tag(recipe.model)}-s{recipe.seed}"
     codes = [code] if code else [code_hashes(recipe, whole_file) for whole_file in (False, True)]
-    return [f"{start}-{identity_hash({**identity, 'code': hashes})}" for hashes in codes]
+    return [f"{_name_start(recipe)}-{identity_hash({**identity, 'code': hashes})}" for hashes in codes]
+
+
+def _name_start(recipe: Recipe) -> str:
+    return f"{recipe.name}-{activation_tag(recipe.model)}-s{recipe.seed}"
 
 
 def run_folder(runs: Path, names: Sequence[str]) -> Path:
