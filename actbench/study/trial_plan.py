@@ -146,10 +146,14 @@ def _train_briefly(trial: Trial, runs: Path, launcher: OpenLauncher, say: Say) -
                 raise RunFailed(failures[-1])
         return []
 
+    def say_unless_warning(message: str) -> None:
+        if not message.startswith("warning"):  # the trial's own study gives the same warnings
+            say(message)
+
     runs.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".timing-", dir=runs) as name:  # also visible to cluster nodes
         brief = replace(trial, steps=TIMED_STEPS, seeds=1)
-        graph = open_study(_write_study(brief, Path(name) / "study", tuned=False), Path(name), say)
+        graph = open_study(_write_study(brief, Path(name) / "study", tuned=False), Path(name), say_unless_warning)
         say("timing a few steps with each activation")
         tasks = [task for node in graph.nodes for task in graph.next_tasks(node, retry=False)]
         run_tasks(launcher(graph.runs, graph.folder), tasks, ended, "stopped before anything was planned")
