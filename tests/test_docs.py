@@ -202,7 +202,7 @@ def test_the_notebook_works_from_its_first_cell_to_its_last(tiny_recipe, tmp_pat
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)  # six commands, each with imports of its own
+@pytest.mark.timeout(1200)  # a thorough trial has over a hundred runs
 def test_commands_on_studies_work_as_they_stand(actbench, tiny_recipe, tmp_path):
     """The page's own study, its recipe and its seeds made small."""
     (text,) = blocks("docs/studies.md", "yaml")
