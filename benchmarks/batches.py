@@ -13,8 +13,8 @@ import numpy as np
 import torch
 
 from actbench.config import load_recipe
-from actbench.data.batches import Batch, MaskedSequences, Masking, TrainingStream
-from actbench.training.prefetch import Prefetcher
+from actbench.data.tokens.batches import Batch, MaskedSequences, Masking, TrainingStream
+from actbench.training.runtime.prefetch import Prefetcher
 
 RECIPE = Path(__file__).parents[1] / "recipes" / "small" / "bert.yaml"
 DEVICE_STEP_S, KERNELS = 0.08, 2000

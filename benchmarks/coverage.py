@@ -16,8 +16,8 @@ import numpy as np
 from numpy.typing import NDArray
 from scipy import stats
 
+from actbench.analysis.aggregates import expanded_confidence, interquartile_mean, probability_of_improvement
 from actbench.analysis.statistics import CONFIDENCE, TAIL
-from actbench.analysis.tasks import expanded_confidence, interquartile_mean, probability_of_improvement
 
 Array = NDArray[np.float64]
 Interval = tuple[Array, Array]

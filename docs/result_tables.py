@@ -14,9 +14,9 @@ from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import Difference, corrected, paired_difference
 from actbench.config.resolve import read_chain
 from actbench.config.shipped import FOLDER
-from actbench.report.figures import save, style
-from actbench.report.league_table import GROUPS as ORDER
+from actbench.report.figures.drawing import save, style
 from actbench.report.numbers import fixed, mean_and_sd, mean_sd, p_value
+from actbench.report.tables.league import GROUPS as ORDER
 
 DOCS = Path(__file__).parent
 DIFFERENCE = ["difference.mean", "difference.interval_95.low", "difference.interval_95.high"]

@@ -7,30 +7,20 @@ os.environ["HF_HUB_OFFLINE"] = "1"
 os.environ["NO_COLOR"] = "1"
 os.environ["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"  # Ray's switch to stay on loopback, as it does on those systems
 
-import gc
-import io
 import json
-import resource
 import signal
 import subprocess
-import sys
-from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from functools import partial
 from multiprocessing import forkserver
 from pathlib import Path
 
-import forked
 import numpy as np
 import pytest
 import yaml
-from typer.main import get_command
 
-from actbench.cli.main import app
-from actbench.errors import ActbenchError, BadInput
-
-ROOT = Path(__file__).parents[1]
-COMMAND = Path(os.environ.get("ACTBENCH_COMMAND", Path(sys.executable).parent / "actbench"))
-CLI = get_command(app)
+from support import forked
+from support.commands import COMMAND, checked
+from support.tiny import write_recipe
 
 signal.signal(signal.SIGINT, signal.default_int_handler)  # `make test &` has it ignored, by all that is started
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # as `nohup make test` has this one
@@ -69,27 +59,6 @@ def corpus_file(tmp_path_factory):
     return path
 
 
-def write_recipe(folder, corpus_file, family="bert", **sections):
-    """Writes a recipe that trains a two-layer model in a second or two."""
-    recipe = {
-        "name": f"tiny-{family}",
-        "model": {"family": family, "n_layers": 2, "d_model": 32, "n_heads": 2, "d_ff": 64, "dropout": 0.1},
-        "corpus": {"source": "files", "files": [str(corpus_file)]},
-        "tokenizer": {"kind": "wordpiece" if family == "bert" else "byte_bpe", "vocab_size": 400},
-        "batch": {"sequences": 8, "length": 32},
-        "budget": {"steps": 12},
-        "validation": {"fraction": 0.1, "sequences": 16, "every_steps": 5},
-        "checkpoint": {"every_steps": 4},
-        "hardware": {"compile": "never"},
-        "logging": {"every_steps": 1},
-    }
-    for name, section in sections.items():
-        recipe[name] = {**recipe.get(name, {}), **section} if isinstance(section, dict) else section
-    path = folder / f"{family}.yaml"
-    path.write_text(yaml.safe_dump(recipe))
-    return path
-
-
 @pytest.fixture
 def tiny_recipe(tmp_path, corpus_file):
     """Writes a recipe that trains in seconds; call it with "bert" or "gpt" and the sections that differ."""
@@ -99,7 +68,7 @@ def tiny_recipe(tmp_path, corpus_file):
 @pytest.fixture(scope="session")
 def decoder(tmp_path_factory, corpus_file):
     """A finished tiny GPT that has begun to learn the word frequencies."""
-    from pretraining import train
+    from support.pretraining import train
 
     folder = tmp_path_factory.mktemp("decoder")
     return train(write_recipe(folder, corpus_file, "gpt", budget={"steps": 20}, optimizer={"lr": 1e-2}))
@@ -108,36 +77,12 @@ def decoder(tmp_path_factory, corpus_file):
 @pytest.fixture(scope="session")
 def encoder(tmp_path_factory, corpus_file):
     """A finished tiny BERT with rational activations, in its pooler too."""
-    from pretraining import train
+    from support.pretraining import train
 
     folder = tmp_path_factory.mktemp("encoder")
     pooler = {"slot": "pooler", "name": "raf", "init": "tanh"}
     model = {"activation": {"name": "raf"}, "activation_overrides": [pooler]}
     return train(write_recipe(folder, corpus_file, model=model, budget={"steps": 4}))
-
-
-def refusal(call, *arguments, **options):
-    """Returns the message of the BadInput that the call raises."""
-    with pytest.raises(BadInput) as caught:
-        call(*arguments, **options)
-    return str(caught.value)
-
-
-def flip_a_bit(path):
-    content = bytearray(path.read_bytes())
-    content[len(content) // 2] ^= 64
-    path.write_bytes(content)
-
-
-@contextmanager
-def full_disk(free_bytes):
-    """A limit on the size of files simulates it."""
-    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (free_bytes, limits[1]))
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
 
 
 @pytest.fixture
@@ -165,7 +110,7 @@ def installed(tmp_path):
         words = [COMMAND, *map(str, arguments)]
         variables = {**os.environ, **environment}
         done = subprocess.run(words, cwd=tmp_path, env=variables, capture_output=True, text=True, timeout=timeout)
-        return _checked(done, check)
+        return checked(done, check)
 
     return run
 
@@ -180,27 +125,9 @@ def actbench(tmp_path, installed):
     def run(*arguments, timeout=250, check=None, **environment):
         if environment:
             return installed(*arguments, timeout=timeout, check=check, **environment)
-        return _checked(forked.run([str(word) for word in arguments], tmp_path, timeout), check)
+        return checked(forked.run([str(word) for word in arguments], tmp_path, timeout), check)
 
     return run
-
-
-def command(*words, check=0):
-    """Runs the command in this process and in the working folder, and checks its exit code unless that is None."""
-    with redirect_stdout(io.StringIO()) as out, redirect_stderr(io.StringIO()) as err:
-        try:
-            code = CLI.main(list(map(str, words)), standalone_mode=False) or 0
-        except ActbenchError as error:
-            code = error.exit_code
-            print(error, file=err)
-    gc.enable()  # `runs list` disables it
-    return _checked(subprocess.CompletedProcess(words, code, out.getvalue(), err.getvalue()), check)
-
-
-def _checked(done, code):
-    if code is not None:
-        assert done.returncode == code, done.stderr + done.stdout
-    return done
 
 
 @pytest.fixture
@@ -218,7 +145,7 @@ def write(tmp_path, monkeypatch):
 @pytest.fixture(scope="session")
 def slurm_cluster(tmp_path_factory):
     """A real Slurm of one node and two cores, as the environment variables that its commands need."""
-    import slurm_service
+    from support import slurm_service
 
     if reason := slurm_service.missing():
         pytest.skip(reason)
@@ -229,7 +156,7 @@ def slurm_cluster(tmp_path_factory):
 @pytest.fixture(scope="session")
 def ray_cluster(tmp_path_factory):
     """A real Ray cluster with one worker node, which a test can kill."""
-    import ray_service
+    from support import ray_service
 
     if reason := ray_service.missing():
         pytest.skip(reason)

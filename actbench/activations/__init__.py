@@ -15,7 +15,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from actbench.activations.loading import source_file
+from actbench.activations.custom.loading import source_file
+from actbench.activations.custom.sources import code_hash
 from actbench.activations.options import (
     canonical,
     create,
@@ -26,7 +27,6 @@ from actbench.activations.options import (
     option_problems,
 )
 from actbench.activations.registry import available, clashes, distribution, get, register
-from actbench.activations.sources import code_hash
 
 if TYPE_CHECKING:
     from actbench.activations.base import Activation, ElementwiseActivation

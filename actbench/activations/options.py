@@ -15,17 +15,17 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeGuard, Union, get
 from pydantic import BaseModel, BeforeValidator, ConfigDict, ValidationError, create_model
 from pydantic.errors import PydanticUserError
 
-from actbench.activations.execution import constants_to_fp32, file_sets_dtype, widen, working_folder
-from actbench.activations.isolation import DEVICE, DTYPE, isolated, on_cpu, seeded
-from actbench.activations.loading import IMPORT_HINT, error_text
+from actbench.activations.custom.execution import constants_to_fp32, file_sets_dtype, widen, working_folder
+from actbench.activations.custom.isolation import DEVICE, DTYPE, isolated, on_cpu, seeded
+from actbench.activations.custom.loading import IMPORT_HINT, error_text
 from actbench.activations.registry import get, is_built_in, is_import_path
 from actbench.errors import BadInput, Problem, nearest
 
 if TYPE_CHECKING:
     from torch import Tensor
 
-    from actbench.activations.adapter import Plain
     from actbench.activations.base import Activation
+    from actbench.activations.custom.adapter import Plain
 
 MIXES_TOKENS = "mixes tokens, which would leak future tokens in a decoder: reduce over dim=-1"
 UNREGISTERED = "uses a parameter that is neither trained nor saved: make it an attribute, or use nn.ParameterList"
@@ -140,7 +140,7 @@ def _is_width(cls: Any, parameter: inspect.Parameter) -> bool:
 
 
 def _is_plain(cls: Any) -> TypeGuard[type[Plain]]:
-    from actbench.activations.adapter import Plain
+    from actbench.activations.custom.adapter import Plain
 
     return isinstance(cls, type) and issubclass(cls, Plain)
 

@@ -10,12 +10,12 @@ import pkgutil
 import sys
 from collections.abc import Callable
 from importlib.metadata import EntryPoint, EntryPoints, distributions
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from actbench.activations import loading
-from actbench.activations.execution import is_users_module
-from actbench.activations.isolation import isolated
+from actbench.activations import functions
+from actbench.activations.custom import loading
+from actbench.activations.custom.execution import is_users_module
+from actbench.activations.custom.isolation import isolated
 from actbench.errors import BadInput, Problem, did_you_mean, nearest
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ def get(name: str) -> type[Activation]:
     The names of torch.nn and transformers are known too, and so is an import path such as "timm.layers:GELUTanh".
     Raises BadInput, naming the nearest known activation, when there is none, and when a plug-in does not load.
     """
-    from actbench.activations import library
+    from actbench.activations.functions import library
 
     _load_built_in()
     name = by_file(name)
@@ -139,7 +139,7 @@ def _providers(name: str) -> str:
 
 
 def _from_plugin(name: str) -> type[Activation]:
-    from actbench.activations.adapter import as_activation
+    from actbench.activations.custom.adapter import as_activation
 
     point, *others = plugins().select(name=name)
     if others:
@@ -164,5 +164,5 @@ def _load_plugin(point: EntryPoint) -> Any:
 
 @functools.cache
 def _load_built_in() -> None:
-    for module in pkgutil.iter_modules([str(Path(__file__).parent)]):
-        importlib.import_module(f"{PACKAGE}.{module.name}")
+    for module in pkgutil.iter_modules(functions.__path__):
+        importlib.import_module(f"{functions.__name__}.{module.name}")

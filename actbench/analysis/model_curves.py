@@ -9,7 +9,7 @@ import torch
 from scipy.special import expit, ndtr
 
 from actbench.activations import Activation, create
-from actbench.activations.coefficients import Entry, matching, read
+from actbench.activations.functions.coefficients import Entry, matching, read
 from actbench.analysis.cohorts import seed_key
 from actbench.analysis.curves import Array, SlotCurve, X, slot_curves
 from actbench.analysis.labels import labels

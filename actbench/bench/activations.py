@@ -18,8 +18,8 @@ from actbench.activations import Activation
 from actbench.bench.harness import Comparison, Json, Results, Work, take_turns, unknown, with_quartiles
 from actbench.bench.training_step import FAMILIES, TrainingStep, hardware, small_recipe
 from actbench.errors import BadInput, Problem
-from actbench.training.hardware import compile_module
-from actbench.training.peak import DTYPES
+from actbench.training.runtime.hardware import compile_module
+from actbench.training.runtime.peak import DTYPES
 
 MODES = ("eager", "compiled")
 DEFAULT_IN_MODEL = ("raf", "poly_relu", "poly_norm")  # measured by --in-model if no activation is named

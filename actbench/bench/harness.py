@@ -26,10 +26,10 @@ from torch.profiler import ProfilerActivity, profile
 
 from actbench.bench.sides import Turn, serve
 from actbench.errors import Problem, RunFailed, first_line, nearest, say
-from actbench.report.table import Table, markdown, number, text
+from actbench.report.tables.table import Table, markdown, number, text
 from actbench.store import environment
-from actbench.training.hardware import now
-from actbench.training.signals import interruptible
+from actbench.training.runtime.hardware import now
+from actbench.training.runtime.signals import interruptible
 
 Json = dict[str, Any]
 Work = Callable[[], object]

@@ -21,18 +21,18 @@ from transformers import (
 from actbench.bench.sides import Gate, final_loss
 from actbench.config.finetuning import FinetuneSettings
 from actbench.config.schema import Recipe
-from actbench.data.batches import Batch
-from actbench.data.encoding import EncodedExamples, encode, epoch_order
-from actbench.data.glue import load_glue
+from actbench.data.tasks.encoding import EncodedExamples, encode, epoch_order
+from actbench.data.tasks.glue import load_glue
+from actbench.data.tokens.batches import Batch
 from actbench.errors import silent
 from actbench.evaluation.load import load, recipe_of
 from actbench.evaluation.metrics import score
 from actbench.nn.bert import Bert
 from actbench.nn.build import build
 from actbench.nn.gpt import Gpt
-from actbench.nn.hugging_face import KEYS, to_transformers, write_config
 from actbench.store import Run
-from actbench.training.finetune_plan import plan_finetuning
+from actbench.training.finetuning.plan import plan_finetuning
+from actbench.training.hf.conversion import KEYS, to_transformers, write_config
 from actbench.training.plan import plan
 
 IGNORE_INDEX = -100  # the label of a token that the loss leaves out

@@ -17,8 +17,9 @@ from actbench.bench import harness
 from actbench.bench.harness import Comparison, Json, Measured, Results, unknown, with_quartiles
 from actbench.bench.training_step import hardware, small_recipe
 from actbench.config.finetuning import FinetuneSettings
-from actbench.data import builtin, packing
-from actbench.data.glue import load_glue
+from actbench.data.corpus import builtin
+from actbench.data.tasks.glue import load_glue
+from actbench.data.tokens import packing
 from actbench.errors import BadInput, say
 
 ACTBENCH, TRAINER, LOOP = (f"actbench.bench.{module}" for module in ("sides", "hugging_face", "plain_loop"))

@@ -19,7 +19,7 @@ from actbench.config.finetuning import FinetuneSettings
 from actbench.config.schema import Recipe, TokenizerSection
 from actbench.errors import RunFailed, first_line, silent
 from actbench.store import Run
-from actbench.training.memory import keep_freed_memory, peak_memory_bytes
+from actbench.training.runtime.memory import keep_freed_memory, peak_memory_bytes
 
 
 class Turn(NamedTuple):
@@ -92,8 +92,9 @@ def finetune(
 ) -> dict[str, Any]:
     """Trains as `actbench finetune glue` does."""
     keep_freed_memory()
-    from actbench.data.glue import load_glue
-    from actbench.training import finetune, finetune_plan
+    from actbench.data.tasks.glue import load_glue
+    from actbench.training.finetuning import finetune
+    from actbench.training.finetuning import plan as finetune_plan
 
     plans = finetune_plan.plan_finetuning(Run(parent), [load_glue(task, glue)], [0], settings, folder)
     with gate.after_optimizer_steps():
@@ -110,7 +111,7 @@ def pack(gate: Gate, *, folder: Path, text: Path, tokenizer: Path | int, steps: 
     `tokenizer` is a file, or the size of the vocabulary to learn from the text.
     """
     keep_freed_memory()
-    from actbench.data import packing
+    from actbench.data.tokens import packing
 
     corpus = FilesCorpus(source="files", files=[str(text)])
     source = {"vocab_size": tokenizer} if isinstance(tokenizer, int) else {"file": str(tokenizer)}

@@ -17,18 +17,18 @@ from torch.profiler import record_function
 
 from actbench.bench.harness import WARM_UP, Json, Results, profiled, quartiles, with_quartiles
 from actbench.config.schema import BertSection, GptSection, HardwareSection, Recipe
-from actbench.data.batches import Batch, CausalSequences, MaskedSequences, Masking, Sequences
+from actbench.data.tokens.batches import Batch, CausalSequences, MaskedSequences, Masking, Sequences
 from actbench.errors import BadInput, Problem, say
 from actbench.nn.attention import use_fused_dropout
 from actbench.nn.build import build
 from actbench.nn.dropout import set_keys
 from actbench.nn.router import with_router_losses
-from actbench.training.hardware import Hardware, choose, compile_blocks, now
-from actbench.training.memory import peak_memory_bytes
 from actbench.training.optimizer import make_optimizer, unfreeze
-from actbench.training.peak import Peak, measured_peak
 from actbench.training.plan import plan
-from actbench.training.signals import interruptible
+from actbench.training.runtime.hardware import Hardware, choose, compile_blocks, now
+from actbench.training.runtime.memory import peak_memory_bytes
+from actbench.training.runtime.peak import Peak, measured_peak
+from actbench.training.runtime.signals import interruptible
 
 FAMILIES = ("bert", "gpt")
 NEVER = 10**9  # an interval in steps that is never reached

@@ -18,7 +18,7 @@ from actbench.cli.output import TableOutputOption, print_json, print_rows, reada
 from actbench.errors import BadInput, Problem, RunFailed, say
 
 if TYPE_CHECKING:
-    from actbench.activations.check import Verdict
+    from actbench.activations.custom.check import Verdict
     from actbench.activations.describe import Description
 
 N = TypeVar("N", int, float)
@@ -104,7 +104,7 @@ def check(
     Example: actbench activations check ./mine.py:MyAct
     """
     from actbench.activations import available, source_file
-    from actbench.activations.check import Verdict, check
+    from actbench.activations.custom.check import Verdict, check
 
     options, results, failed = _options(set_), [], []
     for activation in name or available():
@@ -134,10 +134,10 @@ def check(
 
 def _copy(name: str, options: dict[str, Any]) -> Verdict:
     """Whether a run can keep the activation of a user's file, and with which files."""
-    from actbench.activations.check import Verdict
+    from actbench.activations.custom.check import Verdict
+    from actbench.activations.custom.rehearsal import rehearse
+    from actbench.activations.custom.sources import sources
     from actbench.activations.options import example
-    from actbench.activations.rehearsal import rehearse
-    from actbench.activations.sources import sources
 
     try:
         width = example(name, options, near=64).block_width or 64
@@ -151,7 +151,7 @@ def _copy(name: str, options: dict[str, Any]) -> Verdict:
 
 def _speed(name: str, options: dict[str, Any]) -> Verdict:
     """A rough estimate of time and memory relative to GELU; `actbench bench` measures them properly."""
-    from actbench.activations.check import Verdict
+    from actbench.activations.custom.check import Verdict
     from actbench.activations.options import example
     from actbench.bench.activations import compare
 
@@ -176,7 +176,7 @@ def hinges(
     import torch
     import yaml
 
-    from actbench.activations.piecewise import hinges_from
+    from actbench.activations.functions.piecewise import hinges_from
     from actbench.analysis.cohorts import grouped
     from actbench.analysis.curves import input_samples
     from actbench.config.placement import LAYER, recipe_slot
@@ -212,7 +212,7 @@ def shapes(models: Models, output: TableOutputOption = None, as_json: JsonOption
 
     Example: actbench activations shapes bert-nano-raf-s0 -o shapes.csv
     """
-    from actbench.report.analyses import shapes_table
+    from actbench.report.inspection import shapes_table
 
     table = shapes_table(models.curves(), models.slot)
     write_table(table, output)
@@ -236,7 +236,7 @@ def fit(
 
     Example: actbench activations fit --target gelu --degrees 5,4 -o gelu54.json
     """
-    from actbench.activations.fitting import fit, function_of
+    from actbench.activations.functions.fitting import fit, function_of
     from actbench.store.atomic import write_json
 
     m_n, interval = _pair("--degrees", degrees, int, "5,4"), _pair("--range", range_, float, "-3,3")

@@ -22,7 +22,7 @@ from actbench.cli.output import TableOption, beside, print_tables, write_table
 from actbench.errors import BadInput, Problem, say
 
 if TYPE_CHECKING:
-    from actbench.evaluation.analyses import Analysis
+    from actbench.evaluation.inspection.measurements import Analysis
 
 app = typer.Typer(no_args_is_help=True, help="Inspect trained models.")
 
@@ -82,7 +82,7 @@ def coefficients(options: Options) -> None:
 
     Example: actbench analyze coefficients bert-nano-raf-s0 -o coefficients.svg
     """
-    from actbench.report.figures_activations import coefficients_table, plot_coefficients, trajectories
+    from actbench.report.figures.activations import coefficients_table, plot_coefficients, trajectories
 
     output = options.output or Path("coefficients.svg")
     paths = trajectories(find_runs(options.run, options.runs))
@@ -116,8 +116,8 @@ def approximation(
     """
     from actbench.analysis.approximation import check_request, fit_once
     from actbench.config.approximation import MAX_PARAMETERS, ApproximationSection
-    from actbench.report.analyses import approximation_tables, plot_approximation
-    from actbench.report.figures import figure_format
+    from actbench.report.figures.drawing import figure_format
+    from actbench.report.inspection import approximation_tables, plot_approximation
 
     def words(text: str) -> tuple[str, ...]:
         return tuple(dict.fromkeys(word.strip() for word in text.split(",")))
@@ -144,29 +144,29 @@ def approximation(
 def _analyze(analysis: Analysis, options: Options, corpus: list[str] | None = None, sequences: int = 1) -> None:
     """Analyses the runs, draws the figures (additional ones as FILE-name), and prints the tables."""
     from actbench.analysis.cohorts import cohorts, named_variants
-    from actbench.evaluation.analyses import plan_analysis
     from actbench.evaluation.evaluate import evaluate
-    from actbench.report import analyses
-    from actbench.report.figures import figure_format, variant_colours
+    from actbench.evaluation.inspection.measurements import plan_analysis
+    from actbench.report import inspection
+    from actbench.report.figures.drawing import figure_format, variant_colours
 
     output = options.output or Path(f"{analysis}.svg")
     figure_format(output)
     parents = find_runs(options.run, options.runs)
     plans = [plan_analysis(parent, analysis, corpus, options.runs, sequences) for parent in parents]
     variants, figures = named_variants(cohorts(evaluate(plans, say))), []
-    for suffix, (plot, _) in analyses.ANALYSES[analysis].figures.items():
+    for suffix, (plot, _) in inspection.ANALYSES[analysis].figures.items():
         figures.append(output.with_stem(output.stem + suffix))
         plot(variants, variant_colours(variants.items()), figures[-1])
     results = [
         {"activation": name, "run": run, **result}
         for name, variant in variants.items()
-        for run, result in zip(variant.ids, analyses.results(variant), strict=True)
+        for run, result in zip(variant.ids, inspection.results(variant), strict=True)
     ]
-    more = {"results": results, **({"training": analyses.rank_history(parents)} if analysis == "rank" else {})}
+    more = {"results": results, **({"training": inspection.rank_history(parents)} if analysis == "rank" else {})}
     if history := more.get("training"):
         figures.append(beside(output, "training"))
-        analyses.plot_rank_history(history, parents, figures[-1])
-        write_table(analyses.rank_history_table(history), options.table and beside(options.table, "training"))
-    table = analyses.analysis_table(variants, by_layer=True)
+        inspection.plot_rank_history(history, parents, figures[-1])
+        write_table(inspection.rank_history_table(history), options.table and beside(options.table, "training"))
+    table = inspection.analysis_table(variants, by_layer=True)
     write_table(table, options.table)
     print_tables([table], figures, options.as_json, more)

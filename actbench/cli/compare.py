@@ -35,8 +35,8 @@ def compare(
     Example: actbench compare runs/gpt-nano-* --baseline gelu -o speedups.svg
     """
     from actbench.analysis.speedups import speedups
-    from actbench.report.cost_tables import speedup_table
-    from actbench.report.figures_results import plot_speedups
+    from actbench.report.figures.results import plot_speedups
+    from actbench.report.tables.costs import speedup_table
 
     named = runs_to_compare(run, runs)
     results = speedups(named, baseline, curve)

@@ -30,8 +30,8 @@ def prepare(
     import time
 
     from actbench.config import load_recipe
-    from actbench.data.packing import prepare_recipe
-    from actbench.training.signals import interruptible
+    from actbench.data.tokens.packing import prepare_recipe
+    from actbench.training.runtime.signals import interruptible
 
     loaded = load_recipe(recipe, overrides or [])
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
@@ -83,7 +83,8 @@ def remove(
 
     Example: actbench data rm tokens/3f9a
     """
-    from actbench.data import builtin, cache
+    from actbench.data import cache
+    from actbench.data.corpus import builtin
 
     folders = cache.folders()
     if unknown := [word for word in entry if not word or not any(name.startswith(word) for name in folders)]:

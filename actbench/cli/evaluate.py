@@ -100,8 +100,8 @@ def zero_shot(
     Example: actbench eval zero-shot gpt-nano-raf-s0 --tasks piqa,arc_easy,lambada,blimp --data eval
     """
     from actbench.evaluation.evaluate import evaluate
-    from actbench.evaluation.scoring import check_decoder
-    from actbench.evaluation.zero_shot import find_tasks, plan_zero_shot
+    from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
+    from actbench.evaluation.zero_shot.scoring import check_decoder
 
     parents = [check_decoder(parent) for parent in find_runs(run, runs)]
     chosen = find_tasks([name.strip() for name in tasks.split(",")], data, limit)

@@ -17,11 +17,11 @@ from actbench.files import user_path
 if TYPE_CHECKING:
     from actbench.analysis.grids import Choice
     from actbench.analysis.statistics import Spread
-    from actbench.data.tasks import TaskData
+    from actbench.data.tasks.base import TaskData
     from actbench.store import Run
     from actbench.study.follow_ups import AnyFinetuning
-    from actbench.training.finetune_plan import FinetunePlan
-    from actbench.training.import_model import ImportPlan
+    from actbench.training.finetuning.plan import FinetunePlan
+    from actbench.training.hf.import_model import ImportPlan
 
 app = typer.Typer(no_args_is_help=True, help="Fine-tune a pre-trained BERT.")
 
@@ -97,8 +97,8 @@ def glue(
 
     From a published model: actbench finetune glue --from hf:bert-base-uncased --activation raf --data GLUE
     """
-    from actbench.data.glue import GROUPS, TASKS
-    from actbench.data.table import own_table_in
+    from actbench.data.tasks.glue import GROUPS, TASKS
+    from actbench.data.tasks.table import own_table_in
 
     names = _task_names(tasks, list(TASKS), GROUPS)
     if len(names) == 1 and (folder := own_table_in(names[0], user_path(data))):
@@ -149,7 +149,7 @@ def probes(
 
     Example: actbench finetune probes --from bert-nano-raf-s0 --train-size 100 --seeds 0-4
     """
-    from actbench.data.probes import TASKS
+    from actbench.data.tasks.probes import TASKS
 
     _finetune(options, {"finetune": "probes", "tasks": _task_names(tasks, list(TASKS), {"all": list(TASKS)})})
 
@@ -167,7 +167,7 @@ def squad(
 
     Example: actbench finetune squad --from bert-nano-raf-s0 --data SQUAD --train-size 100 --seeds 0-4
     """
-    from actbench.data.squad import VERSIONS
+    from actbench.data.tasks.squad import VERSIONS
 
     if version not in VERSIONS:
         raise BadInput(Problem(f"no SQuAD {version}", "--version", hint=nearest(version, list(VERSIONS))))
@@ -188,15 +188,15 @@ def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
 
     `task_keys` specifies the tasks and their data, with the keys of a study's follow-up.
     """
+    from actbench.analysis.aggregates import mean_over_tasks
     from actbench.analysis.cohorts import grouped
     from actbench.analysis.grids import choose
-    from actbench.analysis.tasks import mean_over_tasks
     from actbench.store import Run
     from actbench.study.follow_ups import announce, check_data, plan_tuned_runs
 
     follow_up, parent = _follow_up(options, task_keys), _parent(options)
     if not isinstance(parent, Run):
-        from actbench.training.import_model import import_model
+        from actbench.training.hf.import_model import import_model
 
         check_data(follow_up, parent.recipe)
         parent = import_model(parent, say)
@@ -206,7 +206,7 @@ def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
         if options.jobs > 1:
             _train_in_jobs(plans, follow_up, options)
         else:
-            from actbench.training.finetune import finetune
+            from actbench.training.finetuning.finetune import finetune
 
             for _ in finetune(plans, say):
                 pass
@@ -269,7 +269,7 @@ def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: AnyFinetuning, opti
     from actbench.study.launchers import run_tasks
     from actbench.study.launchers.local import LocalLauncher
     from actbench.study.tasks import Task
-    from actbench.training.finetune_plan import HOW_TO_RESUME
+    from actbench.training.finetuning.plan import HOW_TO_RESUME
 
     unfinished = [plan.run.id for plan in plans if plan.run.manifest is None]
     chunks = [tuple(unfinished[i :: options.jobs]) for i in range(min(options.jobs, len(unfinished)))]
@@ -287,7 +287,7 @@ def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: AnyFinetuning, opti
 def _parent(options: Options) -> Run | ImportPlan:
     """The run to fine-tune, or the plan to import a pretrained checkpoint."""
     from actbench.config.schema import BertSection
-    from actbench.training.import_model import PREFIX, plan_checkpoint
+    from actbench.training.hf.import_model import PREFIX, plan_checkpoint
     from actbench.training.warm_start import find_parent
 
     activation = options.activation
@@ -326,7 +326,7 @@ def _print_scores(
 
     Given `choices` per task, also prints how many grid points were tried and which was chosen.
     """
-    from actbench.analysis.tasks import how_counted
+    from actbench.analysis.aggregates import how_counted
 
     rows = []
     for data in tasks:

@@ -23,10 +23,10 @@ def generate(
 
     Example: actbench generate gpt-nano-gelu-s0 "The function returns" --temperature 0.8
     """
-    from actbench.data.tokenizer import drops_characters
+    from actbench.data.tokens.tokenizer import drops_characters
     from actbench.evaluation.generation import complete
     from actbench.evaluation.load import load_on_device
-    from actbench.evaluation.scoring import Scorer, check_decoder
+    from actbench.evaluation.zero_shot.scoring import Scorer, check_decoder
     from actbench.store import find_run
 
     if prompt.encode(errors="replace").decode() != prompt:

@@ -32,7 +32,7 @@ from actbench.cli import (
 )
 from actbench.cli.output import plain_output
 from actbench.errors import ActbenchError, BadInput, Problem, say
-from actbench.training.memory import keep_freed_memory, let_threads_sleep
+from actbench.training.runtime.memory import keep_freed_memory, let_threads_sleep
 
 COMMANDS: dict[str, Callable[..., None] | typer.Typer] = {
     "init": init.init,

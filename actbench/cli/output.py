@@ -17,7 +17,7 @@ import typer
 from actbench.errors import plain, say
 
 if TYPE_CHECKING:
-    from actbench.report.table import Table
+    from actbench.report.tables.table import Table
 
 # ASCII fallbacks for characters that actbench prints and legacy encodings lack.
 ASCII_FALLBACKS = dict(zip("−–—─━…×→Δ", "-----.x>d", strict=True)) | {"±": "+-"}
@@ -26,7 +26,7 @@ ASCII_FALLBACKS = dict(zip("−–—─━…×→Δ", "-----.x>d", strict=True
 def _writable(path: Path | None) -> Path | None:
     """Returns the path. Raises BadInput if its suffix is not a table format."""
     if path is not None:
-        from actbench.report.table import table_text
+        from actbench.report.tables.table import table_text
 
         table_text(path)
     return path
@@ -58,7 +58,7 @@ def write_table(table: Table, path: Path | None) -> None:
     """Writes the table in the format that the file's suffix names; does nothing without a file."""
     if path is None:
         return
-    from actbench.report.table import table_text
+    from actbench.report.tables.table import table_text
     from actbench.store.atomic import write_text
 
     text = table_text(path)(table)
@@ -98,7 +98,7 @@ def print_facts(facts: Mapping[str, Any], title: str = "", *, as_json: bool = Fa
 
 def print_rows(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
     """Prints a table of texts."""
-    from actbench.report.table import aligned
+    from actbench.report.tables.table import aligned
 
     print("\n".join(aligned(columns, rows, terminal_width())))
 

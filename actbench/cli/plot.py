@@ -58,7 +58,7 @@ def activations(
 
     Example: actbench plot activations bert-nano-raf-s0 bert-nano-raf-s1 -o raf.svg
     """
-    from actbench.report import figures_activations as figures
+    from actbench.report.figures import activations as figures
 
     if by is not None and by not in PANELS[form]:
         hint = nearest("", PANELS[form]) if PANELS[form] else "leave it out"
@@ -87,7 +87,7 @@ def curves(
 
     Example: actbench plot curves bert-nano-gelu-s0 bert-nano-raf-s0 -o curves.svg
     """
-    from actbench.report.figures_results import plot_curves
+    from actbench.report.figures.results import plot_curves
 
     plot_curves(find_runs(run, runs), output)
     _report_output(output, as_json, {})

@@ -43,9 +43,9 @@ def pretrain(
         facts = {"run": planned.folder.name, "folder": str(planned.folder), **planned.facts()}
         print_facts(facts, as_json=as_json)
         return
-    from actbench.training.distributed import is_main_process
     from actbench.training.larger_budget import resume_shorter_run
     from actbench.training.pretrain import pretrain as train
+    from actbench.training.runtime.distributed import is_main_process
 
     if resume:
         resume_shorter_run(planned, say)

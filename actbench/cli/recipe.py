@@ -68,7 +68,7 @@ def show(
 
 def _size(recipe: Recipe) -> dict[str, Any] | None:
     """Computes the model's size; None if the tokenizer file that defines its vocabulary is missing."""
-    from actbench.data import tokenizer as tokenizing
+    from actbench.data.tokens import tokenizer as tokenizing
     from actbench.nn.size import size
 
     vocabulary, file = recipe.tokenizer.vocab_size, recipe.tokenizer.file

@@ -194,7 +194,7 @@ def export(
     if to_hf is not None:
         if len(chosen) != 1:
             raise BadInput(Problem(f"writes one run's model, not {len(chosen)}", "--to-hf"))
-        from actbench.training.export_model import export_model
+        from actbench.training.hf.export_model import export_model
 
         print_facts(export_model(chosen[0], to_hf), as_json=as_json)
         return
@@ -249,7 +249,7 @@ def trust(
 
     Example: actbench runs trust bert-nano-softcube-s0
     """
-    from actbench.activations.loading import UNTRUSTED_MARKER
+    from actbench.activations.custom.loading import UNTRUSTED_MARKER
 
     trusted = find_runs(run, runs)
     for imported in trusted:
@@ -272,7 +272,7 @@ def import_hf(
 
     Example: actbench runs import-hf bert-base-uncased --set model.activation.name=raf
     """
-    from actbench.training.import_model import import_model, plan_checkpoint
+    from actbench.training.hf.import_model import import_model, plan_checkpoint
 
     run = import_model(plan_checkpoint(model, changes or [], runs), say)
     print_facts({"run": run.id, "folder": str(run.folder), **run.info["origin"], **run.summary}, as_json=as_json)
@@ -360,8 +360,8 @@ def test(
     if problems:
         raise BadInput(problems)
     from actbench.analysis.comparisons import compare as compare_with_baseline
-    from actbench.report.difference_tables import result_tables
     from actbench.report.findings import findings
+    from actbench.report.tables.differences import result_tables
 
     chosen = runs_to_compare(run, runs, where)
     family = compare_with_baseline(chosen, baseline or "gelu", settings, margin=margin)

@@ -67,9 +67,9 @@ def try_(
     from actbench.study import open_study, run_study
     from actbench.study.launchers import open_launcher
     from actbench.study.launchers.local import default_jobs
-    from actbench.study.trial import RECIPE, RECIPE_WITH_STEPS, Trial, split_activations
-    from actbench.study.trial_plan import plan_trial, seconds_left
-    from actbench.study.trial_results import trial_results
+    from actbench.study.trial.plan import plan_trial, seconds_left
+    from actbench.study.trial.request import RECIPE, RECIPE_WITH_STEPS, Trial, split_activations
+    from actbench.study.trial.results import trial_results
 
     site = _site_options(launcher, launcher_set or [], jobs, runs)
     if launcher == "local":

@@ -16,15 +16,15 @@ from actbench.analysis.cohorts import grouped
 from actbench.cli.output import terminal_width
 from actbench.errors import Say, plain, say
 from actbench.report.numbers import count, join, plural
-from actbench.report.table import Table, markdown
-from actbench.report.trial_advice import Conclusion, conclusion, next_step
-from actbench.report.trial_figure import plot_thorough
-from actbench.report.trial_result import Result
-from actbench.report.trial_table import tables, thorough_table
+from actbench.report.tables.table import Table, markdown
+from actbench.report.trial.advice import Conclusion, conclusion, next_step
+from actbench.report.trial.figure import plot_thorough
+from actbench.report.trial.result import Result
+from actbench.report.trial.table import tables, thorough_table
 from actbench.study import Graph, Outcome
-from actbench.study.trial import Trial
-from actbench.study.trial_plan import passes_over_text
-from actbench.study.trial_results import trial_results
+from actbench.study.trial.plan import passes_over_text
+from actbench.study.trial.request import Trial
+from actbench.study.trial.results import trial_results
 
 
 def announce(trial: Trial, graph: Graph) -> None:

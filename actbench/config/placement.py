@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from actbench.activations import canonical, code_hash, source_file
-from actbench.activations.execution import COPY
+from actbench.activations.custom.execution import COPY
+from actbench.activations.custom.source_hash import definition_hash
+from actbench.activations.custom.sources import TAG, sources
 from actbench.activations.registry import is_import_path
-from actbench.activations.source_hash import definition_hash
-from actbench.activations.sources import TAG, sources
 from actbench.config.model import (
     ActivationOverride,
     ActivationSpec,

@@ -9,9 +9,9 @@ from typing import Any
 
 from actbench.config.corpus import HubCorpus
 from actbench.data import cache
-from actbench.data.documents import Document, Source, row_text
-from actbench.data.end_marks import split_text
-from actbench.data.special_tokens import NAMED_IN, NUMBERED_IN
+from actbench.data.corpus.documents import Document, Source, row_text
+from actbench.data.corpus.end_marks import split_text
+from actbench.data.tokens.special_tokens import NAMED_IN, NUMBERED_IN
 from actbench.errors import BadInput, Problem, RunFailed, Say, first_line
 from actbench.files import user_path
 

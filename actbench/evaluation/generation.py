@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import torch
 
-from actbench.evaluation.scoring import Scorer
+from actbench.evaluation.zero_shot.scoring import Scorer
 
 
 @torch.no_grad()

@@ -9,15 +9,15 @@ from safetensors import SafetensorError
 from safetensors.torch import load_model
 from torch import nn
 
-from actbench.activations.sources import is_updated
+from actbench.activations.custom.sources import is_updated
 from actbench.config import FinetuneSettings, Recipe, SquadSettings
 from actbench.config.placement import placement, short_name, with_copied_files
 from actbench.config.resolve import read_recorded_settings
-from actbench.data.encoding import encoder_tokenizer
-from actbench.data.special_tokens import record
-from actbench.data.tasks import Task
-from actbench.data.tokenizer import encoder_specials, special_tokens
-from actbench.data.tokenizer import load as load_tokenizer
+from actbench.data.tasks.base import Task
+from actbench.data.tasks.encoding import encoder_tokenizer
+from actbench.data.tokens.special_tokens import record
+from actbench.data.tokens.tokenizer import encoder_specials, special_tokens
+from actbench.data.tokens.tokenizer import load as load_tokenizer
 from actbench.errors import BadInput, Problem, say
 from actbench.nn.bert import Bert, BertClassifier, BertSpans, Finetuned
 from actbench.nn.build import skeleton

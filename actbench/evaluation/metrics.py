@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
-from actbench.data.tasks import MEAN, Question, Task
+from actbench.data.tasks.base import MEAN, Question, Task
 
 Scores = dict[str, float]
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import torch
 
-from actbench.data.batches import Batch, fixed_batches
+from actbench.data.tokens.batches import Batch, fixed_batches
 from actbench.errors import BadInput, Problem, RunFailed, Say
 from actbench.evaluation.evaluate import Evaluation, Result
 from actbench.evaluation.load import check_pretrained, has_untrained_head

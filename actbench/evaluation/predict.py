@@ -13,7 +13,8 @@ import numpy as np
 import torch
 
 from actbench.config import FinetuneSettings, SquadSettings
-from actbench.data.encoding import (
+from actbench.data.tasks.base import Question, Task
+from actbench.data.tasks.encoding import (
     EncodedExamples,
     Windows,
     batches,
@@ -22,7 +23,6 @@ from actbench.data.encoding import (
     in_original_order,
     windows_of,
 )
-from actbench.data.tasks import Question, Task
 from actbench.evaluation.load import TOKENIZER
 from actbench.evaluation.metrics import f1_v2, score, squad_v1, squad_v2
 from actbench.nn.bert import Finetuned

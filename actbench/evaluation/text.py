@@ -10,14 +10,14 @@ import numpy as np
 
 from actbench.config.corpus import Corpus, FilesCorpus, HubCorpus, MixtureCorpus, reads_end_literally
 from actbench.data import cache
-from actbench.data.batches import Sequences, cut
-from actbench.data.document_encoder import Encoder
-from actbench.data.documents import Source, files_source, unix_lines, unless_blank
-from actbench.data.overlap import trained_file
-from actbench.data.packing import TOLERATED_UNKNOWN, prepare, unknown_share
-from actbench.data.token_corpus import checked_files, text_bytes
-from actbench.data.token_files import FileTokens, Packed
-from actbench.data.tokenizer import DROPS, drops_characters, end_marks, load
+from actbench.data.corpus.documents import Source, files_source, unix_lines, unless_blank
+from actbench.data.corpus.overlap import trained_file
+from actbench.data.tokens.batches import Sequences, cut
+from actbench.data.tokens.document_encoder import Encoder
+from actbench.data.tokens.packing import TOLERATED_UNKNOWN, prepare, unknown_share
+from actbench.data.tokens.token_corpus import checked_files, text_bytes
+from actbench.data.tokens.token_files import FileTokens, Packed
+from actbench.data.tokens.tokenizer import DROPS, drops_characters, end_marks, load
 from actbench.errors import BadInput, Problem, Say, silent
 from actbench.evaluation.load import TOKENIZER, recipe_of
 from actbench.store import Run, identity_hash

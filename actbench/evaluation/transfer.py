@@ -10,11 +10,11 @@ from typing import Any, Literal, NamedTuple, get_args
 
 import numpy as np
 
-from actbench.data import squad
-from actbench.data.encoding import EncodedExamples
-from actbench.data.glue import NLI, SUBMITTED, load_tests, read_nli
-from actbench.data.table import labels_of, read_labelled, read_unlabelled
-from actbench.data.tasks import AnyExample, digest, file_facts
+from actbench.data.tasks import squad
+from actbench.data.tasks.base import AnyExample, digest, file_facts
+from actbench.data.tasks.encoding import EncodedExamples
+from actbench.data.tasks.glue import NLI, SUBMITTED, load_tests, read_nli
+from actbench.data.tasks.table import labels_of, read_labelled, read_unlabelled
 from actbench.errors import BadInput, Problem, RunFailed, Say, nearest
 from actbench.evaluation.evaluate import Evaluation, Result
 from actbench.evaluation.load import check_keeps_weights, load_on_device, settings_of, task_of

@@ -10,7 +10,7 @@ from matplotlib.figure import Figure
 
 from actbench.activations import available, distribution
 from actbench.activations.describe import LIMIT, Description, describe, graph
-from actbench.report.figures import save, style
+from actbench.report.figures.drawing import save, style
 from actbench.store.atomic import write_text
 
 PAGE, FIGURES = "activations.md", "figures/activations"

@@ -11,7 +11,7 @@ from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config.placement import short_name
 from actbench.report.numbers import join, p_value, plural, scale_of, significant, value_range, with_interval
-from actbench.report.score_tables import task_name
+from actbench.report.tables.scores import task_name
 from actbench.store import Run
 
 PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."

@@ -31,9 +31,9 @@ from actbench.report.findings import (
     preregistration,
 )
 from actbench.report.numbers import plural
-from actbench.report.score_tables import unigram_notes
 from actbench.report.sections import Contents, Picture, Section
-from actbench.report.table import Table, markdown
+from actbench.report.tables.scores import unigram_notes
+from actbench.report.tables.table import Table, markdown
 from actbench.store import Run
 from actbench.store.atomic import write_json, write_text
 

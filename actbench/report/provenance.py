@@ -8,7 +8,7 @@ from actbench.analysis.comparisons import has_result, result_of
 from actbench.analysis.labels import labels
 from actbench.analysis.two_runs import differing, settings_of_run
 from actbench.report.numbers import NOTHING, duration, plural, scale_of
-from actbench.report.table import Column, Table, number, text
+from actbench.report.tables.table import Column, Table, number, text
 from actbench.store import Run
 from actbench.store.index import flat
 

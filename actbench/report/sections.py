@@ -7,25 +7,25 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from actbench.analysis.aggregates import over_tasks
 from actbench.analysis.approximation import StoredFits
 from actbench.analysis.cohorts import ANALYSIS, Cohort, cohorts, grouped, named_variants
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.grids import coefficients_learn
 from actbench.analysis.model_curves import curves_of_runs
 from actbench.analysis.statistics import ENOUGH_PAIRS
-from actbench.analysis.tasks import over_tasks
 from actbench.errors import BadInput
-from actbench.report.analyses import ANALYSES, BAND, analysis_table, approximation_tables, plot_approximation
-from actbench.report.cost_tables import cost_table, speedups_of_report
-from actbench.report.difference_tables import stated_differences, tables_by_kind
-from actbench.report.figures import variant_colours
-from actbench.report.figures_activations import plot_by_layer, plot_by_model
-from actbench.report.figures_results import loss_chart, plot_curves, plot_differences, plot_profiles
+from actbench.report.figures.activations import plot_by_layer, plot_by_model
+from actbench.report.figures.drawing import variant_colours
+from actbench.report.figures.results import loss_chart, plot_curves, plot_differences, plot_profiles
 from actbench.report.findings import ONE_CHECKPOINT
-from actbench.report.league_table import league_table
+from actbench.report.inspection import ANALYSES, BAND, analysis_table, approximation_tables, plot_approximation
 from actbench.report.provenance import provenance_tables
-from actbench.report.score_tables import recipe_grid_table
-from actbench.report.table import Table
+from actbench.report.tables.costs import cost_table, speedups_of_report
+from actbench.report.tables.differences import stated_differences, tables_by_kind
+from actbench.report.tables.league import league_table
+from actbench.report.tables.scores import recipe_grid_table
+from actbench.report.tables.table import Table
 from actbench.store import Run, identity_hash
 
 MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes

@@ -19,7 +19,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from actbench.activations.loading import UNTRUSTED_MARKER
+from actbench.activations.custom.loading import UNTRUSTED_MARKER
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.files import COMPRESSED
 from actbench.store.atomic import flush, replacing, sha256

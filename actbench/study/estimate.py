@@ -12,7 +12,7 @@ from actbench.store.index import records
 from actbench.study.follow_ups import FollowUp, expected_runs
 from actbench.study.graph import Graph, Node
 from actbench.study.status import Progress, status_by_node
-from actbench.training.import_model import ImportPlan
+from actbench.training.hf.import_model import ImportPlan
 
 BYTES_PER_PARAMETER = 16  # the weights, and the checkpoint's weights and two moments, in fp32
 BYTES_PER_WEIGHT = 4

@@ -11,12 +11,12 @@ from actbench.config import FinetuneSettings, Recipe
 from actbench.config.problems import find_key
 from actbench.config.resolve import Source, apply_overrides, merge, override_source, read_chain, recipe_from, validate
 from actbench.config.shipped import find_file
-from actbench.data.pretrained import open_checkpoint
 from actbench.errors import BadInput, Problem, nearest
 from actbench.store.index import flat
 from actbench.study.follow_ups import FollowUp
 from actbench.study.schema import Experiment, Problems, Study, study_problems
-from actbench.training.import_model import PREFIX, checkpoint_recipe, checkpoint_source
+from actbench.training.hf.import_model import PREFIX, checkpoint_recipe, checkpoint_source
+from actbench.training.hf.pretrained import open_checkpoint
 
 ZERO_SHOT = "zero-shot"
 

@@ -15,19 +15,19 @@ from actbench.config.finetuning import FinetuneGrid, SquadGrid
 from actbench.config.schema import BertSection
 from actbench.config.section import PathText, Positive, Section, Seed, Several
 from actbench.config.table import TableSection
-from actbench.data import glue, probes, squad
-from actbench.data.documents import open_source
-from actbench.data.table import BUILT_IN, describe_table, load_table, read_labelled, table_name
-from actbench.data.tasks import TaskData
+from actbench.data.corpus.documents import open_source
+from actbench.data.tasks import glue, probes, squad
+from actbench.data.tasks.base import TaskData
+from actbench.data.tasks.table import BUILT_IN, describe_table, load_table, read_labelled, table_name
 from actbench.errors import BadInput, Problem, Say, silent
-from actbench.evaluation.analyses import SEQUENCES, Analysis, plan_analysis
 from actbench.evaluation.evaluate import Evaluation
+from actbench.evaluation.inspection.measurements import SEQUENCES, Analysis, plan_analysis
 from actbench.evaluation.load import recipe_of
 from actbench.evaluation.perplexity import plan_perplexity
 from actbench.evaluation.transfer import QUESTIONS, TABLE, TestName, plan_transfer, read_test
-from actbench.evaluation.zero_shot import find_tasks, plan_zero_shot
+from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
 from actbench.store import Run
-from actbench.training.finetune_plan import (
+from actbench.training.finetuning.plan import (
     NOT_CLIPPED,
     FinetunePlan,
     check_request,

@@ -18,7 +18,7 @@ from actbench.store.atomic import write_json
 from actbench.study.graph import Graph, Node, select
 from actbench.study.launchers import Launcher, run_tasks
 from actbench.study.tasks import Task
-from actbench.training.signals import interruptible
+from actbench.training.runtime.signals import interruptible
 
 STOPPED = "study stopped; the same command resumes from here"
 

@@ -27,7 +27,7 @@ from actbench.study.follow_ups import (
     ZeroShotFollowUp,
     expected_runs,
 )
-from actbench.training.import_model import PREFIX
+from actbench.training.hf.import_model import PREFIX
 
 Problems = Iterator[tuple[str, str, str]]  # the key, what is wrong there, and a hint
 Seeds = Mapping[str, set[int]]  # of one model's runs, by activation

@@ -12,10 +12,10 @@ from actbench.errors import ActbenchError, Interrupted, Problem, Say, say, silen
 from actbench.evaluation.evaluate import Evaluation, evaluate
 from actbench.store import Run
 from actbench.study.follow_ups import FollowUp, plan_follow_up
-from actbench.training.finetune_plan import FinetunePlan
-from actbench.training.import_model import ImportPlan, import_model, plan_import
-from actbench.training.memory import keep_freed_memory
+from actbench.training.finetuning.plan import FinetunePlan
+from actbench.training.hf.import_model import ImportPlan, import_model, plan_import
 from actbench.training.plan import Plan, plan
+from actbench.training.runtime.memory import keep_freed_memory
 
 MAX_REASON = 2000  # characters
 POLL_S = 1.0  # polling interval while another process holds a run
@@ -93,7 +93,7 @@ def _pretrain(recipe: Recipe, run_ids: Sequence[str], runs: Path) -> None:
 
 def _follow_up(follow_up: FollowUp, parent: Run, run_ids: Sequence[str], runs: Path) -> None:
     """Executes the follow-up's runs. A failure is recorded in the run's folder and does not stop the others."""
-    from actbench.training.finetune import finetune
+    from actbench.training.finetuning.finetune import finetune
 
     plans = [planned for planned in plan_follow_up(parent, follow_up, runs) if planned.run.id in run_ids]
     if len(plans) < len(run_ids):

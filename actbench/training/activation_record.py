@@ -11,7 +11,7 @@ from torch import Tensor, nn
 
 from actbench.config.placement import placement, recipe_slot
 from actbench.config.schema import BertSection, GptSection
-from actbench.data.batches import Batch
+from actbench.data.tokens.batches import Batch
 from actbench.nn.build import activation_slots, slot_widths
 from actbench.store.atomic import replacing, write_json
 

@@ -17,8 +17,8 @@ from actbench.errors import BadInput, Problem, RunFailed, Say
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import replacing
 from actbench.store.writer import START_OVER
-from actbench.training.distributed import World, gather, local, shard_like
-from actbench.training.hardware import SINGLE, Hardware
+from actbench.training.runtime.distributed import World, gather, local, shard_like
+from actbench.training.runtime.hardware import SINGLE, Hardware
 
 State = dict[str, Any]
 

@@ -8,7 +8,7 @@ from typing import Any
 from torch import Tensor, nn
 
 from actbench.nn.build import activation_slots
-from actbench.training.distributed import local
+from actbench.training.runtime.distributed import local
 
 
 @contextlib.contextmanager

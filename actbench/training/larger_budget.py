@@ -10,10 +10,10 @@ from actbench.store import Run, RunWriter, claim
 from actbench.store.atomic import write_text
 from actbench.store.outdated import has_wrong_mixture_weights
 from actbench.training import checkpoint
-from actbench.training.distributed import is_main_process
 from actbench.training.loop import budget_used
 from actbench.training.plan import Plan, run_names, sibling_runs
 from actbench.training.results import describe_run
+from actbench.training.runtime.distributed import is_main_process
 
 
 def resume_shorter_run(planned: Plan, say: Say) -> None:

@@ -15,7 +15,7 @@ from lightning.fabric import Fabric
 from torch import Tensor, nn
 
 from actbench.config import Recipe
-from actbench.data.batches import Batch
+from actbench.data.tokens.batches import Batch
 from actbench.errors import ActbenchError, BadInput, Interrupted, Problem, RunFailed, say
 from actbench.nn.attention import use_fused_dropout
 from actbench.nn.dropout import set_keys
@@ -24,12 +24,17 @@ from actbench.store import Run, RunWriter
 from actbench.store.atomic import write_json
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, gradients
-from actbench.training.distributed import World, abandon_sharded_passes, average_unsharded_gradients, clip_gradients
 from actbench.training.divergence import watch_finite
-from actbench.training.hardware import Hardware, compiler_error
 from actbench.training.loggers import Logger, enabled_loggers, log_row, open_loggers
 from actbench.training.optimizer import make_optimizer, set_learning_rates, unfreeze
-from actbench.training.signals import Stop, stoppable
+from actbench.training.runtime.distributed import (
+    World,
+    abandon_sharded_passes,
+    average_unsharded_gradients,
+    clip_gradients,
+)
+from actbench.training.runtime.hardware import Hardware, compiler_error
+from actbench.training.runtime.signals import Stop, stoppable
 
 
 class TrainingModule(pl.LightningModule):

@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from actbench.activations import code_hash, create
+from actbench.activations.custom.rehearsal import rehearse
+from actbench.activations.custom.sources import contents
 from actbench.activations.options import (
     MIXES_TOKENS,
     UNREGISTERED,
@@ -17,8 +19,6 @@ from actbench.activations.options import (
     mixes_tokens,
 )
 from actbench.activations.registry import is_built_in
-from actbench.activations.rehearsal import rehearse
-from actbench.activations.sources import contents
 from actbench.config import Recipe
 from actbench.config.placement import (
     POOLER,
@@ -31,9 +31,9 @@ from actbench.config.placement import (
     user_files,
 )
 from actbench.config.scale import scale_caveats
-from actbench.data.batches import Batch, Mixed, Sequences, TrainingStream, cut, fixed_batches, sequences_for
-from actbench.data.overlap import overlaps
-from actbench.data.packing import TokenData, ValidationSet, prepare_recipe
+from actbench.data.corpus.overlap import overlaps
+from actbench.data.tokens.batches import Batch, Mixed, Sequences, TrainingStream, cut, fixed_batches, sequences_for
+from actbench.data.tokens.packing import TokenData, ValidationSet, prepare_recipe
 from actbench.errors import BadInput, Problem, Say
 from actbench.nn.size import size, with_gelu
 from actbench.nn.width import excess_parameters, widths
@@ -41,8 +41,8 @@ from actbench.store import Run, RunWriter, environment, identity_hash
 from actbench.store.atomic import write_bytes, write_text
 from actbench.store.outdated import has_wrong_mixture_weights
 from actbench.store.run import subfolders
-from actbench.training.hardware import Hardware, choose
 from actbench.training.loggers import check_installed, enabled_loggers
+from actbench.training.runtime.hardware import Hardware, choose
 
 COMPILING_S = 90.0  # runs shorter than this in eager mode are not worth compiling, which takes about a minute
 STEP_S, FLOPS = 0.01, {"cpu": 2.5e10, "cuda": 1e14}  # rough overhead per step and FLOP/s in eager mode

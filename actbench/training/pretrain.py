@@ -18,24 +18,24 @@ from torch import Tensor
 
 from actbench.config import Recipe
 from actbench.config.placement import code_hashes
-from actbench.data.batches import Batch
+from actbench.data.tokens.batches import Batch
 from actbench.errors import BadInput, Problem, RunFailed, Say, redraws, say, silent
+from actbench.evaluation.inspection.weight_rank import model_ranks
 from actbench.evaluation.perplexity import likelihood
-from actbench.evaluation.weight_rank import model_ranks
 from actbench.nn.build import build
 from actbench.nn.router import ROUTER_LOSSES, layer_statistics, model_statistics, watch_routers
 from actbench.store import Run, RunWriter, claim
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row
-from actbench.training.distributed import World, connected, launch_variables
-from actbench.training.hardware import choose, compile_blocks, has_compiler
 from actbench.training.loop import Loop, TrainingModule
-from actbench.training.memory import peak_memory_bytes
 from actbench.training.plan import Plan, plan
-from actbench.training.prefetch import Prefetcher
-from actbench.training.processes import spawn
 from actbench.training.results import activation_inputs, describe_run, save_results, summary
-from actbench.training.signals import Stop
+from actbench.training.runtime.distributed import World, connected, launch_variables
+from actbench.training.runtime.hardware import choose, compile_blocks, has_compiler
+from actbench.training.runtime.memory import peak_memory_bytes
+from actbench.training.runtime.prefetch import Prefetcher
+from actbench.training.runtime.processes import spawn
+from actbench.training.runtime.signals import Stop
 from actbench.training.warm_start import load_initial_weights
 
 MAX_EXPONENT = 700  # exp overflows a little above this

@@ -9,8 +9,8 @@ from safetensors.torch import save_model
 from torch import Tensor
 
 from actbench.config import dump
-from actbench.data.batches import fixed_batches
-from actbench.data.token_files import FileTokens, Packed
+from actbench.data.tokens.batches import fixed_batches
+from actbench.data.tokens.token_files import FileTokens, Packed
 from actbench.nn.bert import Bert
 from actbench.nn.build import skeleton
 from actbench.nn.gpt import Gpt
@@ -18,8 +18,8 @@ from actbench.store import Run, RunWriter
 from actbench.store.atomic import replacing, write_text
 from actbench.training import checkpoint
 from actbench.training.activation_record import sample_inputs, write_activations
-from actbench.training.peak import Peak, measured_peak
 from actbench.training.plan import Plan, write_description
+from actbench.training.runtime.peak import Peak, measured_peak
 
 COUNTED_AT_ONCE = 1 << 22  # tokens: counting takes 8 bytes for each
 SAMPLE_BLOCKS, SAMPLE_BLOCK = 1000, 100_000  # of token files, at most so many blocks of so many tokens are counted

@@ -20,7 +20,7 @@ from actbench.nn.build import activation_slots
 from actbench.nn.gpt import Gpt
 from actbench.nn.width import widths
 from actbench.store import Run, find_run
-from actbench.training.import_model import PREFIX, gate_problems, import_model, plan_checkpoint, with_raf_init
+from actbench.training.hf.import_model import PREFIX, gate_problems, import_model, plan_checkpoint, with_raf_init
 
 CHANGEABLE = ("activation", "activation_overrides", "dropout", "mask_fraction")
 # Weights with a row for each token or position. The new model may need fewer rows.

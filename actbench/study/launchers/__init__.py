@@ -14,7 +14,7 @@ from actbench.config.resolve import apply_overrides, validate
 from actbench.config.yaml_source import Source
 from actbench.errors import BadInput, Problem, nearest
 from actbench.study.tasks import Task
-from actbench.training.signals import Signalled, interruptible
+from actbench.training.runtime.signals import Signalled, interruptible
 
 LAUNCHERS = ("local", "ray", "slurm")
 AGAIN = "again"  # the outcome of a job that did not fail, but whose task must be submitted again

@@ -22,13 +22,13 @@ from actbench.config.section import Positive, Section
 from actbench.errors import Interrupted
 from actbench.store import identity_hash
 from actbench.study.tasks import Task, perform
-from actbench.training.hardware import use_threads
-from actbench.training.processes import fork_server
-from actbench.training.signals import leave_signals_to_parent
+from actbench.training.runtime.hardware import use_threads
+from actbench.training.runtime.processes import fork_server
+from actbench.training.runtime.signals import leave_signals_to_parent
 
 # A fork server imports these once and forks a clean process per task, which has no import cost and inherits no other
 # task's memory, threads or compiled code.
-PRELOADED = ["actbench.training.pretrain", "actbench.training.finetune", "actbench.study.tasks"]
+PRELOADED = ["actbench.training.pretrain", "actbench.training.finetuning.finetune", "actbench.study.tasks"]
 GPU_NAME = re.compile(r"\d+|(GPU|MIG)-.+")
 
 

@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 from actbench.config.section import Section
 from actbench.errors import BadInput, Interrupted, Problem, say
 from actbench.study.tasks import Task, perform
-from actbench.training.hardware import use_threads
-from actbench.training.signals import Stop
+from actbench.training.runtime.hardware import use_threads
+from actbench.training.runtime.signals import Stop
 
 os.environ.setdefault("RAY_NUM_REDIS_GET_RETRIES", "1")  # Ray reads it on import; by default it tries for 15 minutes
 import ray

@@ -28,8 +28,8 @@ from actbench.config.section import Integer, Positive, Section
 from actbench.errors import BadInput, Interrupted, Problem, RunFailed
 from actbench.study.launchers import AGAIN
 from actbench.study.tasks import Task, perform
-from actbench.training.hardware import use_threads
-from actbench.training.processes import imports_from_working_folder
+from actbench.training.runtime.hardware import use_threads
+from actbench.training.runtime.processes import imports_from_working_folder
 
 SBATCH_OPTIONS = (  # submitit's options, with the same names as in sbatch
     "account", "comment", "constraint", "cpus_per_gpu", "cpus_per_task", "exclude", "gpus_per_node", "gpus_per_task",

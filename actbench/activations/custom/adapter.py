@@ -1,0 +1,211 @@
+"""Wraps a plain nn.Module or function as an activation, so that published code works unchanged.
+
+Its input layout, and whether it is gated, are detected by calling it on example inputs.
+"""
+
+import contextlib
+import copy
+import functools
+import inspect
+import itertools
+import math
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, ClassVar
+
+import torch
+from torch import Tensor, nn
+from torch.autograd import Function
+
+from actbench.activations.base import Activation, ElementwiseActivation
+from actbench.activations.custom.isolation import isolated, on_cpu
+from actbench.activations.options import construct, options_model, parameters_of
+
+Layout = Callable[..., tuple[Tensor, ...]]
+ONE_INPUT: tuple[Layout, ...] = (  # from x (N, F) to the arguments of the function
+    lambda x: (x,),
+    lambda x: (x[None],),  # (B, T, F)
+    lambda x: (x[..., None],),  # (B, C, T), as for audio
+    lambda x: (x[..., None, None],),  # (B, C, H, W), as for images
+)
+GATE_AND_VALUE: tuple[Layout, ...] = (  # from gate and value, each (N, F): separate, concatenated or interleaved
+    lambda gate, value: (gate, value),
+    lambda gate, value: (value, gate),
+    lambda gate, value: (torch.cat((gate, value), -1),),
+    lambda gate, value: (torch.cat((value, gate), -1),),
+    lambda gate, value: (torch.stack((gate, value), -1).flatten(-2),),
+    lambda gate, value: (torch.stack((value, gate), -1).flatten(-2),),
+)
+WIDTH, WIDE = 12, 448  # example widths; the second suits functions that take the top 100, say, or use 32 groups
+NUMBER_TYPES = (float, int, "float", "int")  # as annotations
+COPIED_ATTRIBUTES = ("formula", "source", "symbols", "surrogate_gradient", "draws", "weight_decay", "lr_multiplier")
+
+# Originals and their classes, by id and name: a dataclass instance cannot be hashed.
+_WRAPPED: dict[tuple[int, str], tuple[Any, type[Activation]]] = {}
+
+
+class Plain(Activation):
+    """The base class of activations that wrap a plain module or function."""
+
+    call: ClassVar[Callable[..., Tensor]]  # the user's function, as a method
+    arguments: ClassVar[Layout] = staticmethod(ONE_INPUT[0])
+    noisy: ClassVar[bool] = False  # draws random numbers in training
+    in_place: ClassVar[bool] = False  # overwrites its input
+    by_options: ClassVar[dict[str, type["Plain"]] | None] = None  # the subclasses of `for_options`; None in these
+
+    def compute(self, *inputs: Tensor) -> Tensor:
+        """(..., F), or a gate and a value, -> (..., F)."""
+        rows = (torch.atleast_2d(x.clone() if self.in_place else x).flatten(0, -2) for x in inputs)
+        output = self.call(*self.arguments(*rows))
+        return output.reshape(inputs[0].shape) if output.numel() == inputs[0].numel() else output
+
+    @classmethod
+    def for_options(cls, options: Mapping[str, Any]) -> type["Plain"]:
+        """A subclass with the layout and behaviour that these options give. Raises ValueError if they add a gate."""
+        if cls.by_options is None or not options:
+            return cls
+        key = repr(sorted(options.items()))
+        if key not in cls.by_options:
+            body = {"by_options": None, "__module__": cls.__module__, "__doc__": cls.__doc__}
+            cls.by_options[key] = _detect_layout(type(cls.__name__, (cls,), body), options)
+        if cls.by_options[key].gated != cls.gated:
+            hint = "make them its defaults, or write a subclass that sets them"
+            raise ValueError(f"{cls.__name__} is {'not ' * cls.gated}gated only with these options: {hint}")
+        return cls.by_options[key]
+
+    @classmethod
+    def fixed_width(cls, options: Mapping[str, Any]) -> int | None:
+        """The only F at which it works, for example if it contains nn.LayerNorm(512); None if any F works."""
+        width = cls.working_width(options, WIDTH)
+        return None if width in (WIDTH, WIDE) else width
+
+    @classmethod
+    def working_width(cls, options: Mapping[str, Any], preferred: int) -> int:
+        """An F at which it works; falls back to `preferred` if none is found."""
+        with on_cpu(), torch.no_grad(), contextlib.suppress(Exception):
+            variant = cls.for_options(options)
+            with isolated():
+                return _first_fit(variant, options, [variant.arguments], preferred)[1]
+        return preferred
+
+    @property
+    def draws(self) -> bool:
+        """Whether it is stochastic and in training mode."""
+        return self.noisy and self.training
+
+
+def as_activation(original: Any, name: str) -> type[Activation] | None:
+    """Returns the Activation class for a module class, a module or a function; None for any other value."""
+    if isinstance(original, type) and issubclass(original, Activation):
+        return None if original in (Activation, ElementwiseActivation) else original
+    is_plain = issubclass(original, nn.Module | Function) if isinstance(original, type) else callable(original)
+    if is_plain and (id(original), name) not in _WRAPPED:
+        cls = _wrap_plain(original, name)
+        cls.by_options = {}
+        _WRAPPED[id(original), name] = original, cls
+    return _WRAPPED[id(original), name][1] if is_plain else None
+
+
+def _wrap_plain(original: Any, name: str) -> type[Plain]:
+    body = {key: getattr(original, key) for key in COPIED_ATTRIBUTES if hasattr(original, key)}
+    body |= {"name": name, "__module__": getattr(original, "__module__", None) or __name__, "__doc__": original.__doc__}
+    if isinstance(original, type) and issubclass(original, Function):
+        original = original.apply
+    if isinstance(original, type):
+        method = "forward"
+        if original.forward is nn.Module.forward and original.__call__ is not nn.Module.__call__:  # type: ignore[attr-defined]
+            method, body["__call__"] = "__call__", nn.Module.__call__
+        body["call"] = inspect.getattr_static(original, method)  # a static method stays one
+        with contextlib.suppress(OSError, TypeError):  # it has no source
+            clash = re.search(r"self\.(compute|curve)\(", inspect.getsource(getattr(original, method)))
+            if clash and hasattr(original, clash[1]):
+                raise ValueError(f"rename {name}.{clash[1]}: actbench gives every activation such a method")
+        return _detect_layout(type(name, (Plain, original), body))
+
+    def call(self: Any, *inputs: Tensor) -> Tensor:
+        output: Tensor = getattr(self, "module", original)(*inputs, **self.options)
+        return output
+
+    body["call"] = call
+    options = parameters_of(original)[1:]
+    # A second argument without a default is a gate's other input, or an option.
+    if options and options[0].default is inspect.Parameter.empty and options[0].annotation not in NUMBER_TYPES:
+        cls = _detect_layout(type(name, (Plain,), {**body, "__init__": _constructor(original, options[1:])}))
+        if cls.gated:
+            return cls
+    return _detect_layout(type(name, (Plain,), {**body, "__init__": _constructor(original, options)}))
+
+
+def _constructor(function: Callable[..., Any], options: list[inspect.Parameter]) -> Callable[..., None]:
+    """An `__init__` whose arguments are the function's `options`, with their types."""
+
+    def __init__(self: Any, **values: Any) -> None:
+        Activation.__init__(self)
+        self.options = values
+        if isinstance(function, nn.Module):
+            self.module = copy.deepcopy(function)
+
+    functools.update_wrapper(__init__, function, assigned=(), updated=())  # types may be names in the user's file
+    self_parameter = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
+    keywords = [option.replace(kind=inspect.Parameter.KEYWORD_ONLY) for option in options]
+    __init__.__signature__ = inspect.Signature([self_parameter, *keywords])  # type: ignore[attr-defined]
+    __init__.__annotations__ = {p.name: p.annotation for p in options if p.annotation is not p.empty}
+    return __init__
+
+
+def _detect_layout(cls: type[Any], options: Mapping[str, Any] | None = None) -> type[Any]:
+    """Detects the input layout and behaviour on an example and sets them on the class, unless no layout fits.
+
+    Without `options`, it is constructed with its defaults.
+    """
+    layouts = (cls.arguments, *ONE_INPUT, *GATE_AND_VALUE)
+    with on_cpu(), torch.no_grad(), isolated(), contextlib.suppress(Exception):  # `create` reports the error
+        if options is None:
+            options = {key: 2 for key, field in options_model(cls).model_fields.items() if field.is_required()}
+        module, width, layout = _first_fit(cls, options, layouts)
+        cls.arguments, cls.gated, cls.in_place = staticmethod(layout), layout in GATE_AND_VALUE, False
+        inputs = _example(3, width)[: 1 + cls.gated]
+        copies = [x.clone() for x in inputs]
+        before = module.compute(*copies).nan_to_num()  # nan differs even from itself
+        cls.in_place = not all(map(torch.equal, copies, inputs))
+        inputs[0][:, 5] += 3  # now the largest of its row
+        cls.whole_row = bool((module.compute(*inputs).nan_to_num() != before).sum() > len(before))
+        module.train()
+        cls.noisy = not torch.equal(module.compute(*inputs).nan_to_num(), module.compute(*inputs).nan_to_num())
+    return cls
+
+
+def _first_fit(
+    cls: type[Plain], options: Mapping[str, Any], layouts: Sequence[Layout], preferred: int = WIDTH
+) -> tuple[Activation, int, Layout]:
+    """Returns a module, a width at which it works, and its input layout. Raises ValueError if nothing fits.
+
+    The sizes of the module's parameters and buffers are tried too, to find the width of a fixed-width module.
+    """
+    for width in (preferred, WIDE):
+        with contextlib.suppress(Exception):
+            module: Any = construct(cls, options, width).eval()
+            sizes = sorted({size for tensor in module.state_dict().values() for size in tensor.shape} - {1})
+            tried = (width, *sizes) if width == WIDE else (width,)
+            for size, layout in itertools.product(tried, layouts):
+                if _fits(module.call, layout, size):
+                    return module, size, layout
+    raise ValueError("no known input layout fits")
+
+
+def _example(*shape: int) -> list[Tensor]:
+    steps = 1.7 * torch.arange(math.prod(shape)).view(shape)
+    return [torch.sin(steps + start) for start in (0.3, 1.1)]
+
+
+def _fits(function: Callable[..., Tensor], layout: Layout, width: int) -> bool:
+    """Whether the function accepts this input layout; a gated function must be linear in the value."""
+    x, value = _example(3, width)
+    with contextlib.suppress(Exception):
+        if layout in ONE_INPUT:
+            (argument,) = layout(x)
+            return function(argument).shape == argument.shape
+        at_0, at_1, at_2 = (function(*layout(x.clone(), times * value)) for times in range(3))
+        is_linear = torch.allclose(at_0 + at_2, 2 * at_1, atol=1e-5) and not torch.allclose(at_0, at_1)
+        return at_1.shape == x.shape and is_linear
+    return False

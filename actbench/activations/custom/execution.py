@@ -1,0 +1,302 @@
+"""Executes a user's file together with the modules of its project, and notes which files it reads.
+
+Each execution has a package of its own in `sys.modules`, so that one process can hold two versions of a helper module.
+"""
+
+import contextlib
+import functools
+import importlib
+import inspect
+import itertools
+import os
+import re
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import FrameType, ModuleType
+from typing import TYPE_CHECKING, Any
+
+from actbench.activations.custom.isolation import DTYPE, as_script, is_installed, isolated
+
+if TYPE_CHECKING:
+    from torch import nn
+
+USER_MODULE = "actbench_user_activation_"
+COPY = re.compile(r"activation-[0-9a-f]{8}")  # a run's copy: a file of this name with .py, or a folder of files
+SYSTEM = ("/dev/", "/proc/", "/sys/")
+MAX_DEPTH = 8  # calls from a user's line to `open`, as in pandas.read_csv; deeper down, libraries read their own caches
+
+
+@dataclass
+class Execution:
+    """One execution of a user's file."""
+
+    package: str  # the name that its modules are under
+    path: Path
+    folders: list[Path]  # where it finds the modules of its project
+    path_before: list[str] = field(default_factory=lambda: list(sys.path))
+    values: dict[str, Any] = field(default_factory=dict)  # its globals
+    read: set[Path] = field(default_factory=set)  # the data files that its top level has read
+    import_roots: set[Path] = field(default_factory=set)  # the folders that its absolute imports have started from
+    other_roots: set[Path] = field(default_factory=set)  # the same, if PYTHONPATH or an editable install led there
+    changed: set[str] = field(default_factory=set)  # torch's settings that it set, and that were restored
+
+    def modules(self) -> list[ModuleType]:
+        """The file's module, and those of its project that it has imported so far."""
+        return [module for name, module in list(sys.modules.items()) if name.startswith(f"{self.package}.")]
+
+    def module_files(self) -> set[Path]:
+        """The files of its `modules`, and with these the __init__.py of each package that the file is in."""
+        files = {absolute(file) for module in self.modules() if (file := vars(module).get("__file__"))}
+        if len(files) > 1:  # relative imports depend on them, even on those that are not imported
+            packages = self.path.relative_to(_package_root(self.path)).parents[:-1]
+            files |= {_package_root(self.path) / package / "__init__.py" for package in packages}
+        return files
+
+
+_numbers = itertools.count()
+_running: list[Execution] = []
+_executions: dict[str, Execution] = {}  # by package
+_watchers: list[tuple[set[Path], set[Path]]] = []  # the files read and the files written
+
+
+def execute(file: Path) -> Execution:
+    """Executes the file anew, and leaves the process as it was. Raises whatever the file raises."""
+    path = absolute(file)
+    execution = Execution(f"{USER_MODULE}{next(_numbers)}", path, _project_folders(path))
+    _executions[execution.package] = execution
+    root = _package_root(path)
+    package = sys.modules[execution.package] = ModuleType(execution.package)
+    package.__path__ = [str(root)]
+    module = ModuleType(f"{execution.package}._main")
+    module.__file__ = str(path)
+    module.__package__ = ".".join([execution.package, *path.parent.relative_to(root).parts])
+    sys.modules[module.__name__] = module
+    execution.values = vars(module)
+    with contextlib.ExitStack() as scope:
+        execution.changed = scope.enter_context(isolated(copy_folder(path)))
+        execution.read = scope.enter_context(watching_reads())
+        for context in (as_script(path), _importing_from_project(execution)):
+            scope.enter_context(context)
+        exec(compile(path.read_bytes(), str(path), "exec"), vars(module))  # an import loader might use stale bytecode
+    for each in execution.modules():
+        vars(each).setdefault("print", _print_to_stderr)  # for the calls to come: stdout may be for JSON
+        if DTYPE in execution.changed:
+            constants_to_fp32(vars(each))
+    return execution
+
+
+def _print_to_stderr(*values: object, file: Any = None, **options: Any) -> None:
+    print(*values, file=file or sys.stderr, **options)
+
+
+def absolute(file: str | Path) -> Path:
+    """The path with its folders resolved. A file that is a link keeps its name, by which the code finds it."""
+    return Path(file).parent.resolve() / Path(file).name
+
+
+def copy_folder(path: Path) -> Path | None:
+    """The folder of a run's copy that the file is in; None for a copy of a single file, and for any other file."""
+    return next((folder for folder in path.parents if COPY.fullmatch(folder.name)), None)
+
+
+def working_folder(cls: type) -> Path | None:
+    """The folder to construct the class in, so that relative paths lead to a run's copies; None if there are none."""
+    execution = _executions.get(cls.__module__.partition(".")[0])
+    return copy_folder(execution.path) if execution else None
+
+
+def file_sets_dtype(cls: type) -> bool:
+    """Whether the class is from a user's file whose top level sets the default dtype."""
+    execution = _executions.get(cls.__module__.partition(".")[0])
+    return execution is not None and DTYPE in execution.changed
+
+
+def is_users_module(name: str) -> bool:
+    """Whether the module is a user's file, or one of its project that it has imported or is importing."""
+    return name.startswith(USER_MODULE) or any(_project_root(name, execution) for execution in _running)
+
+
+def own_modules() -> list[str]:
+    """The names of the imported modules that are a user's own code, outside any execution."""
+    packages = {name for name in list(sys.modules) if "." not in name and _is_own(name)}
+    return [name for name in list(sys.modules) if name.partition(".")[0] in packages]
+
+
+@contextlib.contextmanager
+def watching_reads() -> Iterator[set[Path]]:
+    """Yields a set that collects the data files which a user's code reads, or tries to, without having written them."""
+    _install_audit_hook()
+    read: set[Path] = set()
+    _watchers.append((read, set()))
+    try:
+        yield read
+    finally:
+        _watchers.pop()
+
+
+@contextlib.contextmanager
+def without_project(file: Path) -> Iterator[None]:
+    """Keeps the body from importing the modules of the file's project, even if its folders are on `sys.path`."""
+    folders, path_before = _project_folders(absolute(file)), list(sys.path)
+    hidden = _take_own_modules()
+    sys.path[:] = [entry for entry in sys.path if Path(entry).resolve() not in folders or is_installed(Path(entry))]
+    try:
+        yield
+    finally:
+        sys.path[:] = [*path_before, *(entry for entry in sys.path if entry not in path_before)]
+        sys.modules.update(hidden)
+
+
+@functools.cache  # a hook cannot be removed
+def _install_audit_hook() -> None:
+    sys.addaudithook(_note_opened_file)
+
+
+def _note_opened_file(event: str, arguments: tuple[Any, ...]) -> None:
+    if event != "open" or not _watchers or isinstance(arguments[0], int):
+        return
+    name, _, flags = arguments
+    path = absolute(os.fsdecode(name))
+    for read, written in _watchers:
+        if flags & (os.O_WRONLY | os.O_CREAT):
+            written.add(path)
+        elif path not in written and _is_data_file(path) and _is_users_call():
+            read.add(path)
+
+
+def _is_data_file(path: Path) -> bool:
+    return not (is_installed(path) or str(path).startswith(SYSTEM) or path.is_dir())
+
+
+def _is_users_call() -> bool:
+    """Whether the file that is being opened was asked for by a user's code, and not by an import."""
+    frame: FrameType | None = inspect.currentframe()
+    for _ in range(MAX_DEPTH + 2):  # this function and the hook
+        if frame is None or frame.f_code.co_filename.startswith("<frozen importlib"):
+            return False
+        if is_users_module(str(frame.f_globals.get("__name__"))):
+            return True
+        frame = frame.f_back
+    return False
+
+
+def _package_root(path: Path) -> Path:
+    """The folder above the outermost package that the file is in; its own folder if it is in none."""
+    root = path.parent
+    while (root / "__init__.py").is_file() and root not in (root.parent, copy_folder(path)):
+        root = root.parent
+    return root
+
+
+def _project_folders(path: Path) -> list[Path]:
+    """The file's folder and those above it: up to its package's, or up to the working directory if that is higher."""
+    top = copy_folder(path)
+    if top is None and COPY.fullmatch(path.stem):
+        return []
+    if top is None:
+        top = _package_root(path)
+        top = Path.cwd() if top.is_relative_to(Path.cwd()) else top
+    return [folder for folder in path.parents if folder.is_relative_to(top)]
+
+
+def _project_root(name: str, execution: Execution) -> Path | None:
+    """The folder of the execution's project that the module was imported from; None if it is from elsewhere."""
+    location = _location(sys.modules.get(name))
+    if location is None or is_installed(location):
+        return None
+    root = location.parents[min(name.count("."), len(location.parents) - 1)]
+    if root in execution.folders or str(root) in _added_to_path(execution):
+        return root
+    has_project = bool(execution.folders)  # a run's copy of a single file has none
+    return root if has_project and _is_own(name.partition(".")[0]) else None
+
+
+def _is_own(package: str) -> bool:
+    """Whether an imported top-level module or package is Python code that is not installed, and not the program."""
+    if package.startswith(("__", USER_MODULE)):
+        return False
+    location = _location(sys.modules.get(package))
+    return location is not None and not is_installed(location) and (location.suffix == ".py" or location.is_dir())
+
+
+def _location(module: Any) -> Path | None:
+    """A module's file, or a package's folder."""
+    values = getattr(module, "__dict__", {})
+    file = values.get("__file__")
+    if isinstance(file, str):
+        path = absolute(file)
+        return path.parent if path.name == "__init__.py" else path
+    with contextlib.suppress(KeyError, TypeError, StopIteration):
+        return Path(next(iter(values["__path__"]))).resolve()
+    return None
+
+
+def _added_to_path(execution: Execution) -> list[str]:
+    """The folders that the running file has put on `sys.path`."""
+    return [str(Path(entry).resolve()) for entry in sys.path if entry not in execution.path_before]
+
+
+@contextlib.contextmanager
+def _importing_from_project(execution: Execution) -> Iterator[None]:
+    """Lets the body import the modules of its project, and afterwards moves them into the execution's package."""
+    entries = [str(folder) for folder in execution.folders]
+    hidden = _take_own_modules() if execution.folders else {}
+    known, wrote_no_bytecode = set(sys.modules), sys.dont_write_bytecode
+    # Installed packages come before a project's modules, so a neighbour named datasets.py breaks nothing. But a run's
+    # copy comes before its original, which may be on the path too.
+    is_copy = copy_folder(execution.path) is not None
+    sys.path[:] = [*entries, *sys.path] if is_copy else [*sys.path, *entries]
+    sys.dont_write_bytecode = True
+    importlib.invalidate_caches()
+    _running.append(execution)
+    try:
+        yield
+    finally:
+        _running.pop()
+        new = [name for name in list(sys.modules) if name not in known and not name.startswith(USER_MODULE)]
+        roots = {name: _project_root(name, execution) for name in new}
+        for name, root in roots.items():
+            if root is not None:
+                _adopt(name, root, execution)
+        sys.modules.update(hidden)
+        sys.dont_write_bytecode = wrote_no_bytecode
+        of_libraries = [entry for entry in sys.path if entry not in execution.path_before and is_installed(Path(entry))]
+        sys.path[:] = [*execution.path_before, *of_libraries]
+
+
+def _take_own_modules() -> dict[str, ModuleType]:
+    """Takes a user's modules out of `sys.modules`, as in a notebook, so that they are imported anew."""
+    return {name: sys.modules.pop(name) for name in own_modules()}
+
+
+def _adopt(name: str, root: Path, execution: Execution) -> None:
+    """Renames an imported module of the project. It stays in `sys.modules`, where torch.compile looks it up."""
+    module = sys.modules.pop(name)
+    module.__name__ = f"{execution.package}._imported.{name}"
+    sys.modules[module.__name__] = module
+    for value in list(vars(module).values()):
+        if isinstance(value, type) and value.__module__ == name:
+            value.__module__ = module.__name__
+    if vars(module).get("__file__"):
+        is_found_by_copy = execution.path.is_relative_to(root) or str(root) in _added_to_path(execution)
+        (execution.import_roots if is_found_by_copy else execution.other_roots).add(root)
+
+
+def constants_to_fp32(values: dict[str, Any]) -> None:
+    """Casts the tensors that code has made in its own default dtype, since the activation will receive fp32."""
+    import torch
+
+    for value in values.values():
+        if isinstance(value, torch.Tensor) and value.is_floating_point():
+            value.data = value.data.float()
+
+
+def widen(module: "nn.Module") -> bool:
+    """Casts the parameters and buffers of a narrower floating-point type to fp32. Returns whether there were any."""
+    tensors = [*module.parameters(), *module.buffers()]
+    narrow = [tensor for tensor in tensors if tensor.dtype.is_floating_point and tensor.dtype.itemsize < 4]
+    for tensor in narrow:
+        tensor.data = tensor.data.float()
+    return bool(narrow)

@@ -1,0 +1,257 @@
+"""Keeps a user's code from changing the process: its settings are undone, and its output goes to stderr.
+
+Otherwise a line such as `torch.set_default_dtype(torch.float64)` would change the whole model, in one run of a pair.
+"""
+
+import contextlib
+import inspect
+import io
+import logging
+import os
+import random
+import sys
+import sysconfig
+import warnings
+from collections.abc import Callable, Iterator
+from functools import cache, partial
+from pathlib import Path
+from types import FunctionType
+from typing import Any
+
+DTYPE, DEVICE, MATMUL_PRECISION = "the default dtype", "the default device", "the precision of matrix products"
+
+Setting = tuple[str, Callable[[], Any], Callable[[Any], Any]]  # what it is called, its getter and its setter
+
+
+def is_installed(path: Path) -> bool:
+    """Whether the file belongs to Python, to an installed package or to actbench."""
+    in_packages = not {"site-packages", "dist-packages"}.isdisjoint(path.parts)
+    return in_packages or any(path.is_relative_to(folder) for folder in _installed_folders())
+
+
+@cache
+def _installed_folders() -> list[Path]:
+    import torch
+
+    beside_torch = Path(torch.__file__).parents[1]  # it has another name after `pip install --target`
+    return [
+        folder.resolve() for folder in (Path(sysconfig.get_path("stdlib")), Path(__file__).parents[2], beside_torch)
+    ]
+
+
+@contextlib.contextmanager
+def seeded() -> Iterator[None]:
+    """Seeds the global RNGs for the body, and restores their state afterwards."""
+    import numpy as np
+    import torch
+
+    states = torch.get_rng_state(), random.getstate(), np.random.get_state()
+    torch.default_generator.manual_seed(0)
+    random.seed(0)
+    np.random.seed(0)
+    try:
+        yield
+    finally:
+        torch.set_rng_state(states[0])
+        random.setstate(states[1])
+        np.random.set_state(states[2])
+
+
+def on_cpu() -> contextlib.AbstractContextManager[Any]:
+    """Makes the CPU the default device for the body, unless it is already."""
+    import torch
+
+    return contextlib.nullcontext() if torch.empty(0).is_cpu else torch.device("cpu")
+
+
+@contextlib.contextmanager
+def isolated(folder: Path | None = None) -> Iterator[set[str]]:
+    """Runs the body seeded, in fp32 and in `folder`, and then restores the settings of torch and of the process.
+
+    Yields a set that afterwards holds the names of the torch settings that the body changed. Raises ValueError if it
+    patches torch.
+    """
+    import torch
+
+    changed: set[str] = set()
+    with _restoring(_torch_settings() + _process_settings(), set()), contextlib.chdir(folder or "."), seeded():
+        torch.set_default_dtype(torch.float32)
+        if _read(torch.get_float32_matmul_precision) != "highest":
+            torch.set_float32_matmul_precision("highest")
+        with _unpatched(), _restoring(_torch_settings(), changed), contextlib.redirect_stdout(sys.stderr):
+            yield changed
+
+
+@contextlib.contextmanager
+def as_script(path: Path) -> Iterator[None]:
+    """Lets the body run a script's top level without a user: it gets no arguments and no input, and opens no window.
+
+    What it writes to stdout, also from a subprocess or from C, goes to stderr. Its warning filters and its set-up of
+    logging are undone.
+    """
+    root = logging.getLogger()
+    with contextlib.ExitStack() as undo:
+        for owner, attribute in ((sys, "argv"), (sys, "stdin"), (root, "handlers")):
+            undo.callback(setattr, owner, attribute, getattr(owner, attribute))
+        undo.callback(root.setLevel, root.level)
+        sys.argv, sys.stdin, root.handlers = [str(path)], io.StringIO(), list(root.handlers)
+        os.environ["MPLBACKEND"] = "agg"  # `isolated` restores the environment
+        if "matplotlib" in sys.modules and "matplotlib.pyplot" not in sys.modules:  # it has read that variable already
+            sys.modules["matplotlib"].use("agg")
+        undo.enter_context(warnings.catch_warnings())
+        with contextlib.suppress(OSError):  # one of the two streams is closed
+            stdout = os.dup(1)
+            undo.callback(os.close, stdout)
+            undo.callback(os.dup2, stdout, 1)
+            os.dup2(2, 1)
+        yield
+
+
+@contextlib.contextmanager
+def silenced() -> Iterator[None]:
+    """Drops what the body prints, for code that the user has seen run once already."""
+    with contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
+        yield
+
+
+@contextlib.contextmanager
+def _unpatched() -> Iterator[None]:
+    """Raises ValueError if the body replaces a part of torch that the model is built from, or hooks into all modules.
+
+    Undoing it alone would not do: the activation itself may rely on the change.
+    """
+    import torch
+    from torch import nn
+
+    layers = [value for value in vars(nn).values() if isinstance(value, type)]
+    owners: list[Any] = [torch, torch.Tensor, nn, nn.functional, nn.init, *layers]
+    originals = {owner: dict(vars(owner)) for owner in owners}
+    hooks_before = [set(hooks) for hooks in _global_hooks()]
+    changes = []
+    try:
+        yield
+    finally:
+        for owner, values in originals.items():
+            changes += [f"replaces {owner.__name__}.{name}" for name in _undo_patches(owner, values)]
+        for hooks, before in zip(_global_hooks(), hooks_before, strict=True):
+            for key in hooks.keys() - before:
+                del hooks[key]
+                changes.append("adds a hook to all modules")
+    if changes:
+        raise ValueError(f"it {changes[0]}, which would change the whole model: keep the change to the activation")
+
+
+def _undo_patches(owner: Any, originals: dict[str, Any]) -> list[str]:
+    """Restores the functions and classes of a module or class, also inherited ones. Returns the replaced names."""
+    replaced = []
+    for name, value in list(vars(owner).items()):
+        if originals.get(name) is value:
+            continue
+        inherited = (vars(base)[name] for base in getattr(owner, "__mro__", ())[1:] if name in vars(base))
+        original = originals.get(name, next(inherited, None))
+        if callable(original) and value is not original and not _is_librarys_wrapper(value):
+            replaced.append(name)
+            if name in originals:
+                setattr(owner, name, original)
+            else:
+                delattr(owner, name)
+    return replaced
+
+
+def _is_librarys_wrapper(value: Any) -> bool:
+    """Whether a library has made the function around one of its own, as torch.compile does with Module.__init__."""
+    if not isinstance(value, FunctionType) or not value.__closure__:
+        return False
+    functions = [function for function in (value, inspect.unwrap(value)) if isinstance(function, FunctionType)]
+    return all(is_installed(Path(function.__code__.co_filename).resolve()) for function in functions)
+
+
+@cache
+def _global_hooks() -> list[dict[int, Any]]:
+    """The hooks that run before and after the forward pass of every module. Only a hook's handle leads to them."""
+    from torch.nn.modules.module import register_module_forward_hook, register_module_forward_pre_hook
+
+    registries: list[Any] = []
+    for register in (register_module_forward_pre_hook, register_module_forward_hook):
+        with register(lambda *_: None) as handle:
+            registries.append(handle.hooks_dict_ref())
+    return registries
+
+
+@contextlib.contextmanager
+def _restoring(settings: list[Setting], changed: set[str]) -> Iterator[None]:
+    """Restores the settings that the body changes, and adds their names to `changed`."""
+    before = [_read(get) for _, get, _ in settings]
+    try:
+        yield
+    finally:
+        for (name, get, put), value in zip(settings, before, strict=True):
+            if value is not None and _read(get) != value:
+                changed.add(name)
+                put(value)
+
+
+def _read(get: Callable[[], Any]) -> Any:
+    try:
+        return get()
+    except RuntimeError:  # torch's older getters of the precision refuse once its newer setters have been used
+        return None
+
+
+def _torch_settings() -> list[Setting]:
+    import torch
+    from torch.backends import cuda, cudnn, mkldnn
+
+    def attribute(name: str, owner: Any, key: str) -> Setting:
+        return name, partial(getattr, owner, key), partial(setattr, owner, key)
+
+    def default_device() -> tuple[torch.device, bool]:
+        """With whether one is set at all: even "cpu" sends every operation through Python."""
+        return torch.get_default_device(), torch.overrides.has_torch_function((None,))
+
+    def set_default_device(before: tuple[torch.device, bool]) -> None:
+        torch.set_default_device(None)
+        if default_device() != before:
+            torch.set_default_device(before[0])
+
+    def flushes_denormals() -> bool:
+        return sys.float_info.min / 2 == 0
+
+    precision_owners = torch.backends, cuda.matmul, mkldnn.matmul  # type: ignore[attr-defined]
+    settings: list[Setting] = [
+        (DTYPE, torch.get_default_dtype, torch.set_default_dtype),
+        (MATMUL_PRECISION, torch.get_float32_matmul_precision, torch.set_float32_matmul_precision),
+        *(attribute(MATMUL_PRECISION, owner, "fp32_precision") for owner in precision_owners),
+        attribute("reductions in bf16", cuda.matmul, "allow_bf16_reduced_precision_reduction"),
+        attribute("reductions in fp16", cuda.matmul, "allow_fp16_reduced_precision_reduction"),
+        (DEVICE, default_device, set_default_device),
+        ("the gradient mode", torch.is_grad_enabled, torch.set_grad_enabled),
+        ("anomaly detection", torch.is_anomaly_enabled, torch.set_anomaly_enabled),
+        ("the number of threads", torch.get_num_threads, torch.set_num_threads),
+        ("deterministic algorithms", torch.get_deterministic_debug_mode, torch.set_deterministic_debug_mode),
+        ("the flushing of denormals", flushes_denormals, torch.set_flush_denormal),
+        ("the attention kernels", cuda.flash_sdp_enabled, cuda.enable_flash_sdp),
+        ("the attention kernels", cuda.mem_efficient_sdp_enabled, cuda.enable_mem_efficient_sdp),
+        ("the attention kernels", cuda.math_sdp_enabled, cuda.enable_math_sdp),
+        ("the attention kernels", cuda.cudnn_sdp_enabled, cuda.enable_cudnn_sdp),
+        *(attribute("cuDNN's settings", cudnn, key) for key in ("enabled", "benchmark", "deterministic", "allow_tf32")),
+        attribute("oneDNN's settings", mkldnn, "enabled"),
+    ]
+    for device in ("cpu", "cuda"):
+        is_enabled, enable = partial(torch.is_autocast_enabled, device), partial(torch.set_autocast_enabled, device)
+        settings.append(("autocast", is_enabled, enable))
+    return settings
+
+
+def _process_settings() -> list[Setting]:
+    import numpy as np
+
+    def set_environment(variables: dict[str, str]) -> None:
+        for name in os.environ.keys() - variables.keys():
+            del os.environ[name]
+        os.environ.update(variables)
+
+    return [
+        ("the environment", os.environ.copy, set_environment),
+        ("NumPy's error handling", np.geterr, lambda handling: np.seterr(**handling)),
+    ]

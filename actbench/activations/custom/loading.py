@@ -1,0 +1,157 @@
+"""Loads an activation from a user's file ("mine.py:MyAct"), or from an installed package by its import path."""
+
+from __future__ import annotations
+
+import importlib.util
+import sys
+import traceback
+from collections.abc import Iterable
+from importlib.machinery import PathFinder
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from actbench.activations.custom.execution import USER_MODULE, Execution, absolute, execute
+from actbench.activations.custom.isolation import is_installed, isolated
+from actbench.errors import BadInput, Problem, first_line, nearest
+from actbench.files import user_path
+
+if TYPE_CHECKING:
+    from actbench.activations.base import Activation
+
+NAME_HINT = "an activation in a file is named path/to/file.py:its_name"
+IMPORT_HINT = "import the modules of your project at the top of the file"
+UNTRUSTED_MARKER = ".code-not-allowed"  # in the folder of a run that was imported with code
+
+Stamps = dict[Path, Any]  # tell whether files have changed
+
+_executed: dict[Path, tuple[Execution, Stamps]] = {}
+
+
+def source_file(name: str) -> Path | None:
+    """The user's file behind "mine.py:MyAct", or None for an activation that is known by its name."""
+    file, colon, _ = name.rpartition(":")
+    return user_path(file) if colon and file.endswith(".py") else None
+
+
+def split_import_path(name: str) -> tuple[str, str] | None:
+    """The module and the attribute of "torch.nn:SELU" or "torch.nn.SELU"; None for a name of another form."""
+    module, _, attribute = name.rpartition(":" if ":" in name else ".")
+    words = [*module.split("."), attribute]
+    is_file = name.endswith(".py") or module.endswith(".py")
+    return (module, attribute) if all(word.isidentifier() for word in words) and not is_file else None
+
+
+def module_file(module: str) -> Path | None:
+    """The Python file of a module that is a user's own code, and not installed. Nothing is imported."""
+    package, *parts = module.split(".")
+    try:
+        spec = importlib.util.find_spec(package)
+    except ValueError:  # made in memory, as __main__ is in a notebook
+        return None
+    for part in parts:
+        spec = spec and PathFinder.find_spec(part, list(spec.submodule_search_locations or []))
+    if spec is None or not str(spec.origin).endswith(".py"):
+        return None
+    file = absolute(str(spec.origin))
+    return None if is_installed(file) else file
+
+
+def from_file(path: Path, name: str) -> type[Activation]:
+    """The activation that a file defines as `name`, or registers as `name`: a class, an nn.Module or a function.
+
+    Raises BadInput, also for the code of an imported run that the user has not allowed to run.
+    """
+    if not path.is_file():
+        raise BadInput(
+            Problem(f"{'a folder, not a file' if path.is_dir() else 'no such file'}: {path}", hint=NAME_HINT)
+        )
+    for folder in path.resolve().parents:
+        if (folder / UNTRUSTED_MARKER).exists():
+            hint = f"read it, then allow it with: actbench runs trust {folder}"
+            raise BadInput(Problem("came with an imported run and is not allowed to run", str(path), hint=hint))
+    return activation_in(loaded(path).values, name, str(path))
+
+
+def from_module(module_name: str, name: str) -> type[Activation]:
+    """The activation `name` of an installed module. Raises BadInput."""
+    if module_name not in sys.modules:
+        try:
+            with isolated():
+                importlib.import_module(module_name)
+        except (Exception, SystemExit) as error:  # a package's code may raise anything
+            message = f"activation '{name}' of {module_name} does not load: {error_text(error)}"
+            raise BadInput(Problem(message, hint=NAME_HINT if isinstance(error, ImportError) else "")) from error
+    module = sys.modules[module_name]
+    lazy = {name: getattr(module, name)} if hasattr(module, name) else {}
+    return activation_in(vars(module) | lazy, name, module_name)
+
+
+def activation_in(values: dict[str, Any], name: str, where: str) -> type[Activation]:
+    """The activation `name` among a module's globals. Raises BadInput."""
+    from actbench.activations.base import Activation
+    from actbench.activations.custom.adapter import as_activation
+
+    defined = {key: value for key, value in values.items() if getattr(value, "__module__", "") == values["__name__"]}
+    classes = [value for value in defined.values() if isinstance(value, type) and issubclass(value, Activation)]
+    registered = {vars(cls)["name"]: cls for cls in classes if "name" in vars(cls)}
+    try:
+        cls = registered.get(name) or as_activation(values.get(name), name)
+    except ValueError as error:
+        raise BadInput(Problem(str(error), where=where)) from None
+    if cls is None and name in values:
+        hint = "give a function, or a subclass of Activation, nn.Module or autograd.Function"
+        raise BadInput(Problem(f"'{name}' in {where} cannot be used as an activation", hint=hint))
+    if cls is None:
+        names = [key for key, value in (defined or values).items() if callable(value)] + list(registered)
+        raise BadInput(Problem(f"{where} has no activation '{name}'", hint=nearest(name, names)))
+    return cls
+
+
+def stamps(files: Iterable[Path]) -> Stamps:
+    """What changes with an edit of each file: the contents of Python code, and the size and time of a data file."""
+    by_file: Stamps = {}
+    for file in files:
+        if not file.is_file():
+            by_file[file] = None
+        elif file.suffix == ".py":
+            by_file[file] = file.read_bytes()
+        else:
+            status = file.stat()
+            by_file[file] = status.st_size, status.st_mtime_ns
+    return by_file
+
+
+def loaded(path: Path) -> Execution:
+    """The file's execution. There is a new one only after an edit of it, or of a file that it imports or reads."""
+    key = absolute(path)
+    if key not in _executed or stamps(_executed[key][1]) != _executed[key][1]:
+        try:
+            execution = execute(path)
+        except (Exception, SystemExit) as error:
+            raise BadInput(Problem(error_text(error, where=str(path)), hint=_hint(error))) from error
+        _executed[key] = execution, stamps(execution.module_files() | execution.read)
+    return _executed[key][0]
+
+
+def _hint(error: BaseException) -> str:
+    if isinstance(error, SystemExit | EOFError):
+        return "the file is imported without arguments or input: put its script under `if __name__ == '__main__':`"
+    if isinstance(error, ImportError) and "relative import" in str(error):
+        return "a package needs an __init__.py in each of its folders"
+    return ""
+
+
+def error_text(error: BaseException, where: str = "") -> str:
+    """Formats an error: its type, the first line of its message, and its innermost location in a user's file."""
+    lines = [
+        f"{shown(Path(frame.f_code.co_filename))}:{line}"
+        for frame, line in traceback.walk_tb(error.__traceback__)
+        if str(frame.f_globals.get("__name__")).startswith(USER_MODULE)
+    ]
+    text = f"{type(error).__name__}: {first_line(error)}"
+    return ": ".join(filter(None, (lines[-1] if lines else where, text)))
+
+
+def shown(path: Path) -> Path:
+    """The path for a message: from the working directory if it is below that."""
+    return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path

@@ -1,0 +1,205 @@
+"""The sources of a user's activation: the files that a run keeps of it, and the hash that names the run.
+
+A file that needs no other is kept as activation-HASH.py. One that imports modules of its project or reads data files is
+kept with them in a folder, activation-HASH/. Which files these are is found by running it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import inspect
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from actbench.activations.custom.execution import Execution, copy_folder, execute, watching_reads, widen
+from actbench.activations.custom.isolation import DTYPE, MATMUL_PRECISION, isolated, on_cpu, silenced
+from actbench.activations.custom.loading import Stamps, activation_in, loaded, source_file, split_import_path, stamps
+from actbench.activations.custom.source_hash import definition_hash, file_hash
+from actbench.activations.options import (
+    construct_as_written,
+    example_inputs,
+    suitable_width,
+    validate_options,
+)
+from actbench.activations.registry import by_file, get, is_built_in, is_import_path
+
+if TYPE_CHECKING:
+    from actbench.activations.base import Activation
+
+TAG = "+"  # follows the hash of the kept code in a `code_hash`, before each further thing that the result depends on
+FP32 = "fp32"
+
+
+@dataclass(frozen=True)
+class Sources:
+    """What a run keeps of an activation. The paths of the copies are relative to the run's folder."""
+
+    digest: str
+    main: str  # the copy of the file that defines the activation
+    copies: dict[str, Path | bytes]
+
+
+@dataclass
+class _Trace:
+    """What an activation did when it was loaded, constructed and called."""
+
+    files: dict[str, Path] = field(default_factory=dict)  # by their path in a run's copy, if there are several
+    tags: list[str] = field(default_factory=list)
+    stamps: Stamps = field(default_factory=dict)
+    digest: str = ""  # of all the files, if there are several
+    is_repeatable: bool = True  # whether one process can execute the file again
+
+
+_traces: dict[tuple[type[Activation], str, str], _Trace] = {}
+
+
+def code_hash(name: str, whole_file: bool = False, options: Mapping[str, Any] | None = None) -> str | None:
+    """A hash of a user's or a plug-in's activation code; None if it is built in or has no source file.
+
+    It stays the same when comments, docstrings or other parts of the file change. It covers the modules of its project
+    and the data files that the activation reads with these options. With `whole_file` a single file's is its sha256,
+    which earlier versions used in a run's identity. Raises BadInput as `get` does.
+    """
+    if is_built_in(name):
+        return None
+    name = by_file(name)
+    cls, file = get(name), source_file(name)
+    trace, kept = _trace(name, options or {}), sources(name, options or {})
+    tags = list(trace.tags)
+    if kept is None:  # a plug-in
+        code = _installed_code(cls)
+        if code is None:
+            return None
+        digest = hashlib.sha256(code).hexdigest() if whole_file else definition_hash(code, cls.__name__)
+    elif file is None:  # by import path: the run keeps only the line that imports it
+        digest, code = kept.digest, _installed_code(cls)
+        tags += [definition_hash(code, cls.__name__)] if code else []
+    else:
+        digest = hashlib.sha256(file.read_bytes()).hexdigest() if whole_file and not trace.digest else kept.digest
+    return TAG.join([digest, *tags])
+
+
+def is_updated(name: str, recorded: str) -> bool:
+    """Whether the installed code that a run's copy imports has changed since the run recorded this `code_hash`."""
+    hashes = [tag for tag in recorded.split(TAG)[1:] if tag != FP32]
+    if not hashes:
+        return False
+    cls = get(name)
+    return definition_hash(_installed_code(cls) or b"", cls.__name__) not in hashes
+
+
+def sources(name: str, options: Mapping[str, Any]) -> Sources | None:
+    """What a run keeps of the activation; None for one that is known by its name. Raises BadInput as `get` does."""
+    name = by_file(name)
+    file = source_file(name)
+    if file is None:
+        if not is_import_path(name):
+            return None
+        # As a file, the import is subject to the same trust as any other code of a run.
+        module, attribute = split_import_path(name) or ("", "")
+        return _single_file(f"from {module} import {attribute}\n".encode(), attribute)
+    trace = _trace(name, options)
+    if not trace.files:
+        return _single_file(file.read_bytes(), name.rpartition(":")[2])
+    folder = f"activation-{trace.digest[:8]}"
+    copies = {f"{folder}/{place}": path for place, path in trace.files.items()}
+    main = next(copy for copy, path in copies.items() if path.samefile(file))
+    return Sources(trace.digest, main, dict(copies))
+
+
+def can_be_executed_again(name: str, options: Mapping[str, Any]) -> bool:
+    """Whether this process can execute the activation's file once more, and so a copy of it."""
+    return _trace(name, options).is_repeatable
+
+
+def contents(source: Path | bytes) -> bytes:
+    """The bytes of one of the `copies`."""
+    return source if isinstance(source, bytes) else source.read_bytes()
+
+
+def _single_file(code: bytes, attribute: str) -> Sources:
+    digest = definition_hash(code, attribute)
+    copy = f"activation-{digest[:8]}.py"
+    return Sources(digest, copy, {copy: code})
+
+
+def _installed_code(cls: type[Activation]) -> bytes | None:
+    try:
+        return Path(inspect.getfile(cls)).read_bytes()
+    except (OSError, TypeError):  # typed into an interactive session, or written in C
+        return None
+
+
+def _trace(name: str, options: Mapping[str, Any]) -> _Trace:
+    key = get(name), name, repr(sorted(options.items()))
+    if key not in _traces or stamps(_traces[key].stamps) != _traces[key].stamps:
+        with silenced():
+            _traces[key] = _new_trace(name, options)
+    return _traces[key]
+
+
+def _new_trace(name: str, options: Mapping[str, Any]) -> _Trace:
+    """Runs the activation from the start: the code that is loaded already may have cached what it has read."""
+    file = source_file(name)
+    if file is None:
+        return _Trace(tags=_tags(_try_out(get(name), options)))
+    with watching_reads() as read:
+        try:
+            execution = execute(file)
+        except (Exception, SystemExit):  # it registers something that can be registered only once
+            execution = loaded(file)
+        changed = _try_out(activation_in(execution.values, name.rpartition(":")[2], str(file)), options)
+    opened = read | execution.read | execution.module_files()
+    files = {path for path in opened if path.is_file()}
+    trace = _Trace(tags=_tags(changed | execution.changed), stamps=stamps(opened))
+    trace.is_repeatable = execution is not loaded(file)
+    if len(files) > 1:
+        trace.files = _places(execution, files)
+        trace.digest = _hash_of_files(trace.files, execution.path)
+    return trace
+
+
+def _try_out(cls: type[Activation], options: Mapping[str, Any]) -> set[str]:
+    """Constructs and calls the activation. Returns the settings that it changes, with DTYPE if it has to be widened."""
+
+    changed: set[str] = set()
+    with on_cpu(), contextlib.suppress(Exception):  # `option_problems` reports the error
+        checked = validate_options(cls, options)
+        width = suitable_width(cls, checked, 4)
+        activation, changed = construct_as_written(cls, checked, width)
+        if widen(activation):
+            changed.add(DTYPE)
+        with isolated():
+            for is_training in (True, False):
+                activation.train(is_training)(*example_inputs(activation, width))
+    return changed
+
+
+def _tags(changed: set[str]) -> list[str]:
+    """Keeps the runs apart from stored ones that were trained in the dtype or the precision that the code asks for."""
+    return [FP32] if changed & {DTYPE, MATMUL_PRECISION} else []
+
+
+def _places(execution: Execution, files: set[Path]) -> dict[str, Path]:
+    """The files by their path in a run's copy: from the lowest folder that holds them and the roots of their imports.
+
+    What was imported from another place on Python's path goes to the top of the copy, where the copy's imports look.
+    """
+    roots = {file: root for root in sorted(execution.other_roots) for file in files if file.is_relative_to(root)}
+    folders = [file.parents[1] if file.name == "__init__.py" else file.parent for file in files - roots.keys()]
+    folders += [*execution.import_roots, *filter(None, [copy_folder(execution.path)])]
+    top = Path(os.path.commonpath(folders))
+    return {file.relative_to(roots.get(file, top)).as_posix(): file for file in sorted(files)}
+
+
+def _hash_of_files(files: dict[str, Path], main: Path) -> str:
+    digests = {}
+    for place in sorted(files, key=Path):
+        content = files[place].read_bytes()
+        digests[place] = file_hash(content) if place.endswith(".py") else hashlib.sha256(content).hexdigest()
+    main_place = next(place for place, file in files.items() if file == main)
+    return hashlib.sha256(repr((main_place, digests)).encode()).hexdigest()

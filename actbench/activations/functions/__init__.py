@@ -1,0 +1,1 @@
+"""The built-in activations, a file for each family."""

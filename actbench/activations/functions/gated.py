@@ -1,0 +1,135 @@
+"""Gated functions: a feed-forward block gives them two projections of its input, a gate and a value, each (..., F)."""
+
+from typing import Any, Literal
+
+import torch
+from pydantic import PositiveFloat
+from torch import Tensor
+from torch.nn import functional as F
+
+from actbench.activations.base import Activation, set_inner
+from actbench.activations.functions.poly_norm import PolyNorm
+from actbench.activations.options import inner_activation
+from actbench.activations.registry import register
+
+SHAZEER = "Shazeer 2020, GLU Variants Improve Transformer, arXiv 2002.05202"
+
+
+class _Gated(Activation):
+    """gate(g) * v, where a subclass defines `gate`."""
+
+    gated = True
+
+    def gate(self, x: Tensor) -> Tensor:
+        """(..., F) -> (..., F)."""
+        raise NotImplementedError
+
+    def compute(self, gate: Tensor, value: Tensor) -> Tensor:
+        return self.gate(gate) * value
+
+
+@register("swiglu")
+class SwiGLU(_Gated):
+    """A value gated by SiLU, as in LLaMA."""
+
+    formula = r"g\,\sigma(g)\,v"
+    source = SHAZEER
+
+    def gate(self, x: Tensor) -> Tensor:
+        return F.silu(x)
+
+
+@register("geglu")
+class GEGLU(_Gated):
+    """A value gated by GELU, exact or by its tanh approximation."""
+
+    formula = r"g\,\Phi(g)\,v"
+    source = SHAZEER
+
+    def __init__(self, approximate: Literal["none", "tanh"] = "none"):
+        super().__init__()
+        self.approximate = approximate
+
+    def gate(self, x: Tensor) -> Tensor:
+        return F.gelu(x, approximate=self.approximate)
+
+
+@register("reglu")
+class ReGLU(_Gated):
+    """A value gated by ReLU."""
+
+    formula = r"\max(0, g)\,v"
+    source = SHAZEER
+
+    def gate(self, x: Tensor) -> Tensor:
+        return F.relu(x)
+
+
+@register("bilinear")
+class Bilinear(_Gated):
+    """The product of the gate and the value, with no other non-linearity."""
+
+    formula = r"g\,v"
+    source = SHAZEER
+
+    def gate(self, x: Tensor) -> Tensor:
+        return x
+
+
+@register("clamped_swiglu")
+class ClampedSwiGLU(Activation):
+    """The SwiGLU of gpt-oss: a steeper sigmoid, both inputs clamped at `limit`, and 1 added to the value."""
+
+    formula = (
+        r"\bar{g}\,\sigma(\alpha \bar{g})\,(\bar{v} + 1), \quad \bar{g} = \min(g, L), "
+        r"\quad \bar{v} = \max(-L, \min(v, L))"
+    )
+    source = "OpenAI 2025, gpt-oss-120b & gpt-oss-20b Model Card, arXiv 2508.10925; constants as in transformers"
+    gated = True
+
+    def __init__(self, alpha: float = 1.702, limit: PositiveFloat = 7.0):
+        super().__init__()
+        self.alpha = alpha
+        self.limit = limit
+
+    def compute(self, gate: Tensor, value: Tensor) -> Tensor:
+        gate = gate.clamp(max=self.limit)
+        value = value.clamp(-self.limit, self.limit)
+        return gate * torch.sigmoid(self.alpha * gate) * (value + 1)
+
+
+@register("glu")
+class GLU(_Gated):
+    """A value gated by any activation of one input: the sigmoid of the first GLU, or a learnable one.
+
+    `inner` is its name and `inner_options` its options. Raises ValueError when there is no such activation.
+    """
+
+    formula = r"\rho(g)\,v"
+    source = "Dauphin, Fan, Auli & Grangier 2017, Language Modeling with Gated Convolutional Networks, arXiv 1612.08083"
+    inner: Activation
+
+    def __init__(self, inner: str = "sigmoid", inner_options: dict[str, Any] | None = None, width: int | None = None):
+        super().__init__()
+        set_inner(self, inner_activation(inner, inner_options, width))
+
+    def gate(self, x: Tensor) -> Tensor:
+        return self.inner.compute(x)
+
+    def curve(self, x: Tensor, inputs: Tensor) -> Tensor:
+        """The inner activation's graph."""
+        return self.inner.curve(x, inputs)
+
+
+@register("poly_norm_glu")
+class PolyNormGLU(PolyNorm):
+    """A value gated by PolyNorm; the options are those of poly_norm."""
+
+    formula = (
+        r"v \left(a_0 + \sum_{i=1}^{r} a_i\, n(g^i)\right), \quad n(u) = \frac{u}{\sqrt{\overline{u^2} + \epsilon}}"
+    )
+    source = f"PolyNorm (Zhuo et al. 2025, arXiv 2411.03884) in the gate of a GLU ({SHAZEER})"
+    gated = True
+
+    def compute(self, gate: Tensor, value: Tensor) -> Tensor:  # type: ignore[override]
+        return super().compute(gate) * value

@@ -1,0 +1,113 @@
+"""Polynomials of an inner function: PolyCom (Zhuo et al. 2025, arXiv 2411.03884), coefficients a_1..a_r and a_0.
+
+All start at a_i = 1/r and a_0 = 0; the paper takes r = 3. PolyNorm and its relatives are in `poly_norm.py`.
+"""
+
+from typing import Any, ClassVar, Literal
+
+import torch
+from torch import Tensor
+
+from actbench.activations.base import Activation, ElementwiseActivation, Sharing, horner, set_inner
+from actbench.activations.functions.poly_norm import SYMBOLS, ZHUO, Order, RowNorm
+from actbench.activations.options import inner_activation, validate_options
+from actbench.activations.registry import register
+from actbench.errors import BadInput
+
+
+class _Polynomial(ElementwiseActivation):
+    """The coefficients that all forms share."""
+
+    source = ZHUO
+    symbols = SYMBOLS
+
+    def __init__(self, order: Order = 3, sharing: Sharing = "layer", width: int | None = None):
+        super().__init__(sharing, width)
+        self.weight = self.coefficient([1.0 / order] * order)
+        self.bias = self.coefficient(0.0)
+
+    def coefficients(self) -> tuple[Tensor, ...]:
+        """a_0, a_1, ..., a_r, each () or (F,)."""
+        return self.spread(self.bias), *self.terms(self.weight)
+
+
+@register("poly_relu")
+class PolyReLU(_Polynomial):
+    """A polynomial of the positive part of x."""
+
+    formula = r"a_0 + \sum_{i=1}^{r} a_i \max(0, x)^i"
+
+    def compute(self, x: Tensor) -> Tensor:
+        return horner(self.coefficients(), x.relu())
+
+
+@register("poly_prelu")
+class PolyPReLU(_Polynomial):
+    """A polynomial of a PReLU, whose slope s below zero is learned too, from 1/4; one of PolyCom's ablations."""
+
+    formula = r"a_0 + \sum_{i=1}^{r} a_i (\max(0, x) + s \min(0, x))^i"
+    symbols: ClassVar = {**SYMBOLS, "slope": "s"}
+
+    def __init__(self, order: Order = 3, sharing: Sharing = "layer", width: int | None = None):
+        super().__init__(order, sharing, width)
+        self.slope = self.coefficient(0.25)
+
+    def compute(self, x: Tensor) -> Tensor:
+        return horner(self.coefficients(), x.relu() - self.spread(self.slope) * (-x).relu())
+
+
+@register("polycom")
+class PolyCom(_Polynomial):
+    """The general composition: type I of `kind` 1 takes powers of rho, type II of `kind` 2 takes rho of powers.
+
+    rho is the row normalisation if `inner` is "norm", with the options norm ("rms" or "l2") and eps (1e-6); else the
+    activation of that name with the options `inner_options`. a_0 stands alone in both types. Raises ValueError when
+    there is no such activation.
+    """
+
+    formula = (
+        r"a_0 + \sum_{i=1}^{r} a_i\, \rho(x)^i \ \ (\mathrm{I}), \quad "
+        r"a_0 + \sum_{i=1}^{r} a_i\, \rho(x^i) \ \ (\mathrm{II})"
+    )
+    inner: Activation
+
+    def __init__(
+        self,
+        kind: Literal[1, 2] = 1,
+        inner: str = "norm",
+        order: Order = 3,
+        inner_options: dict[str, Any] | None = None,
+        sharing: Sharing = "layer",
+        width: int | None = None,
+    ):
+        super().__init__(order, sharing, width)
+        self.kind = kind
+        if inner == "norm":
+            try:
+                set_inner(self, RowNorm(**validate_options(RowNorm, inner_options or {}), width=width))
+            except BadInput as error:
+                raise ValueError(f"inner_options.{error}") from None
+        else:
+            set_inner(self, inner_activation(inner, inner_options, width))
+
+    def compute(self, x: Tensor) -> Tensor:
+        if self.kind == 1:
+            return horner(self.coefficients(), self.inner.compute(x))
+        if isinstance(self.inner, RowNorm):
+            return self.inner.polynomial(x, self.coefficients())
+        total, *weights = self.coefficients()
+        power = torch.ones_like(x)
+        for a in weights:
+            power = power * x
+            total = total + a * self.inner.compute(power)
+        return total
+
+    def curve(self, x: Tensor, inputs: Tensor) -> Tensor:
+        """The graph at `x` (N,), averaged over channels, with the norms averaged over `inputs` (R, F)."""
+        if not self.whole_row:
+            return super().curve(x, inputs)
+        total, *weights = (a.mean() for a in self.coefficients())
+        for i, a in enumerate(weights, start=1):
+            inner = self.inner.curve(x, inputs) ** i if self.kind == 1 else self.inner.curve(x**i, inputs**i)
+            total = total + a * inner
+        return total

@@ -1,0 +1,202 @@
+"""Rational activation functions: a polynomial over a positive one, learned for each layer (RAFT)."""
+
+import functools
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Annotated, Any, ClassVar, Literal
+
+import torch
+from pydantic import Field
+from torch import Tensor
+
+from actbench.activations.base import Activation, ElementwiseActivation, Sharing, horner
+from actbench.activations.functions.coefficients import Entry, load, names_file, read
+from actbench.activations.functions.fitting import ALIASES, C_OFFSET, MAX_DEGREE, Version, fit, function_of
+from actbench.activations.options import refuse_import_path, validate_options
+from actbench.activations.registry import get, is_built_in, register
+from actbench.errors import BadInput
+
+Finite = Annotated[float, Field(allow_inf_nan=False)]
+
+DEFAULT_INIT = "gelu"
+PUBLISHED = str(Path(__file__).with_name("published.json"))  # initial values by function, for the default options
+NOISE = 0.1  # version D's coefficients are multiplied by a number from [1 - NOISE, 1 + NOISE]
+SAFE_DEGREE = 7  # up to this degree, powers of any fp16 value stay far below fp32's maximum
+FORMULA = r"\frac{\sum_{i=0}^{m} a_i x^i}{%s}"
+DENOMINATORS: dict[Version, str] = {
+    "A": r"1 + \sum_{j=1}^{n} |b_j x^j|",
+    "B": r"1 + \left|\sum_{j=1}^{n} b_j x^j\right|",
+    "C": r"0.1 + \left|\sum_{j=0}^{n} b_j x^j\right|",
+    "D": r"1 + \left|\sum_{j=1}^{n} b_j x^j\right|",
+    "N": r"1 + \sum_{j=1}^{n} b_j x^j",
+}
+
+
+@register("raf")
+class RAF(ElementwiseActivation):
+    """RAFT's rational function, ten scalars per layer at degrees (5, 4). Its denominator by `version`, with S = b_1 x +
+    ... + b_n x^n. A: 1 + |b_1 x| + ... + |b_n x^n|. B: 1 + |S|. C: 0.1 + |b_0 + S|. D: B, and in training each
+    coefficient is multiplied by a random number from [0.9, 1.1], one for the whole input (the CUDA kernel of
+    k4ntz/activation-functions draws one per element). N: 1 + S, which may become zero.
+
+    It starts like the activation `init`: as published for version A and degrees (5, 4) on [-3, 3], else by a fit on
+    `range`. Or it starts at `numerator` (a_0..a_m) and `denominator` (b_1..b_n, C: b_0..b_n). Or, in recipes, `init` is
+    a coefficient file, FILE.json or FILE.json:MODEL. Beyond `range` it follows the formula or, with `outside` "linear",
+    the tangents at the ends.
+
+    In fp32 it is finite for |x| <= 65504, in degrees (5, 4) up to 1e7. Above degree 7 it is constant far out, where
+    powers would overflow. Raises ValueError for options that do not fit together.
+    """
+
+    formula = FORMULA % DENOMINATORS["A"]
+    source = (
+        "Fang et al. 2023, Transformers with Learnable Activation Functions, Findings of EACL, "
+        "arXiv 2208.14111; after Molina et al. 2020, Padé Activation Units, ICLR, arXiv 1907.06732"
+    )
+    symbols: ClassVar = {"numerator": r"a_0, \dots, a_m", "denominator": r"b_1, \dots, b_n"}
+
+    def __init__(
+        self,
+        degrees: tuple[Annotated[int, Field(ge=0, le=MAX_DEGREE)], Annotated[int, Field(ge=1, le=MAX_DEGREE)]] = (5, 4),
+        version: Version = "A",
+        init: str = DEFAULT_INIT,
+        numerator: list[Finite] | None = None,
+        denominator: list[Finite] | None = None,
+        outside: Literal["extrapolate", "linear"] = "extrapolate",
+        range: tuple[Finite, Finite] = (-3.0, 3.0),
+        sharing: Sharing = "layer",
+        width: int | None = None,
+    ):
+        super().__init__(sharing, width)
+        if not range[0] < 0 < range[1]:
+            raise ValueError(f"range must go from a negative to a positive number, not from {range[0]} to {range[1]}")
+        if init != DEFAULT_INIT and (numerator is not None or denominator is not None):
+            raise ValueError(f"give init '{init}' or coefficients, not both")
+        self.degrees, self.version, self.outside, self.range = degrees, version, outside, range
+        if numerator is None and denominator is None:
+            if names_file(init):
+                raise ValueError(f"init: the file {init} is read only by recipes and by `create`")
+            numerator, denominator = map(list, _initial(init, version, degrees, range))
+        if numerator is None or denominator is None:
+            raise ValueError("give both numerator and denominator, or neither")
+        sizes = degrees[0] + 1, degrees[1] + (version == "C")
+        if (len(numerator), len(denominator)) != sizes:
+            numbers = f"{sizes[0]} numerator and {sizes[1]} denominator coefficients"
+            raise ValueError(f"degrees {degrees} need {numbers}, not {len(numerator)} and {len(denominator)}")
+        self.numerator, self.denominator = self.coefficient(numerator), self.coefficient(denominator)
+        self.formula = FORMULA % DENOMINATORS[version]  # type: ignore[misc]
+        if version == "C":
+            self.symbols = {**self.symbols, "denominator": r"b_0, \dots, b_n"}  # type: ignore[misc]
+
+    @property
+    def draws(self) -> bool:
+        """True for version D in training."""
+        return self.version == "D" and self.training
+
+    def compute(self, x: Tensor) -> Tensor:
+        """P(x) / Q(x), (..., F) -> (..., F)."""
+        numerator: Tensor = self.numerator
+        denominator: Tensor = self.denominator
+        if self.draws:
+            numerator = numerator * torch.empty_like(numerator).uniform_(1 - NOISE, 1 + NOISE)
+            denominator = denominator * torch.empty_like(denominator).uniform_(1 - NOISE, 1 + NOISE)
+        a, b = self.terms(numerator), self.terms(_magnitude(denominator) if self.version == "A" else denominator)
+        if self.outside == "linear":
+            low, high = self.range
+            inside = x.clamp(low, high)
+            slope = torch.where(x > 0, self._slope(a, b, high), self._slope(a, b, low))
+            return self._ratio(a, b, inside) + slope * (x - inside)
+        if max(self.degrees) > SAFE_DEGREE:
+            limit = torch.finfo(x.dtype).max ** (0.9 / max(self.degrees))
+            x = x.clamp(-limit, limit)
+        return self._ratio(a, b, x)
+
+    def _ratio(self, a: Sequence[Tensor], b: Sequence[Tensor], x: Tensor) -> Tensor:
+        """P(x) / Q(x); for version A, `b` are the magnitudes."""
+        inner = horner(self._inner(b), x.abs() if self.version == "A" else x)
+        ratio: Tensor = horner(a, x) / (inner if self.version in "AN" else self._offset + _magnitude(inner))
+        return ratio
+
+    def _inner(self, b: Sequence[Tensor]) -> Sequence[Tensor | float]:
+        """The polynomial that the denominator is made of: in |x| for version A, in x for the others."""
+        return b if self.version == "C" else (float(self.version in "AN"), *b)
+
+    @property
+    def _offset(self) -> float:
+        return C_OFFSET if self.version == "C" else 1.0
+
+    def _slope(self, a: Sequence[Tensor], b: Sequence[Tensor], x: float) -> Tensor:
+        """The derivative at an x that is not zero, by the quotient rule: () or (F,)."""
+        inner, t = self._inner(b), abs(x) if self.version == "A" else x
+        p, q = horner(a, x), horner(inner, t)
+        dp, dq = (horner([i * c for i, c in enumerate(terms)][1:] or [0.0], at) for terms, at in ((a, x), (inner, t)))
+        if self.version == "A" and x < 0:
+            dq = -dq
+        elif self.version in "BCD":
+            q, dq = self._offset + _magnitude(q), torch.where(q >= 0, dq, -dq)
+        slope: Tensor = (dp - p / q * dq) / q
+        return slope
+
+    @classmethod
+    def expand(cls, options: Mapping[str, Any]) -> list[dict[str, Any]]:
+        """Replaces an `init` that is not built in with explicit coefficients, read from a file or fitted."""
+        init = options.get("init")
+        others = {key: value for key, value in options.items() if key != "init"}
+        if names_file(init):
+            try:
+                _, entries = read(str(init))
+            except ValueError as error:
+                raise ValueError(f"init: {error}") from None
+            return [_with_entry(others, entry) for entry in entries]
+        refuse_import_path(str(init), "init")
+        try:
+            if not isinstance(init, str) or is_built_in(ALIASES.get(init, init)):
+                return [dict(options)]
+            with torch.device("cpu"):
+                module = cls(**{**validate_options(cls, options), "sharing": "layer"})
+        except BadInput:  # reported when the options are validated
+            return [dict(options)]
+        return [{**others, "numerator": module.numerator.tolist(), "denominator": module.denominator.tolist()}]
+
+
+def _initial(
+    init: str, version: Version, degrees: tuple[int, int], interval: tuple[float, float]
+) -> tuple[Sequence[float], Sequence[float]]:
+    """a_0..a_m and b_1..b_n (version C: b_0..b_n) of a rational function like the activation `init`, or "swish".
+
+    Uses the published values for version A, degrees (5, 4) and [-3, 3], and otherwise the minimax fit on the interval.
+    Raises ValueError when there is no such function, or it cannot be fitted.
+    """
+    init = ALIASES.get(init, init)
+    try:
+        return _cached_initial(init, get(init), version, degrees, interval)  # type: ignore[arg-type]  # it is hashable
+    except (BadInput, ValueError) as error:
+        raise ValueError(f"init: {error}") from None
+
+
+@functools.lru_cache
+def _cached_initial(
+    init: str, cls: type[Activation], version: Version, degrees: tuple[int, int], interval: tuple[float, float]
+) -> tuple[Sequence[float], Sequence[float]]:
+    """`cls` is only a cache key, which distinguishes versions of a user's file."""
+    published = load(PUBLISHED)
+    if (version, degrees, interval) == ("A", (5, 4), (-3.0, 3.0)) and init in published:
+        [entry] = published[init]
+        return entry.numerator, entry.denominator
+    fitted = fit(function_of(init), version, degrees, interval)
+    return fitted.numerator, fitted.denominator
+
+
+def _magnitude(value: Tensor) -> Tensor:
+    """|value|, with the derivative 1 at zero: with torch's, which is 0 there, a b_j of zero would never move."""
+    return torch.where(value >= 0, value, -value)
+
+
+def _with_entry(options: Mapping[str, Any], entry: Entry) -> dict[str, Any]:
+    """The options with the entry's coefficients. Raises ValueError where they contradict it."""
+    recorded = {**vars(entry), "degrees": list(entry.degrees)}
+    for key, value in recorded.items():
+        option = options.get(key, value)
+        if (list(option) if isinstance(option, list | tuple) else option) != value:
+            raise ValueError(f"{key}: {option} contradicts the coefficient file, which has {value}")
+    return {**options, **recorded}

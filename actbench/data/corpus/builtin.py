@@ -1,0 +1,145 @@
+"""The corpus `builtin`: English technical prose from Python's own documentation and that of the packages below.
+
+Nothing is downloaded. The text is extracted from the installed packages on first use and cached. Package upgrades do
+not change it, so finished runs are still found.
+"""
+
+import contextlib
+import importlib.metadata
+import json
+import platform
+import shutil
+import sys
+import sysconfig
+from collections.abc import Iterable, Iterator
+from itertools import chain
+from pathlib import Path, PurePosixPath
+from typing import Any
+
+from actbench.data import cache
+from actbench.data.corpus.prose import FILTER_VERSION, paragraphs, texts_in
+from actbench.errors import Say
+
+MIN_CHARACTERS = 200  # modules with less prose are skipped
+ENTRY, FILE = "builtin/text", "documents.jsonl"  # in the cache
+
+DISTRIBUTIONS = (
+    "aiohttp", "attrs", "click", "datasets", "filelock", "fonttools", "fsspec", "huggingface_hub", "jinja2",
+    "lightning", "matplotlib", "mpmath", "networkx", "numpy", "packaging", "pandas", "pillow", "pydantic",
+    "pyparsing", "python-dateutil", "rich", "scipy", "setuptools", "sympy", "torch", "torchmetrics", "typer",
+)  # fmt: skip
+
+_SKIPPED_FOLDERS = frozenset({"test", "tests", "testing", "_vendor", "_vendored", "vendor", "idle_test"})
+# Written when a wheel is built, and different on every machine that builds one.
+_GENERATED = frozenset({"__config__.py", "version.py", "_version.py", "_version_meson.py"})
+# Parts of the standard library that some systems package separately.
+_OPTIONAL_MODULES = frozenset({"distutils", "ensurepip", "idlelib", "lib2to3", "tkinter", "turtledemo", "pydoc_data"})
+
+
+def frozen_text(say: Say) -> cache.Entry:
+    """Returns the cached text. Its facts include the `versions` of the packages it was extracted from.
+
+    Raises RunFailed when the cache cannot be written.
+    """
+    folder = cache.root() / ENTRY
+    if entry := cache.open_entry(folder, verify=True):
+        return entry
+    entry = cache.fetch(folder, _build, say, "the builtin corpus")
+    say(f"the builtin corpus depends on the installed packages: copy {folder} to train on the same text elsewhere")
+    return entry
+
+
+def can_be_rebuilt() -> bool:
+    """Returns whether the installed packages give the text that is in the cache."""
+    entry = cache.open_entry(cache.root() / ENTRY)
+    return entry is None or entry.facts["versions"] == versions()
+
+
+def cached_documents(say: Say) -> Iterator[str]:
+    """Yields the documents of the cached text. Raises RunFailed when the cache cannot be written."""
+    with (frozen_text(say).folder / FILE).open(encoding="utf-8") as lines:
+        yield from map(json.loads, lines)
+
+
+def _build(folder: Path, _: Path) -> dict[str, Any]:
+    """Extracts the text, or copies what an earlier release of actbench has cached.
+
+    That release cached one text per set of versions. The one matching the installed versions wins, else the newest.
+    """
+    former = [cache.open_entry(path, verify=True) for path in cache.folders().values() if path.parent.name == "builtin"]
+    if entries := [entry for entry in former if entry]:
+        entries.sort(key=lambda entry: (entry.facts["versions"] == versions(), (entry.folder / FILE).stat().st_mtime))
+        shutil.copyfile(entries[-1].folder / FILE, folder / FILE)
+        return entries[-1].facts
+    n_documents = characters = 0
+    with (folder / FILE).open("w", encoding="utf-8") as lines:
+        for document in documents():
+            lines.write(json.dumps(document) + "\n")
+            n_documents, characters = n_documents + 1, characters + len(document)
+    return {"versions": versions(), "documents": n_documents, "characters": characters}
+
+
+def versions() -> dict[str, str | None]:
+    """Returns the versions that the extracted text depends on: the filter's, Python's and each installed package's."""
+    installed = {name: _distribution(name) for name in DISTRIBUTIONS}
+    numbers = {name: item.version if item and item.read_text("RECORD") else None for name, item in installed.items()}
+    return {"filter": str(FILTER_VERSION), "python": platform.python_version(), **numbers}
+
+
+def _distribution(name: str) -> importlib.metadata.Distribution | None:
+    try:
+        return importlib.metadata.distribution(name)
+    except importlib.metadata.PackageNotFoundError:
+        return None
+
+
+def documents() -> Iterator[str]:
+    """Extracts the documents from the installed packages, which takes about ten seconds of one core.
+
+    A document is a page of the language reference, or a module's prose. Its paragraphs are separated by an empty line,
+    and no paragraph comes twice.
+    """
+    seen: set[str] = set()
+    for texts in _pages():
+        unique = dict.fromkeys(paragraph for text in texts for paragraph in paragraphs(text))
+        document = "\n\n".join(paragraph for paragraph in unique if paragraph not in seen)
+        seen.update(unique)
+        if len(document) >= MIN_CHARACTERS:
+            yield document
+
+
+def _pages() -> Iterator[Iterable[str]]:
+    """Yields the texts of each page of the reference and of each module, which are yet to be filtered."""
+    from pydoc_data.topics import topics
+
+    yield from ([topics[name]] for name in sorted(topics))
+    for path in chain(_standard_library(), *map(_sources, DISTRIBUTIONS)):
+        with contextlib.suppress(OSError, UnicodeDecodeError):
+            yield texts_in(path.read_text(encoding="utf-8"))
+
+
+def _standard_library() -> Iterator[Path]:
+    """Yields the standard library's Python sources, sorted; the same ones on every platform."""
+    folder = Path(sysconfig.get_path("stdlib"))
+    for name in sorted(sys.stdlib_module_names - _OPTIONAL_MODULES):
+        if (folder / f"{name}.py").is_file():
+            yield folder / f"{name}.py"
+        files = {path.relative_to(folder).as_posix(): path for path in (folder / name).rglob("*.py")}
+        yield from (files[file] for file in sorted(files) if _is_source(PurePosixPath(file)))
+
+
+def _sources(name: str) -> Iterator[Path]:
+    """Yields the Python sources that an installed package lists as its own, sorted."""
+    distribution = _distribution(name)
+    files = {file.as_posix(): file for file in (distribution and distribution.files) or []}
+    yield from (Path(str(files[path].locate())) for path in sorted(files) if _is_source(files[path]))
+
+
+def _is_source(file: PurePosixPath) -> bool:
+    return (
+        file.suffix == ".py"
+        and file.parts[0] != ".."
+        and file.name not in _GENERATED
+        and not file.name.startswith(("test_", "conftest"))
+        and _SKIPPED_FOLDERS.isdisjoint(file.parts[:-1])
+    )

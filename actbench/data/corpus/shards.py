@@ -1,0 +1,333 @@
+"""A corpus on disk while it is packed: a stream of documents, stored in shards of some megabytes of text.
+
+A shard is a few files that share a number: .json, .text and .index; once tokenised also .tokens and .counts. Each group
+is sealed with its hashes, so a stopped command resumes after the last complete, undamaged shard. A document is
+read as blocks, so a long one is never in memory as a whole.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+import multiprocessing
+import os
+import signal
+import threading
+import time
+from array import array
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future, ProcessPoolExecutor
+from concurrent.futures.process import BrokenProcessPool
+from dataclasses import dataclass, field, replace
+from itertools import chain, compress, count
+from pathlib import Path
+from typing import Any, AnyStr, BinaryIO
+
+import numpy as np
+from tokenizers import Tokenizer
+
+from actbench.data import cache
+from actbench.data.corpus import split
+from actbench.data.corpus.documents import (
+    BLOCK,
+    Document,
+    Documents,
+    Source,
+    numbered,
+    under_key,
+    unix_lines,
+    unless_blank,
+)
+from actbench.data.tokens.document_encoder import Encoder
+from actbench.errors import BadInput, Problem, RunFailed, Say
+from actbench.store.atomic import write_bytes, write_json
+
+SHARD_BYTES = 16 << 20  # a shard ends with the document that reaches this much text
+TOKENIZER_BYTES = 64 << 20  # a tokenizer is trained on about this much text
+PROGRESS_S = 10.0  # seconds between two messages
+
+INDEX = np.dtype([("bytes", "<u8"), ("characters", "<u8"), ("rank", "<f8")])  # one record per document
+
+
+@dataclass
+class ShardedCorpus:
+    """A corpus, or one part of a mixture, with its division into training and held-out documents.
+
+    key: its section in the recipe, for messages.
+    weight: its share of a mixture's tokens.
+    fraction: of its text, to hold out: the documents with a rank below `threshold`.
+    index: the sizes and ranks (documents,) of the documents in use, with which the shards begin.
+    """
+
+    source: Source
+    key: str
+    weight: float
+    max_tokens: int | None
+    fraction: float
+    jobs: int
+    say: Say
+    folder: Path = Path()
+    cut_size: int = 0  # long documents are cut to about this size; 0: they stay whole
+    threshold: float = -math.inf
+    shards: list[Shard] = field(default_factory=list)
+    index: np.ndarray = field(init=False)
+
+    @property
+    def held_out(self) -> np.ndarray:
+        """Whether each document (documents,) is held out."""
+        return self.index["rank"] < self.threshold
+
+    @property
+    def held_out_share(self) -> float:
+        """The share of the bytes that are held out."""
+        return float(self.index["bytes"][self.held_out].sum() / self.index["bytes"].sum())
+
+    @property
+    def is_split_well(self) -> bool:
+        """Whether the held-out text is about the fraction, or is the user's own validation files."""
+        return bool(self.source.held_out) or split.is_near(self.held_out_share, self.fraction)
+
+    def read(self, tokenizer: Tokenizer | None = None) -> None:
+        """Reads the documents into shards, and tokenises them if there is a tokenizer.
+
+        With `max_tokens`, stops after the document that completes the training tokens; without a tokenizer, after the
+        shard that completes the text on which one is trained.
+        """
+        missing = (self.max_tokens if tokenizer else self.weight * TOKENIZER_BYTES) if self.max_tokens else None
+        self.shards, indices, n_bytes, reported = [], [], 0, time.monotonic()
+        with under_key(self.key):
+            for shard in _tokenise(self._shards(), tokenizer, self.jobs) if tokenizer else self._shards():
+                index = shard.index()
+                self.shards.append(shard)
+                indices.append(index)
+                n_bytes += int(index["bytes"].sum())
+                if time.monotonic() > reported + PROGRESS_S:
+                    reported = time.monotonic()
+                    self.say(
+                        f"  {'tokenising' if tokenizer else 'reading'} {self.source.name}: {n_bytes / 1e6:,.0f} MB"
+                    )
+                if missing is not None:
+                    sizes = (shard.token_counts() if tokenizer else index["bytes"]) * (index["rank"] >= self.fraction)
+                    if tokenizer:
+                        indices[-1] = index[: 1 + np.searchsorted(sizes.cumsum(), missing)]
+                    if (missing := missing - int(sizes.sum())) <= 0:
+                        break
+        self.index = np.concatenate(indices)
+
+    def _shards(self) -> Iterator[Shard]:
+        whole = _read_shards(self.source.documents, self.folder / "documents")
+        if not self.cut_size:
+            return whole
+        texts = (
+            text for shard in whole for blocks in shard.texts() for text in split.cut_document(blocks, self.cut_size)
+        )
+        return _read_shards(numbered(lambda: texts), self.folder / f"cut-{self.cut_size}")
+
+    def hold_out(self, tokenizer: Tokenizer | None = None) -> None:
+        """Reads the documents and holds out the fraction of their text; cuts long ones where that is impossible.
+
+        Raises BadInput when either split would be empty.
+        """
+        self.read(tokenizer)
+        ranks, sizes, name = self.index["rank"], self.index["bytes"], self.source.name
+        if not len(ranks):
+            raise BadInput(Problem("holds no text", name, self.key))
+        self.threshold = split.default_threshold(ranks, self.fraction)
+        # `max_tokens` were counted with the fraction as threshold, which whole documents must keep then.
+        may_move = (self.max_tokens is None or self.cut_size > 0) and ranks.min() < ranks.max() < 1
+        if may_move and not split.is_near(self.held_out_share, self.fraction):
+            self.threshold = split.nearest_threshold(ranks, sizes, self.fraction)
+        cut_size = split.cut_size(sizes.sum(), self.fraction)
+        if self.source.held_out:
+            if self.threshold > 1 or self.held_out.all():
+                message = "the files named for training, or those named for validation, hold no text"
+                raise BadInput(Problem(message, name, self.key))
+            files = [self.source.facts["files"][number]["path"] for number in self.source.held_out]
+            more = ", ..." * (len(files) > 3)
+            self.say(f"{name}: the files named for validation are held out ({', '.join(files[:3])}{more})")
+        elif not self.is_split_well and 2 * cut_size < min(sizes.max(), self.cut_size or math.inf):
+            self.cut_size = cut_size
+            self.hold_out(tokenizer)
+        elif self.held_out.all():
+            message = "holds one short text; training and validation need different ones"
+            raise BadInput(Problem(message, name, self.key, "give more text"))
+
+    def check_split(self) -> None:
+        """Warns of a held-out share that is far from the fraction. Raises BadInput when nothing is held out."""
+        share, name = self.held_out_share, self.source.name
+        if not share:
+            message = f"of the documents of the first {self.max_tokens:,} training tokens, none is held out"
+            hint = "give more tokens, a larger validation.fraction, or a tokenizer.file"
+            raise BadInput(Problem(message, name, f"{self.key}.max_tokens", hint))
+        if not self.is_split_well:
+            reason = "it has too few documents for a closer split"
+            self.say(f"warning: {share:.0%} of {name} is held out, not {self.fraction:.0%}: {reason}")
+
+    def texts(self) -> Iterator[Iterator[str]]:
+        """Yields the shards' documents as blocks."""
+        return chain.from_iterable(shard.texts() for shard in self.shards)
+
+    def write_tokens(self, file: BinaryIO, dtype: np.dtype, *, held_out: bool) -> dict[str, int]:
+        """Appends a split's tokens to a file; returns its documents, characters, UTF-8 bytes and tokens."""
+        start, chosen = file.tell(), self.held_out == held_out
+        documents = chain.from_iterable(shard.tokens(dtype) for shard in self.shards)
+        file.writelines(chain.from_iterable(compress(documents, chosen)))
+        return {
+            "documents": int(chosen.sum()),
+            "characters": int(self.index["characters"][chosen].sum()),
+            "bytes": int(self.index["bytes"][chosen].sum()),
+            "tokens": (file.tell() - start) // dtype.itemsize,
+        }
+
+    def text_sha256(self) -> str:
+        """Hashes all documents, each after its length."""
+        digest = hashlib.sha256()
+        for length, blocks in zip(self.index["bytes"], self.texts(), strict=False):
+            digest.update(length.tobytes())
+            for block in blocks:
+                digest.update(block.encode())
+        return digest.hexdigest()
+
+    def split_sha256(self) -> str | None:
+        """Hashes which documents are held out; None where the hashes of their text and the fraction alone say so."""
+        hashes = self.index["rank"] % 1
+        is_default = np.array_equal(self.held_out, hashes < split.default_threshold(hashes, self.fraction))
+        return None if is_default else hashlib.sha256(self.held_out.tobytes()).hexdigest()
+
+
+@dataclass(frozen=True)
+class Shard:
+    """Consecutive documents; `path` is that of the shard's .json, and `empty` counts the documents that were blank."""
+
+    path: Path
+    empty: int
+    tokenizer: str = ""  # a hash, which keeps the files of two tokenizers apart
+
+    def _token_file(self, extension: str) -> Path:
+        return self.path.with_suffix(f".{self.tokenizer}.{extension}")
+
+    def index(self) -> np.ndarray:
+        """Returns the sizes and ranks (documents,), of dtype INDEX."""
+        return np.fromfile(self.path.with_suffix(".index"), INDEX)
+
+    def token_counts(self) -> np.ndarray:
+        """Returns the number of tokens of each document (documents,)."""
+        return np.fromfile(self._token_file("counts"), np.int64)
+
+    def texts(self) -> Iterator[Iterator[str]]:
+        """Yields each document's text as blocks."""
+        with self.path.with_suffix(".text").open(encoding="utf-8", newline="") as file:
+            yield from _documents(file.read, self.index()["characters"])
+
+    def tokens(self, dtype: np.dtype) -> Iterator[Iterator[bytes]]:
+        """Yields each document's tokens as blocks."""
+        with self._token_file("tokens").open("rb") as file:
+            yield from _documents(file.read, self.token_counts() * dtype.itemsize)
+
+    def tokenise(self, encoder: Encoder) -> Shard:
+        """Writes the tokens, unless they are on disk."""
+        tokens_file, counts_file = self._token_file("tokens"), self._token_file("counts")
+        if not cache.checksum_matches(tokens_file, counts_file):
+            counts = array("q")
+            with tokens_file.open("wb") as file:
+                for blocks in self.texts():
+                    counts.append(sum(map(file.write, encoder.document(blocks))) // encoder.dtype.itemsize)
+            write_bytes(counts_file, counts.tobytes())
+            cache.write_checksum(tokens_file, counts_file)
+        return self
+
+
+def _documents(read: Callable[[int], AnyStr], lengths: np.ndarray) -> Iterator[Iterator[AnyStr]]:
+    """Yields a file's documents as blocks. Blocks that are not read before the next document are skipped."""
+    for length in lengths.tolist():
+        blocks = (read(min(BLOCK, length - start)) for start in range(0, length, BLOCK))
+        yield blocks
+        deque(blocks, maxlen=0)
+
+
+def _read_shards(documents: Documents, folder: Path) -> Iterator[Shard]:
+    """Yields all documents in shards; writes them from the first one that is missing or damaged."""
+    folder.mkdir(parents=True, exist_ok=True)
+    position, unread = None, None
+    for number in count():
+        path = folder / f"{number:06d}.json"
+        files = (path, path.with_suffix(".text"), path.with_suffix(".index"))
+        if unread or not cache.checksum_matches(*files):
+            unread = unread or documents(position)
+            write_json(path, _write_shard(unread, path))
+            cache.write_checksum(*files)
+        state = json.loads(path.read_text(encoding="utf-8"))
+        yield Shard(path, state["empty"])
+        if (position := state["position"]) is None:
+            return
+
+
+def _write_shard(documents: Iterator[Document], path: Path) -> dict[str, Any]:
+    """Writes the next documents; returns the number of blank ones and the position to resume at, None at the end."""
+    index, empty, position = [], 0, None
+    with path.with_suffix(".text").open("wb") as file:
+        for document in documents:
+            if blocks := unless_blank(document.blocks):
+                start, characters, digest = file.tell(), 0, split.text_hash()
+                for block in unix_lines(blocks):
+                    data = block.encode()
+                    file.write(data)
+                    digest.update(data)
+                    characters += len(block)
+                index.append((file.tell() - start, characters, split.rank(digest, document.held_out)))
+            else:
+                empty += 1
+            if file.tell() >= SHARD_BYTES and document.position is not None:
+                position = document.position() if callable(document.position) else document.position
+                break
+    write_bytes(path.with_suffix(".index"), np.array(index, INDEX).tobytes())
+    return {"empty": empty, "position": position}
+
+
+def _tokenise(shards: Iterable[Shard], tokenizer: Tokenizer, jobs: int) -> Iterator[Shard]:
+    """Yields the shards in order, each once one of `jobs` processes has tokenised it. Raises RunFailed if one dies."""
+    digest = split.text_hash(tokenizer.to_str().encode()).hexdigest()
+    shards = (replace(shard, tokenizer=digest) for shard in shards)
+    if jobs == 1:
+        encoder = Encoder(tokenizer)
+        yield from (shard.tokenise(encoder) for shard in shards)
+        return
+    context = multiprocessing.get_context("spawn")  # the tokenizer's threads do not survive a fork
+    pool = ProcessPoolExecutor(jobs, context, _start_worker, (tokenizer.to_str(),))
+    pending: deque[Future[Shard]] = deque()
+    try:
+        for shard in shards:  # `pool.map` would read the whole corpus first
+            pending.append(pool.submit(_tokenise_in_worker, shard))
+            if len(pending) > 2 * jobs:
+                yield pending.popleft().result()
+        yield from (future.result() for future in pending)
+    except BrokenProcessPool:
+        hint = "it may have run out of memory: try fewer --jobs; the same command resumes from the finished shards"
+        raise RunFailed(f"a tokeniser process was killed ({hint})") from None
+    finally:
+        pool.shutdown(cancel_futures=True)
+
+
+_encoder: Encoder  # of a worker process
+
+
+def _start_worker(tokenizer: str) -> None:
+    global _encoder
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent gets the signal too, and tells the user
+    os.environ["TOKENIZERS_PARALLELISM"] = "false"  # `jobs` says how many cores to use
+    _encoder = Encoder(Tokenizer.from_str(tokenizer))
+    threading.Thread(target=_exit_with_parent, daemon=True).start()
+
+
+def _exit_with_parent() -> None:
+    """Ends this process when its parent ends, even if that was killed."""
+    parent = multiprocessing.parent_process()
+    assert parent is not None
+    parent.join()
+    os._exit(1)
+
+
+def _tokenise_in_worker(shard: Shard) -> Shard:
+    return shard.tokenise(_encoder)

@@ -1,0 +1,234 @@
+"""Stand-in tasks for a machine without GLUE, made from held-out text in GLUE's shapes. They are not GLUE.
+
+A passage is a sentence of 6 to 12 words, or one of the equal parts of a longer sentence, as lower-case words
+without punctuation, so no capital or full stop reveals a sentence boundary. Each passage or pair is
+used once in a task, with one label only, so training examples can be divided further without a leak.
+"""
+
+import hashlib
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import lru_cache, partial
+from itertools import chain, pairwise
+
+import numpy as np
+
+from actbench.config.corpus import MixtureCorpus
+from actbench.config.schema import Recipe
+from actbench.data.corpus.builtin import cached_documents
+from actbench.data.corpus.split import split_hash
+from actbench.data.keys import keyed_generator
+from actbench.data.tasks.base import Example, Task, TaskData, digest
+from actbench.errors import BadInput, Problem, say
+
+TASKS: dict[str, Task] = {
+    task.name: task
+    for task in (
+        Task("probe_swap", "classification", ("intact", "swapped"), ("accuracy",), stand_in=True),
+        Task("probe_order", "classification", ("exchanged", "follows"), ("accuracy",), stand_in=True),
+        Task("probe_overlap", "regression", (), ("pearson", "spearman"), stand_in=True),
+        Task("probe_shuffle", "classification", ("intact", "shuffled"), ("accuracy",), stand_in=True),
+    )
+}
+"""The tasks by name, shaped like CoLA, RTE, STS-B and again CoLA; a small model learns the last one soonest."""
+
+HOW = {
+    "probe_swap": "a passage as it was, or with two words at most 3 apart exchanged",
+    "probe_order": "two passages that follow one another in the text, in their order or exchanged",
+    "probe_overlap": "a passage, and the same with some words replaced by those of another; the score is "
+    "5 times the share of content words (all but the 100 commonest) in common, as Dice's coefficient",
+    "probe_shuffle": "a passage as it was, or its words in random order",
+}
+
+BUILT_IN_FRACTION = 0.05  # of the built-in documents, as the shipped recipes hold out
+SEED = 0  # of the division into train and dev, and of the labels
+
+_WORDS = range(6, 13)  # in a passage
+_MAX_CHARACTERS = 4_000_000  # of text read: some 60,000 passages
+_DEV_SHARE = 0.2  # of the passages; whole documents, so it may be a little more
+_MIN_EXAMPLES = {"train": 500, "dev": 100}  # with fewer a task's score says nothing about the model
+_SWAP_DISTANCE = 3
+_N_FUNCTION_WORDS = 100
+
+_SENTENCE_END = re.compile(r"(?<=[.!?])[\"')\]]*\s+(?=[\"'(\[]?[A-Z])")
+_CODE = re.compile(r"[<>=|{}\\@$^~#*_`]|://|\w\(")
+_WORD = re.compile(r"[^\W_]+(?:['’-][^\W_]+)*")
+
+Passage = tuple[str, ...]
+Stretch = list[Passage]  # passages that follow one another without a gap
+
+
+def probes_for(recipe: Recipe) -> dict[str, TaskData]:
+    """Returns the tasks from built-in text that a model trained by this recipe has not seen."""
+    parts = recipe.corpus.parts if isinstance(recipe.corpus, MixtureCorpus) else [recipe.corpus]
+    is_trained_on = any(part.source == "builtin" for part in parts)
+    return built_in_probes(recipe.validation.fraction if is_trained_on else BUILT_IN_FRACTION)
+
+
+@lru_cache(maxsize=2)
+def built_in_probes(fraction: float) -> dict[str, TaskData]:
+    """Returns the tasks from those built-in documents that a run with this held-out fraction is not trained on."""
+    share = min(fraction, BUILT_IN_FRACTION)
+    return build_probes(text for text in cached_documents(say) if split_hash(text) < share)
+
+
+def build_probes(documents: Iterable[str]) -> dict[str, TaskData]:
+    """Returns the tasks, by name, from `documents` that no model was trained on.
+
+    The same documents give the same examples. `train` and `evaluation["dev"]` share no document and no
+    passage, even one that occurs in two documents. 250,000 characters give 1,500 to 3,000 training examples per task
+    and a quarter as many for dev; reading stops after 4,000,000.
+    Raises BadInput where there is too little text.
+    """
+    by_split = _split(documents)
+    counts = Counter(word for stretch in by_split["train"] for passage in stretch for word in passage)
+    ranked = sorted(counts, key=lambda word: (-counts[word], word))
+    makers: dict[str, Callable[[list[Stretch], np.random.Generator], list[Example]]] = {
+        "probe_swap": partial(_altered, _swapped),
+        "probe_order": _order,
+        "probe_overlap": partial(_overlap, frozenset(ranked[:_N_FUNCTION_WORDS])),
+        "probe_shuffle": partial(_altered, _shuffled),
+    }
+    tasks = {}
+    for name, make in makers.items():
+        splits = {split: make(stretches, keyed_generator(name, SEED, split)) for split, stretches in by_split.items()}
+        if any(len(splits[split]) < minimum for split, minimum in _MIN_EXAMPLES.items()):
+            sizes = ", ".join(f"{len(examples)} {split}" for split, examples in splits.items())
+            minimum = ", ".join(f"{n} {split}" for split, n in _MIN_EXAMPLES.items())
+            message = f"too little held-out text for {name}: it gives {sizes} examples, needed: {minimum}"
+            hint = "use a corpus with more text, more documents or a larger held-out fraction"
+            raise BadInput(Problem(message, hint=hint))
+        facts = {
+            "task": name,
+            "source": "stand-in made from held-out text, not a public benchmark",
+            "how": HOW[name],
+            "seed": SEED,
+            "subset": False,
+            "splits": {split: {"rows": len(rows), "examples_sha256": digest(rows)} for split, rows in splits.items()},
+        }
+        tasks[name] = TaskData(TASKS[name], splits["train"], {"dev": splits["dev"]}, facts)
+    return tasks
+
+
+def _split(documents: Iterable[str]) -> dict[str, list[Stretch]]:
+    """Returns the passages of whole documents for training and for evaluation, each passage once."""
+    characters, texts = 0, set()
+    for text in documents:
+        texts.add(text)
+        characters += len(text)
+        if characters >= _MAX_CHARACTERS:
+            break
+    ranked = sorted(texts, key=lambda text: hashlib.sha256(f"{SEED}/{text}".encode()).digest())
+    by_document = [list(_stretches(text)) for text in ranked]
+    limit = _DEV_SHARE * sum(len(stretch) for stretches in by_document for stretch in stretches)
+    train: list[Stretch] = []
+    dev: list[Stretch] = []
+    n_dev = 0
+    for stretches in by_document:
+        size = sum(map(len, stretches))
+        if n_dev < limit and n_dev + size <= 1.5 * limit:  # a document that is too large goes to training
+            dev += stretches
+            n_dev += size
+        else:
+            train += stretches
+    seen: set[Passage] = set()
+    return {"train": _unseen(train, seen), "dev": _unseen(dev, seen)}
+
+
+def _unseen(stretches: list[Stretch], seen: set[Passage]) -> list[Stretch]:
+    """Removes passages that were seen, which breaks their stretches in two, and adds the others to `seen`."""
+    unseen: list[Stretch] = []
+    for stretch in stretches:
+        unseen.append([])
+        for passage in stretch:
+            if passage in seen:
+                unseen.append([])
+            else:
+                unseen[-1].append(passage)
+                seen.add(passage)
+    return [stretch for stretch in unseen if stretch]
+
+
+def _stretches(text: str) -> Iterator[Stretch]:
+    """Yields each paragraph's stretches of passages. A sentence that is too short or not prose ends one."""
+    for paragraph in re.split(r"\n\s*\n", text):
+        stretch: Stretch = []
+        for sentence in [*_SENTENCE_END.split(" ".join(paragraph.split())), ""]:
+            if passages := _passages(sentence):
+                stretch += passages
+            elif stretch:
+                yield stretch
+                stretch = []
+
+
+def _passages(sentence: str) -> list[Passage]:
+    """Cuts a sentence into equal parts of 6 to 12 words; returns none if it is too short or not prose."""
+    words = [word.lower() for word in _WORD.findall(sentence)]
+    is_prose = sentence.endswith((".", "!", "?", '"', ")")) and not _CODE.search(sentence)
+    if not is_prose or len(words) < _WORDS.start or sum(word.isalpha() for word in words) < 0.8 * len(words):
+        return []
+    n_parts = -(-len(words) // (_WORDS.stop - 1))
+    cuts = [len(words) * i // n_parts for i in range(n_parts + 1)]
+    parts = [tuple(words[start:end]) for start, end in pairwise(cuts)]
+    return parts if all(len(set(part)) > len(part) // 2 for part in parts) else []
+
+
+def _balanced(n: int, random: np.random.Generator) -> np.ndarray:
+    """Returns `n` labels in random order, as many 0 as 1."""
+    return random.permutation(np.arange(n) % 2)
+
+
+def _altered(
+    alter: Callable[[Passage, np.random.Generator], Sequence[str]],
+    stretches: list[Stretch],
+    random: np.random.Generator,
+) -> list[Example]:
+    """Returns every passage, half of them altered and labelled 1."""
+    passages = [*chain.from_iterable(stretches)]
+    labels = _balanced(len(passages), random)
+    return [
+        Example(" ".join(alter(passage, random) if label else passage), None, float(label))
+        for passage, label in zip(passages, labels, strict=True)
+    ]
+
+
+def _swapped(passage: Passage, random: np.random.Generator) -> Sequence[str]:
+    """Exchanges two different words that are at most 3 apart."""
+    places = range(len(passage))
+    pairs = [(i, j) for i in places for j in places[i + 1 : i + _SWAP_DISTANCE + 1] if passage[i] != passage[j]]
+    i, j = pairs[random.integers(len(pairs))]
+    words = list(passage)
+    words[i], words[j] = words[j], words[i]
+    return words
+
+
+def _shuffled(passage: Passage, random: np.random.Generator) -> Sequence[str]:
+    """Returns the words in a random order that differs from the original."""
+    words = passage
+    while words == passage:
+        words = tuple(passage[i] for i in random.permutation(len(passage)))
+    return words
+
+
+def _order(stretches: list[Stretch], random: np.random.Generator) -> list[Example]:
+    pairs = [(" ".join(a), " ".join(b)) for stretch in stretches for a, b in pairwise(stretch)]
+    labels = _balanced(len(pairs), random)
+    return [Example(a, b, 1.0) if label else Example(b, a, 0.0) for (a, b), label in zip(pairs, labels, strict=True)]
+
+
+def _overlap(function_words: frozenset[str], stretches: list[Stretch], random: np.random.Generator) -> list[Example]:
+    """Returns pairs of equally long texts with scores spread over 0 to 5, STS-B's scale."""
+    passages = [*chain.from_iterable(stretches)]
+    shares = (random.permutation(len(passages)) + 0.5) / max(len(passages), 1)  # of words that stay
+    ring = random.permutation(len(passages))  # each passage takes words from the next one in the ring
+    examples = []
+    for number, donor, share in zip(ring, np.roll(ring, -1), shares, strict=True):
+        passage = passages[number]
+        other = np.resize(passages[donor], len(passage))  # repeated where it is shorter
+        mixed = tuple(np.where(random.random(len(passage)) < share, passage, other).tolist())
+        contents = [set(words) - function_words for words in (passage, mixed)]
+        if len(contents[0]) > 1:  # otherwise there is next to nothing to have in common
+            common = 2 * len(contents[0] & contents[1]) / (len(contents[0]) + len(contents[1]))
+            examples.append(Example(" ".join(passage), " ".join(mixed), 5 * common))
+    return examples

@@ -1,0 +1,283 @@
+"""One's own labelled table as a task: one or two texts and a label in each row, in any format of `file_formats`."""
+
+import hashlib
+import re
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from actbench.config.table import TableSection
+from actbench.data.file_formats import Row, find_columns, parse_rows, read_rows, text_of
+from actbench.data.tasks import glue, probes, squad
+from actbench.data.tasks.base import Example, Task, TaskData, digest, file_facts, split_files
+from actbench.data.tasks.labels import Cell, Labels, find_labels
+from actbench.errors import BadInput, Problem, nearest
+
+# The usual names of columns, as `_plain` spells them.
+PAIRS = (
+    ("sentence1", "sentence2"),
+    ("sentencea", "sentenceb"),
+    ("text1", "text2"),
+    ("texta", "textb"),
+    ("text", "textpair"),
+    ("premise", "hypothesis"),
+    ("question1", "question2"),
+    ("question", "sentence"),
+    ("question", "passage"),
+    ("query", "document"),
+    ("query", "passage"),
+)
+TEXTS = ("text", "sentence", "review", "reviewtext", "content", "comment", "commenttext", "tweet", "message", "body")
+LABELS = (
+    *("label", "labels", "goldlabel", "class", "category", "target", "sentiment", "intent", "isduplicate"),
+    *("score", "similarity", "similarityscore", "relatedness", "relatednessscore", "rating", "stars"),
+)
+ROW_NUMBERS = ("", "id", "idx", "index", "unnamed0", "indexlevel0")
+
+BUILT_IN = (*glue.TASKS, *probes.TASKS, *squad.TASKS)
+MAX_NAME = 40  # characters, as it is part of a folder's name
+HELD_OUT_EVERY = 5  # without a validation file, every fifth text is held out
+MAX_SHOWN = 10  # classes in a message
+
+
+@dataclass(frozen=True)
+class LabelledRow:
+    """A row's one or two texts, and its label as it is written."""
+
+    texts: tuple[str, ...]
+    label: Cell
+
+
+def table_name(table: TableSection) -> str:
+    """Returns the task's name: the given one, or the file's or folder's. It is never that of a published task."""
+    path = Path(table.data).absolute()
+    name = re.sub(r"\.\w+(\.gz|\.zst)?$", "", path.name)
+    if re.fullmatch(r"train(-\d+-of-\d+.*)?", name, re.IGNORECASE):
+        name = path.parent.name
+    name = re.sub(r"\W+", "-", (table.name or name).lower())[:MAX_NAME].strip("-") or "table"
+    if _plain(name) in map(_plain, (*BUILT_IN, "glue")):
+        return f"own-{_plain(name)}"
+    return name
+
+
+def load_table(table: TableSection) -> TaskData[Example]:
+    """Reads a table as a task, whose evaluation set is the validation file or else a fifth of the rows.
+
+    Raises BadInput, naming file and line, for columns that cannot be found and for a row without a usable label.
+    """
+    files = _files(table)
+    text_columns, label_column = choose_columns(files["train"][0], table.text, table.label)
+    rows = {split: _read(paths, text_columns, label_column) for split, paths in files.items()}
+    labels = find_labels([row.label for row in rows["train"]], _plain(label_column), table.kind)
+    splits = {split: _examples(rows[split], labels) for split in rows}
+    if "dev" not in splits:
+        splits["train"], splits["dev"] = _hold_out(splits["train"], table.data)
+    name = table_name(table)
+    if labels.classes:
+        task = Task(name, "classification", labels.classes, ("accuracy", "macro_f1"))
+    else:
+        task = Task(name, "regression", (), ("pearson", "spearman"))
+    facts: dict[str, Any] = {
+        "source": "table",
+        "task": name,
+        "subset": False,
+        "columns": {"text": list(text_columns), "label": label_column},
+        "held_out": "dev" not in files,
+        "splits": {split: _facts(files.get(split, files["train"]), splits[split], labels) for split in splits},
+    }
+    if not labels.classes:
+        facts["score"] = {"mean": labels.mean, "sd": labels.sd}
+    return TaskData(task, splits["train"], {"dev": splits["dev"]}, facts)
+
+
+def describe_table(data: TaskData[Example]) -> list[str]:
+    """Returns lines that tell the user how the table was understood."""
+    task, columns, dev = data.task, data.facts["columns"], data.evaluation["dev"]
+    counts = Counter(int(example.label) for example in (*data.train, *dev))
+    classes = [f"{name} {counts[index]:,}" for index, name in enumerate(task.labels[:MAX_SHOWN])]
+    if len(task.labels) > MAX_SHOWN:
+        classes.append("...")
+    label = f"{len(task.labels)} classes ({', '.join(classes)})" if task.labels else "a score"
+    source = "held out from the table" if data.facts["held_out"] else f"of {data.facts['splits']['dev']['file']}"
+    texts = " and ".join(f"'{column}'" for column in columns["text"])
+    lines = [
+        f"{task.name}: text in {texts}, {label} in '{columns['label']}'",
+        f"{task.name}: {len(data.train):,} training rows; scored on {len(dev):,} rows {source}",
+    ]
+    if rare := [name for index, name in enumerate(task.labels) if counts[index] == 1]:
+        lines.append(f"warning: {task.name}: classes with one row, perhaps misspelt: {', '.join(rare[:MAX_SHOWN])}")
+    for name in labels_of(task, data.facts).placeholders:
+        lines.append(f"warning: {task.name}: '{name}' is learnt as a class; if it means no label, remove its rows")
+    known = {(example.text_a, example.text_b) for example in data.train}
+    if n_seen := sum((example.text_a, example.text_b) in known for example in dev):
+        lines.append(f"warning: {task.name}: training rows have the same text as {n_seen:,} of the scored rows")
+    return lines
+
+
+def labels_of(task: Task, facts: Mapping[str, Any]) -> Labels:
+    """Returns the classes or the scale of the score, from the task and the data's facts that a run recorded."""
+    return Labels(task.labels, **facts.get("score", {}))
+
+
+def read_labelled(file: Path, task: Task, facts: Mapping[str, Any]) -> tuple[list[Example], dict[str, Any]]:
+    """Reads more rows with the columns and labels of a table that a run has learned; also returns facts on them."""
+    labels, columns = labels_of(task, facts), facts["columns"]
+    examples = _examples(_read([file], columns["text"], columns["label"]), labels)
+    return examples, _facts([file], examples, labels)
+
+
+def read_unlabelled(file: Path, facts: Mapping[str, Any]) -> list[Example]:
+    """Reads the texts of rows with the columns of a table that a run has learned."""
+    _first_row(file)
+    texts, _ = parse_rows(file, partial(_texts, facts["columns"]["text"]))
+    return [_example(each, 0.0) for each in texts]
+
+
+def own_table_in(task: str, data: Path) -> Path | None:
+    """Returns the folder of a GLUE task if it holds a table of the same shape with other columns than GLUE's."""
+    layout = glue.LAYOUTS[task]
+    try:
+        folder = glue.task_folder(task, data)
+        file = split_files(folder, "train", "train.tsv")[0]
+        texts, _ = choose_columns(file, None, None)
+    except BadInput:  # which reading it as GLUE reports
+        return None
+    is_glue = texts in (layout.texts, layout.hub_texts)
+    return None if is_glue or len(texts) != len(layout.texts) else folder
+
+
+def choose_columns(file: Path, texts: Sequence[str] | None, label: str | None) -> tuple[tuple[str, ...], str]:
+    """Returns the columns of the texts and of the label, in lower case: those given, or else those with usual names.
+
+    Raises BadInput if a given column is missing, and if there is none or more than one to choose.
+    """
+    columns = [name.lower() for name in _first_row(file)]
+    texts = [_given(name, columns, file) for name in texts or ()]
+    if label is None:
+        label = _usual([name for name in columns if name not in texts], LABELS, "label", file)
+    label = _given(label, columns, file)
+    if label in texts:
+        raise BadInput(Problem(f"the column '{label}' cannot be both text and label", str(file)))
+    if texts:
+        return tuple(texts), label
+    candidates = [name for name in columns if name != label]
+    others = {_plain(name): name for name in candidates if _plain(name) not in ROW_NUMBERS}
+    for first, second in PAIRS:
+        if first in others and second in others:
+            return (others[first], others[second]), label
+    if len(others) == 1:
+        return tuple(others.values()), label
+    return (_usual(candidates, TEXTS, "text", file),), label
+
+
+def _usual(columns: Collection[str], usual: Sequence[str], role: str, file: Path) -> str:
+    """Returns the column that is named as its role, or else the only one with a usual name."""
+    candidates = [role] if role in columns else [name for name in columns if _plain(name) in usual]
+    if len(candidates) == 1:
+        return candidates[0]
+    hint = f"name it with --{role}, in a study with {role}"
+    if candidates:
+        raise BadInput(Problem(f"the {role} may be in {' or '.join(candidates)}", str(file), hint=hint))
+    hint += "; the first row must name the columns, which are separated by tabs, in a .csv by commas"
+    raise BadInput(Problem(f"no {role} among the columns {', '.join(columns)[:300]}", str(file), hint=hint))
+
+
+def _given(name: str, columns: Sequence[str], file: Path) -> str:
+    if name.strip().lower() not in columns:
+        raise BadInput(Problem(f"no column '{name}'", str(file), hint=nearest(name, columns)))
+    return name.strip().lower()
+
+
+def _plain(name: str) -> str:
+    """Returns a name in lower case without punctuation, so that "Sentence 1" and "sentence_1" are the same."""
+    return re.sub(r"[\W_]", "", name.lower())
+
+
+def _first_row(file: Path) -> Row:
+    row = next(read_rows(file), None)
+    if row is None:
+        raise BadInput(Problem("the file has no rows", str(file)))
+    if not row:
+        hint = "the first row must name the columns, and a text with the separator in it needs quotes"
+        raise BadInput(Problem(row.fault or "an empty row", row.where, hint=hint))
+    return row
+
+
+def _files(table: TableSection) -> dict[str, list[Path]]:
+    """Returns the files of the split "train", and those of "dev" if there are any."""
+    data = Path(table.data)
+    files = {"train": [data], "dev": []}
+    if data.is_dir():
+        files["train"] = split_files(data, "train", "train.tsv")
+        files["dev"] = split_files(data, "dev", "dev.tsv", required=False)
+    if table.validation is not None:
+        files["dev"] = [Path(table.validation)]
+    return {split: paths for split, paths in files.items() if paths}
+
+
+def _read(files: Iterable[Path], text_columns: Sequence[str], label_column: str) -> list[LabelledRow]:
+    def parse(row: Row) -> LabelledRow:
+        texts, label = _texts(text_columns, row), _label(label_column, row)
+        if not any(texts):  # as in a row of totals
+            raise ValueError(f"no text under {text_columns[0]}")
+        if (texts[0].lower(), label.lower()) == (text_columns[0], label_column):
+            raise ValueError("the names of the columns again, as in files that were joined")
+        return LabelledRow(texts, (label, row.where))
+
+    rows = []
+    for file in files:
+        _first_row(file)
+        rows += parse_rows(file, parse)[0]
+    return rows
+
+
+def _texts(columns: Sequence[str], row: Row) -> tuple[str, ...]:
+    return tuple(text_of(row, column).strip() for column in find_columns(row, columns))
+
+
+def _label(column: str, row: Row) -> str:
+    find_columns(row, [column])
+    value = row[column]
+    if isinstance(value, list | dict):
+        raise ValueError(f"several labels under {column}, but a row can have only one")
+    text = "" if value is None else str(value).strip()
+    if not text:
+        raise ValueError(f"no label under {column}")
+    return text
+
+
+def _examples(rows: Iterable[LabelledRow], labels: Labels) -> list[Example]:
+    return [_example(row.texts, labels.target(row.label)) for row in rows]
+
+
+def _example(texts: Sequence[str], label: float) -> Example:
+    return Example(texts[0], texts[1] if len(texts) > 1 else None, label)
+
+
+def _hold_out(examples: Sequence[Example], where: str) -> tuple[list[Example], list[Example]]:
+    """Splits off a fifth of the texts, evenly over the labels. Rows with the same text stay together.
+
+    Which texts those are depends neither on a seed nor on the order of the rows.
+    """
+
+    def text_hash(example: Example) -> bytes:
+        return hashlib.sha256(repr((example.text_a, example.text_b)).encode()).digest()
+
+    by_label = sorted((example.label, text_hash(example)) for example in examples)
+    hashes = list(dict.fromkeys(hashed for _, hashed in by_label))
+    if len(hashes) < 2 * HELD_OUT_EVERY:
+        message = f"{len(hashes)} different texts are too few to hold some out"
+        raise BadInput(Problem(message, where, hint="give more rows, or --validation FILE"))
+    held_out = set(hashes[HELD_OUT_EVERY // 2 :: HELD_OUT_EVERY])
+    train = [example for example in examples if text_hash(example) not in held_out]
+    dev = [example for example in examples if text_hash(example) in held_out]
+    return train, dev
+
+
+def _facts(files: Sequence[Path], examples: Sequence[Example], labels: Labels) -> dict[str, Any]:
+    """Returns facts on a split. Its hash names runs, so it covers what the labels mean: a run keeps that too."""
+    content = repr((labels.classes, labels.mean, labels.sd, digest(examples)))
+    return file_facts(files) | {"rows": len(examples), "examples_sha256": hashlib.sha256(content.encode()).hexdigest()}

@@ -1,0 +1,1 @@
+"""From documents to batches: tokenizers, packed tokens, their order and their masks."""

@@ -1,0 +1,333 @@
+"""Packed tokens as batches: samples, their order and their masks are a function of (seed, step) alone.
+
+So a resumed run seeks its next batch and never replays those before it.
+
+Shapes: B batch, T sequence length, M masked positions per sequence.
+"""
+
+import math
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from itertools import count, islice
+from pathlib import Path
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from actbench.config.schema import Recipe
+from actbench.data.corpus.split import TOLERANCE, validation_files
+from actbench.data.keys import keyed_generator, keyed_generators
+from actbench.data.tokens.order import Computed, shuffled_index
+from actbench.data.tokens.packing import TokenData
+from actbench.data.tokens.token_files import FileTokens, Packed
+from actbench.data.tokens.tokenizer import encoder_specials, end_of_text_id, load
+from actbench.errors import BadInput, Problem
+
+Batch = dict[str, Tensor]
+Key = tuple[object, ...]  # seeds a sequence's random numbers
+BLOCK = 2048  # sequences per mixture block, divided among the parts by weight
+
+
+@dataclass(frozen=True)
+class Masking:
+    """BERT's masking (Devlin et al. 2019, section 3.1): 80 % become [MASK], 10 % a random token, 10 % stay."""
+
+    fraction: float
+    mask_id: int
+    vocab_size: int
+
+    def count(self, n_tokens: int) -> int:
+        """Returns how many of the tokens are masked, at least one."""
+        return max(1, round(self.fraction * n_tokens))
+
+    def apply(self, tokens: np.ndarray, keys: Sequence[Key]) -> tuple[np.ndarray, np.ndarray]:
+        """Returns the tokens (B, T) with masks, and the masked positions (B, M), ascending. Each row has its key."""
+        B, T = tokens.shape
+        M = self.count(T)
+        positions, random_tokens = np.empty((2, B, M), dtype=np.int64)
+        draws = np.empty((B, M))
+        # Only the random numbers are made row by row: a GPU would wait for more.
+        for row, random in enumerate(keyed_generators(("mask", *key) for key in keys)):
+            positions[row] = random.permutation(T)[:M]
+            draws[row] = random.random(M)
+            random_tokens[row] = random.integers(0, self.vocab_size, M)
+        positions.sort(axis=1)
+        rows = np.arange(B)[:, None]
+        replaced = np.where(draws < 0.8, self.mask_id, random_tokens)
+        masked = tokens.copy()
+        masked[rows, positions] = np.where(draws < 0.9, replaced, tokens[rows, positions])
+        return masked, positions
+
+
+@dataclass(frozen=True)
+class MaskedSequences:
+    """[CLS] tokens [SEP], with masks: {"tokens" (B, T), "masked" (B, M) positions, "targets" (B, M)}.
+
+    `offsets` are where sequences start in the packed tokens; with None, sequences are consecutive.
+    """
+
+    tokens: Packed
+    length: int
+    cls_id: int
+    sep_id: int
+    masking: Masking
+    offsets: np.ndarray | None = None
+
+    @property
+    def starts(self) -> np.ndarray | range:
+        """The start offset of each sequence in the packed tokens."""
+        size = self.length - 2
+        return range(0, len(self.tokens) - size + 1, size) if self.offsets is None else self.offsets
+
+    def __len__(self) -> int:
+        return len(self.starts)
+
+    def batch(self, samples: np.ndarray, keys: Sequence[Key]) -> Batch:
+        """Returns the batch of those samples, each masked by its key."""
+        original = _windows(self.tokens, self.starts, samples, self.length - 2)
+        tokens = np.empty((len(samples), self.length), dtype=np.int64)
+        tokens[:, 0], tokens[:, -1] = self.cls_id, self.sep_id
+        tokens[:, 1:-1], positions = self.masking.apply(original, keys)
+        batch = {"tokens": tokens, "masked": positions + 1, "targets": np.take_along_axis(original, positions, axis=1)}
+        return {name: torch.from_numpy(values) for name, values in batch.items()}
+
+
+@dataclass(frozen=True)
+class CausalSequences:
+    """Each token predicts the next: {"tokens" (B, T), "targets" (B, T)}; `offsets` as in MaskedSequences.
+
+    With a `separator`, the token between documents, a batch also has "documents" (B, T): the index of each token's
+    document within its sequence. A separator belongs to the next document, whose first token it predicts.
+    """
+
+    tokens: Packed
+    length: int
+    separator: int | None = None
+    offsets: np.ndarray | None = None
+
+    @property
+    def starts(self) -> np.ndarray | range:
+        """The start offset of each sequence in the packed tokens."""
+        return range(0, len(self.tokens) - self.length, self.length) if self.offsets is None else self.offsets
+
+    def __len__(self) -> int:
+        return len(self.starts)
+
+    def batch(self, samples: np.ndarray, keys: Sequence[Key]) -> Batch:
+        """Returns the batch of those samples, in which nothing is random."""
+        window = torch.from_numpy(_windows(self.tokens, self.starts, samples, self.length + 1))
+        batch = {"tokens": window[:, :-1].contiguous(), "targets": window[:, 1:].contiguous()}
+        if self.separator is not None:
+            batch["documents"] = (batch["tokens"] == self.separator).cumsum(1)
+        return batch
+
+
+Sequences = MaskedSequences | CausalSequences
+
+
+def _windows(tokens: Packed, starts: np.ndarray | range, samples: np.ndarray, size: int) -> np.ndarray:
+    """Returns `size` tokens from the start of each sample (B,) on, as int64 (B, size)."""
+    firsts = [starts[sample] for sample in samples.tolist()]
+    if isinstance(tokens, FileTokens):
+        return np.stack([np.asarray(tokens[first : first + size], dtype=np.int64) for first in firsts])
+    return np.asarray(tokens[np.array(firsts)[:, None] + np.arange(size)], dtype=np.int64)
+
+
+class Shuffled:
+    """An endless order of n samples, reshuffled every epoch."""
+
+    def __init__(self, n: int, *key: object):
+        self._n, self._key = n, key
+        self._epoch, self._order = -1, np.empty(0, dtype=np.int64)
+
+    def at(self, position: int) -> tuple[int, int]:
+        """Returns the epoch and the sample at a position in the order."""
+        epoch, index = divmod(position, self._n)
+        if epoch != self._epoch:
+            self._epoch, self._order = epoch, keyed_generator("order", *self._key, epoch).permutation(self._n)
+        return epoch, int(self._order[index])
+
+
+class Mixed:
+    """An endless order of a mixture's samples, drawn by weight; `lengths` are the sample counts of the parts.
+
+    Each block of BLOCK samples contains every part in proportion to its weight, so the number of samples drawn from a
+    part so far depends only on the position (as in Levanter's mixtures). Raises BadInput for a part with no sequences
+    or a negligible weight.
+    """
+
+    def __init__(self, lengths: Sequence[int], weights: Sequence[float], seed: int):
+        self.lengths, self.counts, self._seed = list(lengths), _block_counts(weights), seed
+        for number, (length, n) in enumerate(zip(lengths, self.counts, strict=True)):
+            if not length:
+                raise _part_too_small(number, "its training text is shorter than one sequence")
+            if not n:
+                raise _part_too_small(number, f"its weight is less than one in {2 * BLOCK:,}")
+        self._part_offsets = np.cumsum([0, *lengths])
+        self._parts = [Shuffled(length, seed, "part", number) for number, length in enumerate(lengths)]
+        self._block = lru_cache(maxsize=2)(self._block_order)
+
+    def at(self, position: int) -> tuple[int, int]:
+        """Returns the part's epoch and the sample at a position in the order."""
+        block, index = divmod(position, BLOCK)
+        parts, ranks = self._block(block)
+        part = int(parts[index])
+        epoch, sample = self._parts[part].at(block * self.counts[part] + int(ranks[index]))
+        return epoch, int(self._part_offsets[part]) + sample
+
+    def samples_before(self, position: int) -> list[int]:
+        """Returns how many samples of each part precede a position."""
+        block, index = divmod(position, BLOCK)
+        in_block = np.bincount(self._block(block)[0][:index], minlength=len(self.counts))
+        return [block * n + int(more) for n, more in zip(self.counts, in_block, strict=True)]
+
+    def _block_order(self, block: int) -> tuple[np.ndarray, np.ndarray]:
+        """Returns the part at each position of a block, and the count of its earlier occurrences in that block."""
+        numbers = np.repeat(np.arange(len(self.counts)), self.counts)
+        parts = keyed_generator("mixture", self._seed, block).permutation(numbers)
+        ranks = np.empty_like(parts)
+        for number, n in enumerate(self.counts):
+            ranks[parts == number] = np.arange(n)
+        return parts, ranks
+
+
+def _block_counts(weights: Sequence[float]) -> list[int]:
+    """Returns how many of BLOCK samples each part gives; weights add up to 1, and the largest remainders round up."""
+    exact = [weight * BLOCK for weight in weights]
+    counts = [int(n) for n in exact]
+    by_remainder = sorted(range(len(exact)), key=lambda number: counts[number] - exact[number])
+    for number in by_remainder[: BLOCK - sum(counts)]:
+        counts[number] += 1
+    return counts
+
+
+def without_repeats(lengths: Sequence[int], weights: Sequence[float]) -> list[int]:
+    """Returns the samples per part of the largest weighted mixture that repeats no sample.
+
+    Raises BadInput for an empty part.
+    """
+    if 0 in lengths:
+        raise _part_too_small(list(lengths).index(0), "its held-out text is shorter than one sequence")
+    total = min(length / weight for length, weight in zip(lengths, weights, strict=True))
+    return [max(1, int(total * weight + 1e-9)) for weight in weights]
+
+
+def _part_too_small(part: int, message: str) -> BadInput:
+    return BadInput(Problem(message, key=f"corpus.parts.{part}", hint="give more text, or leave the part out"))
+
+
+class TrainingStream:
+    """Endless batches. Batch number p holds samples p*B .. p*B + B - 1 of an order."""
+
+    def __init__(self, sequences: Sequences, batch_size: int, seed: int, order: Mixed | None = None):
+        if len(sequences) < batch_size:
+            message = f"the training text gives {len(sequences)} sequences, fewer than one batch of {batch_size}"
+            raise BadInput(Problem(message, hint="use more text, shorter sequences or smaller batches"))
+        self.sequences, self.batch_size, self.seed = sequences, batch_size, seed
+        # Token files may hold billions of sequences, too many for Shuffled's table.
+        shuffled = Computed if isinstance(sequences.tokens, FileTokens) else Shuffled
+        self.order = order or shuffled(len(sequences), seed)
+        self._rows = range(batch_size)
+
+    def take_part(self, part: int, parts: int) -> None:
+        """Restricts each batch to its rows for process number `part` of `parts`, which must divide the batch."""
+        n_rows = self.batch_size // parts
+        self._rows = range(part * n_rows, (part + 1) * n_rows)
+
+    def __iter__(self) -> Iterator[Batch]:
+        return map(self.batch, count())
+
+    def batch(self, number: int) -> Batch:
+        """Returns a batch by its number, in any order."""
+        drawn = [self.order.at(number * self.batch_size + row) for row in self._rows]
+        samples = np.array([sample for _, sample in drawn])
+        return self.sequences.batch(samples, [(self.seed, epoch, sample) for epoch, sample in drawn])
+
+
+def fixed_batches(sequences: Sequences, batch_size: int, limit: int | None = None) -> Iterator[Batch]:
+    """Yields up to `limit` sequences spread over the text. Selection, order and masks are the same for every run.
+
+    No sequence is dropped: the last batch may be smaller.
+    """
+    order = islice(_fixed_order(sequences), limit)
+    while samples := list(islice(order, batch_size)):
+        yield sequences.batch(np.array(samples), [("fixed", sample) for sample in samples])
+
+
+def _fixed_order(sequences: Sequences) -> Iterable[int]:
+    n = len(sequences)
+    if isinstance(sequences.tokens, FileTokens):
+        return (shuffled_index(index, n, "fixed order") for index in range(n))
+    return map(int, keyed_generator("fixed order").permutation(n))
+
+
+@dataclass(frozen=True)
+class Split:
+    """Training and held-out sequences; `order` is that of a mixture's training sequences."""
+
+    train: Sequences
+    validation: Sequences
+    order: Mixed | None = None
+
+
+def sequences_for(recipe: Recipe, data: TokenData) -> Split:
+    """Cuts both splits into sequences. A mixture validates on its largest weighted sample without repeats.
+
+    Raises BadInput when the tokenizer does not suit the model, or a split is shorter than one sequence.
+    """
+    train, validation = (cut(recipe, data.tokenizer_file, tokens) for tokens in (data.train, data.validation))
+    if "parts" not in data.facts:
+        if len(validation) == 0:
+            sizes = f"{len(data.validation):,} tokens, and batch.length is {recipe.batch.length:,}"
+            message = f"the held-out text is shorter than one sequence: it has {sizes}"
+            raise BadInput(Problem(message, hint=_how_to_hold_out_more(recipe, data)))
+        return Split(train, validation)
+    starts = _starts_by_part(train, data.spans("train"))
+    held_out = _starts_by_part(validation, data.spans("validation"))
+    counts = without_repeats([*map(len, held_out)], data.weights)
+    offsets = np.concatenate([part[:n] for part, n in zip(held_out, counts, strict=True)])
+    order = Mixed([*map(len, starts)], data.weights, recipe.seed)
+    return Split(replace(train, offsets=np.concatenate(starts)), replace(validation, offsets=offsets), order)
+
+
+def _how_to_hold_out_more(recipe: Recipe, data: TokenData) -> str:
+    """Returns a hint, which names a fraction only if that holds out a sequence and leaves a batch to train on."""
+    files = data.facts["corpus"].get("files", ())
+    if validation_files([Path(file["path"]) for file in files]):
+        return "give a longer validation file, or lower batch.length"
+    n_tokens, per_sequence = len(data.train) + len(data.validation), recipe.batch.length + 1
+    per_batch = recipe.batch.sequences // recipe.batch.accumulate * per_sequence
+    # Whole documents are held out, so their share may miss the fraction by the tolerance, either way.
+    fraction = math.ceil(100 * TOLERANCE * per_sequence / n_tokens) / 100
+    if recipe.validation.fraction < fraction < 0.5 and n_tokens * (1 - TOLERANCE * fraction) >= per_batch:
+        return f"raise validation.fraction to {fraction:g}, or lower batch.length"
+    more = "raise corpus.max_tokens" if getattr(recipe.corpus, "max_tokens", None) else "give more text"
+    return f"all the text has {n_tokens:,} tokens: {more}, or lower batch.length"
+
+
+def _starts_by_part(sequences: Sequences, spans: Sequence[slice]) -> list[np.ndarray]:
+    """Returns the sequence start offsets of each part of a mixture. No sequence spans two parts."""
+    parts = (replace(sequences, tokens=sequences.tokens[span]) for span in spans)
+    return [span.start + np.array(part.starts, dtype=np.int64) for span, part in zip(spans, parts, strict=True)]
+
+
+def cut(recipe: Recipe, tokenizer_file: Path, tokens: Packed) -> Sequences:
+    """Returns packed tokens (1-D) as sequences: masked for BERT, causal for GPT."""
+    length = recipe.batch.length
+    if recipe.model.family == "gpt" and not recipe.batch.separate_documents:
+        return CausalSequences(tokens, length)
+    tokenizer = load(tokenizer_file)
+    if recipe.model.family == "gpt":
+        separator = end_of_text_id(tokenizer)
+        if separator is None:
+            message = "only a tokenizer with an end-of-text token keeps documents apart"
+            raise BadInput(Problem(message, key="batch.separate_documents", hint="tokenizer.kind: byte_bpe"))
+        return CausalSequences(tokens, length, separator)
+    _, _, cls, sep, mask = map(tokenizer.token_to_id, encoder_specials(tokenizer))
+    if cls is None or sep is None or mask is None:
+        message = "a BERT needs a tokenizer with [CLS], [SEP] and [MASK]"
+        raise BadInput(Problem(message, hint="tokenizer.kind: wordpiece"))
+    masking = Masking(recipe.model.mask_fraction, mask, tokenizer.get_vocab_size())
+    return MaskedSequences(tokens, length, cls, sep, masking)

@@ -1,0 +1,112 @@
+"""Encodes documents of any length to tokens: in blocks that are cut between words, and with a cache of words."""
+
+import re
+from array import array
+from collections.abc import Iterable, Iterator
+
+import numpy as np
+from tokenizers import Tokenizer, models, normalizers, pre_tokenizers
+
+from actbench.data.tokens.tokenizer import end_of_text_id, token_type
+
+ENCODED_BLOCK = 1 << 18  # characters of a long document that are tokenised at a time
+SEARCHED = 1 << 20  # characters searched for a `_CUT` match before falling back to `_RARE_CUT`
+
+# A text can be split before any match without changing its tokens. `_RARE_CUT` is for texts with no `_CUT` match.
+_CUT = re.compile(r"(?<=\S)[ \n](?=\S)")
+_RARE_CUT = re.compile(
+    r"(?<=\S)[ \t\r\n\u3000]|(?<=[\u3001\u3002\uff01\uff0c\uff1f])(?=[\u3041-\u3096\u30a1-\u30fa\u4e00-\u9fff])"
+)
+
+
+def cut_between_words(blocks: Iterable[str]) -> Iterator[str]:
+    """Yields a document in blocks that keep its tokens: encoding a long text at once needs too much memory."""
+    # A huge block is taken in parts, or its rest would be copied at every cut.
+    parts = (block[start : start + SEARCHED] for block in blocks for start in range(0, len(block), SEARCHED))
+    text = ""
+    while True:
+        cut = _CUT.search(text, ENCODED_BLOCK, ENCODED_BLOCK + SEARCHED)
+        if not cut and len(text) > ENCODED_BLOCK + SEARCHED:
+            cut = _RARE_CUT.search(text, ENCODED_BLOCK)
+        if cut:
+            yield text[: cut.start()]
+            text = text[cut.start() :]
+        elif part := next(parts, ""):
+            text += part
+        else:
+            yield text
+            return
+
+
+# Words whose tokens do not depend on the text around them. ASCII punctuation is a word of its own, so that "word," and
+# "word" are not cached twice; but not the apostrophe, because GPT-2 has words like 's.
+_MARK, _PLAIN = r"[!-&(-/:-@\[-`{-~]", r"[A-Za-z0-9]"  # no other letter: an accent might follow
+
+
+def _space_and_word(not_spaces: str) -> tuple[str, str]:
+    """Patterns of white space and of a word; `not_spaces` are white space to Python, but not to the tokenizer."""
+    space, solid = rf"[^\S{not_spaces}]", rf"[\S{not_spaces}]"
+    return space, rf"(?:{_PLAIN}++(?={_MARK}|{space}|\Z)|{_MARK}++(?={_PLAIN})|{solid}++)"
+
+
+# BERT's normaliser removes these controls, and joins the words around them.
+_BERT_WORD = re.compile(_space_and_word(r"\x0b\x0c\x1c-\x1f\x85")[1])
+# GPT-2's words begin with the white space before them.
+_GPT2_WORD = re.compile(" {2}++(?={3}|[ \\n])|{0}*+{1}|{0}++\\Z".format(*_space_and_word(r"\x1c-\x1f"), _PLAIN, _MARK))
+_LETTERS = re.compile(" ?[A-Za-z]+")
+_LONGEST_WORD = 32  # characters in the longest cached word; scripts without spaces have long ones
+_MAX_WORDS = 1 << 18  # cached at a time: about 60 MB
+
+
+class Encoder(dict[str, bytes]):
+    """Encodes text to the bytes of a `dtype` token array, caching per word if the tokenizer splits at words.
+
+    That is three times as fast as `datasets.map`. Byte-level BPE appends the end-of-text token to each document;
+    WordPiece, and any tokenizer with `ends=False`, adds no separator.
+    """
+
+    def __init__(self, tokenizer: Tokenizer, *, ends: bool = True):
+        super().__init__()
+        tokenizer.encode_special_tokens = True  # documents are split at their end marks before; the rest is text
+        separator = end_of_text_id(tokenizer) if ends else None
+        self.dtype = token_type(tokenizer)
+        self._end = b"" if separator is None else np.array(separator, self.dtype).tobytes()
+        self._tokenizer, self._word = tokenizer, word_pattern(tokenizer)
+
+    def document(self, blocks: Iterable[str]) -> Iterator[bytes]:
+        """Yields a document's tokens, some at a time."""
+        yield from map(self.encode, cut_between_words(blocks))
+        yield self._end
+
+    def encode(self, text: str) -> bytes:
+        """Returns a text's tokens, without special ones."""
+        if self._word is None:
+            return self._encode(text)
+        if len(self) > _MAX_WORDS:
+            self.clear()
+        return b"".join(map(self.__getitem__, self._word.findall(text)))
+
+    def __missing__(self, word: str) -> bytes:
+        if self._word is _GPT2_WORD and _LETTERS.fullmatch(word):  # three times as fast as the whole tokenizer
+            ids = [token.id for token in self._tokenizer.model.tokenize(word.replace(" ", "\u0120"))]
+            tokens = array(self.dtype.char, ids).tobytes()
+        else:
+            tokens = self._encode(word)
+        if len(word) <= _LONGEST_WORD:
+            self[word] = tokens
+        return tokens
+
+    def _encode(self, text: str) -> bytes:
+        return array(self.dtype.char, self._tokenizer.encode(text, add_special_tokens=False).ids).tobytes()
+
+
+def word_pattern(tokenizer: Tokenizer) -> re.Pattern[str] | None:
+    """Returns the pattern of words that have the same tokens in every text; None where there is no such pattern."""
+    has_dropout = isinstance(tokenizer.model, models.BPE) and tokenizer.model.dropout  # a word has many encodings
+    if has_dropout or not all(token.special for token in tokenizer.get_added_tokens_decoder().values()):
+        return None  # an added token may hold a space
+    rules, normalizer = tokenizer.pre_tokenizer, tokenizer.normalizer
+    if isinstance(rules, pre_tokenizers.BertPreTokenizer) and isinstance(normalizer, normalizers.BertNormalizer):
+        return _BERT_WORD
+    is_gpt2 = isinstance(rules, pre_tokenizers.ByteLevel) and rules.use_regex and not rules.add_prefix_space
+    return _GPT2_WORD if is_gpt2 and normalizer is None else None

@@ -1,0 +1,372 @@
+"""Packs a corpus into two token files in the cache: train.bin and validation.bin.
+
+The documents are read into shards (shards.py) and some are held out (split.py). A tokenizer is loaded, or trained on
+the others, and each split's tokens are streamed into its file. The parts of a mixture follow one another in both files,
+whatever their weights: batches choose among them (see batches.Mixed). Files of token ids need no packing
+(token_corpus.py).
+"""
+
+import hashlib
+import json
+import math
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, replace
+from itertools import accumulate, compress, islice, pairwise
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+import tokenizers
+from tokenizers import Tokenizer
+
+from actbench.config.corpus import CheckpointCorpus, Corpus, FilesCorpus, HubCorpus, MixtureCorpus, PlainCorpus
+from actbench.config.schema import Recipe, TokenizerSection
+from actbench.data import cache
+from actbench.data.corpus import shards
+from actbench.data.corpus.documents import BLOCK, Source, open_source, under_key
+from actbench.data.corpus.shards import ShardedCorpus
+from actbench.data.hub import tokenizer_path
+from actbench.data.tokens import token_corpus
+from actbench.data.tokens import tokenizer as tokenizing
+from actbench.data.tokens.document_encoder import Encoder, cut_between_words
+from actbench.data.tokens.token_files import FileTokens, Packed
+from actbench.errors import BadInput, Problem, Say, rewriting_problems, silent
+from actbench.store.atomic import write_text
+
+FORMAT = 1  # part of a run's identity: raise with every change that alters the tokens of all unchanged corpora
+CACHE_FORMAT = 7  # raise with every change that alters the tokens of some
+TOKENIZER_FILE = "tokenizer.json"
+TOLERATED_UNKNOWN = 0.01  # share of [UNK] among the tokens, above which the user is warned
+SPLITS = ("train", "validation")
+
+
+@dataclass(frozen=True)
+class TokenData:
+    """A packed corpus.
+
+    train, validation: 1-D memory-mapped uint16 or uint32 token ids of the split's documents, in order.
+        Byte-level BPE puts the end-of-text token after each document; WordPiece puts nothing between them.
+        Of token files, these are FileTokens, and `splits` counts only their tokens.
+    tokenizer_file: the tokenizer.json in the cache.
+    hash: sha256 over everything that decides the tokens.
+    facts: JSON data for the manifest; `splits` holds each split's documents, characters, UTF-8 bytes, tokens. Of a
+        mixture, `parts` holds the weight of each part (all together 1) and its splits, which follow one another.
+    built: it was packed just now, not read from the cache.
+    """
+
+    train: Packed
+    validation: Packed
+    tokenizer_file: Path
+    hash: str
+    facts: dict[str, Any]
+    built: bool
+
+    @property
+    def weights(self) -> list[float]:
+        """The weight of each part. A corpus that is no mixture has one part."""
+        return [part["weight"] for part in self.facts.get("parts", ())] or [1.0]
+
+    def spans(self, split: str) -> list[slice]:
+        """Returns where the tokens of each part are in a split."""
+        sizes = (part["splits"][split]["tokens"] for part in self.facts.get("parts", [self.facts]))
+        return [slice(start, end) for start, end in pairwise(accumulate(sizes, initial=0))]
+
+
+class ValidationSet(NamedTuple):
+    """A text's tokens, 1-D and on disk, and JSON data for the manifest with their `hash`."""
+
+    tokens: Packed
+    facts: dict[str, Any]
+
+
+def prepare_recipe(recipe: Recipe, say: Say, jobs: int = 1) -> tuple[TokenData, dict[str, ValidationSet]]:
+    """Packs a recipe's corpus, and its validation sets by name. Raises as `prepare`."""
+    for part in recipe.corpus.parts if isinstance(recipe.corpus, MixtureCorpus) else [recipe.corpus]:
+        if isinstance(part, HubCorpus) and part.streaming and not (part.max_documents or part.max_tokens):
+            max_tokens = f"{recipe.total_steps * recipe.tokens_per_step:_}" if recipe.total_steps else "N"
+            hint = f"max_tokens: {max_tokens} in its corpus section packs what the budget needs"
+            say(f"{part.dataset}: all of it is packed; {hint}")
+
+    def under_set(name: str) -> AbstractContextManager[None]:
+        return rewriting_problems(lambda problem: replace(problem, key=f"validation.sets.{name}"))
+
+    for name, text in recipe.validation.sets.items():
+        if isinstance(text, FilesCorpus):  # reports a missing file before the corpus takes its time
+            with under_set(name):
+                open_source(text, say)
+    corpus = prepare(recipe.corpus, recipe.tokenizer, recipe.validation.fraction, say, jobs)
+    if recipe.batch.separate_documents and not corpus.facts.get("has_separator", True):
+        say("warning: batch.separate_documents may have no effect: no token ends a text among the first token ids")
+    sets = {}
+    for name, text in recipe.validation.sets.items():
+        with under_set(name):
+            sets[name] = _prepare_set(text, tokenizing.load(corpus.tokenizer_file), say)
+    return corpus, sets
+
+
+def prepare(
+    corpus: Corpus, settings: TokenizerSection, validation_fraction: float, say: Say, jobs: int = 1
+) -> TokenData:
+    """Returns the corpus' tokens, from the cache or packed now by `jobs` processes; `say` reports progress.
+
+    Raises BadInput when the corpus or tokenizer cannot be used, RunFailed when the cache cannot be written, a process
+    dies or a connection is lost.
+    """
+    if isinstance(corpus, FilesCorpus) and token_corpus.has_token_files(corpus):
+        return _open_token_files(corpus, settings, validation_fraction, say)
+    loaded = None if settings.file is None else tokenizing.load_checked(tokenizer_path(settings.file), settings, say)
+    parts = _open(corpus, say, tokenizing.end_marks(loaded), validation_fraction, jobs)
+    for warning in (warning for part in parts for warning in part.source.split_warnings):
+        say(warning)
+    key = {
+        "tokenizer": _sha256(loaded.to_str()) if loaded else [settings.model_dump(mode="json"), shards.TOKENIZER_BYTES],
+        "validation_fraction": validation_fraction,
+    }
+
+    def build(folder: Path, work: Path) -> dict[str, Any]:
+        for part in parts:
+            part.hold_out(loaded)
+        tokenizer, amounts = (loaded, None) if loaded else _train_and_tokenise(settings, parts, work)
+        return _write_splits(parts, tokenizer, folder, say) | {"tokenizer_learnt_from": amounts}
+
+    entry = _fetch("tokens", parts, key, build, say, weighted=loaded is None and len(parts) > 1)
+    train, validation = (np.memmap(entry.folder / f"{split}.bin", entry.facts["dtype"], "r") for split in SPLITS)
+    return TokenData(train, validation, entry.folder / TOKENIZER_FILE, entry.facts["hash"], entry.facts, entry.built)
+
+
+def _open_token_files(corpus: FilesCorpus, settings: TokenizerSection, fraction: float, say: Say) -> TokenData:
+    """Checks and splits files of token ids, which are used in place. Only their tokenizer goes into the cache."""
+    source = open_source(corpus, say)
+    if settings.file is None:
+        raise token_corpus.no_tokenizer(source)
+    for warning in source.split_warnings:
+        say(warning)
+    path = tokenizer_path(settings.file)
+    tokenizer = tokenizing.load(path, settings.lowercase)
+    tokenizing.take_declared_tokens(tokenizer, path)
+    files = token_corpus.checked_files(source, tokenizer, "tokenizer.file must be the tokenizer that made it", say)
+    train, validation = token_corpus.split_tokens(source, files, fraction, say)
+    has_separator = token_corpus.find_separator(tokenizer, train)
+    train = train[: corpus.max_tokens]
+    say(f"tokens of {source.name}: {len(train):,} train tokens and {len(validation):,} held-out tokens, read in place")
+    identity = {
+        "format": FORMAT,
+        "text_sha256": _sha256(source.key["files"]),
+        "tokenizer_sha256": _sha256(tokenizing.identity(tokenizer)),
+        "validation_fraction": fraction,
+        "split_sha256": _sha256([source.held_out, len(train), len(validation)]),
+    }
+    facts = {
+        **identity,
+        "hash": _sha256(identity),
+        "corpus": source.facts,
+        "unknown": None,
+        "has_separator": has_separator,
+        "vocabulary_size": tokenizing.vocabulary_size(tokenizer),
+        "splits": {"train": {"tokens": len(train)}, "validation": {"tokens": len(validation)}},
+    }
+    return TokenData(train, validation, _cached_tokenizer(tokenizer, source), str(facts["hash"]), facts, built=False)
+
+
+def _cached_tokenizer(tokenizer: Tokenizer, source: Source) -> Path:
+    content = tokenizer.to_str()
+
+    def build(folder: Path, _: Path) -> dict[str, Any]:
+        (folder / TOKENIZER_FILE).write_text(content, encoding="utf-8")
+        return {}
+
+    entry = cache.fetch(cache.root() / "tokens" / _sha256(content)[:32], build, silent, f"tokenizer of {source.name}")
+    return entry.folder / TOKENIZER_FILE
+
+
+def _prepare_set(corpus: Corpus, tokenizer: Tokenizer, say: Say) -> ValidationSet:
+    """Packs all documents of a text into one file, text.bin. Token files are used in place."""
+    parts = _open(corpus, say, tokenizing.end_marks(tokenizer))
+    key = {"tokenizer_sha256": _sha256(tokenizing.identity(tokenizer))}
+    source = parts[0].source
+    if source.token_files:
+        files = token_corpus.checked_files(source, tokenizer, "the corpus' tokenizer must have made it", say)
+        tokens, identity = FileTokens.of(files), {"text_sha256": _sha256(source.key["files"]), **key}
+        facts = {"hash": _sha256(identity), **identity, "tokens": len(tokens), "corpus": source.facts}
+        return ValidationSet(tokens, facts)
+
+    def build(folder: Path, _: Path) -> dict[str, Any]:
+        for part in parts:
+            part.read(tokenizer)
+        sizes = _write_tokens(parts, tokenizer, folder / "text.bin")
+        identity = {"text_sha256": _sha256([part.text_sha256() for part in parts]), **key}
+        return {"hash": _sha256(identity), **identity, **_total(sizes), **_token_facts(tokenizer, folder / "text.bin")}
+
+    entry = _fetch("texts", parts, key, build, say)
+    return ValidationSet(np.memmap(entry.folder / "text.bin", entry.facts["dtype"], "r"), entry.facts)
+
+
+def pack_texts(tokenizer_file: Path, texts: Iterable[str], *, ends: bool = True) -> np.ndarray:
+    """Returns the documents' tokens, 1-D in memory, with the same separators and types as `prepare` writes.
+
+    `ends=False` leaves out the end-of-text tokens, which a published RoBERTa never saw.
+    """
+    encoder = Encoder(tokenizing.load(tokenizer_file), ends=ends)
+    return np.frombuffer(b"".join(tokens for text in texts for tokens in encoder.document([text])), encoder.dtype)
+
+
+def _open(
+    corpus: Corpus, say: Say, marks: Sequence[str], fraction: float = -math.inf, jobs: int = 1
+) -> list[ShardedCorpus]:
+    """Opens a corpus, or each part of a mixture. Raises BadInput when it cannot be found."""
+
+    def open_part(section: PlainCorpus, key: str, weight: float) -> ShardedCorpus:
+        with under_key(key):
+            source = open_source(section, say, marks)
+        return ShardedCorpus(source, key, weight, getattr(section, "max_tokens", None), fraction, jobs, say)
+
+    if isinstance(corpus, CheckpointCorpus):
+        message = f"the text that {corpus.checkpoint} was trained on is not known"
+        raise BadInput(Problem(message, key="corpus.source", hint="actbench runs import-hf imports such a model"))
+    if isinstance(corpus, MixtureCorpus):
+        total = sum(part.weight for part in corpus.parts)
+        return [open_part(part, f"corpus.parts.{i}", part.weight / total) for i, part in enumerate(corpus.parts)]
+    return [open_part(corpus, "corpus", 1.0)]
+
+
+def _fetch(
+    kind: str, parts: list[ShardedCorpus], key: dict[str, Any], build: cache.Build, say: Say, *, weighted: bool = False
+) -> cache.Entry:
+    """Returns the cache entry with the parts' tokens. Weights count only if a tokenizer is trained on a mixture."""
+    listed = []
+    for part in parts:
+        weight = part.weight if weighted else None
+        listed.append([part.source.key, part.source.marks, part.source.held_out, part.max_tokens, weight])
+    key = {"format": CACHE_FORMAT, "parts": listed, "library": tokenizers.__version__, **key}
+    folder, title = cache.root() / kind / _sha256(key)[:32], f"tokens of {_name(parts)}"
+    for number, part in enumerate(parts):
+        part.folder = cache.work_folder(folder) / f"part-{number}"
+    entry = cache.fetch(folder, build, say, title)
+    for fact, tokens in (("unknown", title), ("unknown_held_out", f"held-out {title}")):
+        if (share := entry.facts.get(fact, 0.0)) > TOLERATED_UNKNOWN:
+            hint = "without a tokenizer.file, raise tokenizer.vocab_size or set tokenizer.kind=byte_bpe"
+            say(f"warning: {tokens}: {share:.1%} are unknown to the tokenizer ({hint})")
+            break
+    # The entry may have been packed from the same text in other files, or with other weights.
+    sources = [part.source.facts | {"weight": part.weight} for part in parts]
+    corpus = {"source": "mixture", "parts": sources} if len(parts) > 1 else parts[0].source.facts
+    for part, facts in zip(parts, entry.facts.get("parts", ()), strict=False):
+        facts["weight"] = part.weight
+    return replace(entry, facts=entry.facts | {"corpus": corpus})
+
+
+def _train_and_tokenise(settings: TokenizerSection, parts: list[ShardedCorpus], work: Path) -> tuple[Tokenizer, str]:
+    """Trains a tokenizer, tokenises the parts with it, and returns what `_train` does.
+
+    Only a tokenizer can say where `max_tokens` ends a part. If the text up to there is badly split, it is split again,
+    and a second tokenizer is trained: the first has seen text that is now held out.
+    """
+    tokenizer, amounts = _train(settings, parts, work / TOKENIZER_FILE)
+    is_split_again = False
+    for part in parts:
+        part.read(tokenizer)
+        if part.max_tokens and (part.index["rank"] < part.fraction).any():
+            part.threshold = min(part.threshold, part.fraction)  # with which the tokens were counted
+        if part.max_tokens and not part.is_split_well:
+            part.hold_out(tokenizer)
+            is_split_again = True
+    if is_split_again:
+        for part in parts:
+            part.read()
+        tokenizer, amounts = _train(settings, parts, work / f"second-{TOKENIZER_FILE}")
+        for part in parts:
+            part.read(tokenizer)
+    return tokenizer, amounts
+
+
+def _train(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -> tuple[Tokenizer, str]:
+    """Returns a tokenizer trained on each part's training documents by its weight, and how much of them it read."""
+    steps, amounts = [], []
+    for part in parts:
+        n_bytes = int(part.index["bytes"][~part.held_out].sum())
+        steps.append(1 if part.max_tokens else max(1, math.ceil(n_bytes / (part.weight * shards.TOKENIZER_BYTES))))
+        all_text = f"the first {n_bytes:,} bytes of training text" if part.max_tokens else "all training text"
+        amounts.append(all_text if steps[-1] == 1 else f"one piece in {steps[-1]}")
+
+    def texts() -> Iterator[str]:
+        for part, step in zip(parts, steps, strict=True):
+            documents = compress(part.texts(), ~part.held_out)
+            blocks = (block for document in documents for block in cut_between_words(document))
+            yield from islice(blocks, 0, None, step)
+
+    if not cache.checksum_matches(file):
+        write_text(file, tokenizing.train(settings, texts).to_str())
+        cache.write_checksum(file)
+    return Tokenizer.from_str(file.read_text(encoding="utf-8")), "; ".join(amounts)
+
+
+def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path, say: Say) -> dict[str, Any]:
+    """Writes the tokenizer and both splits' tokens, and returns their facts."""
+    for part in parts:
+        part.check_split()
+    (folder / TOKENIZER_FILE).write_text(tokenizer.to_str(), encoding="utf-8")
+    sizes = {split: _write_tokens(parts, tokenizer, folder / f"{split}.bin") for split in SPLITS}
+    totals = {split: _total(sizes[split]) for split in SPLITS}
+    for split, total in totals.items():
+        say(f"tokens of {_name(parts)}: {total['tokens']:,} {split} tokens of {total['documents']:,} documents")
+    texts, split_hashes = [part.text_sha256() for part in parts], [part.split_sha256() for part in parts]
+    identity = {
+        "format": FORMAT,
+        "text_sha256": texts[0] if len(parts) == 1 else _sha256(texts),
+        "tokenizer_sha256": _sha256(tokenizing.identity(tokenizer)),
+        "validation_fraction": parts[0].fraction,
+        **({"split_sha256": split_hashes} if any(split_hashes) else {}),
+    }
+    by_part = [
+        {"weight": part.weight, "splits": {split: sizes[split][number] for split in SPLITS}}
+        for number, part in enumerate(parts)
+    ]
+    return {
+        **identity,
+        "hash": _sha256(identity),
+        **_token_facts(tokenizer, folder / "train.bin"),
+        "unknown_held_out": _token_facts(tokenizer, folder / "validation.bin")["unknown"],
+        "vocabulary_size": tokenizing.vocabulary_size(tokenizer),
+        "tokenizers_version": tokenizers.__version__,
+        "empty_documents": sum(shard.empty for part in parts for shard in part.shards),
+        "splits": totals,
+        **({"documents_cut": True} if any(part.cut_size for part in parts) else {}),
+        **({"parts": by_part} if len(parts) > 1 else {}),
+    }
+
+
+def _write_tokens(parts: list[ShardedCorpus], tokenizer: Tokenizer, path: Path) -> list[dict[str, int]]:
+    """Writes the split that the file is named after, and returns each part's sizes. Raises BadInput if it is empty."""
+    dtype = tokenizing.token_type(tokenizer)
+    with path.open("wb") as file:
+        sizes = [part.write_tokens(file, dtype, held_out=path.stem == "validation") for part in parts]
+        if not file.tell():
+            raise BadInput(Problem(f"the {path.stem} documents hold no tokens", _name(parts), "corpus"))
+    return sizes
+
+
+def _token_facts(tokenizer: Tokenizer, file: Path) -> dict[str, Any]:
+    dtype = tokenizing.token_type(tokenizer)
+    return {"dtype": dtype.name, "unknown": unknown_share(tokenizer, np.memmap(file, dtype, "r"))}
+
+
+def unknown_share(tokenizer: Tokenizer, tokens: np.ndarray) -> float:
+    """Returns the share of [UNK] among the tokens."""
+    unknown = tokenizer.token_to_id(tokenizing.encoder_specials(tokenizer)[1])
+    count = sum(int((tokens[start : start + BLOCK] == unknown).sum()) for start in range(0, len(tokens), BLOCK))
+    return count / max(1, len(tokens))
+
+
+def _total(sizes: list[dict[str, int]]) -> dict[str, int]:
+    return {name: sum(part[name] for part in sizes) for name in sizes[0]}
+
+
+def _name(parts: list[ShardedCorpus]) -> str:
+    return " + ".join(part.source.name for part in parts)
+
+
+def _sha256(data: Any) -> str:
+    """Hashes a text, or other data as JSON."""
+    text = data if isinstance(data, str) else json.dumps(data, sort_keys=True)
+    return hashlib.sha256(text.encode()).hexdigest()

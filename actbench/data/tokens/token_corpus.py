@@ -1,0 +1,101 @@
+"""A corpus that is tokenised already. Its files stay where they are: the cache keeps only the tokenizer."""
+
+import math
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+from tokenizers import Tokenizer, models
+
+from actbench.config.corpus import FilesCorpus
+from actbench.data.corpus.documents import Source, expand
+from actbench.data.corpus.split import validation_files
+from actbench.data.tokens.token_files import (
+    READ_AT_ONCE,
+    FileTokens,
+    TokenFile,
+    check_ids,
+    is_token_file,
+    open_token_file,
+)
+from actbench.data.tokens.tokenizer import set_special_tokens, special_tokens, vocabulary_size
+from actbench.errors import BadInput, Problem, Say, silent
+
+DECODED_AT_ONCE = 1 << 16  # ids
+
+
+class Splits(NamedTuple):
+    """The ids to train on and to validate on."""
+
+    train: FileTokens
+    validation: FileTokens
+
+
+def has_token_files(corpus: FilesCorpus) -> bool:
+    """Returns whether a corpus names files of token ids. Raises BadInput for a pattern without a file."""
+    return any(map(is_token_file, expand(corpus.files, silent)))
+
+
+def no_tokenizer(source: Source) -> BadInput:
+    """Returns the error for token files without a `tokenizer.file`."""
+    first = source.token_files[0]
+    hint = "set tokenizer.file: hf:gpt2 for GPT-2's, or a tokenizer.json, SentencePiece .model or nanoGPT's meta.pkl"
+    if (meta := first.with_name("meta.pkl")).is_file():
+        hint = f"--set tokenizer.file={meta}"
+    return BadInput(Problem("holds token ids, so the tokenizer that made them is needed", str(first), hint=hint))
+
+
+def checked_files(source: Source, tokenizer: Tokenizer, hint: str, say: Say) -> list[TokenFile]:
+    """Opens a source's token files. Raises BadInput for a wrong length, and with `hint` for an id without a token."""
+    size = vocabulary_size(tokenizer)
+    files = [open_token_file(path, size) for path in source.token_files]  # all lengths first, which takes no time
+    for file in files:
+        check_ids(file, size, hint)
+    largest = max(file.largest_id() for file in files)
+    if 2 * largest < size:
+        doubt = f"the largest id is {largest:,}, and the tokenizer has {size:,} tokens: another one may have made them"
+        say(f"warning: {source.name}: {doubt} ({hint})")
+    return files
+
+
+def split_tokens(source: Source, files: Sequence[TokenFile], fraction: float, say: Say) -> Splits:
+    """Holds out the files named for validation; without any, the last `fraction` of the ids, as nanoGPT does."""
+    if source.held_out:
+        held_out = [files[number] for number in source.held_out]
+        others = [file for number, file in enumerate(files) if number not in source.held_out]
+        return Splits(FileTokens.of(others), FileTokens.of(held_out))
+    _warn_of_unnamed_validation(source.token_files[0], say)
+    tokens = FileTokens.of(files)
+    n_train = len(tokens) - math.ceil(fraction * len(tokens))
+    return Splits(tokens[:n_train], tokens[n_train:])
+
+
+def _warn_of_unnamed_validation(path: Path, say: Say) -> None:
+    siblings = sorted(sibling for sibling in path.parent.iterdir() if sibling.suffix == path.suffix)
+    unnamed = [siblings[number] for number in validation_files(siblings)]
+    if unnamed and path not in unnamed:
+        message = f"{unnamed[0]} is not in the corpus, so the last training tokens are held out instead"
+        say(f"warning: {message} (add it to corpus.files)")
+
+
+def find_separator(tokenizer: Tokenizer, tokens: FileTokens) -> bool:
+    """Returns whether the first ids have a token between documents, and makes it the tokenizer's end of text.
+
+    Files of Llama 3's or SentencePiece's ids put the start token before each document, and never have the end token.
+    """
+    special, first_ids = special_tokens(tokenizer), np.asarray(tokens[:READ_AT_ONCE])
+    if special.end is not None and tokenizer.token_to_id(special.end) in first_ids:
+        return True
+    is_bert = isinstance(tokenizer.model, models.WordPiece)  # whose start token is [CLS]
+    if is_bert or special.start is None or tokenizer.token_to_id(special.start) not in first_ids:
+        return False
+    set_special_tokens(tokenizer, special._replace(end=special.start, other_ends=special.ends))
+    return True
+
+
+def text_bytes(tokenizer: Tokenizer, tokens: FileTokens) -> int:
+    """Returns the size in UTF-8 of the text that the ids stand for, without special tokens."""
+    blocks = (tokens[start : start + DECODED_AT_ONCE] for start in range(0, len(tokens), DECODED_AT_ONCE))
+    n_bytes = sum(len(tokenizer.decode(np.asarray(block).tolist()).encode()) for block in blocks)
+    return max(1, n_bytes)  # a loss is divided by it

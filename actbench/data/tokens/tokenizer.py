@@ -1,0 +1,335 @@
+"""Trains and loads tokenizers: WordPiece as BERT's, byte-level BPE as GPT-2's and RoBERTa's.
+
+Training is a function of the texts: the same texts give the same bytes of tokenizer.json.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+from tokenizers import AddedToken, Tokenizer, decoders, models, normalizers, pre_tokenizers, processors, trainers
+
+from actbench.config.schema import TokenizerSection
+from actbench.data.tokens.special_tokens import SpecialTokens, declared, record, recorded
+from actbench.data.tokens.vocabularies import from_meta, from_sentencepiece
+from actbench.errors import BadInput, Problem, Say, rewriting_problems
+from actbench.files import open_bytes, read_json, read_text, user_path
+
+END_OF_TEXT = "<|endoftext|>"
+ENDS_OF_TEXT = (END_OF_TEXT, "<|end_of_text|>", "</s>")  # GPT-2's, Llama 3's and Llama 2's
+BERT_SPECIALS = ("[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]")  # ids 0..4
+ROBERTA_SPECIALS = ("<pad>", "<unk>", "<s>", "</s>", "<mask>")  # the same roles, in the same order
+FILES = (
+    "tokenizer.json",
+    "encoder.json",
+    "vocab.json",
+    "vocab.txt",
+    "tokenizer.model",
+    "meta.pkl",
+)  # of which a folder holds one
+MERGES = ("vocab.bpe", "merges.txt")  # the first one found next to encoder.json is used
+MIN_ALPHABET = 1000  # characters that a WordPiece vocabulary holds if it has room, however rare they are
+MAX_UNKNOWN = 1e-4  # share of a text's characters that may be [UNK], to leave room for words
+NEVER_IN_UTF8 = 13  # bytes: C0, C1 and F5 to FF
+DROPS = "skips characters that it does not know, so losses may be too low (train it with all bytes as initial_alphabet)"
+_PREFIX = "##"
+
+
+def end_of_text(tokenizer: Tokenizer) -> str | None:
+    """Returns the token that ends a text, if there is one."""
+    tokens = recorded(tokenizer)
+    return _usual_end(tokenizer) if tokens is None else tokens.end
+
+
+def _usual_end(tokenizer: Tokenizer) -> str | None:
+    return next((token for token in ENDS_OF_TEXT if tokenizer.token_to_id(token) is not None), None)
+
+
+def end_of_text_id(tokenizer: Tokenizer) -> int | None:
+    """Returns that token's id."""
+    token = end_of_text(tokenizer)
+    return None if token is None else tokenizer.token_to_id(token)
+
+
+def end_marks(tokenizer: Tokenizer | None) -> tuple[str, ...]:
+    """Returns the strings that end a document where a text has them: the tokenizer's own token, and GPT-2's.
+
+    Published texts use GPT-2's whatever model reads them. None stands for a tokenizer that is yet to be trained.
+    """
+    end = None if tokenizer is None else end_of_text(tokenizer)
+    if end is None or end == END_OF_TEXT or end.isspace():
+        return (END_OF_TEXT,)
+    return (end, END_OF_TEXT)
+
+
+def special_tokens(tokenizer: Tokenizer) -> SpecialTokens:
+    """Returns a decoder's special tokens: those recorded in the tokenizer, or else the usual ones."""
+    return recorded(tokenizer) or _with_usual(SpecialTokens(), tokenizer)
+
+
+def set_special_tokens(tokenizer: Tokenizer, tokens: SpecialTokens) -> None:
+    """Records the tokens in the tokenizer, unless they are the usual ones. The usual ones replace those left out."""
+    tokens = _with_usual(tokens, tokenizer)
+    if tokens != special_tokens(tokenizer):
+        record(tokenizer, tokens)
+
+
+def unusual_tokens(tokenizer: Tokenizer) -> SpecialTokens | None:
+    """Returns the start and end tokens, unless they are the usual ones. Padding is left out: it changes no result."""
+    tokens = special_tokens(tokenizer)._replace(padding=None)
+    return None if tokens == _with_usual(SpecialTokens(), tokenizer) else tokens
+
+
+def _with_usual(tokens: SpecialTokens, tokenizer: Tokenizer) -> SpecialTokens:
+    """Fills in a usual spelling for the end token; for the start token, the one put before a text, or else the end."""
+    end = tokens.end or _usual_end(tokenizer)
+    encoded = tokenizer.encode("a")
+    start = encoded.tokens[0] if encoded.special_tokens_mask[:1] == [1] else end
+    return tokens._replace(start=tokens.start or start, end=end)
+
+
+def identity(tokenizer: Tokenizer) -> str:
+    """Returns the tokenizer's JSON as far as it decides a corpus' tokens: of the special tokens, only the end does."""
+    if recorded(tokenizer) is None:
+        return str(tokenizer.to_str())
+    end, plain = end_of_text(tokenizer), Tokenizer.from_str(tokenizer.to_str())
+    record(plain, None if end == _usual_end(plain) else SpecialTokens(end=end))
+    return str(plain.to_str())
+
+
+def encoder_specials(tokenizer: Tokenizer) -> tuple[str, ...]:
+    """Returns BERT's special tokens or RoBERTa's, whichever the tokenizer has more of; BERT's where it has none."""
+    vocabulary = tokenizer.get_vocab()
+    return max(BERT_SPECIALS, ROBERTA_SPECIALS, key=lambda names: len(vocabulary.keys() & set(names)))
+
+
+def vocabulary_size(tokenizer: Tokenizer) -> int:
+    """Returns the rows that an embedding needs: one more than the largest id, as ids may have gaps."""
+    return max(tokenizer.get_vocab().values()) + 1
+
+
+def token_type(tokenizer: Tokenizer) -> np.dtype:
+    """Returns the smallest type that holds every token."""
+    return np.dtype(np.uint16 if vocabulary_size(tokenizer) <= 1 << 16 else np.uint32)
+
+
+def loses_capitals(tokenizer: Tokenizer) -> bool:
+    """Returns whether it lower-cases text although its vocabulary has capitals outside tokens like [CLS] and <S>."""
+    words = (word for word in tokenizer.get_vocab(with_added_tokens=False) if not word.startswith(("[", "<")))
+    return getattr(tokenizer.normalizer, "lowercase", False) and any(word != word.lower() for word in words)
+
+
+def drops_characters(tokenizer: Tokenizer) -> bool:
+    """Returns whether it is a BPE that skips what it does not know: it has no [UNK], and lacks bytes of UTF-8."""
+    model = tokenizer.model
+    if not isinstance(model, models.BPE) or model.unk_token or model.byte_fallback:
+        return False
+    return sum(tokenizer.token_to_id(byte) is None for byte in pre_tokenizers.ByteLevel.alphabet()) > NEVER_IN_UTF8
+
+
+def train(settings: TokenizerSection, texts: Callable[[], Iterable[str]]) -> Tokenizer:
+    """Trains a tokenizer of `settings.kind` with at most `settings.vocab_size` tokens.
+
+    WordPiece calls `texts` twice.
+    """
+    if settings.kind == "wordpiece":
+        return _train_wordpiece(settings.vocab_size, settings.lowercase, texts)
+    tokenizer = _byte_level(models.BPE())
+    trainer = trainers.BpeTrainer(
+        vocab_size=settings.vocab_size,
+        special_tokens=[END_OF_TEXT],
+        initial_alphabet=sorted(pre_tokenizers.ByteLevel.alphabet()),  # every byte, so that nothing is unknown
+        show_progress=False,
+    )
+    tokenizer.train_from_iterator(texts(), trainer)
+    return tokenizer
+
+
+def _train_wordpiece(size: int, lowercase: bool, texts: Callable[[], Iterable[str]]) -> Tokenizer:
+    learner = _wordpiece(models.WordPiece(unk_token="[UNK]"), lowercase)
+    alphabet = _alphabet(learner, texts(), size - len(BERT_SPECIALS))
+    # The trainer numbers '##x' pieces in the order of a randomly keyed hash table, and breaks frequency ties
+    # by id, which would make training nondeterministic. Declaring the pieces up front as special tokens fixes
+    # their ids.
+    inner = [_PREFIX + character for character in alphabet if _continues_word(learner, character)]
+    declared = [*BERT_SPECIALS, *inner]
+    trainer = trainers.WordPieceTrainer(
+        vocab_size=size,
+        special_tokens=declared,
+        initial_alphabet=alphabet,
+        limit_alphabet=len(alphabet),
+        show_progress=False,
+    )
+    learner.train_from_iterator(texts(), trainer)
+    # A new tokenizer, because `learner` treats the declared pieces as special tokens.
+    return _wordpiece(models.WordPiece(learner.get_vocab(), unk_token="[UNK]"), lowercase)
+
+
+def _alphabet(tokenizer: Tokenizer, texts: Iterable[str], room: int) -> list[str]:
+    """Returns the normalised characters for a vocabulary, sorted: the most frequent, and rarer ones as far as needed.
+
+    They must fit into `room` tokens: one per character, plus one if it can occur inside a word.
+    """
+    counts: Counter[str] = Counter()
+    for text in texts:
+        counts.update(tokenizer.normalizer.normalize_str(text))
+    ranked = sorted((-count, character) for character, count in counts.items() if not character.isspace())
+    unknown = -sum(count for count, _ in ranked)
+    allowed = MAX_UNKNOWN * unknown
+    known: list[str] = []
+    for count, character in ranked:
+        room -= 1 + _continues_word(tokenizer, character)
+        if room < 0 or (len(known) >= MIN_ALPHABET and unknown <= allowed):
+            break
+        known.append(character)
+        unknown += count
+    return sorted(known)
+
+
+def _continues_word(tokenizer: Tokenizer, character: str) -> bool:
+    text = tokenizer.normalizer.normalize_str("a" + character)
+    return [word for word, _ in tokenizer.pre_tokenizer.pre_tokenize_str(text)] == ["a" + character]
+
+
+def _byte_level(model: models.BPE) -> Tokenizer:
+    tokenizer = Tokenizer(model)
+    tokenizer.pre_tokenizer = pre_tokenizers.ByteLevel(add_prefix_space=False)
+    tokenizer.decoder = decoders.ByteLevel()
+    return tokenizer
+
+
+def _wordpiece(model: models.WordPiece, lowercase: bool) -> Tokenizer:
+    tokenizer = Tokenizer(model)
+    tokenizer.normalizer = normalizers.BertNormalizer(lowercase=lowercase)
+    tokenizer.pre_tokenizer = pre_tokenizers.BertPreTokenizer()
+    tokenizer.decoder = decoders.WordPiece(prefix=_PREFIX)
+    known = [token for token in BERT_SPECIALS if tokenizer.token_to_id(token) is not None]
+    tokenizer.add_special_tokens([AddedToken(token, special=True, normalized=False) for token in known])
+    return tokenizer
+
+
+def load(path: Path, lowercase: bool = True) -> Tokenizer:
+    """Loads a tokenizer.json, a BERT vocab.txt, a GPT-2 encoder.json, a .model, a meta.pkl, or the one in a folder.
+
+    encoder.json (or vocab.json) needs vocab.bpe or merges.txt next to it. `lowercase` applies to vocab.txt, which does
+    not record casing. Truncation and padding set in tokenizer.json are switched off. Raises BadInput naming the file
+    that is missing or malformed.
+    """
+    path = user_path(path)
+    if not path.exists():
+        raise _problem(path, "no such file", "" if path.suffix else f"a tokenizer of the Hugging Face hub is hf:{path}")
+    if path.is_dir():
+        files = [path / name for name in FILES if (path / name).is_file()]
+        if not files:
+            raise _problem(path, "holds no tokenizer", f"looked for {', '.join(FILES)}")
+        path = files[0]
+    try:
+        with rewriting_problems(lambda problem: replace(problem, key="tokenizer.file")):
+            return _from_file(path, lowercase)
+    except BadInput:
+        raise
+    except Exception as error:  # the tokenizers library raises bare Exception
+        raise _problem(path, f"cannot be read as a tokenizer: {error}") from None
+
+
+def _from_file(path: Path, lowercase: bool) -> Tokenizer:
+    if path.suffix == ".txt":
+        return _from_vocab_txt(path, lowercase)
+    if path.suffix == ".json":
+        return _from_json(path)
+    if path.suffix not in (".pkl", ".model"):
+        known = "known: tokenizer.json, vocab.txt, encoder.json, SentencePiece's .model, nanoGPT's meta.pkl"
+        raise _problem(path, "not a tokenizer", known)
+    with open_bytes(path) as file:
+        content = file.read()
+    if path.suffix == ".pkl":
+        return from_meta(content)
+    tokenizer, tokens = from_sentencepiece(content)
+    set_special_tokens(tokenizer, tokens)
+    return tokenizer
+
+
+def _from_vocab_txt(path: Path, lowercase: bool) -> Tokenizer:
+    vocabulary: dict[str, int] = {}
+    for index, line in enumerate(read_text(path).split("\n")):
+        token = line.strip(" \t")
+        if token in vocabulary:
+            raise _problem(path, f"duplicate token '{token}' in lines {vocabulary[token] + 1} and {index + 1}")
+        if token:
+            vocabulary[token] = index
+    if "[UNK]" not in vocabulary:
+        raise _problem(path, "has no [UNK]", "expected one token per line, as in BERT's vocab.txt")
+    return _wordpiece(models.WordPiece(vocabulary, unk_token="[UNK]"), lowercase)
+
+
+def _from_json(path: Path) -> Tokenizer:
+    """Loads a tokenizer.json, or GPT-2's vocabulary of tokens and ids."""
+    content = read_json(path)
+    if isinstance(content, dict) and isinstance(content.get("model"), dict):  # GPT-2's vocabulary has a token "model"
+        tokenizer = Tokenizer.from_str(read_text(path))
+        tokenizer.no_truncation()
+        tokenizer.no_padding()
+        return tokenizer
+    if not isinstance(content, dict) or not all(type(index) is int for index in content.values()):
+        raise _problem(path, "neither a tokenizer.json nor a vocabulary of tokens and ids")
+    prefix = path.name.removesuffix("vocab.json")  # `save_model` writes mine-vocab.json and mine-merges.txt
+    names = (*(prefix + name for name in MERGES), *MERGES)
+    merges_file = next((file for name in names if (file := path.with_name(name)).is_file()), None)
+    if merges_file is None:
+        raise _problem(path, "a vocabulary without its merges", f"put {' or '.join(MERGES)} beside it")
+    lines = read_text(merges_file).rstrip("\n").split("\n")
+    pairs = (line.split(" ") for line in lines if not line.startswith("#version"))
+    merges = [(first, second) for first, second in pairs]
+    tokenizer = _byte_level(models.BPE(content, merges))
+    if tokenizer.token_to_id(END_OF_TEXT) is not None:
+        tokenizer.add_special_tokens([AddedToken(END_OF_TEXT, special=True, normalized=False)])
+    return tokenizer
+
+
+def kind_of(tokenizer: Tokenizer, path: Path) -> str:
+    """Returns a tokenizer's kind as recipes name it. Raises BadInput for an unknown one."""
+    kind = {"BPE": "byte_bpe", "WordPiece": "wordpiece"}.get(type(tokenizer.model).__name__)
+    if kind is None:
+        raise _problem(path, f"{type(tokenizer.model).__name__} is not a supported kind of tokenizer")
+    return kind
+
+
+def load_checked(path: Path, settings: TokenizerSection, say: Say) -> Tokenizer:
+    """Loads a recipe's tokenizer. Raises BadInput when it is not of `settings.kind` or lacks its special tokens."""
+    tokenizer = load(path, settings.lowercase)
+    kind = kind_of(tokenizer, path)
+    if kind != settings.kind:
+        raise _problem(path, f"holds a {kind} tokenizer, the recipe says {settings.kind}", f"set tokenizer.kind={kind}")
+    take_declared_tokens(tokenizer, path)
+    check_specials(tokenizer, BERT_SPECIALS if kind == "wordpiece" else (end_of_text(tokenizer) or END_OF_TEXT,), path)
+    if loses_capitals(tokenizer):
+        hint = "with a vocab.txt, tokenizer.lowercase=false keeps them"
+        say(f"warning: {path} has tokens with capitals, but the text is lower-cased ({hint})")
+    if drops_characters(tokenizer):
+        say(f"warning: {path} {DROPS}")
+    return tokenizer
+
+
+def take_declared_tokens(tokenizer: Tokenizer, path: Path) -> None:
+    """Records the special tokens that `transformers` declared beside a decoder's tokenizer, which was at `path`."""
+    is_bert = isinstance(tokenizer.model, models.WordPiece)
+    if is_bert or isinstance(tokenizer.post_processor, processors.RobertaProcessing):
+        return
+    path = user_path(path)
+    tokens = declared(path if path.is_dir() else path.parent, tokenizer)
+    if any(tokens):
+        set_special_tokens(tokenizer, tokens)
+
+
+def check_specials(tokenizer: Tokenizer, required: Sequence[str], path: Path) -> None:
+    """Raises BadInput when a loaded tokenizer lacks some of the tokens."""
+    absent = [token for token in required if tokenizer.token_to_id(token) is None]
+    if absent:
+        hint = "it is for token files: name train.bin and val.bin in corpus.files" if path.suffix == ".pkl" else ""
+        raise _problem(path, f"has no {', '.join(absent)}", hint)
+
+
+def _problem(path: Path, message: str, hint: str = "") -> BadInput:
+    return BadInput(Problem(message, str(path), "tokenizer.file", hint))

@@ -1,0 +1,1 @@
+"""What `actbench analyze` measures inside a model."""

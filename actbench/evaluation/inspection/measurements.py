@@ -1,0 +1,215 @@
+"""Measurements inside a pre-trained model: the rank of its weights, its layers' states, its activations.
+
+Shapes: N tokens of a batch, D model width, S = layers + 1 states: the embeddings, then each block's output; R rows
+(tokens that reach a slot), F the width an activation sees.
+"""
+
+import math
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from statistics import fmean
+from typing import Any, Literal
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+from torch.nn import functional as F
+
+from actbench.activations import Activation
+from actbench.config.placement import recipe_slot
+from actbench.data.tokens.batches import Batch, fixed_batches
+from actbench.errors import BadInput, Problem, RunFailed, Say
+from actbench.evaluation.evaluate import Evaluation, Result
+from actbench.evaluation.inspection.weight_rank import model_ranks
+from actbench.evaluation.load import WEIGHTS, check_pretrained, has_untrained_head
+from actbench.evaluation.text import Text
+from actbench.nn.bert import Bert
+from actbench.nn.build import activation_slots
+from actbench.nn.float64 import to_float64, where_float64_exists
+from actbench.nn.gpt import Gpt
+from actbench.store import FINDINGS, Run
+
+Analysis = Literal["rank", "similarity", "activity"]
+
+SEQUENCES = 256  # of the text, unless the user says otherwise
+BATCH_TOKENS = 8192  # per batch, which has at least one sequence
+LIMIT, BINS = 8.0, 128  # of the activations' histograms, which go from -LIMIT to LIMIT
+WEAK = 0.01  # of the root mean square of a slot's outputs
+
+
+def plan_analysis(
+    parent: Run, analysis: Analysis, files: Sequence[str] | None, runs: Path, sequences: int = SEQUENCES
+) -> Evaluation:
+    """Plans to analyse a finished run's model: its weights, or its states or activations on `sequences` of a text.
+
+    Raises BadInput for a run or a file that cannot be used.
+    """
+    check_pretrained(parent)
+    if analysis == "rank":
+        if files:
+            raise BadInput(Problem("the rank depends only on the weights: no text is read", hint="leave the text out"))
+        record = {"kind": "analyze", "analysis": {"name": "rank"}, "data": {"hash": str(parent.info["data"]["hash"])}}
+        return Evaluation(parent, "rank", runs, {"analysis": "rank"}, record, _measure_ranks, reads=(WEIGHTS,))
+    text = Text(parent, tuple(files or ()))
+    identity = {"analysis": analysis, **text.identity, "sequences": sequences}
+    record = {"kind": "analyze", "analysis": {"name": analysis, "sequences": sequences}, "data": text.record}
+
+    def measure(model: Bert | Gpt, say: Say) -> Result:
+        available, _ = text.sequences(say)
+        length, count = parent.recipe.batch.length, min(sequences, len(available))
+        say(f"{parent.id}: {analysis} on {count} sequences of {text.name}")
+        if analysis == "activity" and has_untrained_head(parent):
+            say(f"warning: {parent.id} has no masked-LM head: gradient norms come from a random one")
+        batches = fixed_batches(available, max(1, BATCH_TOKENS // length), sequences)
+        sample = {"text": text.name, "sequences": count, "tokens": count * length}
+        if analysis == "similarity":
+            results = similarity(model, batches)
+            return _result(sample | results, "mean cosine of adjacent layers", np.diagonal(results["cosines"], 1))
+        results = activity(model, batches)
+        dead = [slot["dead_share"] for slot in results["slots"].values()]
+        return _result(sample | results, "mean share of dead units", dead)
+
+    return Evaluation(parent, analysis, runs, identity, record, measure)
+
+
+def _measure_ranks(model: Bert | Gpt, say: Say) -> Result:
+    slots = model_ranks(model)
+    relative = [ranks["effective_rank_share"] for matrices in slots.values() for ranks in matrices.values()]
+    return _result({"slots": slots}, "mean effective rank over full rank", relative)
+
+
+def _result(results: dict[str, Any], headline: str, values: Iterable[float]) -> Result:
+    """Stores the results, with the mean of `values` as the number that a list of runs shows."""
+    if not math.isfinite(mean := fmean(values)):
+        raise RunFailed(f"the {headline} is not finite")
+    return Result({"headline": {"metric": headline, "value": mean}}, files={FINDINGS: results})
+
+
+@torch.no_grad()
+def similarity(model: Bert | Gpt, batches: Iterable[Batch]) -> dict[str, Any]:
+    """Returns `cosines` (S, S) between a token's hidden states at two depths, averaged over tokens. Dropout is off."""
+    states: list[Tensor] = []
+    hooks = [model.layers[0].register_forward_pre_hook(lambda _, inputs: states.append(inputs[0]))]
+    hooks += [layer.register_forward_hook(lambda _, inputs, output: states.append(output)) for layer in model.layers]
+    device, total, tokens = next(model.parameters()).device, torch.zeros((), dtype=torch.float64), 0
+    model.eval()
+    try:
+        with torch.compiler.set_stance("force_eager"):
+            for batch in batches:
+                states.clear()
+                model.encode(**{key: batch[key].to(device) for key in ("tokens", "documents") if key in batch})
+                total = total + cosines(torch.stack([state.flatten(0, -2) for state in states])).cpu()
+                tokens += batch["tokens"].numel()
+    finally:
+        for hook in hooks:
+            hook.remove()
+    return {"cosines": (total / tokens).clamp(-1, 1).tolist()}  # rounding may go beyond
+
+
+def cosines(states: Tensor) -> Tensor:
+    """(S, N, D) -> (S, S) in fp64: the cosine of each pair of states, summed over tokens. A state of zeros has 0."""
+    unit = F.normalize(states.float(), dim=-1)
+    return to_float64(torch.einsum("ind,jnd->ij", unit, unit))
+
+
+def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> dict[str, Any]:
+    """Returns JSON data: {"slots": {slot: facts}, "gradient_norms": {layer: norms}, "edges": the histograms' edges}.
+
+    A unit is dead if its output and the loss gradient with respect to all its inputs are 0 for every token. It is weak
+    if the RMS of its outputs is at most WEAK times the RMS of the whole slot. Dead units are weak too. Gradient norms
+    are for the mean loss over the text, with respect to a block's weights. Dropout is off; slots that the text does not
+    reach, such as BERT's pooler, are omitted.
+    """
+    device = next(model.parameters()).device
+    observed = {slot: _Statistics(activation) for slot, activation in activation_slots(model).items()}
+    model.eval()
+    model.zero_grad(set_to_none=True)
+    tokens = 0
+    try:
+        with torch.enable_grad(), torch.compiler.set_stance("force_eager"):
+            for batch in batches:
+                count = batch["targets"].numel()
+                loss = model(**{key: value.to(device) for key, value in batch.items()})
+                (loss * count).backward()
+                tokens += count
+    finally:
+        for stats in observed.values():
+            stats.hook.remove()
+    norms = gradient_norms(model, tokens)
+    model.zero_grad(set_to_none=True)
+    slots: dict[str, list[_Statistics]] = {}
+    for name, stats in observed.items():
+        if stats.rows:
+            slots.setdefault(recipe_slot(name), []).append(stats)  # several where each expert has an activation
+    edges = torch.linspace(-LIMIT, LIMIT, BINS + 1).tolist()
+    facts = {slot: _facts(group) for slot, group in slots.items()}
+    return {"slots": facts, "gradient_norms": norms, "edges": edges, "scored_tokens": tokens}
+
+
+def gradient_norms(model: nn.Module, tokens: int) -> dict[str, dict[str, float]]:
+    """Returns each layer's gradient L2 norms divided by `tokens`: for the block, its feed-forward and attention."""
+    squares: dict[str, dict[str, float]] = {}
+    for name, parameter in model.named_parameters():
+        if name.startswith("layers.") and parameter.grad is not None:
+            _, number, part, *_ = name.split(".")
+            layer = squares.setdefault(f"layers.{number}", {"block": 0.0, "feed_forward": 0.0, "attention": 0.0})
+            for key in {"block", part} & layer.keys():
+                layer[key] += to_float64(parameter.grad).square().sum().item()
+    return {name: {key: math.sqrt(value) / tokens for key, value in layer.items()} for name, layer in squares.items()}
+
+
+class _Statistics:
+    """Sums over all rows that reach an activation of F units, in forward and backward passes."""
+
+    def __init__(self, activation: Activation):
+        self.rows = 0
+        self.inputs = self.outputs = torch.zeros(6 + BINS, dtype=torch.float64)
+        self.squares = torch.tensor(0.0, dtype=torch.float64)  # broadcasts to (F,) on first use, as do the next two
+        self.has_output = self.has_gradient = torch.tensor(False)
+        self.hook = activation.register_forward_hook(self._forward)
+
+    def _forward(self, module: nn.Module, inputs: tuple[Tensor, ...], output: Tensor) -> None:
+        outputs = where_float64_exists(output.detach()).float().flatten(0, -2)  # (R, F)
+        self.rows += len(outputs)
+        self.has_output = (outputs != 0).any(0) | self.has_output
+        self.squares = outputs.double().square().sum(0) + self.squares
+        self.inputs = self.inputs + _sums(where_float64_exists(inputs[0].detach()).float())
+        self.outputs = self.outputs + _sums(outputs)
+        for x in inputs:
+            x.register_hook(self._backward)
+
+    def _backward(self, gradient: Tensor) -> None:
+        self.has_gradient = where_float64_exists((gradient != 0).flatten(0, -2).any(0)) | self.has_gradient
+
+
+def _sums(x: Tensor) -> Tensor:
+    """Concatenates the counts of all, zero, below-range and above-range values, sum, sum of squares and histogram."""
+    exact, inside = x.double(), x[(x >= -LIMIT) & (x < LIMIT)]
+    sums = [(x == 0).sum(), (x < -LIMIT).sum(), (x >= LIMIT).sum(), exact.sum(), exact.square().sum()]
+    counts = [torch.tensor([x.numel()]), torch.stack([value.double() for value in sums]).cpu()]
+    return torch.cat([*counts, torch.histc(inside, BINS, -LIMIT, LIMIT).double().cpu()])
+
+
+def _facts(observed: list[_Statistics]) -> dict[str, Any]:
+    """Returns a slot's facts as JSON data. Shares of units are means over its activations, weighted by rows."""
+    rows = sum(stats.rows for stats in observed)
+    dead = [~(stats.has_output | stats.has_gradient) for stats in observed]
+    weak = [stats.squares <= WEAK**2 * stats.squares.mean() for stats in observed]
+    dead_share, weak_share = (
+        sum(units.double().mean().item() * stats.rows for units, stats in zip(share, observed, strict=True)) / rows
+        for share in (dead, weak)
+    )
+    sides = {}
+    for side in ("inputs", "outputs"):
+        total = torch.stack([getattr(stats, side) for stats in observed]).sum(0)
+        _, zeros, below, above, mean, mean_square, *histogram = (total / total[0]).tolist()
+        sd = math.sqrt(max(0.0, mean_square - mean**2))
+        sides[side] = {"mean": mean, "sd": sd, "below": below, "above": above, "fractions": histogram}
+    return {
+        "units": observed[0].squares.numel(),
+        "rows": rows,
+        "dead_share": dead_share,
+        "weak_share": weak_share,
+        "zero_share": zeros,  # of the outputs, the last side
+        **sides,
+    }

@@ -1,0 +1,204 @@
+"""Zero-shot evaluation of finished decoders, on request files and on tasks of lm-evaluation-harness.
+
+Metrics are those of lm-evaluation-harness 0.4, with the standard error over items.
+"""
+
+import json
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from importlib.metadata import version
+from importlib.util import find_spec
+from pathlib import Path
+from statistics import fmean, stdev
+from typing import Any
+
+from actbench.data.corpus.end_marks import has_mark
+from actbench.data.tasks.requests import BLIMP, Item, RequestTask, load_blimp, load_requests, task_folder
+from actbench.errors import BadInput, Problem, Say, nearest
+from actbench.evaluation.evaluate import Evaluation, Result
+from actbench.evaluation.load import start_tokens
+from actbench.evaluation.perplexity import perplexity_of
+from actbench.evaluation.text import end_marks_of
+from actbench.evaluation.zero_shot.scoring import Scorer, check_decoder
+from actbench.files import no_folder
+from actbench.nn.gpt import Gpt
+from actbench.store import Run, identity_hash
+
+Score = tuple[float, bool]  # a continuation's log-likelihood, and whether greedy decoding gives it
+
+LOCAL = ("piqa", "arc_easy", "sciq", "boolq", "lambada", BLIMP)  # with --data, never taken from the harness
+BATCH_SIZE = 32
+
+
+@dataclass(frozen=True)
+class HarnessTask:
+    """A task of lm-evaluation-harness by its name there, with the first `limit` items or all of them."""
+
+    name: str
+    limit: int | None
+
+
+def find_tasks(names: Sequence[str], data: Path | None, limit: int | None) -> list[RequestTask | HarnessTask]:
+    """Returns the tasks, from the folder `data`, or of lm-evaluation-harness where `data` has none of the name.
+
+    Raises BadInput for every task that is in neither, and for files that cannot be read.
+    """
+    if data is not None and not data.is_dir():
+        raise no_folder(data, "give the folder that holds the tasks' folders")
+    tasks: list[RequestTask | HarnessTask] = []
+    problems: list[Problem] = []
+    for name in dict.fromkeys(names):
+        try:
+            tasks.append(_find(name, data, limit))
+        except BadInput as error:
+            problems += error.problems
+    if problems:
+        raise BadInput(problems)
+    return tasks
+
+
+def _find(name: str, data: Path | None, limit: int | None) -> RequestTask | HarnessTask:
+    if not name or Path(name).name != name:
+        raise BadInput(Problem(f"'{name}' is not a task's name", "--tasks", hint=f"known: {', '.join(LOCAL)}"))
+    if data is not None and name == BLIMP:
+        return load_blimp(data, limit)
+    if data is not None and (name in LOCAL or task_folder(name, data)):
+        return load_requests(name, data, limit)
+    if find_spec("lm_eval") is None:
+        if name in LOCAL:
+            hint = "give --data DIR, the folder that holds its files; without it: pip install lm-eval"
+            raise BadInput(Problem(f"{name} is read from request files", "--tasks", hint=hint))
+        hint = f"{nearest(name, LOCAL)}; other tasks come with lm-evaluation-harness: pip install lm-eval"
+        raise BadInput(Problem(f"unknown task '{name}'", "--tasks", hint=hint))
+    from actbench.evaluation.zero_shot.harness import check_name
+
+    check_name(name)
+    return HarnessTask(name, limit)
+
+
+def plan_zero_shot(
+    parent: Run,
+    tasks: Sequence[RequestTask | HarnessTask],
+    runs: Path,
+    batch_size: int = BATCH_SIZE,
+    literal_end: bool | None = None,
+) -> list[Evaluation]:
+    """Plans an evaluation for each task; `literal_end` is as in Text. Raises BadInput as `check_decoder` does."""
+    check_decoder(parent)
+    plans = []
+    for task in tasks:
+        identity: dict[str, Any] = {"measure": "zero-shot", "task": task.name}
+        reading = _reading(parent, task, literal_end)
+        identity |= reading
+        if isinstance(task, HarnessTask):
+            identity |= {"harness": version("lm_eval"), "limit": task.limit, "seeded": True}
+        else:
+            identity |= {"items": task.facts["items_sha256"], "headline": task.headline}
+            identity |= {"of": None} if task.facts["of"] is None else {}
+        record = {"kind": "evaluate", "measure": "zero-shot", "hardware": {"batch_size": batch_size}}
+        record |= _sections(parent, reading, {"name": task.name}, {})  # for a run that fails
+        measure = partial(_measure, parent, task, batch_size, literal_end)
+        plans.append(Evaluation(parent, task.name, runs, identity, record, measure))
+    return plans
+
+
+def _sections(parent: Run, reading: dict[str, Any], task: dict[str, Any], data: dict[str, Any]) -> dict[str, Any]:
+    """Returns two sections of run.json. The data hash covers the parent's training data and the items."""
+    digest = identity_hash({"parent": parent.info["data"]["hash"], "items": data.get("items_sha256"), **reading})
+    return {"task": {**task, "stand_in": False}, "data": {"hash": digest, **data}}
+
+
+def _reading(parent: Run, task: RequestTask | HarnessTask, literal_end: bool | None) -> dict[str, Any]:
+    """Keeps scores with a start token, or with end-of-text tokens inside the items, apart from those without."""
+    reading: dict[str, Any] = {}
+    if start := start_tokens(parent):
+        reading["start"] = start
+    if isinstance(task, HarnessTask):  # whose items are not known yet
+        if literal_end is not None:
+            reading["literal_end_of_text"] = literal_end
+        return reading
+    marks = end_marks_of(parent, literal_end)
+    texts = (request.context + request.continuation for item in task.items for request in item.requests)
+    if any(has_mark(text, marks) for text in texts):
+        reading["documents_end_at"] = marks
+    return reading
+
+
+def _measure(
+    parent: Run, task: RequestTask | HarnessTask, batch_size: int, literal_end: bool | None, model: Gpt, say: Say
+) -> Result:
+    say(f"{task.name}: scoring {parent.id}")
+    scorer = Scorer(parent, model, batch_size, literal_end)
+    if isinstance(task, HarnessTask):
+        from actbench.evaluation.zero_shot.harness import score_task
+
+        kind, result = "harness", score_task(task, scorer)
+    else:
+        if shots := task.facts.get("shots"):
+            say(f"warning: the requests of {task.name} have {shots} examples each: this is not a zero-shot score")
+        kind, result = task.kind, _score_requests(task, scorer)
+    summary, headline = {"task": task.name, **result.summary}, result.summary["headline"]["metric"]
+    about = {"name": task.name, "kind": kind, "metrics": list(summary["scores"]), "headline": headline}
+    record = _sections(parent, _reading(parent, task, literal_end), about, result.record["data"])
+    return replace(result, summary=summary, record=record)
+
+
+def _score_requests(task: RequestTask, scorer: Scorer) -> Result:
+    requests = [scorer.encode(r.context, r.continuation) for item in task.items for r in item.requests]
+    remaining = iter(scorer.score(requests))
+    scores = [[next(remaining) for _ in item.requests] for item in task.items]
+    summary = summarize(task, scores)
+    too_long = [request for request in requests if sum(map(len, request)) > scorer.length + 1]
+    split = sum(len(request.continuation) > scorer.length for request in too_long)
+    summary |= {"items": len(task.items), "cut_contexts": len(too_long) - split, "split_continuations": split}
+    summary["headline"] = {"metric": task.headline, "value": summary["scores"][task.headline]}
+    rows = (
+        {"id": item.id, "gold": item.gold, "log_likelihoods": [nats for nats, _ in likelihoods]}
+        for item, likelihoods in zip(task.items, scores, strict=True)
+    )
+    return Result(summary, {"data": task.facts}, {"items.jsonl": "".join(json.dumps(row) + "\n" for row in rows)})
+
+
+def summarize(task: RequestTask, scores: Sequence[Sequence[Score]]) -> dict[str, Any]:
+    """Returns `scores` by metric as fractions, and their `standard_errors` (None for a single item), as JSON data.
+
+    acc: the likeliest continuation is correct; for a last word, greedy decoding produces it. acc_norm divides
+    log-likelihoods by the continuation's length in characters, acc_bytes in UTF-8 bytes. Pair tasks report the mean
+    over paradigms, and `paradigms`. Last-word tasks also report whole-word `perplexity`, None on overflow.
+    """
+    lengths: dict[str, Callable[[str], int]] = {"acc": lambda _: 1}
+    if task.kind == "choice":
+        lengths |= {"acc_norm": len, "acc_bytes": lambda text: len(text.encode())}
+    summary: dict[str, Any] = {"scores": {}, "standard_errors": {}}
+    for metric, length in lengths.items():
+        groups: dict[str, list[float]] = {}  # one group, or one per BLiMP paradigm
+        for item, likelihoods in zip(task.items, scores, strict=True):
+            greedy = likelihoods[0][1]
+            right = greedy if task.kind == "last word" else _likeliest(item, likelihoods, length) == item.gold
+            groups.setdefault(item.group, []).append(float(right))
+        errors = {name: standard_error(values) for name, values in groups.items()}
+        known = [error for error in errors.values() if error is not None]
+        summary["scores"][metric] = fmean(map(fmean, groups.values()))
+        summary["standard_errors"][metric] = math.hypot(*known) / len(known) if len(known) == len(errors) else None
+        if task.kind == "pairs":
+            summary["paradigms"] = {
+                name: {"acc": fmean(values), "standard_error": errors[name], "items": len(values)}
+                for name, values in groups.items()
+            }
+    if task.kind == "last word":
+        summary["perplexity"] = perplexity_of(-fmean(nats for ((nats, _),) in scores))
+    return summary
+
+
+def _likeliest(item: Item, scores: Sequence[Score], length: Callable[[str], int]) -> int:
+    """Returns the index of the likeliest continuation, the first on ties. Lengths exclude the leading space."""
+    answers = (request.continuation.removeprefix(" ") for request in item.requests)
+    values = [nats / length(answer) for (nats, _), answer in zip(scores, answers, strict=True)]
+    return values.index(max(values))
+
+
+def standard_error(values: Sequence[float]) -> float | None:
+    """Returns the sample standard deviation over the square root of n; None for a single value."""
+    return stdev(values) / math.sqrt(len(values)) if len(values) > 1 else None

@@ -1,0 +1,190 @@
+"""actbench's decoders as a model of lm-evaluation-harness 0.4 (extra `eval`), and its tasks scored with them."""
+
+import contextlib
+import os
+import random
+import sys
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+from lm_eval.api.model import TemplateLM
+from lm_eval.api.registry import register_model
+from lm_eval.defaults import DEFAULT_OTHER_SEED, DEFAULT_RANDOM_SEED
+from lm_eval.evaluator import evaluate
+from lm_eval.models.utils import handle_stop_sequences, normalize_gen_kwargs
+from lm_eval.tasks import TaskManager
+from lm_eval.utils import get_rolling_token_windows, make_disjoint_window
+
+from actbench.data.corpus.end_marks import has_mark
+from actbench.data.tokens.tokenizer import END_OF_TEXT
+from actbench.errors import BadInput, Problem, RunFailed, did_you_mean, first_line
+from actbench.evaluation.evaluate import Result
+from actbench.evaluation.generation import complete
+from actbench.evaluation.load import load_on_device
+from actbench.evaluation.zero_shot.accuracy import LOCAL, HarnessTask
+from actbench.evaluation.zero_shot.scoring import Request, Scorer
+from actbench.files import user_path
+from actbench.store import Run, identity_hash
+
+HEADLINES = ("acc", "acc_norm", "exact_match", "f1", "mcc", "acc_bytes")  # the first that a task reports is taken
+RESAMPLES = 100  # bootstrap iterations for metrics that are not a mean over items
+MAX_GENERATED = 256  # tokens, unless the task says
+
+
+@register_model("actbench")
+class ActbenchLM(TemplateLM):
+    """A finished decoder. Importing this module registers it: model="actbench", model_args="run=runs/NAME".
+
+    The harness encodes requests with its own code; actbench computes the log-likelihoods.
+    """
+
+    def __init__(
+        self, run: str | Path | None = None, batch_size: int | str = 32, scorer: Scorer | None = None, **_: Any
+    ):
+        """Takes a run's folder, or a scorer. Raises BadInput for a run that is not a decoder."""
+        super().__init__()
+        decoder = Run(user_path(run or ""))
+        size = 32 if str(batch_size).startswith("auto") else int(batch_size)
+        self.scorer = scorer or Scorer(decoder, load_on_device(decoder), size)
+
+    @property
+    def eot_token_id(self) -> int:
+        return self.scorer.end_of_text
+
+    @property
+    def prefix_token_id(self) -> int:
+        """The token that stands for an empty context."""
+        return self.scorer.empty_context[0]
+
+    @property
+    def max_length(self) -> int:
+        return self.scorer.length
+
+    @property
+    def tokenizer_name(self) -> str:
+        """A hash of the tokenizer, for caches of requests."""
+        return identity_hash({"tokenizer": self.scorer.tokenizer.to_str()})
+
+    def tok_encode(self, string: str, add_special_tokens: bool | None = None, **_: Any) -> list[int]:
+        return [*(() if add_special_tokens is False else self.scorer.start), *self.scorer.tokens(string)]
+
+    def _loglikelihood_tokens(
+        self, requests: list[tuple[Any, list[int], list[int]]], **_: Any
+    ) -> list[tuple[float, bool]]:
+        return self.scorer.score([Request(context, continuation) for _, context, continuation in requests])
+
+    def loglikelihood_rolling(self, requests: list[Any], disable_tqdm: bool = False) -> list[float]:
+        """Returns the log-likelihoods of whole texts, each token scored once with as much context as fits."""
+        likelihoods = []
+        for text in (request.args[0] for request in requests):
+            windows = get_rolling_token_windows(self.tok_encode(text), self.prefix_token_id, self.max_length, 1)
+            scores = self.scorer.score([Request(*make_disjoint_window(window)) for window in windows])
+            likelihoods.append(sum(nats for nats, _ in scores))
+        return likelihoods
+
+    def generate_until(self, requests: list[Any], disable_tqdm: bool = False) -> list[str]:
+        """Returns greedy continuations. Raises BadInput for a task that samples."""
+        texts = []
+        for context, settings in (request.args for request in requests):
+            settings = normalize_gen_kwargs(settings, MAX_GENERATED)
+            if settings["do_sample"]:
+                raise BadInput("only greedy generation is computed here, and the task asks for samples")
+            until = handle_stop_sequences(settings["until"], END_OF_TEXT)
+            texts.append(complete(self.scorer, context, until, settings["max_gen_toks"]))
+        return texts
+
+
+@cache
+def manager() -> TaskManager:
+    """Returns the index of the harness' tasks, which takes seconds to build."""
+    return TaskManager()
+
+
+def check_name(name: str) -> None:
+    """Raises BadInput for a task that the harness does not have, suggesting the closest name."""
+    if name not in manager().all_tasks:
+        listed = f"here: {', '.join(LOCAL)}; in the harness: lm_eval ls tasks"
+        hint = did_you_mean(name, [*LOCAL, *manager().all_tasks]) or listed
+        raise BadInput(Problem(f"unknown task '{name}', also in lm-evaluation-harness", "--tasks", hint=hint))
+
+
+def score_task(task: HarnessTask, scorer: Scorer) -> Result:
+    """Scores a task zero-shot.
+
+    Raises BadInput as `_load` does, and for tasks that the harness rejects as multimodal or unsafe; RunFailed for a
+    task that reports none of the metrics in HEADLINES.
+    """
+    _seed()
+    loaded = _load(task.name)
+    os.environ["DISABLE_MULTIPROC"] = "1"  # or the harness forks to bootstrap while torch's threads are running
+    try:
+        with contextlib.redirect_stdout(sys.stderr):
+            output = evaluate(ActbenchLM(scorer=scorer), loaded, limit=task.limit, bootstrap_iters=RESAMPLES)
+    except ValueError as error:
+        raise BadInput(Problem(str(error), task.name)) from error
+    # Keys are "acc,none" and "acc_stderr,none"; a filter's name may replace "none".
+    values = {key.removesuffix(",none"): value for key, value in output["results"].get(task.name, {}).items()}
+    numbers = {key: float(v) for key, v in values.items() if isinstance(v, int | float) and "_stderr" not in key}
+    scores = {key: value for key, value in numbers.items() if key.partition(",")[0] in HEADLINES}
+    if not scores:
+        measured = ", ".join(numbers.keys() - {"sample_len"}) or "nothing"
+        raise RunFailed(f"{task.name} reports no accuracy, only {measured}")
+    headline = min(scores, key=lambda key: HEADLINES.index(key.partition(",")[0]))
+    errors = {key: values.get("_stderr,".join(key.split(",")) if "," in key else f"{key}_stderr") for key in scores}
+    items, of = (sum(count[key] for count in output["n-samples"].values()) for key in ("effective", "original"))
+    samples = [sample for of_task in output["samples"].values() for sample in of_task]
+    summary = {
+        "scores": scores,
+        **({"perplexity": numbers["perplexity"]} if "perplexity" in numbers else {}),
+        "standard_errors": {key: error if isinstance(error, float) else None for key, error in errors.items()},
+        "items": items,
+        "headline": {"metric": headline, "value": scores[headline]},
+    }
+    data = {
+        "source": "lm-evaluation-harness",
+        "versions": {key: output["versions"].get(key) for key in loaded["tasks"]},
+        "shots": 0,
+        "items": items,
+        "of": of,
+        "subset": items < of,
+        "items_sha256": _items_hash(samples, scorer.end_marks),
+    }
+    return Result(summary, {"data": data})
+
+
+def _items_hash(samples: list[dict[str, Any]], marks: tuple[str, ...]) -> str:
+    """Hashes the items. Those with an end-of-text token are other items than those that have it as ordinary text."""
+    content: dict[str, Any] = {"items": [[sample["doc_hash"], sample["prompt_hash"]] for sample in samples]}
+    arguments = (argument for sample in samples for request in sample["arguments"] for argument in request)
+    if any(isinstance(argument, str) and has_mark(argument, marks) for argument in arguments):
+        content["documents_end_at"] = marks
+    return identity_hash(content)
+
+
+def _seed() -> None:
+    """Seeds the global generators as the harness' own command does: some tasks shuffle their choices with them."""
+    random.seed(DEFAULT_RANDOM_SEED)
+    np.random.seed(DEFAULT_OTHER_SEED)
+    torch.manual_seed(DEFAULT_OTHER_SEED)
+
+
+def _load(name: str) -> Any:
+    """Loads a task or a group. Raises BadInput for a missing data set, and a group without an aggregate metric."""
+    try:
+        loaded = manager().load([name])
+    except Exception as error:  # every data set's loader raises its own
+        message = f"the task's data set cannot be loaded: {type(error).__name__}: {first_line(error)}"
+        hint = "lm-evaluation-harness reads it from the Hugging Face hub, which needs a network"
+        hint += "; --data DIR reads files instead" if name in LOCAL else ""
+        raise BadInput(Problem(message, name, hint=hint)) from error
+    tasks = loaded["tasks"]
+    if name not in tasks and not getattr(loaded["groups"].get(name), "has_aggregation", False):
+        hint = f"name those you want, as in {','.join(list(tasks)[:6])}"
+        raise BadInput(Problem(f"a set of {len(tasks)} tasks, for which the harness reports no mean", name, hint=hint))
+    for task in tasks.values():
+        task.set_config(key="num_fewshot", value=0)
+        task.set_fewshot_seed(DEFAULT_OTHER_SEED)
+    return loaded

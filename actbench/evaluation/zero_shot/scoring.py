@@ -1,0 +1,162 @@
+"""A decoder's log-likelihood of a continuation given its context, as lm-evaluation-harness 0.4 defines it.
+
+Everything is computed in fp32 with right padding, which a causal model ignores, so batch size affects scores only
+through rounding. Shapes: B rows, T time, S scored tokens of a batch, D model width, V vocabulary.
+"""
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+import torch
+from torch import Tensor
+from torch.nn import functional as F
+
+from actbench.data.corpus.end_marks import split_text
+from actbench.data.tokens.tokenizer import load, special_tokens
+from actbench.errors import BadInput, Problem, RunFailed
+from actbench.evaluation.load import TOKENIZER, check_pretrained, start_tokens
+from actbench.evaluation.text import end_marks_of
+from actbench.nn.gpt import Gpt
+from actbench.store import Run
+
+CHUNK = 4  # logits are computed for CHUNK * D tokens at a time, as in the loss
+
+
+class Request(NamedTuple):
+    """The tokens of a context and of the continuation to score."""
+
+    context: list[int]
+    continuation: list[int]
+
+
+class Scorer:
+    """A decoder on its device, and its tokenizer. `length` is the largest number of tokens that it can attend to.
+
+    Generation ends at any of the tokens in `stops`.
+    """
+
+    def __init__(self, run: Run, model: Any, batch_size: int, literal_end: bool | None = None):
+        """`model` is the run's; `literal_end` is as in Text. Raises BadInput as `check_decoder` does."""
+        self.length = check_decoder(run).recipe.batch.length
+        self.model: Gpt = model.eval()
+        self.batch_size, self.device = batch_size, next(model.parameters()).device
+        self.tokenizer = load(run.file(TOKENIZER))
+        self.tokenizer.encode_special_tokens = True  # as in training: all but the end marks is text
+        self.start, special = start_tokens(run), special_tokens(self.tokenizer)
+        self._run_id, self._end = run.id, special.end
+        self.end_marks = () if special.end is None else end_marks_of(run, literal_end)
+        self.stops = {self.tokenizer.token_to_id(token) for token in special.ends}
+        self._before_texts = special.start if run.imported else special.end  # training here adds no start token
+
+    @property
+    def end_of_text(self) -> int:
+        """The token that ends a text. Raises BadInput if the tokenizer has none, as one of characters."""
+        return self._id(self._end)
+
+    @property
+    def empty_context(self) -> list[int]:
+        """The tokens that stand for no text. Raises BadInput if the tokenizer has none."""
+        return list(self.start) or [self._id(self._before_texts)]
+
+    def _id(self, special_token: str | None) -> int:
+        token_id = None if special_token is None else self.tokenizer.token_to_id(special_token)
+        if token_id is None:
+            message = f"the tokenizer of {self._run_id} has no token that ends a text"
+            raise BadInput(Problem(message, hint="so a prompt or context must not be empty"))
+        return token_id
+
+    def tokens(self, text: str) -> list[int]:
+        """Returns a text's tokens. The only special one among them is the end of text, where the text has it."""
+        tokens: list[int] = []
+        for number, document in enumerate(split_text(text, self.end_marks)):
+            if number:
+                tokens.append(self.end_of_text)
+            tokens += self.tokenizer.encode(document, add_special_tokens=False).ids
+        return tokens
+
+    def encode(self, context: str, continuation: str) -> Request:
+        """Encodes both as one text and splits after the context's tokens. An empty context is `empty_context`.
+
+        The context's trailing spaces move to the continuation. Raises BadInput if the continuation gets no token.
+        """
+        stripped = context.rstrip()
+        context, continuation = stripped, context[len(stripped) :] + continuation
+        if not context:
+            return Request(self.empty_context, self.tokens(continuation))
+        before, text = self.tokens(context), self.tokens(context + continuation)
+        if len(text) <= len(before):
+            raise BadInput(Problem(f"no token of {continuation!r} is left after {context[-40:]!r}"))
+        return Request(self.start + before, text[len(before) :])
+
+    def score(self, requests: Sequence[Request]) -> list[tuple[float, bool]]:
+        """Returns each continuation's log-likelihood in nats, and whether greedy decoding gives it token by token.
+
+        Windows with identical inputs, such as an item's one-token answers, share a row. Raises RunFailed for a
+        non-finite log-likelihood.
+        """
+        rows: dict[tuple[int, ...], list[tuple[int, list[int]]]] = defaultdict(list)
+        for number, request in enumerate(requests):
+            for inputs, targets in windows_of(request, self.length):
+                rows[inputs].append((number, targets))
+        scores = [(0.0, True)] * len(requests)
+        order = sorted(rows, key=lambda row: (-len(row), row))
+        for start in range(0, len(order), self.batch_size):
+            batch = order[start : start + self.batch_size]
+            windows = [(row, number, targets) for row, inputs in enumerate(batch) for number, targets in rows[inputs]]
+            results = self._score_windows(batch, [(row, targets) for row, _, targets in windows])
+            for (_, number, _), (nats, greedy) in zip(windows, results, strict=True):
+                scores[number] = (scores[number][0] + nats, scores[number][1] and greedy)
+        if not all(math.isfinite(nats) for nats, _ in scores):
+            raise RunFailed("a log-likelihood is not a number")
+        return scores
+
+    @torch.no_grad()
+    def _score_windows(
+        self, rows: Sequence[tuple[int, ...]], windows: Sequence[tuple[int, list[int]]]
+    ) -> list[tuple[float, bool]]:
+        """Scores windows, each given as a row index and the target tokens for that row's last positions."""
+        hidden = self.hidden_states(rows)
+        last = [hidden[row, len(rows[row]) - len(targets) : len(rows[row])] for row, targets in windows]
+        expected = torch.tensor([token for _, targets in windows for token in targets], device=self.device)
+        size, nats, greedy = CHUNK * hidden.shape[-1], list[Tensor](), list[Tensor]()
+        for states, targets in zip(torch.cat(last).split(size), expected.split(size), strict=True):  # (S, D) and (S,)
+            logits = self.model.head.logits(states).float()  # (S, V)
+            nats.append(-F.cross_entropy(logits, targets, reduction="none"))
+            greedy.append(logits.argmax(-1) == targets)
+        sizes = [len(targets) for _, targets in windows]
+        parts = zip(torch.cat(nats).cpu().double().split(sizes), torch.cat(greedy).cpu().split(sizes), strict=True)
+        return [(float(likelihoods.sum()), bool(same.all())) for likelihoods, same in parts]
+
+    def hidden_states(self, rows: Sequence[Sequence[int]]) -> Tensor:
+        """Returns the hidden states (B, T, D) of rows padded at the right to the longest."""
+        longest = max(map(len, rows))
+        padded = torch.tensor([[*row, *[0] * (longest - len(row))] for row in rows], device=self.device)
+        with torch.compiler.set_stance("force_eager"):
+            return self.model.encode(padded)
+
+
+def windows_of(request: Request, length: int) -> Iterator[tuple[tuple[int, ...], list[int]]]:
+    """Yields the request as inputs of at most `length` tokens, each with the tokens to score after its last inputs.
+
+    If the continuation fits, there is one window with a left-truncated context. Otherwise these are rolling windows, as
+    in lm-evaluation-harness: the first has one token of context, and the last is as long as the others.
+    """
+    context, continuation = request
+    if len(continuation) <= length:
+        yield tuple((context + continuation)[-(length + 1) : -1]), continuation
+        return
+    text = [context[-1], *continuation]
+    for start in range(0, len(continuation), length):
+        end = min(start + length, len(continuation))
+        yield tuple(text[end - length : end]), continuation[start:end]
+
+
+def check_decoder(run: Run) -> Run:
+    """Returns the run. Raises BadInput unless it is a finished pre-training run of a decoder."""
+    if run.kind == "pretrain" and run.info["recipe"]["model"]["family"] != "gpt":
+        hint = "give a run of family gpt; a BERT is fine-tuned: actbench finetune"
+        raise BadInput(Problem(f"{run.id} is a BERT, and this needs a decoder", hint=hint))
+    check_pretrained(run)
+    return run

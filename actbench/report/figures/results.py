@@ -1,0 +1,227 @@
+"""Figures of results: differences to the baseline, how the loss fell, and gains over all tasks."""
+
+import json
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from statistics import median
+from typing import Any, NamedTuple
+
+import numpy as np
+import pandas as pd
+from matplotlib.axes import Axes
+from matplotlib.figure import Figure
+
+from actbench.analysis.aggregates import TaskScores, performance_profile
+from actbench.analysis.cohorts import Cohort, cohorts, grouped, named_variants
+from actbench.analysis.comparisons import Comparison
+from actbench.analysis.speedups import RESOURCES, Curve, LossKind, Speedup, curves_of, logged_losses, smoothed
+from actbench.errors import BadInput, Problem
+from actbench.report.figures.drawing import MUTED, Line, LinePanel, line_figure, mean_line, save, style, variant_colours
+from actbench.report.numbers import scale_of, significant
+from actbench.store import Run
+
+MAX_AXIS_RATIO = 3.0  # an axis reaches at most this many times as far as the median interval
+SHORTEST_AXIS = {"nats": 0.002, "points": 0.2}  # so that tiny differences look tiny
+SKIPPED_FRACTION = 0.2  # the start of training is not drawn: the initial drop would dwarf all differences
+MAX_POINTS = 300  # per line of the interactive chart
+SMOOTHED, RAW = TRAINING = ("training, smoothed", "training, as logged")
+UNITS = {
+    "tokens": ((1e9, "tokens (billions)"), (1e6, "tokens (millions)"), (1e3, "tokens (thousands)"), (1, "tokens")),
+    "seconds": ((3600, "training time (hours)"), (60, "training time (minutes)"), (1, "training time (seconds)")),
+    "flops": ((1e18, "EFLOPs"), (1e15, "PFLOPs"), (1e12, "TFLOPs"), (1, "FLOPs")),
+}
+
+Rows = Sequence[Mapping[str, Any]]
+
+
+class Dot(NamedTuple):
+    """A difference to the baseline with its interval; it is `filled` if significant."""
+
+    label: str
+    mean: float
+    interval: tuple[float, float]
+    filled: bool
+    text: str
+
+
+def plot_differences(comparisons: Sequence[Comparison], colour_of: Mapping[str, str], path: Path) -> None:
+    """Draws a panel for each model, task and text: every activation's difference to the baseline, the best first.
+
+    Dots are filled if the difference is significant, else hollow. Raises BadInput where there is no difference.
+    """
+    panels = [group for group in grouped(comparisons, lambda c: c.cohort).values() if len(_dots(group)) > 1]
+    if not panels:
+        raise BadInput("no differences to draw")
+    with style():
+        rows, longest = [len(group) for group in panels], max(len(c.variant.label) for c in comparisons)
+        size = (4.4 + 0.07 * max(0, longest - 12), 0.5 + 0.45 * len(panels) + 0.25 * sum(rows))
+        figure = Figure(figsize=size, layout="constrained")
+        axes = figure.subplots(len(panels), 1, squeeze=False, gridspec_kw={"height_ratios": [n + 0.4 for n in rows]})
+        for ax, group in zip(axes[:, 0], panels, strict=True):
+            _draw_intervals(ax, group, colour_of)
+        better = "points; right is better" if comparisons[0].cohort.task else "nats per token; left is better"
+        axes[-1, 0].set_xlabel(f"difference to the baseline, in {better}")
+    save(figure, path)
+
+
+def _dots(comparisons: Sequence[Comparison]) -> list[Dot]:
+    """The baseline and the variants that have a difference, the best first."""
+    scale, dots = scale_of(comparisons[0].cohort.task), []
+    for comparison in comparisons:
+        difference, label = comparison.difference, comparison.variant.label
+        if comparison.is_baseline:
+            dots.append(Dot(label, 0.0, (0.0, 0.0), True, "baseline"))
+        elif difference is not None and (mean := difference.mean) is not None:
+            text = significant(mean, scale.digits - 1, "+")
+            dots.append(Dot(label, mean, difference.interval or (mean, mean), difference.is_significant, text))
+    return sorted(dots, key=lambda dot: -scale.better * dot.mean)
+
+
+def _draw_intervals(axes: Axes, comparisons: Sequence[Comparison], colour_of: Mapping[str, str]) -> None:
+    """Draws one cohort's differences with error bars. An interval far wider than the others runs off the axis."""
+    cohort, dots = comparisons[0].cohort, _dots(comparisons)
+    extents = [max(map(abs, dot.interval)) for dot in dots if any(dot.interval)] or [0.0]
+    shortest = SHORTEST_AXIS[scale_of(cohort.task).unit]
+    limit = 1.08 * max(shortest, *(abs(dot.mean) for dot in dots), min(max(extents), MAX_AXIS_RATIO * median(extents)))
+    axes.axvline(0.0, color=MUTED, linewidth=0.9)
+    for y, (label, mean, (low, high), filled, text) in enumerate(dots):
+        colour, errors = colour_of[label], [[mean - low], [high - mean]]
+        fill = colour if filled else "white"
+        axes.errorbar(mean, y, xerr=errors, color=colour, marker="o", markersize=5.5, capsize=2.5, markerfacecolor=fill)
+        axes.text(1.02, y, text, transform=axes.get_yaxis_transform(), va="center", fontsize=8.5)
+    axes.set_yticks(range(len(dots)), [dot.label for dot in dots], fontsize=9)
+    axes.set(xlim=(-limit, limit), ylim=(len(dots) - 0.4, -0.6), title=" ".join(cohort.title))
+    axes.locator_params(axis="x", nbins=5)
+    axes.grid(visible=False, axis="y")
+
+
+def plot_profiles(variants: Sequence[TaskScores], baseline: str, colour_of: Mapping[str, str], path: Path) -> None:
+    """Draws one model's performance profiles, with bands where there are enough seeds for an interval.
+
+    After Agarwal et al. 2021 (arXiv:2108.13264), who normalise each task's scores before pooling them; here each score
+    counts as its gain over the baseline's of the same seed and task.
+    """
+    gains = {variant.label: variant.scores - variant.baseline for variant in variants if variant.baseline is not None}
+    values = np.concatenate([[0.0], *(gain.ravel() for gain in gains.values())])
+    margin = 0.03 * (np.ptp(values) or 1.0)
+    x = np.linspace(values.min() - margin, values.max() + margin, 201)
+    lines = [Line(label, colour_of[label], x, *performance_profile(gain, x)) for label, gain in gains.items()]
+    lines.append(Line(baseline, MUTED, np.zeros(2), np.array([0.0, 1.0]), width=0.9))
+    x_label = f"gain τ over {baseline} at the same seed and task (points)"
+    save(line_figure([LinePanel("", x_label, "share of gains above τ", lines)]), path)
+
+
+def plot_curves(runs: Sequence[Run], path: Path) -> None:
+    """Draws the runs' validation losses, thick, and training losses, thin, against tokens and against time.
+
+    Seeds of one activation share a colour; where there are several, their mean is drawn in a band from the lowest to
+    the highest. A single run's training losses are drawn as logged, too. Raises BadInput for runs that are not
+    pre-trainings or have logged nothing.
+    """
+    logs = {run.id: run.metrics() for run in runs}
+    if problems := [problem for run in runs if (problem := _why_not_drawable(run, logs[run.id]))]:
+        raise BadInput(problems)
+    variants = named_variants(cohorts(runs))
+    colour_of = variant_colours(variants.items())
+    panels = []
+    for spent in ("tokens", "seconds"):
+        lines = []
+        for name, variant in variants.items():
+            of_variant = (*variant.runs.values(), *variant.repeats)
+            # A mean ends with its shortest run, so unfinished runs have lines of their own.
+            if finished := [logs[run.id] for run in of_variant if run.manifest]:
+                lines += _lines(name, colour_of[name], finished, spent)
+            for run in (run for run in of_variant if not run.manifest):
+                label = f"{name} (seed {run.seed}, {run.status})"
+                lines += [replace(line, style="--") for line in _lines(label, colour_of[name], [logs[run.id]], spent)]
+        panels.append(_panel("", spent, sorted(lines, key=lambda line: line.label in TRAINING)))
+    save(line_figure(panels), path)
+
+
+def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: LossKind = "validation") -> None:
+    """Draws one row per model: each variant's mean loss, seeds in a band, and the baseline's final loss, dashed."""
+    panels = []
+    for cohort, of_model in grouped(speedups, lambda speedup: speedup.cohort).items():
+        baseline = of_model[0].baseline
+        variants = {variant.label: variant for variant in (baseline, *(speedup.variant for speedup in of_model))}
+        colour_of = variant_colours(variants.items())
+        curves = {label: [curves_of(run, kind) for run in variant.runs.values()] for label, variant in variants.items()}
+        for spent in RESOURCES:
+            lines = [mean_curve(label, colour_of[label], [seed[spent] for seed in curves[label]]) for label in curves]
+            final = np.mean([seed[spent].loss[-1] for seed in curves[baseline.label]])
+            x = np.concatenate([line.x for line in lines])
+            ends = np.array([x.min(), x.max()]) if len(x) else np.zeros(2)
+            level = Line("", colour_of[baseline.label], ends, np.full(2, final), style="--", width=0.8)
+            panels.append(_panel(cohort.name, spent, [*lines, level]))
+    save(line_figure(panels, len(RESOURCES)), path)
+
+
+def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, Any]:
+    """The data of the page's interactive chart of a model's losses.
+
+    `lines` are the activations' means over seeds, then the seeds of each; `of` is the index of the activation. For
+    either kind of loss there are the steps, then one column per line. Training losses are averaged over nearby steps
+    where there are many; validation losses are subsampled.
+    """
+    means, seeds = [], []
+    for number, variant in enumerate(cohort.variants):
+        shared = {"colour": colour_of[variant.label], "of": number}
+        means.append({"label": variant.label, **shared})
+        if len(variant.runs) > 1:
+            seeds += [{"label": f"{variant.label}, seed {run.seed}", **shared} for run in variant.runs.values()]
+    columns = {"validation": _columns(cohort, "validation", "last"), "train": _columns(cohort, "train", "mean")}
+    return {"lines": [*means, *seeds], **columns}
+
+
+def _columns(cohort: Cohort, kind: str, reduction: str) -> list[Any]:
+    """[steps, losses, losses, ...]; null where a run logged no loss at a step."""
+    curves = {run.id: logged_losses(run.metrics(), kind, "step") for run in cohort.runs}
+    by_step = {id_: pd.Series(dict(zip(*curve, strict=True)), dtype=float) for id_, curve in curves.items()}
+    losses = pd.DataFrame(by_step).sort_index()
+    group = np.arange(len(losses)) // max(1, math.ceil(len(losses) / MAX_POINTS))
+    steps, losses = losses.index.to_series().groupby(group).max(), losses.groupby(group).agg(reduction)
+    means = [losses[[*variant.ids]].mean(axis=1, skipna=False) for variant in cohort.variants]
+    seeds = [losses[id_] for variant in cohort.variants for id_ in variant.ids if len(variant.runs) > 1]
+    return list(json.loads(pd.DataFrame([steps, *means, *seeds]).to_json(orient="values", double_precision=4)))
+
+
+def _why_not_drawable(run: Run, rows: Rows) -> Problem | None:
+    if run.kind != "pretrain":
+        return Problem(f"run {run.id} is not a pre-training run", hint=f"it is a {run.kind} run")
+    if not any(row["kind"] == "train" for row in rows):
+        return Problem(f"run {run.id} has logged no losses yet", hint=f"it is {run.status}")
+    return None
+
+
+def _lines(name: str, colour: str, runs: Sequence[Rows], spent: str) -> list[Line]:
+    """The losses of a variant's runs, each given by its logged rows."""
+    training, validation = ([logged_losses(rows, kind, spent) for rows in runs] for kind in ("train", "validation"))
+    averaged = [Curve(curve.spent, smoothed(curve.loss)) for curve in training]
+    validated = [curve for curve in validation if len(curve.spent)]
+    return [
+        *([mean_curve(RAW, f"{colour}60", training, 0.6)] if len(runs) == 1 else []),
+        mean_curve(SMOOTHED, colour, averaged, 0.8),
+        mean_curve(name if len(runs) == 1 else f"{name} ({len(runs)} runs)", colour, validated, 1.7),
+    ]
+
+
+def mean_curve(label: str, colour: str, curves: Sequence[Curve], width: float = 1.5) -> Line:
+    """The mean of a variant's seeds, over the range that all of them cover, without the initial drop."""
+    if not curves:
+        return Line(label, colour, np.empty(0), np.empty(0))
+    start, end = max(curve.spent[0] for curve in curves), min(curve.spent[-1] for curve in curves)
+    grid = np.unique(np.concatenate([curve.spent for curve in curves]))
+    if start <= end:
+        grid = grid[(grid >= max(start, SKIPPED_FRACTION * end)) & (grid <= end)]
+    else:  # runs that logged one loss each may have no time in common: their mean is then a point
+        grid = grid.mean(keepdims=True)
+    return mean_line(label, colour, grid, np.stack([np.interp(grid, c.spent, c.loss) for c in curves]), width)
+
+
+def _panel(title: str, spent: str, lines: Sequence[Line]) -> LinePanel:
+    """A panel of losses. The x axis uses the largest unit in which its maximum is at least 3."""
+    longest = max((float(line.x[-1]) for line in lines if len(line.x)), default=1.0)
+    unit, name = next((unit, name) for unit, name in UNITS[spent] if longest >= 3 * unit or unit == 1)
+    return LinePanel(title, name, "loss (nats per token)", [replace(line, x=line.x / unit) for line in lines])

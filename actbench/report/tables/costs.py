@@ -1,0 +1,160 @@
+"""What each activation cost in the runs, and how much sooner it reaches the baseline's loss."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from statistics import fmean
+from typing import Any
+
+from actbench.analysis.cohorts import Cohort, grouped, measure_of
+from actbench.analysis.comparisons import Family
+from actbench.analysis.labels import label
+from actbench.analysis.speedups import LossKind, Speedup, cohort_speedups
+from actbench.errors import BadInput
+from actbench.report.caveats import machine_caveats
+from actbench.report.numbers import LOSS, count, duration, fixed, join, mean_and_sd, mean_sd, plural, with_interval
+from actbench.report.tables.scores import ACTIVATION, MODEL, row_of
+from actbench.report.tables.table import Table, number, text
+from actbench.store import Run
+
+UNITS = {"tokens": "tokens", "seconds": "seconds", "flops": "FLOPs"}
+COST = (
+    "Measured during the runs, so other load on the machine affects them; actbench bench measures activations side "
+    "by side. Memory is the process's peak on a CPU, and torch's peak on a GPU. FLOPs count matrix products alone."
+)
+BOUNDS = {  # a table gets the note if one of its cells contains the key
+    "no loss logged yet": "No loss logged yet: one run of the pair had none at equal cost, so the pair is "
+    "left out of that difference.",
+    "at most": "At most: some runs never reach that loss, or the baseline had reached it by its first log. The "
+    "ratio is an upper bound.",
+    "at least": "At least: some runs had reached that loss by their first log. The ratio is a lower bound.",
+    "unbounded": "Unbounded: some pairs give only an upper bound of the ratio, and others, which had reached that loss "
+    "by their first log, only a lower one.",
+}
+
+
+def cost_table(family: Family) -> Table:
+    """A row for each activation and model: its pre-training runs' speed, memory and time, beside the baseline's."""
+    rows, keys = [], ("tokens_per_second", "peak_memory_bytes", "seconds")
+    for comparison in family.pretraining:
+        variant, baseline = comparison.variant, comparison.cohort.find_variant(family.baseline)
+        speed, memory, seconds = (mean_sd(variant.summary_values(key)) for key in keys)
+        rows.append(
+            {
+                **row_of(comparison),
+                "run_count": len(variant.runs),
+                "tokens_per_second": speed,
+                "speed_ratio": baseline and speed["mean"] / fmean(baseline.summary_values("tokens_per_second")),
+                "peak_memory_bytes": memory,
+                "memory_ratio": baseline and memory["mean"] / fmean(baseline.summary_values("peak_memory_bytes")),
+                "flops_per_token": float(variant.first.info["model"]["flops_per_token"]),
+                "seconds": seconds,
+            }
+        )
+    columns = [
+        MODEL,
+        ACTIVATION,
+        number("runs", "run_count"),
+        number("tokens/s", "tokens_per_second", mean_and_sd(0)),
+        number(f"speed × {family.baseline}", "speed_ratio", fixed(3)),
+        number("peak memory (MB)", "peak_memory_bytes.mean", lambda value: fixed(0)(value / 1e6)),
+        number(f"memory × {family.baseline}", "memory_ratio", fixed(3)),
+        number("FLOPs per token", "flops_per_token", count),
+        number("time per run", "seconds.mean", duration),
+    ]
+    return Table.of("cost", "Speed and memory of pre-training, mean ± sd over runs", columns, rows, [COST])
+
+
+def speedups_of_report(models: Sequence[Cohort], baseline: str) -> Table:
+    """The speed-ups of all models that have the baseline. The table has no rows if there are none."""
+    speedups: list[Speedup] = []
+    unread = []
+    for cohort in models:
+        try:
+            speedups += cohort_speedups(cohort, baseline)
+        except BadInput as error:  # a damaged run removes only its model's rows
+            unread.append(f"Left out: {cohort.name}: {error}.")
+    table = speedup_table(speedups, with_intervals=False)  # the report has the differences' corrected ones
+    return replace(table, notes=(*table.notes, *unread), detail=True)
+
+
+def speedup_table(
+    speedups: Sequence[Speedup], kind: LossKind = "validation", runs: Sequence[Run] = (), with_intervals: bool = True
+) -> Table:
+    """A row for each variant and kind of cost. The notes give caveats and list unpaired `runs`."""
+    baseline = join(dict.fromkeys(speedup.baseline.label for speedup in speedups))
+    loss = "validation loss" if kind == "validation" else "smoothed training loss"
+    difference = number(f"Δ loss to {baseline} at equal cost [95 %]", "_difference")
+    if not with_intervals:
+        difference = number(f"Δ loss to {baseline} at equal cost", "loss_difference.mean", fixed(LOSS.digits, "+"))
+    columns = [
+        MODEL,
+        ACTIVATION,
+        text("spent", show=UNITS.__getitem__),
+        number("pairs", "_pairs"),
+        difference,
+        number("reach its final loss", lambda row: f"{row['reached']} of {row['pairs']}"),
+        number(f"speed-up over {baseline} [95 %]", "speedup", _ratio),
+    ]
+    notes = [
+        f"By {loss}, paired by seed. Equal cost: the most that both runs of a pair spent. Speed-up: what {baseline} "
+        "took to reach its final loss and stay there, divided by what the other took; above 1 is "
+        "sooner; geometric mean over seeds. Intervals here are not corrected for the number of comparisons.",
+        "FLOPs count matrix products alone; seconds are affected by other load on the machine.",
+        *machine_caveats(dict.fromkeys(speedup.cohort for speedup in speedups)),
+        *_left_out(runs, speedups),
+    ]
+    table = Table.of("speedups", f"Speed-ups beside {baseline}", columns, map(_speedup_row, speedups), notes)
+    cells = " ".join(cell for row in table.rows for cell in row.cells[4:])
+    return replace(table, notes=(*notes, *(note for words, note in BOUNDS.items() if words in cells)))
+
+
+def _left_out(runs: Sequence[Run], speedups: Sequence[Speedup]) -> Iterator[str]:
+    paired = {v.runs[seed, 0].id for each in speedups for v in (each.variant, each.baseline) for seed in each.crossings}
+    others = [run for run in runs if measure_of(run) == "pretrain" and run.id not in paired]
+    for status, group in grouped(others, lambda run: run.status).items():
+        names = Counter(f"{run.recipe.name} {label(run)}" for run in group)
+        why = "not in a pair (other settings or seeds, or a newer run)" if status == "finished" else status
+        yield f"Left out, {why}: {join(f'{name} ({n})' for name, n in names.items())}."
+
+
+def _ratio(speedup: Mapping[str, Any]) -> str:
+    if speedup["at_most"] is not None:
+        return f"at most {speedup['at_most']:.3f}"
+    if speedup["at_least"] is not None:
+        return f"at least {speedup['at_least']:.3f}"
+    return "unbounded" if speedup["ratio"] is None else with_interval(speedup["ratio"], speedup["interval_95"], 3)
+
+
+def _speedup_row(speedup: Speedup) -> dict[str, Any]:
+    pairs, difference = len(speedup.crossings), speedup.difference
+    shown = with_interval(difference.mean, difference.interval_95, LOSS.digits, "+")
+    if too_early := pairs - difference.pairs:
+        caution = difference.caution if difference.pairs and difference.caution != speedup.caution else ""
+        remarks = [f"no loss logged yet in {too_early} of {plural(pairs, 'pair')}", caution]
+        shown += f" ({', '.join(filter(None, remarks))})"
+
+    def spent(exact: bool) -> dict[str, float | None]:
+        return {str(seed): at.spent if at and at.exact == exact else None for seed, at in speedup.crossings.items()}
+
+    return {
+        "model": speedup.cohort.name,
+        "activation": speedup.variant.label,
+        "baseline": speedup.baseline.label,
+        "spent": speedup.spent,
+        "pairs": pairs,
+        "loss_difference": {"mean": difference.mean, "interval_95": difference.interval_95, "pairs": difference.pairs},
+        "reached": speedup.reached,
+        "speedup": {
+            "ratio": speedup.ratio,
+            "interval_95": speedup.interval,
+            "bootstrap_interval_95": speedup.bootstrap,
+            "at_most": speedup.at_most,
+            "at_least": speedup.at_least,
+        },
+        "spent_on_arrival": spent(exact=True),
+        "spent_on_arrival_at_most": spent(exact=False),
+        "runs": (*speedup.variant.ids, *speedup.baseline.ids),
+        "_pairs": f"{pairs} ({speedup.caution})" if speedup.caution else str(pairs),
+        "_difference": shown,
+    }

@@ -1,0 +1,77 @@
+"""The league table: many activations compared with the baseline, grouped by the test's verdict."""
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from actbench.analysis.cohorts import grouped
+from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.speedups import token_speedups
+from actbench.errors import BadInput
+from actbench.report.numbers import fixed, join, p_value
+from actbench.report.tables.scores import ACTIVATION, MODEL, row_of
+from actbench.report.tables.table import Table, estimate, number, text, value_at
+
+MIN_ACTIVATIONS = 4  # per model; with fewer, the table would only repeat the findings
+GROUPS = ("better", "baseline", "level", "not shown", "worse", "too few seeds")
+EXPORTED = ("mean", "interval_95", "holm_p", "interval", "margin")  # of a difference
+NOTES = (
+    "Intervals are corrected for the number of comparisons. Level: the whole interval is within the study's margin.",
+    "Within a group the names are in alphabetical order: each is tested against the baseline, not against the others.",
+    "Tokens, seconds: the cost of reaching the baseline's final loss, in percent of the baseline's cost. If that "
+    "is not known for every seed, the cell shows how many seeds reached it.",
+    "Speed and seconds are those of each activation's fastest run, since other load on the machine only slows a run.",
+)
+
+
+def league_table(family: Family, keys: Sequence[str]) -> Table:
+    """A row for each activation of every model that has many. `keys` are the grid-searched recipe keys."""
+    models = grouped(family.pretraining, lambda comparison: comparison.cohort.name).values()
+    rows = [
+        row
+        for comparisons in models
+        if len(comparisons) >= MIN_ACTIVATIONS and comparisons[0].is_baseline
+        for row in sorted(_rows(comparisons, family.baseline, keys), key=lambda row: GROUPS.index(row["group"]))
+    ]
+    columns = [
+        MODEL,
+        text("group"),
+        ACTIVATION,
+        estimate("Δ loss [95 %]", "difference", "mean", 3, "+", interval="interval"),
+        number("p, Holm", "difference.holm_p", p_value),
+        *(number(key, f"_recipe.{key}") for key in keys),
+        number(f"best speed × {family.baseline}", "speed_ratio", fixed(2)),
+        number("tokens", show=_cost),
+        number("seconds, estimated", "seconds_percent", "{:.0f} %".format),
+    ]
+    cohorts = (comparisons[0].cohort for comparisons in models)
+    missing = [f"{c.name}: no finished run of {join(sorted(c.unfinished))}." for c in cohorts if c.unfinished]
+    title = f"League: validation loss and cost beside {family.baseline}"
+    return Table.of("league", title, columns, rows, [*NOTES, *missing])
+
+
+def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str]) -> Iterator[dict[str, Any]]:
+    """The rows of one model, whose baseline comes first."""
+    try:
+        speedups = token_speedups(comparisons[0].cohort, baseline)
+    except BadInput:  # a damaged log, which the table of speed-ups names
+        speedups = {}
+    baseline_speed = max(comparisons[0].variant.summary_values("tokens_per_second"))
+    for comparison in comparisons:
+        variant, difference = comparison.variant, comparison.difference
+        speed, speedup = max(variant.summary_values("tokens_per_second")) / baseline_speed, speedups.get(variant)
+        percent = 100 / speedup.ratio if speedup and speedup.ratio else None
+        yield {
+            **row_of(comparison),
+            "group": difference.loss_verdict if difference else "baseline",
+            "validation_loss": comparison.value.mean,
+            "difference": difference and {key: getattr(difference, key) for key in EXPORTED},
+            "chosen": {key: value_at(variant.first.info["recipe"], key) for key in keys},
+            "speed_ratio": speed,
+            "tokens": speedup and {"percent": percent, "reached": speedup.reached, "pairs": len(speedup.crossings)},
+            "seconds_percent": percent and percent / speed,
+            "_recipe": variant.first.info["recipe"],
+        }
+
+
+def _cost(tokens: dict[str, Any]) -> str:
+    return f"{tokens['percent']:.0f} %" if tokens["percent"] else f"{tokens['reached']} of {tokens['pairs']} seeds"

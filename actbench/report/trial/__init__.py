@@ -1,0 +1,1 @@
+"""What `actbench try` shows: its table, its figure and its advice."""

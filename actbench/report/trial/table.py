@@ -1,0 +1,97 @@
+"""The tables of `actbench try`: each activation as it is written and at GELU's scale, with a verdict."""
+
+from collections.abc import Sequence
+
+from actbench.activations.base import UNSCALED
+from actbench.analysis.cohorts import grouped
+from actbench.analysis.statistics import Difference
+from actbench.report.numbers import NOTHING, count, digits_for, fixed, interval, join, plural
+from actbench.report.tables.table import Table, number, text
+from actbench.report.trial.result import Result
+
+DIGITS = 3
+WRITTEN, MATCHED = "as written", "at GELU's scale"
+
+
+def tables(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str] = ()) -> list[Table]:
+    """A table for each model. The last one explains the columns."""
+    by_model = grouped(results, lambda result: result.model)
+    columns = (text("activation"), number(WRITTEN), number(MATCHED), text("verdict"))
+    made = []
+    for model, of_model in by_model.items():
+        notes = _speeds(of_model)
+        if model == results[-1].model:
+            notes += [*_notes(results, baseline, margin, failed), "All activations had the same learning rate."]
+        rows = [_row(result, baseline) for result in of_model if not result.is_baseline]
+        made.append(Table.of("try", _title(of_model[0]), columns, rows, notes))
+    return made
+
+
+def thorough_table(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str] = ()) -> Table:
+    """One table for all settings of a thorough trial, by activation."""
+    rows = []
+    compared = [result for result in results if not result.is_baseline]
+    for of_activation in grouped(compared, lambda result: result.text).values():
+        rows.append({"setting": f"{of_activation[0].label}:", WRITTEN: "", MATCHED: "", "verdict": ""})
+        rows += [{**_row(result, baseline), "setting": result.setting} for result in of_activation]
+    columns = (text("setting"), number(WRITTEN), number(MATCHED), text("verdict"))
+    rates = "In every setting each activation's learning rate was tuned with another seed. The report lists the rates."
+    notes = [*_notes(results, baseline, margin, failed), rates]
+    return Table.of("try", f"Starting from {_title(results[0])}", columns, rows, notes)
+
+
+def _title(first: Result) -> str:
+    run = first.variant.first
+    size = f"{count(run.info['model']['parameters'])} parameters, {count(run.summary['tokens'])} tokens"
+    return f"{first.model}: {size}, {plural(first.loss.seeds, 'seed')}; {first.label}'s loss is {first.loss.mean:.3f}"
+
+
+def _row(result: Result, baseline: str) -> dict[str, str]:
+    matched = _cell(result.at_matched_scale)
+    if result.is_baseline_in_disguise:
+        matched = "the same function"
+    elif result.is_unchanged_by_matching:
+        matched = "the same runs"
+    verdict = result.verdict(baseline)
+    if incomplete := [each.pairs for each in (result.as_written, result.at_matched_scale) if each and each.dropped]:
+        verdict += f" ({plural(min(incomplete), 'pair')})"
+    return {"activation": result.label, WRITTEN: _cell(result.as_written), MATCHED: matched, "verdict": verdict}
+
+
+def _cell(difference: Difference | None) -> str:
+    if difference is None or difference.mean is None:
+        return NOTHING
+    ends = difference.interval
+    mean = fixed(digits_for(ends or (), DIGITS), "+")(difference.mean)
+    return mean if ends is None else f"{mean} {interval(ends, DIGITS)}"
+
+
+def _speeds(of_model: Sequence[Result]) -> list[str]:
+    first, *others = of_model
+    if not others:
+        return []
+    ratios = [f"{other.label} {other.tokens_per_second / first.tokens_per_second:.2f}x" for other in others]
+    return [f"Speed: {first.label} {first.tokens_per_second:,.0f} tokens/s, {', '.join(ratios)}."]
+
+
+def _notes(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str]) -> list[str]:
+    unigram = results[0].variant.first.summary.get("unigram_loss")
+    notes = [
+        f"Each number is the held-out loss minus {baseline}'s with the same seed, in nats per token, with a 95 % "
+        "interval that is corrected for the number of comparisons. Below 0 is better."
+        + (f" Word frequencies alone give a loss of {unigram:.2f}." if unigram else ""),
+        f"At GELU's scale: f became c f(kx), as nonlinear and as large as GELU at the start{_constants(results)}.",
+        f"Level: the interval is within ±{margin:g}. Not shown: it includes 0, and is too wide for that.",
+    ]
+    caveats = {result.label: result.caveat for result in results if result.caveat}
+    notes += [f"{label}: {caveat}." for label, caveat in caveats.items()]
+    if failed:
+        notes.append(f"Failed and left out: {join(failed)}.")
+    return notes
+
+
+def _constants(results: Sequence[Result]) -> str:
+    """The constants of the first model, as in " (silu: c = 0.579, k = 1.72)"."""
+    scaled = [result for result in results if result.model == results[0].model and result.scale != UNSCALED]
+    constants = [f"{result.label}: c = {result.scale.output:.3g}, k = {result.scale.input:.3g}" for result in scaled]
+    return f" ({'; '.join(constants)})" if constants else ""

@@ -1,0 +1,1 @@
+"""A trial is the study that `actbench try` plans and runs."""

@@ -1,0 +1,192 @@
+"""What `actbench try` is asked for: the activations, and the recipes in which they are compared."""
+
+import ast
+import json
+import re
+import shlex
+from dataclasses import asdict, dataclass
+from functools import cached_property, partial
+from operator import attrgetter
+from pathlib import Path
+from typing import Any
+
+from actbench.activations import canonical, source_file
+from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
+from actbench.config import Recipe, dump, load_recipe
+from actbench.config.placement import short_name
+from actbench.errors import BadInput, Problem
+from actbench.store import identity_hash
+from actbench.study.trial.scales import Scaled, at_both_scales
+
+RECIPE = Path("femto/gpt")
+RECIPE_WITH_STEPS = Path("nano/gpt")  # released versions print commands that have a length and mean this recipe
+VALIDATIONS, MIN_STEPS_BETWEEN = 12, 20  # of a run whose length is not its recipe's
+LONGER = 4  # times the tokens, in a thorough trial
+AT_OWN_RATE = "at its best rate"  # the first setting of a thorough trial
+
+
+@dataclass(frozen=True)
+class Setting:
+    """One of the models in which the activations are compared. `changes` turn the trial's recipe file into `recipe`."""
+
+    title: str
+    changes: tuple[str, ...]
+    recipe: Recipe
+
+
+@dataclass(frozen=True)
+class Trial:
+    """Activations to compare with `against`, whose first entry is the baseline.
+
+    Each model trains for `steps`, or for as many as fit into `minutes`, or else by the recipe's own budget. Each of the
+    `sizes` is twice as wide as the last. `changes` are recipe overrides, as "key=value". A `thorough` trial tunes the
+    learning rate of each activation, and also trains longer, wider and with Muon.
+    """
+
+    activations: tuple[str, ...]
+    against: tuple[str, ...] = ("gelu",)
+    recipe: Path = RECIPE
+    changes: tuple[str, ...] = ()
+    minutes: float | None = None
+    steps: int | None = None
+    seeds: int = ENOUGH_PAIRS
+    sizes: int = 1
+    thorough: bool = False
+    margin: float = MARGIN
+
+    @cached_property
+    def specs(self) -> dict[str, dict[str, Any]]:
+        """The spec of each distinct activation, baseline first, keyed by its command-line text."""
+        specs: dict[str, dict[str, Any]] = {}
+        for text in (*self.against[:1], *self.activations, *self.against[1:]):
+            spec = activation_spec(text)
+            if _canonical(spec) not in map(_canonical, specs.values()):
+                specs[text] = spec
+        return specs
+
+    @cached_property
+    def settings(self) -> list[Setting]:
+        """The recipe as it is, then its wider versions or, in a thorough trial, its longer, wider and Muon versions."""
+        first = self._setting(AT_OWN_RATE if self.thorough else "", self._first_changes())
+        if self.thorough:
+            return [first, *self._controls(first)]
+        settings = [first]
+        for _ in range(1, self.sizes):
+            settings.append(self._wider(settings[-1], first.recipe.name))
+        return settings
+
+    @property
+    def recipes(self) -> list[Recipe]:
+        """The recipe of each setting."""
+        return [setting.recipe for setting in self.settings]
+
+    @cached_property
+    def scaled(self) -> list[list[Scaled]]:
+        """For each setting, the activations as written and at GELU's scale, the baseline first."""
+        by_setting = []
+        for setting in self.settings:
+            known_first = [text for text in (*self.against, *self.activations) if text in self.specs]
+            by_text = at_both_scales(known_first, partial(self._recipe_with, setting))
+            by_setting.append([by_text[text] for text in self.specs])
+        return by_setting
+
+    def sets(self, key: str) -> bool:
+        """Whether `changes` set this key, or one within it."""
+        keys = (change.partition("=")[0].strip() for change in self.changes)
+        return any(f"{each}.".startswith(f"{key}.") for each in keys)
+
+    @property
+    def name(self) -> str:
+        """The study's name, which is deterministic so that the same request resumes it."""
+        names = "-".join(short_name(activation_spec(text)["name"]) for text in self.activations)
+        # The margin changes no run, so it must not make `minutes` be measured again.
+        digest = identity_hash({**asdict(self), "recipe": dump(self.recipes[0]), "margin": None})
+        return f"try-{re.sub(r'[^a-z0-9_-]', '_', names.lower())[:46]}-{digest}"
+
+    @property
+    def command(self) -> str:
+        """The command that reproduces the runs of a planned trial on any machine. It names no launcher or folder."""
+        words = ["actbench", "try", *self.activations, "--against", ",".join(self.against)]
+        words += ["--recipe", str(self.recipe)]
+        words += [word for change in self.changes for word in ("--set", change)]
+        words += [] if self.sizes == 1 else ["--sizes", str(self.sizes)]
+        words += [] if self.steps is None else ["--steps", str(self.steps)]
+        words += [] if self.margin == MARGIN else ["--margin", f"{self.margin:g}"]
+        words += ["--thorough"] if self.thorough else []
+        return shlex.join([*words, "--seeds", str(self.seeds)])
+
+    def _recipe_with(self, setting: Setting, activation: str, *changes: str) -> Recipe:
+        spec = json.dumps(self.specs[activation])
+        return load_recipe(self.recipe, [*setting.changes, f"model.activation={spec}", *changes])
+
+    def _setting(self, title: str, changes: list[str]) -> Setting:
+        return Setting(title, tuple(changes), load_recipe(self.recipe, changes))
+
+    def _first_changes(self) -> list[str]:
+        if self.steps is None:
+            return list(self.changes)
+        # These runs get a name of their own, or "gpt-nano-gelu-s0" would no longer name the recipe's own run.
+        changes = [*self.changes, *_length(self.steps)]
+        changes.append(f"name={load_recipe(self.recipe, changes).name}-try")
+        if self.recipe == RECIPE:  # it scores so much text that a dozen validations would take a fifth of the time
+            return changes
+        every_steps = max(MIN_STEPS_BETWEEN, self.steps // VALIDATIONS)
+        return [f"validation.every_steps={every_steps}", *changes]  # first, so that the user's changes prevail
+
+    def _wider(self, setting: Setting, first_name: str) -> Setting:
+        model = setting.recipe.model
+        keys = ("d_model", "n_heads", "moe.d_expert" if getattr(model, "moe", None) else "d_ff")
+        wider = [f"model.{key}={2 * attrgetter(key)(model)}" for key in keys]
+        return self._setting("at twice the width", [*setting.changes, *wider, f"name={first_name}-{2 * model.d_model}"])
+
+    def _controls(self, first: Setting) -> list[Setting]:
+        recipe = first.recipe
+        if recipe.total_steps is None:
+            raise BadInput(Problem("needs a budget in steps or tokens", "--thorough", hint="--steps 1000"))
+        longer = [*_length(LONGER * recipe.total_steps), f"name={recipe.name}-longer"]
+        longer.append(f"validation.every_steps={LONGER * recipe.validation.every_steps}")
+        other, title = ("adamw", "with AdamW") if recipe.optimizer.kind == "muon" else ("muon", "with Muon")
+        optimizer = [f"optimizer.kind={other}", "optimizer.muon_lr=", f"name={recipe.name}-{other}"]
+        return [
+            self._setting(f"at {LONGER} times the tokens", [*first.changes, *longer]),
+            self._wider(first, recipe.name),
+            self._setting(title, [*first.changes, *optimizer]),
+        ]
+
+
+def _canonical(spec: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+    """An activation's name and the options that differ from its defaults."""
+    options = {key: value for key, value in spec.items() if key != "name"}
+    return spec["name"], canonical(spec["name"], options)
+
+
+def _length(steps: int) -> list[str]:
+    return ["budget.tokens=", "budget.minutes=", f"budget.steps={steps}"]
+
+
+def split_activations(text: str) -> tuple[str, ...]:
+    """Splits "gelu,raf(degrees=[3, 2])" at the commas outside parentheses."""
+    names = [""]
+    for character in text:
+        if character == "," and names[-1].count("(") == names[-1].count(")"):
+            names.append("")
+        else:
+            names[-1] += character
+    return tuple(name.strip() for name in names)
+
+
+def activation_spec(text: str) -> dict[str, Any]:
+    """Parses "raf(degrees=[3, 2])" or "mine.py:MyAct" into a recipe's `model.activation`. Raises BadInput."""
+    name, bracket, _ = text.partition("(")
+    options: dict[str, Any] = {}
+    if bracket:
+        try:
+            call = ast.parse(f"f({text[len(name) + 1 :]}", mode="eval").body
+            assert isinstance(call, ast.Call) and not call.args
+            options = {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}
+        except (SyntaxError, ValueError, AssertionError):
+            raise BadInput(Problem("options are given as in 'raf(degrees=[3, 2])'", text)) from None
+    file = source_file(name)
+    if file is not None:
+        name = f"{file.resolve()}:{name.rpartition(':')[2]}"
+    return {"name": name, **options}

@@ -1,0 +1,91 @@
+"""The results of a trial: each activation against the baseline, as it is written and at GELU's scale."""
+
+from collections.abc import Iterator, Sequence
+
+from actbench.analysis.cohorts import Cohort, Variant
+from actbench.analysis.comparisons import Family, PlannedComparison, compare
+from actbench.analysis.speedups import token_speedups
+from actbench.analysis.statistics import Difference
+from actbench.config import ActivationSpec, Recipe
+from actbench.config.placement import as_recorded, placement
+from actbench.report.trial.result import Result
+from actbench.study.graph import Graph
+from actbench.study.trial.request import Setting, Trial
+from actbench.study.trial.scales import Scaled
+
+
+def trial_results(trial: Trial, graph: Graph) -> list[Result]:
+    """A result for each setting and activation that has a finished run, the baseline first in each setting."""
+    graph = graph.extended()
+    runs = [run for run in graph.finished() if run.id not in graph.trials]
+    study = graph.study
+    results: list[Result] = []
+    for setting, scaled in zip(trial.settings, trial.scaled, strict=True):
+        of_setting = [run for run in runs if run.recipe.name == setting.recipe.name]
+        if not of_setting:
+            continue
+        variants = _Variants(graph, compare(of_setting, study.baseline, study.chosen).cohorts)
+        # Without a finished run of the baseline, "gelu (approximate=tanh)" would be taken for "gelu".
+        baseline = variants.of(scaled[0].written)
+        pairs = list(dict.fromkeys(_matched_pairs(scaled, variants)))
+        family = compare(of_setting, baseline.label if baseline else "", study.chosen, pairs, trial.margin)
+        results += _results(setting, scaled, family, _Variants(graph, family.cohorts))
+    return results
+
+
+class _Variants:
+    """Finds the finished runs of a recipe's activation, whatever their seed and learning rate."""
+
+    def __init__(self, graph: Graph, cohorts: Sequence[Cohort]):
+        self.cohort_of = {variant: cohort for cohort in cohorts for variant in cohort.variants}
+        self.recipe_of = {plan.folder.name: plan.recipe for node in graph.nodes for plan in node.plans}
+
+    def of(self, recipe: Recipe) -> Variant | None:
+        """The variant with the recipe's activations; None if no run of it is finished."""
+        for variant in self.cohort_of:
+            if _activations(self.recipe_of[variant.first.id]) == _activations(recipe):
+                return variant
+        return None
+
+
+def _activations(recipe: Recipe) -> dict[str, ActivationSpec]:
+    """The activation of each slot as a run records it, so that two spellings or two copies of a file are equal."""
+    return placement(as_recorded(recipe).model)
+
+
+def _matched_pairs(scaled: Sequence[Scaled], variants: _Variants) -> Iterator[PlannedComparison]:
+    """Each activation against the baseline, both at GELU's scale. `compare` ignores the pairs that it has already."""
+    baseline, *others = (variants.of(each.trained) for each in scaled)
+    for other in others:
+        if baseline and other:
+            yield PlannedComparison(activation=other.label, against=baseline.label)
+
+
+def _results(setting: Setting, scaled: Sequence[Scaled], family: Family, variants: _Variants) -> Iterator[Result]:
+    differences: dict[tuple[Variant | None, Variant | None], Difference | None]
+    differences = {(comparison.variant, comparison.partner): comparison.difference for comparison in family.all}
+    losses = {comparison.variant: comparison.value for comparison in family.pretraining}
+    baseline, matched_baseline = variants.of(scaled[0].written), variants.of(scaled[0].trained)
+    speedups = token_speedups(variants.cohort_of[baseline], baseline.label) if baseline else {}
+    for each in scaled:
+        written, matched = variants.of(each.written), variants.of(each.trained)
+        shown = written or (matched if each.needs_runs else None)  # it may train only once it is scaled
+        if shown is None:
+            continue
+        speedup = speedups.get(written) if written else None
+        yield Result(
+            model=variants.cohort_of[shown].name,
+            setting=setting.title,
+            text=each.activation,
+            variant=shown,
+            matched=matched,
+            loss=losses[shown],
+            is_baseline=each is scaled[0],
+            is_baseline_in_disguise=each.same_as is scaled[0],
+            as_written=differences.get((written, baseline)),
+            at_matched_scale=differences.get((matched, matched_baseline)),
+            scale=each.scale,
+            baseline_scale=scaled[0].scale,
+            caveat=each.caveat,
+            times_fewer_tokens=speedup.ratio if speedup else None,
+        )

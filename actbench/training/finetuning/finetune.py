@@ -1,0 +1,348 @@
+"""Fine-tuning a pre-trained BERT: many small runs, one after another in one process, that share data and weights."""
+
+import math
+import shutil
+import tempfile
+import time
+from collections.abc import Iterable, Iterator
+from dataclasses import asdict, replace
+from functools import lru_cache, partial
+from typing import IO, Any
+
+import numpy as np
+import torch
+from safetensors.torch import save_model
+from torch import Tensor
+from torch.nn import functional as F
+
+from actbench.config import Recipe, schema
+from actbench.config.finetuning import trained_kinds
+from actbench.data.tasks.encoding import EncodedExamples, batches, epoch_order, longest_first
+from actbench.data.tokens.batches import Batch
+from actbench.errors import BadInput, RunFailed, Say
+from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of, with_head
+from actbench.evaluation.predict import BATCH_SIZE, Scored, are_finite, encode_examples, predict, score_outputs
+from actbench.evaluation.text import warn_of_unknown
+from actbench.nn.bert import Finetuned
+from actbench.nn.build import activation_parameters
+from actbench.store import Run, RunWriter, environment
+from actbench.store.atomic import replacing, write_bytes, write_json
+from actbench.store.writer import files_in
+from actbench.training import checkpoint
+from actbench.training.activation_record import Gradients, coefficients, coefficients_row, save_activations
+from actbench.training.finetuning.plan import HOW_TO_RESUME, FinetunePlan
+from actbench.training.finetuning.trainable import set_trainable
+from actbench.training.loop import Loop, TrainingModule
+from actbench.training.plan import check_activations
+from actbench.training.runtime.distributed import fabric_on
+from actbench.training.runtime.hardware import Hardware, choose, compile_for_any_shape, reset_compiler, warm_up_compiler
+from actbench.training.runtime.memory import return_freed_memory
+from actbench.training.runtime.signals import Stop
+from actbench.training.warm_start import warn_of_raf_rate
+
+# The minimum steps and model width at which compiling pays off.
+COMPILED_STEPS, COMPILED_WIDTH = 500, 256
+MICRO_BATCH = 2_000_000  # tokens x layers x width on a CPU, of which the backward pass keeps some 200 MB
+
+
+def finetune(plans: Iterable[FinetunePlan], say: Say) -> Iterator[Run]:
+    """Trains the planned runs in order and yields each; finished ones are skipped, interrupted ones resume.
+
+    A run whose loss becomes non-finite is yielded unfinished, with the reason recorded. Neither that nor a run locked
+    by another process stops the rest. Raises Interrupted after a signal, with the current run's state saved.
+    """
+    parent, warn = None, lru_cache(say)  # each warning once
+    for plan in plans:
+        if plan.run.manifest is None:
+            hardware = _hardware(plan)
+            if hardware.compiled and plan.parent.id != parent:
+                parent = plan.parent.id
+                reset_compiler(plan.parent.recipe.model.n_layers)
+            return_freed_memory()  # of the last model, before the next one is read
+            _warn(plan, warn)
+            say(f"{plan.run.id}: {_finetune(plan, hardware, say)}")
+        yield plan.run
+
+
+def _warn(plan: FinetunePlan, say: Say) -> None:
+    settings, length = plan.settings, plan.parent.recipe.batch.length
+    check_activations(recipe_of(plan.parent), say)
+    if "length" in settings.model_fields_set and settings.length > length:
+        say(f"warning: length is {length}, not {settings.length}: {plan.parent.id} was pre-trained with no more")
+    if plan.parent.imported and "activation" in trained_kinds(settings.tune):
+        warn_of_raf_rate(plan.parent.recipe, settings.activation_lr or settings.lr, "activation_lr", say)
+    examples = next(iter(plan.data.evaluation.values()))  # the same for every seed
+    if plan.data.task.name == "squad" and (unanswerable := sum(not question.answers for question in examples)):
+        say(f"warning: {unanswerable:,} development questions have no answer and score 0 (SQuAD 2.0 is --version 2.0)")
+    warn_of_unknown(encode_examples(plan.parent, settings, examples).tokens, plan.data.task.name, plan.parent, say)
+
+
+def _finetune(plan: FinetunePlan, hardware: Hardware, say: Say) -> str:
+    """Trains a run, and returns its score or why it has none."""
+
+    def train(writer: RunWriter) -> None:
+        as_started = checkpoint.hardware_as_started(writer, hardware)
+        with hardware.algorithms():
+            loop = Finetuning(plan, writer, as_started, say)
+            loop.train(checkpoint.read_if_usable(writer, as_started, say) if writer.checkpoint.exists() else None)
+
+    try:
+        headline = plan.write_once(train).summary["headline"]
+    except RunFailed as error:
+        return f"failed: {error}"
+    except BadInput as error:
+        if plan.run.status in ("running", "finished"):  # another process had the lock
+            return str(error)
+        raise
+    return f"{headline['metric']} {headline['value']:.4f}"
+
+
+class Finetuning(Loop):
+    """One run: validates after each epoch on the selection set, keeps the best epoch's weights, and tests those."""
+
+    saves_regularly = False  # a run is short, and its state large
+    how_to_resume = HOW_TO_RESUME
+    compile_key = "compile"
+    best_file: IO[bytes]  # while it trains
+
+    def __init__(self, plan: FinetunePlan, writer: RunWriter, hardware: Hardware, say: Say):
+        self.plan, self.say = plan, say
+        self.began = time.perf_counter()
+        self.saves_on_failure = plan.settings.keep_weights
+        self.encode = partial(encode_examples, plan.parent, plan.settings)
+        self.examples, self.selection = map(self.encode, plan.train_and_selection())
+        self.order = lru_cache(maxsize=1)(partial(epoch_order, len(self.examples), plan.seed))  # by epoch
+        model = with_head(load(plan.parent), plan.parent.recipe, plan.data.task, plan.seed)
+        encoder = model.encoder
+        self.initial_coefficients = coefficients(encoder)
+        encoder.recompute = plan.settings.checkpoint_activations
+        self.trained = set_trainable(model, plan.settings.tune, plan.seed)
+        loss = partial(_loss, regression=plan.data.task.kind == "regression")
+        recipe = _recipe(plan, self.examples, hardware)
+        fabric = fabric_on(hardware)
+        # A dense gradient of the embeddings for each micro-batch is slow on a CPU. Apple's GPU has no other.
+        encoder.tokens.sparse = recipe.batch.accumulate > 1 and fabric.device.type == "cpu"
+        super().__init__(TrainingModule(model, recipe, loss), fabric, writer, hardware)
+        self.epochs = self.best_epoch = 0
+        self.best_score = -math.inf
+        self.null_threshold: float | None = None  # SQuAD 2.0's, of the best epoch
+        self.compile(partial(compile_for_any_shape, encoder))
+        if self.hardware.compiled:
+            self.compiled_if_possible(self._warm_up_compiler)
+
+    def _warm_up_compiler(self) -> None:
+        first_and_last = (*self.micro_batches(0), *self.micro_batches(self.recipe.validation.every_steps - 1))
+        with self.fabric.autocast():
+            warm_up_compiler(self.model, {len(batch["tokens"]) for batch in first_and_last})
+
+    def describe(self) -> None:
+        (self.writer.folder / WEIGHTS).unlink(missing_ok=True)
+        plan, parent, encoder = self.plan, self.plan.parent, self.model.encoder
+        self.writer.describe(
+            {
+                "kind": "finetune",
+                "parent": parent.id,
+                **{key: parent.info[key] for key in ("recipe", "code", "model")},
+                "encoder": {"vocabulary_size": encoder.tokens.num_embeddings, "length": encoder.length},
+                "task": {**asdict(plan.data.task), "headline": plan.data.task.headline},
+                "finetune": plan.settings.model_dump(mode="json", exclude={"logger", "checkpoint_activations"}),
+                "micro_batches": self.recipe.batch.accumulate,
+                "finetune_seed": plan.seed,
+                "data": {"hash": plan.data_hash, **plan.data.facts},
+                "hardware": self.hardware.facts(),
+                "environment": environment(),
+            }
+        )
+
+    def micro_batches(self, step: int) -> list[Batch]:
+        """Splits a step into micro-batches of similar token counts; `weight` makes all examples count equally."""
+        size = self.recipe.batch.sequences
+        epoch, place = divmod(step, self.recipe.validation.every_steps)
+        examples = longest_first(self.examples, size, self.order(epoch)[place * size : (place + 1) * size])
+        count = math.ceil(self.recipe.batch.accumulate * len(examples) / size)
+        return [
+            {**next(batches(self.examples, size, part)), "weight": torch.tensor(count * len(part) / len(examples))}
+            for part in (examples[first::count] for first in range(count))
+        ]
+
+    def log(self, grad_norm: Tensor) -> None:
+        """Does nothing: `validate` records the losses of an epoch."""
+
+    @property
+    def progress(self) -> float:
+        """The fraction of epochs completed, or 1 after `patience` epochs without improvement."""
+        patience = self.plan.settings.patience
+        if patience is not None and self.epochs - self.best_epoch >= patience:
+            return 1.0
+        return super().progress
+
+    def validate(self, coefficient_gradients: Gradients) -> None:
+        """Records the epoch that ended, and keeps its weights if they are the best."""
+        scores, _, null_threshold = self._score(self.selection)
+        loss = torch.stack(self.module.losses).cpu().double().mean().item()
+        if not math.isfinite(loss):
+            raise RunFailed(f"the loss is no longer finite at step {self.step}")
+        self.module.losses.clear()
+        self.epochs += 1
+        self.write({"step": self.step, "kind": "epoch", "epoch": self.epochs, "loss": loss, "selection": scores})
+        if any(parameter.requires_grad for parameter in activation_parameters(self.model)):
+            row = coefficients_row(self.model, coefficient_gradients)
+            self.write({"step": self.step, "kind": "coefficients", **row})
+        metric, epochs = self.plan.data.task.headline, self.plan.settings.epochs
+        score = float(scores[metric])
+        if score > self.best_score:
+            self.best_score, self.best_epoch, self.null_threshold = score, self.epochs, null_threshold
+            # Skips the unused language-model head, which shares its largest tensor with the embeddings.
+            weights = self.model.state_dict().items()
+            self.best_weights = {name: x for name, x in weights if not name.startswith("encoder.head.")}
+        remaining = (time.perf_counter() - self.began) / self.epochs * (epochs - self.epochs)
+        name = self.plan.run.id.removeprefix(f"{self.plan.parent.id}-")  # output of parallel --jobs interleaves
+        progress = f"epoch {self.epochs:>2} of {epochs}  loss {loss:.4f}  {metric} {score:.4f}"
+        self.say(f"  {name}  {progress}  about {remaining:.0f} s left")
+
+    @property
+    def best_weights(self) -> dict[str, Tensor]:
+        """The best epoch's weights. They are kept on disk: in memory they would add a quarter to the state."""
+        self.best_file.seek(0)
+        return {name: torch.from_numpy(x) for name, x in np.load(self.best_file).items()} if self.best_epoch else {}
+
+    @best_weights.setter
+    def best_weights(self, weights: dict[str, Tensor]) -> None:
+        arrays: dict[str, Any] = {name: x.numpy(force=True) for name, x in weights.items()}
+        self.best_file.truncate(self.best_file.seek(0))
+        np.savez(self.best_file, **arrays)
+
+    def train(self, state: checkpoint.State | None) -> None:
+        with tempfile.TemporaryFile(dir=self.writer.folder) as self.best_file:
+            super().train(state)
+
+    def state(self) -> checkpoint.State:
+        return {
+            **super().state(),
+            "elapsed": time.perf_counter() - self.began,
+            "epochs": self.epochs,
+            "best": (self.best_epoch, self.best_score, self.best_weights, self.null_threshold),
+        }
+
+    def restore(self, state: checkpoint.State) -> None:
+        super().restore(state)
+        self.began -= state["elapsed"]
+        self.epochs = state["epochs"]
+        self.best_epoch, self.best_score, self.best_weights, self.null_threshold = state["best"]
+
+    def finish(self, stop: Stop) -> None:
+        """Tests the best weights on every evaluation set, and commits the run."""
+        self.model.load_state_dict(self.best_weights, strict=False)
+        data = self.plan.data
+        encoded = {name: self.encode(examples) for name, examples in data.evaluation.items()}
+        with self.interruptible(stop):
+            tests = {name: self._score(examples, self.null_threshold) for name, examples in encoded.items()}
+        self._save_results()
+        first = next(iter(tests.values()))
+        head = sum(p.numel() for name, p in self.model.named_parameters() if not name.startswith("encoder."))
+        if first.answers is not None:
+            write_json(self.writer.folder / "predictions.json", first.answers)
+        summary = {
+            "task": data.task.name,
+            "scores": {name: test.scores for name, test in tests.items()},
+            "headline": {"metric": data.task.headline, "value": first.scores[data.task.headline]},
+            "selection": self.best_score,
+            "epochs": self.epochs,
+            "best_epoch": self.best_epoch,
+            "train_examples": self.plan.train_examples,
+            "trained_parameters": self.trained + head,
+            "trained_parameters_without_head": self.trained,
+            "seconds": round(time.perf_counter() - self.began, 3),
+        }
+        if first.null_threshold is not None:
+            summary["null_threshold"] = first.null_threshold
+        self.writer.commit(summary)
+        shutil.rmtree(self.writer.checkpoint.parent, ignore_errors=True)
+
+    def _score(self, examples: EncodedExamples, null_threshold: float | None = None) -> Scored:
+        batch_size = math.ceil(BATCH_SIZE / self.recipe.batch.accumulate)
+
+        def compute() -> list[np.ndarray]:
+            return predict(self.model, examples, self.hardware.autocast(), batch_size)
+
+        if not are_finite(outputs := compute()):
+            self.fail(f"the outputs are no longer finite after step {self.step}", compute)
+        return score_outputs(self.plan.data.task, self.plan.settings, examples, outputs, null_threshold)
+
+    def _save_results(self) -> None:
+        parent, folder = self.plan.parent, self.writer.folder
+        if self.plan.settings.keep_weights:
+            with replacing(folder / WEIGHTS) as temporary:
+                save_model(self.model, str(temporary))
+            write_bytes(folder / TOKENIZER, parent.file(TOKENIZER).read_bytes())
+        for name in files_in(parent.folder, without=()):
+            if name.startswith("activation-"):  # the code of a user's activation, and the files that it needs
+                (folder / name).parent.mkdir(parents=True, exist_ok=True)
+                write_bytes(folder / name, parent.file(name).read_bytes())
+        config, initial = parent.recipe.model, self.initial_coefficients
+        batch = next(batches(self.examples, 16, np.arange(len(self.examples))))
+        del batch["labels"]
+        save_activations(folder, self.model, config, initial, batch, self.hardware.autocast())
+
+
+def _loss(model: Finetuned, batch: Batch, *, regression: bool) -> Tensor:
+    """The squared error of scores; the cross-entropy of classes, or of the start and end of a span."""
+    outputs = model(batch["tokens"], batch["segments"], batch["attention"]).float()
+    if regression:
+        return batch["weight"] * F.mse_loss(outputs[:, 0], batch["labels"])
+    if torch.are_deterministic_algorithms_enabled():  # CUDA's own mean over starts and ends is not
+        return batch["weight"] * F.cross_entropy(outputs, batch["labels"].long(), reduction="none").mean()
+    return batch["weight"] * F.cross_entropy(outputs, batch["labels"].long())
+
+
+def _recipe(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -> Recipe:
+    """The pre-trained run's recipe with the fine-tuning settings applied, validating after each epoch."""
+    settings = plan.settings
+    steps_per_epoch = math.ceil(len(examples) / settings.batch_size)
+    activation = schema.ActivationOptimizer(lr=settings.activation_lr, weight_decay=settings.activation_weight_decay)
+    optimizer = schema.OptimizerSection(
+        lr=settings.lr,
+        betas=(0.9, 0.999),
+        weight_decay=settings.weight_decay,
+        clip_norm=settings.clip_norm,
+        activation=activation,
+    )
+    batch = schema.BatchSection(sequences=settings.batch_size, length=settings.length)
+    changes = {
+        "seed": plan.seed,
+        "batch": batch.model_copy(update={"accumulate": _accumulate(plan, examples, hardware)}),  # need not divide it
+        "budget": schema.BudgetSection(steps=settings.epochs * steps_per_epoch),
+        "optimizer": optimizer,
+        "schedule": schema.ScheduleSection(kind="linear", warmup_fraction=settings.warmup_fraction),
+        "validation": schema.ValidationSection(every_steps=steps_per_epoch),
+        "hardware": schema.HardwareSection(compile=settings.compile),
+        "logging": schema.LoggingSection.model_validate({settings.logger: True} if settings.logger else {}),
+    }
+    return recipe_of(plan.parent).model_copy(update=changes)
+
+
+def _accumulate(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -> int:
+    """The number of micro-batches per step. It does not depend on the activation, so paired runs match."""
+    settings, model = plan.settings, plan.parent.recipe.model
+    size = settings.batch_size * examples.lengths.mean() * model.n_layers * model.d_model
+    needed = max(1, int(size / MICRO_BATCH)) if hardware.device == "cpu" else 1
+    return min(settings.accumulate or needed, settings.batch_size)
+
+
+def _hardware(plan: FinetunePlan) -> Hardware:
+    """Chooses the hardware settings, independently of the seed, the learning rate and the other planned runs."""
+    settings, recipe = plan.settings, plan.parent.recipe
+    compile_, width = settings.compile, recipe.model.d_model
+    steps = settings.epochs * plan.train_examples / settings.batch_size
+    if compile_ == "auto" and (steps < COMPILED_STEPS or width < COMPILED_WIDTH):
+        compile_ = "never"
+    section = schema.HardwareSection(
+        device="cpu" if recipe.hardware.device == "cpu" else "auto",  # the pre-training GPU may not be available
+        precision=settings.precision,
+        compile=compile_,
+        deterministic=recipe.hardware.deterministic,
+    )
+    hardware = choose(section, width, compile_key="compile")
+    if compile_ == "auto" and hardware.device != "cpu":  # the speed-up is only measured on CPUs
+        return replace(hardware, compiled=False)
+    return hardware

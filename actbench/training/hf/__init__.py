@@ -1,0 +1,1 @@
+"""All conversion from and to Hugging Face's `transformers`."""

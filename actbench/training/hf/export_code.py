@@ -1,0 +1,241 @@
+"""Writes the Python file that gives a `transformers` model the activations that the library lacks.
+
+The file needs PyTorch and `transformers` alone: each activation is traced to a graph of PyTorch's operators.
+"""
+
+import json
+import re
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import redirect_stderr
+from io import StringIO
+from string import Template
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.overrides import TorchFunctionMode
+
+from actbench.activations import Activation
+from actbench.activations.custom.loading import error_text
+from actbench.errors import BadInput, Problem
+from actbench.training.hf.conversion import WeightNames
+
+IN_PLACE = re.compile(r"[a-z]\w*_|__setitem__|__i(add|sub|mul|truediv)__")  # names of methods, such as clamp_
+SUBCLASS = Template("""
+
+class Actbench$base(OwnActivations, $base):
+    pass
+
+
+register(Actbench$base, transformers.$auto)
+""")
+CODE = Template('''"""Models with the activation functions that they were trained with, which transformers lacks.
+
+Each `activation_N` is a function's graph as torch.export writes it: coefficients and inputs (N, F) to outputs (N, F).
+"""
+
+import json
+from copy import copy
+
+import torch
+import transformers
+from torch import inf, nan, nn
+from transformers import $bases
+
+$functions
+
+# Values before training, as JSON. Along an axis on which they are all the same, only the first is written.
+STARTS = [
+$starts]
+# For each layer, its function and its tensors: shape, type, whether it is learned, and its index in STARTS.
+LAYERS = [
+$layers]
+
+
+class Activation(nn.Module):
+    """A function of (..., F) with learned coefficients, computed in fp32."""
+
+    def __init__(self, function, tensors):
+        super().__init__()
+        self.function, self.tensors = function, tensors
+        for name, (shape, dtype, learned, _) in tensors.items():
+            if learned:
+                self.register_parameter(name, nn.Parameter(torch.empty(shape, dtype=dtype)))
+            else:
+                self.register_buffer(name, torch.empty(shape, dtype=dtype))
+        self.reset_parameters()
+
+    @torch.no_grad()
+    def reset_parameters(self, fill=torch.Tensor.copy_):
+        """Sets the coefficients and buffers to their values before training."""
+        for name, (_, dtype, _, start) in self.tensors.items():
+            values = json.loads(STARTS[start], object_hook=lambda parts: complex(**parts))
+            fill(getattr(self, name), torch.tensor(values, dtype=dtype, device="cpu"))
+
+    def forward(self, *inputs):
+        self.device = inputs[0].device
+        tensors = [*(getattr(self, name) for name in self.tensors), *(x.flatten(0, -2) for x in inputs)]
+        (y,) = self.function(self, *(x.float() if x.is_floating_point() else x for x in tensors))
+        return y.reshape(inputs[0].shape).to(inputs[0].dtype)
+
+
+class GatedMLP(nn.ModuleDict):
+    """A Llama's feed-forward block whose activation receives both the gate and the value."""
+
+    def forward(self, x):
+        return self.down_proj(self.act_fn(self.gate_proj(x), self.up_proj(x)))
+
+
+class OwnActivations:
+    """Builds a model of transformers, and replaces its activations."""
+
+    def __init__(self, config):
+        unknown, config.$key = config.$key, "$placeholder"
+        super().__init__(config)
+        if hasattr(getattr(self, "classifier", None), "config"):  # RoFormer's looks its activation up at each call
+            self.classifier.config = copy(config)
+        config.$key = unknown  # so that loading without this file fails
+        layers = self.base_model.$layer
+        if len(layers) > len(LAYERS) and LAYERS.count(LAYERS[0]) < len(LAYERS):
+            raise ValueError(f"the activations of its {len(LAYERS)} layers differ, so this model cannot have more")
+        for number, layer in enumerate(layers):
+            layer.$activation = Activation(*LAYERS[number % len(LAYERS)])
+            if config.model_type == "llama":
+                layer.mlp = GatedMLP(layer.mlp.named_children())
+
+    def initialize_weights(self):
+        """Also initialises the coefficients that a checkpoint lacks."""
+        super().initialize_weights()
+        try:
+            from transformers.initialization import copy_  # leaves alone what was loaded
+        except ImportError:  # version 4
+            return
+        for module in self.modules():
+            if isinstance(module, Activation):
+                module.reset_parameters(copy_)
+
+
+def register(model_class, auto_class):
+    """Makes a class known to `save_pretrained`, and to pipelines, which call other classes unsupported."""
+    model_class.register_for_auto_class(auto_class.__name__)
+    # Registered under the library's configuration itself, it would replace the library's class for every model.
+    config_class = model_class.config_class
+    unused_config = type(config_class.__name__, (config_class,), {"__module__": __name__})
+    auto_class.register(unused_config, model_class, exist_ok=True)
+$classes''')
+
+
+def write_code(
+    trained: Sequence[Activation],
+    untrained: Sequence[Activation],
+    bases: Mapping[str, str],
+    names: WeightNames,
+    width: int,
+    setting: tuple[str, str],
+) -> tuple[str, dict[str, Tensor]]:
+    """Returns source for subclasses of `bases` with each layer's activation, and the trained tensors by their keys.
+
+    A model that is made from the configuration alone starts with the values of `untrained`. `bases` are by their Auto
+    class. `setting` is the configuration's key for the activation, and the value that they are built with.
+    Raises BadInput for an activation that cannot be traced.
+    """
+    functions: dict[str, str] = {}  # names by code
+    starts: dict[str, int] = {}  # indices by JSON text
+    layers: list[str] = []
+    coefficients: dict[str, Tensor] = {}
+    for number, (activation, new) in enumerate(zip(trained, untrained, strict=True)):
+        program = _graph(activation, width)
+        initial = dict(new.named_parameters(remove_duplicate=False)) | dict(new.named_buffers(remove_duplicate=False))
+        declared = {}
+        for path, tensor in _tensors(program).items():
+            name = path.replace(".", "_")
+            start = _as_json(initial.get(path, tensor))  # a constant of the graph is neither parameter nor buffer
+            index = starts.setdefault(start, len(starts))
+            declared[name] = (tuple(tensor.shape), tensor.dtype, tensor.requires_grad, index)
+            coefficients[f"{names.layer}.{number}.{names.activation}.{name}"] = tensor
+        function = functions.setdefault(_source(program), f"activation_{len(functions)}")
+        layers.append(f"    ({function}, {declared}),\n")
+    definitions = [code.replace("def forward(", f"def {name}(", 1) for code, name in functions.items()]
+    source = CODE.substitute(
+        bases=", ".join(bases.values()),
+        functions="\n\n\n".join(definitions),
+        starts="".join(f"    {start!r},\n" for start in starts),
+        layers="".join(layers),
+        key=setting[0],
+        placeholder=setting[1],
+        layer=names.layer.partition(".")[2],
+        activation=names.activation,
+        classes="".join(SUBCLASS.substitute(auto=auto, base=base) for auto, base in bases.items()),
+    )
+    return source, coefficients
+
+
+def _as_json(tensor: Tensor) -> str:
+    """Returns the fewest values that broadcast to the tensor: coefficients per channel mostly start alike."""
+    for axis in range(tensor.ndim):
+        if tensor.numel() and (tensor == tensor.narrow(axis, 0, 1)).all():
+            tensor = tensor.narrow(axis, 0, 1)
+    return json.dumps(tensor.tolist(), default=lambda number: {"real": number.real, "imag": number.imag})
+
+
+class _ThroughDetach(TorchFunctionMode):
+    """Rewrites the ways to change a coefficient behind autograd's back as changes of `coefficient.detach()`.
+
+    torch.export fails on reading `.data` and drops an assignment to it. It also drops `torch.no_grad()`, without which
+    a parameter cannot be changed in place.
+    """
+
+    def __torch_function__(self, func: Callable[..., Any], types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        data: Any = Tensor.data
+        if func == data.__get__:
+            return args[0].detach()
+        if func == data.__set__:
+            args[0].detach().copy_(args[1].detach())
+            return None
+        is_parameter = bool(args) and isinstance(args[0], Tensor) and args[0].requires_grad
+        if is_parameter and IN_PLACE.fullmatch(func.__name__):
+            func(args[0].detach(), *args[1:], **(kwargs or {}))
+            return args[0]
+        return func(*args, **(kwargs or {}))
+
+
+class _Compute(nn.Module):
+    """An activation's `compute`, at its matched scale, as a module."""
+
+    def __init__(self, activation: Activation):
+        super().__init__()
+        self.activation = activation
+
+    def forward(self, inputs: list[Tensor]) -> Tensor:
+        with _ThroughDetach():
+            return self.activation.compute_at_scale(*inputs)
+
+
+@torch.no_grad()  # otherwise a `with torch.no_grad()` in the activation becomes a subgraph
+def _graph(activation: Activation, width: int) -> torch.export.ExportedProgram:
+    """Exports the activation as a single graph with inputs (N, F). Raises BadInput if that fails."""
+    inputs = [torch.ones(3, width) for _ in range(1 + activation.gated)]
+    rows = [{0: torch.export.Dim.DYNAMIC} for _ in inputs]
+    try:
+        with redirect_stderr(StringIO()):  # torch prints the partial graph there
+            program = torch.export.export(_Compute(activation), (inputs,), dynamic_shapes=(rows,))
+        if list(program.graph_module.children()):
+            raise ValueError("it is several graphs")
+    except Exception as error:  # torch may raise anything while tracing user code
+        hint = "torch.export must make one graph of it: use torch.where in the place of `if`, and no autocast"
+        raise BadInput(Problem(f"cannot be exported: {error_text(error)}", key="model.activation", hint=hint)) from None
+    return program
+
+
+def _tensors(program: torch.export.ExportedProgram) -> dict[str, Tensor]:
+    """Returns the parameters, buffers and constants that the graph takes, in order, by their path in the activation."""
+    tensors = {**program.state_dict, **program.constants}
+    targets = [spec.target for spec in program.graph_signature.input_specs if spec.target is not None]
+    return {target.removeprefix("activation."): tensors[target] for target in targets}
+
+
+def _source(program: torch.export.ExportedProgram) -> str:
+    """Returns the graph as a Python function that runs on any device."""
+    code = program.graph_module.code.strip().replace("device(type='cpu')", "self.device")
+    # Unlike a change through `detach`, one through `.data` allows two forward passes before a backward pass.
+    return re.sub(r"torch\.ops\.aten\.detach\.default\(([pb]_\w+)\)", r"\1.data", code)

@@ -1,0 +1,290 @@
+"""Imports a pretrained checkpoint as a finished run, optionally replacing its activation.
+
+The run's recipe records what is known, the model and tokenizer; it has no training text and no budget.
+"""
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import nullcontext
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import torch
+from safetensors.torch import save_model
+from torch import Tensor
+
+from actbench.activations import get
+from actbench.config import Recipe
+from actbench.config.corpus import CheckpointCorpus
+from actbench.config.placement import POOLER, as_recorded, placement
+from actbench.config.resolve import apply_overrides, recipe_from
+from actbench.config.yaml_source import Source
+from actbench.data.corpus.builtin import documents
+from actbench.data.tokens.batches import Batch, cut, fixed_batches
+from actbench.data.tokens.packing import pack_texts
+from actbench.data.tokens.tokenizer import unusual_tokens
+from actbench.errors import BadInput, Problem, Say
+from actbench.evaluation.load import TOKENIZER, WEIGHTS
+from actbench.files import read_json
+from actbench.nn.bert import Bert
+from actbench.nn.build import build
+from actbench.nn.gpt import Gpt
+from actbench.nn.size import size
+from actbench.store import Run, RunWriter, identity_hash
+from actbench.store.atomic import replacing
+from actbench.store.writer import PlannedRun
+from actbench.training.activation_record import coefficients, save_activations
+from actbench.training.hf.conversion import Weights
+from actbench.training.hf.pretrained import Checkpoint, open_checkpoint
+from actbench.training.plan import names_by_identity, run_folder, write_description
+from actbench.training.runtime.hardware import Hardware, choose
+
+PREFIX = "hf:"  # marks a folder or hub ID in arguments that also accept a run
+MAX_LENGTH = 2048  # default sequence length, unless the model has fewer positions
+
+# A RAF's initialisation: within 0.0035 of the GELU it replaces on [-8, 8]. BERT's inputs reach 60, where a rational
+# function without linear tails would be far off. In the gate of a GLU it replaces SiLU.
+LIKE_GELU = {"init": "gelu", "range": [-8.0, 8.0], "outside": "linear"}
+LIKE_SILU = {**LIKE_GELU, "init": "silu"}
+LIKE_TANH = {"init": "tanh", "range": [-8.0, 8.0]}  # in the pooler: within 0.0003 of it there, 0.008 up to 10
+
+UNCASED = {  # how the texts of an uncased BERT are normalised
+    "type": "BertNormalizer",
+    "clean_text": True,
+    "handle_chinese_chars": True,
+    "strip_accents": None,
+    "lowercase": True,
+}
+
+# The keys that a recipe may override, the sections that the checkpoint fixes, and those that only training reads.
+CHANGEABLE = {"model": {"activation", "activation_overrides", "dropout", "mask_fraction"}, "batch": {"length"}}
+OF_CHECKPOINT = ("model", "corpus", "tokenizer", "batch", "budget")
+OF_TRAINING = ("optimizer", "schedule", "validation", "checkpoint")
+
+DOCUMENTS, SEQUENCES, LENGTH = 40, 4, 128  # of Python's language reference, on which a swap is measured
+TOLERANCE = 0.05  # the RMS logit change allowed for a fitted RAF, relative to the logits' standard deviation
+
+
+@dataclass(frozen=True)
+class ImportPlan(PlannedRun):
+    """A checkpoint and the run that it becomes; `original` is its recipe with its own activation."""
+
+    recipe: Recipe
+    original: Recipe
+    checkpoint: Checkpoint
+    origin: dict[str, Any]
+    identity: dict[str, Any]
+    runs: Path
+    model: dict[str, Any]
+    hardware: Hardware  # for follow-up runs
+
+    @cached_property
+    def folder(self) -> Path:
+        return run_folder(self.runs, names_by_identity(self.recipe, self.identity))
+
+
+def checkpoint_source(checkpoint: Checkpoint) -> Source:
+    """A checkpoint's configuration as the source of a recipe. Raises BadInput for a model that is not supported."""
+    architecture = checkpoint.architecture
+    max_length = MAX_LENGTH if architecture.model.get("layout") == "llama" else architecture.length
+    return Source(
+        {
+            "name": checkpoint.name,
+            "model": architecture.model,
+            "corpus": {"source": "checkpoint", "checkpoint": checkpoint.reference},
+            "tokenizer": {"kind": checkpoint.tokenizer_kind, "file": "tokenizer.json"},
+            "batch": {"sequences": 1, "length": min(architecture.length, max_length)},
+            "budget": {},
+        },
+        {"": str(checkpoint.folder / "config.json")},
+    )
+
+
+def checkpoint_recipe(source: Source) -> Recipe:
+    """Builds the recipe from a checkpoint's source and overrides. A RAF is initialised as the function it replaces.
+
+    Raises BadInput for an invalid recipe, including one with a training corpus.
+    """
+    corpus, model = source.data.get("corpus"), source.data.get("model")
+    if isinstance(corpus, dict) and corpus.get("source") != "checkpoint":
+        message = "a pretrained checkpoint is not trained on a text here"
+        hint = f"actbench pretrain --from {PREFIX}MODEL trains it further"
+        raise BadInput(Problem(message, source.place("corpus.source"), "corpus.source", hint))
+    if isinstance(model, dict):
+        source = Source({**source.data, "model": with_raf_init(model)}, source.places)
+    return recipe_from(source)
+
+
+def with_raf_init(model: Mapping[str, Any]) -> dict[str, Any]:
+    """Adds default RAF initialisations to a raw model section: GELU, or tanh in the pooler and SiLU in a gate."""
+
+    def initialised(spec: Any) -> Any:
+        if not isinstance(spec, dict):
+            return spec
+        if spec.get("name") == "glu" and spec.get("inner") == "raf":
+            return {**spec, "inner_options": _with_default_init(spec.get("inner_options") or {}, LIKE_SILU)}
+        like = LIKE_TANH if spec.get("slot") == POOLER else LIKE_GELU
+        return _with_default_init(spec, like) if spec.get("name") == "raf" else spec
+
+    changed = {key: initialised(value) if key == "activation" else value for key, value in model.items()}
+    if isinstance(overrides := model.get("activation_overrides"), list):
+        changed["activation_overrides"] = [initialised(spec) for spec in overrides]
+    return changed
+
+
+def _with_default_init(options: dict[str, Any], like: dict[str, Any]) -> dict[str, Any]:
+    return options if options.keys() & {"init", "numerator", "denominator"} else {**like, **options}
+
+
+def plan_checkpoint(reference: str, changes: Sequence[str], runs: Path) -> ImportPlan:
+    """Plans to import a folder, or the hub's ID or ID@REVISION, with `changes` ("key=value") to its recipe.
+
+    Raises BadInput as `plan_import`, and for a checkpoint that cannot be read.
+    """
+    source = checkpoint_source(open_checkpoint(reference.removeprefix(PREFIX)))
+    return plan_import(checkpoint_recipe(apply_overrides(source, changes)), runs)
+
+
+def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
+    """Plans to import the checkpoint that a recipe names.
+
+    Raises BadInput if the recipe contradicts the checkpoint, or has settings that would change only the run's identity:
+    a checkpoint is the same model for every seed.
+    """
+    assert isinstance(recipe.corpus, CheckpointCorpus)
+    checkpoint = open_checkpoint(recipe.corpus.checkpoint)
+    original = recipe_from(checkpoint_source(checkpoint))
+    if problems := list(_contradictions(recipe, original, checkpoint.architecture.length)):
+        raise BadInput(problems)
+    origin, tokenizer = checkpoint.facts(), checkpoint.tokenizer()
+    identity = {"kind": "import", "recipe": recipe.identity(), "data": origin["sha256"]}
+    if special := unusual_tokens(tokenizer):  # an import that assumed the usual ones is another model
+        identity["data"] = origin["sha256"] | {"special_tokens": special._asdict()}
+    # The file hashes do not cover a normaliser that differs from tokenizer.json's or from BERT's default.
+    path, normalizer = checkpoint.vocabulary, json.loads(tokenizer.to_str())["normalizer"]
+    usual = read_json(path).get("normalizer") if path.name == "tokenizer.json" else None
+    if normalizer != (UNCASED if path.name == "vocab.txt" else usual):
+        identity["normalizer"] = normalizer
+    model = size(recipe.model, checkpoint.architecture.vocab_size, recipe.batch.length)
+    hardware = choose(recipe.hardware, recipe.model.d_model)
+    return ImportPlan(recipe, original, checkpoint, origin, identity, runs, model, hardware)
+
+
+def gate_problems(recipe: Recipe, original: Recipe) -> Iterator[Problem]:
+    """Yields a problem for each slot that is gated in only one of `recipe` and `original`."""
+    before = placement(original.model)
+    for slot, spec in placement(recipe.model).items():
+        if get(spec.name).gated != get(before[slot].name).gated:
+            needs, has = ("is", "no weights") if get(spec.name).gated else ("is not", "weights")
+            yield Problem(
+                f"'{spec.name}' {needs} gated, and the model has {has} for a gate", key=f"the activation of {slot}"
+            )
+
+
+def _contradictions(recipe: Recipe, original: Recipe, length: int) -> Iterator[Problem]:
+    """Yields a problem for each setting that conflicts with the checkpoint or applies only to training."""
+    if recipe.model.family != original.model.family:
+        yield Problem(f"the checkpoint is a {original.model.family}, not a {recipe.model.family}", key="model.family")
+        return
+    if recipe.batch.length > length:
+        yield Problem(f"the checkpoint has positions for {length} tokens", key="batch.length")
+    if recipe.seed != original.seed:
+        hint = "fine-tuning has seeds of its own"
+        yield Problem("a pretrained checkpoint is the same for every seed: leave it out", key="seed", hint=hint)
+    yield from gate_problems(recipe, original)
+    values, expected = recipe.model_dump(mode="json"), original.model_dump(mode="json")
+    for section in (*OF_CHECKPOINT, *OF_TRAINING):
+        for key, value in expected[section].items():
+            if key in CHANGEABLE.get(section, ()) or values[section].get(key, value) == value:
+                continue
+            message = f"the checkpoint has {value}, not {values[section][key]}"
+            if section in OF_TRAINING:
+                message = "a pretrained checkpoint is not trained here: this does nothing, leave it out"
+            yield Problem(message, key=f"{section}.{key}")
+
+
+def import_model(plan: ImportPlan, say: Say) -> Run:
+    """Imports the planned checkpoint, unless that is done already. Raises BadInput for weights that do not fit."""
+    if plan.run.manifest is not None:
+        return plan.run
+    recipe, weights, vocab_size = plan.recipe, _weights(plan, say), plan.checkpoint.architecture.vocab_size
+    model, new = _model(recipe, vocab_size, weights)
+
+    def write(writer: RunWriter) -> None:
+        facts = {
+            "origin": {**plan.origin, "new": new, "length": plan.checkpoint.architecture.length},
+            "data": {"hash": identity_hash(plan.identity["data"]), "vocabulary_size": vocab_size},
+            "model": plan.model,
+            "hardware": {"device": "cpu", "precision": "fp32", "compiled": False, "threads": torch.get_num_threads()},
+        }
+        write_description(writer, recipe, plan.checkpoint.tokenizer().to_str(), facts)
+        if new:
+            say(f"{plan.run.id}: the checkpoint has no {' and no '.join(new)}: randomly initialised")
+        batch, swap = _sample(recipe, writer.folder / TOKENIZER), None
+        if placement(recipe.model) != placement(plan.original.model):
+            original, _ = _model(recipe.model_copy(update={"model": plan.original.model}), vocab_size, weights)
+            swap = _logit_change(original, model, batch["tokens"])
+            same_pooler = placement(recipe.model).get(POOLER) == placement(plan.original.model).get(POOLER)
+            say(f"{plan.run.id}: {_describe_swap(swap)}{'' if same_pooler else '. The logits bypass the pooler'}")
+        with replacing(writer.folder / WEIGHTS) as temporary:
+            save_model(model, str(temporary))
+        save_activations(writer.folder, model, as_recorded(recipe).model, coefficients(model), batch, nullcontext())
+        writer.commit({"parameters": plan.model["parameters"], "swap": swap})
+
+    return plan.write_once(write)
+
+
+@torch.no_grad()
+def _logit_change(original: Bert | Gpt, swapped: Bert | Gpt, tokens: Tensor) -> dict[str, float]:
+    """How far the swap moves the logits of `tokens` (B, T): JSON data.
+
+    `rms` and `max` of the differences; `relative`, their RMS over the standard deviation of a position's logits; and
+    `same_top`, the fraction of positions whose likeliest token stays.
+    """
+    before, after = (model.eval().logits(tokens) for model in (original, swapped))  # (B, T, V)
+    difference = after - before
+    rms, spread = difference.square().mean().sqrt(), before.var(-1).mean().sqrt()
+    same = (before.argmax(-1) == after.argmax(-1)).float().mean()
+    values = {"rms": rms, "max": difference.abs().max(), "relative": rms / spread, "same_top": same}
+    return {name: value.item() for name, value in values.items()}
+
+
+def _describe_swap(swap: dict[str, float]) -> str:
+    message = f"the swap changes the logits by {swap['relative']:.2%} of their spread"
+    message += f"; the likeliest token stays at {swap['same_top']:.1%} of the positions"
+    if swap["relative"] > TOLERANCE:
+        return f"warning: {message}. This is not the function that the model was trained with"
+    return message
+
+
+def _weights(plan: ImportPlan, say: Say) -> Weights:
+    """The checkpoint's weights, with position embeddings truncated to the recipe's sequence length."""
+    weights, architecture = plan.checkpoint.tensors(say), plan.checkpoint.architecture
+    head = weights.get("head.decoder.weight", torch.empty(0))
+    if getattr(plan.original.model, "tie_embeddings", True) and not torch.equal(head, weights["tokens.weight"]):
+        message = "the head's decoder has weights of its own, and config.json says that they are the embeddings"
+        raise BadInput(Problem(message, where=str(plan.checkpoint.weights[0])))
+    if "positions.weight" in weights:
+        positions = weights["positions.weight"][architecture.first_position :]
+        weights["positions.weight"] = positions[: plan.recipe.batch.length]
+    if "segments.weight" in weights and len(weights["segments.weight"]) == 1:  # use it for both token types
+        weights["segments.weight"] = weights["segments.weight"].repeat(2, 1)
+    return weights
+
+
+def _model(recipe: Recipe, vocab_size: int, weights: Weights) -> tuple[Bert | Gpt, list[str]]:
+    """Returns the model with the weights loaded, and the parts they lack, which are initialised from the seed."""
+    model = build(recipe.model, vocab_size, recipe.batch.length, recipe.seed)
+    missing = model.load_state_dict(weights, strict=False).missing_keys
+    return model, sorted({name.partition(".")[0] for name in missing if ".activation." not in name})
+
+
+def _sample(recipe: Recipe, tokenizer: Path) -> Batch:
+    """Some sequences of the built-in corpus, with masks where the model is a BERT."""
+    length = min(LENGTH, recipe.batch.length)
+    tokens = pack_texts(tokenizer, islice(documents(), DOCUMENTS), ends=recipe.model.family == "gpt")
+    shorter = recipe.model_copy(update={"batch": recipe.batch.model_copy(update={"length": length})})
+    return next(fixed_batches(cut(shorter, tokenizer, tokens), SEQUENCES))

@@ -1,0 +1,318 @@
+"""A pretrained checkpoint's files: in a folder, or on the Hugging Face hub, pinned to its revision's commit.
+
+`transformers` reads the configuration, the weights and the tokenizer. No code that comes with them is run.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING, Any
+
+from actbench.data.hub import TIMEOUT_S, unusable
+from actbench.data.tokens.special_tokens import declared
+from actbench.data.tokens.tokenizer import (
+    BERT_SPECIALS,
+    ROBERTA_SPECIALS,
+    kind_of,
+    loses_capitals,
+    set_special_tokens,
+    vocabulary_size,
+)
+from actbench.errors import BadInput, Problem, Say, first_line
+from actbench.files import no_folder, read_object, read_text, reject_lfs_pointer, user_path
+from actbench.store.atomic import sha256
+from actbench.training.hf.conversion import (
+    ENCODERS,
+    Architecture,
+    Weights,
+    from_transformers,
+    import_transformers,
+    layout_of,
+    read_config,
+    write_config,
+)
+
+if TYPE_CHECKING:
+    from tokenizers import Tokenizer
+
+# The first of each that exists is read; an index names the files that the weights are split into.
+WEIGHTS = ("model.safetensors", "model.safetensors.index.json", "pytorch_model.bin", "pytorch_model.bin.index.json")
+VOCABULARIES = {"wordpiece": ("tokenizer.json", "vocab.txt"), "byte_bpe": ("tokenizer.json", "vocab.json")}
+TOKENIZER_FILES = (
+    *("tokenizer.json", "vocab.txt", "vocab.json", "merges.txt"),
+    *("added_tokens.json", "tokenizer_config.json", "special_tokens_map.json"),
+)
+HINT = "give the hub's ID, as in bert-base-uncased or ORG/NAME, or a folder"
+ID = re.compile(r"(?P<name>[\w.-]+(/[\w.-]+)?)(@(?P<revision>[\w./-]+))?")
+LICENCE = re.compile(r"""\A---\n(?:.*\n)*?license:[ \t]*["']?([^\s"']+)["']?[ \t]*\n(?:.*\n)*?---""")
+
+# Encoders load as BertForPreTraining. These patterns map their parameter names to BERT's.
+AS_BERT = {
+    "roberta": {
+        r"^roberta\.": "bert.",
+        r"^lm_head\.dense\.": "cls.predictions.transform.dense.",
+        r"^lm_head\.layer_norm\.": "cls.predictions.transform.LayerNorm.",
+        r"^lm_head\.": "cls.predictions.",
+    },
+    "distilbert": {
+        r"^distilbert\.": "bert.",
+        r"transformer\.layer\.": "encoder.layer.",
+        r"attention\.q_lin\.": "attention.self.query.",
+        r"attention\.k_lin\.": "attention.self.key.",
+        r"attention\.v_lin\.": "attention.self.value.",
+        r"attention\.out_lin\.": "attention.output.dense.",
+        r"sa_layer_norm\.": "attention.output.LayerNorm.",
+        r"ffn\.lin1\.": "intermediate.dense.",
+        r"ffn\.lin2\.": "output.dense.",
+        r"output_layer_norm\.": "output.LayerNorm.",
+        r"^vocab_transform\.": "cls.predictions.transform.dense.",
+        r"^vocab_layer_norm\.": "cls.predictions.transform.LayerNorm.",
+        r"^vocab_projector\.bias": "cls.predictions.bias",
+        r"^vocab_projector\.": "cls.predictions.decoder.",
+    },
+}
+TYPES = "bert.embeddings.token_type_embeddings.weight"
+OF_A_LAYER = re.compile(r"\b(layer|layers|h)\.\d+\.(?!attn\.bias).*\.(weight|bias)$")  # not GPT-2's causal mask
+NOT_NEEDED = ("bert.pooler.", "cls.")  # parts that a checkpoint may lack
+
+
+@dataclass(frozen=True)
+class Checkpoint:
+    """A checkpoint's files. `reference` is the folder as given, or ID@COMMIT; `commit` is None for a local folder."""
+
+    reference: str
+    folder: Path
+    commit: str | None
+
+    @property
+    def name(self) -> str:
+        """The last component of its path or ID, as a valid recipe name."""
+        last = Path(self.reference.partition("@")[0] if self.commit else self.folder.resolve()).name
+        return re.sub(r"[^a-z0-9._-]+", "-", last.lower()).strip("._-")[:60] or "model"
+
+    @cached_property
+    def architecture(self) -> Architecture:
+        """The parsed config.json. Raises BadInput when it is missing, damaged, or of a model that is not supported."""
+        return read_config(read_object(self.folder / "config.json"), f"{self.reference}/config.json")
+
+    @cached_property
+    def weights(self) -> list[Path]:
+        """The weight files, preceded by their index if they are sharded. Raises BadInput when one is missing."""
+        first = self._first(WEIGHTS, "no weights")
+        if first.suffix != ".json":
+            return [first]
+        shards = read_object(first).get("weight_map")
+        if not isinstance(shards, dict) or not shards:
+            raise BadInput(Problem("names no files", str(first), "weight_map"))
+        files = [first.with_name(name) for name in sorted(set(map(str, shards.values())))]
+        if missing := [file.name for file in files if not file.is_file()]:
+            raise BadInput(Problem(f"{', '.join(missing)}, which {first.name} names, is missing", where=self.reference))
+        return [first, *files]
+
+    @property
+    def tokenizer_kind(self) -> str:
+        """The recipe's `tokenizer.kind`."""
+        return "wordpiece" if self.architecture.model_type in ("bert", "distilbert") else "byte_bpe"
+
+    @property
+    def vocabulary(self) -> Path:
+        """tokenizer.json, vocab.txt or vocab.json. Raises BadInput when there is none, or the last without merges."""
+        path = self._first(VOCABULARIES[self.tokenizer_kind], "no tokenizer")
+        if path.name == "vocab.json" and not path.with_name("merges.txt").is_file():
+            raise BadInput(Problem("a vocabulary without its merges", str(path), hint="put merges.txt beside it"))
+        return path
+
+    def facts(self) -> dict[str, Any]:
+        """JSON data: the source, the licence in README.md, and the sha256 of every file that is used."""
+        readme = self.folder / "README.md"
+        licence = LICENCE.match(readme.read_text("utf-8-sig", errors="replace")) if readme.is_file() else None
+        merges = () if self.vocabulary.name == "tokenizer.json" else ("merges.txt", "added_tokens.json")
+        names = (*merges, "tokenizer_config.json")
+        used = [self.folder / "config.json", *self.weights, self.vocabulary, *(self.folder / name for name in names)]
+        return {
+            "from": f"hf:{self.reference}",
+            "commit": self.commit,
+            "licence": licence and licence[1],
+            "sha256": {path.name: sha256(path) for path in used if path.is_file()},
+        }
+
+    def tokenizer(self) -> Tokenizer:
+        """The tokenizer as `transformers` reads it, without truncation and padding; a decoder's has its special tokens.
+
+        Raises BadInput when it cannot be read or does not fit the model. If the files do not specify casing, a BERT
+        tokenizer lower-cases text only if its vocabulary has no capitals.
+        """
+        transformers, path = import_transformers(), self.vocabulary
+        config = transformers.CONFIG_MAPPING[self.architecture.model_type]()
+        with _clean_copies(self.folder / name for name in TOKENIZER_FILES) as clean:
+            settings = clean / "tokenizer_config.json"
+            specifies_case = settings.is_file() and "do_lower_case" in read_object(settings)
+            try:
+                loaded = transformers.AutoTokenizer.from_pretrained(
+                    clean, config=config, local_files_only=True, trust_remote_code=False
+                )
+            except Exception as error:  # the library's, and those of packages that a tokenizer would need
+                raise BadInput(Problem(f"cannot be read as a tokenizer: {first_line(error)}", str(path))) from None
+        if not hasattr(loaded, "backend_tokenizer"):
+            message = f"{type(loaded).__name__} is not supported, since it cannot be saved as a tokenizer.json"
+            raise BadInput(Problem(message, str(self.folder / settings.name), "tokenizer_class"))
+        tokenizer: Tokenizer = loaded.backend_tokenizer
+        if not specifies_case and loses_capitals(tokenizer):
+            normalizer = tokenizer.normalizer
+            normalizer.lowercase = False
+            tokenizer.normalizer = normalizer
+        tokenizer.no_truncation()
+        tokenizer.no_padding()
+        self._check(tokenizer)
+        if self.architecture.model_type not in ENCODERS:
+            set_special_tokens(tokenizer, declared(self.folder, tokenizer))
+        return tokenizer
+
+    def _check(self, tokenizer: Tokenizer) -> None:
+        """Raises BadInput unless the tokenizer is of the model's kind, and all its tokens have embeddings."""
+        path, vocab_size, model_type = self.vocabulary, self.architecture.vocab_size, self.architecture.model_type
+        if (kind := kind_of(tokenizer, path)) != self.tokenizer_kind:
+            message = f"holds a {kind} tokenizer: of a {model_type}, only a {self.tokenizer_kind} one is supported"
+            raise BadInput(Problem(message, str(path)))
+        ids, specials = tokenizer.get_vocab(), ROBERTA_SPECIALS if model_type == "roberta" else BERT_SPECIALS
+        missing = [token for token in specials if ids.get(token, vocab_size) >= vocab_size]
+        if missing and model_type in ENCODERS:  # the library appends missing ones after the last embedding row
+            raise BadInput(Problem(f"has no {', '.join(missing)}", str(path)))
+        if (n_tokens := vocabulary_size(tokenizer)) > vocab_size:
+            hint = "remove the added tokens, or save the model after resize_token_embeddings"
+            raise BadInput(
+                Problem(f"has {n_tokens:,} tokens, and the model embeds {vocab_size:,}", str(path), hint=hint)
+            )
+
+    def tensors(self, say: Say) -> Weights:
+        """The weights in fp32, by their actbench names. An encoder's pooler and head are omitted if it has none.
+
+        Raises BadInput when the files do not load or do not match config.json.
+        """
+        import torch
+
+        transformers, path, architecture = import_transformers(), str(self.weights[0]), self.architecture
+        settings = read_object(self.folder / "config.json")
+        kind = architecture.model_type
+        if kind in ENCODERS:
+            loader = transformers.BertForPreTraining
+            config = transformers.BertConfig.from_dict(settings)
+            if kind == "distilbert":
+                config = write_config(architecture.model, "bert", architecture.vocab_size, architecture.length)
+        else:
+            loader, config = transformers.AutoModelForCausalLM, transformers.CONFIG_MAPPING[kind].from_dict(settings)
+        with _clean_copies([self.folder / "config.json", *self.weights]) as clean:
+            try:
+                model, report = loader.from_pretrained(
+                    clean,
+                    config=config,
+                    key_mapping=AS_BERT.get(kind),
+                    dtype=torch.float32,
+                    output_loading_info=True,
+                    ignore_mismatched_sizes=True,
+                    local_files_only=True,
+                )
+            except Exception as error:  # from torch, safetensors or pickle, for a damaged file or one containing code
+                file = next(filter(_is_unreadable, self.weights), self.weights[0])
+                with file.open("rb") as stream:
+                    reject_lfs_pointer(stream.read(100), file)
+                message = f"the weights do not load as tensors alone: {first_line(error)}"
+                raise BadInput(Problem(message, str(file))) from None
+        for name, shape, expected in sorted(report["mismatched_keys"]):
+            raise BadInput(Problem(f"{name} has shape {tuple(shape)}, but config.json implies {tuple(expected)}", path))
+        if unused := sorted(filter(OF_A_LAYER.search, report["unexpected_keys"])):
+            say(f"warning: {path}: {len(unused)} tensors are not in config.json's model: ignored, first {unused[0]}")
+        missing = set(report["missing_keys"])
+        weights = {name: tensor for name, tensor in model.state_dict().items() if name not in missing}
+        if kind == "distilbert":  # DistilBERT has no token type embeddings
+            weights[TYPES] = torch.zeros_like(model.state_dict()[TYPES])
+            missing.discard(TYPES)
+        if needed := sorted(name for name in missing if not name.startswith(NOT_NEEDED)):
+            raise BadInput(Problem(f"{needed[0]} is missing", path))
+        if damaged := next((name for name, tensor in weights.items() if not tensor.isfinite().all()), None):
+            raise BadInput(Problem(f"{damaged} has non-finite values", path))
+        return from_transformers(weights, layout_of(architecture.model), architecture.model["n_layers"])
+
+    def _first(self, names: tuple[str, ...], message: str) -> Path:
+        for name in names:
+            if (self.folder / name).is_file():
+                return self.folder / name
+        raise BadInput(Problem(message, where=self.reference, hint=f"looked for {', '.join(names)}"))
+
+
+def _is_unreadable(file: Path) -> bool:
+    """Whether it is a weight file that does not load. The library's errors do not name the shard."""
+    from transformers.modeling_utils import load_state_dict
+
+    try:
+        if file.suffix != ".json":
+            load_state_dict(file, map_location="meta")
+    except Exception:
+        return True
+    return False
+
+
+@contextmanager
+def _clean_copies(files: Iterable[Path]) -> Iterator[Path]:
+    """Yields a temporary folder with the files that exist, in the form that `transformers` needs.
+
+    Texts are rewritten in UTF-8 without a byte-order mark and trailing empty lines. Weights are linked.
+    """
+    with TemporaryDirectory() as name:
+        for file in filter(Path.is_file, files):
+            copy = Path(name) / file.name
+            if file.suffix in (".json", ".txt"):
+                copy.write_text(read_text(file).rstrip(" \t\n") + "\n", encoding="utf-8")
+            else:
+                copy.symlink_to(file.resolve())
+        yield Path(name)
+
+
+def open_checkpoint(reference: str) -> Checkpoint:
+    """The checkpoint in a folder, or the hub's ID or ID@REVISION; its files are downloaded once.
+
+    Raises BadInput when there is none, when its model is not supported (before the weights are downloaded), and when
+    the hub cannot be reached.
+    """
+    folder = user_path(reference)
+    if folder.is_dir():
+        return Checkpoint(reference, folder, None)
+    match = ID.fullmatch(reference)
+    if match is None or reference.startswith(".") or folder.is_file():
+        raise no_folder(reference, HINT)
+    try:
+        return _from_hub(match["name"], match["revision"])
+    except BadInput:
+        raise
+    except Exception as error:  # the client's, its HTTP library's or the system's, depending on the version
+        raise unusable(error, reference, match["revision"], "", HINT) from error
+
+
+def _from_hub(name: str, revision: str | None) -> Checkpoint:
+    from huggingface_hub import HfApi, snapshot_download
+    from huggingface_hub.constants import HF_HUB_DISABLE_PROGRESS_BARS
+    from huggingface_hub.constants import HF_HUB_OFFLINE as OFFLINE
+    from huggingface_hub.utils.tqdm import disable_progress_bars, enable_progress_bars
+
+    def download(*files: str) -> Checkpoint:
+        folder = Path(snapshot_download(name, revision=revision, allow_patterns=list(files), local_files_only=OFFLINE))
+        return Checkpoint(f"{name}@{folder.name}", folder, folder.name)
+
+    # This call fails fast, whereas a download keeps retrying.
+    siblings = [] if OFFLINE else HfApi().model_info(name, revision=revision, timeout=TIMEOUT_S).siblings or []
+    disable_progress_bars()  # the library shows them even for cached files
+    checkpoint = download("config.json", "generation_config.json", "README.md", *TOKENIZER_FILES)
+    if OFFLINE or not checkpoint.architecture:  # reading it raises for what is not supported
+        return checkpoint
+    names = {sibling.rfilename for sibling in siblings}
+    first = next((file for file in WEIGHTS if file in names), WEIGHTS[0])
+    if not (checkpoint.folder / first).exists() and not HF_HUB_DISABLE_PROGRESS_BARS:
+        enable_progress_bars()
+    stem, _, ending = first.removesuffix(".index.json").rpartition(".")
+    return download(first, *([f"{stem}-*.{ending}"] if first.endswith(".json") else []))

@@ -1,0 +1,136 @@
+"""A claim's verdict follows from the paired differences, and the report says when it was stated."""
+
+import json
+import shutil
+from datetime import UTC, datetime
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+from scipy import stats
+
+from actbench.analysis.claims import Claim, Statement
+from actbench.analysis.comparisons import compare
+from actbench.report.findings import claim_text, late_changes, preregistration
+from actbench.study import Graph, Study, report_study, run_study
+from actbench.study.graph import Node
+from support import fake_runs
+from support.fake_runs import NOISE, pairs
+from support.faults import refusal
+
+RAF = {"text": "RAF is better.", "activation": "raf"}
+HIGHER = {**RAF, "direction": "higher"}
+
+
+@pytest.fixture(scope="module")
+def runs(tmp_path_factory):
+    """Six pairs in which RAF is 0.05 nats better."""
+    return pairs(tmp_path_factory.mktemp("runs"), -0.05, steps=20)
+
+
+def judged(runs, **claim):
+    return claim_text(Claim(**{**RAF, **claim}), compare(runs, "gelu"))
+
+
+def test_a_claim_is_judged_by_its_margin_and_direction(runs):
+    verdicts = {0.0: "supported", 0.02: "supported", 0.045: "not supported", 0.1: "refuted"}
+    assert {margin: judged(runs, margin=margin).verdict for margin in verdicts} == verdicts
+    assert judged(runs, direction="higher").verdict == "refuted"
+
+
+def test_the_test_is_against_the_margin_and_corrected_for_all_comparisons(runs, tmp_path):
+    p = stats.ttest_1samp(-0.05 + np.array(NOISE), -0.04).pvalue
+    silu = fake_runs.over_seeds(tmp_path, {"silu": [5 + noise for noise in NOISE]}, steps=20)
+    text = judged(runs + silu, margin=0.04)
+    assert text.data["findings"][0]["p_value"] == pytest.approx(2 * p)
+    assert "raf has a lower validation loss after pre-training than gelu by more than 0.04 nats" in text.tested
+    assert f"p = {2 * p:.3f} after Holm's correction for 2 comparisons" in text.reasons[0]
+
+
+def test_a_claim_covers_every_model_unless_it_names_one_or_a_task(runs, tmp_path):
+    both = runs + pairs(tmp_path, 0.0, name="gpt-small", steps=40)
+    assert (judged(both).verdict, judged(both, model="bert-nano").verdict) == ("not supported", "supported")
+    scores = [0.70 if run.activation == "gelu" else 0.75 + NOISE[run.seed] for run in runs]
+    tuned = [fake_runs.finetune(tmp_path, run, score=score) for run, score in zip(runs, scores, strict=True)]
+    assert [judged(tuned, task="sst2", margin=margin).verdict for margin in (0, 10)] == ["supported", "refuted"]
+
+
+def test_a_claim_that_cannot_be_judged_has_a_reason(runs, tmp_path):
+    unfinished = fake_runs.pretrain(tmp_path, "raf", name="large", layers=8, finished=False)
+    for some, claim, why in (
+        (runs, {"activation": "ralf"}, "did you mean 'raf'?"),
+        (runs, {"task": "sst2"}, "no finished run on any task"),
+        (runs[:10], {}, "it takes 6 to conclude"),
+        (runs[6:], {}, "no finished run with gelu"),
+        ([*runs, unfinished], {}, "none of its runs is finished"),
+    ):
+        text = judged(some, **claim)
+        assert text.verdict == "cannot be judged" and why in text.reasons[-1]
+    assert "leaves out 1 failed or unfinished run" in text.meaning
+
+
+def graph_of(runs, folder, **changes):
+    """A study whose runs are copies of `runs`."""
+    study = Study(name="mine", title="t", experiments=[{"recipe": "r.yaml", "axes": {}}], **changes)
+    plans = [SimpleNamespace(folder=folder / run.id, recipe=run.info["recipe"]) for run in runs]
+    return Graph(study, tuple(Node((plan,), ()) for plan in plans), folder)
+
+
+class CopyingLauncher:
+    def __init__(self, source, target):
+        self.source, self.target = source, target
+
+    def submit(self, tasks):
+        return [task.run_ids[0] for task in tasks]
+
+    def outcome(self, job):
+        shutil.copytree(self.source / job, self.target / job)
+        return ""
+
+
+def test_the_report_says_whether_a_claim_was_stated_before_the_runs(runs, tmp_path):
+    launcher = CopyingLauncher(runs[0].folder.parent, tmp_path)
+    record, report = tmp_path / "mine" / "stated.json", tmp_path / "mine" / "report.md"
+    run_study(graph_of(runs[:1], tmp_path, claim=RAF), launcher, print)
+    recorded = record.read_text()
+    assert f"Stated on {json.loads(recorded)['statements'][0]['time'][:10]}, before" in report.read_text("utf-8")
+    report_study(graph_of(runs[:1], tmp_path, claim=HIGHER), print)
+    assert "claim was changed after 1 of" in report.read_text("utf-8") and record.read_text() == recorded
+    run_study(graph_of(runs[:1], tmp_path, claim=HIGHER), launcher, print)
+    assert [statement["finished"] for statement in json.loads(record.read_text())["statements"]] == [0, 1]
+
+
+def test_a_claim_that_is_added_after_the_runs_is_late(runs, tmp_path):
+    run_study(graph_of(runs[:1], tmp_path), CopyingLauncher(runs[0].folder.parent, tmp_path), print)
+    report_study(graph_of(runs[:1], tmp_path, claim=RAF), print)
+    assert "No record says that the claim was stated before" in (tmp_path / "mine" / "report.md").read_text("utf-8")
+    run_study(graph_of(runs[:1], tmp_path, claim=RAF), None, print)
+    (caveat, *_) = json.loads((tmp_path / "mine" / "tables.json").read_text("utf-8"))["caveats"]
+    assert caveat == "The claim was stated after 1 of the study's runs was finished."
+
+
+def test_a_damaged_record_of_the_claim_is_refused_and_kept(runs, tmp_path):
+    record = tmp_path / "mine" / "stated.json"
+    record.parent.mkdir()
+    for text in ("", '{"statements": []}', '{"statements": [{"finished": 0}]}'):
+        record.write_text(text)
+        assert "stated.json: damaged" in refusal(run_study, graph_of(runs, tmp_path, claim=RAF), None, print)
+        assert record.read_text() == text
+
+
+def test_each_late_change_is_reported():
+    def stated(finished, baseline="gelu", **parts):
+        return Statement(time=datetime(2026, 3, 1, tzinfo=UTC), finished=finished, baseline=baseline, **parts)
+
+    two = [{"activation": "raf", "against": name} for name in ("swiglu", "relu")]
+    changed = [stated(3, claim=RAF, comparisons=two), stated(4, "silu", claim=RAF)]
+    assert late_changes(changed) == [
+        "The claim and the comparisons were stated after 3 of the study's runs were finished.",
+        "The comparisons were withdrawn after 4 of the study's runs were finished.",
+        "The baseline was changed after 4 of the study's runs were finished.",
+    ]
+    spelled_out = {**RAF, "direction": "lower"}
+    same = [stated(0, claim=RAF, comparisons=two), stated(5, claim=spelled_out, comparisons=two[::-1])]
+    assert preregistration(same).startswith("Stated on 2026-03-01, before") and late_changes(same) == []
+    runs_removed = [stated(0, claim=RAF), stated(4, claim=HIGHER), stated(0, claim=RAF)]
+    assert preregistration(changed) == preregistration(runs_removed) == preregistration([]) == ""

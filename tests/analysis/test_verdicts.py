@@ -1,0 +1,71 @@
+"""A verdict can be read off its interval, and each question is a family of tests of its own."""
+
+import json
+from datetime import UTC, datetime
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from actbench.analysis.claims import Claim, Statement, judge
+from actbench.analysis.comparisons import compare
+from actbench.analysis.statistics import corrected, paired_difference
+from actbench.report.findings import findings
+from actbench.report.page import StudyText
+from support import fake_runs
+from support.commands import command
+
+NOISE = (1.0, -1.2, 0.8, -0.9, 1.1, -0.8)  # its mean is 0, and its standard deviation 1.07
+
+
+def losses(shift, noise):
+    return [4.0 + shift + noise * each for each in NOISE]
+
+
+@settings(derandomize=True, max_examples=25, deadline=None)
+@given(st.lists(st.floats(-3, 3), min_size=1, max_size=6))
+def test_an_interval_excludes_zero_exactly_if_the_difference_is_significant(shifts):
+    baseline = dict.fromkeys(range(6), 4.0)
+    family = corrected([paired_difference(dict(enumerate(losses(shift, 1))), baseline) for shift in shifts])
+    for difference in family:
+        low, high = difference.interval
+        assert difference.is_significant == (not low <= 0 <= high)
+        assert low <= difference.interval_95[0] + 1e-9 and difference.tests == len(shifts)
+
+
+def test_level_needs_the_whole_interval_within_the_margin(tmp_path):
+    by_name = {"gelu": [4.0] * 6, "silu": losses(0.004, 0.001), "mish": losses(0, 0.02), "relu": losses(0.011, 0.002)}
+    runs = fake_runs.over_seeds(tmp_path, {**by_name, "tanh": [4.0] * 6})
+
+    def verdicts(**options):
+        return {c.variant.label: c.difference.loss_verdict for c in compare(runs, "gelu", **options).pretraining[1:]}
+
+    assert verdicts() == {"silu": "level", "tanh": "level", "mish": "not shown", "relu": "worse"}
+    assert verdicts(margin=0.002)["silu"] == "worse" and set(verdicts(margin=0.05).values()) == {"level"}
+    assert findings(compare(runs, "gelu"))["bert-nano"] == [
+        "relu is 0.011 nats worse than gelu.",
+        "silu and tanh are level with gelu: within 0.01 nats of it.",
+        "No difference to gelu is shown for mish.",
+    ]
+    printed = command("runs", "test", "--runs", tmp_path, "--margin", 0.05, "--json").stdout
+    assert "within 0.05 nats" in json.loads(printed)["verdicts"]["bert-nano"][0]
+    assert "not a positive number" in command("runs", "test", "--runs", tmp_path, "--margin", 0, check=2).stderr
+
+
+def test_each_model_is_corrected_alone(tmp_path):
+    runs = fake_runs.over_seeds(tmp_path, {"gelu": [4.0] * 6, "raf": losses(-0.012, 0.01)}, name="one")
+    others = {"gelu": [4.0] * 6, "relu": losses(0.001, 0.02), "silu": losses(0.002, 0.02)}
+    runs += fake_runs.over_seeds(tmp_path, others, name="two", layers=2)
+    differences = {c.variant.label: c.difference for c in compare(runs, "gelu").pretraining}
+    assert (differences["raf"].tests, differences["raf"].loss_verdict, differences["relu"].tests) == (1, "better", 2)
+
+
+@pytest.mark.parametrize(("finished", "tests", "verdict"), [(0, 1, "supported"), (18, 2, "not supported")])
+def test_a_claim_is_a_family_of_its_own_only_if_it_was_stated_before_the_runs(tmp_path, finished, tests, verdict):
+    runs = fake_runs.over_seeds(tmp_path, {"gelu": [4.0] * 6, "raf": losses(-0.012, 0.01), "relu": losses(0, 0.02)})
+    claim = Claim(text="RAF is better.", activation="raf")
+    statement = Statement(time=datetime.now(UTC), finished=finished, baseline="gelu", claim=claim)
+    family = compare(runs, "gelu", is_claimed=StudyText("", "", claim, statements=(statement,)).is_claimed)
+    judged, (finding,) = judge(claim, family)
+    assert (judged, finding.difference.tests) == (verdict, tests)
+    assert (finding.difference.interval[1] < 0) == (verdict == "supported")

@@ -1,0 +1,374 @@
+"""Documents are read unchanged, whichever program saved them, and errors name the file and line."""
+
+import csv
+import gzip
+import io
+import json
+import os
+import tarfile
+from pathlib import Path
+
+import pandas
+import pyarrow
+import pyarrow.parquet
+import pytest
+
+from actbench.data.corpus import documents
+from actbench.data.corpus.documents import files_source
+from actbench.data.corpus.split import validation_files
+from actbench.evaluation.text import Text
+from actbench.store import identity_hash
+from support.faults import refusal
+from support.pretraining import train
+
+
+@pytest.fixture(autouse=True)
+def _in_new_folder(tmp_path, monkeypatch):
+    monkeypatch.setenv("ACTBENCH_CACHE", str(tmp_path / "cache"))
+    (tmp_path / "here").mkdir()
+    monkeypatch.chdir(tmp_path / "here")
+
+
+def zstd(data):
+    """Compresses the data as two concatenated frames."""
+    return b"".join(pyarrow.compress(part, codec="zstd", asbytes=True) for part in (data[:30], data[30:]))
+
+
+COMPRESSORS = {".gz": gzip.compress, ".zst": zstd}
+
+
+def write(name, content):
+    path = Path(name)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    data = content.encode() if isinstance(content, str) else content
+    path.write_bytes(COMPRESSORS.get(path.suffix, bytes)(data))
+
+
+def write_names(*names):
+    for name in names:
+        write(name, name)
+
+
+def read(*patterns, field="text"):
+    source = files_source(list(patterns), field)
+    return ["".join(documents.unix_lines(document.blocks)) for document in source.documents(None)]
+
+
+def said(*patterns):
+    files_source(list(patterns), "text", (messages := []).append)
+    return "\n".join(messages)
+
+
+TEXT = "one\n\ntwo ü €\n"
+WINDOWS = TEXT.replace("\n", "\r\n")
+
+
+@pytest.mark.parametrize("suffix", ["", ".gz", ".zst"])
+def test_a_text_file_is_one_document_whatever_saved_it(suffix, monkeypatch):
+    """Covers the usual extensions, all line endings, and every encoding with a byte-order mark."""
+    monkeypatch.setattr(documents, "BLOCK", 5)  # also with a line end across blocks
+    for name in ("a.txt", "A.TXT", "wiki.valid.tokens", "notes.md", "51060"):
+        write(name + suffix, TEXT)
+        assert read(name + suffix) == [TEXT], name
+    for content in (WINDOWS, TEXT.replace("\n", "\r")):
+        for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-32"):
+            write(f"a.txt{suffix}", content.encode(encoding))
+            assert read(f"a.txt{suffix}") == [TEXT], (content, encoding)
+
+
+@pytest.mark.parametrize("suffix", [".jsonl", ".json.gz", ".json.zst"])
+def test_a_json_object_is_one_document(suffix):
+    """Covers JSON lines, a JSON list and a single object, also without a matching extension."""
+    rows = ['{"text": "one\\ntwo"}', '{"text": null}', '{"id": 3, "text": "three"}']
+    for content in ("\n\n".join(rows), f"[{', '.join(rows)}]", "[\n" + ",\n".join(rows) + "\n]\n"):
+        for name in (f"a{suffix}", "part-0"):
+            write(name, content)
+            assert read(name) == ["one\ntwo", "three"]
+    write(f"a{suffix}", '{\n "text": "one"\n}\n')
+    assert read(f"a{suffix}") == ["one"]
+    write(f"a{suffix}", json.dumps(["one", None, "two"], indent=1))
+    assert read(f"a{suffix}") == ["one", "two"]
+    write(f"a{suffix}", '["words", "of", "one"]\n["and", "of", "two"]\n')
+    assert "expected an object" in refusal(read, f"a{suffix}")
+
+
+def test_a_row_of_a_table_is_one_document():
+    table = pandas.DataFrame({"id": [1, 2, 3], "story": ['one, "two"', None, "three\nfour"]})
+    table.to_parquet("a.parquet")
+    table.to_parquet("a.parquet.gz", compression="gzip")
+    table.dropna().to_csv("a.csv", index=False)
+    table.dropna().to_csv("b.csv", index=False, sep=";", quoting=csv.QUOTE_ALL)
+    table.dropna().to_csv("a.tsv.gz", sep="\t")
+    table.to_feather("a.feather")
+    arrow = pyarrow.Table.from_pandas(table)
+    for name, new in (("a.arrow", pyarrow.ipc.new_stream), ("b.arrow", pyarrow.ipc.new_file)):
+        with new(name, arrow.schema) as file:
+            file.write_table(arrow)
+    for name in ("a.parquet", "a.parquet.gz", "a.csv", "b.csv", "a.tsv.gz", "a.arrow", "b.arrow", "a.feather"):
+        assert read(name, field="story") == ['one, "two"', "three\nfour"], name
+    assert "a.parquet: row 1: corpus.text_field: no field 'text'" in refusal(read, "a.parquet")
+
+
+ROWS = [
+    ("mac.csv", "text,id\rone,1\rtwo,2\r", ["one", "two"]),
+    ("mac.tsv", "text\tid\rone\t1\rtwo\t2\r", ["one", "two"]),
+    ("capitals.csv", "Id,Text\n1,one\n,\n", ["one"]),
+    ("joined.jsonl", '\ufeff{"Text": "two"}\n' * 2, ["two", "two"]),
+    ("inch.csv", 'id,text\n1,A 5" disk\n2",two\n3","a ""b""\n\n"",c\n"\n', ['A 5" disk', "two", 'a "b"\n\n",c\n']),
+    ("r.tsv", '"id"\t"text"\n1\t"\\"No\\"\nhe said"\n2\t"a\\b \\\\"\n', ['"No"\nhe said', "a\\b \\\\"]),
+    ("readr.tsv", 'id\ttext\n1\t"Say \\"no\\""\n2\tplain\n', ['Say "no"', "plain"]),
+    ("spark.csv", 'id,text\n1,"\\"No\\", he said"\n2,"C:\\\\"\n', ['"No", he said', "C:\\"]),
+    ("doubled.csv", 'id,text\n1,"C:\\"\n2,"a \\""b\\"""\n', ["C:\\", 'a \\"b\\"']),
+    ("latex.csv", 'id,text\n1,G\\"odel \\\\ Escher\n', ['G\\"odel \\\\ Escher']),
+    ("latex.tsv", 'id\ttext\n1\tG\\"odel \\\\ $\\alpha$\n', ['G\\"odel \\\\ $\\alpha$']),
+    ("windows.csv", 'id,text\n1,"C:\\a\\" is a folder\n', ['"C:\\a\\" is a folder']),
+    ("texts.tsv", 'id\ttext\n1\t"a"\n2\t"b, c"\n\n3\t"d ""e"""\n', ["a", "b, c", 'd "e"']),
+    ("quotations.tsv", 'id\ttext\n1\t"a"\n2\t"b"\n3\t"c"\n4\td\n', ['"a"', '"b"', '"c"', "d"]),
+    ("published.tsv", 'id\ttext\n1\tprint("a \\"b")\n', ['print("a \\"b")']),
+]
+
+
+@pytest.mark.parametrize(("name", "content", "texts"), ROWS, ids=[name for name, *_ in ROWS])
+def test_line_ends_and_quoting_are_recognised_for_the_whole_file(name, content, texts):
+    write(name, content)
+    assert read(name, field="Text") == texts
+
+
+def test_patterns_name_each_file_once_and_a_folder_the_texts_in_it():
+    write_names("b.txt", "a.txt", "deep/er/c.txt", "deep/d.txt", "deep/skip.md", "plain/1")
+    assert read("**/*.txt", "a.txt", "deep/../b.txt") == ["a.txt", "b.txt", "deep/d.txt", "deep/er/c.txt"]
+    texts = ["texts [2024]/a[1].txt", "texts [2024]/deep/B.TXT"]
+    hidden = (".DS_Store", "._a.txt", ".ipynb_checkpoints/a-checkpoint.txt")
+    write_names(*texts, *(f"texts [2024]/{name}" for name in (*hidden, "README.md")))
+    assert read("texts [2024]") == read("texts *") == read("texts [2024]/**/*.[tT]*") == texts
+    assert read(texts[0]) == texts[:1] and read("plain") == ["plain/1"]
+    assert "1 of 3 files are skipped for their names, first texts [2024]/README.md" in said("texts [2024]")
+
+
+def test_numbers_are_text_and_empty_shards_pictures_and_metadata_are_skipped():
+    write_names("notes/a.md", "notes/b.png", "notes/Thumbs.db", "notes/metadata.json", "books/a.txt", "books/meta.json")
+    assert read("books") == ["books/a.txt"] and "first books/meta.json" in said("books")
+    write("a.jsonl", '{"text": 1984}\n{"text": NaN}\n')
+    for name in ("b.jsonl", "c.jsonl.gz"):
+        write(name, "")
+    assert read("*.jsonl*", "notes") == ["1984", "notes/a.md"] and said("*.jsonl*") == ""
+
+
+def test_a_list_of_strings_among_other_texts_is_reported():
+    write("a.txt", "x" * 256 + "mustard")  # a tar archive has "ustar" there
+    write("urls.json", '["a.example", "b.example"]')
+    assert said("urls.json") == "" and "each string in urls.json is read" in said(".") and len(read(".")) == 3
+
+
+def test_every_pattern_without_a_file_is_named():
+    write_names("b.txt")
+    Path("empty").mkdir()
+    message = refusal(read, "b.text", "*.jsonl", "empty", "~nobody-here/a.txt")
+    assert "b.text: corpus.files: no such file (did you mean 'b.txt'?)" in message
+    assert "*.jsonl: corpus.files: matches no file" in message and "empty: corpus.files: the folder holds no" in message
+    assert "~nobody-here/a.txt: corpus.files: no such file" in message
+    assert refusal(read, *(f"b{number}.txt" for number in range(50))).count("did you mean") == 5, "hints are slow"
+
+
+def test_folders_that_a_glob_matches_beside_files_are_reported():
+    write_names("texts/a.txt", "texts/more/b.txt", "texts/none/.DS_Store")
+    assert read("texts/*") == ["texts/a.txt"] and "1 skipped, first texts/more" in said("texts/*")
+    assert said("texts/**") == said("texts/*", "texts/more") == ""
+
+
+def test_json_in_a_text_file_is_reported():
+    write("a.txt", '{ a brace } and "a quote"')
+    write("b.txt.gz", '{"text": "one"}\n{"text": "two"}\n')
+    assert said("a.txt") == "" and said("*").startswith("warning: b.txt.gz looks like JSON")
+
+
+def test_a_compressed_copy_is_read_once_and_equal_texts_are_reported():
+    line = '{"text": "one"}\n'
+    for name in ("a.jsonl", "a.jsonl.gz", "a.jsonl.zst", "b.jsonl", "backup.gz", "backup.zst"):
+        write(name, line)
+    assert read("a.*") == read("backup.*") == ["one"] and "a.jsonl.gz is a compressed copy of a.jsonl" in said("a.*")
+    assert "a.jsonl and b.jsonl hold the same text, which counts 2 times" in said("?.jsonl")
+    assert "b.jsonl and backup.gz hold the same text" in said("b*")
+    write("a.jsonl.gz", line + line)
+    assert read("a.*") == ["one"] * 3, "another text under such a name is no copy"
+    write("c.txt", WINDOWS)
+    write("c.txt.gz", TEXT)
+    pandas.DataFrame({"text": ["one"]}).to_parquet("b.parquet")
+    assert read("c.*") == [TEXT] and "b.jsonl and b.parquet are both read" in said("b.*")
+
+
+def test_a_copy_is_found_with_other_line_ends_and_under_a_long_suffix():
+    for name, text in (("a.txt", TEXT * 999), ("b.txt", WINDOWS * 999), ("c.txt", TEXT * 1000), ("d.csv", "text\na")):
+        write(name, text)
+    assert "a.txt and b.txt hold the same text, which counts 2 times" in said("*.txt")
+    write("d.csv.zstd", zstd(b"text\na"))
+    assert read("d.*") == read("d.csv.zstd") == ["a"]
+
+
+def test_a_file_name_need_not_be_utf_8(tiny_recipe, corpus_file):
+    name = os.fsdecode(b"caf\xe9" + corpus_file.suffix.encode())
+    write(name, corpus_file.read_bytes())
+    run = train(tiny_recipe("gpt"), "corpus.files=[caf*]", "budget.steps=1")
+    assert run.info["data"]["corpus"]["files"][0]["path"] == name
+
+
+def test_unknown_tokens_of_an_evaluated_text_are_reported(encoder):
+    write("a.txt", "the река " * 100)
+    Text(encoder, ("a.txt",)).sequences((messages := []).append)
+    assert "50.0% are unknown to the tokenizer" in messages[0]
+
+
+def tar(data):
+    file = io.BytesIO()
+    with tarfile.open(fileobj=file, mode="w") as archive:
+        archive.addfile(tarfile.TarInfo("a.txt"), io.BytesIO(data))
+    return gzip.compress(file.getvalue())
+
+
+CONTENT = b'{"text": "%s"}' % bytes(range(97, 123)) * 50
+GZIP, ZSTD = gzip.compress(CONTENT), zstd(CONTENT)
+LONG_WINDOW = b"\x28\xb5\x2f\xfd" + bytes([0, 21 << 3]) + b"\x01\x00\x00"  # of a frame with a window of 2 GiB
+POINTER = b"version https://git-lfs.github.com/spec/v1\noid sha256:4d7a\nsize 12345\n"
+BAD = [
+    ("a.txt", POINTER, "a.txt: is a Git LFS pointer, not the file itself (fetch it with: git lfs pull)"),
+    ("a.parquet", POINTER, "a.parquet: is a Git LFS pointer"),
+    ("texts.tar.gz", tar(b""), "texts.tar.gz: is a tar archive (unpack it"),
+    ("a.txt", b"PK\x03\x04\0\0", "a.txt: is a zip archive or an office document"),
+    ("a.pdf", b"%PDF-1.7\n\xff", "a.pdf: is a PDF"),
+    ("a.jsonl", b"[" * 100_000, "a.jsonl:1: JSON that cannot be read: maximum recursion depth"),
+    ("a.json", b'[{"text": "one"},\n{"text": }]', "a.json:2: not JSON: Expecting value at character 10"),
+    ("a.json", b'[{"text": "one"}, {"text": []}]', "a.json: item 2: corpus.text_field: 'text' holds list"),
+    ("a.json", b'{"id":{"0":1,"1":2},"text":{"0":"a","1":"b"}}', 'orient="records"'),
+    ("a.jsonl", b'{"text": "good"}\n["text"]\n', "expected an object"),
+    ("a.jsonl", b'{"text": ""}\n\n{"txt": ""}', "a.jsonl:3: corpus.text_field: no field 'text' (did you mean 'txt'?)"),
+    ("a.jsonl", b'{"text": "\\ud800"}\n', "a.jsonl:1: 'text' is not valid Unicode"),
+    ("a.jsonl", b'{"text": "good"}\n{"text": "\xff"}', "a.jsonl:2: byte 0xff is not UTF-8 (save it as UTF-8"),
+    ("a.txt", b"thr\xe9e", "iconv -f WINDOWS-1252"),
+    ("a.txt", b"a line of text\n" * 30 + b"thr\xe9e\n", "a.txt:31: byte 0xe9 is not UTF-8"),
+    ("a.txt", TEXT.encode("utf-16-le"), "a.txt:1: holds NUL characters, as UTF-16 without"),
+    ("a.jsonl", ("漢字仮名交じり文\n" * 9).encode("utf-16-be"), "iconv -f UTF-16BE"),
+    ("a.txt", ("ภาษาไทย" * 20 + "\n").encode("utf-16-le") * 9, "iconv -f UTF-16LE"),
+    ("a.txt", ("春眠不觉晓。处处闻啼鸟" * 20 + "\n").encode("utf-16-le") * 9, "iconv -f UTF-16LE"),
+    ("a.txt", "\u3000\u3000一一去二三里\n".encode("utf-16-le") * 9, "iconv -f UTF-16LE"),
+    ("a.txt", b"one\n" * 2000 + ("two " * 20).encode("utf-16-le"), "a.txt:2001: the text continues in UTF-16"),
+    ("a.txt", bytes(300), "a.txt: damaged: it begins with nothing but zero bytes"),
+    ("a.csv", b"text,id\none,2\ntwo\n", "a.csv:3: 1 columns instead of 2"),
+    ("a.csv", b'text,id\n"one,1\ntwo,2\n', "a.csv:2: a quote opens a field but does not close it"),
+    ("a.csv", b'text\none\n"two\nthree\n"four"\n', "a.csv:3: a quote opens a field"),
+    ("a.tsv", b'"text"\n"a \\"b\\""\n"C:\\"\n', "a.tsv:2: some quotes are escaped with a backslash"),
+    ("a.txt.gz", GZIP[:-20], "a.txt.gz: not a whole gzip file"),
+    ("a.jsonl.gz", b"not gzip at all", "a.jsonl.gz: not a gzip file (if a browser"),
+    ("a.txt", "我们的河".encode("gbk"), "iconv -f ITS-ENCODING"),
+    ("a.jsonl.gz", GZIP[:12] + b"\xff\xff\xff\xff" + GZIP[16:], "a.jsonl.gz: not a whole gzip file"),
+    ("a.jsonl.zst", ZSTD[:-20], "a.jsonl.zst: not a whole zstd file"),
+    ("a.jsonl.zst", LONG_WINDOW, "its zstd window is too long"),
+    ("a.parquet", b"PAR1 and no more", "a.parquet: not a whole parquet file"),
+    ("a.arrow", b"no arrow", "a.arrow: not a whole arrow file"),
+]
+
+
+def test_an_unreadable_file_is_reported_with_the_place(monkeypatch):
+    monkeypatch.setattr(documents, "BLOCK", 20)
+    for name, content, message in BAD:
+        Path(name).write_bytes(content)
+        assert message in refusal(read, name)
+    write("many.jsonl", json.dumps({f"key {n} {'long ' * 100}": "one" for n in range(5000)}))
+    assert "no field 'text'" in (message := refusal(read, "many.jsonl")) and len(message) < 1000
+
+
+def test_a_pipe_is_not_called_empty():
+    reader, writer = os.pipe()
+    os.close(writer)
+    with os.fdopen(reader):
+        assert "is a pipe" in refusal(read, f"/dev/fd/{reader}")
+
+
+def test_equal_keys_mean_equal_documents():
+    """This holds even if a file is replaced by another with the same size and mtime."""
+    write("a.txt", "one")
+    write("moved/b.txt", "one")
+    first, stat = files_source(["a.txt"]).key, Path("a.txt").stat()
+    assert files_source(["moved/b.txt"]).key == first != files_source(["a.txt"], "other").key
+    write("new.txt", "two")
+    os.utime("new.txt", ns=(stat.st_atime_ns, stat.st_mtime_ns))
+    Path("new.txt").replace("a.txt")
+    assert files_source(["a.txt"]).key != first
+
+
+def test_an_evaluation_keeps_its_identity_unless_its_text_had_other_line_ends_or_blank_rows(decoder):
+    """Such text was once measured with its carriage returns, and with a token for each blank row."""
+    for name, content, is_same in (("a.txt", TEXT, True), ("b.txt", WINDOWS, False), ("c.json", '["a", ""]', False)):
+        write(name, content)
+        former = identity_hash({"text": files_source([name]).key})
+        assert (Text(decoder, (name,)).identity["text"] == former) == is_same
+
+
+def test_a_folder_that_datasets_saved_is_read_with_its_splits():
+    import datasets
+
+    splits = {name: datasets.Dataset.from_dict({"text": [name]}) for name in ("train", "validation")}
+    datasets.DatasetDict(splits).save_to_disk("saved")
+    datasets.load_from_disk("saved").map(lambda row: {"text": "mapped"})
+    assert read("saved") == ["train", "validation"] and files_source(["saved"]).held_out == (1,)
+
+
+HELD_OUT = [  # the last file of each
+    "train.txt valid.txt",
+    "trainset.txt heldout.txt",
+    "train.txt validate.txt",
+    "a-training.txt a-testing.txt",
+    "train/00.txt val.txt",
+    "c4-train.00001-of-2.txt c4-validation.00000-of-1.txt",
+    "train/x/a.txt dev/x/b.txt",
+    "myTrainData.txt myValData.txt",
+    "train-00000-of-00004-2d5a1467fff1081b.txt validation-00000-of-00001-869c898b519ad725.txt",
+    "train/chunk1/example_train_0.txt validation/chunk1/example_holdout_0.txt",
+    "train_10M/a.train dev/a.dev",
+    "eval-a.train.txt more.txt eval-a.valid.txt",
+    "news_train.txt train_part1.txt valid.txt",
+    "train.txt valid_small.txt",
+    *(f"a b c d e f g train.txt {name}.txt" for name in ("valid", "Valid", "val", "validation")),
+    "train.txt train_val.txt",
+    "trainset/a.txt devtest/a.txt",
+]
+TITLES = [*"ABCDEFGH", "Training", "Test"]
+REPORTED = [
+    *("corpus.txt valid.txt", "a/train.txt b/valid.txt", "train_a.txt valid_b.txt", "wikitrain.txt wikivalid.txt"),
+    *("corpus/a.txt valid/b.txt", "train/a.txt held/valid/b.txt", "input.txt input_val.txt"),
+    *("wiki/a.txt wiki_test/a.txt", "books.txt wiki.valid.txt", "wiki_train/a.txt books_valid/a.txt"),
+    *("a b c d e f g train.py val.py", "a b c d e f g training.txt validation.txt"),
+    *(" ".join(map(pattern.format, TITLES)) for pattern in ("{}.txt", "stories/The{}.txt", "manual/{}/index.txt")),
+]
+ORDINARY = ["dev/Emma.txt dev/The_Acid_Test.txt", "test.txt valid.txt", "1984.txt 11._The_Test.txt"]
+
+
+def test_a_validation_file_is_held_out_beside_a_training_file_and_else_reported():
+    for names in (*HELD_OUT, *REPORTED, *ORDINARY):
+        paths, messages = [*map(Path, names.split())], []
+        assert validation_files(paths, messages.append) == ((len(paths) - 1,) if names in HELD_OUT else ()), names
+        assert any("is not held out" in message for message in messages) == (names in REPORTED), names
+
+
+def test_a_file_beside_the_splits_is_trained_on_and_reported():
+    for name in ("input.txt", "train_full.txt", "old/wiki.valid.txt", "old/train.txt"):
+        paths, messages = [Path("dev", name) for name in ("train.txt", "valid.txt", name)], []
+        assert validation_files(paths, messages.append) == (1,) and f"{name} belongs to no split" in messages[-1]
+    for names in ("dev/train.txt dev/valid.txt", "a_train.txt b_train.txt valid.txt", "train/val_a.txt valid/a.txt"):
+        validation_files([*map(Path, names.split())], pytest.fail)
+
+
+def test_a_file_that_joins_two_splits_is_in_neither():
+    write_names("c/train.txt", "c/train_valid.txt", "c/valid.txt")
+    assert files_source(["c"]).key == files_source(["c/train.txt", "c/valid.txt"]).key
+    assert "c/train_valid.txt is skipped" in said("c") and said("c/train_valid.txt") == ""
+
+
+def test_linked_folders_are_read_and_a_broken_link_is_reported():
+    write_names("texts/b.txt", "texts/z/c.txt", "elsewhere/a.txt")
+    for link, target in (("a", "../elsewhere"), ("again", "z"), ("up", ".."), ("a/loop", "."), ("a/back", "../texts")):
+        Path("texts", link).symlink_to(target)
+    assert read("texts") == ["elsewhere/a.txt", "texts/b.txt", "texts/z/c.txt"]
+    Path("texts/zb.txt").symlink_to("b.txt")
+    assert read("texts")[1:] == ["texts/z/c.txt", "texts/b.txt"], "stored runs have a linked file under its last name"
+    Path("texts/d.txt").symlink_to("gone.txt")
+    assert "texts/d.txt: cannot be read: No such file" in refusal(read, "texts")

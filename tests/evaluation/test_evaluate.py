@@ -1,0 +1,113 @@
+"""An evaluation is stored as a run: found again by its content, listed, and compared like any other."""
+
+import json
+import math
+
+import numpy as np
+import pytest
+
+from actbench.analysis.comparisons import compare
+from actbench.data.corpus.documents import files_source
+from actbench.evaluation.evaluate import evaluate
+from actbench.evaluation.load import load
+from actbench.evaluation.perplexity import plan_perplexity
+from actbench.evaluation.text import Text
+from actbench.store import Run, list_runs
+from actbench.store.index import records
+from support import fake_runs, request_files
+from support.faults import refusal
+from support.studies import carry_out, experiment
+
+
+def test_a_text_is_measured_once_wherever_it_is(decoder, corpus_file, tmp_path):
+    runs, text, lines = tmp_path / "runs", tmp_path / "text.jsonl", corpus_file.read_text().splitlines()[:50]
+    text.write_text("\n".join(lines))
+    (run,) = evaluate([plan_perplexity(decoder, [str(text)], runs)], print)
+    summary, texts = run.summary, [json.loads(line)["text"] for line in lines]
+    assert summary["perplexity"] == pytest.approx(math.exp(summary["loss"])) == summary["headline"]["value"]
+    nats = summary["loss"] * summary["text_tokens"]
+    assert summary["word_perplexity"] == pytest.approx(math.exp(nats / sum(len(text.split()) for text in texts)))
+    assert summary["bits_per_byte"] == pytest.approx(nats / math.log(2) / sum(map(len, texts)))
+    (again,) = evaluate([plan_perplexity(decoder, [str(text.rename(tmp_path / "moved.jsonl"))], runs)], print)
+    assert again.manifest == run.manifest
+    text.write_text("\n".join(lines[1:]))
+    assert plan_perplexity(decoder, [str(text)], runs).run.id != run.id
+    (record,) = records(runs)[0]
+    assert record.value("parent") == decoder.id and record.value("val_loss") is None
+
+
+def test_a_text_of_few_sequences_is_told_to_have_an_unscored_rest(decoder, tmp_path):
+    (text := tmp_path / "text.txt").write_text("the old river " * 15)
+    list(evaluate([plan_perplexity(decoder, [str(text)], tmp_path)], (messages := []).append))
+    assert "fills 1 of the model's sequences" in " ".join(messages)
+
+
+def test_a_large_text_is_on_the_disk_and_not_in_memory(decoder, tmp_path):
+    (text := tmp_path / "text.txt").write_text("An old river.\r\n" * 100_000, newline="")
+    _, tokens = Text(decoder, (str(text),)).sequences(print)
+    assert isinstance(tokens.ids, np.memmap) and (tokens.n_bytes, tokens.n_words) == (1_400_000, 300_000)
+
+
+def test_a_text_may_have_the_field_that_the_run_was_trained_on(decoder, tmp_path):
+    run = Run(decoder.folder)
+    run.info["recipe"]["corpus"]["text_field"] = "story"
+    for row, words in (({"story": "one " * 50}, 50), ({"story": "one " * 50, "text": "two " * 60}, 60)):
+        (file := tmp_path / f"{words}.jsonl").write_text(json.dumps(row))
+        assert Text(run, (str(file),)).sequences(print)[1].n_words == words
+
+
+def test_what_cannot_be_measured_leaves_no_run_and_stops_no_other(decoder, tmp_path):
+    assert "not finished" in refusal(plan_perplexity, fake_runs.pretrain(tmp_path, finished=False), None, tmp_path)
+    (short := tmp_path / "short.txt").write_text("one stone")
+    evaluations = evaluate([plan_perplexity(decoder, text, tmp_path / "runs") for text in ([str(short)], None)], print)
+    held_out = next(evaluations)
+    assert held_out.summary["loss"] == pytest.approx(decoder.summary["validation_loss"], abs=0.1)
+    assert "shorter than one sequence" in refusal(next, evaluations) and list_runs(tmp_path / "runs") == [held_out]
+    assert "not a pre-training run" in refusal(plan_perplexity, held_out, None, tmp_path)
+
+
+def test_a_failed_evaluation_is_a_run_that_the_report_names(study_file, tiny_recipe, tmp_path, monkeypatch):
+    def broken(run):
+        model = load(run)
+        model.tokens.weight.data.fill_(math.nan)
+        return model
+
+    monkeypatch.setattr("actbench.evaluation.evaluate.load_on_device", broken)
+    tiny_recipe("gpt", budget={"steps": 2})
+    zero_shot = {"eval": "zero-shot", "tasks": ["pick"], "data": str(request_files.choices(tmp_path / "eval"))}
+    follow_ups = [{"eval": "perplexity"}, zero_shot, {"analyze": "similarity"}]
+    outcome = carry_out(study_file(experiments=[experiment("gpt.yaml", ["gelu"], follow_ups=follow_ups)]))
+    assert [run.status for run in list_runs(tmp_path / "runs")] == ["finished", "failed", "failed", "failed"]
+    report = outcome.report.with_name("report.md").read_text()
+    assert len(outcome.failed) == 3 and all(name.replace("_", r"\_") in report for name in outcome.failed)
+
+
+def test_evaluations_of_models_with_the_same_corpus_are_paired_by_seed(tmp_path):
+    models = fake_runs.over_seeds(tmp_path, {"gelu": [4.0, 4.0], "raf": [3.9, 3.9]})
+    runs = [fake_runs.perplexity(tmp_path, model) for model in models]
+    _, raf = compare(runs, "gelu").evaluation
+    assert (raf.difference.mean, raf.difference.pairs) == (pytest.approx(-0.1), 2)
+    for run in runs[2:]:
+        run.info["data"]["hash"] = "another corpus"
+    assert not any(comparison.difference for comparison in compare(runs, "gelu").evaluation)
+
+
+def test_blank_rows_are_not_scored(decoder, tmp_path):
+    (file := tmp_path / "text.json").write_text(json.dumps(["one " * 50]))
+    _, plain = Text(decoder, (str(file),)).sequences(print)
+    file.write_text(json.dumps(["", "one " * 50, " \n"]))
+    _, tokens = Text(decoder, (str(file),)).sequences(print)
+    assert np.array_equal(tokens.ids, plain.ids) and tokens.n_bytes == plain.n_bytes
+
+
+def test_training_text_is_reported_also_when_its_result_is_reused(decoder, tmp_path):
+    for name in ("train", "valid"):
+        (tmp_path / f"{name}.txt").write_text(f"{name} " * 50)
+    run = Run(decoder.folder)
+    run.info["data"]["corpus"] = files_source([str(tmp_path / "*.txt")]).facts
+    for name in ("valid", "train", "train", "*"):
+        list(evaluate([plan_perplexity(run, [str(tmp_path / f"{name}.txt")], tmp_path)], (messages := []).append))
+        assert ("train.txt is in the corpus" in " ".join(messages)) == (name != "valid")
+    del run.info["data"]["unknown"]  # as in a run of the first release, which could train on valid.txt
+    Text(run, (str(tmp_path / "valid.txt"),)).warn_if_trained_on(messages.append)
+    assert "valid.txt is in the corpus" in messages[-1]

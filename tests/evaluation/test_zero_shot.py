@@ -1,0 +1,147 @@
+"""Zero-shot evaluation: log-likelihoods, their metrics, and the runs that commands and studies make of them."""
+
+import json
+import math
+
+import pytest
+import torch
+from hypothesis import given
+from hypothesis import strategies as st
+
+from actbench.analysis.claims import Claim, judge
+from actbench.analysis.comparisons import compare
+from actbench.cli import evaluate as command
+from actbench.data.tasks import requests
+from actbench.evaluation.generation import complete
+from actbench.evaluation.load import load
+from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot, summarize
+from actbench.evaluation.zero_shot.scoring import Request, Scorer, windows_of
+from actbench.report.caveats import caveats
+from actbench.report.tables.scores import task_name
+from support import fake_runs
+from support import request_files as files
+from support.faults import refusal
+from support.studies import carry_out, experiment, planned
+
+
+@pytest.fixture
+def data(tmp_path):
+    """A folder with a task of each kind."""
+    return files.choices(files.last_words(files.pairs(tmp_path / "eval")))
+
+
+@pytest.fixture
+def scorer(decoder):
+    return Scorer(decoder, load(decoder), 5)
+
+
+def test_a_study_scores_its_decoders_and_the_command_finds_the_runs(study_file, tiny_recipe, data, tmp_path, capsys):
+    tiny_recipe("gpt", budget={"steps": 2})
+    follow_up = {"eval": "zero-shot", "tasks": ["pick", "lambada", "blimp"], "data": str(data)}
+    path = study_file(experiments=[experiment("gpt.yaml", ["gelu", "relu"], follow_ups=[follow_up])])
+    report = carry_out(path).report.with_name("report.md").read_text()
+    assert "Zero-shot over all tasks" in report and "blimp (subset)" in report and "2 of 67 paradigms" in report
+    parent = planned(path).nodes[0].run
+    capsys.readouterr()
+    command.zero_shot([parent.id], "pick,lambada,blimp", data, runs=tmp_path / "runs", as_json=True)
+    output, messages = capsys.readouterr()
+    pick, lambada, blimp = json.loads(output)["results"]
+    assert messages == "", "nothing is measured again"
+    assert pick["headline"] == {"metric": "acc_norm", "value": pick["scores"]["acc_norm"]}
+    assert (pick["cut_contexts"], pick["split_continuations"], pick["subset"], lambada["subset"]) == (2, 1, False, True)
+    assert set(blimp["paradigms"]) == set(files.PARADIGMS)
+    command.zero_shot([parent.id], "pick", data, limit=4, runs=tmp_path / "runs")
+    assert "pick (subset)" in capsys.readouterr().out
+
+
+def test_tasks_and_models_that_cannot_be_scored_are_refused(encoder, data, monkeypatch):
+    monkeypatch.setattr("actbench.evaluation.zero_shot.accuracy.find_spec", lambda name: None)
+    assert "is a BERT, and this needs a decoder" in refusal(plan_zero_shot, encoder, [], data)
+    absent, misspelt, path = refusal(find_tasks, ["piqa", "lambda", "../eval/pick"], data, None).splitlines()
+    assert "no folder piqa" in absent and "did you mean 'lambada'?" in misspelt and "not a task's name" in path
+    assert "give --data DIR" in refusal(find_tasks, ["lambada"], None, None)
+    assert "no such folder" in refusal(find_tasks, ["lambada"], data / "nowhere", None)
+
+
+def test_a_task_of_unknown_size_is_scored_anew(decoder, tmp_path):
+    tasks = [requests.RequestTask("t", "choice", (), "acc", {"items_sha256": "3", "of": of}) for of in (5, None)]
+    assert len({plan.folder for plan in plan_zero_shot(decoder, tasks, tmp_path)}) == 2
+
+
+def scored(parent, task, score):
+    """A made-up zero-shot evaluation of a fake run."""
+    data = {"hash": task, "subset": True, "items": 10, "of": 20}
+    about = {"kind": "evaluate", "measure": "zero-shot", "task": {"name": task, "stand_in": False}, "data": data}
+    scores = {"scores": {"acc": score}, "standard_errors": {"acc": 0.1}, "headline": {"metric": "acc", "value": score}}
+    return fake_runs.follow_up(parent.folder.with_name(f"{parent.id}-{task}"), parent, about, {**scores, "items": 10})
+
+
+def test_scores_are_paired_by_seed_and_kept_apart_from_fine_tuning(tmp_path):
+    runs = []
+    for parent in fake_runs.pairs(tmp_path):
+        gain = 0.02 + 0.001 * (parent.seed % 2) if parent.activation == "raf" else 0
+        runs += [parent, scored(parent, "piqa", 0.5 + parent.seed / 100 + gain)]
+    family = compare([*runs, fake_runs.finetune(tmp_path, runs[0], "piqa")], "gelu")
+    _, raf = family.zero_shot
+    assert (raf.difference.mean, raf.difference.pairs) == (pytest.approx(2.05), 6)
+    assert judge(Claim(text="t", activation="raf", task="piqa"), compare(runs, "gelu"))[0] == "supported"
+    assert "piqa (10 of 20)" in " ".join(caveats(runs, "gelu"))
+
+
+def test_greedy_means_the_likeliest_token_every_time_and_generation_agrees(scorer):
+    context, generated = scorer.tokens("The old river"), []
+    for _ in range(40):  # beyond the model's context length
+        generated.append(int(scorer.model.logits(torch.tensor([(context + generated)[-32:]]))[0, -1].argmax()))
+    a, b, c = generated[:3]
+    scores = scorer.score([Request(context, tokens) for tokens in ([a, b, c], [a, b, c + 1], [a + 1, b, c])])
+    assert [greedy for _, greedy in scores] == [True, False, False]
+    text = scorer.tokenizer.decode(generated)
+    assert complete(scorer, "The old river", [], 40) == text
+    assert complete(scorer, "The old river", [text[6:9]], 40) == text[: text.index(text[6:9])]
+
+
+def test_equal_inputs_share_a_row_and_keep_their_own_scores(scorer):
+    shapes, equal = [], [Request([5, 6, 7], [8]), Request([5, 6, 7], [9]), Request([5, 6], [7, 8])]
+    scorer.model.tokens.register_forward_hook(lambda _, inputs, output: shapes.append(inputs[0].shape))
+    together = [nats for nats, _ in scorer.score(equal)]
+    assert shapes == [(1, 3)] and together == pytest.approx([scorer.score([one])[0][0] for one in equal], rel=1e-5)
+
+
+def test_a_tokenizer_without_end_of_text_needs_a_context(decoder, monkeypatch):
+    monkeypatch.setattr("actbench.data.tokens.tokenizer.ENDS_OF_TEXT", ("[END]",))
+    assert "no token that ends a text" in refusal(Scorer(decoder, load(decoder), 5).encode, "", "the")
+
+
+def test_spaces_at_the_end_of_a_context_belong_to_the_continuation(scorer):
+    assert scorer.encode("the river  ", "stone") == scorer.encode("the river", "  stone")
+    assert scorer.encode("  ", "the") == Request([scorer.end_of_text], scorer.tokens("  the"))
+    assert "no token of ''" in refusal(scorer.encode, "the river", "")
+
+
+@given(st.integers(1, 30), st.integers(1, 30), st.integers(1, 12))
+def test_windows_score_every_token_once_with_all_the_context_that_fits(context, continuation, length):
+    request = Request(list(range(context)), list(range(100, 100 + continuation)))
+    windows, text = list(windows_of(request, length)), [*request.context, *request.continuation]
+    assert [token for _, targets in windows for token in targets] == request.continuation
+    for inputs, targets in windows:
+        end = text.index(targets[-1])
+        assert list(inputs) == text[max(0, end - length) : end] and len(targets) <= len(inputs)
+
+
+def test_pairs_are_averaged_over_paradigms():
+    pair = (requests.Request("", "good"), requests.Request("", "bad"))
+    items = tuple(requests.Item("0", pair, 0, group) for group in ["one"] * 4 + ["two"] * 2)
+    right, wrong = [(-1, False), (-2, False)], [(-2, False), (-1, False)]
+    summary = summarize(requests.RequestTask("t", "pairs", items, "acc", {}), [right] * 3 + [wrong] * 2 + [right])
+    assert summary["scores"] == {"acc": pytest.approx((0.75 + 0.5) / 2)}
+    assert summary["paradigms"]["one"] == {"acc": 0.75, "standard_error": pytest.approx(0.25), "items": 4}
+    assert summary["standard_errors"]["acc"] == pytest.approx(math.hypot(0.25, 0.5) / 2)
+
+
+def test_scores_of_different_metrics_are_no_pair_and_few_shot_ones_are_marked(tmp_path):
+    runs = [scored(parent, "piqa", 0.5) for parent in fake_runs.pairs(tmp_path, seeds=1)]
+    runs[0].info["task"]["headline"], runs[1].info["task"]["headline"] = "acc", "acc_norm"
+    runs[0].info["data"]["shots"] = 5
+    comparisons = compare(runs, "gelu").zero_shot
+    assert [each.difference for each in comparisons] == [None, None]
+    assert {task_name(each) for each in comparisons} == {"piqa (subset, 5-shot)", "piqa (subset)"}

@@ -1,0 +1,78 @@
+"""Every kind of run works on a device that is not the CPU and has no float64, as Apple's GPU: see second_device.py."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from actbench.activations import available
+from support import request_files, squad_files
+from support.paths import TESTS
+from support.pretraining import results, train
+from support.tiny import write_recipe
+
+pytestmark = pytest.mark.xdist_group("second device")
+
+SHORT = {"budget": {"steps": 2}, "logging": {"ranks": True}, "hardware": {"device": "cpu", "precision": "fp32"}}
+EXPERTS = {"d_ff": None, "moe": {"experts": 4, "top_k": 2, "d_expert": 16}, "activation": {"name": "poly_norm"}}
+PER_UNIT = {"d_ff": 256, "activation": {"name": "raf", "sharing": "channel"}}  # too many coefficients to log each
+TUNING = "--from bert-raf-s0 --seeds 0 --set train_size=8 --set epochs=1 --set batch_size=4 --set precision=fp32"
+COMMANDS = {
+    "pre-training a BERT": "pretrain -r bert/bert.yaml",
+    "pre-training a mixture of experts": "pretrain -r experts/gpt.yaml",
+    "pre-training with every activation": "pretrain -r all/gpt.yaml",
+    "fine-tuning": f"finetune glue --tasks sst2 --data glue {TUNING} --set accumulate=2 --keep-weights",
+    "fine-tuning for questions": f"finetune squad --data squad {TUNING}",
+    "perplexity": "eval perplexity bert-raf-s0 experts-poly_norm-s0",
+    "zero-shot": "eval zero-shot experts-poly_norm-s0 --tasks lambada,blimp --data requests",
+    "generation": "generate experts-poly_norm-s0 river --temperature 1 --max-tokens 2",
+    "rank": "analyze rank bert-raf-s0 experts-poly_norm-s0",
+    "similarity": "analyze similarity bert-raf-s0 experts-poly_norm-s0 --sequences 4",
+    "activity": "analyze activity bert-raf-s0 experts-poly_norm-s0 --sequences 4",
+}
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory, corpus_file):
+    """The recipes and data of the commands."""
+    folder = tmp_path_factory.mktemp("second-device")
+    layers = [{"layers": number, "name": name} for number, name in enumerate(available())]
+    recipes = {
+        "bert": ("bert", {"model": PER_UNIT}),
+        "experts": ("gpt", {"model": EXPERTS, "batch": {"accumulate": 2, "separate_documents": True}}),
+        "all": ("gpt", {"model": {"n_layers": len(layers), "activation_overrides": layers}, "budget": {"steps": 1}}),
+    }
+    for name, (family, sections) in recipes.items():
+        (folder / name).mkdir()
+        write_recipe(folder / name, corpus_file, family, name=name, **(SHORT | sections))
+    request_files.last_words(request_files.pairs(folder / "requests"))
+    (folder / "glue" / "SST-2").mkdir(parents=True)
+    rows = [f"the {word} river\t{number % 2}\n" for number, word in enumerate(request_files.WORDS)]
+    for split in ("train", "dev"):
+        (folder / "glue" / "SST-2" / f"{split}.tsv").write_text("sentence\tlabel\n" + "".join(rows))
+    squad_files.made_up(folder / "squad", train=12, dev=4)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def outcomes(folder):
+    (folder / "commands.json").write_text(json.dumps({name: words.split() for name, words in COMMANDS.items()}))
+    script = [sys.executable, TESTS / "support" / "second_device.py", "commands.json"]
+    done = subprocess.run(script, cwd=folder, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
+
+
+@pytest.mark.parametrize("name", COMMANDS)
+def test_a_command_runs_on_the_device_within_its_limits(outcomes, name):
+    assert not outcomes[name]["faults"], "\n".join(outcomes[name]["faults"])
+    assert outcomes[name]["operations"] > 10, "it ran on the CPU"
+
+
+@pytest.mark.usefixtures("outcomes")
+def test_the_device_learns_what_the_cpu_learns(folder):
+    on_cpu = train(folder / "bert" / "bert.yaml")
+    rows, _, _ = results(folder / "runs" / on_cpu.id)
+    for row, expected in zip(rows, on_cpu.metrics(), strict=True):
+        assert row.get("loss", 0) == pytest.approx(expected.get("loss", 0), rel=1e-5)

@@ -1,0 +1,137 @@
+"""A package imports only from those below it, and a command only what it needs: reading the store needs no torch."""
+
+import ast
+import json
+import re
+import subprocess
+import sys
+import tomllib
+from functools import cache
+from importlib import import_module
+from importlib.util import resolve_name
+
+import pytest
+
+from support import fake_runs
+from support.paths import ROOT
+
+LAYERS = [  # from the lowest
+    "moved", "errors", "files", "activations", "config", "store", "nn", "data", "evaluation", "training", "analysis",
+    "report", "bench", "study", "cli",
+]  # fmt: skip
+FORBIDDEN = {
+    "nn": {"store"},
+    "analysis": {"training", "nn", "data", "evaluation"},
+    "report": {"training", "nn", "data", "evaluation"},
+}
+HEAVY = {"lightning": {"training"}, "matplotlib": {"report"}, "typer": {"cli"}, "datasets": {"data", "bench"}}
+
+
+@cache
+def imports():
+    """(layer, file, imported dotted name as a list) of every import, also those inside functions."""
+    rows = []
+    for file in (ROOT / "actbench").rglob("*.py"):
+        path = file.relative_to(ROOT).with_suffix("")
+        if path.parts[1] in ("__init__", "__main__"):
+            continue
+        for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
+            if isinstance(node, ast.Import):
+                names = [alias.name for alias in node.names]
+            elif isinstance(node, ast.ImportFrom):
+                module = resolve_name("." * node.level + (node.module or ""), ".".join(path.parts[:-1]))
+                names = [f"{module}.{alias.name}" for alias in node.names]
+            else:
+                continue
+            rows += [(path.parts[1], f"{path}.py:{node.lineno}", name.split(".")) for name in names]
+    return rows
+
+
+def test_a_package_imports_only_from_those_below_it():
+    assert {layer for layer, _, _ in imports()} == set(LAYERS)
+    for layer, place, (top, *below) in imports():
+        allowed = {*LAYERS[: LAYERS.index(layer) + 1], "__version__"} - FORBIDDEN.get(layer, set())
+        assert top != "actbench" or not below or below[0] in allowed, place
+
+
+@pytest.mark.parametrize("library", HEAVY)
+def test_a_heavy_library_stays_in_its_packages(library):
+    users = {layer for layer, _, name in imports() if name[0] in (library, f"pytorch_{library}")}
+    assert users <= HEAVY[library]
+
+
+TORCH = {"torch", "lightning", "torchmetrics", "transformers"}
+LIGHTNING = TORCH - {"torch"}
+STORE = (
+    "runs list",
+    "runs show A --verify",
+    "runs compare A B",
+    "runs export A -o a.tar",
+    "runs import a.tar --runs b",
+)
+FIGURES = ("plot curves A -o c.svg", "plot activations A -o a.svg")
+RECIPES = ("recipe check bert.yaml", "recipe show bert.yaml", "pretrain --recipe bert.yaml --dry-run")
+COMMANDS = {
+    "a list": ({"torch", "numpy", "yaml", "rich", "actbench.config"}, ("runs list --where seed=0",)),
+    "without torch": (TORCH | {"matplotlib", "scipy", "datasets"}, (*STORE, "runs rm B --yes")),
+    "without Lightning": (LIGHTNING | {"datasets"}, (*RECIPES, "activations list", "activations show raf", *FIGURES)),
+}
+CODE = """
+import json, sys
+from actbench.cli.main import main
+heavy, commands = json.loads(sys.argv[1])
+for words in commands:
+    sys.argv = ["actbench", *words.split()]
+    try:
+        main()
+    except SystemExit as end:
+        assert not end.code, (words, end.code)
+    found = sorted(set(heavy) & set(sys.modules))
+    assert not found, (words, found)
+"""
+
+
+@pytest.mark.parametrize("which", COMMANDS)
+def test_a_command_imports_nothing_that_it_does_not_need(tmp_path, tiny_recipe, which):
+    """The commands share one process, so an import by one also fails those after it."""
+    tiny_recipe("bert")
+    heavy, commands = COMMANDS[which]
+    a, b = (fake_runs.pretrain(tmp_path / "runs", name) for name in ("gelu", "raf"))
+    fake_runs.finetune(tmp_path / "runs", a)
+    fake_runs.pretrain(tmp_path / "runs", f"{fake_runs.OWN}:Cube", finished=False)
+    named = [command.replace(" A", f" {a.id}").replace(" B", f" {b.id}") for command in commands]
+    code = [sys.executable, "-c", CODE, json.dumps([sorted(heavy), named])]
+    done = subprocess.run(code, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+
+
+def test_activations_and_tables_can_be_imported_without_torch():
+    for module, heavy in (("activations", {"torch", "numpy"}), ("report.tables.differences", {"torch", "matplotlib"})):
+        code = f"import sys, actbench.{module}; assert not {heavy} & set(sys.modules)"
+        subprocess.run([sys.executable, "-c", code], check=True)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("activations.poly_norm", "activations.functions.poly_norm"),
+        ("activations.loading", "activations.custom.loading"),
+        ("data.glue", "data.tasks.glue"),
+    ],
+)
+def test_a_module_that_moved_into_a_folder_keeps_its_import_path(old, new):
+    module = import_module(f"actbench.{old}")
+    assert module is import_module(f"actbench.{new}")
+    assert module.__spec__.name == f"actbench.{new}"
+    with pytest.raises(ModuleNotFoundError):
+        import_module(f"actbench.{old}_misspelt")
+
+
+def test_every_imported_library_is_declared():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    extras = [names for extra, names in project["optional-dependencies"].items() if extra != "dev"]
+    requirements = [*project["dependencies"], *(name for names in extras for name in names)]
+    declared = {re.match(r"[\w-]+", requirement)[0].replace("-", "_") for requirement in requirements}
+    packages = {"PIL": "pillow", "yaml": "pyyaml", "mlflow": "mlflow_skinny"}
+    for _, place, (module, *_) in imports():
+        assert packages.get(module, module) in {*declared, *sys.stdlib_module_names, "actbench"}, place

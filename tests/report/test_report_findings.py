@@ -1,0 +1,180 @@
+"""The report's tables, findings and caveats follow from its runs."""
+
+import numpy as np
+import pytest
+from scipy import stats
+
+from actbench.analysis.comparisons import PlannedComparison, compare
+from actbench.report.caveats import caveats
+from actbench.report.findings import ONE_CHECKPOINT, describe_runs, findings
+from actbench.report.provenance import facts_table, hashes_table, runs_table
+from actbench.report.tables.differences import result_tables
+from actbench.report.tables.league import league_table
+from support import fake_runs
+from support.fake_runs import pairs
+
+
+def tables(runs, baseline="gelu", stated=()):
+    family = compare(runs, baseline, (), [PlannedComparison(activation=a, against=b) for a, b in stated])
+    return {table.name: table for table in result_tables(family)}
+
+
+def cells(table, activation):
+    """The cells of an activation's only row, by heading."""
+    (row,) = (row for row in table.rows if row.values["activation"] == activation)
+    return dict(zip((column.title for column in table.columns), row.cells, strict=True))
+
+
+def test_results_and_differences_hold_the_paired_statistics_and_name_what_is_left_out(tmp_path):
+    runs = fake_runs.over_seeds(tmp_path, {"gelu": (5.00, 5.02, 4.98), "raf": (4.94, 4.97, 4.93), "silu": (5, 4)})
+    runs += [fake_runs.pretrain(tmp_path, "swiglu", 9), fake_runs.pretrain(tmp_path, "relu", finished=False)]
+    results, differences, seeds = tables(runs).values()
+    assert cells(results, "raf")["validation loss"] == "4.9467 ± 0.0208"
+    assert cells(differences, "raf")["Δ [95 %]"] == "−0.0533 [−0.0740, −0.0326]", "the interval of one of two tests"
+    assert differences.rows[0].values["difference"]["interval_95"] == pytest.approx((-0.0677, -0.0390), abs=1e-4)
+    assert cells(differences, "swiglu")["pairs"] == "0 (no seed in common, 4 dropped)"
+    assert "5 runs without a partner" in differences.notes[-1] and f"{runs[-1].id} (interrupted)" in results.notes[-1]
+    assert [row.values["seeds_needed"] is None for row in seeds.rows] == [False, True], "two pairs are too few to plan"
+    assert "did you mean 'swiglu'" in tables(runs, "swigl")["pretraining"].notes[0]
+
+
+def test_finetuning_counts_pretraining_seeds_and_is_corrected_with_all_comparisons(tmp_path):
+    scores = {"gelu": [(70, 72), (74, 74), (71, 71)], "raf": [(75, 77), (75, 77), (73, 75)]}
+    runs = pairs(tmp_path, seeds=3)
+    for parent in runs[:]:
+        for seed, score in enumerate(scores[parent.activation][parent.seed]):
+            runs.append(fake_runs.finetune(tmp_path, parent, "sst2", seed, score=score / 100))
+    loss, score = (table.rows[0].values["difference"] for name, table in tables(runs).items() if "differences" in name)
+    assert score["p_value"] == pytest.approx(stats.ttest_rel((76, 76, 74), (71, 74, 71)).pvalue)
+    assert [loss["holm_p"], score["holm_p"]] == pytest.approx([2 * loss["p_value"], score["p_value"]])
+
+
+def test_stated_comparisons_count_in_the_correction_unless_a_side_is_missing_or_the_baseline(tmp_path):
+    """A label with a tuning mode means the fine-tuned model, and no pre-trained one."""
+    losses = {"gelu": (5.00, 5.02, 4.98), "raf": (4.94, 4.97, 4.93), "swiglu": (4.99, 5.00, 4.97)}
+    stated = [("raf", "swiglu"), ("raf", "relu"), ("raf (tune=bitfit)", "swiglu"), ("raf", "gelu")]
+    table = tables(fake_runs.over_seeds(tmp_path, losses), stated=stated)["stated-differences"]
+    first, *others = (row.values["difference"] for row in table.rows)
+    assert first["p_value"] == pytest.approx(stats.ttest_rel(losses["raf"], losses["swiglu"]).pvalue)
+    assert others == [None] * 3 and len(table.rows[0].runs) == 6 and first["tests"] == 3
+
+
+def test_all_scores_stand_beside_the_headline(tmp_path):
+    parent = fake_runs.pretrain(tmp_path)
+    sets = [{"dev": {"accuracy": 0.7, "f1": 0.5}}, {"matched": {"accuracy": 0.7}, "mismatched": {"accuracy": 0.25}}]
+    for scores, others in zip(sets, ("f1 50.00", "mismatched accuracy 25.00"), strict=True):
+        run = fake_runs.finetune(tmp_path, parent, f"task{len(scores)}", score=0.7, scores=scores)
+        assert tables([run])["finetuning"].rows[0].cells[-2:] == ("70.00", others)
+
+
+def test_a_bootstrap_interval_that_disagrees_is_noted(tmp_path):
+    runs = fake_runs.over_seeds(tmp_path, {"gelu": [5.0] * 7, "raf": (5.01, 5.02, 5.015, 5.03, 5.012, 5.018, 5.12)})
+    assert "bert-nano, raf: skewed?" in tables(runs)["pretraining-differences"].notes[-1]
+
+
+def test_losses_are_set_beside_the_unigram_loss(tmp_path):
+    run = fake_runs.pretrain(tmp_path, loss=4.95)
+    for unigram, reached in ((6.0, "the best activation reaches 4.95"), (4.9, "no activation does better yet")):
+        run.summary["unigram_loss"] = unigram
+        assert tables([run])["pretraining"].notes[0].endswith(f"has a loss of {unigram:.2f} nats; {reached}.")
+
+
+def test_findings_state_each_significant_difference_and_why_others_are_not(tmp_path):
+    noise = np.array((0.1, -0.11, 0.08, -0.09, 0.1, -0.08))
+    losses = {"gelu": [5.0] * 6, "mish": 5.05 + noise, "relu": 4.87 + noise, "raf": 4.5 + noise[:5] / 100}
+    runs = fake_runs.over_seeds(tmp_path, losses | {"silu": 4.8 + noise / 50, "relu2": 5.3 + noise / 50}, steps=5)
+    runs += [fake_runs.finetune(tmp_path, run, task) for run in (runs[0], runs[6]) for task in ("cola", "rte")]
+    assert findings(compare(runs, "gelu"))["bert-nano"] == [
+        "silu is 0.200 nats better than gelu.",
+        "relu2 is 0.300 nats worse than gelu.",
+        "No difference to gelu is shown for mish and relu.",
+        "No difference to gelu is shown for raf (it takes 6 pre-training seeds to tell).",
+        "On cola (stand-in) and rte (stand-in), no difference to gelu is shown for mish "
+        "(it takes 6 pre-training seeds to tell).",
+    ]
+    assert findings(compare(runs[:1], "gelu")) == {"bert-nano": ["Only gelu was run: there is nothing to compare."]}
+    assert findings(compare(runs[6:7], "gelu"))["bert-nano"][0].startswith("No comparison is possible for mish (no")
+
+
+def test_a_variant_whose_runs_all_failed_is_named_and_no_other_takes_its_label(tmp_path):
+    runs = pairs(tmp_path, recipe={"optimizer": {"lr": 1e-3, "activation": {"frozen": True}}})
+    family = compare([*runs, fake_runs.pretrain(tmp_path, "raf", finished=False)], "gelu")
+    assert findings(family)["bert-nano"] == [
+        "raf (frozen=True) is 0.050 nats better than gelu.",
+        "No run of raf has a result (failed or unfinished).",
+    ]
+    assert family.cohorts[0].find_variant("raf") is None
+    assert league_table(family, []).notes[-1] == "bert-nano: no finished run of raf."
+
+
+def test_a_score_that_is_not_finite_is_left_out(tmp_path):
+    runs = [fake_runs.finetune(tmp_path, run) for run in pairs(tmp_path, seeds=2)]
+    for run in runs[:3]:
+        run.summary["headline"]["value"] = None
+    assert len(compare(runs, "gelu").all) == 1 and "same score" not in " ".join(caveats(runs[:3], "gelu"))
+
+
+def test_the_runs_are_described_by_size_and_text(tmp_path):
+    run = fake_runs.pretrain(tmp_path)
+    run.info["model"]["active_parameters"] = 234_567
+    parts = [{"source": "files", "files": ["own.txt"], "weight": 3.0}, {"source": "builtin", "weight": 1.0}]
+    run.info["recipe"]["corpus"] = {"source": "mixture", "parts": parts}
+    size, corpus = describe_runs([run])
+    assert "434,816 parameters (234,567 per token" in size and "75 % the files own.txt and 25 % the built-in" in corpus
+
+
+def test_a_large_study_on_real_text_has_only_the_caveat_on_learning_rates(tmp_path):
+    runs = pairs(tmp_path, seeds=1, recipe={"corpus": {"source": "hub", "dataset": "openwebtext"}})
+    for run in runs:
+        run.info["model"]["parameters"], run.summary["tokens"] = 125_000_000, 2_000_000_000
+    (only,) = caveats(runs, "gelu")
+    assert "same learning rate (0.001)" in only
+
+
+def test_a_baseline_that_no_grid_tuned_has_a_caveat(tmp_path):
+    def text(*tuned):
+        recipes = [{"optimizer": {"lr": lr}} for lr in (1e-4, 1e-2)]
+        trials = [fake_runs.pretrain(tmp_path, name, 99, recipe=recipe) for name in tuned for recipe in recipes]
+        return " ".join(caveats(runs, "gelu", ["optimizer.lr"], trials))
+
+    runs = pairs(tmp_path, seeds=1)
+    assert "a grid tuned the other activations, but not gelu" in text("raf") and "a grid" not in text("raf", "gelu")
+    assert "same learning rate" in text() and "same learning rate" not in text("raf", "gelu")
+
+
+def test_each_limitation_has_its_caveat(tmp_path):
+    runs = pairs(tmp_path, seeds=2)
+    runs += [fake_runs.finetune(tmp_path, parent, score=0.5) for parent in runs]
+    runs[0].info["environment"]["processor"] = "another"
+    runs[2].info["model"]["parameters"] *= 1.5
+    text = " ".join(caveats([*runs, fake_runs.pretrain(tmp_path, "relu", finished=False)], "gelu"))
+    for expected in (
+        *("1 run not finished", "not the papers' results", "built-in corpus stands in", "sst2 is a stand-in"),
+        *("same score on sst2", "a subset of 300 training examples", "differ in processor", "to gelu: raf +50.0 %"),
+    ):
+        assert text.count(expected) == 1, expected
+    real = [fake_runs.finetune(tmp_path, parent, "rte", stand_in=False) for parent in runs[:2] + runs[3:4]]
+    assert not any(word in " ".join(caveats(real, "gelu")) for word in ("same score", "stand-in"))
+
+
+def test_provenance_has_each_runs_changes_to_the_baseline_its_hashes_and_its_machine(tmp_path):
+    runs = [*pairs(tmp_path, seeds=1), fake_runs.pretrain(tmp_path, "raf", 5)]
+    changes = [row.cells[-1] for row in runs_table(runs, "gelu").rows]
+    assert changes == ["the baseline itself", "model.activation.name: gelu → raf", "no such run"]
+    assert runs[0].manifest["files"]["metrics.jsonl"][:12] in hashes_table(runs).rows[0].cells
+    runs[0].info["environment"]["processor"] = "another"
+    assert {row.cells[0]: row.runs for row in facts_table("environment", runs).rows}["processor"] == (runs[0].id,)
+
+
+def test_a_checkpoint_has_estimates_over_finetuning_seeds_and_no_test(tmp_path):
+    checkpoint = {"corpus": {"source": "checkpoint", "checkpoint": "bert"}, "budget": {}}
+    gelu, raf = (fake_runs.pretrain(tmp_path, name, recipe=checkpoint) for name in ("gelu", "raf"))
+    runs = []
+    for seed in range(6):
+        for parent, rate, score in ((gelu, None, 0.8), (raf, 1e-6, 0.7 - seed / 100), (raf, 1e-2, 0.5)):
+            result = {"score": score, "selection": score, "settings": {"activation_lr": rate}}
+            runs.append(fake_runs.finetune(tmp_path, parent, "sst2", seed, stand_in=False, **result))
+    family = compare(runs, "gelu", ["activation_lr"])
+    estimate = "On sst2, raf at activation_lr=1e-06 minus gelu is −12.5 [−14.5, −10.5] points (6 fine-tuning seeds)."
+    assert findings(family) == {"bert-nano": [estimate, ONE_CHECKPOINT]}
+    assert [c.difference.is_significant for c in family.checkpoint_estimates.values()] == [False]

@@ -1,0 +1,218 @@
+"""A study makes all its runs and follow-ups once, reports them, and lets no failure cost another run."""
+
+import json
+import signal
+from collections import Counter
+from contextlib import ExitStack
+from unittest import mock
+
+import pytest
+
+from actbench.data.tasks.probes import build_probes
+from actbench.errors import Interrupted
+from actbench.store import Run, claim, list_runs
+from actbench.study import tasks
+from actbench.study.estimate import estimate
+from actbench.study.graph import select
+from actbench.study.run import _summary
+from support import fake_runs
+from support.commands import command
+from support.faults import full_disk, refusal
+from support.studies import Here, carry_out, experiment, finetuning, planned
+
+PERPLEXITY = {"eval": "perplexity"}
+ONE_RUN = experiment("gpt.yaml", ["gelu"])
+
+
+@pytest.fixture
+def study(study_file, tiny_recipe):
+    """Writes a study of the given experiments, on a BERT and a GPT that train for three steps."""
+    for family in ("bert", "gpt"):
+        tiny_recipe(family, budget={"steps": 3}, model={"n_layers": 1})
+    return lambda *experiments, **keys: study_file(experiments=list(experiments), **keys)
+
+
+@pytest.fixture
+def launcher(tmp_path):
+    return Here(tmp_path / "runs")
+
+
+@pytest.fixture
+def no_report():
+    """Saves the second that a report takes."""
+    with mock.patch("actbench.study.run.write_report") as write_report:
+        yield write_report
+
+
+def rows(outcome, title):
+    """The rows of the report's table with these words in its title."""
+    tables = json.loads(outcome.report.with_name("tables.json").read_text())["tables"]
+    return next(table["rows"] for table in tables if title in table["title"])
+
+
+def test_a_study_trains_follows_up_reports_and_does_nothing_twice(study, launcher, tmp_path):
+    tuning = {**finetuning(tmp_path), "grid": {"activation_lr": [1e-3, 1e-2]}}  # one point for gelu, two for raf
+    pair = experiment(follow_ups=[tuning, finetuning(tmp_path, tune="bitfit+activation")])
+    path = study(pair, {**ONE_RUN, "follow_ups": [PERPLEXITY]}, ONE_RUN)
+    assert estimate(planned(path))["runs"] == 8
+    first = carry_out(path, messages=(messages := []))
+    assert Counter(run.kind for run in list_runs(launcher.runs)) == {"pretrain": 3, "finetune": 4, "evaluate": 1}
+    assert (first.finished, first.failed) == (8, {}) and messages[-2].startswith("[7/7] ")
+    points = {row["activation"]: row["points"] for row in rows(first, "chosen on the selection set")}
+    assert points == {"gelu": 1, "raf": 2, "raf (tune=bitfit+activation)": 1}
+    page = first.report.read_text()
+    assert "A small study" in page and "Parameters trained besides the head: raf (tune=bitfit+activation)" in page
+    assert carry_out(path, launcher, retry=True) == first
+    assert launcher.submitted == [] and first.report.read_text() == page
+    assert len(planned(study(ONE_RUN, name="other")).finished()) == 1, "runs are found by their content"
+
+
+def test_the_report_calls_probes_a_stand_in(study, monkeypatch):
+    probes = {"finetune": "probes", "tasks": ["probe_swap"], "seeds": [0], "settings": {"train_size": 20, "epochs": 1}}
+    texts = [f"The old river froze on day {n} of the year {n + 1000}." for n in range(1000)]
+    texts = [" ".join(texts[start::50]) for start in range(50)]
+    monkeypatch.setattr("actbench.data.tasks.probes.built_in_probes", lambda fraction: build_probes(texts))
+    page = carry_out(study(experiment(activations=["gelu"], follow_ups=[probes]))).report.read_text()
+    assert "probe_swap (stand-in)" in page and "The data of probe_swap is a stand-in" in page
+
+
+def test_a_failing_run_stops_no_other_and_is_retried_only_on_request(study, launcher, no_report):
+    axes = {"optimizer.lr": [1e38, 1e-3], "optimizer.clip_norm": [None]}
+    path = study({"recipe": "gpt.yaml", "axes": axes, "follow_ups": [PERPLEXITY]})
+    first = carry_out(path)
+    ((failed, reason),) = first.failed.items()
+    assert first.finished == 2 and "no longer finite" in reason
+    again = command("study", "run", path, "--runs", launcher.runs, "--json", check=1)
+    assert json.loads(again.stdout) == first.facts() and "tasks to do: 0" in again.stderr
+    assert "--retry" not in again.stderr, "it would diverge again"
+    assert carry_out(path, launcher, retry=True) == first and launcher.submitted == [f"pretrain {failed}"]
+
+
+def test_an_evaluation_prints_its_warnings(study, no_report, corpus_file, capsys):
+    carry_out(study({**ONE_RUN, "follow_ups": [{**PERPLEXITY, "corpus": str(corpus_file)}]}))
+    assert "this may score training text" in capsys.readouterr().err
+
+
+def test_each_activation_gets_the_best_value_of_a_grid(study, launcher):
+    """0.01 is best for both after three steps, and a rate that diverges is not chosen."""
+    path, axes = study(), {"seed": [0, 1], "model.activation.name": ["gelu", "raf"]}
+    searched = {"recipe": "gpt.yaml", "axes": axes, "grid": {"optimizer.lr": [1e-9, 1e-2, 1e38]}}
+    path.write_text(json.dumps({"name": "small", "title": "t", "experiments": [searched]}))  # with the seed first
+    outcome = carry_out(path, launcher, messages := [])
+    assert (outcome.finished, outcome.failed) == (8, {}) and messages[-2].startswith("[10/10] ")
+    trained = [(task.recipe.seed, task.recipe.optimizer.lr) for task in launcher.tasks[6:]]
+    assert trained == [(0, 1e-2), (0, 1e-2), (1, 1e-2), (1, 1e-2)], "after the trials, pair after pair"
+    graph = planned(path)
+    assert not any(graph.next_tasks(node, retry=True) for node in graph.nodes)
+    assert "1e+38: diverged" in outcome.report.read_text()
+    assert [len(row["points"]) for row in rows(outcome, "Values of optimizer.lr")] == [3, 3]
+    assert [row["validation_loss"]["seeds"] for row in rows(outcome, "Pre-training: loss")] == [2, 2]
+
+
+def test_a_trial_that_was_killed_is_not_taken_for_the_worst_point(study, launcher, no_report):
+    path = study({**ONE_RUN, "grid": {"optimizer.lr": [1e-9, 1e-2]}})
+    launcher.outcome = lambda job: "SIGKILL" if job == 1 else Here.outcome(launcher, job)
+    outcome = carry_out(path, launcher, messages := [])
+    assert [*outcome.failed.values()] == ["SIGKILL"] and "not started: 1 run" in messages[-1]
+    assert carry_out(path, retry=True).finished == 3 and planned(path).nodes[-1].run.recipe.optimizer.lr == 1e-2
+
+
+def test_a_retry_that_fails_before_it_trains_reports_its_own_reason(study, launcher):
+    for reason in ("killed", "damaged checkpoint"):
+        launcher.outcome = lambda job, reason=reason: reason
+        assert [*carry_out(study(ONE_RUN), launcher, retry=True).failed.values()] == [reason]
+
+
+def test_only_selects_runs_with_their_baselines_and_trials(study, tmp_path):
+    searched = experiment("gpt.yaml", ["gelu", "relu", "silu"], grid={"optimizer.lr": [1e-9, 1e-2]})
+    tuned = experiment(activations=["gelu"], follow_ups=[finetuning(tmp_path, tasks=["sst2", "mrpc"]), PERPLEXITY])
+    graph = planned(study(searched, tuned, comparisons=[{"activation": "relu", "against": "silu"}]))
+    for name, expected in {"silu": ["gelu", "silu"], "relu": ["gelu", "relu", "silu"]}.items():
+        assert Counter(node.activation for node in select(graph, [name]).nodes) == dict.fromkeys(expected, 3)
+    (node,) = select(graph, ["mrpc"]).nodes
+    assert [follow_up.task_names for follow_up in node.follow_ups] == [["mrpc"]]
+    assert "did you mean 'relu'?" in refusal(select, graph, ["rellu"])
+    assert "no run has silu and tiny-bert together" in refusal(select, graph, ["silu", "tiny-bert"])
+
+
+def test_the_report_of_a_part_says_what_is_missing(study):
+    outcome = carry_out(study(experiment("gpt.yaml", ["gelu", "relu", "silu"])), only=["gelu"])
+    assert outcome.finished == 1 and "Not started: 2 runs" in outcome.report.read_text()
+
+
+def test_follow_ups_that_never_began_are_missing_too(study, no_report, tmp_path):
+    tuned = experiment(activations=["gelu"], follow_ups=[finetuning(tmp_path, tasks=["sst2", "mrpc"])])
+    carry_out(study(tuned), only=["sst2"])
+    assert no_report.call_args.args[1].not_begun == 1
+
+
+def test_shared_runs_are_made_once_and_those_that_a_dead_job_never_began_did_not_fail(
+    study, launcher, no_report, tmp_path
+):
+    follow_ups = [finetuning(tmp_path, seeds) for seeds in ([0], [0, 1, 2])]
+    path = study(experiment(activations=["gelu"], follow_ups=follow_ups))
+
+    def die_in_the_first_finetuning(job):
+        if launcher.tasks[job].follow_up is None:
+            return Here.outcome(launcher, job)
+        (launcher.runs / launcher.tasks[job].run_ids[0]).mkdir()
+        return "out of memory"
+
+    launcher.outcome = die_in_the_first_finetuning
+    assert Counter(carry_out(path, launcher).failed.values()) == {"out of memory": 2, "not reached: out of memory": 1}
+    assert [len(task.run_ids) for task in launcher.tasks] == [1, 1, 2]
+    assert carry_out(path).finished == 2
+    assert carry_out(path, retry=True).finished == 4
+
+
+def test_ctrl_c_stops_the_launcher_and_says_how_to_resume(study, launcher):
+    launcher.outcome, launcher.stop = lambda job: signal.raise_signal(signal.SIGINT), mock.Mock()
+    with pytest.raises(Interrupted, match="the same command") as caught:
+        carry_out(study(ONE_RUN), launcher)
+    launcher.stop.assert_called_once_with(signal.SIGINT)
+    assert caught.value.exit_code == 130 and signal.getsignal(signal.SIGINT) is signal.default_int_handler
+
+
+def test_a_run_that_another_process_holds_is_waited_for(study, monkeypatch):
+    """If that process leaves the run unfinished, this one resumes it. If it fails, its reason stands."""
+    graph, other = planned(study({**ONE_RUN, "follow_ups": [PERPLEXITY]})), ExitStack()
+    (node,) = graph.nodes
+    monkeypatch.setattr(tasks, "say", lambda message: other.close())
+    monkeypatch.setattr("actbench.store.writer.LOCK_TIMEOUT_S", 0)
+    other.enter_context(claim(node.run.folder))
+    assert tasks.perform(*graph.next_tasks(node, retry=False), graph.runs) == "" and node.run.manifest
+    (evaluation,) = graph.next_tasks(node, retry=False)
+    other.enter_context(claim(graph.runs / evaluation.run_ids[0])).fail("no room")
+    assert tasks.perform(evaluation, graph.runs) == "" and Run(graph.runs / evaluation.run_ids[0]).failure == "no room"
+
+
+def test_a_machine_whose_recipe_leads_to_another_run_refuses_the_task(study, tmp_path):
+    task = tasks.Task("pretrain other", ("other",), recipe=planned(study(ONE_RUN)).nodes[0].plan.recipe)
+    assert "it has a different text" in tasks.perform(task, tmp_path / "elsewhere")
+
+
+def test_a_result_that_is_not_finite_is_printed_as_such(tmp_path):
+    evaluated = fake_runs.perplexity(tmp_path, fake_runs.pretrain(tmp_path))
+    evaluated.summary["headline"]["value"] = None
+    assert _summary([evaluated]) == "perplexity not finite"
+
+
+def test_a_full_disk_fails_a_task_without_a_traceback(study, launcher, capsys):
+    graph = planned(study(ONE_RUN))
+    (task,) = graph.next_tasks(graph.nodes[0], retry=False)
+    with full_disk(20_000):
+        assert tasks.perform(task, launcher.runs).endswith("last.ckpt: File too large")
+    assert "Traceback" not in capsys.readouterr().err
+
+
+def test_a_grid_of_rates_is_extended_until_its_best_is_inside(tiny_recipe, study_file):
+    """Rates so high that every trial diverges lead downwards too."""
+    tiny_recipe("gpt", model={"n_layers": 1}, budget={"steps": 3}, optimizer={"clip_norm": None})
+    for name, rates in {"low": [1e-4, 1e-3], "diverging": [1e20, 1e24]}.items():
+        tuned = experiment("gpt.yaml", ["gelu"], grid={"optimizer.lr": rates}, extend_grid=True)
+        file = study_file(name=name, experiments=[tuned])
+        assert not carry_out(file).failed
+        (node,) = (node for node in planned(file).nodes if node.trials)
+        tried = sorted(plan.recipe.optimizer.lr for plan in node.plans)
+        assert len(tried) > 2 and node.run.status == "finished"
+        assert tried[0] < node.plan.recipe.optimizer.lr < tried[-1] or not node.extensions

@@ -1,0 +1,175 @@
+"""Every problem of a study file is reported before anything runs, with its place and a suggestion."""
+
+import pytest
+
+from actbench.study import Changes, load_study
+from support.commands import command
+from support.faults import refusal
+from support.studies import experiment, finetuning, planned
+
+SIX, TWO = experiment(seeds=range(6)), experiment("gpt.yaml", seeds=(0, 1))
+PROBES, GLUE, SQUAD = ({"finetune": name, "seeds": [0]} for name in ("probes", "glue", "squad"))
+
+
+@pytest.fixture(autouse=True)
+def _recipes(tiny_recipe, write):
+    """Writes bert.yaml and gpt.yaml into the working folder."""
+    tiny_recipe("bert")
+    tiny_recipe("gpt")
+
+
+@pytest.fixture
+def problems(study_file):
+    """The message that refuses a study of these experiments and keys."""
+    return lambda *experiments, **keys: refusal(load_study, study_file(experiments=list(experiments), **keys))
+
+
+def test_problems_of_all_experiments_come_at_once(problems, tmp_path):
+    axes = {"model.activation.name": ["gelu", "raff"], "sed": [0], "model.activation": [{"name": "gelu"}]}
+    text = problems({"recipe": "bert.yaml", "axes": axes}, experiment("gtp.yaml"))
+    line = (tmp_path / "study.yaml").read_text().partition("sed:")[0].count("\n") + 1
+    assert f"study.yaml:{line}: sed: unknown key (did you mean 'seed'?)" in text
+    assert "did you mean 'raf'?" in text and "no such file" in text and "'model.activation' sets it too" in text
+
+
+def test_a_grid_that_cannot_choose_is_refused(problems):
+    for grid, expected in (
+        ({"seed": [1, 2]}, "grid.seed: seeds are not tuned"),
+        ({"model.activation.name": ["relu"]}, "grid.model.activation.name: 'model.activation.name' sets it too"),
+        ({"tokenizer.vocab_size": [300, 400]}, "it changes what the loss measures"),
+        ({"model.mask_fraction": [0.1, 0.2]}, "it changes what the loss measures"),
+        ({"optimizer": [{"lr": 1e-3}, {"lr": 1e-2}]}, "a grid tries single keys of a section"),
+        ({"optimizer.lr": []}, "grid.optimizer.lr"),
+    ):
+        assert expected in problems(experiment(grid=grid))
+
+
+def test_runs_that_the_grid_of_another_experiment_would_pool_are_refused(problems, study_file):
+    searched = experiment(grid={"optimizer.lr": [1e-3, 1e-2]})
+    text = problems(searched, experiment(seeds=[1]))
+    assert "experiments.1: has runs that differ from others in optimizer.lr" in text
+    load_study(study_file(experiments=[searched, experiment(activations=["relu"]), experiment("gpt.yaml")]))
+
+
+def test_a_meaningless_follow_up_is_refused(problems):
+    for follow_up, expected in (
+        ({**PROBES, "finetune": "probs"}, "did you mean 'probes'?"),
+        ({**PROBES, "tasks": ["probe_swop"]}, "did you mean 'probe_swap'?"),
+        ({**PROBES, "data": "GLUE"}, "data is for glue"),
+        ({**PROBES, "grid": {"lr": []}}, "grid.lr: no values to try"),
+        ({**PROBES, "grid": {"lr": [1e-4]}, "settings": {"protocol": "official"}}, "the set that is reported on"),
+        ({**PROBES, "settings": {"tune": "activation"}}, "no run has an activation with coefficients (use 'head'"),
+        ({**GLUE, "data": "nowhere"}, "no such folder: nowhere"),
+        ({**GLUE, "data": "bert.yaml"}, "is a file, not a folder: bert.yaml"),
+        ({**SQUAD, "settings": {"docstride": 64}}, "settings.doc_stride'?"),
+        ({"analyze": "rank", "sequences": 3}, "leave out corpus and sequences"),
+        ({"evaluate": "perplexity"}, "needs a key that says what to do"),
+    ):
+        text = problems(experiment(activations=["gelu"], follow_ups=[follow_up]))
+        assert expected in text and "study.yaml:" in text and "experiments.0.follow_ups.0" in text
+    assert "only a BERT can be fine-tuned" in problems(experiment("gpt.yaml", follow_ups=[PROBES]))
+
+
+def test_missing_data_is_reported_at_its_follow_up(study_file, tmp_path):
+    follow_ups = [finetuning(tmp_path, train_size=10**6), {"eval": "perplexity", "corpus": "nowhere/*.txt"}]
+    first, second = refusal(planned, study_file(experiments=[experiment(follow_ups=follow_ups)])).splitlines()
+    assert "study.yaml:" in first and "experiments.0.follow_ups.0: sst2 has" in first
+    assert "experiments.0.follow_ups.1: nowhere/*.txt: matches no file" in second and not (tmp_path / "runs").exists()
+
+
+def test_a_claim_that_the_runs_cannot_judge_is_refused(problems):
+    for claim, experiments, expected in (
+        ({"activation": "rav"}, [SIX], "did you mean 'raf'?"),
+        ({"model": "tiny-brt"}, [SIX], "did you mean 'tiny-bert'?"),
+        ({"task": "cola"}, [SIX], "no run is fine-tuned or scored on the claim's task"),
+        ({"activation": "gelu"}, [SIX], "is the baseline itself"),
+        ({}, [SIX, TWO], "needs 6 pre-training seeds to be judged, and tiny-gpt has 2"),
+        ({}, [TWO, experiment("gpt.yaml", ["raf"], range(6))], "and tiny-gpt has 2"),
+        ({}, [SIX, experiment("gpt.yaml", ["gelu", "silu"])], "about all models, and tiny-gpt has no raf"),
+    ):
+        assert expected in problems(*experiments, claim={"text": "A claim.", "activation": "raf", **claim})
+
+
+def test_a_comparison_without_runs_or_purpose_is_refused(problems):
+    for pairs, expected in (
+        ([("raf", "mish")], "comparisons.0.against: no run has the activation to compare"),
+        ([("raf", "gelu")], "comparisons.0: 'gelu' is the baseline"),
+        ([("raf", "raf")], "comparisons.0: 'raf' is compared with itself"),
+        ([("raf", "silu")], "comparisons.0: no model is trained with both"),
+        ([("raf", "silu"), ("silu", "raf")], "comparisons.1: duplicate comparison"),
+    ):
+        stated = [{"activation": activation, "against": against} for activation, against in pairs]
+        assert expected in problems(experiment(), experiment("gpt.yaml", ["gelu", "silu"]), comparisons=stated)
+
+
+def test_the_baseline_may_be_a_label_and_in_another_experiment(problems, study_file):
+    load_study(study_file(baseline="gelu (tune=bitfit)", experiments=[experiment(), experiment(activations=["relu"])]))
+    assert "has the baseline's activation, 'gel' (did you mean 'gelu'?)" in problems(experiment(), baseline="gel")
+
+
+def test_impossible_fits_are_refused(problems):
+    text = problems(experiment(), approximation={"targets": ["squar"], "activations": ["reluu"], "sizes": [16]})
+    assert all(f"approximation.{key}: " in text for key in ("targets", "activations", "sizes"))
+
+
+def test_set_and_data_change_recipes_and_follow_ups(study_file):
+    glue = {**GLUE, "settings": {"epochs": 2}, "grid": {"lr": [1e-4, 1e-3], "weight_decay": [0, 0.1]}}
+    path = study_file(experiments=[experiment(follow_ups=[glue, SQUAD])])
+    job = load_study(path, Changes(("budget.steps=3", "seed=9", "glue.lr=3e-4"), {"glue": "."})).jobs[0]
+    assert (job.recipe.budget.steps, job.recipe.seed) == (3, 0), "the study's axes win"
+    glue, squad = job.follow_ups
+    assert (glue.data, glue.settings.epochs, glue.settings.lr, glue.grid.axes) == (".", 2, 3e-4, ("weight_decay",))
+    assert squad == load_study(path).jobs[0].follow_ups[1]
+
+
+def test_data_gives_a_folder_to_the_follow_up_and_a_file_to_its_test(study_file):
+    squad = {**SQUAD, "transfer": [{"task": "squad", "data": "bert.yaml"}]}
+    path = study_file(experiments=[experiment(follow_ups=[squad])])
+    for data, expected in {".": (".", "bert.yaml"), "gpt.yaml": (None, "gpt.yaml")}.items():
+        (squad,) = load_study(path, Changes(data={"squad": data})).jobs[0].follow_ups
+        assert (squad.data, squad.transfer[0].data) == expected
+
+
+def test_bad_options_are_quoted_as_they_were_typed(study_file):
+    path = study_file(experiments=[experiment(follow_ups=[GLUE])])
+    for options, expected in {
+        "--set budget.step=3": "--set budget.step=3: budget.step: unknown key",
+        "--set glue.sise=3": "--set glue.sise=3: experiments.0.follow_ups.0.settings.sise: unknown key",
+        "--set glue=3": "--set glue=3: 'glue' is a follow-up",
+        "--set activation_lr=1e-6": "(did you mean 'glue.activation_lr'?)",
+        "--data glu=.": "--data glu: no follow-up is called 'glu' (did you mean 'glue'?)",
+        "--data glue=nowhere": "--data glue=nowhere: experiments.0.follow_ups.0.data: no such folder",
+        "--data glue": "expected NAME=DIR",
+        "--launcher-set =job=": "expected key=value",
+    }.items():
+        assert expected in command("study", "run", path, *options.split(), check=2).stderr
+
+
+def test_warnings_are_given_once(study_file, corpus_file, write):
+    """Of a key that the study sets again, and of a text that all its runs read twice."""
+    twice = f"corpus.files=[{corpus_file}, {write(corpus_file.read_text(), 'copy.jsonl')}]"
+    changes = ("--set", twice, "--set", "model={dropout: 0.2, activation: {name: relu}}")
+    text = command("study", "plan", study_file(), *changes).stderr
+    assert text.count("hold the same text") == text.count("has no effect") == 1
+    assert "--set model.activation.name has no effect in experiment 1" in text
+
+
+def test_an_option_that_a_later_axis_drops_is_warned_of(tiny_recipe, write):
+    tiny_recipe(model={"activation": {"name": "gelu"}})
+    degrees, name = "model.activation.degrees: [[3, 2]]", "model.activation.name: [raf]"
+    for axes, keys, expected in (
+        (f"{degrees}, {name}", (), 1),
+        (f"{name}, {degrees}", (), 0),
+        (name, ("model.activation.x=1",), 1),
+    ):
+        path = write(f"{{name: s, title: t, baseline: raf, experiments: [{{recipe: bert.yaml, axes: {{{axes}}}}}]}}")
+        assert sum("a later axis replaces" in text for text in load_study(path, Changes(keys)).warnings) == expected
+
+
+def test_a_study_that_extends_another_has_that_ones_recipes(study_file, write, tmp_path):
+    (tmp_path / "shared").mkdir()
+    study_file().rename("shared/study.yaml")
+    write("{extends: ../bert.yaml, name: shared}", "shared/bert.yaml")
+    assert load_study(write("extends: shared/study.yaml")).jobs[0].recipe.name == "tiny-bert", "its own comes first"
+    (tmp_path / "other").mkdir()
+    assert load_study(write("extends: ../shared/study.yaml", "other/r.yaml")).jobs[0].recipe.name == "shared"

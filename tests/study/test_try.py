@@ -1,0 +1,249 @@
+"""`actbench try` trains pairs and says which activation is better."""
+
+import json
+import re
+import shlex
+from dataclasses import replace
+from pathlib import Path
+from statistics import fmean
+
+import pytest
+
+from actbench.analysis.comparisons import compare
+from actbench.analysis.speedups import speedups
+from actbench.config import load_recipe
+from actbench.store import Run
+from actbench.study import load_study, open_study
+from actbench.study.tasks import perform
+from actbench.study.trial import plan as trial_plan
+from actbench.study.trial.plan import plan_trial, steps_that_fit
+from actbench.study.trial.request import Trial, activation_spec, split_activations
+from actbench.study.trial.results import trial_results
+from support import fake_runs
+from support.commands import command
+from support.faults import refusal
+from support.studies import Here, experiment, planned
+
+FUNCTIONS = "def broken(x):\n    return x.clamp(min=0) / 0\n\ndef squared(x):\n    return x.relu() ** 2\n"
+DISGUISES = """from torch.nn import functional as F
+
+def quiet_gelu(x):
+    return 0.25 * F.gelu(x)
+
+def loud_silu(x):
+    return 4 * F.silu(2 * x)
+"""
+
+
+@pytest.fixture(autouse=True)
+def _here(write, monkeypatch):
+    """A user's functions in the working folder, tasks in this process, and no report."""
+    monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
+    monkeypatch.setattr("actbench.study.run.write_report", lambda *arguments: None)
+    write(f"{FUNCTIONS}\ngelu = swiglu = squared\n", "mine.py")
+
+
+def plan(request):
+    """The trial as it was planned, and its study."""
+    fitted, file = plan_trial(request, Path("runs"), lambda runs, folder: Here(runs), 1, print)
+    return fitted, load_study(file)
+
+
+def test_options_are_typed_as_in_a_call():
+    assert activation_spec("raf(degrees=[3, 2])") == {"name": "raf", "degrees": [3, 2]}
+    assert split_activations("gelu, raf(degrees=(3, 2), init='relu')") == ("gelu", "raf(degrees=(3, 2), init='relu')")
+    assert "options are given as in" in refusal(activation_spec, "raf([3, 2])")
+
+
+def test_pairs_are_trained_as_a_study_does_and_the_printed_command_repeats_them(tiny_recipe, study_file, monkeypatch):
+    monkeypatch.setattr("actbench.cli.try_.redraws", lambda: True)
+    monkeypatch.setenv("FORCE_COLOR", "1")  # rich then draws the live table
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setenv("COLUMNS", "200")  # or a verdict may wrap, depending on the width of the measured speed
+    recipe = tiny_recipe("gpt", budget={"steps": 3})
+    first = command("try", "mine.py:squared", "--against", "gelu", "--recipe", recipe, "--seeds", 2, "--json")
+    assert "6 of 6 runs finished" in first.stderr and "too few seeds" in first.stderr
+    report = json.loads(first.stdout)
+    baseline, mine = report["results"]
+    assert (baseline["activation"], mine["activation"], mine["pairs"]) == ("gelu", "squared", 2)
+    assert mine["difference"] == pytest.approx(mine["loss"] - baseline["loss"])
+    words, site = shlex.split(report["command"])[1:], "--launcher slurm --launcher-set partition=gpu"
+    text = command(*words, "--markdown", *site.split()).stdout
+    assert "| squared | " in text and text.endswith(f"`{report['command']}`\n")
+    assert f"{report['command']}\nTo run it as it ran here, append: {site}\n" in command(*words, *site.split()).stdout
+    by_hand = study_file(experiments=[experiment("gpt.yaml", ["gelu", "mine.py:squared"], [0, 1])])
+    assert len(planned(by_hand).finished()) == 4 and len(list(Path("runs").glob("tiny-*"))) == 6, "and two matched"
+
+
+def test_activations_of_one_name_are_told_with_their_files(tiny_recipe, write):
+    names = [f"{write(f'def act(x): return {n} * x.relu()', f'v{n}.py')}:act" for n in (1, 2)]
+    recipe = tiny_recipe("gpt", budget={"steps": 1})
+    done = command("try", *names, "--against", "gelu", "--recipe", recipe, "--seeds", 2)
+    labels = re.findall(r"^(act #\w+) is .*v[12].py:act$", done.stderr, re.MULTILINE)
+    assert len(set(labels)) == 2 and all(label in done.stdout for label in labels)
+
+
+def test_a_disguise_is_named_and_runs_that_would_be_equal_are_trained_once(tiny_recipe, write):
+    write(DISGUISES, "placebo.py")
+    words = ["try", "placebo.py:quiet_gelu", "placebo.py:loud_silu", "--against", "gelu,silu", "--seeds", 2]
+    words += ["--recipe", tiny_recipe("gpt", budget={"steps": 1})]
+    gelu, loud, quiet, silu = json.loads(command(*words, "--json").stdout)["results"]
+    assert len(list(Path("runs").glob("tiny-*"))) == 2 * 5, "four as written, and SiLU matched"
+    level = {"difference": 0, "interval": [0, 0], "verdict": "level", "p": None, "runs": gelu["runs"]}
+    assert quiet["matched"] == {"input_scale": 1, "output_scale": 4, **level} and 0 < quiet["p"] <= 1
+    assert loud["matched"]["runs"] == silu["matched"]["runs"] != silu["runs"]
+    assert loud["matched"]["input_scale"] == pytest.approx(silu["matched"]["input_scale"] / 2, rel=1e-3)
+    text = command(*words, "--markdown").stdout
+    assert "| the same function | gelu at another scale: multiply it by 4 |" in text
+    assert "quiet_gelu is gelu at another scale, so there is nothing new to test" in command(*words).stdout
+
+
+def test_a_baseline_other_than_gelu_is_matched_too(tiny_recipe, write):
+    write(DISGUISES, "placebo.py")
+    words = [
+        "try",
+        "placebo.py:loud_silu",
+        "gelu",
+        "gelu(approximate='none')",
+        "relu",
+        "--against",
+        "silu",
+        "--seeds",
+        2,
+        "--json",
+    ]
+    report = json.loads(command(*words, "--recipe", tiny_recipe("gpt", budget={"steps": 1})).stdout)
+    silu, gelu, loud, relu = report["results"]
+    matched_silu = fmean(Run(Path("runs", name)).summary["validation_loss"] for name in silu["matched"]["runs"])
+    assert gelu["matched"]["difference"] == pytest.approx(gelu["loss"] - matched_silu, abs=1e-9)
+    assert gelu["matched"]["difference"] != gelu["difference"] and loud["matched"]["verdict"] == "level"
+    matched_relu = fmean(Run(Path("runs", name)).summary["validation_loss"] for name in relu["matched"]["runs"])
+    assert relu["matched"]["difference"] == pytest.approx(matched_relu - matched_silu, abs=1e-9)
+    text = command(*shlex.split(report["command"])[1:], "--markdown").stdout
+    assert "silu at another scale: use 0.25 f(0.5x)" in text
+
+
+def test_a_function_that_trains_only_once_it_is_scaled_keeps_its_row(tiny_recipe):
+    request = Trial(("silu",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
+    graph = open_study(plan_trial(request, Path("runs"), None, 1, print)[1], Path("runs"), print)
+    for node in graph.nodes:
+        if node.activation == "gelu" or node.plan.recipe.model.activation.matched_scale:
+            perform(*graph.next_tasks(node, retry=False), graph.runs)
+    _, silu = trial_results(request, graph)
+    assert (silu.as_written, silu.at_matched_scale.pairs, silu.label) == (None, 2, "silu (matched scale)")
+
+
+def test_no_variant_stands_in_for_a_baseline_that_has_no_finished_run(tiny_recipe):
+    request = Trial(("gelu(approximate='tanh')",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
+    graph = open_study(plan_trial(request, Path("runs"), None, 1, print)[1], Path("runs"), print)
+    for node in graph.nodes:
+        if node.plan.recipe.model.activation.options:
+            perform(*graph.next_tasks(node, retry=False), graph.runs)
+    assert [result.written_verdict for result in trial_results(request, graph)] == ["no pair"]
+
+
+def test_a_thorough_trial_says_its_time_first_and_tunes_the_rate_in_four_settings(tiny_recipe, monkeypatch):
+    monkeypatch.setattr(trial_plan, "TIMED_STEPS", 2)
+    monkeypatch.setattr("actbench.study.graph.MAX_EXTENSIONS", 1)
+    recipe = tiny_recipe("gpt", model={"n_layers": 1}, budget={"steps": 1}, optimizer={"lr": 1e-4})
+    words = ["try", "gelu(approximate='tanh')", "--against", "gelu", "--recipe", recipe, "--seeds", 2, "--thorough"]
+    done = command(*words, "--json")
+    assert done.stderr.index("this takes about") < done.stderr.index("[1/")
+    report = json.loads(done.stdout)
+    runs = [Run(Path("runs", row["runs"][0])) for row in report["results"][1::2]]
+    settings = [(run.summary["steps"], run.recipe.model.d_model, run.recipe.optimizer.kind) for run in runs]
+    assert settings == [(1, 32, "adamw"), (1, 64, "adamw"), (4, 32, "adamw"), (1, 32, "muon")]
+    assert {row["lr"] for row in report["results"]} == {4e-4}, "the grid ended at 2e-4, and was extended"
+    assert report["trends"] == {"gelu (approximate=tanh)": None} and "--thorough" in report["command"]
+    again = command(*words)
+    assert "tasks to do: 0" in again.stderr and "this takes about 0 s" in again.stderr
+    assert again.stdout.count("as written  ") == 1 and "with Muon" in again.stdout
+    figure = Path(re.search("^Figure: (.*)", again.stdout, re.MULTILINE)[1])
+    assert figure.read_text().count('<g id="ytick_') == 4
+
+
+def test_the_printed_command_names_its_recipe_and_released_commands_keep_theirs(monkeypatch):
+    def planned_trial(*words):
+        def stop(request, *_):
+            raise LookupError(request)
+
+        monkeypatch.setattr(trial_plan, "plan_trial", stop)
+        with pytest.raises(LookupError) as caught:
+            command("try", "relu", *words)
+        return caught.value.args[0]
+
+    assert (planned_trial().recipe, planned_trial().minutes) == (Path("femto/gpt"), 10)
+    for request in (planned_trial("--recipe", "nano/gpt"), replace(planned_trial(), minutes=None, steps=900)):
+        assert planned_trial(*shlex.split(request.command)[3:]) == request
+    (recipe,) = planned_trial("--set", "hardware.compile=never", "--steps", 310, "--seeds", 6).recipes
+    assert (recipe.name, recipe.validation.every_steps) == ("gpt-nano-try", 25)
+    assert planned_trial("--steps", 310, "--set", "validation.every_steps=7").recipes[0].validation.every_steps == 7
+
+
+def test_several_passes_over_the_text_are_announced(tiny_recipe, monkeypatch):
+    monkeypatch.setattr("actbench.study.run.run_tasks", lambda *arguments: None)
+    for steps, is_warned in {10: False, 1000: True}.items():
+        done = command("try", "relu", "--against", "gelu", "--recipe", tiny_recipe("gpt"), "--steps", steps)
+        assert ("passes over its text" in done.stderr) == is_warned
+
+
+def test_no_variant_stands_in_for_an_unfinished_baseline_in_any_comparison(tmp_path):
+    runs = [fake_runs.pretrain(tmp_path, options={"approximate": "tanh"}), fake_runs.pretrain(tmp_path, "relu")]
+    assert [each.is_baseline for each in compare(runs, "gelu").pretraining] == [True, False]
+    runs.append(fake_runs.pretrain(tmp_path, "gelu", finished=False))
+    assert [each.partner for each in compare(runs, "gelu").pretraining] == [None, None]
+    assert "no finished run with gelu" in refusal(speedups, runs, "gelu")
+
+
+def test_faults_are_reported_before_anything_trains():
+    for request, message in {
+        Trial(("mine.py:broken",)): "for details: actbench activations check mine.py:broken",
+        Trial(("gelu",)): "gelu is the baseline itself",
+        Trial(("mine.py:gelu",)): "it has the baseline's name",
+        Trial(("relu",), changes=("budget.steps=9",), steps=5): "give one of them",
+        Trial(("relu",), changes=("model.activation_scale=matched",)): "both as written and matched",
+        Trial(("relu",), thorough=True, minutes=10): "takes as long as it needs",
+    }.items():
+        assert message in refusal(plan, request) and not Path("runs").exists()
+
+
+def test_a_changed_recipe_or_activation_is_read_again(write, tiny_recipe):
+    for lr in (1e-3, 2e-3):
+        request = Trial(("mine.py:squared",), recipe=tiny_recipe("gpt", optimizer={"lr": lr}))
+        assert {job.recipe.optimizer.lr for job in plan(request)[1].jobs} == {lr}
+    write(FUNCTIONS.replace("** 2", "/ 0"), "mine.py")
+    assert "for details: actbench activations check" in refusal(plan, request)
+
+
+def test_the_baseline_keeps_its_options_and_others_may_share_a_name():
+    _, loaded = plan(Trial(("mine.py:swiglu",), ("gelu(approximate='tanh')", "swiglu")))
+    assert loaded.study.baseline == "gelu (approximate=tanh)" and len(loaded.jobs) == 30
+    for slope, label in {0.01: "leaky_relu", 1: "leaky_relu (slope=1.0)"}.items():  # as its runs record them
+        assert plan(Trial(("leaky_relu(slope=0.2)",), (f"leaky_relu(slope={slope})",)))[1].study.baseline == label
+
+
+def test_a_short_trial_is_not_compiled_begins_at_the_recipes_seed_and_widens_experts(monkeypatch):
+    monkeypatch.setattr(trial_plan, "_train_briefly", lambda request, *_: [(request.recipes[0], 0.01)])
+    request = Trial(("relu",), recipe=Path("polycom/moe-nano"), changes=("seed=10",), minutes=10, seeds=2, sizes=2)
+    recipes = [job.recipe for job in plan(request)[1].jobs]
+    assert {(recipe.seed, recipe.hardware.compile) for recipe in recipes} == {(10, "never"), (11, "never")}
+    assert recipes[-1].model.moe.d_expert == 2 * recipes[0].model.moe.d_expert
+
+
+def test_the_minutes_decide_how_long_each_run_trains():
+    timed = [(load_recipe(Path("nano/gpt")), seconds) for seconds in (0.05, 0.15)]
+    # 90 % of 540 s leave each of 12 runs 40.5 s: 3 to start, 6.4 to validate, and 31.1 for steps of 0.1 s.
+    assert [steps_that_fit(timed, seeds=6, jobs=jobs, minutes=10, spent_s=40) for jobs in (1, 2)] == [310, 710]
+    assert "--minutes 7" in refusal(steps_that_fit, timed, seeds=6, jobs=1, minutes=3, spent_s=40)
+
+
+def test_the_machine_is_timed_once_and_more_seeds_keep_the_runs(tiny_recipe, monkeypatch):
+    monkeypatch.setattr(trial_plan, "TIMED_STEPS", 4)
+    request = Trial(("relu",), recipe=tiny_recipe("gpt"), minutes=60)
+    fitted, study = plan(request)
+    assert [path.name for path in Path("runs").iterdir()] == [request.name], "the timed runs are gone"
+    assert {job.recipe.budget.steps for job in study.jobs} == {fitted.steps}
+    assert f"--steps {fitted.steps}" in fitted.command and "--minutes" not in fitted.command
+    monkeypatch.delattr(trial_plan, "_train_briefly")
+    assert plan(request) == (fitted, study)
+    assert [job for job in plan(replace(fitted, seeds=7))[1].jobs if job.recipe.seed < 6] == study.jobs

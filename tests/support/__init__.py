@@ -1,0 +1,1 @@
+"""What the tests share: small inputs, synthetic runs, and real services."""

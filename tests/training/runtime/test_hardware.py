@@ -1,0 +1,214 @@
+"""Precision, compilation, determinism, memory and threads."""
+
+import functools
+import os
+import re
+import subprocess
+import sys
+import threading
+from dataclasses import replace
+from unittest.mock import Mock
+
+import pytest
+import torch
+
+from actbench.config.schema import HardwareSection, OptimizerSection
+from actbench.data.keys import keyed_generator, keyed_generators
+from actbench.errors import silent
+from actbench.nn.build import build
+from actbench.nn.dropout import set_keys
+from actbench.report.caveats import caveats
+from actbench.study.tasks import Task, perform
+from actbench.training.loop import Loop
+from actbench.training.optimizer import make_optimizer, unfreeze
+from actbench.training.pretrain import Pretraining, pretrain
+from actbench.training.runtime import hardware, memory, peak
+from support.faults import refusal
+from support.model_sections import LENGTH, VOCABULARY, act, gpt_section, ids
+from support.pretraining import plan_run, results, train
+from support.toy_finetuning import finetuned
+
+on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs glibc and /proc")
+
+
+@pytest.mark.parametrize(
+    ("bf16", "compiler", "width", "expected"),
+    [(False, True, 512, "fp32"), (True, True, 64, "bf16"), (True, False, 128, "bf16"), (True, False, 64, "fp32")],
+)
+def test_bf16_is_chosen_where_it_is_faster_or_asked_for(monkeypatch, bf16, compiler, width, expected):
+    monkeypatch.setattr(hardware, "bf16_is_faster", lambda device: bf16)
+    monkeypatch.setattr(hardware, "has_compiler", lambda device: compiler)
+    assert hardware.choose(HardwareSection(device="cpu"), width).precision == expected
+    assert hardware.choose(HardwareSection(device="cpu", precision="bf16"), width).precision == "bf16"
+
+
+@pytest.mark.parametrize("backend", ["eager", pytest.param("aot_eager", marks=pytest.mark.slow)])
+def test_compiled_layers_of_different_kinds_learn_as_uncompiled_ones(monkeypatch, backend):
+    """With dropout, and coefficients that are unfrozen after a step. The graphs are traced and run without C++."""
+
+    def gradients(compiled):
+        overrides = [{"layers": 1, "name": "swiglu"}]
+        section = gpt_section(dropout=0.3, activation=act("poly_relu"), activation_overrides=overrides)
+        model = build(section, VOCABULARY, LENGTH, seed=0)
+        optimizer = make_optimizer(model, OptimizerSection(activation={"unfreeze_after": 1}))
+        if compiled:
+            hardware.compile_blocks(model)
+        for step in range(2):
+            unfreeze(optimizer, step)
+            set_keys(model, 0, step, rank=1)
+            model(ids(), ids(seed=2)).backward()
+        return [parameter.grad for parameter in model.parameters()]
+
+    monkeypatch.setattr(torch, "compile", functools.partial(torch.compile, backend=backend, fullgraph=True))
+    with torch._dynamo.config.patch(fail_on_recompile_limit_hit=True, recompile_limit=1):
+        torch.testing.assert_close(gradients(compiled=True), gradients(compiled=False))
+    torch.compiler.reset()
+
+
+def test_a_gpu_fuses_attentions_dropout_unless_the_run_is_deterministic(monkeypatch):
+    monkeypatch.setattr(hardware, "bf16_is_faster", lambda device: True)
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: 1)
+    assert hardware.choose(HardwareSection()).facts()["fused_dropout"]
+    for section in (HardwareSection(deterministic=True), HardwareSection(device="cpu")):
+        assert "fused_dropout" not in hardware.choose(section).facts()
+
+
+def test_a_deterministic_run_avoids_apples_gpu(monkeypatch):
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
+    monkeypatch.setattr(torch.backends.mps, "is_available", lambda: True)
+    assert hardware.choose(HardwareSection(deterministic=True)).device == "cpu"
+    assert "hardware.deterministic" in refusal(hardware.choose, HardwareSection(device="mps", deterministic=True))
+
+
+def test_a_deterministic_run_and_its_fine_tuning_use_deterministic_algorithms(tiny_recipe, tmp_path, monkeypatch):
+    modes, forward_backward = set(), Loop.forward_backward
+
+    def watched(loop, batches):
+        modes.add(torch.are_deterministic_algorithms_enabled())
+        forward_backward(loop, batches)
+
+    monkeypatch.setattr(Loop, "forward_backward", watched)
+    recipe = tiny_recipe(budget={"steps": 1})
+    run = train(recipe, "hardware.deterministic=true")
+    assert finetuned(run, tmp_path).info["hardware"]["deterministic"]
+    assert modes == {True} and not torch.are_deterministic_algorithms_enabled()
+    assert run.id != plan_run(recipe).folder.name == plan_run(recipe, "hardware.deterministic=false").folder.name
+
+
+def test_a_resumed_run_keeps_its_kind_of_dropout_and_a_report_says_if_kinds_differ(tiny_recipe, monkeypatch):
+    recipe = tiny_recipe(budget={"steps": 6}, hardware={"device": "cpu"})
+
+    def trained(fused, runs, *changes):
+        planned = plan_run(recipe, *changes, runs=runs)
+        planned = replace(planned, hardware=replace(planned.hardware, fused_dropout=fused))
+        return pretrain(planned, resume=True, say=silent)
+
+    whole = {}
+    for fused in (False, True):
+        with monkeypatch.context() as patched, pytest.raises(ZeroDivisionError):
+            patched.setattr(Pretraining, "validate", Mock(side_effect=ZeroDivisionError))  # after a checkpoint
+            trained(fused, f"resumed-{fused}")
+        whole[fused] = trained(fused, f"whole-{fused}")
+        assert results(trained(True, f"resumed-{fused}").folder) == results(whole[fused].folder)
+    assert results(whole[True].folder) != results(whole[False].folder)
+    relu = trained(True, "whole-True", "model.activation.name=relu")
+    assert ["dropout masks" in " ".join(caveats([gelu, relu], "gelu")) for gelu in whole.values()] == [True, False]
+
+
+def test_the_next_steps_batches_are_built_while_a_step_is_taken(tiny_recipe, monkeypatch):
+    planned, forward_backward = plan_run(tiny_recipe(budget={"steps": 3})), Loop.forward_backward
+    build_batch, built = planned.stream.batch, [threading.Event() for _ in range(4)]
+
+    def announced(number):
+        built[number].set()
+        return build_batch(number)
+
+    def waiting(loop, batches):
+        assert built[loop.step + 1].wait(timeout=30)
+        expected = plan_run(tiny_recipe()).stream.batch(loop.step)
+        torch.testing.assert_close(batches, [expected], check_device=False)
+        forward_backward(loop, batches)
+
+    monkeypatch.setattr(planned.stream, "batch", announced)
+    monkeypatch.setattr(Loop, "forward_backward", waiting)
+    pretrain(planned, resume=False, say=silent)
+    assert not any(thread.name.startswith("batches") for thread in threading.enumerate())
+
+
+def test_a_keyed_generator_that_is_used_again_draws_what_a_new_one_does():
+    keys = [("mask", 0, number) for number in range(5)]
+    for key, reused in zip(keys, keyed_generators(keys), strict=True):
+        new = keyed_generator(*key)
+        assert (reused.integers(0, 99, 3) == new.integers(0, 99, 3)).all()  # leaves half of a 64-bit number unused
+
+
+def test_a_run_measures_the_peak_throughput_for_its_utilisation(tiny_recipe, monkeypatch):
+    monkeypatch.setattr(peak, "MAX_SIZE", 256)
+    run = train(tiny_recipe(), "hardware.peak_tflops=measured", "budget.steps=2")
+    measured, flops = run.summary["peak"], run.summary["tokens_per_second"] * run.info["model"]["flops_per_token"]
+    assert measured["measured_at"] == 256 and 1e-4 < measured["tflops"] < 100
+    assert run.summary["mfu"] == pytest.approx(flops / 1e12 / measured["tflops"], abs=1e-4)
+
+
+def output(code):
+    """What the code prints in a new process, which does not import torch."""
+    return subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
+
+
+@on_linux
+def test_the_peak_memory_is_not_that_of_the_parent_process():
+    (child,) = output("from actbench.training.runtime.memory import peak_memory_bytes; print(peak_memory_bytes('cpu'))")
+    assert 0 < int(child) < memory.peak_memory_bytes("cpu") / 2
+
+
+def test_the_peak_memory_is_known_without_proc(tmp_path, monkeypatch):
+    monkeypatch.setattr(memory, "STATUS", tmp_path / "absent")
+    assert memory.peak_memory_bytes("cpu") > 1_000_000
+
+
+PAGE_FAULTS = """
+import resource
+from actbench.training.runtime.memory import keep_freed_memory
+for _ in range(2):
+    before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
+    for _ in range(12):
+        bytearray(40 << 20)
+    print(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
+    keep_freed_memory()
+"""
+
+
+@on_linux
+def test_freed_memory_is_kept_in_a_studys_processes_too(monkeypatch, tmp_path):
+    returned, kept = map(int, output(PAGE_FAULTS))
+    assert 4 * kept < returned
+    monkeypatch.setattr(memory, "ctypes", ctypes := Mock())
+    perform(Task("nothing to do", ()), tmp_path)
+    assert ctypes.CDLL().mallopt.called
+
+
+WAIT_POLICY = """
+import atexit, os, sys
+from actbench.cli.main import main
+atexit.register(lambda: print("torch" in sys.modules, os.environ["OMP_WAIT_POLICY"]))
+sys.argv = ["actbench", "--version"]
+main()
+"""
+
+
+def test_threads_sleep_while_they_wait_unless_the_user_says_otherwise(monkeypatch):
+    monkeypatch.delenv("OMP_WAIT_POLICY", raising=False)
+    assert output(WAIT_POLICY)[-2:] == ["False", "passive"], "OpenMP reads it when torch is imported"
+    monkeypatch.setenv("OMP_WAIT_POLICY", "active")
+    memory.let_threads_sleep()
+    assert os.environ["OMP_WAIT_POLICY"] == "active"
+
+
+@on_linux
+@pytest.mark.slow
+def test_openmp_takes_the_wait_policy(installed, tiny_recipe, monkeypatch):
+    """GNU OpenMP shows PASSIVE by default too, but spins first."""
+    monkeypatch.delenv("OMP_WAIT_POLICY", raising=False)
+    shown = installed("pretrain", "-r", tiny_recipe(), "--dry-run", check=0, OMP_DISPLAY_ENV="verbose").stderr
+    assert set(re.findall(r"GOMP_SPINCOUNT = '(\d+)'", shown)) == {"0"}

@@ -1,0 +1,81 @@
+"""Muon trains the matrices of the blocks, and AdamW the rest."""
+
+from pathlib import Path
+
+import pytest
+import torch
+
+from actbench.config import load_recipe
+from actbench.nn.build import build
+from actbench.training.muon import MUON, orthogonalized
+from actbench.training.optimizer import make_optimizer
+from support.faults import refusal
+from support.pretraining import killed_after, results, train
+
+MOE = {"d_ff": None, "moe": {"experts": 4, "top_k": 2, "d_expert": 16}}
+
+
+def model_and_optimizer(name, *changes):
+    recipe = load_recipe(Path(name), ["optimizer.kind=muon", *changes])
+    model = build(recipe.model, 300, 16, seed=0)
+    return model, make_optimizer(model, recipe.optimizer)
+
+
+@pytest.mark.parametrize(
+    ("name", "activation", "matrices"),
+    [("pico/bert", "raf", {"up"}), ("pico/gpt", "swiglu", {"up", "gate"}), ("polycom/moe-nano", "poly_norm", {"up"})],
+)
+def test_it_has_the_blocks_matrices_and_nothing_else(name, activation, matrices):
+    model, optimizer = model_and_optimizer(name, f"model.activation.name={activation}", "optimizer.muon_lr=0.03")
+    names = {parameter: name for name, parameter in model.named_parameters()}
+    (group,) = [group for group in optimizer.param_groups if group["name"] == MUON]
+    assert {names[weight].split(".")[-2] for weight in group["params"]} == {"qkv", "output", "down", *matrices}
+    assert group["peak_lr"] == 0.03 and sum(len(each["params"]) for each in optimizer.param_groups) == len(names)
+
+
+def test_its_steps_are_those_of_torchs_muon_and_adamw():
+    model, optimizer = model_and_optimizer("pico/gpt")
+    ours = [model.layers[0].feed_forward.up.weight, model.layers[0].feed_forward.down.weight, model.tokens.weight]
+    start = [weight.detach().clone() for weight in ours]
+    theirs = [weight.clone().requires_grad_() for weight in start]
+    muon = torch.optim.Muon(theirs[:2], lr=1e-2, weight_decay=0.1, adjust_lr_fn="match_rms_adamw")
+    adamw = torch.optim.AdamW(theirs[2:], lr=1e-2, weight_decay=0.1, betas=(0.9, 0.95))
+    torch.manual_seed(0)
+    for _ in range(3):
+        for mine, other in zip(ours, theirs, strict=True):
+            mine.grad = torch.randn_like(mine)
+            other.grad = mine.grad.clone()
+        for each in (optimizer, muon, adamw):
+            each.step()
+    for mine, other, first in zip(ours, theirs, start, strict=True):
+        assert (mine - other).norm() < 0.02 * (other - first).norm()  # torch's computes in bf16
+
+
+def test_each_experts_matrix_is_orthogonalized_alone_and_an_idle_one_stays():
+    sizes = torch.tensor([1e-3, 50.0, 0.0])[:, None, None]
+    results = orthogonalized(sizes * torch.randn(3, 24, 8, generator=torch.Generator().manual_seed(0)))
+    singular_values = torch.linalg.svdvals(results[:2])
+    assert singular_values.min() > 0.6 and singular_values.max() < 1.25 and not results[2].any()
+
+
+def test_a_mixture_of_experts_resumes_exactly(tiny_recipe, tmp_path, fork_server):
+    recipe = tiny_recipe("gpt", model=MOE, optimizer={"kind": "muon"}, budget={"steps": 24})
+    interrupted = killed_after(6, recipe, tmp_path / "runs")
+    whole = results(train(recipe, runs="whole").folder)
+    assert train(recipe).folder == interrupted and results(interrupted) == whole
+
+
+def test_two_processes_train_as_one_does(tiny_recipe, fork_server):
+    recipe = tiny_recipe("gpt", optimizer={"kind": "muon", "lr": 1e-2}, budget={"steps": 6})
+    losses = [
+        train(recipe, *changes, runs=runs).summary["validation_loss"]
+        for runs, changes in {"one": [], "two": ["hardware.strategy=ddp", "hardware.devices=2"]}.items()
+    ]
+    with_adamw = train(recipe, "optimizer.kind=adamw").summary["validation_loss"]
+    assert losses[0] == pytest.approx(losses[1], abs=1e-4) and abs(with_adamw - losses[0]) > 1e-2
+
+
+def test_what_cannot_work_is_refused():
+    sharded = ["optimizer.kind=muon", "hardware.strategy=fsdp", "hardware.devices=2"]
+    assert "use hardware.strategy ddp" in refusal(load_recipe, Path("nano/gpt"), sharded)
+    assert "only with kind muon" in refusal(load_recipe, Path("nano/gpt"), ["optimizer.muon_lr=0.02"])

@@ -1,0 +1,116 @@
+"""Named validation sets are recorded beside the held-out loss, and change nothing else."""
+
+import json
+import math
+from pathlib import Path
+
+import pytest
+
+from actbench.analysis.comparisons import compare
+from actbench.analysis.two_runs import compare as compare_two
+from actbench.data.tokens.packing import prepare, prepare_recipe
+from actbench.evaluation.text import Text
+from actbench.report.tables.scores import validation_sets_table
+from actbench.store import Run
+from support import fake_runs
+from support.pretraining import plan_run
+
+
+@pytest.fixture
+def texts(tmp_path, corpus_file):
+    """A named list of files, and a named corpus."""
+    lines = corpus_file.read_text().splitlines(keepends=True)
+    (tmp_path / "prose.jsonl").write_text("".join(lines[:40]))
+    (tmp_path / "sums.txt").write_text(" ".join(f"{n} + {n} = {2 * n}." for n in range(300)))
+    return {
+        "prose": [str(tmp_path / "prose.jsonl")],
+        "sums": {"source": "files", "files": [str(tmp_path / "sums.txt")]},
+    }
+
+
+def test_sets_are_recorded_and_change_no_weight(actbench, tiny_recipe, texts, tmp_path):
+    with_sets = {"fraction": 0.1, "sequences": 16, "every_steps": 5, "sets": texts}
+    runs = []
+    for validation in ({}, with_sets):
+        done = actbench("pretrain", "-r", tiny_recipe("gpt", validation=validation), "--json", check=0)
+        runs.append(Run(tmp_path / "runs" / json.loads(done.stdout)["run"]))
+    plain, named = runs
+    assert plain.id != named.id, "what is recorded is part of a run's identity"
+    assert plain.manifest["files"]["model.safetensors"] == named.manifest["files"]["model.safetensors"]
+    rows = [row for row in named.metrics() if row["kind"] == "validation_set"]
+    assert [(row["step"], row["set"]) for row in rows] == [(s, n) for s in (5, 10, 12) for n in ("prose", "sums")]
+    losses = named.summary["validation_sets"]
+    assert losses["sums"] == {"loss": rows[-1]["loss"], "perplexity": pytest.approx(math.exp(rows[-1]["loss"]))}
+    assert losses["sums"]["loss"] > losses["prose"]["loss"]
+    assert named.info["data"]["validation_sets"]["prose"]["documents"] == 40
+    assert "prose loss" in done.stderr
+    shown = actbench("runs", "show", named.id, check=0).stdout
+    assert "validation sets" in shown and "sums loss" in " ".join(shown.split())
+    by_set = actbench("runs", "list", "--columns", "run,validation_sets.sums.loss", "--json", check=0).stdout
+    assert losses["sums"]["loss"] in [row["validation_sets.sums.loss"] for row in json.loads(by_set)["runs"]]
+    (row, *_) = validation_sets_table(compare([named], "gelu")).rows
+    assert row.values["set"] == "prose" and row.values["loss"]["mean"] == losses["prose"]["loss"]
+
+
+def test_a_sets_text_counts_and_its_path_does_not(tiny_recipe, texts, tmp_path):
+    def folder(**sets):
+        return plan_run(tiny_recipe("gpt", validation={"sets": sets})).folder.name
+
+    first = folder(prose=texts["prose"])
+    moved = tmp_path / "moved.jsonl"
+    moved.write_bytes(Path(texts["prose"][0]).read_bytes())
+    assert folder(prose=[str(moved)]) == first
+    assert folder(other=texts["prose"]) != first
+    moved.write_text(json.dumps({"text": "a river and a stone " * 30}))
+    assert folder(prose=[str(moved)]) != first
+
+
+def test_a_set_that_is_too_short_or_missing_is_named(actbench, tiny_recipe, tmp_path):
+    """A missing one before the corpus is packed."""
+    (tmp_path / "short.txt").write_text("A river.")
+    recipe = tiny_recipe("gpt", validation={"sets": {"short": [str(tmp_path / "short.txt")]}})
+    message = actbench("pretrain", "-r", recipe, "--dry-run", check=2).stderr
+    assert "validation.sets.short: the text is shorter than one sequence" in message
+    recipe = tiny_recipe("gpt", validation={"sets": {"gone": [str(tmp_path / "shorter.txt")]}})
+    message = actbench("data", "prepare", "-r", recipe, check=2).stderr
+    assert "shorter.txt: validation.sets.gone: no such file" in message and "short.txt" in message
+    assert "packing" not in message
+
+
+def with_set(root, seed, loss, text="a", activation="gelu"):
+    """A made-up run; no loss: one that was not validated on the set."""
+    run = fake_runs.pretrain(root, activation, seed)
+    if loss is not None:
+        run.info["data"]["validation_sets"] = {"q": {"hash": text}}
+        run.manifest["summary"]["validation_sets"] = {"q": {"loss": loss, "perplexity": math.exp(loss)}}
+    return run
+
+
+def test_a_row_is_of_one_text_and_of_those_that_were_measured_on_it(tmp_path):
+    by_seed = {1: (3.0, "aaaa1"), 2: (3.5, "aaaa1"), 3: (5.0, "bbbb2")}
+    runs = [with_set(tmp_path, 0, None), *(with_set(tmp_path, seed, *result) for seed, result in by_seed.items())]
+    assert validation_sets_table(compare(runs[:1], "gelu")).rows == ()
+    rows = validation_sets_table(compare(runs, "gelu")).rows
+    assert [(row.values["set"], row.values["loss"]["mean"], row.cells[3]) for row in rows] == [
+        ("q", pytest.approx(3.25), "2"),
+        ("q #bbbb", 5.0, "1"),
+    ]
+
+
+def test_two_texts_under_one_name_are_not_compared(tmp_path):
+    runs = with_set(tmp_path, 0, 3.0, "aaaa1"), with_set(tmp_path, 0, 5.0, "bbbb2", "relu")
+    assert [row.values["set"] for row in validation_sets_table(compare(runs, "gelu")).rows] == ["q", "q #bbbb"]
+    result = compare_two(*runs)
+    assert "validation set q is another text" in result["why"] and "validation_sets" not in str(result["results"])
+
+
+def test_only_a_text_that_is_split_is_warned_of_its_split(tiny_recipe, decoder, tmp_path):
+    for name in ("input", "train", "valid"):
+        (tmp_path / f"{name}.txt").write_text(f"{name} " * 50)
+    files, messages = [str(tmp_path / "*.txt")], []
+    recipe = plan_run(tiny_recipe("gpt", validation={"sets": {"all": files}})).recipe
+    prepare_recipe(recipe, messages.append)
+    Text(decoder, tuple(files)).sequences(messages.append)
+    assert "is trained on" not in " ".join(messages)
+    prepare(recipe.validation.sets["all"], recipe.tokenizer, 0.1, messages.append)
+    assert "input.txt belongs to no split, and is trained on" in " ".join(messages)
