@@ -15,6 +15,7 @@ PUBLISHED = {
     "swiglu": 1.789, "geglu": 1.792, "bilinear": 1.798, "reglu": 1.803, "glu": 1.814, "gelu": 1.838, "relu": 1.838,
     "silu": 1.847, "softplus": 1.850, "sigmoid": 1.867, "elu": 1.932, "selu": 1.948,
 }  # fmt: skip
+ROUNDING = 0.0001  # nats
 APART = 0.02  # nats: published losses that differ by this much have an order that ours should repeat
 
 
@@ -31,17 +32,18 @@ def _difference(losses: pd.Series, baseline: pd.Series) -> Difference:
     return paired_difference(dict(losses), dict(baseline))
 
 
-def _cell(difference: Difference, digits: int = 3) -> str:
-    return with_interval(difference.mean, difference.interval, digits, "+")
+def _cell(difference: Difference) -> str:
+    return with_interval(difference.mean, difference.interval, 3, "+")
 
 
 def _disguises(runs: pd.DataFrame, losses: pd.DataFrame) -> str:
-    """Each disguise against its original. The intervals are not corrected, which makes the control harder to pass."""
+    """Each disguise against its original. The intervals are not corrected for their number."""
     text = "| to its original, both matched [95 %] |\n|---|---:|\n"
     for disguise, of_disguise in runs.groupby("disguise", sort=False):
         original = losses["matched", of_disguise["activation"].iloc[0]]
         difference = _difference(of_disguise.set_index("seed")["validation_loss"], original)
-        text += f"| {disguise} | {_cell(difference, 4)} |\n"
+        is_rounding = all(abs(end) < ROUNDING for end in difference.interval or ())
+        text += f"| {disguise} | {f'within ±{ROUNDING}' if is_rounding else _cell(difference)} |\n"
     return text
 
 
