@@ -30,6 +30,7 @@ from actbench.cli import (
     study,
     try_,
 )
+from actbench.cli.help import Group, Overview
 from actbench.cli.output import plain_output
 from actbench.errors import ActbenchError, BadInput, Problem, say
 from actbench.training.runtime.memory import keep_freed_memory, let_threads_sleep
@@ -69,6 +70,8 @@ OTHER_TOOLS = {
     "warmup_ratio": ("--set schedule.warmup_fraction={}", "--set warmup_fraction={}"),
     "activation": ("--set model.activation.name={}", ""),
 }
+# A command that has one of these options also takes it by the other name.
+SYNONYMS = {"--against": "--baseline", "--baseline": "--against", "--out": "--output", "--output": "--out"}
 # These take 1e3 for 1000.
 COUNTS = (
     *("--steps", "--epochs", "--rounds", "--seed", "--limit", "--max-tokens"),
@@ -77,24 +80,41 @@ COUNTS = (
 
 
 class Command(TyperCommand):
-    """A command that expands ~ and 1e3 in its arguments, and suggests equivalents for other tools' options."""
+    """A command that takes synonyms, expands ~ and 1e3, and suggests equivalents for other tools' options."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Reads the arguments. Raises BadInput for an option that has another name here, or is a key of --set."""
-        typed, args = args, [_expanded(word, previous) for previous, word in pairwise(["", *args])]
-        as_typed = dict(zip(args, typed, strict=True))
         options = {name for parameter in self.params for name in (*parameter.opts, *parameter.secondary_opts)}
-        for word, following in zip(args, [*args, ""][1:], strict=True):
-            option, _, value = word.partition("=")
-            if option.startswith("--") and option not in {*options, "--", "--help"} and "--set" in options:
-                value = value or ("VALUE" if following.startswith("-") else following or "VALUE")
-                hint = _translation(option[2:].replace("-", "_"), ctx.command_path.split()).format(value)
-                if hint.partition(" ")[0] in options:
-                    raise BadInput(Problem("no such option", option, hint=hint))
-        rest = super().parse_args(ctx, args)
+        words = [_expanded(word, previous) for previous, word in pairwise(["", *args])]
+        words = [_with_own_name(word, options) for word in words]
+        as_typed = dict(zip(words, args, strict=True))
+        if "--set" in options:
+            _refuse_other_tools_options(words, options, ctx.command_path.split())
+        rest = super().parse_args(ctx, words)
         if prompt := ctx.params.get("prompt"):  # text, not a path
             ctx.params["prompt"] = as_typed[prompt]
         return rest
+
+
+def _with_own_name(word: str, options: Collection[str]) -> str:
+    """Replaces a synonym with the name that the option has in this command."""
+    option, equals, value = word.partition("=")
+    if option not in options and SYNONYMS.get(option) in options:
+        return f"{SYNONYMS[option]}{equals}{value}"
+    return word
+
+
+def _refuse_other_tools_options(words: list[str], options: Collection[str], command: list[str]) -> None:
+    """Raises BadInput for an unknown option that has an equivalent here, and names that."""
+    for word, following in pairwise([*words, ""]):
+        option, _, value = word.partition("=")
+        if not option.startswith("--") or option in {*options, "--", "--help"}:
+            continue
+        if not value and not following.startswith("-"):
+            value = following
+        equivalent = _translation(option[2:].replace("-", "_"), command).format(value or "VALUE")
+        if equivalent.partition(" ")[0] in options:
+            raise BadInput(Problem("no such option", option, hint=equivalent))
 
 
 def _expanded(word: str, previous: str) -> str:
@@ -118,8 +138,9 @@ def _translation(name: str, command: list[str]) -> str:
 
 
 for _group in COMMANDS.values():
-    for _command in _group.registered_commands if isinstance(_group, typer.Typer) else ():
-        _command.cls = Command
+    if isinstance(_group, typer.Typer):
+        for _command in _group.registered_commands:
+            _command.cls = Command
 
 
 def _version(value: bool) -> None:
@@ -141,6 +162,7 @@ def command(groups: Collection[str]) -> typer.Typer:
     """
     app = typer.Typer(
         name="actbench",
+        cls=Overview,
         help="What does the activation function do to a Transformer, and is the difference real?",
         no_args_is_help=True,
         pretty_exceptions_enable=False,
@@ -150,7 +172,8 @@ def command(groups: Collection[str]) -> typer.Typer:
     app.callback()(_root)
     for name, entry in COMMANDS.items():
         if isinstance(entry, typer.Typer):
-            app.add_typer(entry if name in groups else typer.Typer(help=entry.info.help), name=name)
+            group = entry if name in groups else typer.Typer(help=entry.info.help)
+            app.add_typer(group, name=name, cls=Group)
         else:
             app.command(name, cls=Command)(entry)
     return app

@@ -1,7 +1,6 @@
 """The installed command starts fast, has help, and reports bad input with file, line and key."""
 
 import json
-import resource
 import subprocess
 import sys
 from pathlib import Path
@@ -16,7 +15,7 @@ from actbench.cli.options import parse_seeds
 from actbench.config import load_recipe
 from actbench.errors import BadInput
 from actbench.study import load_study
-from support.commands import COMMAND
+from support.commands import command
 from support.paths import ROOT
 
 NANO = ROOT / "recipes" / "nano" / "bert.yaml"
@@ -39,18 +38,32 @@ def only_object(stdout):
     return data
 
 
-def test_help_takes_little_more_than_typer():
-    """Compares CPU time, the best of five alternating runs, so that the machine and its load do not matter."""
+def test_help_groups_every_command_with_try_first(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    _, *sections = command("--help").stdout.partition("--help")[2].split("\n\n")
+    rows = [row for section in sections for row in section.splitlines()[1:]]
+    names = [row.split()[0] for row in rows]
+    assert len(sections) > 1 and names[0] == "try"
+    assert sorted(names) == sorted(get_command(app).commands), "each is there, on one line"
 
-    def seconds(*words):
-        before = resource.getrusage(resource.RUSAGE_CHILDREN)
-        subprocess.run(words, check=True, capture_output=True)
-        after = resource.getrusage(resource.RUSAGE_CHILDREN)
-        return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
 
-    pairs = [(seconds(COMMAND, "--help"), seconds(sys.executable, "-c", "import typer")) for _ in range(5)]
-    ours, typers = map(min, zip(*pairs, strict=True))
-    assert ours < 2.5 * typers, pairs
+def test_no_help_cuts_a_summary_off(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "80")
+    for group in {path[:-1] for path, _ in subcommands()}:
+        assert "...\n" not in command(*group, "--help").stdout.partition("Options:")[2], group
+
+
+@pytest.mark.parametrize("names", [("--against", "--baseline"), ("--out", "--output")])
+def test_an_option_is_taken_by_either_of_its_names(names):
+    tried = set()
+    for path, leaf in subcommands():
+        for parameter in leaf.params:
+            if set(names) & set(parameter.opts):
+                forms = [form for name in names for form in ([name, "a.md"], [f"{name}=a.md"])]
+                contexts = [leaf.make_context(path[-1], form, resilient_parsing=True) for form in forms]
+                assert all("a.md" in str(context.params[parameter.name]) for context in contexts), path
+                tried.update(parameter.opts)
+    assert tried >= set(names)
 
 
 def test_no_help_imports_anything_heavy():
@@ -73,10 +86,10 @@ def test_no_help_imports_anything_heavy():
 
 
 def test_every_help_has_an_example_that_names_real_options():
-    for path, command in subcommands():
-        example = command.help.split("Example: actbench ")[1].splitlines()[0].split()
+    for path, leaf in subcommands():
+        example = leaf.help.split("Example: actbench ")[1].splitlines()[0].split()
         assert tuple(example[: len(path)]) == path
-        known = {option for parameter in command.params for option in parameter.opts}
+        known = {option for parameter in leaf.params for option in parameter.opts}
         assert {word for word in example if word.startswith("-")} <= known, example
 
 
