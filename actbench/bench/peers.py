@@ -21,6 +21,7 @@ from actbench.data.corpus import builtin
 from actbench.data.tasks.glue import load_glue
 from actbench.data.tokens import packing
 from actbench.errors import BadInput, say
+from actbench.training.runtime.hardware import cpu_has
 
 ACTBENCH, TRAINER, LOOP = (f"actbench.bench.{module}" for module in ("sides", "hugging_face", "plain_loop"))
 UNITS = {"pretrain": "tokens", "finetune": "examples", "pack": "MB"}
@@ -32,7 +33,7 @@ GPT2_SMALL = {"n_layers": 12, "d_model": 768, "n_heads": 12, "d_ff": 3072, "voca
 NEW_WORD_EVERY = 100  # without new words, the tokenizer's cache would serve all of a repeated text
 LEGEND = (
     "Times faster is the median over rounds of the peer's time over actbench's [quartiles]; ✗ marks a missed target. "
-    "The targets of the small models are for a processor with AMX; others gain less. "
+    "The targets of the small models count only on a processor with AMX, and those of gpt-125m only on a GPU. "
     "Pairs are actbench's value / the peer's. Loss (over the last quarter of the steps) and score (on the task's "
     "development set) show that both sides learn the same; after so few steps they are not results."
 )
@@ -139,12 +140,21 @@ def _measure(peer: Peer, folder: Path, glue: Path | None, rounds: int) -> Json:
         "ratio": comparison.time_ratio,
         "quartiles": comparison.time_quartiles,
         "target": peer.target,
-        "met": comparison.time_ratio >= peer.target,
+        "met": comparison.time_ratio >= peer.target if _target_applies(peer) else None,
         "steps": total,
         "unit": UNITS[peer.work],
         "actbench": facts(comparison.baseline),
         "peer": facts(comparison.candidate),
     }
+
+
+def _target_applies(peer: Peer) -> bool:
+    """Whether this machine is of the kind that the peer's target was set for."""
+    if peer.work == "pack":
+        return True
+    if peer.large:
+        return hardware().device == "cuda"
+    return hardware().device == "cpu" and cpu_has("amx_bf16")
 
 
 def prepare(peer: Peer, steps: int, folder: Path, glue: Path | None) -> tuple[Json, float]:
@@ -209,12 +219,12 @@ def _row(comparison: Json) -> dict[str, str]:
         values = [comparison[side][key] for side in ("actbench", "peer")]
         return "–" if None in values else " / ".join(f"{scale * value:,.{digits}f}" for value in values)
 
-    missed = "" if comparison["met"] else " ✗"
+    missed = " ✗" if comparison["met"] is False else ""
     return {
         "comparison": comparison["name"],
         "against": comparison["against"],
         "times faster": with_quartiles(comparison["ratio"], comparison["quartiles"]) + missed,
-        "target": f"{comparison['target']:g}",
+        "target": "–" if comparison["met"] is None else f"{comparison['target']:g}",
         "per second": f"{both('per_second', 1)} {comparison['unit']}",
         "loss": both("loss", 3),
         "score": both("score", 3),

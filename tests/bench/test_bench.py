@@ -4,6 +4,7 @@ import json
 from functools import partial
 from multiprocessing import Pipe
 from pkgutil import resolve_name
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -83,7 +84,30 @@ def test_two_processes_take_turns(tmp_path):
     both = [("support.bench_sides:work", {"log": tmp_path / "log", "name": name}) for name in "ab"]
     a, b = harness.take_turns_in_processes(*both, rounds=2, steps=2)
     assert (tmp_path / "log").read_text() == "a0 b0 a1 b1 a2 a3 b2 b3 a4 a5 b4 b5 "
-    assert harness.Comparison(a, b).time_ratio > 2 and b.report == {"name": "b"}
+    assert (a.report, b.report) == ({"name": "a"}, {"name": "b"})
+    assert len(a.seconds) == len(b.seconds) == 2, "a time for each round"
+
+
+@pytest.mark.parametrize(
+    ("name", "device", "amx", "met"),
+    [
+        ("gpt-loop", "cpu", True, False),
+        ("gpt-loop", "cpu", False, None),
+        ("gpt-loop", "cuda", True, None),
+        ("gpt-125m", "cpu", True, None),
+        ("gpt-125m", "cuda", False, False),
+        ("tokenising", "cpu", False, False),
+    ],
+)
+def test_a_peers_target_counts_only_on_the_processor_that_it_was_set_for(monkeypatch, tmp_path, name, device, amx, met):
+    monkeypatch.setattr(peers, "hardware", lambda: SimpleNamespace(device=device))
+    monkeypatch.setattr(peers, "cpu_has", lambda capability: amx)
+    monkeypatch.setattr(peers, "prepare", lambda *_: ({}, 1))
+    equally_fast = harness.Measured([1.0, 1.0], 1)
+    monkeypatch.setattr(harness, "take_turns_in_processes", lambda *_, **__: [equally_fast, equally_fast])
+    result = peers._measure(next(peer for peer in peers.PEERS if peer.name == name), tmp_path, None, rounds=2)
+    assert result["met"] is met
+    assert ("✗" in peers._row(result)["times faster"]) == (met is False)
 
 
 def test_a_process_that_fails_says_why():

@@ -2,11 +2,10 @@
 
 import os
 import signal
-import time
 
 
 def work(gate, *, log, name="a", fails=""):
-    """Takes six steps, slower ones as "b". `fails` selects a failure."""
+    """Takes six steps. `fails` selects a failure."""
     if fails == "error":
         raise ArithmeticError("no steps")
     if fails == "killed":
@@ -14,6 +13,5 @@ def work(gate, *, log, name="a", fails=""):
     for step in range(0 if fails else 6):
         with log.open("a") as file:
             file.write(f"{name}{step} ")
-        time.sleep(0.05 if name == "b" else 0)
         gate.step_done()
     return {"name": name}

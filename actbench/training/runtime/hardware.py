@@ -108,9 +108,13 @@ def bf16_is_faster(device: str) -> bool:
     if device == "cuda":
         return torch.cuda.is_bf16_supported(including_emulation=False)
     if device == "cpu":
-        flags = torch.cpu.get_capabilities() if hasattr(torch.cpu, "get_capabilities") else {}
-        return bool(flags.get("amx_bf16") or flags.get("avx512_bf16"))
+        return cpu_has("amx_bf16") or cpu_has("avx512_bf16")
     return False
+
+
+def cpu_has(capability: str) -> bool:
+    """Whether the processor has an extension such as "amx_bf16". False if this version of torch cannot tell."""
+    return hasattr(torch.cpu, "get_capabilities") and bool(torch.cpu.get_capabilities().get(capability))
 
 
 def has_compiler(device: str) -> bool:
