@@ -7,7 +7,7 @@ INSTALLED := $(VENV)/.installed
 TOOLS := $(VENV)/.installed-tools
 
 .DEFAULT_GOAL := help
-.PHONY: help install reproduce bench docs test test-slow lint clean
+.PHONY: help install reproduce bench docs test test-slow test-gpu lint clean
 
 help:  ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -43,10 +43,13 @@ docs: $(INSTALLED)  ## Write the manual's generated parts: activations, keys, co
 	$(BIN)/python docs/generate.py
 
 test: $(TOOLS)  ## Run the tests
-	$(BIN)/python -m pytest -m 'not slow'
+	$(BIN)/python -m pytest -m 'not slow and not gpu'
 
 test-slow: $(TOOLS)  ## Run the other tests: Slurm, Ray, a browser, compiled kernels, scale, and every command of the manual
-	$(BIN)/python -m pytest -m slow
+	$(BIN)/python -m pytest -m 'slow and not gpu'
+
+test-gpu: $(TOOLS)  ## Run the tests that need an NVIDIA GPU
+	$(BIN)/python -m pytest -m gpu
 
 lint: $(TOOLS)  ## Check style and types
 	$(BIN)/ruff check .

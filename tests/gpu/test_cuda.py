@@ -1,4 +1,4 @@
-"""A GPU matches the CPU: values, gradients, masks, losses, resuming, every kind of run. Skipped without one."""
+"""A GPU matches the CPU: values, gradients, masks, losses, resuming, every kind of run. Run by `make test-gpu`."""
 
 import json
 from pathlib import Path
@@ -19,7 +19,7 @@ from support.activation_values import inputs_of
 from support.model_sections import act, gpt_section, randomized
 from support.pretraining import killed_after, results, rows_of, the_run
 
-pytestmark = pytest.mark.skipif(not torch.cuda.is_available(), reason="no GPU")
+pytestmark = [pytest.mark.gpu, pytest.mark.skipif(not torch.cuda.is_available(), reason="no GPU")]
 
 WIDTH = 96
 ROWS = 6000  # with WIDTH more elements than from which a CPU looks them up
