@@ -1,4 +1,4 @@
-"""A study's pre-registered claim: its verdict, and when it was stated.
+"""A study's pre-registered claims: their verdicts, and when they were stated.
 
 A claim is one-sided: in every model it is about, the activation's result is lower (or higher) than the baseline's by
 more than a margin. Stated before the runs, it is a family of tests of its own; stated later, its paired t-test is
@@ -7,12 +7,13 @@ corrected together with the model's other comparisons.
 
 import math
 from collections.abc import Iterator, Sequence
-from typing import Annotated, Any, Literal, NamedTuple, get_args
+from datetime import datetime
+from typing import Annotated, Literal, NamedTuple, get_args
 
 from pydantic import AwareDatetime, Field
 from scipy import stats
 
-from actbench.analysis.cohorts import Cohort, grouped
+from actbench.analysis.cohorts import Cohort
 from actbench.analysis.comparisons import Comparison, Family, PlannedComparison
 from actbench.analysis.statistics import CONFIDENCE, ENOUGH_PAIRS, Difference, holm
 from actbench.config.section import NonNegativeFloat, Section, Several
@@ -42,6 +43,10 @@ class Claim(Section):
         """The direction, with its default resolved."""
         return self.direction or ("lower" if self.task is None else "higher")
 
+    def spelled_out(self) -> "Claim":
+        """Returns the claim with its direction stated, so that both spellings of it compare equal."""
+        return self.model_copy(update={"direction": self.expected_direction})
+
     def is_about(self, comparison: Comparison) -> bool:
         """Whether this is the claim's activation against the baseline, in one of the claim's models."""
         cohort = comparison.cohort
@@ -51,19 +56,25 @@ class Claim(Section):
 
 
 class Statement(Section):
-    """A snapshot of a study's claim, comparisons and baseline; `finished` counts the runs finished by then."""
+    """A snapshot of a study's claims, comparisons and baseline; `finished` counts the runs finished by then."""
 
     time: AwareDatetime
     finished: Annotated[int, Field(ge=0)]
     baseline: str
     claim: Claim | None = None
+    claims: Several[Claim] = ()
     comparisons: Several[PlannedComparison] = ()
 
-    def parts(self) -> dict[str, Any]:
+    @property
+    def all_claims(self) -> frozenset[Claim]:
+        """The claims under either key, with their directions spelled out."""
+        claims = self.claims if self.claim is None else (self.claim, *self.claims)
+        return frozenset(claim.spelled_out() for claim in claims)
+
+    def parts(self) -> dict[str, object]:
         """Returns its parts, normalised so that equivalent spellings compare equal; None for a missing part."""
-        claim = self.claim and self.claim.model_copy(update={"direction": self.claim.expected_direction})
         pairs = sorted((pair.activation, pair.against) for pair in self.comparisons)
-        return {"claim": claim, "comparisons": pairs or None, "baseline": self.baseline}
+        return {"claim": self.all_claims or None, "comparisons": pairs or None, "baseline": self.baseline}
 
 
 class Change(NamedTuple):
@@ -72,6 +83,7 @@ class Change(NamedTuple):
     verb: str
     parts: list[str]
     statement: Statement
+    kept: frozenset[Claim]  # the claims that both statements have
 
 
 class Finding(NamedTuple):
@@ -88,17 +100,40 @@ class Finding(NamedTuple):
 
 
 def changes(statements: Sequence[Statement]) -> Iterator[Change]:
-    """Yields all changes from one statement to the next, oldest first. The first one states claim and comparisons."""
-    before: dict[str, Any] = {"baseline": statements[0].baseline} if statements else {}
+    """Yields all changes from one statement to the next, oldest first. The first one states claims and comparisons."""
+    if not statements:
+        return
+    previous = statements[0].model_copy(update={"claim": None, "claims": (), "comparisons": ()})
     for statement in statements:
-        now = statement.parts()
-        verbs = {
-            part: "stated" if before.get(part) is None else "withdrawn" if now[part] is None else "changed"
-            for part in now
-            if now[part] != before.get(part)
-        }
-        yield from (Change(verb, parts, statement) for verb, parts in grouped(verbs, verbs.__getitem__).items())
-        before = now
+        before = previous.parts()
+        parts_by_verb: dict[str, list[str]] = {}
+        for part, value in statement.parts().items():
+            if value != before[part]:
+                parts_by_verb.setdefault(_verb(before[part], value), []).append(part)
+        for verb, parts in parts_by_verb.items():
+            yield Change(verb, parts, statement, kept=previous.all_claims & statement.all_claims)
+        previous = statement
+
+
+def _verb(before: object, after: object) -> str:
+    if before is None:
+        return "stated"
+    return "withdrawn" if after is None else "changed"
+
+
+def preregistered_at(claim: Claim, statements: Sequence[Statement]) -> datetime | None:
+    """Returns when the claim or its baseline was last changed. None if a run was finished by then, or without a record.
+
+    A change to the study's other claims does not count.
+    """
+    time = None
+    for change in changes(statements):
+        concerns_claim = "claim" in change.parts and claim.spelled_out() not in change.kept
+        if concerns_claim or "baseline" in change.parts:
+            if change.statement.finished:
+                return None
+            time = change.statement.time
+    return time
 
 
 def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:

@@ -1,6 +1,6 @@
 """Compares every finished run with its cohort's baseline, and any additional pairs that a study lists."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Literal
@@ -67,7 +67,7 @@ class Family:
     unfinished: Sequence[Run]
     without_results: Sequence[Cohort]  # training cohorts with no finished run
     chosen: Sequence[str]  # settings chosen by grid search on the selection set
-    is_claimed: Callable[[Comparison], bool]  # by a claim that was stated before the runs
+    claim_of: Callable[[Comparison], Hashable]  # the claim about it that was stated before the runs, or None
 
     @property
     def all(self) -> tuple[Comparison, ...]:
@@ -82,8 +82,8 @@ class Family:
         A claim that was stated in advance is a question of its own. So is each model, as written and at matched scale.
         """
 
-        def question(comparison: Comparison) -> tuple[str, str] | None:
-            return None if self.is_claimed(comparison) else (comparison.cohort.name, comparison.scale)
+        def question(comparison: Comparison) -> Hashable:
+            return self.claim_of(comparison) or (comparison.cohort.name, comparison.scale)
 
         return list(grouped(self.all, question).values())
 
@@ -120,13 +120,13 @@ def compare(
     chosen: Sequence[str] = (),
     stated: Sequence[PlannedComparison] = (),
     margin: float = MARGIN,
-    is_claimed: Callable[[Comparison], bool] = lambda comparison: False,
+    claim_of: Callable[[Comparison], Hashable] = lambda comparison: None,
 ) -> Family:
     """Compares the finished runs within their cohorts, the baseline first.
 
     Analyses and runs with a non-finite score have no result and are skipped.
     `chosen` are the fine-tuning settings of a grid, see `cohorts`. Losses within `margin` are level.
-    `is_claimed` picks the comparisons of a claim that was stated in advance, see `Family.questions`.
+    `claim_of` returns the claim about a comparison, if one was stated in advance; see `Family.questions`.
     """
     runs = [run for run in runs if run.kind != ANALYSIS]
     finished, without_results = cohorts_by_result(runs, chosen)
@@ -147,7 +147,7 @@ def compare(
         unfinished=[run for run in runs if run.status != "finished"],
         without_results=without_results,
         chosen=[key for key in chosen if "." not in key],
-        is_claimed=is_claimed,
+        claim_of=claim_of,
     )
     for comparisons in family.questions:
         _correct(comparisons, margin)

@@ -1,11 +1,11 @@
-"""The report's sentences: its findings, a description of the runs, and the verdict on the study's claim."""
+"""The report's sentences: its findings, a description of the runs, and the verdicts on the study's claims."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC
 from typing import Any
 
-from actbench.analysis.claims import Change, Claim, Finding, Statement, Verdict, changes, judge
+from actbench.analysis.claims import Change, Claim, Finding, Statement, Verdict, changes, judge, preregistered_at
 from actbench.analysis.cohorts import grouped, measure_of
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.statistics import ENOUGH_PAIRS
@@ -193,19 +193,22 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
         ],
     }
     reasons = tuple(f"{result.model}: {result.verdict}, {_reason(result, claim)}." for result in results)
-    tested = " ".join(filter(None, (tested, preregistration(statements))))
+    tested = " ".join(filter(None, (tested, preregistration(claim, statements))))
     meaning = MEANING[verdict] + ("" if statements else " No record says that the claim was stated before the runs.")
+    is_one_of_several = bool(statements) and len(statements[-1].all_claims) > 1
+    if is_one_of_several and preregistered_at(claim, statements) is None:
+        meaning += " This claim was not stated before the runs."
     if missing := len(family.unfinished) + not_begun:
         meaning += f" This leaves out {plural(missing, 'failed or unfinished run')} of the study. {PROVISIONAL}"
     return ClaimText(claim.text, tested, verdict, meaning, reasons, data)
 
 
-def preregistration(statements: Sequence[Statement]) -> str:
+def preregistration(claim: Claim, statements: Sequence[Statement]) -> str:
     """Returns a sentence with the claim's date if it was last changed before any run finished; otherwise ""."""
-    of_claim = [change.statement for change in changes(statements) if {"claim", "baseline"} & {*change.parts}]
-    if not of_claim or any(statement.finished for statement in of_claim):
+    time = preregistered_at(claim, statements)
+    if time is None:
         return ""
-    return f"Stated on {of_claim[-1].time.astimezone(UTC).date()}, before the first run was finished."
+    return f"Stated on {time.astimezone(UTC).date()}, before the first run was finished."
 
 
 def late_changes(statements: Sequence[Statement]) -> list[str]:
@@ -214,10 +217,14 @@ def late_changes(statements: Sequence[Statement]) -> list[str]:
 
 
 def _late(change: Change) -> str:
-    n, parts = change.statement.finished, join(f"the {part}" for part in change.parts)
-    be = "was" if change.parts in (["claim"], ["baseline"]) else "were"
-    runs = f"{n} of the study's runs {'was' if n == 1 else 'were'} finished"
-    return f"{parts.capitalize()} {be} {change.verb} after {runs}."
+    parts = change.parts
+    if change.kept or len(change.statement.all_claims) > 1:
+        parts = ["claims" if part == "claim" else part for part in parts]
+    subject = join(f"the {part}" for part in parts).capitalize()
+    be = "was" if parts in (["claim"], ["baseline"]) else "were"
+    finished = change.statement.finished
+    runs = f"{finished} of the study's runs {'was' if finished == 1 else 'were'} finished"
+    return f"{subject} {be} {change.verb} after {runs}."
 
 
 def _reason(finding: Finding, claim: Claim) -> str:

@@ -14,7 +14,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
 from actbench.analysis.approximation import StoredFits
-from actbench.analysis.claims import Claim, Statement
+from actbench.analysis.claims import Claim, Statement, preregistered_at
 from actbench.analysis.cohorts import ANALYSIS, seed_key
 from actbench.analysis.comparisons import Comparison, PlannedComparison, compare
 from actbench.analysis.labels import label
@@ -28,7 +28,6 @@ from actbench.report.findings import (
     describe_runs,
     findings,
     late_changes,
-    preregistration,
 )
 from actbench.report.numbers import plural
 from actbench.report.sections import Contents, Picture, Section
@@ -44,22 +43,25 @@ MAIN_BYTES = 6000  # size limit of the Markdown before its appendix
 
 @dataclass(frozen=True)
 class StudyText:
-    """The title, introduction, claim and comparisons of a study. An empty line in `about` starts a paragraph.
+    """The title, introduction, claims and comparisons of a study. An empty line in `about` starts a paragraph.
 
-    `statements` are the history of its claim and comparisons, oldest first; empty where it is not known.
+    `statements` are the history of its claims and comparisons, oldest first; empty where it is not known.
     """
 
     title: str
     about: str
-    claim: Claim | None = None
+    claims: tuple[Claim, ...] = ()
     comparisons: tuple[PlannedComparison, ...] = ()
     statements: tuple[Statement, ...] = ()
     not_begun: int = 0  # the number of runs that have not started
     margin: float = MARGIN  # nats within which losses are level
 
-    def is_claimed(self, comparison: Comparison) -> bool:
-        """Whether the comparison is one of the claim's, and the claim was stated before any run was finished."""
-        return self.claim is not None and bool(preregistration(self.statements)) and self.claim.is_about(comparison)
+    def claim_of(self, comparison: Comparison) -> Claim | None:
+        """Returns the claim about the comparison, if one was stated before any run was finished."""
+        for claim in self.claims:
+            if claim.is_about(comparison) and preregistered_at(claim, self.statements) is not None:
+                return claim
+        return None
 
 
 @dataclass(frozen=True)
@@ -67,7 +69,7 @@ class Report:
     """The contents of a report, in the order in which it shows them."""
 
     title: str
-    claim: ClaimText | None
+    claims: list[ClaimText]
     findings: dict[str, list[str]]  # by model
     overview: Picture | None
     unigram_notes: list[str]
@@ -96,14 +98,14 @@ def write_report(
     finished = [run for run in runs if run.status == "finished"]
     if not finished:
         raise BadInput("nothing to report: none of the runs is finished")
-    family = compare(runs, baseline, chosen, text.comparisons, text.margin, text.is_claimed)
+    family = compare(runs, baseline, chosen, text.comparisons, text.margin, text.claim_of)
     contents = Contents(folder, family, chosen)
     missing = f"Not started: {plural(text.not_begun, 'run')} of the study."
     if any(not cohort.from_checkpoint for cohort in family.cohorts):  # a checkpoint gets no verdicts
         missing += f" {PROVISIONAL}"
     report = Report(
         title=text.title,
-        claim=claim_text(text.claim, family, text.statements, text.not_begun) if text.claim else None,
+        claims=[claim_text(claim, family, text.statements, text.not_begun) for claim in text.claims],
         findings=findings(family),
         overview=contents.overview(),
         unigram_notes=unigram_notes(family.cohorts),
@@ -130,7 +132,8 @@ def write_report(
     for file in _files_of_last_report(folder) - set(written):
         (folder / file).unlink(missing_ok=True)
     about: dict[str, object] = {"title": text.title, "about": text.about, "baseline": baseline, "chosen": list(chosen)}
-    about |= {"claim": report.claim and report.claim.data, "caveats": report.caveats, "files": written}
+    claims = [claim.data for claim in report.claims]
+    about |= {"claim": claims[0] if claims else None, "claims": claims, "caveats": report.caveats, "files": written}
     write_json(folder / "tables.json", {**about, "tables": [table.to_json() for table in tables]})
 
 
@@ -184,10 +187,10 @@ def _html(report: Report, folder: Path, colour_of: Mapping[str, str]) -> str:
 def _markdown(report: Report) -> str:
     """The report as GitHub's Markdown, with links to its figures: a summary, then an appendix with everything else."""
     main, appendix = [f"# {markdown(report.title)}"], ["# Appendix"]
-    if report.claim:
-        claim = report.claim
+    for claim in report.claims:
         main += [f"**Claim: {markdown(claim.text)}**", f"**{claim.verdict.capitalize()}.** {markdown(claim.meaning)}"]
-        appendix += ["## Claim", _bullets([claim.tested, *claim.reasons])]
+        heading = "## Claim" if len(report.claims) == 1 else f"## Claim: {markdown(claim.text)}"
+        appendix += [heading, _bullets([claim.tested, *claim.reasons])]
     main += [f"**{markdown(model)}**\n\n{_bullets(sentences)}" for model, sentences in report.findings.items()]
     main += [_item(report.overview)] if report.overview else []
     main += [_bullets(report.unigram_notes)] if report.unigram_notes else []

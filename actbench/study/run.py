@@ -86,7 +86,7 @@ def report_study(graph: Graph, say: Say) -> tuple[Path | None, int]:
     say(f"writing {report}")
     missing = sum(node.best is None for node in graph.nodes) + len(known) - len(begun)
     statements = _statements(graph, finished)
-    text = StudyText(study.title, study.about, study.claim, study.comparisons, statements, missing, study.margin)
+    text = StudyText(study.title, study.about, study.all_claims, study.comparisons, statements, missing, study.margin)
     fits = None
     if study.approximation is not None:
         from actbench.analysis.approximation import stored_fits
@@ -107,7 +107,7 @@ def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[S
         recorded = Record.model_validate_json(path.read_bytes()).statements
     except FileNotFoundError:
         recorded = ()
-        if not record or (study.claim is None and not study.comparisons):
+        if not record or not (study.all_claims or study.comparisons):
             return ()
     except (OSError, ValidationError) as error:
         why = error.errors()[0]["msg"] if isinstance(error, ValidationError) else error
@@ -118,6 +118,7 @@ def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[S
         finished=finished,
         baseline=study.baseline,
         claim=study.claim,
+        claims=study.claims,
         comparisons=study.comparisons,
     )
     if recorded and recorded[-1].parts() == now.parts():

@@ -64,6 +64,8 @@ class Study(Section):
     """its introduction"""
     claim: Claim | None = None
     """the hypothesis, stated before the runs; needs six seeds per side"""
+    claims: Several[Claim] = ()
+    """several hypotheses, in place of `claim`; each is tested on its own and gets its verdict"""
     baseline: str = "gelu"
     """the activation that the others are compared with, or a label as the report shows it"""
     comparisons: Several[PlannedComparison] = ()
@@ -74,6 +76,11 @@ class Study(Section):
     """[fits of smooth functions](runs.md#looking-into-models) by small networks"""
     experiments: Annotated[list[Experiment], Field(min_length=1)]
     """the runs to make"""
+
+    @property
+    def all_claims(self) -> tuple[Claim, ...]:
+        """The claims under either key."""
+        return self.claims if self.claim is None else (self.claim, *self.claims)
 
     @property
     def chosen(self) -> tuple[str, ...]:
@@ -126,7 +133,11 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
                 yield f"approximation.{problem.where.removeprefix('--')}", problem.message, problem.hint
     if models:
         yield from _comparison_problems(study, models)
-        yield from _claim_problems(study, models, recipes)
+        yield from _conflicting_claims(study)
+        if study.claim is not None:
+            yield from _claim_problems(study.claim, "claim", study, models, recipes)
+        for i, claim in enumerate(study.claims):
+            yield from _claim_problems(claim, f"claims.{i}", study, models, recipes)
 
 
 def _seeds_of(label: str, model: Seeds) -> set[int]:
@@ -184,23 +195,32 @@ def _comparison_problems(study: Study, models: Mapping[str, Seeds]) -> Problems:
             yield key, "duplicate comparison", "leave one of them out"
 
 
-def _claim_problems(study: Study, models: Mapping[str, Seeds], recipes: Sequence[Sequence[Recipe]]) -> Problems:
+def _conflicting_claims(study: Study) -> Problems:
+    """Finds claims under both keys, and claims about the same comparison, which would get two chances."""
+    if study.claim is not None and study.claims:
+        yield "claims", "the study has both 'claim' and 'claims'", "list them all under 'claims', with 'claim: null'"
+    for (i, first), (j, second) in itertools.combinations(enumerate(study.claims), 2):
+        share_a_model = first.model == second.model or None in (first.model, second.model)
+        if share_a_model and (first.activation, first.task) == (second.activation, second.task):
+            yield f"claims.{j}", f"claims.{i} is about the same comparison", "leave one of them out"
+
+
+def _claim_problems(
+    claim: Claim, key: str, study: Study, models: Mapping[str, Seeds], recipes: Sequence[Sequence[Recipe]]
+) -> Problems:
     """Finds activations, models and tasks in the claim that no run has, and models with too few pairs to judge it."""
-    claim = study.claim
-    if claim is None:
-        return
     claimed = {name: seeds for name, model in models.items() if (seeds := _seeds_of(claim.activation, model))}
     if not claimed:
         message = f"no run has the claim's activation, '{claim.activation}'"
-        yield "claim.activation", message, _nearest_activation(claim.activation, models)
+        yield f"{key}.activation", message, _nearest_activation(claim.activation, models)
     if claim.model is not None and claim.model not in models:
-        yield "claim.model", f"no run has the claim's model, '{claim.model}'", nearest(claim.model, sorted(models))
+        yield f"{key}.model", f"no run has the claim's model, '{claim.model}'", nearest(claim.model, sorted(models))
     if claim.activation == study.baseline:
-        yield "claim.activation", f"'{claim.activation}' is the baseline itself", ""
+        yield f"{key}.activation", f"'{claim.activation}' is the baseline itself", ""
     without = [name for name in models if name not in claimed]
     if claimed and without and claim.model is None:
         message = f"the claim is about all models, and {without[0]} has no {claim.activation}"
-        yield "claim", message, "name its model in claim.model"
+        yield key, message, f"name its model in {key}.model"
     pairs = {
         name: len(seeds & _seeds_of(study.baseline, models[name]))
         for name, seeds in claimed.items()
@@ -209,7 +229,7 @@ def _claim_problems(study: Study, models: Mapping[str, Seeds], recipes: Sequence
     fewest = min(pairs, key=lambda name: pairs[name], default="")
     if fewest and pairs[fewest] < ENOUGH_PAIRS:
         message = f"a claim needs {ENOUGH_PAIRS} pre-training seeds to be judged, and {fewest} has {pairs[fewest]}"
-        yield "claim", f"{message}, with the baseline's among them", "leave the claim out or add seeds"
+        yield key, f"{message}, with the baseline's among them", "leave the claim out or add seeds"
     tasks = {
         task
         for experiment, experiment_recipes in zip(study.experiments, recipes, strict=True)
@@ -219,4 +239,4 @@ def _claim_problems(study: Study, models: Mapping[str, Seeds], recipes: Sequence
     }
     if claim.task is not None and claim.task not in tasks:
         message = f"no run is fine-tuned or scored on the claim's task, '{claim.task}'"
-        yield "claim.task", message, nearest(claim.task, sorted(tasks))
+        yield f"{key}.task", message, nearest(claim.task, sorted(tasks))

@@ -131,6 +131,27 @@ def test_each_late_change_is_reported():
     ]
     spelled_out = {**RAF, "direction": "lower"}
     same = [stated(0, claim=RAF, comparisons=two), stated(5, claim=spelled_out, comparisons=two[::-1])]
-    assert preregistration(same).startswith("Stated on 2026-03-01, before") and late_changes(same) == []
+    assert preregistration(Claim(**RAF), same).startswith("Stated on 2026-03-01, before") and late_changes(same) == []
     runs_removed = [stated(0, claim=RAF), stated(4, claim=HIGHER), stated(0, claim=RAF)]
-    assert preregistration(changed) == preregistration(runs_removed) == preregistration([]) == ""
+    assert {preregistration(Claim(**RAF), statements) for statements in (changed, runs_removed, [])} == {""}
+
+
+def test_each_of_several_claims_has_its_own_family_date_and_verdict(tmp_path):
+    source = tmp_path / "source"
+    losses = {"gelu": [4.0] * 6, "mish": [4.0 + noise for noise in NOISE]}
+    losses |= {name: [mean + noise for noise in NOISE] for name, mean in (("raf", 3.9), ("relu", 4.1), ("silu", 3.9))}
+    runs = fake_runs.over_seeds(source, losses, steps=20)
+    raf, relu, silu = ({"text": f"{name} is better.", "activation": name} for name in ("raf", "relu", "silu"))
+    run_study(graph_of(runs, tmp_path, claims=[raf, relu]), CopyingLauncher(source, tmp_path), print)
+    report_study(graph_of(runs, tmp_path, claims=[raf, relu, silu]), print)
+
+    data = json.loads((tmp_path / "mine" / "tables.json").read_text("utf-8"))
+    assert [claim["verdict"] for claim in data["claims"]] == ["supported", "refuted", "supported"]
+    assert data["claim"] == data["claims"][0]
+    alone = stats.ttest_1samp(-0.1 + np.array(NOISE), 0).pvalue
+    early, _, late = (claim["findings"][0]["p_value"] for claim in data["claims"])
+    assert (early, late) == pytest.approx((alone, 2 * alone))  # the late one is corrected together with mish
+    assert data["caveats"][0] == "The claims were changed after 30 of the study's runs were finished."
+    for file in ("report.md", "report.html"):
+        text = (tmp_path / "mine" / file).read_text("utf-8")
+        assert (text.count("Stated on"), text.count("This claim was not stated before")) == (2, 1)

@@ -65,7 +65,7 @@ def test_a_claim_is_a_family_of_its_own_only_if_it_was_stated_before_the_runs(tm
     runs = fake_runs.over_seeds(tmp_path, {"gelu": [4.0] * 6, "raf": losses(-0.012, 0.01), "relu": losses(0, 0.02)})
     claim = Claim(text="RAF is better.", activation="raf")
     statement = Statement(time=datetime.now(UTC), finished=finished, baseline="gelu", claim=claim)
-    family = compare(runs, "gelu", is_claimed=StudyText("", "", claim, statements=(statement,)).is_claimed)
+    family = compare(runs, "gelu", claim_of=StudyText("", "", (claim,), statements=(statement,)).claim_of)
     judged, (finding,) = judge(claim, family)
     assert (judged, finding.difference.tests) == (verdict, tests)
     assert (finding.difference.interval[1] < 0) == (verdict == "supported")

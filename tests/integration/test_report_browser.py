@@ -57,7 +57,7 @@ def report(tmp_path_factory, runs):
     """A report of them, with a claim."""
     folder = tmp_path_factory.mktemp("report")
     claim = Claim(text=f"RAF is better. {HOSTILE}", activation="raf", model="bert-nano")
-    write_report(folder, StudyText(f"Activations {HOSTILE}", f"About. {HOSTILE}", claim), runs, "gelu")
+    write_report(folder, StudyText(f"Activations {HOSTILE}", f"About. {HOSTILE}", (claim,)), runs, "gelu")
     return folder / "report.html"
 
 

@@ -24,7 +24,7 @@ from support import fake_runs
 from support.paths import TESTS
 
 PARTS = ["Losses", "Tasks and texts", "Learned activations", "Speed and memory", "Runs, data and environment"]
-TEXT = StudyText("A <b>bold</b> title\x1b", "<script>alert(1)</script>\n\nA & B", Claim(text="t", activation="raf"))
+TEXT = StudyText("A <b>bold</b> title\x1b", "<script>alert(1)</script>\n\nA & B", (Claim(text="t", activation="raf"),))
 
 
 @pytest.fixture(scope="module")

@@ -90,6 +90,13 @@ def test_a_claim_that_the_runs_cannot_judge_is_refused(problems):
         assert expected in problems(*experiments, claim={"text": "A claim.", "activation": "raf", **claim})
 
 
+def test_each_of_several_claims_is_checked(problems):
+    raf = {"text": "A claim.", "activation": "raf"}
+    assert "claims.1.activation" in problems(SIX, claims=[raf, {**raf, "activation": "ralf"}])
+    assert "claims.0 is about the same comparison" in problems(SIX, claims=[raf, {**raf, "margin": 0.1}])
+    assert "both 'claim' and 'claims'" in problems(SIX, claim=raf, claims=[raf])
+
+
 def test_a_comparison_without_runs_or_purpose_is_refused(problems):
     for pairs, expected in (
         ([("raf", "mish")], "comparisons.0.against: no run has the activation to compare"),
