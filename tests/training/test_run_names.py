@@ -1,0 +1,83 @@
+"""The names of runs never change: a stored run is found again by its name. run_names.yaml pins them.
+
+A name leaves out the keys that are at their default, so the defaults are pinned too. With another default, another
+training would get the old name.
+"""
+
+import json
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import yaml
+
+from actbench.activations import get
+from actbench.activations.options import options_model
+from actbench.config import FinetuneSettings, SquadSettings, load_recipe
+from actbench.store.index import flat
+from actbench.training.finetuning.plan import FinetunePlan
+from actbench.training.plan import folder_of
+
+PINNED = yaml.safe_load(Path(__file__).with_name("run_names.yaml").read_text(encoding="utf-8"))
+SETTINGS = {"sst2": FinetuneSettings, "squad": SquadSettings}
+OWN_FILE = "def cube(x):\n    return x**3\n"
+SHORTEST_RECIPE = {"name": "r", "corpus": {"source": "builtin"}, "batch": {}, "budget": {"steps": 1}}
+
+
+def pretraining_name(arguments, runs):
+    """`arguments` are a shipped recipe and its overrides. The tokens are only a fixed hash."""
+    name, *overrides = arguments.split()
+    recipe = load_recipe(Path(name), overrides)
+    tokens = SimpleNamespace(hash="tokens", facts={})
+    set_facts = {set_name: {"hash": set_name} for set_name in recipe.validation.sets}
+    return folder_of(recipe, runs, tokens, set_facts).name
+
+
+def finetuning_name(arguments, runs):
+    """`arguments` are a task, "gelu" or "raf" for the parent's activation, and settings."""
+    task, activation, *overrides = arguments.split()
+    settings = {}
+    for override in overrides:
+        key, value = override.split("=")
+        settings[key] = yaml.safe_load(value)
+    parent = SimpleNamespace(id=activation, manifest={"files": {"model.safetensors": "weights"}})
+    splits = {"train": {"examples_sha256": "train"}, "dev": {"examples_sha256": "dev"}}
+    data = SimpleNamespace(task=SimpleNamespace(name=task), facts={"splits": splits})
+    plan = FinetunePlan(parent, data, SETTINGS[task](**settings), 1, runs, coefficients_learn=activation == "raf")
+    return plan.folder.name
+
+
+def defaults(subject, write):
+    """The defaults of a model family's recipe, of a task's settings, or of an activation's options, by dotted key."""
+    if subject in SETTINGS:
+        return SETTINGS[subject]().model_dump(mode="json")
+    if subject not in ("bert", "gpt"):
+        options = {key: field.default for key, field in options_model(get(subject)).model_fields.items()}
+        return json.loads(json.dumps(options, default=str))
+    model = {"family": subject, "n_layers": 2, "d_model": 64, "n_heads": 2}
+    if subject == "bert":
+        sections = {"model": model | {"d_ff": 256}, "tokenizer": {"kind": "wordpiece"}}
+    else:
+        sections = {"model": model | {"moe": {"experts": 4, "top_k": 1, "d_expert": 64}}, "tokenizer": {}}
+    path = write(json.dumps(SHORTEST_RECIPE | sections))
+    values = dict(flat(load_recipe(path).model_dump(mode="json")))
+    return json.loads(json.dumps(values))
+
+
+@pytest.mark.parametrize("arguments", PINNED["pretraining"])
+def test_a_pretraining_run_keeps_its_name(arguments, tmp_path, write):
+    write(OWN_FILE, "own.py")
+    assert pretraining_name(arguments, tmp_path) == PINNED["pretraining"][arguments]
+
+
+@pytest.mark.parametrize("arguments", PINNED["finetuning"])
+def test_a_finetuning_run_keeps_its_name(arguments, tmp_path):
+    assert finetuning_name(arguments, tmp_path) == PINNED["finetuning"][arguments]
+
+
+@pytest.mark.parametrize("subject", PINNED["defaults"])
+def test_a_default_keeps_its_value(subject, write):
+    """A new key is no change."""
+    pinned = PINNED["defaults"][subject]
+    current = defaults(subject, write)
+    assert {key: current[key] for key in pinned} == pinned
