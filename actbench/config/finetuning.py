@@ -33,7 +33,9 @@ WITHOUT_COEFFICIENTS: Mapping[str, str] = {
     "bitfit+activation": "bitfit",
 }
 RANDOM_BIAS, EXAMPLE = re.compile(r"random-bias:([1-9][0-9]{0,17})"), "random-bias:117"  # as in RAFT's code
-COEFFICIENT_SETTINGS = ("activation_lr", "activation_weight_decay")  # settings that matter where coefficients learn
+SWAP_SETTINGS = ("activation_whiten", "activation_clip_apart")  # on by default where the activation was swapped in
+COEFFICIENT_SETTINGS = ("activation_lr", "activation_weight_decay", *SWAP_SETTINGS)  # matter where coefficients learn
+WHITENED_LR = 1e-3  # the default rate of whitened coefficients
 UNCLIPPED = {"clip_norm": None}  # the value for runs whose record lacks this setting
 
 
@@ -79,7 +81,13 @@ class FinetuneSettings(Section):
     lr: PositiveFloat = 5e-5
     """peak learning rate of the weights"""
     activation_lr: PositiveFloat | None = None
-    """of the activations' coefficients; null: `lr` times the activation's own multiplier, mostly 1"""
+    """of the activations' coefficients; null: 1e-3 if they are whitened, else `lr` times the activation's own
+    multiplier, mostly 1"""
+    activation_whiten: bool | None = None
+    """trains the coefficients in [whitened coordinates](recipes.md#whitening-and-clipping-apart); null: if the
+    activation was swapped into a trained model"""
+    activation_clip_apart: bool | None = None
+    """clips their gradient by its own norm, apart from the weights'; null: if the activation was swapped in"""
     weight_decay: NonNegativeFloat = 0.1
     """of matrices"""
     activation_weight_decay: NonNegativeFloat | None = None
@@ -88,6 +96,10 @@ class FinetuneSettings(Section):
     """share of the steps; a linear decay follows"""
     clip_norm: PositiveFloat | None = 1.0
     """limit of the gradient's norm, as in BERT's code, RAFT's and Hugging Face's Trainer; null: none"""
+    eps: PositiveFloat = 1e-8
+    """of AdamW; RAFT's code has 1e-6"""
+    eps_before_bias_correction: bool = False
+    """adds `eps` before Adam's bias correction, as RAFT's code does; early steps are then smaller"""
     patience: Positive | None = 10
     """stops after this many epochs with no better score on the selection set; null: never"""
     precision: Literal["auto", "fp32", "bf16"] = "auto"
@@ -98,6 +110,24 @@ class FinetuneSettings(Section):
     """logs into each run's folder. Trackio is unsupported: it allows one run per process"""
     checkpoint_activations: bool = False
     """recomputes each block in the backward pass: less memory, more time, identical results"""
+
+    @property
+    def switched_off(self) -> set[str]:
+        """The SWAP_SETTINGS that are off. A run's name and record leave them out, like those of runs without them."""
+        return {name for name in SWAP_SETTINGS if not getattr(self, name)}
+
+
+def with_swap_defaults(settings: S, *, swapped: bool, coefficients_learn: bool) -> S:
+    """Decides the SWAP_SETTINGS, and the rate of whitened coefficients. A setting that would do nothing is off."""
+    whiten = swapped if settings.activation_whiten is None else settings.activation_whiten
+    clip_apart = swapped if settings.activation_clip_apart is None else settings.activation_clip_apart
+    changes: dict[str, Any] = {
+        "activation_whiten": whiten and coefficients_learn,
+        "activation_clip_apart": clip_apart and coefficients_learn and settings.clip_norm is not None,
+    }
+    if changes["activation_whiten"] and settings.activation_lr is None:
+        changes["activation_lr"] = WHITENED_LR
+    return settings.model_copy(update=changes)
 
 
 class SquadSettings(FinetuneSettings):
@@ -147,6 +177,7 @@ class FinetuneGrid(Section):
     activation_weight_decay: Values[NonNegativeFloat] = None
     warmup_fraction: Values[Fraction] = None
     clip_norm: Values[PositiveFloat] = None
+    eps: Values[PositiveFloat] = None
     patience: Values[Positive] = None
 
     @property

@@ -98,6 +98,10 @@ class ActivationOptimizer(Section):
     """the coefficients are not trained"""
     unfreeze_after: Positive | None = None
     """steps for which they stay frozen"""
+    whiten: bool = False
+    """trains them in [whitened coordinates](#whitening-and-clipping-apart); on by default after a swap"""
+    clip_apart: bool = False
+    """clips their gradient by its own norm, apart from the weights'; on by default after a swap"""
 
     @model_validator(mode="after")
     def _no_contradiction(self) -> ActivationOptimizer:
@@ -143,6 +147,8 @@ class OptimizerSection(Section):
     """of AdamW"""
     eps: PositiveFloat = 1e-8
     """of AdamW"""
+    eps_before_bias_correction: bool = False
+    """adds `eps` before Adam's bias correction, as the AdamW of `transformers` 4 does; early steps are then smaller"""
     weight_decay: NonNegativeFloat = 0.01
     """of matrices"""
     clip_norm: PositiveFloat | None = 1.0

@@ -14,6 +14,7 @@ import torch
 from lightning.fabric import Fabric
 from torch import Tensor, nn
 
+from actbench.activations.whitening import whiten_gradients, whitened_step
 from actbench.config import Recipe
 from actbench.data.tokens.batches import Batch
 from actbench.errors import ActbenchError, BadInput, Interrupted, Problem, RunFailed, say
@@ -24,9 +25,10 @@ from actbench.store import Run, RunWriter
 from actbench.store.atomic import write_json
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, gradients
+from actbench.training.coefficients import clipped_together, measure_whitening
 from actbench.training.divergence import watch_finite
 from actbench.training.loggers import Logger, enabled_loggers, log_row, open_loggers
-from actbench.training.optimizer import make_optimizer, set_learning_rates, unfreeze
+from actbench.training.optimizer import make_optimizer, set_eps, set_learning_rates, unfreeze
 from actbench.training.runtime.distributed import (
     World,
     abandon_sharded_passes,
@@ -109,6 +111,7 @@ class Loop(ABC):
             module.to(fabric.device)
         self.wrapped = fabric.setup_module(module, move_to_device=False)
         self.optimizer = module.configure_optimizers()
+        self.clipped = clipped_together(self.model, self.recipe.optimizer)
         # The weights whose gradients are sparse, which AdamW does not take. Only fine-tuning has one.
         self.sparse = [part.weight for part in self.model.modules() if isinstance(part, nn.Embedding) and part.sparse]
         self.step, self.seconds = 0, 0.0  # of training, without validation
@@ -185,15 +188,19 @@ class Loop(ABC):
             unfreeze(optimizer, self.step)
             # The rate is that of the middle of the step, so that neither the first nor the last step has rate zero.
             set_learning_rates(optimizer, recipe.schedule, self.progress + (0.5 / total_steps if total_steps else 0.0))
+            set_eps(optimizer, recipe.optimizer, self.step)
 
             batches = self.fabric.to_device(self.micro_batches(self.step))
+            measure_whitening(self.model, optimizer, self.step, batches[0], self._loss, self.world)
             self.compiled_if_possible(partial(self.forward_backward, batches))
             may_validate = total_steps in (None, self.step + 1) or (self.step + 1) % recipe.validation.every_steps == 0
             coefficient_gradients = gradients(self.model) if may_validate else {}
-            grad_norm = clip_gradients(self.model, recipe.optimizer.clip_norm or float("inf"))
-            if not grad_norm.isfinite():
+            whiten_gradients(optimizer)
+            grad_norms = [clip_gradients(part, recipe.optimizer.clip_norm or float("inf")) for part in self.clipped]
+            if not all(norm.isfinite() for norm in grad_norms):
                 self._fail_step(batches)
-            optimizer.step()
+            with whitened_step(optimizer):
+                optimizer.step()
             optimizer.zero_grad()
             self.step += 1
 
@@ -202,7 +209,7 @@ class Loop(ABC):
             self.seconds += seconds[0]
             self.start_up += seconds[0] if self.step == first_step else 0.0
             if self._due(recipe.logging.every_steps):
-                self.log(grad_norm)
+                self.log(grad_norms[0])
             if self._due(recipe.validation.every_steps):
                 self.pending_validation = coefficient_gradients
             if self.hardware != self.recorded_hardware:
@@ -212,6 +219,10 @@ class Loop(ABC):
             self._validate_if_pending(stop)
             if self.saves_regularly and self._due(recipe.checkpoint.every_steps):
                 self.save()
+
+    def _loss(self, batch: Batch) -> Tensor:
+        with self.fabric.autocast():
+            return self.module.compute_loss(self.model, batch)
 
     def forward_backward(self, batches: Sequence[Batch]) -> None:
         """Accumulates the gradients of the micro-batches of this step."""

@@ -7,6 +7,7 @@ import torch
 from torch import nn
 
 from actbench.activations import Activation
+from actbench.activations.whitening import WHITENING
 from actbench.config.placement import coefficient_settings, format_slots, recipe_slot
 from actbench.config.schema import ActivationOptimizer, OptimizerSection, ScheduleSection
 from actbench.nn.build import activation_parameters, activation_slots
@@ -19,6 +20,7 @@ def make_optimizer(model: nn.Module, section: OptimizerSection) -> torch.optim.A
     Coefficients with equal settings share a group, named "activation" or with its slots. Frozen ones are in no group.
     Each group has its peak rate as "peak_lr", its schedule as "schedule", and as "unfreeze_after" the number of steps
     for which `unfreeze` keeps it frozen. If the section asks for Muon, the blocks' matrices are a group of their own.
+    So are the whitened coefficients of each "slot"; `measure_whitening` gives them their matrix.
     """
     coefficients = activation_parameters(model)
     trained = [p for p in model.parameters() if p.requires_grad and p not in coefficients]
@@ -51,14 +53,21 @@ def _activation_groups(model: nn.Module, section: OptimizerSection) -> list[dict
     settings = coefficient_settings(section, list(dict.fromkeys(map(recipe_slot, activations))))
     learnable: dict[str, list[nn.Parameter]] = {}
     slots_by_settings: dict[tuple[Any, ...], list[str]] = {}
+    whitened = []
     for slot, activation in activations.items():
         setting = settings[recipe_slot(slot)]
         learnable[slot] = [p for p in activation.parameters() if p.requires_grad]
         if setting.frozen or setting.unfreeze_after:
             activation.requires_grad_(False)
-        if learnable[slot] and not setting.frozen:
-            slots_by_settings.setdefault(_resolved(activation, setting, section), []).append(slot)
-    return [
+        if setting.frozen or not learnable[slot]:
+            continue
+        resolved = _resolved(activation, setting, section)
+        if setting.whiten:
+            group = _group(f"activation of {format_slots([slot])}", learnable[slot], *resolved)
+            whitened.append(group | {"slot": slot, WHITENING: None})
+        else:
+            slots_by_settings.setdefault(resolved, []).append(slot)
+    shared = [
         _group(
             "activation" if len(slots_by_settings) == 1 else f"activation of {format_slots(slots)}",
             [parameter for slot in slots for parameter in learnable[slot]],
@@ -66,6 +75,7 @@ def _activation_groups(model: nn.Module, section: OptimizerSection) -> list[dict
         )
         for resolved, slots in slots_by_settings.items()
     ]
+    return [*shared, *whitened]
 
 
 def _resolved(activation: Activation, setting: ActivationOptimizer, section: OptimizerSection) -> tuple[Any, ...]:
@@ -99,6 +109,18 @@ def set_learning_rates(optimizer: torch.optim.Optimizer, section: ScheduleSectio
     """Sets each group's rate for `progress`, the fraction of the budget that is used up."""
     for group in optimizer.param_groups:
         group["lr"] = group["peak_lr"] * _rate(section, progress, decays=group["schedule"] != "constant")
+
+
+def set_eps(optimizer: torch.optim.Optimizer, section: OptimizerSection, step: int) -> None:
+    """Makes torch's AdamW add eps before the bias correction in the step with this index, if the section asks for it.
+
+    torch divides by sqrt(v / c) + eps, where c = 1 - beta2^t. The other way divides by (sqrt(v) + eps) / sqrt(c), which
+    is the same with eps / sqrt(c) for eps.
+    """
+    if section.eps_before_bias_correction:
+        for group in optimizer.param_groups:
+            t = max(1, step + 1 - (group["unfreeze_after"] or 0))
+            group["eps"] = section.eps / math.sqrt(1 - section.betas[1] ** t)
 
 
 def _rate(section: ScheduleSection, progress: float, *, decays: bool) -> float:

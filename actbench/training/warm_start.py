@@ -7,9 +7,18 @@ from typing import Any
 
 import torch
 
+from actbench.activations import has_coefficients
 from actbench.config import Recipe
 from actbench.config.model import ActivationSpec
-from actbench.config.placement import POOLER, as_recorded, format_slots, is_scaled, placement, recipe_slot
+from actbench.config.placement import (
+    POOLER,
+    as_recorded,
+    coefficient_settings,
+    format_slots,
+    is_scaled,
+    placement,
+    recipe_slot,
+)
 from actbench.config.resolve import apply_overrides, read_chain, recipe_from
 from actbench.config.scale import with_inherited_scales
 from actbench.config.yaml_source import Source
@@ -27,7 +36,6 @@ CHANGEABLE = ("activation", "activation_overrides", "dropout", "mask_fraction")
 EMBEDDINGS = ("tokens.weight", "positions.weight", "head.decoder.weight", "head.decoder.bias")
 MAY_FORGET = "warning: a published model may forget what it knows"
 HIGHEST_LR = 3e-4  # for a published model, without a warning
-HIGHEST_RAF_LR = 1e-5  # its inputs reach -60, where a step of 5e-5 in the coefficient of x^5 moves a RAF by 1.3
 
 
 def find_start(reference: str, runs: Path, say: Say) -> Run:
@@ -92,7 +100,8 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say)
     if problems:
         raise BadInput(problems)
     if parent.imported:
-        _warn_of_rates(recipe, say)
+        if recipe.optimizer.lr > HIGHEST_LR:
+            say(f"{MAY_FORGET} at a learning rate of {recipe.optimizer.lr:g} (--set optimizer.lr=5e-5)")
         if recipe.batch.length > (length := parent.info["origin"].get("length", recipe.batch.length)):
             say(f"warning: {parent.id} was trained to attend to {length} tokens, and now attends to more")
     if recipe.corpus == before.corpus and recipe.seed == before.seed:
@@ -102,22 +111,31 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say)
         say(f"warning: {parent.id} was trained on a part of the text that is now held out ({hint})")
     if slots := [slot for slot, spec in _swapped(recipe, before).items() if not (fits_raf and _fits(slot, spec))]:
         say(f"warning: {parent.id} was trained with another activation in {format_slots(slots)}: it must recover first")
-    return recipe
+    swapped = placement(recipe.model) if has_swapped_activation(parent) else _swapped(recipe, before)
+    return _with_swap_defaults(recipe, swapped)
 
 
-def _warn_of_rates(recipe: Recipe, say: Say) -> None:
-    lr, coefficients = recipe.optimizer.lr, recipe.optimizer.activation
-    if lr > HIGHEST_LR:
-        say(f"{MAY_FORGET} at a learning rate of {lr:g} (--set optimizer.lr=5e-5)")
-    if not coefficients.frozen:
-        rate = coefficients.lr or lr * (coefficients.lr_multiplier or 1)
-        warn_of_raf_rate(recipe, rate, "optimizer.activation.lr", say)
+def has_swapped_activation(run: Run) -> bool:
+    """Whether an activation was swapped into a pre-trained run's model: on import, or in training it further.
+
+    The second shows in the run's whitened coefficients. Its ancestors are not asked, because they may be gone.
+    """
+    if run.imported:
+        return run.summary.get("swap") is not None
+    return run.recipe.start is not None and run.recipe.optimizer.activation.whiten
 
 
-def warn_of_raf_rate(recipe: Recipe, rate: float, key: str, say: Say) -> None:
-    """Warns where a RAF in a published model would learn too fast at the `rate`, which `key` sets."""
-    if rate > HIGHEST_RAF_LR and _has_raf(recipe):
-        say(f"{MAY_FORGET} where raf learns at {rate:g} (--set {key}=1e-6)")
+def _with_swap_defaults(recipe: Recipe, swapped: Iterable[str]) -> Recipe:
+    """Whitens and clips apart if coefficients learn in one of the `swapped` slots, unless the recipe says otherwise."""
+    optimizer, placed = recipe.optimizer, placement(recipe.model)
+    settings = coefficient_settings(optimizer, list(placed))
+    trained = [placed[slot] for slot in swapped if slot != POOLER and not settings[slot].frozen]
+    if not any(has_coefficients(spec.name, spec.options) for spec in trained):
+        return recipe
+    defaults = {"whiten": True, "clip_apart": optimizer.clip_norm is not None}
+    changes = {key: value for key, value in defaults.items() if key not in optimizer.activation.model_fields_set}
+    optimizer = optimizer.model_copy(update={"activation": optimizer.activation.model_copy(update=changes)})
+    return recipe.model_copy(update={"optimizer": optimizer})
 
 
 def _has_raf(recipe: Recipe) -> bool:

@@ -185,3 +185,8 @@ def test_a_run_is_trained_again_only_if_it_lacks_the_weights_asked_for(encoder, 
     shutil.rmtree(first.folder)
     assert finetuned(encoder, tmp_path, tune="head", keep_weights=True) == second
     assert finetuned(encoder, tmp_path, keep_weights=True) == finetuned(encoder, tmp_path)
+
+
+def test_eps_and_the_place_where_it_is_added_reach_the_optimiser(encoder, tmp_path):
+    choices = ({}, {"eps": 1e-4}, {"eps": 1e-4, "eps_before_bias_correction": True})
+    assert len({finetuned(encoder, tmp_path, **choice).metrics()[0]["loss"] for choice in choices}) == 3

@@ -10,7 +10,7 @@ from actbench.config.schema import ActivationOptimizer, OptimizerSection, Schedu
 from actbench.nn.bert import BertClassifier
 from actbench.nn.build import activation_slots, build
 from actbench.nn.heads import Classifier
-from actbench.training.optimizer import make_optimizer, set_learning_rates, unfreeze
+from actbench.training.optimizer import make_optimizer, set_eps, set_learning_rates, unfreeze
 from support.faults import refusal
 from support.model_sections import LENGTH, VOCABULARY, act, bert_section, ids
 from support.pretraining import plan_run
@@ -154,3 +154,18 @@ def test_settings_for_the_poolers_coefficients_are_warned_of(tiny_recipe):
     model = {"activation_overrides": [{"slot": "pooler", "name": "raf"}]}
     plan_run(tiny_recipe(model=model, optimizer={"activation_overrides": overrides}), say=(said := []).append)
     assert "of the pooler have no effect" in said[0]
+
+
+def test_eps_can_be_added_before_the_bias_correction():
+    """The expected steps are those at the end of section 2 of Kingma & Ba 2015."""
+    settings = OptimizerSection(lr=0.1, eps=1e-6, eps_before_bias_correction=True, weight_decay=0.0)
+    model = torch.nn.Linear(1, 1, bias=False)
+    optimizer, (beta1, beta2) = make_optimizer(model, settings), settings.betas
+    expected, mean, square = model.weight.item(), 0.0, 0.0
+    for t, gradient in enumerate([1e-5, -3e-6, 2e-6], start=1):
+        model.weight.grad = torch.full((1, 1), gradient)
+        set_eps(optimizer, settings, t - 1)
+        optimizer.step()
+        mean, square = beta1 * mean + (1 - beta1) * gradient, beta2 * square + (1 - beta2) * gradient**2
+        expected -= 0.1 * (1 - beta2**t) ** 0.5 / (1 - beta1**t) * mean / (square**0.5 + 1e-6)
+        assert model.weight.item() == pytest.approx(expected, abs=1e-6)

@@ -48,10 +48,9 @@ def test_what_would_ruin_a_pretrained_checkpoint_is_warned_of(parent, tiny_recip
         return "".join(message for message in messages if message.startswith("warning"))
 
     assert "--set optimizer.lr=5e-5" in warnings("optimizer.lr=2e-3")
-    assert "--set optimizer.activation.lr=1e-6" in warnings(RAF)
     assert "layers 0-1" in warnings("model.activation.name=tanh")
     assert "layers 0-1" in warnings(RAF, "model.activation.init=tanh")
-    assert warnings() == warnings("optimizer.activation.lr=1e-6", RAF) == ""
+    assert warnings() == warnings(RAF) == ""
 
 
 def test_the_parents_order_of_batches_and_its_training_text_in_validation_are_warned_of(decoder, tiny_recipe):

@@ -16,7 +16,6 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from actbench.config import Recipe, schema
-from actbench.config.finetuning import trained_kinds
 from actbench.data.tasks.encoding import EncodedExamples, batches, epoch_order, longest_first
 from actbench.data.tokens.batches import Batch
 from actbench.errors import BadInput, RunFailed, Say
@@ -38,7 +37,6 @@ from actbench.training.runtime.distributed import fabric_on
 from actbench.training.runtime.hardware import Hardware, choose, compile_for_any_shape, reset_compiler, warm_up_compiler
 from actbench.training.runtime.memory import return_freed_memory
 from actbench.training.runtime.signals import Stop
-from actbench.training.warm_start import warn_of_raf_rate
 
 # The minimum steps and model width at which compiling pays off.
 COMPILED_STEPS, COMPILED_WIDTH = 500, 256
@@ -69,8 +67,6 @@ def _warn(plan: FinetunePlan, say: Say) -> None:
     check_activations(recipe_of(plan.parent), say)
     if "length" in settings.model_fields_set and settings.length > length:
         say(f"warning: length is {length}, not {settings.length}: {plan.parent.id} was pre-trained with no more")
-    if plan.parent.imported and "activation" in trained_kinds(settings.tune):
-        warn_of_raf_rate(plan.parent.recipe, settings.activation_lr or settings.lr, "activation_lr", say)
     examples = next(iter(plan.data.evaluation.values()))  # the same for every seed
     if plan.data.task.name == "squad" and (unanswerable := sum(not question.answers for question in examples)):
         say(f"warning: {unanswerable:,} development questions have no answer and score 0 (SQuAD 2.0 is --version 2.0)")
@@ -138,6 +134,7 @@ class Finetuning(Loop):
     def describe(self) -> None:
         (self.writer.folder / WEIGHTS).unlink(missing_ok=True)
         plan, parent, encoder = self.plan, self.plan.parent, self.model.encoder
+        unrecorded = {"logger", "checkpoint_activations", *plan.settings.switched_off}
         self.writer.describe(
             {
                 "kind": "finetune",
@@ -145,7 +142,7 @@ class Finetuning(Loop):
                 **{key: parent.info[key] for key in ("recipe", "code", "model")},
                 "encoder": {"vocabulary_size": encoder.tokens.num_embeddings, "length": encoder.length},
                 "task": {**asdict(plan.data.task), "headline": plan.data.task.headline},
-                "finetune": plan.settings.model_dump(mode="json", exclude={"logger", "checkpoint_activations"}),
+                "finetune": plan.settings.model_dump(mode="json", exclude=unrecorded),
                 "micro_batches": self.recipe.batch.accumulate,
                 "finetune_seed": plan.seed,
                 "data": {"hash": plan.data_hash, **plan.data.facts},
@@ -299,10 +296,17 @@ def _recipe(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -
     """The pre-trained run's recipe with the fine-tuning settings applied, validating after each epoch."""
     settings = plan.settings
     steps_per_epoch = math.ceil(len(examples) / settings.batch_size)
-    activation = schema.ActivationOptimizer(lr=settings.activation_lr, weight_decay=settings.activation_weight_decay)
+    activation = schema.ActivationOptimizer(
+        lr=settings.activation_lr,
+        weight_decay=settings.activation_weight_decay,
+        whiten=bool(settings.activation_whiten),
+        clip_apart=bool(settings.activation_clip_apart),
+    )
     optimizer = schema.OptimizerSection(
         lr=settings.lr,
         betas=(0.9, 0.999),
+        eps=settings.eps,
+        eps_before_bias_correction=settings.eps_before_bias_correction,
         weight_decay=settings.weight_decay,
         clip_norm=settings.clip_norm,
         activation=activation,

@@ -15,6 +15,7 @@ from actbench.config.finetuning import (
     FinetuneGrid,
     random_biases,
     trained_kinds,
+    with_swap_defaults,
 )
 from actbench.config.placement import activation_tag
 from actbench.config.schema import BertSection
@@ -25,6 +26,7 @@ from actbench.store import Run, identity_hash
 from actbench.store.writer import PlannedRun
 from actbench.training.finetuning.trainable import tunable
 from actbench.training.loggers import check_installed
+from actbench.training.warm_start import has_swapped_activation
 
 SPLIT_SEED, TRAIN_FRACTION = 96, 0.75  # of RAFT's code
 SAMPLING = "2022-RAFT"  # hashed, to distinguish earlier runs that sampled 2 N examples from one order
@@ -65,7 +67,7 @@ class FinetunePlan(PlannedRun):
 
     def _folder_ignoring(self, *settings: str) -> Path:
         assert self.parent.manifest is not None
-        excluded = {"logger", "checkpoint_activations", "clip_norm", *settings}
+        excluded = {"logger", "checkpoint_activations", "clip_norm", *self.settings.switched_off, *settings}
         changed = self.settings.model_dump(mode="json", exclude_defaults=True, exclude=excluded)
         identity = {
             "kind": "finetune",
@@ -134,11 +136,12 @@ def plan_finetuning(
     check_request(tasks, settings, model)
     if turns_clipping_off(runs, settings):
         settings = settings.model_copy(update=UNCLIPPED)
-    plans = []
+    plans, swapped = [], has_swapped_activation(parent)
     for data in tasks:
         learn = trains_coefficients(settings.tune, model, spans=data.task.kind == "spans")
         for point in (grid or FinetuneGrid()).points(settings, coefficients_learn=learn):
-            plans += [FinetunePlan(parent, data, point, seed, runs, learn) for seed in seeds]
+            decided = with_swap_defaults(point, swapped=swapped, coefficients_learn=learn)
+            plans += [FinetunePlan(parent, data, decided, seed, runs, learn) for seed in seeds]
     return plans
 
 

@@ -1,0 +1,70 @@
+"""What the training loop does for coefficients that are whitened, or clipped apart from the weights."""
+
+from collections.abc import Callable
+
+import torch
+from torch import nn
+
+from actbench.activations.whitening import MAX_COEFFICIENTS, WHITENING, recorded_inputs, whitening_matrix
+from actbench.config.placement import coefficient_settings, format_slots, recipe_slot
+from actbench.config.schema import OptimizerSection
+from actbench.data.tokens.batches import Batch
+from actbench.errors import say
+from actbench.nn.build import activation_slots
+from actbench.training.runtime.distributed import World
+
+SAMPLE_TOKENS = 4096  # of the batch on which the whitening is measured
+
+
+def clipped_together(model: nn.Module, section: OptimizerSection) -> list[nn.Module]:
+    """The parts of a model that are each clipped by their own norm: the weights, then coefficients clipped apart."""
+    activations = activation_slots(model)
+    settings = coefficient_settings(section, list(dict.fromkeys(map(recipe_slot, activations))))
+    apart = nn.ModuleList(module for slot, module in activations.items() if settings[recipe_slot(slot)].clip_apart)
+    coefficients = set(apart.parameters())
+    if not coefficients:
+        return [model]
+    return [nn.ParameterList(parameter for parameter in model.parameters() if parameter not in coefficients), apart]
+
+
+def measure_whitening(
+    model: nn.Module,
+    optimizer: torch.optim.Optimizer,
+    step: int,
+    batch: Batch,
+    forward: Callable[[Batch], object],
+    world: World,
+) -> None:
+    """Measures the matrix of each whitened group that starts to learn in this step, whose first micro-batch is `batch`.
+
+    The result does not depend on the number of processes, and all of them get the same.
+    """
+    starting = [group for group in optimizer.param_groups if step == (group["unfreeze_after"] or 0)]
+    groups = {group["slot"]: group for group in starting if WHITENING in group}
+    if not groups:
+        return
+    activations = {slot: module for slot, module in activation_slots(model).items() if slot in groups}
+    model.eval()
+    with torch.compiler.set_stance("force_eager"):
+        with torch.no_grad(), recorded_inputs(activations) as samples:
+            forward(_first_sequences(batch, world))
+        matrices = {
+            slot: whitening_matrix(activations[slot], groups[slot]["params"], samples[slot]) for slot in samples
+        }
+    model.train()
+    matrices = world.all_gather(matrices)[0]
+    for slot, matrix in matrices.items():
+        groups[slot][WHITENING] = matrix
+    refused = [slot for slot, matrix in matrices.items() if matrix is None]
+    if refused and world.is_rank_zero:
+        reason = f"that needs at most {MAX_COEFFICIENTS} per layer or per channel, with finite gradients"
+        say(f"warning: the coefficients of {format_slots(refused)} are not whitened: {reason}")
+
+
+def _first_sequences(batch: Batch, world: World) -> Batch:
+    """The first SAMPLE_TOKENS or so of the micro-batch of which each process has a part."""
+    device = batch["tokens"].device
+    count = max(1, SAMPLE_TOKENS // batch["tokens"].shape[1])
+    by_sequence = {key: value[:count].cpu() for key, value in batch.items() if value.ndim}
+    parts = world.all_gather(by_sequence)
+    return batch | {key: torch.cat([part[key] for part in parts])[:count].to(device) for key in by_sequence}
