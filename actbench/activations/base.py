@@ -69,8 +69,13 @@ class Activation(nn.Module):
     def compute_at_scale(self, x: Tensor, *value: Tensor) -> Tensor:
         """c `compute`(k x), with the constants of `matched_scale`. A gated function also receives its `value`."""
         k, c = self.matched_scale
-        y = self.compute(x if k == 1 else k * x, *value)
+        compute = self.compute if torch.compiler.is_compiling() else self._compute_eagerly
+        y = compute(x if k == 1 else k * x, *value)
         return y if c == 1 else c * y
+
+    def _compute_eagerly(self, *inputs: Tensor) -> Tensor:
+        """`compute`, or an `EagerForm` of it where a built-in activation has one. No subclass inherits such a form."""
+        return self.compute(*inputs)
 
     @property
     def draws(self) -> bool:

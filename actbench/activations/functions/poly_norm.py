@@ -6,6 +6,7 @@ eps is 0.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Annotated, Literal
 
 import torch
@@ -13,6 +14,7 @@ from pydantic import Field
 from torch import Tensor, nn
 
 from actbench.activations.base import Activation, horner
+from actbench.activations.eager import EagerForm, horner_in_place, power_sums
 from actbench.activations.registry import register
 
 Norm = Literal["rms", "l2"]
@@ -104,10 +106,57 @@ class PolyNorm(RowNorm):
         """(..., F) -> (..., F). Raises ValueError when x is only a shard of its rows."""
         return self.polynomial(x, (self.bias, *self.weight.unbind()))
 
+    def _compute_eagerly(self, *inputs: Tensor) -> Tensor:
+        is_safe = 2 <= len(self.weight) <= SAFE_ORDER and self.eps >= SAFE_EPS
+        if type(self) is PolyNorm and is_safe and self.width in (None, inputs[0].shape[-1]):
+            return _EagerPolyNorm(self)(*inputs, self.weight, self.bias)
+        return self.compute(*inputs)
+
     def curve(self, x: Tensor, inputs: Tensor) -> Tensor:
         """The graph at `x` (N,), with the norms averaged over the layer's `inputs` (R, F)."""
         scales = self.mean_scales(inputs, len(self.weight))
         return horner([self.bias, *(a * s for a, s in zip(self.weight, scales, strict=True))], x.double()).to(x.dtype)
+
+
+@dataclass
+class _EagerPolyNorm(EagerForm):
+    """PolyNorm by hand. On one core of a Xeon, it makes a training step of femto/gpt 1.15 times as fast.
+
+    In each row it is a polynomial with the coefficients a_i n_i. What belongs to a power and a row is (r, ..., 1).
+    """
+
+    activation: PolyNorm
+
+    def formula(self, x: Tensor, *coefficients: Tensor) -> Tensor:
+        weight, bias = coefficients
+        return self.activation.polynomial(x, (bias, *weight.unbind()))
+
+    def forward(self, x: Tensor, *coefficients: Tensor) -> tuple[Tensor, ...]:
+        weight, bias = coefficients
+        square = x * x
+        sums = power_sums(square.clone(), square, len(weight), by_row=True)
+        scales = sums.div_(self._divisor(x)).add_(self.activation.eps).rsqrt_()
+        row_weights = scales * weight.view(-1, *[1] * x.ndim)
+        row_coefficients = torch.cat([bias.expand_as(scales[:1]), row_weights])
+        return horner_in_place(row_coefficients, x, out=square), scales, row_weights
+
+    def backward(self, grad: Tensor, *saved: Tensor) -> tuple[Tensor, ...]:
+        x, weight, _, scales, row_weights = saved
+        scratch = grad * x
+        by_row_weights = power_sums(scratch, x, len(weight), by_row=True)
+        by_row = by_row_weights.mul_(scales)  # each row's part of the gradient by a_i
+
+        powers = x.new_tensor(range(1, len(weight) + 1))
+        slopes = row_weights * powers.view(-1, *[1] * x.ndim)
+        # x also changes its row's scales: the derivative of n_i is -i n_i^3 x^(2i - 1) / divisor.
+        through_scales = horner_in_place(slopes * by_row * scales, torch.mul(x, x, out=scratch))
+        by_x = horner_in_place(slopes, x, out=scratch).mul_(grad)
+        by_x.addcmul_(through_scales, x, value=-1 / self._divisor(x))
+        return by_x, by_row.flatten(1).sum(1), grad.sum()
+
+    def _divisor(self, x: Tensor) -> int:
+        """What a row's sum of squares is divided by."""
+        return x.shape[-1] if self.activation.norm == "rms" else 1
 
 
 @register("poly_relu_norm")

@@ -1,0 +1,99 @@
+"""Runs a hand-written forward and backward pass in the place of an activation's formula, uncompiled on a CPU.
+
+There, autograd makes a new tensor for each step of a polynomial, and several more in the backward pass. A hand-written
+form works in place and stays in the processor's cache. It gives values and first derivatives of ordinary tensors.
+Everything else gets the formula: the compiler, export, torch.func, second derivatives and other devices.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.autograd import forward_ad
+
+
+class EagerForm(ABC):
+    """A function of x (..., F) and coefficients, as its formula and by hand. They differ by rounding alone."""
+
+    @abstractmethod
+    def formula(self, x: Tensor, *coefficients: Tensor) -> Tensor:
+        """The function as the activation's `compute` writes it."""
+
+    @abstractmethod
+    def forward(self, x: Tensor, *coefficients: Tensor) -> tuple[Tensor, ...]:
+        """The output, followed by the intermediate results that `backward` needs."""
+
+    @abstractmethod
+    def backward(self, grad: Tensor, *saved: Tensor) -> tuple[Tensor, ...]:
+        """The gradients by x and the coefficients. `saved` is x, the coefficients and the intermediate results."""
+
+    def __call__(self, x: Tensor, *coefficients: Tensor) -> Tensor:
+        """Computes the function by hand where that is possible, and otherwise by its formula."""
+        if all(is_ordinary(tensor) and tensor.dtype == x.dtype for tensor in (x, *coefficients)):
+            with suppress(RuntimeError):  # torch.func refuses _ByHand, even where it transforms none of its inputs
+                output: Tensor = _ByHand.apply(self, x, *coefficients)  # type: ignore[no-untyped-call]
+                return output
+        return self.formula(x, *coefficients)
+
+
+class _ByHand(torch.autograd.Function):
+    """Connects an EagerForm to autograd."""
+
+    @staticmethod
+    def forward(ctx: Any, form: EagerForm, *inputs: Tensor) -> Tensor:
+        output, *intermediates = form.forward(*inputs)
+        ctx.form = form
+        ctx.save_for_backward(*inputs, *intermediates)
+        return output
+
+    @staticmethod
+    def backward(ctx: Any, grad: Tensor) -> tuple[Tensor | None, ...]:
+        if is_ordinary(grad) and not torch.is_grad_enabled():  # it is enabled for a second derivative
+            return None, *ctx.form.backward(grad, *ctx.saved_tensors)
+        inputs = ctx.saved_tensors[: len(ctx.needs_input_grad) - 1]
+        pull_back = torch.func.vjp(ctx.form.formula, *inputs)[1]
+        return None, *pull_back(grad)
+
+
+def is_ordinary(tensor: Tensor) -> bool:
+    """Whether a tensor is just numbers in the CPU's memory, which nothing traces or transforms."""
+    if torch.jit.is_tracing():  # type: ignore[attr-defined, no-untyped-call]
+        return False
+    if type(tensor) not in (Tensor, nn.Parameter) or not tensor.is_cpu or tensor.is_nested:
+        return False
+    try:
+        has_memory = tensor.data_ptr() != 0
+    except RuntimeError:  # the tensors inside vmap, grad and jvp
+        return False
+    return has_memory and forward_ad.unpack_dual(tensor).tangent is None
+
+
+def horner_in_place(coefficients: Sequence[float] | Tensor, x: Tensor, out: Tensor | None = None) -> Tensor:
+    """c_0 + c_1 x + ... in a single tensor, for two or more numbers, or for coefficients by row, (k, ..., 1)."""
+    if isinstance(coefficients, Tensor):
+        *lower, second, highest = coefficients.unbind()
+        total = torch.mul(x, highest, out=out).add_(second)  # addcmul is slow if two of its operands are broadcast
+    else:
+        *lower, second = x.new_tensor(coefficients[:-1]).unbind()
+        total = torch.add(second, x, alpha=coefficients[-1], out=out)
+    for coefficient in reversed(lower):
+        torch.addcmul(coefficient, total, x, out=total)
+    return total
+
+
+def derivative(coefficients: Sequence[float]) -> list[float]:
+    """The coefficients of the derivative of c_1 x + c_2 x^2 + ...: c_1, 2 c_2, ..."""
+    return [power * coefficient for power, coefficient in enumerate(coefficients, start=1)]
+
+
+def power_sums(weights: Tensor, x: Tensor, count: int, *, by_row: bool = False) -> Tensor:
+    """The sums of w, w x, w x^2, ...: (count,), or by row (count, ..., 1). Overwrites the weights w."""
+    sums = []
+    for power in range(count):
+        if power:
+            weights.mul_(x)
+        sums.append(weights.sum(-1, keepdim=True) if by_row else weights.sum())
+    return torch.stack(sums)
