@@ -1,4 +1,5 @@
 # A BERT that learns within two minutes on two CPU cores. It shows the machinery, not the paper's results.
+# Unlike RAFT it clips gradients, and has no dropout and no decay on the coefficients: raft/nano/pretrain-bert-raf follows RAFT.
 name: bert-nano
 seed: 0
 

@@ -3,6 +3,7 @@
 #   actbench study run recipes/studies/raft-text-two-cores.yaml --jobs 2 --data glue=GLUE --data squad=SQUAD \
 #     --set corpus.source=files --set 'corpus.files=[texts/*.txt]'
 # Without --set the text is the built-in corpus; without --data GLUE and SQuAD are downloaded.
+# It departs from RAFT where raft-text.yaml does, but has bf16 only where that is faster.
 name: raft-text-two-cores
 title: RAFT in low data, on real text, on two cores
 about: >-
@@ -25,39 +26,39 @@ experiments:
       - finetune: glue
         tasks: [stsb, qnli, sst2]
         seeds: &seeds [0, 1, 2, 3, 4]
-        settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-3, activation_weight_decay: 0.1}
+        settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-3, activation_weight_decay: 0.1, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: glue
         tasks: [mnli, cola]
         seeds: *seeds
-        settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1}
+        settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: glue
         tasks: [mrpc, qqp, rte, wnli]
         seeds: *seeds
-        settings: {train_size: 100, lr: 5e-4, activation_lr: 1e-3, activation_weight_decay: 0.1}
+        settings: {train_size: 100, lr: 5e-4, activation_lr: 1e-3, activation_weight_decay: 0.1, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: glue         # RAFT with its functions as pre-training left them
         seeds: *seeds
-        settings: {tune: fixed-activation, train_size: 100, lr: 5e-4}
+        settings: {tune: fixed-activation, train_size: 100, lr: 5e-4, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: glue         # biases and functions, at rates of their own; a grid of one, so that it may be set beside the others
         seeds: *seeds
-        settings: {tune: bitfit+activation, train_size: 100, activation_lr: 5e-3, activation_weight_decay: 0.1}
+        settings: {tune: bitfit+activation, train_size: 100, activation_lr: 5e-3, activation_weight_decay: 0.1, eps: 1e-6, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
       - finetune: squad
         seeds: *seeds
-        settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1}
+        settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, eps_before_bias_correction: true}
       - finetune: squad
         seeds: *seeds
-        settings: {train_size: 300, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1}
+        settings: {train_size: 300, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, eps_before_bias_correction: true}
       - finetune: squad
         seeds: *seeds
-        settings: {tune: fixed-activation, train_size: 100, lr: 5e-4}
+        settings: {tune: fixed-activation, train_size: 100, lr: 5e-4, eps_before_bias_correction: true}
       - finetune: squad
         seeds: *seeds
-        settings: {tune: fixed-activation, train_size: 300, lr: 5e-4}
+        settings: {tune: fixed-activation, train_size: 300, lr: 5e-4, eps_before_bias_correction: true}
       - finetune: squad
         seeds: *seeds
-        settings: {tune: bitfit+activation, train_size: 100, activation_lr: 5e-3, activation_weight_decay: 0.1}
+        settings: {tune: bitfit+activation, train_size: 100, activation_lr: 5e-3, activation_weight_decay: 0.1, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
       - finetune: squad
         seeds: *seeds
-        settings: {tune: bitfit+activation, train_size: 300, activation_lr: 5e-3, activation_weight_decay: 0.1}
+        settings: {tune: bitfit+activation, train_size: 300, activation_lr: 5e-3, activation_weight_decay: 0.1, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}

@@ -3,6 +3,8 @@
 #   actbench study run recipes/studies/raft-text.yaml --jobs 2 --data glue=GLUE --data squad=SQUAD \
 #     --set corpus.source=files --set 'corpus.files=[texts/*.txt]'
 # Without --set the text is the built-in corpus; without --data GLUE and SQuAD are downloaded.
+# Where it departs from RAFT: the model (../raft/mini); ten times the weights' rate on GLUE and five times on SQuAD, which so small a model
+# needs; bf16; five fine-tuning seeds; WNLI; and one rate, 20 epochs and a patience of 10 for the parameter-efficient modes.
 name: raft-text
 title: RAFT in low data, on real text
 about: >-
@@ -29,46 +31,46 @@ experiments:
     follow_ups:
       - finetune: glue         # RAFT with its functions as pre-training left them
         seeds: [0, 1, 2, 3, 4]
-        settings: {tune: fixed-activation, train_size: 100, lr: 5e-4, precision: bf16}
+        settings: {tune: fixed-activation, train_size: 100, lr: 5e-4, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: glue         # biases and functions, at rates of their own; a grid of one, so that it may be set beside the others
         seeds: [0, 1, 2, 3, 4]
-        settings: {tune: bitfit+activation, train_size: 100, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16}
+        settings: {tune: bitfit+activation, train_size: 100, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
       - finetune: glue
         tasks: [stsb, qnli, sst2]
         seeds: [0, 1, 2, 3, 4]
-        settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16}
+        settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: glue
         tasks: [mnli, cola]
         seeds: [0, 1, 2, 3, 4]
-        settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, precision: bf16}
+        settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: glue
         tasks: [mrpc, qqp, rte, wnli]
         seeds: [0, 1, 2, 3, 4]
-        settings: {train_size: 100, lr: 5e-4, activation_lr: 1e-3, activation_weight_decay: 0.1, precision: bf16}
+        settings: {train_size: 100, lr: 5e-4, activation_lr: 1e-3, activation_weight_decay: 0.1, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
-        settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, precision: bf16}
+        settings: {train_size: 100, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, precision: bf16, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
-        settings: {train_size: 300, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, precision: bf16}
+        settings: {train_size: 300, lr: 5e-4, activation_lr: 5e-4, activation_weight_decay: 0.1, precision: bf16, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
-        settings: {tune: fixed-activation, train_size: 100, lr: 5e-4, precision: bf16}
+        settings: {tune: fixed-activation, train_size: 100, lr: 5e-4, precision: bf16, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
-        settings: {tune: fixed-activation, train_size: 300, lr: 5e-4, precision: bf16}
+        settings: {tune: fixed-activation, train_size: 300, lr: 5e-4, precision: bf16, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
-        settings: {tune: bitfit+activation, train_size: 100, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16}
+        settings: {tune: bitfit+activation, train_size: 100, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4]
-        settings: {tune: bitfit+activation, train_size: 300, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16}
+        settings: {tune: bitfit+activation, train_size: 300, activation_lr: 5e-3, activation_weight_decay: 0.1, precision: bf16, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
       - finetune: glue         # biases alone
         seeds: [0, 1, 2, 3, 4]
-        settings: {tune: bitfit, train_size: 100, precision: bf16}
+        settings: {tune: bitfit, train_size: 100, precision: bf16, eps: 1e-6, eps_before_bias_correction: true}
         grid: {lr: [5e-3]}
 
   - recipe: ../raft/mini/pretrain-bert-gelu.yaml   # more pairs for what is claimed

@@ -32,8 +32,10 @@ experiments:
           warmup_fraction: 0.0    # paper
           patience: 3             # our choice
           precision: fp32         # paper
+          eps: 1e-6               # released code
+          eps_before_bias_correction: true  # released code
         grid: {activation_lr: [5e-4, 1e-3, 5e-3]}  # ../paper: six rates
       - finetune: glue           # paper: RAFT with its functions as pre-training left them
         tasks: [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
         seeds: [0]
-        settings: {tune: fixed-activation, epochs: 3, patience: 3, lr: 5e-4, precision: fp32}
+        settings: {tune: fixed-activation, epochs: 3, patience: 3, lr: 5e-4, precision: fp32, eps: 1e-6, eps_before_bias_correction: true}

@@ -34,6 +34,8 @@ experiments:
           warmup_fraction: 0.0    # paper
           patience: 10            # paper
           precision: fp32         # paper
+          eps: 1e-6               # released code
+          eps_before_bias_correction: true  # released code
       - finetune: glue
         tasks: [mnli, cola]
         seeds: [0, 1]
@@ -44,6 +46,8 @@ experiments:
           activation_weight_decay: 0.1
           activation_lr: 5e-4     # paper
           precision: fp32
+          eps: 1e-6
+          eps_before_bias_correction: true
       - finetune: glue
         tasks: [mrpc, qqp, rte]
         seeds: [0, 1]
@@ -53,8 +57,10 @@ experiments:
           lr: 5e-4
           activation_weight_decay: 0.1
           precision: fp32
+          eps: 1e-6
+          eps_before_bias_correction: true
         grid: {activation_lr: [5e-4, 1e-3, 5e-3]}  # ../paper: six rates
       - finetune: glue           # paper: RAFT with its functions as pre-training left them
         tasks: [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
         seeds: [0, 1]
-        settings: {tune: fixed-activation, train_size: 100, lr: 5e-4, precision: fp32}
+        settings: {tune: fixed-activation, train_size: 100, lr: 5e-4, precision: fp32, eps: 1e-6, eps_before_bias_correction: true}

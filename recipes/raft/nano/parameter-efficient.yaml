@@ -1,6 +1,8 @@
 # Parameter-efficient fine-tuning with 100 examples a task, as RAFT does (Fang et al. 2023, arXiv 2208.14111).
-# The same as ../paper/parameter-efficient.yaml but for sizes: fewer seeds and single biases, and rates that suit a nano model.
-# Data: GLUE's TSV files, --data glue=DIR; without it, they are downloaded. Rates: our grids, chosen on the selection set; the paper's are not known.
+# The same as ../paper/parameter-efficient.yaml but for sizes: fewer seeds and single biases.
+# Data: GLUE's TSV files, --data glue=DIR; without it, they are downloaded.
+# Rates, epochs and patience are those of the released scripts in scripts/finetune/bitfit. Each script is set up for one task, so where
+# they differ the selection set chooses among their rates. `epochs` is a grid of one, so that modes of 20 and 30 epochs are compared.
 name: raft-parameter-efficient-nano
 title: Tuning little of RAFT on GLUE with 100 examples, at nano scale
 about: >-
@@ -17,23 +19,28 @@ experiments:
           activation_overrides: [{slot: pooler, name: raf, degrees: [5, 4], init: gelu}]
       seed: [0, 1, 2]          # paper: one pre-training each
     follow_ups:
-      - finetune: glue
-        tasks: [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
-        seeds: [0, 1]
-        settings: {tune: bitfit, train_size: 100, lr: 5e-4, precision: fp32}  # BitFit: biases and the classifier
-        grid: {lr: [1e-4, 5e-4, 1e-3]}
-      - finetune: glue
-        tasks: [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
-        seeds: [0, 1]
-        settings: {tune: activation, train_size: 100, lr: 5e-4, activation_weight_decay: 0.1, precision: fp32}  # the functions and the classifier; for models that have some
-        grid: {lr: [1e-4, 5e-4, 1e-3], activation_lr: [1e-3, 5e-3, 1e-2]}
-      - finetune: glue
-        tasks: [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
-        seeds: [0, 1]
-        settings: {tune: bitfit+activation, train_size: 100, lr: 5e-4, activation_weight_decay: 0.1, precision: fp32}  # both
-        grid: {lr: [1e-4, 5e-4, 1e-3], activation_lr: [1e-3, 5e-3, 1e-2]}
-      - finetune: glue
-        tasks: [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
-        seeds: [0, 1]
-        settings: {tune: 'random-bias:45', train_size: 100, lr: 5e-4, precision: fp32}  # 9 for each of 5 functions, as ../paper; they have 10 coefficients each
-        grid: {lr: [1e-4, 5e-4, 1e-3]}
+      - finetune: glue         # BitFit: biases and the classifier
+        tasks: &tasks [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
+        seeds: &seeds [0, 1]
+        settings: {tune: bitfit, train_size: 100, patience: 20, eps: 1e-6, eps_before_bias_correction: true, precision: fp32}
+        grid: {epochs: [20], lr: [5e-3]}
+      - finetune: glue         # the functions and the classifier; for models that have some
+        tasks: *tasks
+        seeds: *seeds
+        settings: {tune: activation, train_size: 100, activation_weight_decay: 0.1, patience: 20, eps: 1e-6, eps_before_bias_correction: true, precision: fp32}
+        grid: &with_functions
+          epochs: [30]
+          lr: [5e-3, 1e-2]     # the classifier's; released script: 5e-3 on 100 examples of CoLA
+          activation_lr: [5e-4, 1e-3, 5e-3]  # released script: 1e-3 there
+      - finetune: glue         # both; the released code has this mode but no script for it
+        tasks: *tasks
+        seeds: *seeds
+        settings: {tune: bitfit+activation, train_size: 100, activation_weight_decay: 0.1, patience: 20, eps: 1e-6, eps_before_bias_correction: true, precision: fp32}
+        grid: *with_functions
+      - finetune: glue         # 9 for each of 4 functions, as ../paper; they have 10 coefficients each
+        tasks: *tasks
+        seeds: *seeds
+        settings: {tune: 'random-bias:36', train_size: 100, patience: 20, eps: 1e-6, eps_before_bias_correction: true, precision: fp32}
+        grid:
+          epochs: [30]
+          lr: [5e-3, 1e-2]     # released script: 1e-2 on 100 examples of RTE

@@ -35,6 +35,7 @@ experiments:
           n_best_size: 20         # paper
           max_answer_length: 30   # paper
           precision: fp32         # paper
+          eps_before_bias_correction: true  # released code, with an eps of 1e-8
       - finetune: squad
         seeds: [0]
         settings:              # else as above, which are the defaults
@@ -44,6 +45,7 @@ experiments:
           activation_weight_decay: 0.1
           activation_lr: 5e-4
           precision: fp32
+          eps_before_bias_correction: true
       - finetune: squad
         seeds: [0]
         settings:
@@ -52,12 +54,13 @@ experiments:
           activation_weight_decay: 0.1
           activation_lr: 5e-4
           precision: fp32
+          eps_before_bias_correction: true
       - finetune: squad         # released code: --frozen_rf
         seeds: [0]
-        settings: {tune: fixed-activation, train_size: 100, epochs: 20, lr: 5e-4, precision: fp32}
+        settings: {tune: fixed-activation, train_size: 100, epochs: 20, lr: 5e-4, precision: fp32, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0]
-        settings: {tune: fixed-activation, train_size: 300, epochs: 20, lr: 5e-4, precision: fp32}
+        settings: {tune: fixed-activation, train_size: 300, epochs: 20, lr: 5e-4, precision: fp32, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0]
-        settings: {tune: fixed-activation, epochs: 3, lr: 5e-4, precision: fp32}
+        settings: {tune: fixed-activation, epochs: 3, lr: 5e-4, precision: fp32, eps_before_bias_correction: true}

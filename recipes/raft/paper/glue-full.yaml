@@ -31,8 +31,10 @@ experiments:
           warmup_fraction: 0.0    # paper
           patience: 3             # our choice
           precision: fp32         # paper
+          eps: 1e-6               # released code
+          eps_before_bias_correction: true  # released code
         grid: {activation_lr: [1e-4, 2e-4, 5e-4, 1e-3, 5e-3, 1e-2]}  # the paper chose by task among these; what, is not known
       - finetune: glue           # paper: RAFT with its functions as pre-training left them
         tasks: [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
         seeds: [0, 1, 2, 3, 4, 5]
-        settings: {tune: fixed-activation, epochs: 10, patience: 3, lr: 5e-5, precision: fp32}
+        settings: {tune: fixed-activation, epochs: 10, patience: 3, lr: 5e-5, precision: fp32, eps: 1e-6, eps_before_bias_correction: true}

@@ -33,6 +33,8 @@ experiments:
           warmup_fraction: 0.0    # paper
           patience: 10            # paper
           precision: fp32         # paper
+          eps: 1e-6               # released code
+          eps_before_bias_correction: true  # released code
       - finetune: glue
         tasks: [mnli, cola]
         seeds: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
@@ -43,6 +45,8 @@ experiments:
           activation_weight_decay: 0.1
           activation_lr: 5e-4     # paper
           precision: fp32
+          eps: 1e-6
+          eps_before_bias_correction: true
       - finetune: glue
         tasks: [mrpc, qqp, rte]
         seeds: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
@@ -52,8 +56,10 @@ experiments:
           lr: 5e-5
           activation_weight_decay: 0.1
           precision: fp32
+          eps: 1e-6
+          eps_before_bias_correction: true
         grid: {activation_lr: [1e-4, 2e-4, 5e-4, 1e-3, 5e-3, 1e-2]}  # the paper chose by task among these; what, is not known
       - finetune: glue           # paper: RAFT with its functions as pre-training left them
         tasks: [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
         seeds: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
-        settings: {tune: fixed-activation, train_size: 100, lr: 5e-5, precision: fp32}
+        settings: {tune: fixed-activation, train_size: 100, lr: 5e-5, precision: fp32, eps: 1e-6, eps_before_bias_correction: true}

@@ -1,13 +1,16 @@
 # RAFT's pre-training (Fang et al. 2023, arXiv 2208.14111) as the paper ran it: BERT-base with rational activations.
 # "Released script" is the README of UKPLab/2022-RAFT, which differs from the paper in places.
 #
-# What a recipe cannot say, and what is done instead:
+# Where this departs from the paper or its code:
 # - fp16: bf16 where it is faster, fp32 elsewhere. Activations compute in fp32 either way.
 # - The released code starts RAFT's and the vanilla model's feed-forward inputs at different std (0.0073 and 0.0208).
 #   Here both start from the same weights, so that the pair differs in the activation alone; `--set
 #   model.ffn_in_std=as_released` starts all weights at the code's standard deviations.
-# - Documents are concatenated and cut into 126 tokens + [CLS] + [SEP], 80/10/10 masks anew in every epoch, no
-#   next-sentence prediction: as in the paper, and not a matter of the recipe.
+# - The released code adds Adam's eps of 1e-8 before the bias correction. Here it is added after; with beta2 = 0.98 the
+#   two differ by less than 1 % of eps from step 200 on. `--set optimizer.eps_before_bias_correction=true` follows the code.
+#
+# As in the paper, and not a matter of the recipe: documents are concatenated and cut into 126 tokens + [CLS] + [SEP],
+# 80/10/10 masks are drawn anew in every epoch, and there is no next-sentence prediction.
 name: raft-bert-base
 seed: 0
 
@@ -53,7 +56,7 @@ optimizer:
   clip_norm: null              # paper: no clipping
   activation:
     lr: 5e-3                   # paper; released script differs: 1e-4
-    weight_decay: 0.1          # released script
+    weight_decay: 0.1          # released code
     schedule: constant         # paper: constant after the warm-up
 
 schedule:

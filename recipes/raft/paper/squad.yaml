@@ -34,6 +34,7 @@ experiments:
           n_best_size: 20         # paper
           max_answer_length: 30   # paper
           precision: fp32         # paper
+          eps_before_bias_correction: true  # released code, with an eps of 1e-8
       - finetune: squad
         seeds: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
         settings:              # else as above, which are the defaults
@@ -43,6 +44,7 @@ experiments:
           activation_weight_decay: 0.1
           activation_lr: 5e-4
           precision: fp32
+          eps_before_bias_correction: true
       - finetune: squad
         seeds: [0, 1, 2, 3, 4, 5]  # as on GLUE
         settings:
@@ -51,12 +53,13 @@ experiments:
           activation_weight_decay: 0.1
           activation_lr: 5e-4
           precision: fp32
+          eps_before_bias_correction: true
       - finetune: squad         # released code: --frozen_rf
         seeds: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
-        settings: {tune: fixed-activation, train_size: 100, epochs: 20, lr: 1e-4, precision: fp32}
+        settings: {tune: fixed-activation, train_size: 100, epochs: 20, lr: 1e-4, precision: fp32, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
-        settings: {tune: fixed-activation, train_size: 300, epochs: 20, lr: 1e-4, precision: fp32}
+        settings: {tune: fixed-activation, train_size: 300, epochs: 20, lr: 1e-4, precision: fp32, eps_before_bias_correction: true}
       - finetune: squad
         seeds: [0, 1, 2, 3, 4, 5]
-        settings: {tune: fixed-activation, epochs: 10, lr: 1e-4, precision: fp32}
+        settings: {tune: fixed-activation, epochs: 10, lr: 1e-4, precision: fp32, eps_before_bias_correction: true}

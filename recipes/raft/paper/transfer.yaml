@@ -27,6 +27,8 @@ experiments:
           activation_lr: 5e-4     # paper
           patience: 3             # our choice
           precision: fp32         # paper
+          eps: 1e-6               # released code
+          eps_before_bias_correction: true  # released code
         transfer:
           - {task: snli, data: snli_1.0_test.jsonl}
       - finetune: squad
@@ -37,5 +39,6 @@ experiments:
           activation_weight_decay: 0.1
           activation_lr: 5e-4     # paper: mostly
           precision: fp32         # paper
+          eps_before_bias_correction: true  # released code, with an eps of 1e-8
         transfer:
           - {task: triviaqa, data: triviaqa-verified-web-dev.json}
