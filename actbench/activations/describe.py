@@ -14,10 +14,12 @@ from torch import Tensor
 
 from actbench.activations import registry
 from actbench.activations.base import Activation
+from actbench.activations.constructor import options_model
 from actbench.activations.cost import WIDTH, flops_per_element
-from actbench.activations.options import curve, example, options_model
+from actbench.activations.options import curve, example
 
-LIMIT, POINTS = 4.0, 401  # of a graph: [-4, 4]
+LIMIT = 4.0  # a graph spans [-4, 4]
+POINTS = 401  # of a graph
 QUANTILES = 4096  # number of standard normal quantiles that stand in for the inputs of a row-wise function
 
 
@@ -76,11 +78,15 @@ def describe(name: str, options: Mapping[str, Any] | None = None) -> Description
     module = example(name, options or {}, WIDTH)
     cls = type(module)
     about, _, details = (cls.__doc__ or "").partition("\n\n")
+    coefficients = []
+    for key, parameter in module.named_parameters():
+        start = parameter.detach().flatten().tolist()
+        coefficients.append(Coefficients(key, module.symbols.get(key, ""), tuple(parameter.shape), start))
     return Description(
         name=name,
         about=" ".join(about.split()),
         details=" ".join(details.split()).partition(" Raises ")[0],
-        family=re.split(r"[.:(]", getattr(sys.modules.get(cls.__module__), "__doc__", "") or "")[0].strip(),
+        family=_family(cls),
         formula=module.formula,
         source=module.source,
         distribution=registry.distribution(name),
@@ -89,19 +95,23 @@ def describe(name: str, options: Mapping[str, Any] | None = None) -> Description
         flops_per_element=round(flops_per_element(module), 1),
         weight_decay=module.weight_decay,
         lr_multiplier=module.lr_multiplier,
-        coefficients=[
-            Coefficients(key, module.symbols.get(key, ""), tuple(p.shape), p.detach().flatten().tolist())
-            for key, p in module.named_parameters()
-        ],
+        coefficients=coefficients,
         options=_options(cls),
     )
+
+
+def _family(cls: type[Activation]) -> str:
+    """Returns the first words of the docstring of the file that defines the class."""
+    docstring = getattr(sys.modules.get(cls.__module__), "__doc__", "") or ""
+    return re.split(r"[.:(]", docstring)[0].strip()
 
 
 @torch.no_grad()
 def graph(name: str, options: Mapping[str, Any] | None = None) -> tuple[Tensor, Tensor]:
     """The function's graph on [-4, 4], x and y (401,). A row-wise function is given standard normal rows."""
     x = torch.linspace(-LIMIT, LIMIT, POINTS)
-    return x, curve(example(name, options or {}, WIDTH).eval(), x, normal_inputs())
+    module = example(name, options or {}, WIDTH).eval()
+    return x, curve(module, x, normal_inputs())
 
 
 def normal_inputs() -> Tensor:
@@ -120,11 +130,11 @@ def _options(cls: type[Activation]) -> list[Option]:
     model = options_model(cls)
     with warnings.catch_warnings(action="ignore"):  # pydantic warns of defaults that are not JSON-serialisable
         schemas = model.model_json_schema(schema_generator=_Schema).get("properties", {})
-    defaults = {
-        key: "required" if field.is_required() else json.dumps(field.default, default=str)
-        for key, field in model.model_fields.items()
-    }
-    return [Option(key, default, _allowed(schemas[key])) for key, default in defaults.items()]
+    options = []
+    for key, field in model.model_fields.items():
+        default = "required" if field.is_required() else json.dumps(field.default, default=str)
+        options.append(Option(key, default, _allowed(schemas[key])))
+    return options
 
 
 def _allowed(schema: Mapping[str, Any]) -> str:
@@ -136,9 +146,13 @@ def _allowed(schema: Mapping[str, Any]) -> str:
     kind = schema.get("type", "anything")
     kind = {"string": "text", "boolean": "true or false", "object": "mapping"}.get(kind, kind)
     if kind == "array":
-        parts = [_allowed(part) for part in schema.get("prefixItems", ())] or [_allowed(schema.get("items", {})), "..."]
+        if schema.get("prefixItems"):  # a tuple
+            parts = [_allowed(part) for part in schema["prefixItems"]]
+        else:
+            parts = [_allowed(schema.get("items", {})), "..."]
         return f"[{', '.join(parts)}]"
     if "minimum" in schema and "maximum" in schema:
         return f"{kind} from {schema['minimum']:g} to {schema['maximum']:g}"
     limits = {"minimum": "at least", "exclusiveMinimum": "above", "maximum": "at most", "exclusiveMaximum": "below"}
-    return " ".join([kind, *(f"{word} {schema[key]}" for key, word in limits.items() if key in schema)])
+    bounds = [f"{words} {schema[key]}" for key, words in limits.items() if key in schema]
+    return " ".join([kind, *bounds])

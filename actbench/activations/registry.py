@@ -133,9 +133,8 @@ def plugins() -> EntryPoints:
 
 
 def _providers(name: str) -> str:
-    return " and ".join(
-        f"{point.dist.name} {point.dist.version}" for point in plugins().select(name=name) if point.dist
-    )
+    packages = [point.dist for point in plugins().select(name=name) if point.dist]
+    return " and ".join(f"{package.name} {package.version}" for package in packages)
 
 
 def _from_plugin(name: str) -> type[Activation]:

@@ -81,9 +81,10 @@ def are_same_function(first: Activation, second: Activation, width: int) -> bool
     if any(activation.train().draws or activation.state_dict() for activation in (first, second)):
         return False
     for std in (0.1, 1.0, 30.0):
-        ours, theirs = (_values_and_gradients(activation, width, std) for activation in (first, second))
-        for a, b in zip(ours, theirs, strict=True):
-            if not _root_mean_square(a - b) <= EQUAL * _root_mean_square(b):
+        of_first = _values_and_gradients(first, width, std)
+        of_second = _values_and_gradients(second, width, std)
+        for a, b in zip(of_first, of_second, strict=True):
+            if not _root_mean_square(a - b) <= EQUAL * _root_mean_square(b):  # also for NaN
                 return False
     return True
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from actbench.activations import code_hash, create, get
-from actbench.activations.options import suitable_width
+from actbench.activations.constructor import suitable_width
 from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection, MatchedScale
 from actbench.config.placement import POOLER, placement
 

@@ -10,12 +10,11 @@ from typing import Any
 import torch
 from torch import nn
 
-from actbench import activations
 from actbench.config.placement import placement
 from actbench.config.schema import BertSection, GptSection
 from actbench.nn.build import activation_parameters, skeleton
 from actbench.nn.experts import ExpertActivations, ExpertLinear
-from actbench.nn.width import GELU, flops, matrices
+from actbench.nn.width import GELU, activation_classes, flops, matrices
 
 GROWING = ("tokens.", "positions.", "head.decoder.")  # parameters that grow with the vocabulary or the length
 
@@ -28,8 +27,7 @@ def size(config: BertSection | GptSection, vocab_size: int, length: int) -> dict
     the feed-forward blocks' ratio counts the forward pass with activations. Raises BadInput when an activation cannot
     have its width.
     """
-    classes = tuple(activations.get(spec.name) for spec in placement(config).values())  # a user's file may have changed
-    return dict(_counted(config, vocab_size, length, classes))
+    return dict(_counted(config, vocab_size, length, activation_classes(config)))
 
 
 def with_gelu(config: BertSection | GptSection) -> BertSection | GptSection:

@@ -3,6 +3,7 @@
 D is the model's width, F a block's: D -> F -> D in two matrices, and a third D -> F where the activation is gated.
 """
 
+import functools
 import math
 from dataclasses import replace
 
@@ -26,6 +27,17 @@ def widths(config: BertSection | GptSection) -> dict[str, int]:
 
     Raises BadInput, naming the slot, when its activation cannot have that width.
     """
+    return dict(_widths(config, activation_classes(config)))
+
+
+def activation_classes(config: BertSection | GptSection) -> tuple[type, ...]:
+    """Returns the class of every slot's activation, as a key for caches: an edit of a user's file makes new ones."""
+    return tuple(activations.get(spec.name) for spec in placement(config).values())
+
+
+# Finding the widths builds activations, and so runs a user's code. Once the model is built, that must not happen again.
+@functools.lru_cache
+def _widths(config: BertSection | GptSection, classes: tuple[type, ...]) -> dict[str, int]:
     known: dict[str, int] = {}  # most layers have the same activation
     by_slot = {}
     for slot, spec in placement(config).items():
@@ -35,10 +47,14 @@ def widths(config: BertSection | GptSection) -> dict[str, int]:
                 known[key] = config.d_model if slot == POOLER else ffn_width(config, spec)
                 activations.create(spec.name, width=known[key], **spec.options)
         except BadInput as error:
-            place = f"the activation of {slot}"
-            raise BadInput(replace(p, key=f"{place}, {p.key}" if p.key else place) for p in error.problems) from None
+            raise BadInput([_in_slot(problem, slot) for problem in error.problems]) from None
         by_slot[slot] = known[key]
     return by_slot
+
+
+def _in_slot(problem: Problem, slot: str) -> Problem:
+    place = f"the activation of {slot}"
+    return replace(problem, key=f"{place}, {problem.key}" if problem.key else place)
 
 
 def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
@@ -51,21 +67,26 @@ def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
         return config.d_ff
     cost = parameters if config.ffn_width == "matched" else flops
     target = cost(config, GELU, config.d_ff)
-    if (fixed := activations.get(spec.name).fixed_width(spec.options)) is not None:
+    cls = activations.get(spec.name)
+    fixed = cls.fixed_width(spec.options)
+    if fixed is not None:
         if abs(cost(config, spec, fixed) / target - 1) <= max(0.01, 4 / fixed):  # as near as a multiple of 8
             return fixed
-        d_ff = 3 * fixed // 2 if activations.get(spec.name).gated else fixed
+        d_ff = 3 * fixed // 2 if cls.gated else fixed
+        message = f"works only at a width of {fixed}, and the block needs another"
         hint = f"set model.d_ff={d_ff}, or take `width` in __init__"
-        raise BadInput(
-            Problem(f"works only at a width of {fixed}, and the block needs another", key=spec.name, hint=hint)
-        )
+        raise BadInput(Problem(message, key=spec.name, hint=hint))
+
+    # Both costs are affine in F, so two widths give the line on which the target is found.
     groups = activations.groups(spec.options)
-    low = groups * config.d_ff  # both costs are affine in F
-    at_low, at_high = cost(config, spec, low), cost(config, spec, 2 * low)
-    ideal = low + (target - at_low) / ((at_high - at_low) / low)
+    low = groups * config.d_ff
+    at_low = cost(config, spec, low)
+    slope = (cost(config, spec, 2 * low) - at_low) / low
+    ideal = low + (target - at_low) / slope
+
     step = math.lcm(64 if ideal >= WIDE else 8, groups)
     choices = [max(step, round(ideal / step) * step)]
-    if not activations.get(spec.name).gated and config.d_ff % groups == 0:
+    if not cls.gated and config.d_ff % groups == 0:
         choices.insert(0, config.d_ff)
     return min(choices, key=lambda width: abs(width - ideal))
 

@@ -10,7 +10,7 @@ from typing import Any
 from actbench.activations import code_hash, create
 from actbench.activations.custom.rehearsal import rehearse
 from actbench.activations.custom.sources import contents
-from actbench.activations.options import (
+from actbench.activations.faults import (
     MIXES_TOKENS,
     UNREGISTERED,
     changed_settings,

@@ -47,6 +47,31 @@ def test_nan_is_located_and_the_last_state_saved(tiny_recipe, tmp_path, monkeypa
     assert results(train(recipe).folder) == results(train(recipe, runs="uninterrupted").folder)
 
 
+# Gives nan in its newest instance only, which is the model's last layer unless another is built afterwards.
+NEWEST_BREAKS = """\
+import torch
+from actbench.activations import Activation
+
+instances = []
+
+class Breaks(Activation):
+    def __init__(self):
+        super().__init__()
+        instances.append(self)
+
+    def compute(self, x):
+        is_batch = x.numel() > 1000
+        return x * torch.nan if is_batch and self is instances[-1] else x.tanh()
+"""
+
+
+def test_no_activation_is_built_between_the_model_and_its_training(tiny_recipe, tmp_path, monkeypatch):
+    (tmp_path / "own.py").write_text(NEWEST_BREAKS)
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(RunFailed, match=r"first in the output of the activation of layers\.1"):
+        train(tiny_recipe("gpt"), "model.activation.name=own.py:Breaks", "budget.steps=2")
+
+
 @pytest.mark.parametrize("checked", ["checkpoint", "validation"])
 def test_weights_that_are_not_finite_are_never_saved(tiny_recipe, tmp_path, checked):
     recipe = tiny_recipe(optimizer={"lr": 1e38, "clip_norm": None}, schedule={"kind": "constant", "warmup_fraction": 0})

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from actbench.activations import get
-from actbench.activations.options import options_model
+from actbench.activations.constructor import options_model
 from actbench.config import FinetuneSettings, SquadSettings, load_recipe
 from actbench.store.index import flat
 from actbench.training.finetuning.plan import FinetunePlan

@@ -18,8 +18,8 @@ from torch import Tensor, nn
 from torch.autograd import Function
 
 from actbench.activations.base import Activation, ElementwiseActivation
+from actbench.activations.constructor import construct, options_model, parameters_of
 from actbench.activations.custom.isolation import isolated, on_cpu
-from actbench.activations.options import construct, options_model, parameters_of
 
 Layout = Callable[..., tuple[Tensor, ...]]
 ONE_INPUT: tuple[Layout, ...] = (  # from x (N, F) to the arguments of the function
@@ -36,7 +36,8 @@ GATE_AND_VALUE: tuple[Layout, ...] = (  # from gate and value, each (N, F): sepa
     lambda gate, value: (torch.stack((gate, value), -1).flatten(-2),),
     lambda gate, value: (torch.stack((value, gate), -1).flatten(-2),),
 )
-WIDTH, WIDE = 12, 448  # example widths; the second suits functions that take the top 100, say, or use 32 groups
+WIDTH = 12  # of the example inputs
+WIDE = 448  # is tried next: it suits functions that take the top 100, say, or use 32 groups
 NUMBER_TYPES = (float, int, "float", "int")  # as annotations
 COPIED_ATTRIBUTES = ("formula", "source", "symbols", "surrogate_gradient", "draws", "weight_decay", "lr_multiplier")
 
@@ -47,6 +48,7 @@ _WRAPPED: dict[tuple[int, str], tuple[Any, type[Activation]]] = {}
 class Plain(Activation):
     """The base class of activations that wrap a plain module or function."""
 
+    _wraps_plain_code: ClassVar[bool] = True  # for `is_plain`, which cannot import this class
     call: ClassVar[Callable[..., Tensor]]  # the user's function, as a method
     arguments: ClassVar[Layout] = staticmethod(ONE_INPUT[0])
     noisy: ClassVar[bool] = False  # draws random numbers in training
@@ -55,7 +57,9 @@ class Plain(Activation):
 
     def compute(self, *inputs: Tensor) -> Tensor:
         """(..., F), or a gate and a value, -> (..., F)."""
-        rows = (torch.atleast_2d(x.clone() if self.in_place else x).flatten(0, -2) for x in inputs)
+        if self.in_place:
+            inputs = tuple(x.clone() for x in inputs)
+        rows = [torch.atleast_2d(x).flatten(0, -2) for x in inputs]  # (N, F)
         output = self.call(*self.arguments(*rows))
         return output.reshape(inputs[0].shape) if output.numel() == inputs[0].numel() else output
 
@@ -69,8 +73,9 @@ class Plain(Activation):
             body = {"by_options": None, "__module__": cls.__module__, "__doc__": cls.__doc__}
             cls.by_options[key] = _detect_layout(type(cls.__name__, (cls,), body), options)
         if cls.by_options[key].gated != cls.gated:
+            gated = "not gated" if cls.gated else "gated"
             hint = "make them its defaults, or write a subclass that sets them"
-            raise ValueError(f"{cls.__name__} is {'not ' * cls.gated}gated only with these options: {hint}")
+            raise ValueError(f"{cls.__name__} is {gated} only with these options: {hint}")
         return cls.by_options[key]
 
     @classmethod
@@ -85,7 +90,8 @@ class Plain(Activation):
         with on_cpu(), torch.no_grad(), contextlib.suppress(Exception):
             variant = cls.for_options(options)
             with isolated():
-                return _first_fit(variant, options, [variant.arguments], preferred)[1]
+                _, width, _ = _first_fit(variant, options, [variant.arguments], preferred)
+            return width
         return preferred
 
     @property
@@ -96,44 +102,70 @@ class Plain(Activation):
 
 def as_activation(original: Any, name: str) -> type[Activation] | None:
     """Returns the Activation class for a module class, a module or a function; None for any other value."""
-    if isinstance(original, type) and issubclass(original, Activation):
-        return None if original in (Activation, ElementwiseActivation) else original
-    is_plain = issubclass(original, nn.Module | Function) if isinstance(original, type) else callable(original)
-    if is_plain and (id(original), name) not in _WRAPPED:
+    if original is Activation or original is ElementwiseActivation:
+        return None
+    if isinstance(original, type):
+        if issubclass(original, Activation):
+            return original
+        if not issubclass(original, nn.Module | Function):
+            return None
+    elif not callable(original):
+        return None
+    key = (id(original), name)
+    if key not in _WRAPPED:
         cls = _wrap_plain(original, name)
         cls.by_options = {}
-        _WRAPPED[id(original), name] = original, cls
-    return _WRAPPED[id(original), name][1] if is_plain else None
+        _WRAPPED[key] = (original, cls)  # the original stays alive, so that nothing else gets its id
+    _, wrapped = _WRAPPED[key]
+    return wrapped
 
 
 def _wrap_plain(original: Any, name: str) -> type[Plain]:
+    """Makes a subclass of Plain whose `call` is the original. `body` holds the attributes of the new class."""
     body = {key: getattr(original, key) for key in COPIED_ATTRIBUTES if hasattr(original, key)}
-    body |= {"name": name, "__module__": getattr(original, "__module__", None) or __name__, "__doc__": original.__doc__}
-    if isinstance(original, type) and issubclass(original, Function):
-        original = original.apply
-    if isinstance(original, type):
-        method = "forward"
-        if original.forward is nn.Module.forward and original.__call__ is not nn.Module.__call__:  # type: ignore[attr-defined]
-            method, body["__call__"] = "__call__", nn.Module.__call__
-        body["call"] = inspect.getattr_static(original, method)  # a static method stays one
-        with contextlib.suppress(OSError, TypeError):  # it has no source
-            clash = re.search(r"self\.(compute|curve)\(", inspect.getsource(getattr(original, method)))
-            if clash and hasattr(original, clash[1]):
-                raise ValueError(f"rename {name}.{clash[1]}: actbench gives every activation such a method")
-        return _detect_layout(type(name, (Plain, original), body))
+    body["name"] = name
+    body["__module__"] = getattr(original, "__module__", None) or __name__
+    body["__doc__"] = original.__doc__
+    if not isinstance(original, type):
+        return _wrap_function(original, name, body)
+    if issubclass(original, Function):
+        return _wrap_function(original.apply, name, body)
+    return _wrap_module_class(original, name, body)
+
+
+def _wrap_module_class(original: type[Any], name: str, body: dict[str, Any]) -> type[Plain]:
+    """The new class also derives from the original, and so has its constructor and its parameters."""
+    method = "forward"
+    if original.forward is nn.Module.forward and original.__call__ is not nn.Module.__call__:
+        method = "__call__"
+        body["__call__"] = nn.Module.__call__
+    body["call"] = inspect.getattr_static(original, method)  # a static method stays one
+    with contextlib.suppress(OSError, TypeError):  # it has no source
+        code = inspect.getsource(getattr(original, method))
+        clash = re.search(r"self\.(compute|curve)\(", code)
+        if clash and hasattr(original, clash[1]):
+            raise ValueError(f"rename {name}.{clash[1]}: actbench gives every activation such a method")
+    return _detect_layout(type(name, (Plain, original), body))
+
+
+def _wrap_function(function: Callable[..., Any], name: str, body: dict[str, Any]) -> type[Plain]:
+    """The function's arguments after the input become options. An instance of a module is called as a function."""
 
     def call(self: Any, *inputs: Tensor) -> Tensor:
-        output: Tensor = getattr(self, "module", original)(*inputs, **self.options)
+        output: Tensor = getattr(self, "module", function)(*inputs, **self.options)
         return output
 
-    body["call"] = call
-    options = parameters_of(original)[1:]
+    def class_with(options: list[inspect.Parameter]) -> type[Plain]:
+        methods = {"call": call, "__init__": _constructor(function, options)}
+        return _detect_layout(type(name, (Plain,), body | methods))
+
+    arguments = parameters_of(function)[1:]
     # A second argument without a default is a gate's other input, or an option.
-    if options and options[0].default is inspect.Parameter.empty and options[0].annotation not in NUMBER_TYPES:
-        cls = _detect_layout(type(name, (Plain,), {**body, "__init__": _constructor(original, options[1:])}))
+    if arguments and arguments[0].default is inspect.Parameter.empty and arguments[0].annotation not in NUMBER_TYPES:
+        cls = class_with(arguments[1:])
         if cls.gated:
             return cls
-    return _detect_layout(type(name, (Plain,), {**body, "__init__": _constructor(original, options)}))
+    return class_with(arguments)
 
 
 def _constructor(function: Callable[..., Any], options: list[inspect.Parameter]) -> Callable[..., None]:
@@ -149,7 +181,8 @@ def _constructor(function: Callable[..., Any], options: list[inspect.Parameter])
     self_parameter = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
     keywords = [option.replace(kind=inspect.Parameter.KEYWORD_ONLY) for option in options]
     __init__.__signature__ = inspect.Signature([self_parameter, *keywords])  # type: ignore[attr-defined]
-    __init__.__annotations__ = {p.name: p.annotation for p in options if p.annotation is not p.empty}
+    annotated = [option for option in options if option.annotation is not option.empty]
+    __init__.__annotations__ = {option.name: option.annotation for option in annotated}
     return __init__
 
 
@@ -163,16 +196,32 @@ def _detect_layout(cls: type[Any], options: Mapping[str, Any] | None = None) -> 
         if options is None:
             options = {key: 2 for key, field in options_model(cls).model_fields.items() if field.is_required()}
         module, width, layout = _first_fit(cls, options, layouts)
-        cls.arguments, cls.gated, cls.in_place = staticmethod(layout), layout in GATE_AND_VALUE, False
-        inputs = _example(3, width)[: 1 + cls.gated]
-        copies = [x.clone() for x in inputs]
-        before = module.compute(*copies).nan_to_num()  # nan differs even from itself
-        cls.in_place = not all(map(torch.equal, copies, inputs))
-        inputs[0][:, 5] += 3  # now the largest of its row
-        cls.whole_row = bool((module.compute(*inputs).nan_to_num() != before).sum() > len(before))
-        module.train()
-        cls.noisy = not torch.equal(module.compute(*inputs).nan_to_num(), module.compute(*inputs).nan_to_num())
+        cls.arguments = staticmethod(layout)
+        cls.gated = layout in GATE_AND_VALUE
+        _detect_behaviour(cls, module, width)
     return cls
+
+
+def _detect_behaviour(cls: type[Any], module: Activation, width: int) -> None:
+    """Sets `in_place`, `whole_row` and `noisy` on the class, by calling a module of it on three rows."""
+
+    def compute(inputs: list[Tensor]) -> Tensor:
+        return module.compute(*inputs).nan_to_num()  # nan differs even from itself
+
+    x, value = _example(3, width)
+    inputs = [x, value] if cls.gated else [x]
+
+    cls.in_place = False  # or `compute` would protect the copies
+    copies = [tensor.clone() for tensor in inputs]
+    before = compute(copies)
+    cls.in_place = not all(map(torch.equal, copies, inputs))
+
+    x[:, 5] += 3  # now the largest of its row
+    n_changed = (compute(inputs) != before).sum()
+    cls.whole_row = bool(n_changed > len(x))
+
+    module.train()
+    cls.noisy = not torch.equal(compute(inputs), compute(inputs))
 
 
 def _first_fit(
@@ -185,15 +234,20 @@ def _first_fit(
     for width in (preferred, WIDE):
         with contextlib.suppress(Exception):
             module: Any = construct(cls, options, width).eval()
-            sizes = sorted({size for tensor in module.state_dict().values() for size in tensor.shape} - {1})
-            tried = (width, *sizes) if width == WIDE else (width,)
-            for size, layout in itertools.product(tried, layouts):
+            sizes: set[int] = set()
+            for tensor in module.state_dict().values():
+                sizes.update(tensor.shape)
+            candidates = [width]
+            if width == WIDE:
+                candidates += sorted(sizes - {1})
+            for size, layout in itertools.product(candidates, layouts):
                 if _fits(module.call, layout, size):
                     return module, size, layout
     raise ValueError("no known input layout fits")
 
 
 def _example(*shape: int) -> list[Tensor]:
+    """Returns two tensors of irregular values in [-1, 1]: an input or gate, and a value."""
     steps = 1.7 * torch.arange(math.prod(shape)).view(shape)
     return [torch.sin(steps + start) for start in (0.3, 1.1)]
 

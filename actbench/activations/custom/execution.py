@@ -48,10 +48,14 @@ class Execution:
 
     def module_files(self) -> set[Path]:
         """The files of its `modules`, and with these the __init__.py of each package that the file is in."""
-        files = {absolute(file) for module in self.modules() if (file := vars(module).get("__file__"))}
-        if len(files) > 1:  # relative imports depend on them, even on those that are not imported
-            packages = self.path.relative_to(_package_root(self.path)).parents[:-1]
-            files |= {_package_root(self.path) / package / "__init__.py" for package in packages}
+        files = set()
+        for module in self.modules():
+            if file := vars(module).get("__file__"):
+                files.add(absolute(file))
+        if len(files) > 1:  # relative imports depend on the __init__.py files, even on those that are not imported
+            root = _package_root(self.path)
+            for package in self.path.relative_to(root).parents[:-1]:
+                files.add(root / package / "__init__.py")
         return files
 
 
@@ -67,23 +71,24 @@ def execute(file: Path) -> Execution:
     execution = Execution(f"{USER_MODULE}{next(_numbers)}", path, _project_folders(path))
     _executions[execution.package] = execution
     root = _package_root(path)
-    package = sys.modules[execution.package] = ModuleType(execution.package)
+    package = ModuleType(execution.package)
     package.__path__ = [str(root)]
+    sys.modules[execution.package] = package
     module = ModuleType(f"{execution.package}._main")
     module.__file__ = str(path)
     module.__package__ = ".".join([execution.package, *path.parent.relative_to(root).parts])
     sys.modules[module.__name__] = module
     execution.values = vars(module)
-    with contextlib.ExitStack() as scope:
-        execution.changed = scope.enter_context(isolated(copy_folder(path)))
-        execution.read = scope.enter_context(watching_reads())
-        for context in (as_script(path), _importing_from_project(execution)):
-            scope.enter_context(context)
-        exec(compile(path.read_bytes(), str(path), "exec"), vars(module))  # an import loader might use stale bytecode
-    for each in execution.modules():
-        vars(each).setdefault("print", _print_to_stderr)  # for the calls to come: stdout may be for JSON
+    with isolated(copy_folder(path)) as changed, watching_reads() as read:
+        execution.changed = changed
+        execution.read = read
+        with as_script(path), _importing_from_project(execution):
+            code = compile(path.read_bytes(), str(path), "exec")  # an import loader might use stale bytecode
+            exec(code, vars(module))
+    for users_module in execution.modules():
+        vars(users_module).setdefault("print", _print_to_stderr)  # for the calls to come: stdout may be for JSON
         if DTYPE in execution.changed:
-            constants_to_fp32(vars(each))
+            constants_to_fp32(vars(users_module))
     return execution
 
 
@@ -139,13 +144,15 @@ def watching_reads() -> Iterator[set[Path]]:
 @contextlib.contextmanager
 def without_project(file: Path) -> Iterator[None]:
     """Keeps the body from importing the modules of the file's project, even if its folders are on `sys.path`."""
-    folders, path_before = _project_folders(absolute(file)), list(sys.path)
+    folders = _project_folders(absolute(file))
+    path_before = list(sys.path)
     hidden = _take_own_modules()
     sys.path[:] = [entry for entry in sys.path if Path(entry).resolve() not in folders or is_installed(Path(entry))]
     try:
         yield
     finally:
-        sys.path[:] = [*path_before, *(entry for entry in sys.path if entry not in path_before)]
+        added = [entry for entry in sys.path if entry not in path_before]
+        sys.path[:] = [*path_before, *added]
         sys.modules.update(hidden)
 
 
@@ -197,7 +204,8 @@ def _project_folders(path: Path) -> list[Path]:
         return []
     if top is None:
         top = _package_root(path)
-        top = Path.cwd() if top.is_relative_to(Path.cwd()) else top
+        if top.is_relative_to(Path.cwd()):
+            top = Path.cwd()
     return [folder for folder in path.parents if folder.is_relative_to(top)]
 
 
@@ -206,7 +214,8 @@ def _project_root(name: str, execution: Execution) -> Path | None:
     location = _location(sys.modules.get(name))
     if location is None or is_installed(location):
         return None
-    root = location.parents[min(name.count("."), len(location.parents) - 1)]
+    depth = min(name.count("."), len(location.parents) - 1)  # a.b.c is two folders below its root
+    root = location.parents[depth]
     if root in execution.folders or str(root) in _added_to_path(execution):
         return root
     has_project = bool(execution.folders)  # a run's copy of a single file has none
@@ -243,7 +252,8 @@ def _importing_from_project(execution: Execution) -> Iterator[None]:
     """Lets the body import the modules of its project, and afterwards moves them into the execution's package."""
     entries = [str(folder) for folder in execution.folders]
     hidden = _take_own_modules() if execution.folders else {}
-    known, wrote_no_bytecode = set(sys.modules), sys.dont_write_bytecode
+    modules_before = set(sys.modules)
+    wrote_no_bytecode = sys.dont_write_bytecode
     # Installed packages come before a project's modules, so a neighbour named datasets.py breaks nothing. But a run's
     # copy comes before its original, which may be on the path too.
     is_copy = copy_folder(execution.path) is not None
@@ -255,8 +265,8 @@ def _importing_from_project(execution: Execution) -> Iterator[None]:
         yield
     finally:
         _running.pop()
-        new = [name for name in list(sys.modules) if name not in known and not name.startswith(USER_MODULE)]
-        roots = {name: _project_root(name, execution) for name in new}
+        new = [name for name in list(sys.modules) if name not in modules_before and not name.startswith(USER_MODULE)]
+        roots = {name: _project_root(name, execution) for name in new}  # all of them before any module is renamed
         for name, root in roots.items():
             if root is not None:
                 _adopt(name, root, execution)
@@ -281,7 +291,10 @@ def _adopt(name: str, root: Path, execution: Execution) -> None:
             value.__module__ = module.__name__
     if vars(module).get("__file__"):
         is_found_by_copy = execution.path.is_relative_to(root) or str(root) in _added_to_path(execution)
-        (execution.import_roots if is_found_by_copy else execution.other_roots).add(root)
+        if is_found_by_copy:
+            execution.import_roots.add(root)
+        else:
+            execution.other_roots.add(root)
 
 
 def constants_to_fp32(values: dict[str, Any]) -> None:

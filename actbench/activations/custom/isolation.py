@@ -18,9 +18,11 @@ from pathlib import Path
 from types import FunctionType
 from typing import Any
 
-DTYPE, DEVICE, MATMUL_PRECISION = "the default dtype", "the default device", "the precision of matrix products"
+DTYPE = "the default dtype"
+DEVICE = "the default device"
+MATMUL_PRECISION = "the precision of matrix products"
 
-Setting = tuple[str, Callable[[], Any], Callable[[Any], Any]]  # what it is called, its getter and its setter
+Setting = tuple[str, Callable[[], Any], Callable[[Any], Any]]  # its name in messages, its getter and its setter
 
 
 def is_installed(path: Path) -> bool:
@@ -33,10 +35,10 @@ def is_installed(path: Path) -> bool:
 def _installed_folders() -> list[Path]:
     import torch
 
+    standard_library = Path(sysconfig.get_path("stdlib"))
+    actbench = Path(__file__).parents[2]
     beside_torch = Path(torch.__file__).parents[1]  # it has another name after `pip install --target`
-    return [
-        folder.resolve() for folder in (Path(sysconfig.get_path("stdlib")), Path(__file__).parents[2], beside_torch)
-    ]
+    return [standard_library.resolve(), actbench.resolve(), beside_torch.resolve()]
 
 
 @contextlib.contextmanager
@@ -45,16 +47,18 @@ def seeded() -> Iterator[None]:
     import numpy as np
     import torch
 
-    states = torch.get_rng_state(), random.getstate(), np.random.get_state()
+    torch_state = torch.get_rng_state()
+    python_state = random.getstate()
+    numpy_state = np.random.get_state()
     torch.default_generator.manual_seed(0)
     random.seed(0)
     np.random.seed(0)
     try:
         yield
     finally:
-        torch.set_rng_state(states[0])
-        random.setstate(states[1])
-        np.random.set_state(states[2])
+        torch.set_rng_state(torch_state)
+        random.setstate(python_state)
+        np.random.set_state(numpy_state)
 
 
 def on_cpu() -> contextlib.AbstractContextManager[Any]:
@@ -94,7 +98,9 @@ def as_script(path: Path) -> Iterator[None]:
         for owner, attribute in ((sys, "argv"), (sys, "stdin"), (root, "handlers")):
             undo.callback(setattr, owner, attribute, getattr(owner, attribute))
         undo.callback(root.setLevel, root.level)
-        sys.argv, sys.stdin, root.handlers = [str(path)], io.StringIO(), list(root.handlers)
+        sys.argv = [str(path)]
+        sys.stdin = io.StringIO()
+        root.handlers = list(root.handlers)
         os.environ["MPLBACKEND"] = "agg"  # `isolated` restores the environment
         if "matplotlib" in sys.modules and "matplotlib.pyplot" not in sys.modules:  # it has read that variable already
             sys.modules["matplotlib"].use("agg")
@@ -147,8 +153,7 @@ def _undo_patches(owner: Any, originals: dict[str, Any]) -> list[str]:
     for name, value in list(vars(owner).items()):
         if originals.get(name) is value:
             continue
-        inherited = (vars(base)[name] for base in getattr(owner, "__mro__", ())[1:] if name in vars(base))
-        original = originals.get(name, next(inherited, None))
+        original = originals.get(name, _inherited(owner, name))
         if callable(original) and value is not original and not _is_librarys_wrapper(value):
             replaced.append(name)
             if name in originals:
@@ -156,6 +161,14 @@ def _undo_patches(owner: Any, originals: dict[str, Any]) -> list[str]:
             else:
                 delattr(owner, name)
     return replaced
+
+
+def _inherited(owner: Any, name: str) -> Any:
+    """Returns the attribute that a class inherits under this name; None if there is none, and for a module."""
+    for base in getattr(owner, "__mro__", ())[1:]:
+        if name in vars(base):
+            return vars(base)[name]
+    return None
 
 
 def _is_librarys_wrapper(value: Any) -> bool:
@@ -206,7 +219,7 @@ def _torch_settings() -> list[Setting]:
         return name, partial(getattr, owner, key), partial(setattr, owner, key)
 
     def default_device() -> tuple[torch.device, bool]:
-        """With whether one is set at all: even "cpu" sends every operation through Python."""
+        """Also returns whether one is set at all: even "cpu" sends every operation through Python."""
         return torch.get_default_device(), torch.overrides.has_torch_function((None,))
 
     def set_default_device(before: tuple[torch.device, bool]) -> None:
@@ -217,11 +230,12 @@ def _torch_settings() -> list[Setting]:
     def flushes_denormals() -> bool:
         return sys.float_info.min / 2 == 0
 
-    precision_owners = torch.backends, cuda.matmul, mkldnn.matmul  # type: ignore[attr-defined]
     settings: list[Setting] = [
         (DTYPE, torch.get_default_dtype, torch.set_default_dtype),
         (MATMUL_PRECISION, torch.get_float32_matmul_precision, torch.set_float32_matmul_precision),
-        *(attribute(MATMUL_PRECISION, owner, "fp32_precision") for owner in precision_owners),
+        attribute(MATMUL_PRECISION, torch.backends, "fp32_precision"),
+        attribute(MATMUL_PRECISION, cuda.matmul, "fp32_precision"),
+        attribute(MATMUL_PRECISION, mkldnn.matmul, "fp32_precision"),  # type: ignore[attr-defined]
         attribute("reductions in bf16", cuda.matmul, "allow_bf16_reduced_precision_reduction"),
         attribute("reductions in fp16", cuda.matmul, "allow_fp16_reduced_precision_reduction"),
         (DEVICE, default_device, set_default_device),
@@ -238,7 +252,8 @@ def _torch_settings() -> list[Setting]:
         attribute("oneDNN's settings", mkldnn, "enabled"),
     ]
     for device in ("cpu", "cuda"):
-        is_enabled, enable = partial(torch.is_autocast_enabled, device), partial(torch.set_autocast_enabled, device)
+        is_enabled = partial(torch.is_autocast_enabled, device)
+        enable = partial(torch.set_autocast_enabled, device)
         settings.append(("autocast", is_enabled, enable))
     return settings
 

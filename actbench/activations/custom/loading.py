@@ -22,7 +22,7 @@ NAME_HINT = "an activation in a file is named path/to/file.py:its_name"
 IMPORT_HINT = "import the modules of your project at the top of the file"
 UNTRUSTED_MARKER = ".code-not-allowed"  # in the folder of a run that was imported with code
 
-Stamps = dict[Path, Any]  # tell whether files have changed
+Stamps = dict[Path, Any]  # for each file, a value that changes when it is edited
 
 _executed: dict[Path, tuple[Execution, Stamps]] = {}
 
@@ -62,9 +62,8 @@ def from_file(path: Path, name: str) -> type[Activation]:
     Raises BadInput, also for the code of an imported run that the user has not allowed to run.
     """
     if not path.is_file():
-        raise BadInput(
-            Problem(f"{'a folder, not a file' if path.is_dir() else 'no such file'}: {path}", hint=NAME_HINT)
-        )
+        reason = "a folder, not a file" if path.is_dir() else "no such file"
+        raise BadInput(Problem(f"{reason}: {path}", hint=NAME_HINT))
     for folder in path.resolve().parents:
         if (folder / UNTRUSTED_MARKER).exists():
             hint = f"read it, then allow it with: actbench runs trust {folder}"
@@ -80,10 +79,13 @@ def from_module(module_name: str, name: str) -> type[Activation]:
                 importlib.import_module(module_name)
         except (Exception, SystemExit) as error:  # a package's code may raise anything
             message = f"activation '{name}' of {module_name} does not load: {error_text(error)}"
-            raise BadInput(Problem(message, hint=NAME_HINT if isinstance(error, ImportError) else "")) from error
+            hint = NAME_HINT if isinstance(error, ImportError) else ""
+            raise BadInput(Problem(message, hint=hint)) from error
     module = sys.modules[module_name]
-    lazy = {name: getattr(module, name)} if hasattr(module, name) else {}
-    return activation_in(vars(module) | lazy, name, module_name)
+    lazy_attribute = {}  # a module may make an attribute only when it is asked for
+    if hasattr(module, name):
+        lazy_attribute[name] = getattr(module, name)
+    return activation_in(vars(module) | lazy_attribute, name, module_name)
 
 
 def activation_in(values: dict[str, Any], name: str, where: str) -> type[Activation]:
@@ -91,9 +93,14 @@ def activation_in(values: dict[str, Any], name: str, where: str) -> type[Activat
     from actbench.activations.base import Activation
     from actbench.activations.custom.adapter import as_activation
 
-    defined = {key: value for key, value in values.items() if getattr(value, "__module__", "") == values["__name__"]}
-    classes = [value for value in defined.values() if isinstance(value, type) and issubclass(value, Activation)]
-    registered = {vars(cls)["name"]: cls for cls in classes if "name" in vars(cls)}
+    defined = {}  # in the module itself, and not imported into it
+    registered = {}  # its classes that have a `name`, by that name
+    for key, value in values.items():
+        if getattr(value, "__module__", "") != values["__name__"]:
+            continue
+        defined[key] = value
+        if isinstance(value, type) and issubclass(value, Activation) and "name" in vars(value):
+            registered[value.name] = value
     try:
         cls = registered.get(name) or as_activation(values.get(name), name)
     except ValueError as error:
@@ -102,8 +109,9 @@ def activation_in(values: dict[str, Any], name: str, where: str) -> type[Activat
         hint = "give a function, or a subclass of Activation, nn.Module or autograd.Function"
         raise BadInput(Problem(f"'{name}' in {where} cannot be used as an activation", hint=hint))
     if cls is None:
-        names = [key for key, value in (defined or values).items() if callable(value)] + list(registered)
-        raise BadInput(Problem(f"{where} has no activation '{name}'", hint=nearest(name, names)))
+        candidates = defined or values
+        names = [key for key, value in candidates.items() if callable(value)]
+        raise BadInput(Problem(f"{where} has no activation '{name}'", hint=nearest(name, [*names, *registered])))
     return cls
 
 
@@ -124,13 +132,16 @@ def stamps(files: Iterable[Path]) -> Stamps:
 def loaded(path: Path) -> Execution:
     """The file's execution. There is a new one only after an edit of it, or of a file that it imports or reads."""
     key = absolute(path)
-    if key not in _executed or stamps(_executed[key][1]) != _executed[key][1]:
-        try:
-            execution = execute(path)
-        except (Exception, SystemExit) as error:
-            raise BadInput(Problem(error_text(error, where=str(path)), hint=_hint(error))) from error
-        _executed[key] = execution, stamps(execution.module_files() | execution.read)
-    return _executed[key][0]
+    if key in _executed:
+        execution, stamps_then = _executed[key]
+        if stamps(stamps_then) == stamps_then:
+            return execution
+    try:
+        execution = execute(path)
+    except (Exception, SystemExit) as error:
+        raise BadInput(Problem(error_text(error, where=str(path)), hint=_hint(error))) from error
+    _executed[key] = (execution, stamps(execution.module_files() | execution.read))
+    return execution
 
 
 def _hint(error: BaseException) -> str:
@@ -143,13 +154,11 @@ def _hint(error: BaseException) -> str:
 
 def error_text(error: BaseException, where: str = "") -> str:
     """Formats an error: its type, the first line of its message, and its innermost location in a user's file."""
-    lines = [
-        f"{shown(Path(frame.f_code.co_filename))}:{line}"
-        for frame, line in traceback.walk_tb(error.__traceback__)
-        if str(frame.f_globals.get("__name__")).startswith(USER_MODULE)
-    ]
+    for frame, line in traceback.walk_tb(error.__traceback__):
+        if str(frame.f_globals.get("__name__")).startswith(USER_MODULE):
+            where = f"{shown(Path(frame.f_code.co_filename))}:{line}"
     text = f"{type(error).__name__}: {first_line(error)}"
-    return ": ".join(filter(None, (lines[-1] if lines else where, text)))
+    return f"{where}: {text}" if where else text
 
 
 def shown(path: Path) -> Path:

@@ -17,11 +17,11 @@ import torch
 from torch import Tensor
 
 from actbench.activations.base import Activation
+from actbench.activations.constructor import construct, validate_options
 from actbench.activations.custom.execution import execute, own_modules, watching_reads, without_project
 from actbench.activations.custom.isolation import isolated, on_cpu, silenced
 from actbench.activations.custom.loading import IMPORT_HINT, activation_in, error_text, shown, source_file
 from actbench.activations.custom.sources import Sources, can_be_executed_again, contents, sources
-from actbench.activations.options import construct, validate_options
 from actbench.activations.registry import by_file, get
 from actbench.errors import BadInput, Problem
 
@@ -34,7 +34,8 @@ _rehearsed: set[tuple[type[Activation], str, str, int]] = set()  # a study asks 
 def rehearse(name: str, options: Mapping[str, Any], width: int) -> None:
     """Raises BadInput, naming the cause where it is known, unless the run's copy would equal the activation."""
     name = by_file(name)
-    file, kept = source_file(name), sources(name, options)
+    file = source_file(name)
+    kept = sources(name, options)
     if file is None or kept is None:
         return
     attempt = get(name), kept.digest, repr(sorted(options.items())), width
@@ -44,7 +45,8 @@ def rehearse(name: str, options: Mapping[str, Any], width: int) -> None:
     if attempt in _rehearsed or not can_be_executed_again(name, options):
         return
     with silenced():
-        first, second = (_behaviour(get(name), options, width) for _ in range(2))
+        first = _behaviour(get(name), options, width)
+        second = _behaviour(get(name), options, width)
         with without_project(file):
             of_copy = _behaviour_of_copy(name, kept, options, width)
     repeatable = [key for key in first if _equal(first[key], second.get(key))]
@@ -79,7 +81,7 @@ def _behaviour_of_copy(name: str, kept: Sources, options: Mapping[str, Any], wid
 
 
 def _behaviour(cls: type[Activation], options: Mapping[str, Any], width: int) -> dict[str, Tensor]:
-    """The activation's initial state, its outputs and their gradients, by what a message calls them."""
+    """Returns the activation's initial state, its outputs and their gradients. The keys are words for a message."""
     with on_cpu():
         activation = construct(cls, validate_options(cls, options), width)
         results = {f"the initial value of {key}": value.clone() for key, value in activation.state_dict().items()}
@@ -88,11 +90,13 @@ def _behaviour(cls: type[Activation], options: Mapping[str, Any], width: int) ->
         x = (torch.tensor(SCALES)[:, None] * waves).requires_grad_()
         for mode in ("evaluation", "training"):
             with isolated(), torch.enable_grad():
-                inputs = [x.clone(), x.flip(1)][: 1 + activation.gated]
-                y = activation.train(mode == "training")(*inputs)
+                inputs = [x.clone(), x.flip(1)] if activation.gated else [x.clone()]
+                activation.train(mode == "training")
+                y = activation(*inputs)
                 results[f"its output in {mode}"] = y.detach()
                 if y.requires_grad:
-                    (results[f"its gradient in {mode}"],) = torch.autograd.grad(y.sum(), x, materialize_grads=True)
+                    (gradient,) = torch.autograd.grad(y.sum(), x, materialize_grads=True)
+                    results[f"its gradient in {mode}"] = gradient
     return results
 
 

@@ -13,9 +13,8 @@ IMMUTABLE = (ast.Constant, ast.Tuple, ast.UnaryOp, ast.BinOp, ast.unaryop, ast.o
 
 def file_hash(code: bytes) -> str:
     """A sha256 of a whole Python file, without its comments, docstrings, layout and `if __name__ == "__main__":`."""
-    try:
-        statements = [node for node in ast.parse(code).body if not _is_main_guard(node)]
-    except (SyntaxError, ValueError):
+    statements = _parse(code)
+    if statements is None:
         return hashlib.sha256(code).hexdigest()
     return hashlib.sha256(repr(_serialised(statements)).encode()).hexdigest()
 
@@ -28,31 +27,66 @@ def definition_hash(code: bytes, name: str) -> str:
     Statements other than imports, definitions and assignments may have side effects, so they are always hashed.
     An unused assignment or definition is hashed if executing it may change what is used, as `_ = init(W, 2)` does.
     """
-    try:
-        statements = [node for node in ast.parse(code).body if not _is_main_guard(node)]
-    except (SyntaxError, ValueError):  # corrupted, or written for a later version of Python
+    statements = _parse(code)
+    if statements is None:
         return hashlib.sha256(code).hexdigest()
-    nodes = [node for statement in statements for node in ast.walk(statement)]
-    unread = DISPLAY_ONLY - {n.attr for n in nodes if isinstance(n, ast.Attribute) and isinstance(n.ctx, ast.Load)}
-    statements = [node for node in statements if not _sets(node, unread, ast.Attribute)]
-    binds = [_bound_names(statement) for statement in statements]
-    classes = (node for node in statements if isinstance(node, ast.ClassDef))
-    registered = [node.name for node in classes if any(repr(name) in ast.dump(d) for d in node.decorator_list)]
-    bound_names = set.union(set(), *binds)
-    names = {name, *registered} & bound_names  # a helper function may have the registered name too
+    nodes = _walk(statements)
+    ignored = DISPLAY_ONLY - _attributes_read(nodes)
+    statements = [statement for statement in statements if not _sets(statement, ignored, ast.Attribute)]
+    used = _used_statements(statements, _starting_names(name, statements, nodes))
+    for node in nodes:
+        if isinstance(node, ast.ClassDef):
+            node.body = [member for member in node.body if not _sets(member, ignored, ast.Name)]
+    serialised = [_serialised(statement) for statement in used]
+    return hashlib.sha256(repr(serialised).encode()).hexdigest()
+
+
+def _parse(code: bytes) -> list[ast.stmt] | None:
+    """Returns the file's statements without `if __name__ == "__main__":`, or None if it is not valid Python."""
+    try:
+        return [statement for statement in ast.parse(code).body if not _is_main_guard(statement)]
+    except (SyntaxError, ValueError):  # corrupted, or written for a later version of Python
+        return None
+
+
+def _attributes_read(nodes: list[ast.AST]) -> set[str]:
+    return {node.attr for node in nodes if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load)}
+
+
+def _starting_names(name: str, statements: list[ast.stmt], nodes: list[ast.AST]) -> set[str]:
+    """Returns the names that define the activation. Where these are not certain, it returns all names of the file."""
+    all_names: set[str] = set()
+    names = {name}  # a helper function may have the registered name too
+    for statement in statements:
+        all_names |= _bound_names(statement)
+        if isinstance(statement, ast.ClassDef) and _is_registered_as(statement, name):
+            names.add(statement.name)
+    names &= all_names
     if not names or _is_indirect(nodes):
-        names = bound_names
-    used: set[int] = set()
+        return all_names
+    return names
+
+
+def _is_registered_as(cls: ast.ClassDef, name: str) -> bool:
+    return any(repr(name) in ast.dump(decorator) for decorator in cls.decorator_list)
+
+
+def _used_statements(statements: list[ast.stmt], starting_names: set[str]) -> list[ast.stmt]:
+    """Returns the statements that the names depend on, in the file's order.
+
+    It adds the statements that bind a name in use, and then the names that these mention, until nothing is new.
+    """
+    bound_names = [_bound_names(statement) for statement in statements]
+    names = set(starting_names)
+    used: set[int] = set()  # indices
     while True:
-        new = {i for i, bound in enumerate(binds) if not bound or bound & names} - used
-        new = new or _with_side_effects(statements, used)
+        needed = {i for i, bound in enumerate(bound_names) if not bound or bound & names}
+        new = needed - used or _with_side_effects(statements, used)
         if not new:
-            break
+            return [statements[i] for i in sorted(used)]
         used |= new
-        names = names.union(*(_names(statements[i]) for i in new))
-    for cls in (node for node in nodes if isinstance(node, ast.ClassDef)):
-        cls.body = [part for part in cls.body if not _sets(part, unread, ast.Name)]
-    return hashlib.sha256(repr([_serialised(statements[i]) for i in sorted(used)]).encode()).hexdigest()
+        for i in new:
+            names |= _names(statements[i])
 
 
 def _with_side_effects(statements: list[ast.stmt], used: set[int]) -> set[int]:
@@ -67,9 +101,12 @@ def _with_side_effects(statements: list[ast.stmt], used: set[int]) -> set[int]:
             continue
         executed = _executed_parts(statement)
         reached = _reached(executed, statements)
+        # It may draw from the random generator before a used statement does.
         may_move_generator = i < last_call and bool(_targets(statement)) and _calls(executed)
-        is_discarded = _bound_names(statement) == {"_"} and _calls(executed)
-        if may_move_generator or is_discarded or _all_names(reached) & variables or _handed_on(reached) & definitions:
+        is_called_for_effect = _bound_names(statement) == {"_"} and _calls(executed)
+        may_change_variable = bool(_all_names(reached) & variables)
+        may_change_definition = bool(_handed_on(reached) & definitions)
+        if may_move_generator or is_called_for_effect or may_change_variable or may_change_definition:
             effective.add(i)
     return effective
 
@@ -104,7 +141,9 @@ def _is_immutable(value: ast.expr | None) -> bool:
 def _executed_parts(statement: ast.stmt) -> list[ast.AST]:
     """The parts of a statement that may do more than bind a name when the file is imported."""
     if isinstance(statement, ast.FunctionDef):
-        return [*statement.decorator_list, *([statement.args] if _calls([statement.args]) else [])]
+        if _calls([statement.args]):  # in a default or an annotation
+            return [*statement.decorator_list, statement.args]
+        return list(statement.decorator_list)
     if isinstance(statement, ast.ClassDef):
         parts: list[ast.AST] = [*statement.decorator_list, *statement.keywords]
         parts += [ast.Call(base, [], []) for base in statement.bases]  # its __init_subclass__ is called
@@ -132,8 +171,12 @@ def _reached(parts: list[ast.AST], statements: list[ast.stmt]) -> list[ast.AST]:
 def _handed_on(parts: list[ast.AST]) -> set[str]:
     """The names that are used in another way than by calling them or deriving from them."""
     nodes = _walk(parts)
-    called = {node.func for node in nodes if isinstance(node, ast.Call)}
-    called |= {base for node in nodes if isinstance(node, ast.ClassDef) for base in node.bases}
+    called = set()
+    for node in nodes:
+        if isinstance(node, ast.Call):
+            called.add(node.func)
+        elif isinstance(node, ast.ClassDef):
+            called.update(node.bases)
     return {node.id for node in nodes if isinstance(node, ast.Name) and node not in called}
 
 
@@ -142,11 +185,14 @@ def _calls(parts: Iterable[ast.AST]) -> bool:
 
 
 def _walk(parts: Iterable[ast.AST]) -> list[ast.AST]:
-    return [node for part in parts for node in ast.walk(part)]
+    nodes: list[ast.AST] = []
+    for part in parts:
+        nodes += ast.walk(part)
+    return nodes
 
 
 def _all_names(parts: Iterable[ast.AST]) -> set[str]:
-    return set().union(*map(_names, parts))
+    return {node.id for node in _walk(parts) if isinstance(node, ast.Name)}
 
 
 def _is_main_guard(node: ast.stmt) -> bool:
@@ -155,8 +201,10 @@ def _is_main_guard(node: ast.stmt) -> bool:
 
 def _is_indirect(nodes: list[ast.AST]) -> bool:
     """Whether the code may use a definition without naming it: via eval, globals or a decorator from the same file."""
-    definitions = [node for node in nodes if isinstance(node, ast.ClassDef | ast.FunctionDef)]
-    decorators = {name for node in definitions for decorator in node.decorator_list for name in _names(decorator)}
+    definitions = [node for node in nodes if isinstance(node, DEFINITIONS)]
+    decorators: set[str] = set()
+    for definition in definitions:
+        decorators |= _all_names(definition.decorator_list)
     is_dynamic = any(isinstance(node, ast.Name) and node.id in ("eval", "globals") for node in nodes)
     return is_dynamic or any(node.name in decorators for node in definitions)
 
@@ -164,9 +212,11 @@ def _is_indirect(nodes: list[ast.AST]) -> bool:
 def _sets(statement: ast.stmt, attributes: set[str], target_type: type[ast.expr]) -> bool:
     """Whether it assigns only to these attributes. Targets are Names in a class body and Attributes outside it."""
     targets = _targets(statement)
-    return bool(targets) and all(
-        isinstance(target, target_type) and ast.unparse(target).rpartition(".")[2] in attributes for target in targets
-    )
+    for target in targets:
+        last_name = ast.unparse(target).rpartition(".")[2]
+        if not isinstance(target, target_type) or last_name not in attributes:
+            return False
+    return bool(targets)
 
 
 def _targets(statement: ast.stmt) -> list[ast.expr]:
@@ -181,7 +231,7 @@ def _bound_names(statement: ast.stmt) -> set[str]:
         return {statement.name}
     if isinstance(statement, ast.Import | ast.ImportFrom):
         return {alias.asname or alias.name.partition(".")[0] for alias in statement.names if alias.name != "*"}
-    return set().union(*map(_names, _targets(statement)))
+    return _all_names(_targets(statement))
 
 
 def _names(node: ast.AST) -> set[str]:
@@ -191,12 +241,15 @@ def _names(node: ast.AST) -> set[str]:
 def _serialised(node: Any) -> Any:
     """A syntax tree as lists and strings, without docstrings and independent of the Python version."""
     if isinstance(node, list):
-        return [
-            _serialised(part)
-            for part in node
-            if not (isinstance(part, ast.Expr) and isinstance(part.value, ast.Constant))
-        ]
+        return [_serialised(part) for part in node if not _is_docstring(part)]
     if not isinstance(node, ast.AST):
         return repr(node)
-    fields = ((key, value) for key, value in ast.iter_fields(node) if value is not None and value != [])
-    return [type(node).__name__, *((key, _serialised(value)) for key, value in fields)]
+    serialised: list[Any] = [type(node).__name__]
+    for key, value in ast.iter_fields(node):
+        if value is not None and value != []:  # a later Python adds fields, which are empty in older code
+            serialised.append((key, _serialised(value)))
+    return serialised
+
+
+def _is_docstring(node: Any) -> bool:
+    return isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)

@@ -15,16 +15,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from actbench.activations.constructor import construct_as_written, suitable_width, validate_options
 from actbench.activations.custom.execution import Execution, copy_folder, execute, watching_reads, widen
 from actbench.activations.custom.isolation import DTYPE, MATMUL_PRECISION, isolated, on_cpu, silenced
 from actbench.activations.custom.loading import Stamps, activation_in, loaded, source_file, split_import_path, stamps
 from actbench.activations.custom.source_hash import definition_hash, file_hash
-from actbench.activations.options import (
-    construct_as_written,
-    example_inputs,
-    suitable_width,
-    validate_options,
-)
+from actbench.activations.faults import example_inputs
+from actbench.activations.options import SMALL_WIDTH
 from actbench.activations.registry import by_file, get, is_built_in, is_import_path
 
 if TYPE_CHECKING:
@@ -67,8 +64,10 @@ def code_hash(name: str, whole_file: bool = False, options: Mapping[str, Any] | 
     if is_built_in(name):
         return None
     name = by_file(name)
-    cls, file = get(name), source_file(name)
-    trace, kept = _trace(name, options or {}), sources(name, options or {})
+    cls = get(name)
+    file = source_file(name)
+    trace = _trace(name, options or {})
+    kept = sources(name, options or {})
     tags = list(trace.tags)
     if kept is None:  # a plug-in
         code = _installed_code(cls)
@@ -76,10 +75,13 @@ def code_hash(name: str, whole_file: bool = False, options: Mapping[str, Any] | 
             return None
         digest = hashlib.sha256(code).hexdigest() if whole_file else definition_hash(code, cls.__name__)
     elif file is None:  # by import path: the run keeps only the line that imports it
-        digest, code = kept.digest, _installed_code(cls)
-        tags += [definition_hash(code, cls.__name__)] if code else []
+        digest = kept.digest
+        if code := _installed_code(cls):
+            tags.append(definition_hash(code, cls.__name__))
+    elif whole_file and not trace.files:
+        digest = hashlib.sha256(file.read_bytes()).hexdigest()
     else:
-        digest = hashlib.sha256(file.read_bytes()).hexdigest() if whole_file and not trace.digest else kept.digest
+        digest = kept.digest
     return TAG.join([digest, *tags])
 
 
@@ -135,7 +137,8 @@ def _installed_code(cls: type[Activation]) -> bytes | None:
 
 
 def _trace(name: str, options: Mapping[str, Any]) -> _Trace:
-    key = get(name), name, repr(sorted(options.items()))
+    """Returns the activation's trace, which is made anew after an edit of a file that it has opened."""
+    key = (get(name), name, repr(sorted(options.items())))
     if key not in _traces or stamps(_traces[key].stamps) != _traces[key].stamps:
         with silenced():
             _traces[key] = _new_trace(name, options)
@@ -152,7 +155,8 @@ def _new_trace(name: str, options: Mapping[str, Any]) -> _Trace:
             execution = execute(file)
         except (Exception, SystemExit):  # it registers something that can be registered only once
             execution = loaded(file)
-        changed = _try_out(activation_in(execution.values, name.rpartition(":")[2], str(file)), options)
+        cls = activation_in(execution.values, name.rpartition(":")[2], str(file))
+        changed = _try_out(cls, options)
     opened = read | execution.read | execution.module_files()
     files = {path for path in opened if path.is_file()}
     trace = _Trace(tags=_tags(changed | execution.changed), stamps=stamps(opened))
@@ -165,17 +169,17 @@ def _new_trace(name: str, options: Mapping[str, Any]) -> _Trace:
 
 def _try_out(cls: type[Activation], options: Mapping[str, Any]) -> set[str]:
     """Constructs and calls the activation. Returns the settings that it changes, with DTYPE if it has to be widened."""
-
     changed: set[str] = set()
     with on_cpu(), contextlib.suppress(Exception):  # `option_problems` reports the error
         checked = validate_options(cls, options)
-        width = suitable_width(cls, checked, 4)
+        width = suitable_width(cls, checked, SMALL_WIDTH)
         activation, changed = construct_as_written(cls, checked, width)
         if widen(activation):
             changed.add(DTYPE)
         with isolated():
             for is_training in (True, False):
-                activation.train(is_training)(*example_inputs(activation, width))
+                activation.train(is_training)
+                activation(*example_inputs(activation, width))
     return changed
 
 
@@ -189,9 +193,17 @@ def _places(execution: Execution, files: set[Path]) -> dict[str, Path]:
 
     What was imported from another place on Python's path goes to the top of the copy, where the copy's imports look.
     """
-    roots = {file: root for root in sorted(execution.other_roots) for file in files if file.is_relative_to(root)}
-    folders = [file.parents[1] if file.name == "__init__.py" else file.parent for file in files - roots.keys()]
-    folders += [*execution.import_roots, *filter(None, [copy_folder(execution.path)])]
+    roots = {}  # of the files from another place; the innermost root wins
+    for root in sorted(execution.other_roots):
+        for file in files:
+            if file.is_relative_to(root):
+                roots[file] = root
+    folders = list(execution.import_roots)
+    for file in files - roots.keys():
+        is_package = file.name == "__init__.py"  # whose folder's name must be kept
+        folders.append(file.parent.parent if is_package else file.parent)
+    if copy := copy_folder(execution.path):
+        folders.append(copy)
     top = Path(os.path.commonpath(folders))
     return {file.relative_to(roots.get(file, top)).as_posix(): file for file in sorted(files)}
 

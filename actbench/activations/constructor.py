@@ -1,0 +1,203 @@
+"""An activation's constructor: which options it takes, whether given ones fit, and how it is called with them.
+
+The functions here take a class. Those in options.py take a name, and look its class up in the registry.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import json
+import math
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from types import NoneType, UnionType
+from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeGuard, Union, get_args, get_origin, get_type_hints
+
+from pydantic import BaseModel, BeforeValidator, ConfigDict, ValidationError, create_model
+from pydantic.errors import PydanticUserError
+
+from actbench.activations.custom.execution import constants_to_fp32, file_sets_dtype, widen, working_folder
+from actbench.activations.custom.isolation import DTYPE, isolated, seeded
+from actbench.errors import BadInput, Problem, nearest
+
+if TYPE_CHECKING:
+    from actbench.activations.base import Activation
+    from actbench.activations.custom.adapter import Plain
+
+WIDTH = "width"  # a constructor argument of this name is not an option: it receives F
+WIDTH_ALIASES = {  # arguments of these names receive F too, where they have no default
+    "c1", "channels", "d_ff", "d_mlp", "d_model", "dim", "features", "hidden_dim", "hidden_size", "in_channels",
+    "in_features", "intermediate_size", "n_channels", "normalized_shape", "num_channels", "num_features", "size",
+}  # fmt: skip
+
+
+def construct(cls: type[Activation], options: Mapping[str, Any], width: int | None) -> Activation:
+    """Builds the activation, passing the width if it takes one. Raises ValueError if a required width is unknown.
+
+    Its coefficients and buffers are at least fp32: in bf16, small updates would be lost.
+    Random initialisation is the same in every run, and the constructor changes no setting of the process.
+    """
+    activation, _ = construct_as_written(cls, options, width)
+    widen(activation)
+    return activation
+
+
+def construct_as_written(
+    cls: type[Activation], options: Mapping[str, Any], width: int | None
+) -> tuple[Activation, set[str]]:
+    """Builds the activation in the dtypes that its code names. Also returns the torch settings that it changed."""
+    if is_plain(cls):
+        cls = cls.for_options(options)
+    arguments = _with_width(cls, options, width)
+    changed_settings: set[str] = set()
+    if cls.__module__.startswith("actbench."):
+        with seeded():
+            activation = cls(**arguments)
+    else:
+        with isolated(working_folder(cls)) as changed_settings:
+            activation = cls(**arguments)
+    if DTYPE in changed_settings or file_sets_dtype(cls):
+        for module in activation.float().modules():  # `float` casts only parameters and buffers
+            constants_to_fp32(vars(module))
+    if activation.block_width is None:
+        activation.block_width = width
+    return activation, changed_settings
+
+
+def _with_width(cls: type[Activation], options: Mapping[str, Any], width: int | None) -> dict[str, Any]:
+    """Returns the constructor's arguments: the options, and the width for each argument that takes it."""
+    arguments = dict(options)
+    for parameter in parameters_of(cls):
+        if arguments.get(parameter.name) is None and _takes_width(cls, parameter):
+            if width is None and parameter.default is parameter.empty:
+                raise ValueError(f"{parameter.name}: it needs to know the width")
+            arguments[parameter.name] = width
+    return arguments
+
+
+def _takes_width(cls: type[Activation], parameter: inspect.Parameter) -> bool:
+    """Whether the argument receives F. Defaults are kept: `width=2` in published code may be a bump's width."""
+    if parameter.name == WIDTH and not isinstance(parameter.default, float):
+        return parameter.default in (None, parameter.empty) or not is_plain(cls)
+    return parameter.name in WIDTH_ALIASES and parameter.default is parameter.empty
+
+
+def is_plain(cls: type[Activation]) -> TypeGuard[type[Plain]]:
+    """Whether the class wraps a plain nn.Module or function (see custom/adapter.py)."""
+    return getattr(cls, "_wraps_plain_code", False)
+
+
+def suitable_width(cls: type[Activation], options: Mapping[str, Any], near: int) -> int:
+    """A width at which the activation works: preferably `near`, rounded up to a multiple of its groups."""
+    n_groups = groups(options)
+    preferred = math.ceil(near / n_groups) * n_groups
+    if is_plain(cls):
+        return cls.working_width(options, preferred)
+    return cls.fixed_width(options) or preferred
+
+
+def groups(options: Mapping[str, Any]) -> int:
+    """The number that must divide the width for the channels to split into the groups that `sharing` asks for."""
+    sharings = [options.get("sharing")]
+    inner_options = options.get("inner_options")
+    if isinstance(inner_options, Mapping):
+        sharings.append(inner_options.get("sharing"))
+    counts = [count for count in map(whole_number, sharings) if isinstance(count, int) and count > 0]
+    return math.lcm(*counts)
+
+
+def validate_options(cls: type[Activation], options: Mapping[str, Any]) -> dict[str, Any]:
+    """Converts options to the constructor's annotated types. Raises BadInput with one problem per wrong key.
+
+    It is as strict as a recipe: "3" is no integer and `true` is no number, but 3 is a float and a list is a tuple.
+    """
+    model = options_model(cls)
+    try:
+        checked = model.model_validate_json(json.dumps(dict(options)))
+    except ValidationError as error:
+        errors_by_key = defaultdict(list)
+        for details in error.errors():
+            errors_by_key[str(details["loc"][0])].append(details)
+        raise BadInput([_problem(key, errors, model) for key, errors in errors_by_key.items()]) from None
+    except (TypeError, ValueError) as error:
+        raise BadInput(f"options are text, numbers, true, false, lists and mappings: {error}") from None
+    return {key: getattr(checked, key) for key in options}
+
+
+def _problem(key: str, errors: list[Any], model: type[BaseModel]) -> Problem:
+    """Merges pydantic's errors for one key; a union type gives one per alternative."""
+    first = errors[0]
+    if first["type"] == "extra_forbidden":
+        hint = nearest(key, list(model.model_fields)) or "this activation has no options"
+        return Problem("unknown option", key=key, hint=hint)
+    if first["type"] == "missing":
+        return Problem("missing", key=key, hint="this option is required")
+    if first["type"] == "needs_python_object":
+        return Problem("no recipe can give a value of its type", key=key, hint="leave it out")
+    messages = dict.fromkeys(error["msg"].replace("valid array", "list") for error in errors)
+    expected = ", or ".join(message.removeprefix("Input should be ") for message in messages)
+    if first["msg"].startswith("Input should be "):
+        expected = f"input should be {expected}"
+    return Problem(f"{expected}, not {first['input']!r}", key=key)
+
+
+def options_model(cls: type[Activation]) -> type[BaseModel]:
+    """Returns a pydantic model of the constructor's arguments, with their types and defaults, but without `width`.
+
+    Raises BadInput for annotations that cannot be resolved.
+    """
+    try:
+        return _options_model(cls)  # type: ignore[arg-type]  # mypy takes the instances' __hash__ for the class's
+    except (NameError, TypeError, PydanticUserError) as error:
+        first_sentence = str(error).partition(". ")[0]
+        hint = "an option is text, a number, true or false, a list or a mapping"
+        raise BadInput(Problem(f"the types of {cls.__name__}'s options: {first_sentence}", hint=hint)) from None
+
+
+@functools.cache
+def _options_model(cls: type[Activation]) -> type[BaseModel]:
+    annotations = get_type_hints(cls.__init__, include_extras=True)
+    fields: dict[str, Any] = {}
+    for parameter in parameters_of(cls):
+        if parameter.name == WIDTH:
+            continue
+        annotation = annotations.get(parameter.name, Any)
+        if _is_integer_type(annotation):
+            annotation = Annotated[annotation, BeforeValidator(whole_number)]
+        if _takes_width(cls, parameter):
+            fields[parameter.name] = (annotation, None)
+        elif parameter.default is parameter.empty:
+            fields[parameter.name] = (annotation, ...)  # pydantic's mark of a required field
+        else:
+            fields[parameter.name] = (annotation, parameter.default)
+    config = ConfigDict(extra="forbid", strict=True, arbitrary_types_allowed=True)  # arbitrary types keep the default
+    return create_model(f"{cls.__name__}Options", __config__=config, **fields)
+
+
+def _is_integer_type(annotation: Any) -> bool:
+    """Whether the type is int, also with constraints or in a union with None and literals."""
+    if get_origin(annotation) is Annotated:
+        return _is_integer_type(get_args(annotation)[0])
+    if get_origin(annotation) in (Union, UnionType):
+        members = get_args(annotation)
+        others = [member for member in members if member is not NoneType and get_origin(member) is not Literal]
+        return len(others) == 1 and _is_integer_type(others[0])
+    return annotation is int
+
+
+def whole_number(value: Any) -> Any:
+    """Converts a whole float to an integer: YAML reads 1e9 as a float, which is exact up to 2^53."""
+    if isinstance(value, float) and value.is_integer() and abs(value) <= 2**53:
+        return int(value)
+    return value
+
+
+def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
+    """Returns the arguments of a class or function, without *args and **kwargs. It may have no signature."""
+    try:
+        parameters = inspect.signature(function).parameters.values()
+    except ValueError:
+        return []
+    variadic = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
+    return [parameter for parameter in parameters if parameter.kind not in variadic]

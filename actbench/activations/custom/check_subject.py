@@ -1,0 +1,104 @@
+"""What the checks of check.py work with: the activation under test, its inputs and its gradients."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any, Literal
+
+import torch
+from torch import Tensor, nn
+
+from actbench.activations.base import Activation, ElementwiseActivation
+from actbench.activations.constructor import construct, options_model, suitable_width
+
+Status = Literal["pass", "fail", "note"]
+
+WIDTH = 8
+
+
+class Finding(Exception):
+    """A failed check or a note, with a message that explains it."""
+
+    def __init__(self, words: str, status: Status = "fail"):
+        super().__init__(words)
+        self.status = status
+
+
+@dataclass(frozen=True)
+class Subject:
+    """The activation under test: its class and the options to make it with."""
+
+    cls: type[Activation]
+    options: Mapping[str, Any] = field(default_factory=dict)
+
+    @cached_property
+    def width(self) -> int:
+        """The width F at which it is tested."""
+        return suitable_width(self.cls, self.options, WIDTH)
+
+    def make(self, **overrides: Any) -> Activation:
+        """A new module, in evaluation mode."""
+        return construct(self.cls, {**self.options, **overrides}, self.width).eval()
+
+    def make_fp64(self, **overrides: Any) -> Activation:
+        """A new fp64 module whose coefficients are perturbed away from kinks and from their initial values."""
+        module = self.make(**overrides).double()
+        with torch.no_grad():
+            for parameter in module.parameters():
+                steps = torch.arange(parameter.numel(), dtype=parameter.dtype).view_as(parameter)
+                parameter.add_(0.05 + 0.01 * torch.sin(steps))
+        return module
+
+    def inputs(self, *shape: int, amplitude: float = 2.0, dtype: torch.dtype = torch.float32) -> list[Tensor]:
+        """One tensor per input, in [-amplitude, amplitude]. Avoids round numbers, so it rarely hits a kink."""
+        positions = torch.arange(torch.Size(shape).numel(), dtype=torch.float64)
+        phases = (0.3, 1.1) if self.cls.gated else (0.3,)
+        waves = [amplitude * torch.sin(1.7 * positions + phase) for phase in phases]
+        return [wave.view(shape).to(dtype) for wave in waves]
+
+    def sharings(self) -> dict[str, dict[str, Any]]:
+        """The sharing modes to test, as {message prefix: options}; the chosen mode comes first."""
+        modes: dict[str, dict[str, Any]] = {"": {}}
+        is_left_open = "sharing" in options_model(self.cls).model_fields and "sharing" not in self.options
+        if is_left_open and issubclass(self.cls, ElementwiseActivation):
+            modes["by channel, "] = {"sharing": "channel"}
+            modes["in 2 groups, "] = {"sharing": 2}
+        return modes
+
+
+def leaves_of(module: nn.Module, inputs: Sequence[Tensor]) -> dict[str, Tensor]:
+    """Returns the tensors that get a gradient, by name: the inputs and the trainable coefficients."""
+    input_names = ("x",) if len(inputs) == 1 else ("gate", "value")
+    leaves = dict(zip(input_names, inputs, strict=True))
+    for name, parameter in module.named_parameters():
+        if parameter.requires_grad:
+            leaves[name] = parameter
+    return leaves
+
+
+def gradients_of(function: Callable[..., Tensor], module: nn.Module, inputs: Sequence[Tensor]) -> dict[str, Tensor]:
+    """Returns the function's gradients with respect to every input and trainable coefficient, by name."""
+    inputs = [x.detach().requires_grad_() for x in inputs]
+    leaves = leaves_of(module, inputs)
+    output = function(*map(torch.clone, inputs))  # it may overwrite them
+    gradients = torch.autograd.grad(_loss(output), list(leaves.values()), materialize_grads=True)
+    return dict(zip(leaves, gradients, strict=True))
+
+
+def _loss(output: Tensor) -> Tensor:
+    """A weighted sum with a different weight for every element."""
+    weights = torch.cos(torch.arange(output.numel(), dtype=torch.float64)).to(output.dtype)
+    return (output * weights.view_as(output)).sum()
+
+
+def within(limit: float, values: dict[str, Tensor], expected: dict[str, Tensor], reference: str) -> float:
+    """Returns the largest error, relative to 1 + |expected|. Raises a Finding when it is over the limit."""
+    errors = {}
+    for name in expected:
+        relative = (values[name] - expected[name]).abs() / (1 + expected[name].abs())
+        errors[name] = relative.nan_to_num(nan=torch.inf).max().item()
+    worst = max(errors, key=lambda name: errors[name])
+    if errors[worst] > limit:
+        tensor = worst if worst.startswith("the ") else f"the gradient of {worst}"
+        raise Finding(f"{tensor} is {errors[worst]:.1e} from {reference}")
+    return errors[worst]
