@@ -1,12 +1,13 @@
-# Which activation should I use? Every activation of the catalogue, each at its own best learning rate, on real text:
+# Which activation should I use? 27 of the built-in activations, each at its own best learning rate, on real text:
 #   actbench study run recipes/studies/league.yaml --jobs 2 --set corpus.source=files --set 'corpus.files=[texts/*.txt]'
 # or --set 'corpus={source: hub, dataset: Salesforce/wikitext, subset: wikitext-103-raw-v1, max_tokens: 20_000_000}'
 # Without --set the text is the built-in one.
 name: league
 title: Which activation should I use?
 about: >-
-  Every activation of the catalogue in a small decoder and a small BERT: the same number of parameters within 1 %, the same
-  text, the same weights and batches for each seed, and for each activation the learning rate that suits it best.
+  This study trains 27 activations in a small decoder and a small BERT, each at the learning rate that suits it best. The
+  models have the same number of parameters within 1 %. Runs with the same seed see the same batches and start from the same
+  weights, except in feed-forward blocks of another width, as those of gated activations are.
 baseline: gelu
 
 # What counts as a difference, stated before the runs: six pairs, and p below 0.05 after correction for all comparisons here.
