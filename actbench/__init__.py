@@ -1,6 +1,7 @@
 """What does the activation function do to a Transformer language model, and is the difference real?
 
 From Python: `runs()`, `Run(name).metrics()`, `load(name)` and `activations.create("raf")`.
+In a model of your own: `swap`, `parameter_groups`, `restore` and `plot_activations`.
 """
 
 from __future__ import annotations
@@ -15,15 +16,19 @@ from typing import TYPE_CHECKING, Any
 from actbench.moved import MovedModules
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
     import pandas as pd
+    from torch import Tensor, nn
     from transformers import PreTrainedTokenizerFast
 
     from actbench import activations
+    from actbench.activations.swapping.swap import Swap
     from actbench.nn.bert import Bert, Finetuned
     from actbench.nn.gpt import Gpt
 
 __version__ = "0.1.0"
-__all__ = ["Run", "activations", "load", "runs"]
+__all__ = ["Run", "activations", "load", "parameter_groups", "plot_activations", "restore", "runs", "swap"]
 
 sys.meta_path.append(MovedModules())
 
@@ -74,6 +79,63 @@ def load(run: str | Path | Run, folder: Folder = None) -> tuple[Bert | Gpt | Fin
 
     stored = (run if isinstance(run, Run) else Run(run, folder)).stored
     return loading.load_any(stored).eval(), loading.tokenizer_of(stored)
+
+
+def swap(
+    model: nn.Module,
+    activation: str,
+    /,
+    *,
+    sample: Any = None,
+    where: str | Sequence[str] | None = None,
+    fit: bool = True,
+    **options: Any,
+) -> Swap:
+    """Gives each feed-forward block of any model an `activation` of its own, in place: "raf", say, or "mine.py:Act".
+
+    `sample` is what the model is called with: a tensor, a tuple of arguments, or a dict of them by name. On the inputs
+    that it gives each block, the coefficients are whitened and, with `fit`, start as near to the old function as they
+    can. `where` chooses activations by name instead, as "*.mlp.act" does. `options` are the activation's.
+
+    Returns what was replaced and how far the outputs moved. Raises BadInput, and leaves the model as it was, if there
+    is nothing to replace, the model fails on the sample, or the activation is unknown or gated.
+    """
+    from actbench.activations.swapping import swap as swapping
+
+    return swapping.swap(model, activation, options, sample, where, fit)
+
+
+def parameter_groups(
+    model: nn.Module, lr: float, *, weight_decay: float | None = None, activation_lr: float | None = None
+) -> list[dict[str, Any]]:
+    """Returns an optimiser's groups of the parameters that learn, named "matrices", "vectors" and "activation".
+
+    Only the matrices have `weight_decay`, which is the optimiser's by default. `activation_lr` is the coefficients'
+    rate: by default 1e-3 where `swap` has whitened them, and `lr` elsewhere.
+    """
+    from actbench.activations.swapping import swap as swapping
+
+    return swapping.parameter_groups(model, lr, weight_decay, activation_lr)
+
+
+def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], *, trust_code: bool = False) -> nn.Module:
+    """Puts the swapped activations of a saved model into `model`, with their coefficients, and returns `model`.
+
+    `saved` is a folder that `save_pretrained` wrote, a .safetensors file or a state dict. No other weights are loaded.
+    Raises BadInput if it has no such activations, or, without `trust_code`, if one is named like "mine.py:Act".
+    """
+    from actbench.activations.swapping import restoring
+
+    restoring.restore(model, saved, trust_code)
+    return model
+
+
+def plot_activations(model: nn.Module, file: str | Path, *, sample: Any = None) -> None:
+    """Draws each swapped activation as it is and as it started, over its inputs on `sample`, to .svg, .png or .pdf."""
+    from actbench.files import user_path
+    from actbench.report.figures.swapped import plot_swapped
+
+    plot_swapped(model, user_path(file), sample)
 
 
 def _runs_folder(folder: Folder) -> Path:

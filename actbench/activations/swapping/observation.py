@@ -1,0 +1,131 @@
+"""Runs anybody's model on a sample, and records its output and what its activations receive."""
+
+import contextlib
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from actbench.activations.custom.isolation import seeded
+from actbench.activations.swapping.slots import Slot
+from actbench.errors import BadInput, Problem, first_line
+
+SAMPLE = 1 << 15  # values kept of each slot's inputs
+MIN_ROWS = 16
+SAMPLE_HINT = "give what the model is called with: a tensor, a tuple of arguments, or a dict of them by name"
+
+
+@dataclass(frozen=True)
+class Observation:
+    """`output` is the model's first output, if it has one in floating point. `inputs` are (R, F) in fp32, on the CPU.
+
+    A slot that the sample did not reach has no inputs. It is `bypassed` if the module that holds it did run.
+    """
+
+    output: Tensor | None
+    inputs: dict[Slot, Tensor]
+    bypassed: list[Slot]
+
+
+@contextlib.contextmanager
+def evaluating(model: nn.Module) -> Iterator[None]:
+    """Puts the model into evaluation mode. Afterwards, each module's mode and all random generators are as before."""
+    modes = {module: module.training for module in model.modules()}
+    accelerator = torch.accelerator.current_accelerator()
+    kind = accelerator.type if accelerator else "cpu"
+    devices = {parameter.device for parameter in model.parameters() if parameter.device.type == kind != "cpu"}
+    with seeded(), torch.random.fork_rng(devices, device_type=kind):
+        try:
+            model.eval()
+            yield
+        finally:
+            for module, training in modes.items():
+                module.training = training
+
+
+def observe(model: nn.Module, sample: Any, slots: Sequence[Slot]) -> Observation:
+    """Calls the model on the sample. Raises BadInput if that fails."""
+    recorders = {slot: _Recorder(slot.get()) for slot in slots}
+    called: set[nn.Module] = set()
+    with contextlib.ExitStack() as undo:
+        undo.enter_context(evaluating(model))
+        # torch's fused Transformer layer would not call the recorders.
+        undo.callback(torch.backends.mha.set_fastpath_enabled, torch.backends.mha.get_fastpath_enabled())
+        torch.backends.mha.set_fastpath_enabled(False)
+        for slot, recorder in recorders.items():
+            undo.callback(slot.set, slot.get())
+            slot.set(recorder)
+            undo.enter_context(slot.parent.register_forward_pre_hook(lambda module, _: called.add(module)))
+        output = _first_tensor(_call(model, sample))
+
+    inputs = {slot: _some_rows(torch.cat(recorder.rows)) for slot, recorder in recorders.items() if recorder.rows}
+    bypassed = [slot for slot in slots if slot.parent in called and not recorders[slot].was_called]
+    return Observation(output, inputs, bypassed)
+
+
+def assumed_inputs(width: int) -> Tensor:
+    """Inputs (R, F) for a slot without a sample: Laplace's distribution, since those of trained models have tails."""
+    count = max(MIN_ROWS, SAMPLE // width) * width
+    order = torch.randperm(count, generator=torch.Generator().manual_seed(0), device="cpu")
+    quantiles = torch.distributions.Laplace(0.0, 2.0).icdf((order + 0.5) / count)
+    return quantiles.view(-1, width)
+
+
+class _Recorder(nn.Module):
+    """Stands in for an activation, and keeps some rows of each input. A hook could not tell shared modules apart."""
+
+    def __init__(self, function: Any):
+        super().__init__()
+        self.function = function
+        self.rows: list[Tensor] = []
+        self.was_called = False
+
+    def forward(self, x: Tensor) -> Any:
+        self.was_called = True
+        has_other_width = self.rows and self.rows[0].shape[-1] != x.shape[-1]  # one module may serve several layers
+        if x.numel() and not has_other_width:  # an expert may get no token
+            self.rows.append(_some_rows(x.reshape(-1, x.shape[-1])).float().cpu())
+        return self.function(x)
+
+
+def _some_rows(rows: Tensor) -> Tensor:
+    """A copy of evenly spaced rows, and of those with the lowest and the highest value."""
+    count = max(MIN_ROWS, SAMPLE // rows.shape[1])
+    spaced = torch.linspace(0, len(rows) - 1, min(count, len(rows)), device="cpu").long().tolist()
+    extremes = int(rows.amin(1).argmin()), int(rows.amax(1).argmax())
+    return rows[sorted({*spaced, *extremes})]
+
+
+@torch.no_grad()
+def _call(model: nn.Module, sample: Any) -> Any:
+    device = next(model.parameters(), torch.empty(0)).device
+
+    def moved(value: Any) -> Any:
+        return value.to(device) if isinstance(value, Tensor) and device.type != "meta" else value
+
+    try:
+        if isinstance(sample, Mapping):
+            return model(**{name: moved(value) for name, value in sample.items()})
+        return model(*map(moved, sample if isinstance(sample, tuple | list) else [sample]))
+    except Exception as error:  # the model may raise anything
+        message = f"the model fails on it: {type(error).__name__}: {first_line(error)}"
+        raise BadInput(Problem(message, key="sample", hint=SAMPLE_HINT)) from error
+
+
+def _first_tensor(output: Any) -> Tensor | None:
+    """The logits or hidden states among a model's outputs; the loss only if there is nothing else."""
+    tensors = list(_tensors(output))
+    return next((tensor for tensor in tensors if tensor.numel() > 1), tensors[0] if tensors else None)
+
+
+def _tensors(output: Any) -> Iterator[Tensor]:
+    if isinstance(output, Tensor):
+        if output.is_floating_point():
+            yield output
+    elif isinstance(output, Mapping | tuple | list):
+        for part in output.values() if isinstance(output, Mapping) else output:
+            yield from _tensors(part)
+    elif hasattr(output, "__dataclass_fields__"):
+        yield from _tensors(vars(output))

@@ -1,0 +1,81 @@
+"""Builds a saved model's swapped activations again, in a model that has the original ones."""
+
+import contextlib
+import json
+from collections.abc import Mapping
+from pathlib import Path
+
+import torch
+from safetensors import SafetensorError, safe_open
+from torch import Tensor, nn
+
+from actbench.activations.custom.loading import source_file
+from actbench.activations.registry import is_import_path
+from actbench.activations.swapping.observation import evaluating
+from actbench.activations.swapping.slots import Slot, all_slots, install
+from actbench.activations.swapping.state import RECORD, Record, prepare, read_record
+from actbench.errors import BadInput, Problem
+from actbench.files import user_path
+
+
+def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_code: bool) -> None:
+    """See `actbench.restore`."""
+    state = saved if isinstance(saved, Mapping) else _read_activations(user_path(saved))
+    prefixes = [key.removesuffix(RECORD) for key in state if key.endswith(RECORD)]
+    if not prefixes:
+        where = "" if isinstance(saved, Mapping) else str(saved)
+        raise BadInput(Problem("it holds no swapped activation", where, hint="save the model after actbench.swap"))
+
+    activations = {}
+    with evaluating(model), torch.device("cpu"), torch.inference_mode(False):
+        slots = all_slots(model)
+        for prefix in prefixes:
+            record = read_record(state[prefix + RECORD], prefix + RECORD)
+            if not trust_code:
+                _refuse_code(record)
+            activation = record.build()
+            prepare(activation, record, None)
+            own = {key.removeprefix(prefix): state[key] for key in state if key.startswith(prefix)}
+            activation.load_state_dict(own)
+            activations[_find_slot(slots, record, prefix.removesuffix("."))] = activation
+    for slot, activation in activations.items():
+        install(model, slot, activation)
+
+
+def _refuse_code(record: Record) -> None:
+    """Raises BadInput if building the activation would run code that the checkpoint names."""
+    if source_file(record.name) or is_import_path(record.name) or ".py:" in json.dumps([record.options, record.fitted]):
+        message = f"the activation of {record.slot} runs code that the checkpoint names: {record.name} {record.options}"
+        raise BadInput(Problem(message.removesuffix(" {}"), hint="if you trust that code, pass trust_code=True"))
+
+
+def _find_slot(slots: list[Slot], record: Record, key: str) -> Slot:
+    """The slot that a record is for. The model may have gained or lost a head, and with it a prefix such as "bert."."""
+    for name in (key, record.slot):  # transformers saves some models under other names than they have in memory
+        for matches in (
+            [slot for slot in slots if slot.name == name],
+            [slot for slot in slots if slot.name.endswith(f".{name}") or name.endswith(f".{slot.name}")],
+        ):
+            if len(matches) == 1:
+                return matches[0]
+    raise BadInput(Problem(f"the model has no activation at {record.slot}", hint="build it as the saved one was built"))
+
+
+def _read_activations(path: Path) -> dict[str, Tensor]:
+    """The tensors of the swapped activations in a .safetensors file, or in a folder that `save_pretrained` wrote."""
+    files = [path]
+    if path.is_dir():
+        files = list(path.glob("model.safetensors")) or sorted(path.glob("*.safetensors"))
+    hint = "give a folder that save_pretrained wrote, a .safetensors file, or a state dict"
+    if not files or not path.exists():
+        raise BadInput(Problem("no .safetensors file is there", str(path), hint=hint))
+    with contextlib.ExitStack() as open_files:
+        file_of = {}
+        for file in files:
+            try:
+                opened = open_files.enter_context(safe_open(file, "pt"))
+            except (SafetensorError, OSError) as error:
+                raise BadInput(Problem(f"cannot be read: {error}", str(file), hint=hint)) from None
+            file_of |= dict.fromkeys(opened.keys(), opened)
+        prefixes = tuple(key.removesuffix(RECORD) for key in file_of if key.endswith(RECORD))
+        return {key: opened.get_tensor(key) for key, opened in file_of.items() if key.startswith(prefixes)}

@@ -1,0 +1,211 @@
+"""Finds the activations of a model's feed-forward blocks, without knowing the model's type.
+
+An activation is known by what it does: it is element-wise and not linear. A feed-forward block is known by its
+matrices: one goes from the model's width d to a width F, and the next goes back to d. Poolers and heads do not go back.
+"""
+
+import contextlib
+import copy
+import inspect
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from itertools import pairwise
+from typing import Any, NamedTuple
+
+import torch
+from torch import Tensor, nn
+from torch.nn.parameter import is_lazy
+
+from actbench.activations.base import Activation
+from actbench.errors import BadInput, Problem, did_you_mean
+
+Function = Callable[[Tensor], Tensor]
+PROBE_WIDTH = 8  # of the inputs that a function is tried on, where the block's width is unknown
+NAMES_SHOWN = 3
+
+
+class Matrix(NamedTuple):
+    """The widths that a linear layer maps from and to."""
+
+    inputs: int
+    outputs: int
+
+
+@dataclass(frozen=True, eq=False)
+class Slot:
+    """An attribute of a module that holds an activation. `width` is F, and None outside a feed-forward block."""
+
+    name: str
+    parent: nn.Module
+    attribute: str
+    width: int | None = None
+
+    def get(self) -> Any:
+        """The module or function that is there now."""
+        return getattr(self.parent, self.attribute)
+
+    def set(self, function: Any) -> None:
+        """Puts a module or function there."""
+        if not isinstance(function, nn.Module):
+            delattr(self.parent, self.attribute)  # torch lets only a module take a module's place
+        setattr(self.parent, self.attribute, function)
+
+
+def install(model: nn.Module, slot: Slot, activation: Activation) -> None:
+    """Puts the activation into the slot, and sees to it that torch's own Transformer layers call it."""
+    slot.set(activation.train(slot.parent.training).to(_device(slot.parent, model)))
+    if isinstance(slot.parent, nn.TransformerDecoderLayer):
+        vars(slot.parent)[slot.attribute] = activation  # a copy of the layer gets ReLU unless it finds one here
+    if isinstance(slot.parent, nn.TransformerEncoderLayer):
+        slot.parent.activation_relu_or_gelu = 0  # turns off the fused kernel, which has ReLU or GELU built in
+        for encoder in model.modules():
+            if isinstance(encoder, nn.TransformerEncoder) and slot.parent in encoder.layers:
+                encoder.use_nested_tensor = False
+
+
+def _device(*modules: nn.Module) -> torch.device:
+    """The device of the first parameter of these modules."""
+    parameters = (parameter for module in modules for parameter in module.parameters())
+    return next(parameters, torch.empty(0)).device
+
+
+def all_slots(model: nn.Module) -> list[Slot]:
+    """Every place that holds an activation. A module that several layers share has a slot in each of them."""
+    slots: dict[tuple[int, str], Slot] = {}
+    inside_activations = {
+        part for module in model.modules() if isinstance(module, Activation) for part in module.modules()
+    }
+    modules = dict(model.named_modules(remove_duplicate=False))
+    children: dict[str, dict[str, nn.Module]] = {name: {} for name in modules}
+    for name, module in list(modules.items())[1:]:
+        parent_name, _, attribute = name.rpartition(".")
+        children[parent_name][attribute] = module
+
+    for name, parent in modules.items():
+        if parent in inside_activations:
+            continue
+        siblings = list(children[name.rpartition(".")[0]].values()) if name else [parent]
+        following = siblings[siblings.index(parent) + 1 :]
+        for attribute, width in _activations(model, parent, children[name], following):
+            slot = Slot(f"{name}.{attribute}".removeprefix("."), parent, attribute, width)
+            slots.setdefault((id(parent), attribute), slot)
+    return list(slots.values())
+
+
+def choose(slots: Sequence[Slot], where: str | Sequence[str] | None) -> list[Slot]:
+    """The slots whose names match a pattern of `where`, or else those of the feed-forward blocks. Raises BadInput."""
+    names = [slot.name for slot in slots]
+    if not slots:
+        hint = "a call such as F.gelu(x) cannot be replaced: write self.act = nn.GELU() and call self.act(x)"
+        raise BadInput(Problem("nothing to replace: no attribute of the model is an activation function", hint=hint))
+    if where:
+        patterns = [where] if isinstance(where, str) else where
+        for pattern in patterns:
+            if not any(fnmatchcase(name, pattern) for name in names):
+                hint = did_you_mean(pattern, names) or f"the model has {some(names)}"
+                raise BadInput(Problem(f"no activation's name matches '{pattern}'", key="where", hint=hint))
+        return [slot for slot in slots if any(fnmatchcase(slot.name, pattern) for pattern in patterns)]
+
+    blocks = [slot for slot in slots if slot.width]
+    if not blocks:
+        message = "nothing to replace: no feed-forward block has its activation as an attribute"
+        raise BadInput(Problem(message, hint=f"where='PATTERN' chooses among the others: {some(names)}"))
+    # Beside numbered layers, something that looks like a block is a head or a projector.
+    in_layers = [slot for slot in blocks if any(part.isdigit() for part in slot.name.split(".")[:-1])]
+    return in_layers or blocks
+
+
+def some(names: Sequence[str]) -> str:
+    """The first few names, and how many more there are."""
+    more = len(names) - NAMES_SHOWN
+    return ", ".join(names[:NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
+
+
+def on_cpu_in_fp64(function: Any) -> Function:
+    """A module or function of the model, for fp64 inputs on the CPU. It leaves the model and its inputs unchanged."""
+    if isinstance(function, nn.Module) and function.state_dict():
+        function = copy.deepcopy(function).cpu().double().requires_grad_(False)
+    return lambda x: function(x.clone()).cpu()
+
+
+def _activations(
+    model: nn.Module, parent: nn.Module, children: dict[str, nn.Module], following: Sequence[nn.Module]
+) -> Iterator[tuple[str, int | None]]:
+    """Yields each attribute of `parent` that is an activation, and the width of its block if it is in one."""
+    matrices = _matrices(children.values())
+    if len(matrices) == 1 and following:  # in BERT, the way back is in the next module
+        matrices += _matrices(following[0].children())
+    width = _block_width(matrices) or _experts_width(parent)
+    is_plain_mlp = len(matrices) > 1 and _count_matrices(parent) == _count_matrices(model) == len(matrices)
+
+    candidates: dict[str, Any] = dict(children)
+    if matrices:
+        candidates |= {key: value for key, value in vars(parent).items() if _is_function(key, value)}
+    for position, (attribute, function) in enumerate(candidates.items()):
+        if isinstance(parent, nn.Sequential):  # only here is the order of the attributes that of the calls
+            layers = list(children.values())
+            matrices = _matrices(layers[:position])[-1:] + _matrices(layers[position:])[:1]
+            width = _block_width(matrices)
+        if is_plain_mlp and len(matrices) > 1:
+            width = matrices[0].outputs
+        if _is_activation(function, width):
+            yield attribute, width
+
+
+def _is_function(key: str, value: Any) -> bool:
+    """Whether an attribute may be a function such as F.gelu, and not a method that somebody has wrapped."""
+    is_method = inspect.ismethod(value) or key == "forward"
+    return callable(value) and not (key.startswith("_") or is_method or isinstance(value, type))
+
+
+def _is_activation(function: Any, width: int | None) -> bool:
+    if isinstance(function, Activation):
+        return not function.gated
+    if isinstance(function, nn.Module):
+        tensors = [*function.parameters(), *function.buffers()]
+        if any(is_lazy(tensor) or tensor.ndim > 1 for tensor in tensors) or any(function.children()):
+            return False
+    x = torch.linspace(-9, 9, 2 * (width or PROBE_WIDTH), dtype=torch.float64, device="cpu").view(2, -1)
+    changed = x.clone()
+    changed[0, 0] = 20
+    with contextlib.suppress(Exception), torch.no_grad():  # most other modules fail on such an input
+        call = on_cpu_in_fp64(function)
+        y = call(x)
+        is_elementwise = y.shape == x.shape and torch.equal(call(changed).flatten()[1:], y.flatten()[1:])
+        line = y[0, 0] + (y[-1, -1] - y[0, 0]) * (x - x[0, 0]) / (x[-1, -1] - x[0, 0])
+        is_linear = torch.allclose(y, line, atol=1e-4)
+        return is_elementwise and not is_linear
+    return False
+
+
+def _matrices(modules: Iterable[nn.Module]) -> list[Matrix]:
+    """The linear layers among these modules: torch's and those like it, and GPT-2's, which has names of its own."""
+    matrices = []
+    for module in modules:
+        for names in (("in_features", "out_features"), ("nx", "nf")):
+            if all(hasattr(module, name) for name in names):
+                matrices.append(Matrix(*(getattr(module, name) for name in names)))
+    return matrices
+
+
+def _count_matrices(module: nn.Module) -> int:
+    return sum(not is_lazy(parameter) and parameter.ndim > 1 for parameter in module.parameters())
+
+
+def _block_width(matrices: Sequence[Matrix]) -> int | None:
+    """F, if a matrix from d to F, or to a gate and a value of F each, is followed by one from F to d."""
+    widths = []
+    for up, down in pairwise(matrices):
+        if up.inputs == down.outputs and up.outputs in (down.inputs, 2 * down.inputs):
+            widths.append((down.inputs != down.outputs, down.inputs))  # attention's square matrices come last
+    return max(widths)[1] if widths else None
+
+
+def _experts_width(parent: nn.Module) -> int | None:
+    """F, if the module has a block's matrices as parameters of its own, as experts have in a stack (E, ., .)."""
+    weights = [weight for weight in parent.parameters(recurse=False) if not is_lazy(weight) and weight.ndim > 1]
+    stacks = [weight for weight in weights if weight.ndim == 3] or weights  # a stack's biases are (E, .)
+    as_in_linear = [Matrix(weight.shape[-1], weight.shape[-2]) for weight in stacks]
+    transposed = [Matrix(outputs, inputs) for inputs, outputs in as_in_linear]
+    return _block_width(as_in_linear) or _block_width(transposed)

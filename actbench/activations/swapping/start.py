@@ -1,0 +1,140 @@
+"""Makes a new activation start as the function that it replaces, as nearly as its coefficients allow."""
+
+import copy
+import functools
+import math
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from actbench.activations.base import Activation
+from actbench.activations.functions import fitting
+from actbench.activations.functions.rational import RAF
+from actbench.activations.options import create, curve
+from actbench.activations.swapping.slots import Function, on_cpu_in_fp64
+from actbench.errors import BadInput, Problem
+
+RADII = [4.0 * 2**power for power in range(11)]  # a RAF is fitted on [-r, r] for one of these
+HEADROOM = 2  # other batches, and training, give larger inputs than the sample does
+ITERATIONS = 40  # of a least-squares fit
+QUANTILES = 1024  # of the inputs, on which a RAF is refined
+NEAR_ENOUGH = 2e-3  # an error, relative to the outputs' standard deviation, that needs no refining
+
+
+def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]) -> dict[str, Any]:
+    """The options that make `raf` equal to `old` on inputs like these (R, F). Raises BadInput if no fit is found.
+
+    A rational function cannot follow GELU as far as the inputs of trained models go, to -60 and beyond. So it is fitted
+    on the range that leaves the smallest error on the inputs, and follows its tangents outside. `options` come first.
+    """
+    target = _of_one_number(old, inputs)
+    x = torch.cat([inputs.flatten(), HEADROOM * inputs.flatten()]).double()
+    y = target(x)
+    form = {"degrees": raf.degrees, "version": raf.version, "outside": options.get("outside", "linear")}
+    intervals = [raf.range] if "range" in options else [(-radius, radius) for radius in RADII]
+    best: dict[str, Any] = {}
+    least_error = math.inf
+    for interval in intervals:
+        values = target(torch.linspace(*interval, fitting.POINTS, dtype=torch.float64))
+        try:
+            fit = _fit(values.numpy().tobytes(), raf.version, raf.degrees, interval)
+        except ValueError as error:
+            if best:
+                break
+            hint = "fit=False starts it as its options say"
+            raise BadInput(
+                Problem(f"cannot be fitted to the model's function: {error}", key="raf", hint=hint)
+            ) from None
+        fitted = {"numerator": list(fit.numerator), "denominator": list(fit.denominator), "range": list(interval)}
+        squared_error = (create("raf", **form, **fitted).eval()(x) - y).square().mean().item()
+        if best and not squared_error < least_error:
+            break
+        best, least_error = {**fitted, "outside": form["outside"]}, squared_error
+        if interval[1] >= x.abs().max():
+            break
+    if least_error**0.5 > NEAR_ENOUGH * y.std():
+        best |= _refined(create("raf", **{**form, **best}).double().eval(), x, target)
+    return best
+
+
+def _refined(raf: Any, x: Tensor, target: Function) -> dict[str, list[float]]:
+    """The coefficients with the least squared error on the inputs x (N,), starting from those of `raf`.
+
+    A minimax fit treats its whole range alike, and its tangents are a little off. Inputs crowd in a small part of the
+    range, and a few lie far outside.
+    """
+    from scipy.optimize import least_squares
+
+    quantiles = x.sort().values[torch.linspace(0, len(x) - 1, QUANTILES).long()]
+    grid = torch.linspace(*raf.range, QUANTILES // 8, dtype=torch.float64)  # so that it stays near where no input is
+    points = torch.cat([quantiles, grid])
+    values, sizes = target(points), [len(raf.numerator), len(raf.denominator)]
+
+    def errors(coefficients: fitting.Array) -> fitting.Array:
+        raf.numerator.data, raf.denominator.data = torch.tensor(coefficients).split(sizes)
+        differences: fitting.Array = (raf.compute(points) - values).detach().numpy()
+        return differences
+
+    start = torch.cat([raf.numerator, raf.denominator]).detach().numpy()
+    solution = least_squares(errors, start, x_scale="jac", max_nfev=ITERATIONS, ftol=1e-2).x.tolist()
+    return {"numerator": solution[: sizes[0]], "denominator": solution[sizes[0] :]}
+
+
+def _of_one_number(old: Any, inputs: Tensor) -> Function:
+    """`old` as a function (N,) -> (N,) in fp64. One that differs between channels is averaged over them."""
+    if isinstance(old, Activation):
+        copied = copy.deepcopy(old).cpu().double()
+        return lambda x: curve(copied, x, inputs.double()).detach()
+    function = on_cpu_in_fp64(old)
+    if isinstance(old, torch.nn.Module) and any(parameter.numel() > 1 for parameter in old.parameters()):
+        return lambda x: torch.cat(
+            [function(part[:, None].repeat(1, inputs.shape[1])).mean(1) for part in x.split(256)]
+        )
+    return lambda x: function(x[:, None])[:, 0]
+
+
+@functools.lru_cache
+def _fit(
+    values: bytes, version: fitting.Version, degrees: tuple[int, int], interval: tuple[float, float]
+) -> fitting.Fit:
+    """The fit to the function that has these fp64 values on the interval. Layers with one function share it."""
+    table = np.frombuffer(values)
+    points = np.linspace(*interval, len(table))
+    return fitting.fit(lambda x: np.interp(x, points, table), version, degrees, interval)
+
+
+@torch.enable_grad()
+def fit_coefficients(activation: Activation, inputs: Tensor, outputs: Tensor) -> None:
+    """Moves the coefficients to where the activation maps `inputs` nearest to `outputs`, both (R, F)."""
+    coefficients = [parameter for parameter in activation.parameters() if parameter.requires_grad]
+    if not coefficients:
+        return
+    before = [coefficient.detach().clone() for coefficient in coefficients]
+    error_before = relative_error(activation(inputs.clone()), outputs)
+    optimizer = torch.optim.LBFGS(coefficients, max_iter=ITERATIONS, line_search_fn="strong_wolfe")
+    size = outputs.square().mean()
+
+    def loss() -> Tensor:
+        optimizer.zero_grad()
+        squared_error = (activation(inputs.clone()) - outputs).square().mean() / size
+        squared_error.backward()
+        return squared_error
+
+    if error_before > 0:
+        optimizer.step(loss)
+        optimizer.zero_grad()
+    if not relative_error(activation(inputs.clone()), outputs) < error_before:  # true for NaN
+        for coefficient, value in zip(coefficients, before, strict=True):
+            coefficient.detach().copy_(value)
+
+
+@torch.no_grad()
+def relative_error(new: Tensor, old: Tensor) -> float:
+    """The root mean square of the difference, over the standard deviation of `old`, where that is finite."""
+    finite = old.isfinite()  # a model may mask its logits with minus infinity
+    new, old = new[finite].float(), old[finite].float()
+    difference = (new - old).square().mean().sqrt()
+    return float(difference / (old.std(correction=0) or old.abs().mean() or 1.0))

@@ -1,0 +1,180 @@
+"""Replaces a model's activations, says what that changed, and sorts the model's parameters for an optimiser."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from actbench.activations.base import Activation
+from actbench.activations.functions.rational import RAF
+from actbench.activations.options import expand_single
+from actbench.activations.registry import get
+from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
+from actbench.activations.swapping.slots import PROBE_WIDTH, Slot, all_slots, choose, install, on_cpu_in_fp64, some
+from actbench.activations.swapping.start import fit_coefficients, rational_like, relative_error
+from actbench.activations.swapping.state import Record, coordinates_of, prepare, trainable
+from actbench.activations.whitening import whitening_matrix
+from actbench.errors import BadInput, Problem
+
+GATES = {"swiglu": "silu", "geglu": "gelu", "reglu": "relu", "poly_norm_glu": "poly_norm"}  # the functions in them
+STARTS = {"init", "numerator", "denominator"}  # options that say how a function starts
+WHITENED_LR = 1e-3
+
+
+@dataclass(frozen=True)
+class Replacement:
+    """One replaced activation. `error` is the new function's distance from the old, as `Swap.moved` is the outputs'.
+
+    `inputs` are the lowest and the highest input on the sample; None where there was none, and inputs were assumed.
+    """
+
+    name: str
+    old: str
+    width: int
+    inputs: tuple[float, float] | None
+    error: float
+
+
+@dataclass(frozen=True, repr=False)
+class Swap:
+    """What `swap` replaced, the names of the activations that it `kept`, and how far the model's outputs moved.
+
+    `moved` is the root mean square of the change over the outputs' standard deviation; None without a sample.
+    """
+
+    activation: str
+    replaced: list[Replacement]
+    kept: list[str]
+    moved: float | None
+
+    def __repr__(self) -> str:
+        rows = [("where", "was", "width", "inputs", "error")]
+        for each in self.replaced:
+            inputs = "assumed" if each.inputs is None else "{:.3g} to {:.3g}".format(*each.inputs)
+            rows.append((each.name, each.old, str(each.width), inputs, _percent(each.error)))
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        lines = [
+            f"{self.activation} replaced {len(self.replaced)} of {len(self.replaced) + len(self.kept)} activations:"
+        ]
+        lines += ["  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+        if self.kept:
+            lines.append(f"Kept: {some(self.kept)}.")
+        if self.moved is None:
+            lines.append("How far the outputs moved is unknown: that takes a sample with a floating-point output.")
+        else:
+            lines.append(f"The outputs moved by {_percent(self.moved)} of their standard deviation.")
+        return "\n".join(lines)
+
+
+def _percent(fraction: float) -> str:
+    return f"{100 * fraction:.2f} %"
+
+
+def swap(
+    model: nn.Module,
+    name: str,
+    options: Mapping[str, Any],
+    sample: Any,
+    where: str | Sequence[str] | None,
+    fit: bool,
+) -> Swap:
+    """See `actbench.swap`."""
+    _check(model, name, options)
+    with torch.inference_mode(False), torch.no_grad(), evaluating(model):
+        slots = all_slots(model)
+        chosen = choose(slots, where)
+        before = Observation(None, {}, []) if sample is None else observe(model, sample, chosen)
+        chosen = [slot for slot in chosen if slot not in before.bypassed]
+        if not chosen:
+            unused = some([slot.name for slot in before.bypassed])
+            raise BadInput(f"nothing to replace: the model has {unused}, but computes its blocks without them")
+
+        # All are built before the first is installed, so that an error leaves the model as it was.
+        with torch.device("cpu"):
+            built = [_build(slot, name, options, before.inputs.get(slot), fit) for slot in chosen]
+        for slot, (activation, _) in zip(chosen, built, strict=True):
+            install(model, slot, activation)
+        after = None if before.output is None else observe(model, sample, []).output
+    for slot in chosen:
+        slot.get().train(slot.parent.training)
+
+    moved = None if after is None or before.output is None else relative_error(after, before.output)
+    kept = [slot.name for slot in slots if slot not in chosen]
+    return Swap(name, [replacement for _, replacement in built], kept, moved)
+
+
+def _check(model: Any, name: Any, options: Mapping[str, Any]) -> None:
+    if not isinstance(model, nn.Module):
+        raise BadInput(f"the model must be a torch.nn.Module, not {type(model).__name__}")
+    if not isinstance(name, str):
+        hint = "such as 'raf' or 'mine.py:Act': a saved model finds it again by that name"
+        raise BadInput(Problem(f"give the activation's name, not {name!r}", hint=hint))
+    if "width" in options:
+        raise BadInput(Problem("each block's own width is used", key="width", hint="leave it out"))
+    if get(name).gated:
+        gate = GATES.get(name) or options.get("inner") or "raf"
+        hint = f"a gated block keeps its own product, so name the function of the gate alone, such as '{gate}'"
+        raise BadInput(Problem(f"'{name}' is gated, and a swap cannot give a block a second input", hint=hint))
+
+
+def _build(
+    slot: Slot, name: str, options: Mapping[str, Any], seen: Tensor | None, fit: bool
+) -> tuple[Activation, Replacement]:
+    """The slot's new activation, on the CPU. `seen` are the slot's inputs on the sample, (R, F)."""
+    old = slot.get()
+    inputs = assumed_inputs(slot.width or PROBE_WIDTH) if seen is None else seen
+    if not inputs.isfinite().all():
+        raise BadInput(Problem(f"the inputs of {slot.name} are not finite", key="sample"))
+    outputs = on_cpu_in_fp64(old)(inputs.double()).float()
+    width = inputs.shape[1]
+    record = Record(slot=slot.name, name=name, options=expand_single(name, options), fitted={}, width=width)
+    activation = record.build().eval()
+    if seen is None and slot.width is None and (activation.whole_row or activation.differs_by_channel):
+        raise BadInput(Problem(f"'{name}' needs the width of {slot.name}", hint="give a sample that reaches it"))
+
+    if fit and not STARTS & options.keys():
+        if isinstance(activation, RAF):
+            record.fitted = rational_like(old, inputs, activation, options)
+            activation = record.build().eval()
+        else:
+            fit_coefficients(activation, inputs, outputs)
+    error = relative_error(activation(inputs.clone()), outputs)
+    coefficients = list(trainable(activation).values())
+    prepare(activation, record, whitening_matrix(activation, coefficients, [inputs]) if coefficients else None)
+    extremes = None if seen is None else (seen.min().item(), seen.max().item())
+    return activation, Replacement(slot.name, _name_of(old), width, extremes, error)
+
+
+def _name_of(function: Any) -> str:
+    if isinstance(function, Activation):
+        return function.name or type(function).__name__
+    return str(getattr(function, "__name__", type(function).__name__))
+
+
+def parameter_groups(
+    model: nn.Module, lr: float, weight_decay: float | None, activation_lr: float | None
+) -> list[dict[str, Any]]:
+    """See `actbench.parameter_groups`."""
+    settings: dict[nn.Parameter, tuple[str, float, float | None]] = {}  # name of the group, rate and weight decay
+    for module in model.modules():
+        if isinstance(module, Activation):
+            coordinates = coordinates_of(module)
+            rate = lr * module.lr_multiplier if coordinates is None or coordinates.basis is None else WHITENED_LR
+            for parameter in module.parameters():
+                setting = ("activation", rate if activation_lr is None else activation_lr, module.weight_decay)
+                settings.setdefault(parameter, setting)
+
+    members: dict[tuple[str, float, float | None], list[nn.Parameter]] = {}
+    for parameter in model.parameters():
+        if parameter.requires_grad:
+            weights = ("matrices", lr, weight_decay) if parameter.ndim > 1 else ("vectors", lr, 0.0)
+            members.setdefault(settings.get(parameter, weights), []).append(parameter)
+
+    groups = []
+    # Coefficients come last, because loggers show the first group's rate as the model's.
+    for name, rate, decay in sorted(members, key=lambda setting: setting[0] == "activation"):
+        group = {"name": name, "params": members[name, rate, decay], "lr": rate}
+        groups.append(group if decay is None else {**group, "weight_decay": decay})
+    return groups

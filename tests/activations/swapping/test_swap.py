@@ -1,0 +1,232 @@
+"""`actbench.swap` finds the feed-forward blocks of any model, and leaves what the model computes as it was."""
+
+import copy
+import subprocess
+import sys
+
+import pytest
+import torch
+from torch import nn
+from torch.nn import functional as F
+from transformers import BatchEncoding
+
+import actbench
+from actbench.activations import Activation
+from actbench.errors import BadInput
+from support.foreign_models import INNER, TRANSFORMERS, WIDTH, Gpt, build, logits, token_ids, train
+
+
+def names(result):
+    return [each.name for each in result.replaced]
+
+
+def change(after, before):
+    return ((after - before).square().mean().sqrt() / before.std(correction=0)).item()
+
+
+def activations(model):
+    return [module for module in model.modules() if isinstance(module, Activation)]
+
+
+@pytest.mark.parametrize("with_sample", [True, False])
+@pytest.mark.parametrize("kind", [*TRANSFORMERS, "by_hand"])
+def test_each_block_gets_a_function_that_starts_equal_and_learns(kind, with_sample):
+    model, batch = build(kind)
+    before = logits(model, batch)
+    result = actbench.swap(model, "raf", sample=batch if with_sample else None)
+
+    ending = TRANSFORMERS[kind][2] if kind in TRANSFORMERS else "mlp.1"
+    assert [(each.name.endswith(ending), each.width) for each in result.replaced] == [(True, INNER)] * 2
+    moved = change(logits(model, batch), before)
+    assert 0 < moved < 0.02
+    assert result.moved == (pytest.approx(moved, rel=0.01) if with_sample else None)
+
+    starts = [raf.numerator.clone() for raf in activations(model)]
+    losses = train(model, batch, torch.optim.AdamW(actbench.parameter_groups(model, lr=1e-3)))
+    assert losses[-1] < losses[0] and len(starts) == 2
+    assert not any(torch.equal(raf.numerator, start) for raf, start in zip(activations(model), starts, strict=True))
+
+
+@pytest.mark.parametrize(
+    ("kind", "kept"),
+    [
+        ("bert", ["bert.pooler.activation", "cls.predictions.transform.transform_act_fn"]),
+        ("modernbert", ["head.act"]),
+        ("by_hand", ["head.1"]),
+    ],
+)
+def test_poolers_and_heads_keep_their_activation(kind, kept):
+    model, _ = build(kind)
+    before = [model.get_submodule(name) for name in kept]
+    assert actbench.swap(model, "relu").kept == kept
+    assert [model.get_submodule(name) for name in kept] == before
+
+
+def test_the_result_prints_what_was_replaced_and_how_far_the_outputs_moved():
+    model, batch = build("by_hand")
+    lines = repr(actbench.swap(model, "gelu", sample=batch)).splitlines()
+    assert lines[0] == "gelu replaced 2 of 3 activations:"
+    assert lines[2].split()[:3] == ["blocks.0.mlp.1", "GELU", str(INNER)]
+    assert lines[-2:] == ["Kept: head.1.", "The outputs moved by 0.00 % of their standard deviation."]
+
+
+@pytest.mark.parametrize("pack", [lambda ids: ids, lambda ids: (ids,), lambda ids: BatchEncoding({"input_ids": ids})])
+def test_a_sample_is_whatever_the_model_is_called_with(pack):
+    assert actbench.swap(Gpt(), "relu", sample=pack(token_ids())).moved > 0
+
+
+def test_where_chooses_by_name():
+    assert names(actbench.swap(Gpt(), "relu", where=["blocks.1.*", "head.1"])) == ["blocks.1.mlp.1", "head.1"]
+
+
+def test_a_plain_mlp_has_its_hidden_activations_replaced():
+    relu = nn.ReLU(inplace=True)
+    model = nn.Sequential(nn.Linear(3, 8), relu, nn.Linear(8, 6), relu, nn.Linear(6, 1), nn.Sigmoid())
+    result = actbench.swap(model, "prelu", sharing="channel", sample=torch.randn(32, 3))
+    assert [(each.name, each.width) for each in result.replaced] == [("1", 8), ("3", 6)]
+    assert result.moved < 0.01
+
+
+def test_torchs_own_layers_call_the_new_function_on_their_fast_path_and_as_copies():
+    def transformer(activation):
+        torch.manual_seed(0)
+        return nn.Transformer(WIDTH, 2, 1, 1, INNER, activation=activation, batch_first=True).eval()
+
+    model, expected = transformer("relu"), transformer(lambda x: F.silu(x))
+    x = torch.randn(2, 5, WIDTH)
+    padding = torch.arange(5) >= torch.tensor([[5], [3]])
+    batch = {"src": x, "tgt": x, "src_key_padding_mask": padding}
+    result = actbench.swap(model, "silu", sample=batch)
+    assert names(result) == ["encoder.layers.0.activation", "decoder.layers.0.activation"]
+    with torch.no_grad():
+        torch.testing.assert_close(model(**batch), expected(**batch))
+        torch.testing.assert_close(copy.deepcopy(model)(**batch), expected(**batch))
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "limit"),
+    [
+        (nn.ReLU(), "prelu", 1e-3),
+        (nn.GELU(), "swish_beta", 0.02),
+        (nn.Mish(), "raf", 0.01),
+        (nn.PReLU(), "splash", 0.01),
+    ],
+)
+def test_a_function_starts_as_near_to_the_old_one_as_it_can(old, new, limit):
+    assert max(each.error for each in actbench.swap(Gpt(old), new, sample=token_ids()).replaced) < limit
+    assert min(each.error for each in actbench.swap(Gpt(old), new, sample=token_ids(), fit=False).replaced) > limit
+
+
+def test_a_raf_follows_the_old_function_on_inputs_as_large_as_those_of_trained_models():
+    model, batch = build("by_hand")
+    model.tokens.weight.data *= 30
+    first, _ = actbench.swap(model, "raf", sample=batch).replaced
+    x = torch.linspace(*first.inputs, 1001)
+    assert x[0] < -50 and (model.blocks[0].mlp[1](x) - F.gelu(x)).abs().max() < 0.1
+
+
+def test_options_are_the_activations():
+    model = Gpt()
+    actbench.swap(model, "raf", degrees=(3, 2), sharing=4, range=(-5, 5))
+    assert [(raf.numerator.shape, raf.range) for raf in activations(model)] == [((4, 4), (-5, 5))] * 2
+    actbench.swap(model, "raf", init="relu")
+    assert torch.equal(model.blocks[0].mlp[1].numerator, actbench.activations.create("raf", init="relu").numerator)
+
+
+def test_a_second_swap_starts_as_what_the_first_has_learned():
+    model, batch = build("by_hand")
+    actbench.swap(model, "swish_beta", sample=batch)
+    train(model, batch, torch.optim.AdamW(actbench.parameter_groups(model, lr=0, activation_lr=0.03)))
+    learned = model.blocks[0].mlp[1].beta.item()
+    result = actbench.swap(model, "swish_beta", sample=batch)
+    assert [each.old for each in result.replaced] == ["swish_beta"] * 2 and len(activations(model)) == 2
+    assert model.blocks[0].mlp[1].beta.item() == pytest.approx(learned, rel=0.01)
+
+
+def test_modes_and_random_generators_are_left_as_found():
+    model = Gpt().train()
+    model.blocks[1].eval()
+    state = torch.get_rng_state()
+    assert actbench.swap(model, "raf", sample=token_ids()).moved < 0.01  # without dropout
+    assert torch.equal(torch.get_rng_state(), state)
+    assert all(module.training for module in model.blocks[0].modules())
+    assert not any(module.training for module in model.blocks[1].modules())
+    assert all(parameter.grad is None for parameter in model.parameters())
+
+
+@pytest.mark.parametrize("cast_first", [True, False])
+def test_coefficients_stay_in_fp32_in_a_model_in_bf16(cast_first):
+    model, batch = build("llama")
+    actbench.swap(model.to(torch.bfloat16 if cast_first else torch.float32), "raf", sample=batch)
+    raf = activations(model)[0]
+    start = raf.numerator.clone()
+    if not cast_first:
+        model.bfloat16()
+    with torch.autocast("cpu"):
+        assert raf.numerator.dtype == torch.float32 and torch.equal(raf.numerator, start)
+    assert logits(model, batch).dtype == torch.bfloat16
+
+
+def test_the_activation_goes_to_its_blocks_device():
+    model = Gpt().to("meta")
+    actbench.swap(model, "poly_norm")
+    assert model.blocks[0].mlp[1].weight.is_meta and all(parameter.is_meta for parameter in model.parameters())
+
+
+def test_a_step_of_an_unmodified_optimiser_is_whitened():
+    """Adam's first step is the rate in every coordinate. In the formula's own, it would move the function far more."""
+    model, batch = build("by_hand")
+    model.tokens.weight.data *= 5
+    actbench.swap(model, "raf", sample=batch)
+    raf, x = model.blocks[0].mlp[1], torch.linspace(-6, 6, 101)
+    before = raf(x)
+    train(model, batch, torch.optim.AdamW(actbench.parameter_groups(model, lr=0, activation_lr=1e-3)), steps=1)
+    assert 1e-4 < (raf(x) - before).square().mean().sqrt() < 1e-2
+
+
+def test_groups_hold_each_parameter_that_learns_once():
+    model, _ = build("gpt2")
+    actbench.swap(model, "poly_norm")
+    model.transformer.wpe.requires_grad_(False)
+    groups = torch.optim.AdamW(actbench.parameter_groups(model, lr=5e-5), weight_decay=0.1).param_groups
+    settings = [(group["name"], group["lr"], group["weight_decay"]) for group in groups]
+    assert settings == [("matrices", 5e-5, 0.1), ("vectors", 5e-5, 0), ("activation", 1e-3, 0)]
+    assert sum(len(group["params"]) for group in groups) == len(list(model.parameters())) - 1
+
+
+class Functional(nn.Module):
+    """Its feed-forward block calls F.gelu, and has a module that it does not call."""
+
+    def __init__(self, unused):
+        super().__init__()
+        self.up, self.down, self.act = nn.Linear(4, 8), nn.Linear(8, 4), unused
+
+    def forward(self, x):
+        return self.down(F.gelu(self.up(x)))
+
+
+@pytest.mark.parametrize(
+    ("model", "name", "arguments", "message"),
+    [
+        (Functional(nn.Dropout()), "raf", {}, r"nothing to replace.*F\.gelu"),
+        (Functional(nn.GELU()), "raf", {"sample": torch.ones(1, 4)}, "nothing to replace: the model has act, but"),
+        (nn.Sequential(nn.Conv1d(1, 2, 1), nn.Tanh()), "raf", {}, "nothing to replace.*where='PATTERN'.*: 1"),
+        (Gpt(), "swiglu", {}, "'swiglu' is gated.*'silu'"),
+        (Gpt(), "rafe", {}, "did you mean 'raf'"),
+        (Gpt(), nn.GELU(), {}, "give the activation's name"),
+        (Gpt(), "raf", {"degree": 3}, "did you mean 'degrees'"),
+        (Gpt(), "raf", {"where": "head.2"}, "did you mean 'head.1'"),
+        (Gpt(), "raf", {"sample": {"ids": token_ids()}}, "sample: the model fails on it: TypeError"),
+        (Gpt(), "poly_norm", {"where": "*.1"}, "needs the width of head.1"),
+    ],
+)
+def test_bad_input_gets_a_clear_error_and_changes_nothing(model, name, arguments, message):
+    before = list(model.modules())
+    with pytest.raises(BadInput, match=message):
+        actbench.swap(model, name, **arguments)
+    assert list(model.modules()) == before and model.training
+
+
+def test_the_functions_are_there_without_torch():
+    code = "import sys, actbench; actbench.swap, actbench.parameter_groups; assert 'torch' not in sys.modules"
+    subprocess.run([sys.executable, "-c", code], check=True)

@@ -1,0 +1,147 @@
+"""A model with swapped activations is saved, loaded again, resumed by Hugging Face's Trainer, and drawn."""
+
+import copy
+import os
+import subprocess
+import sys
+
+import pytest
+import torch
+from safetensors.torch import load_file, save_file
+from transformers import AutoModel, Trainer, TrainingArguments
+
+import actbench
+from actbench.activations import create
+from actbench.errors import BadInput
+from support.foreign_models import TRANSFORMERS, Gpt, build, logits, token_ids, train
+from support.paths import ROOT
+
+MINE = """
+import torch
+from torch import nn
+
+class Act(nn.Module):
+    def __init__(self, d_mlp):
+        super().__init__()
+        self.norm = nn.LayerNorm(d_mlp)
+        self.slope = nn.Parameter(torch.tensor(1.0))
+
+    def forward(self, x):
+        return self.norm(x * torch.sigmoid(self.slope * x))
+"""
+LOAD = """
+import actbench, torch
+from safetensors.torch import load_file
+from support.foreign_models import Gpt, token_ids
+
+model, state = Gpt().eval(), load_file("model.safetensors")
+actbench.restore(model, state, trust_code=True).load_state_dict(state)
+assert torch.equal(model(token_ids()), torch.load("logits.pt"))
+"""
+
+
+def trained(kind, activation="raf", **options):
+    model, batch = build(kind)
+    actbench.swap(model, activation, sample=batch, **options)
+    train(model, batch, torch.optim.AdamW(actbench.parameter_groups(model, lr=1e-3, activation_lr=1e-2)), steps=2)
+    return model, batch
+
+
+@pytest.mark.parametrize(("kind", "activation"), [*((kind, "raf") for kind in TRANSFORMERS), ("gpt2", "relu2")])
+def test_from_pretrained_reports_the_activations_and_restore_brings_them_back(kind, activation, tmp_path):
+    model, batch = trained(kind, activation)
+    model.save_pretrained(tmp_path, max_shard_size="20KB")
+    loaded, report = type(model).from_pretrained(tmp_path, output_loading_info=True)
+    assert any("needs_actbench_restore" in key for key in report["unexpected_keys"])
+    actbench.restore(loaded, tmp_path)
+    torch.testing.assert_close(logits(loaded, batch), logits(model, batch))
+
+
+def test_a_model_is_restored_without_its_head(tmp_path):
+    model, batch = trained("llama")
+    model.save_pretrained(tmp_path)
+    loaded = actbench.restore(AutoModel.from_pretrained(tmp_path), tmp_path)
+    torch.testing.assert_close(logits(loaded, batch), logits(model.model, batch))
+
+
+def test_a_new_process_restores_it_and_runs_a_users_file_only_if_that_is_trusted(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "mine.py").write_text(MINE)
+    model, batch = trained("by_hand", "mine.py:Act")
+    actbench.swap(model, "raf", sample=batch, where="head.1")
+    save_file(model.state_dict(), "model.safetensors")
+    torch.save(logits(model, batch).detach(), "logits.pt")
+    with pytest.raises(BadInput, match=r"mine\.py:Act.*trust_code=True"):
+        actbench.restore(Gpt(), "model.safetensors")
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(ROOT), str(ROOT / "tests")])}
+    subprocess.run([sys.executable, "-c", LOAD], check=True, env=environment)
+
+
+def test_saved_coefficients_are_the_formulas_own_and_decide():
+    model, _ = trained("by_hand")
+    raf, state = model.blocks[0].mlp[1], model.state_dict()
+    state["blocks.0.mlp.1.numerator"] = 2 * state["blocks.0.mlp.1.numerator"]
+    own = {name: state[f"blocks.0.mlp.1.{name}"].tolist() for name in ("numerator", "denominator")}
+    plain, x = create("raf", **own, range=raf.range, outside="linear"), torch.linspace(-20, 20, 41)
+    torch.testing.assert_close(2 * raf(x), plain(x))
+    model.load_state_dict(state)
+    torch.testing.assert_close(raf(x), plain(x))
+
+
+def test_a_state_dict_fits_a_model_that_was_swapped_on_another_sample():
+    model, batch = trained("by_hand")
+    other = Gpt().eval()
+    other.tokens.weight.data *= 30
+    actbench.swap(other, "raf", sample=batch)
+    assert other.blocks[0].mlp[1].range != model.blocks[0].mlp[1].range
+    other.load_state_dict(model.state_dict())
+    assert torch.equal(logits(other, batch), logits(model, batch))
+
+
+def test_a_state_dict_fits_no_model_with_another_activation():
+    state, model = trained("by_hand", "relu2")[0].state_dict(), Gpt()
+    with pytest.raises(RuntimeError, match="needs_actbench_restore"):
+        model.load_state_dict(state)
+    actbench.swap(model, "silu")
+    with pytest.raises(RuntimeError, match="was saved as relu2, but is silu"):
+        model.load_state_dict(state, strict=False)
+    with pytest.raises(BadInput, match="holds no swapped activation"):
+        actbench.restore(model, Gpt().state_dict())
+
+
+def test_a_copy_learns_apart_from_its_original():
+    model, batch = trained("by_hand")
+    before, copied = logits(model, batch), copy.deepcopy(model)
+    train(copied, batch, torch.optim.AdamW(actbench.parameter_groups(copied, lr=0)), steps=1)
+    assert torch.equal(logits(model, batch), before) and not torch.equal(logits(copied, batch), before)
+
+
+@pytest.mark.parametrize("own_optimizer", [True, False])
+def test_the_trainer_trains_the_functions_and_resumes_exactly(own_optimizer, tmp_path):
+    def fit(folder, sample, checkpoint=None):
+        model, _ = build("llama")
+        actbench.swap(model, "raf", sample=sample)
+        optimizer = torch.optim.AdamW(actbench.parameter_groups(model, lr=1e-3)) if own_optimizer else None
+        settings = {"max_steps": 4, "save_steps": 2, "per_device_train_batch_size": 2, "gradient_checkpointing": True}
+        arguments = TrainingArguments(folder, use_cpu=True, disable_tqdm=True, **settings)
+        examples = [{"input_ids": ids, "labels": ids} for ids in token_ids()]
+        Trainer(model, arguments, train_dataset=examples, optimizers=(optimizer, None)).train(checkpoint)
+        return load_file(folder / "checkpoint-4" / "model.safetensors")
+
+    halfway = tmp_path / "whole" / "checkpoint-2"
+    whole = fit(tmp_path / "whole", token_ids())
+    resumed = fit(tmp_path / "resumed", token_ids(seed=5), str(halfway))
+    torch.testing.assert_close(resumed, whole, rtol=0, atol=0)
+    key = "model.layers.0.mlp.act_fn.numerator"
+    assert not torch.equal(whole[key], load_file(halfway / "model.safetensors")[key])
+
+
+def test_the_learned_functions_are_drawn(tmp_path):
+    model, batch = trained("t5", "poly_norm")
+    before = logits(model, batch)
+    actbench.plot_activations(model, tmp_path / "learned.svg", sample=batch)
+    text = (tmp_path / "learned.svg").read_text()
+    assert all(words in text for words in ("Layer 1, encoder", "Layer 1, decoder", "before training"))
+    assert torch.equal(logits(model, batch), before)
+    with pytest.raises(BadInput, match="no swapped activation"):
+        actbench.plot_activations(Gpt(), tmp_path / "none.svg")
