@@ -13,6 +13,7 @@ from actbench.activations.swapping.slots import Slot
 from actbench.errors import BadInput, Problem, first_line
 
 SAMPLE = 1 << 15  # values kept of each slot's inputs
+ASSUMED = 1 << 12  # values that stand in for them without a sample
 MIN_ROWS = 16
 SAMPLE_HINT = "give what the model is called with: a tensor, a tuple of arguments, or a dict of them by name"
 
@@ -67,7 +68,7 @@ def observe(model: nn.Module, sample: Any, slots: Sequence[Slot]) -> Observation
 
 def assumed_inputs(width: int) -> Tensor:
     """Inputs (R, F) for a slot without a sample: Laplace's distribution, since those of trained models have tails."""
-    count = max(MIN_ROWS, SAMPLE // width) * width
+    count = max(MIN_ROWS, ASSUMED // width) * width
     order = torch.randperm(count, generator=torch.Generator().manual_seed(0), device="cpu")
     quantiles = torch.distributions.Laplace(0.0, 2.0).icdf((order + 0.5) / count)
     return quantiles.view(-1, width)

@@ -21,7 +21,7 @@ RADII = [4.0 * 2**power for power in range(11)]  # a RAF is fitted on [-r, r] fo
 HEADROOM = 2  # other batches, and training, give larger inputs than the sample does
 ITERATIONS = 40  # of a least-squares fit
 QUANTILES = 1024  # of the inputs, on which a RAF is refined
-NEAR_ENOUGH = 2e-3  # an error, relative to the outputs' standard deviation, that needs no refining
+NEAR_ENOUGH = 2e-3  # an error, relative to the outputs' standard deviation, that ends the search
 
 
 def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]) -> dict[str, Any]:
@@ -33,7 +33,7 @@ def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]
     target = _of_one_number(old, inputs)
     x = torch.cat([inputs.flatten(), HEADROOM * inputs.flatten()]).double()
     y = target(x)
-    form = {"degrees": raf.degrees, "version": raf.version, "outside": options.get("outside", "linear")}
+    form: dict[str, Any] = {"degrees": raf.degrees, "version": raf.version, "outside": options.get("outside", "linear")}
     intervals = [raf.range] if "range" in options else [(-radius, radius) for radius in RADII]
     best: dict[str, Any] = {}
     least_error = math.inf
@@ -48,15 +48,16 @@ def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]
             raise BadInput(
                 Problem(f"cannot be fitted to the model's function: {error}", key="raf", hint=hint)
             ) from None
-        fitted = {"numerator": list(fit.numerator), "denominator": list(fit.denominator), "range": list(interval)}
-        squared_error = (create("raf", **form, **fitted).eval()(x) - y).square().mean().item()
-        if best and not squared_error < least_error:
+        fitted: dict[str, Any] = {"numerator": fit.numerator, "denominator": fit.denominator, "range": interval}
+        candidate = create("raf", **form, **fitted).double().eval()
+        if relative_error(candidate(x), y) > NEAR_ENOUGH:
+            fitted |= _refined(candidate, x, target)
+        fit_error = relative_error(create("raf", **form, **fitted).eval()(x), y)
+        if best and not fit_error < least_error:
             break
-        best, least_error = {**fitted, "outside": form["outside"]}, squared_error
-        if interval[1] >= x.abs().max():
+        best, least_error = {**fitted, "outside": form["outside"]}, fit_error
+        if least_error <= NEAR_ENOUGH or interval[1] >= x.abs().max():
             break
-    if least_error**0.5 > NEAR_ENOUGH * y.std():
-        best |= _refined(create("raf", **{**form, **best}).double().eval(), x, target)
     return best
 
 
@@ -64,7 +65,7 @@ def _refined(raf: Any, x: Tensor, target: Function) -> dict[str, list[float]]:
     """The coefficients with the least squared error on the inputs x (N,), starting from those of `raf`.
 
     A minimax fit treats its whole range alike, and its tangents are a little off. Inputs crowd in a small part of the
-    range, and a few lie far outside.
+    range, or lie far outside: on those of T5, the minimax fit to ReLU ruins the model.
     """
     from scipy.optimize import least_squares
 
@@ -79,7 +80,7 @@ def _refined(raf: Any, x: Tensor, target: Function) -> dict[str, list[float]]:
         return differences
 
     start = torch.cat([raf.numerator, raf.denominator]).detach().numpy()
-    solution = least_squares(errors, start, x_scale="jac", max_nfev=ITERATIONS, ftol=1e-2).x.tolist()
+    solution = least_squares(errors, start, x_scale="jac", max_nfev=ITERATIONS, ftol=1e-3).x.tolist()
     return {"numerator": solution[: sizes[0]], "denominator": solution[sizes[0] :]}
 
 

@@ -20,7 +20,7 @@ from actbench.errors import BadInput, Problem
 
 GATES = {"swiglu": "silu", "geglu": "gelu", "reglu": "relu", "poly_norm_glu": "poly_norm"}  # the functions in them
 STARTS = {"init", "numerator", "denominator"}  # options that say how a function starts
-WHITENED_LR = 1e-3
+WHITENED_LR = 1e-3  # as in `finetune`
 
 
 @dataclass(frozen=True)

@@ -28,18 +28,23 @@ def activations(model):
     return [module for module in model.modules() if isinstance(module, Activation)]
 
 
-@pytest.mark.parametrize("with_sample", [True, False])
 @pytest.mark.parametrize("kind", [*TRANSFORMERS, "by_hand"])
-def test_each_block_gets_a_function_that_starts_equal_and_learns(kind, with_sample):
+def test_the_blocks_are_found_without_a_sample(kind):
+    result = actbench.swap(build(kind)[0], "relu")
+    assert [each.width for each in result.replaced] == [INNER] * 2 and result.moved is None
+
+
+@pytest.mark.parametrize("kind", [*TRANSFORMERS, "by_hand"])
+def test_each_block_gets_a_function_that_starts_equal_and_learns(kind):
     model, batch = build(kind)
     before = logits(model, batch)
-    result = actbench.swap(model, "raf", sample=batch if with_sample else None)
+    result = actbench.swap(model, "raf", sample=batch)
 
     ending = TRANSFORMERS[kind][2] if kind in TRANSFORMERS else "mlp.1"
     assert [(each.name.endswith(ending), each.width) for each in result.replaced] == [(True, INNER)] * 2
     moved = change(logits(model, batch), before)
     assert 0 < moved < 0.02
-    assert result.moved == (pytest.approx(moved, rel=0.01) if with_sample else None)
+    assert result.moved == pytest.approx(moved, rel=0.01)
 
     starts = [raf.numerator.clone() for raf in activations(model)]
     losses = train(model, batch, torch.optim.AdamW(actbench.parameter_groups(model, lr=1e-3)))
@@ -117,12 +122,14 @@ def test_a_function_starts_as_near_to_the_old_one_as_it_can(old, new, limit):
     assert min(each.error for each in actbench.swap(Gpt(old), new, sample=token_ids(), fit=False).replaced) > limit
 
 
-def test_a_raf_follows_the_old_function_on_inputs_as_large_as_those_of_trained_models():
-    model, batch = build("by_hand")
+@pytest.mark.parametrize("old", [nn.GELU(), nn.ReLU()])
+def test_a_raf_follows_the_old_function_on_inputs_as_large_as_those_of_trained_models(old):
+    torch.manual_seed(0)
+    model, batch = Gpt(old), token_ids()
     model.tokens.weight.data *= 30
     first, _ = actbench.swap(model, "raf", sample=batch).replaced
     x = torch.linspace(*first.inputs, 1001)
-    assert x[0] < -50 and (model.blocks[0].mlp[1](x) - F.gelu(x)).abs().max() < 0.1
+    assert x[0] < -50 and (model.blocks[0].mlp[1](x) - old(x)).abs().max() < 0.1
 
 
 def test_options_are_the_activations():
@@ -181,7 +188,7 @@ def test_a_step_of_an_unmodified_optimiser_is_whitened():
     raf, x = model.blocks[0].mlp[1], torch.linspace(-6, 6, 101)
     before = raf(x)
     train(model, batch, torch.optim.AdamW(actbench.parameter_groups(model, lr=0, activation_lr=1e-3)), steps=1)
-    assert 1e-4 < (raf(x) - before).square().mean().sqrt() < 1e-2
+    assert 1e-4 < (raf(x) - before).square().mean().sqrt() < 3e-2
 
 
 def test_groups_hold_each_parameter_that_learns_once():

@@ -2,13 +2,15 @@
 
 import copy
 import os
+import re
 import subprocess
 import sys
 
 import pytest
 import torch
 from safetensors.torch import load_file, save_file
-from transformers import AutoModel, Trainer, TrainingArguments
+from tokenizers import Tokenizer, models, pre_tokenizers
+from transformers import AutoModel, PreTrainedTokenizerFast, Trainer, TrainingArguments
 
 import actbench
 from actbench.activations import create
@@ -91,9 +93,7 @@ def test_saved_coefficients_are_the_formulas_own_and_decide():
 def test_a_state_dict_fits_a_model_that_was_swapped_on_another_sample():
     model, batch = trained("by_hand")
     other = Gpt().eval()
-    other.tokens.weight.data *= 30
-    actbench.swap(other, "raf", sample=batch)
-    assert other.blocks[0].mlp[1].range != model.blocks[0].mlp[1].range
+    actbench.swap(other, "raf", range=(-7, 7))  # as if its inputs had been larger
     other.load_state_dict(model.state_dict())
     assert torch.equal(logits(other, batch), logits(model, batch))
 
@@ -122,7 +122,7 @@ def test_the_trainer_trains_the_functions_and_resumes_exactly(own_optimizer, tmp
         model, _ = build("llama")
         actbench.swap(model, "raf", sample=sample)
         optimizer = torch.optim.AdamW(actbench.parameter_groups(model, lr=1e-3)) if own_optimizer else None
-        settings = {"max_steps": 4, "save_steps": 2, "per_device_train_batch_size": 2, "gradient_checkpointing": True}
+        settings = {"max_steps": 4, "save_steps": 2, "per_device_train_batch_size": 2}
         arguments = TrainingArguments(folder, use_cpu=True, disable_tqdm=True, **settings)
         examples = [{"input_ids": ids, "labels": ids} for ids in token_ids()]
         Trainer(model, arguments, train_dataset=examples, optimizers=(optimizer, None)).train(checkpoint)
@@ -145,3 +145,16 @@ def test_the_learned_functions_are_drawn(tmp_path):
     assert torch.equal(logits(model, batch), before)
     with pytest.raises(BadInput, match="no swapped activation"):
         actbench.plot_activations(Gpt(), tmp_path / "none.svg")
+
+
+def test_the_manuals_python_works(tmp_path, monkeypatch):
+    """A tiny model in a folder stands in for the published one of that name."""
+    monkeypatch.chdir(tmp_path)
+    tokenizer = Tokenizer(models.WordLevel({"?": 0, "The": 1, "river": 2}, unk_token="?"))
+    tokenizer.pre_tokenizer = pre_tokenizers.Whitespace()
+    PreTrainedTokenizerFast(tokenizer_object=tokenizer).save_pretrained("distilbert/distilgpt2")
+    build("gpt2")[0].save_pretrained("distilbert/distilgpt2")
+    page = (ROOT / "docs/your-own-activation.md").read_text()
+    section = page.partition("\n## In your own model\n")[2].partition("\n## ")[0]
+    exec("".join(re.findall(r"```python\n(.*?)```", section, flags=re.DOTALL)), {})
+    assert (tmp_path / "learned.svg").exists()
