@@ -4,6 +4,7 @@ import contextlib
 import json
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 import torch
 from safetensors import SafetensorError, safe_open
@@ -70,7 +71,7 @@ def _read_activations(path: Path) -> dict[str, Tensor]:
     if not files or not path.exists():
         raise BadInput(Problem("no .safetensors file is there", str(path), hint=hint))
     with contextlib.ExitStack() as open_files:
-        file_of = {}
+        file_of: dict[str, Any] = {}
         for file in files:
             try:
                 opened = open_files.enter_context(safe_open(file, "pt"))

@@ -38,7 +38,7 @@ def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]
     best: dict[str, Any] = {}
     least_error = math.inf
     for interval in intervals:
-        values = target(torch.linspace(*interval, fitting.POINTS, dtype=torch.float64))
+        values = target(torch.linspace(interval[0], interval[1], fitting.POINTS, dtype=torch.float64))
         try:
             fit = _fit(values.numpy().tobytes(), raf.version, raf.degrees, interval)
         except ValueError as error:
@@ -70,7 +70,8 @@ def _refined(raf: Any, x: Tensor, target: Function) -> dict[str, list[float]]:
     from scipy.optimize import least_squares
 
     quantiles = x.sort().values[torch.linspace(0, len(x) - 1, QUANTILES).long()]
-    grid = torch.linspace(*raf.range, QUANTILES // 8, dtype=torch.float64)  # so that it stays near where no input is
+    low, high = raf.range
+    grid = torch.linspace(low, high, QUANTILES // 8, dtype=torch.float64)  # so that it stays near where no input is
     points = torch.cat([quantiles, grid])
     values, sizes = target(points), [len(raf.numerator), len(raf.denominator)]
 
