@@ -49,7 +49,9 @@ def trained(kind, activation="raf", **options):
     return model, batch
 
 
-@pytest.mark.parametrize(("kind", "activation"), [*((kind, "raf") for kind in TRANSFORMERS), ("gpt2", "relu2")])
+@pytest.mark.parametrize(
+    ("kind", "activation"), [*((kind, "prelu") for kind in TRANSFORMERS), ("gpt2", "raf"), ("gpt2", "relu2")]
+)
 def test_from_pretrained_reports_the_activations_and_restore_brings_them_back(kind, activation, tmp_path):
     model, batch = trained(kind, activation)
     model.save_pretrained(tmp_path, max_shard_size="20KB")
