@@ -97,7 +97,11 @@ def bad_file(problems: Sequence[Problem], file: object) -> BadInput:
 
 
 class RunFailed(ActbenchError):
-    """A run started and could not finish, for instance because its loss became NaN (exit code 1)."""
+    """A run started and could not finish, for instance because a process was killed (exit code 1)."""
+
+
+class Diverged(RunFailed):
+    """A training's numbers stopped being finite, as they would again."""
 
 
 class Interrupted(ActbenchError):

@@ -34,8 +34,16 @@ from actbench.analysis.statistics import (
     paired_difference,
     spread,
 )
+from actbench.store.schema import Summary
 
 Array = NDArray[np.float64]
+
+
+class FinetuneResult(Summary):
+    """A fine-tuned run's summary with its ID and its fine-tuning seed, as `actbench finetune --json` shows it."""
+
+    run: str
+    seed: int
 
 
 class Estimate(NamedTuple):
@@ -72,20 +80,35 @@ class TaskScores:
 def over_tasks(comparisons: Sequence[Comparison], aggregate: Aggregate = mean_by_pretraining) -> list[TaskScores]:
     """Collects the scores of each variant of every model with at least two tasks, if a seed covers all tasks."""
     results = []
-    for model, group in grouped(comparisons, lambda comparison: comparison.cohort.name).items():
-        tasks = tuple(sorted({str(comparison.cohort.task) for comparison in group}))
-        baseline = _scores({c.cohort: c.variant for c in group if c.is_baseline}, tasks, aggregate)
-        for label, of_label in grouped(group, lambda comparison: comparison.variant.label).items():
-            variants, partner = {c.cohort: c.variant for c in of_label}, None
-            if not (of_label[0].is_baseline or baseline.empty):
-                variants = {c.cohort: _paired(c.variant, c.partner) for c in of_label if c.partner}
-                partners = {c.cohort: _paired(c.partner, c.variant) for c in of_label if c.partner}
-                partner = _scores(partners, tasks, aggregate).to_numpy()
+    for model, of_model in grouped(comparisons, lambda comparison: comparison.cohort.name).items():
+        tasks = tuple(sorted({str(comparison.cohort.task) for comparison in of_model}))
+        if len(tasks) < 2:
+            continue
+        baselines = {comparison.cohort: comparison.variant for comparison in of_model if comparison.is_baseline}
+        has_baseline = not _scores(baselines, tasks, aggregate).empty
+        for label, of_label in grouped(of_model, lambda comparison: comparison.variant.label).items():
+            if has_baseline and not of_label[0].is_baseline:
+                variants, partners = _pairs(of_label)
+                baseline_scores = _scores(partners, tasks, aggregate).to_numpy()
+            else:
+                variants = {comparison.cohort: comparison.variant for comparison in of_label}
+                baseline_scores = None
             table = _scores(variants, tasks, aggregate)
-            if len(tasks) > 1 and not table.empty:
-                seeds, runs = tuple(table.index.tolist()), tuple(run for v in variants.values() for run in v.ids)
-                results.append(TaskScores(model, label, tasks, seeds, runs, table.to_numpy(), partner))
+            if not table.empty:
+                seeds = tuple(table.index.tolist())
+                runs = tuple(run for variant in variants.values() for run in variant.ids)
+                results.append(TaskScores(model, label, tasks, seeds, runs, table.to_numpy(), baseline_scores))
     return results
+
+
+def _pairs(comparisons: Sequence[Comparison]) -> tuple[dict[Cohort, Variant], dict[Cohort, Variant]]:
+    """Returns the variants and their partners by cohort, each with only the seeds that both have."""
+    variants, partners = {}, {}
+    for comparison in comparisons:
+        if comparison.partner is not None:
+            variants[comparison.cohort] = _paired(comparison.variant, comparison.partner)
+            partners[comparison.cohort] = _paired(comparison.partner, comparison.variant)
+    return variants, partners
 
 
 def _paired(variant: Variant, partner: Variant) -> Variant:
@@ -95,10 +118,10 @@ def _paired(variant: Variant, partner: Variant) -> Variant:
 
 def _scores(variants: Mapping[Cohort, Variant], tasks: Collection[str], aggregate: Aggregate) -> pd.DataFrame:
     """Returns a table of scores in percent, by seed and task. `variants` holds one variant per task."""
-    by_task = {
-        str(cohort.task): aggregate({seeds: 100 * task_score(run.summary) for seeds, run in variant.runs.items()})
-        for cohort, variant in variants.items()
-    }
+    by_task = {}
+    for cohort, variant in variants.items():
+        percent = {seeds: 100 * task_score(run.summary) for seeds, run in variant.runs.items()}
+        by_task[str(cohort.task)] = aggregate(percent)
     return _table(by_task, tasks)
 
 
@@ -108,19 +131,24 @@ def _table(by_task: Mapping[str, Mapping[Any, float]], tasks: Collection[str]) -
     return table.dropna().sort_index()
 
 
-def task_score(summary: Mapping[str, Any]) -> float:
+def task_score(summary: Summary) -> float:
     """Returns a run's task score: its headline score, or for MNLI the mean over both evaluation sets."""
     metric, value = summary["headline"]["metric"], summary["headline"]["value"]
-    sets = [scores for scores in summary["scores"].values() if isinstance(scores, Mapping)]
-    return fmean(scores[metric] for scores in sets) if len(sets) > 1 else float(value)
+    sets = [scores for scores in summary["scores"].values() if isinstance(scores, dict)]
+    if len(sets) > 1:
+        return fmean(scores[metric] for scores in sets)
+    assert value is not None, "a run without a finite score is not compared"
+    return float(value)
 
 
-def mean_over_tasks(results: Sequence[Mapping[str, Any]], tasks: Collection[str]) -> Spread | None:
+def mean_over_tasks(results: Sequence[FinetuneResult], tasks: Collection[str]) -> Spread | None:
     """Averages run summaries over `tasks` for each `seed`, and returns the mean and spread over seeds.
 
     Only seeds that cover all tasks count. Returns None if there is no such seed, or only one task.
     """
-    by_task = {task: {int(r["seed"]): task_score(r) for r in results if r["task"] == task} for task in tasks}
+    by_task = {}
+    for task in tasks:
+        by_task[task] = {result["seed"]: task_score(result) for result in results if result["task"] == task}
     table = _table(by_task, by_task)
     return None if len(by_task) < 2 or table.empty else spread(table.mean(axis=1))
 
@@ -153,7 +181,8 @@ def probability_of_improvement(treatment: Array, baseline: Array) -> Estimate:
 
     def win_rate(seeds: NDArray[np.intp]) -> Array:
         first, second = seeds[..., :, None], seeds[..., None, :]
-        compared = (first != second) | (seeds == seeds[..., :1]).all(-1)[..., None, None]
+        has_one_seed = (seeds == seeds[..., :1]).all(-1)
+        compared = (first != second) | has_one_seed[..., None, None]
         return np.asarray((wins[first, second] * compared).sum((-2, -1)) / compared.sum((-2, -1)))
 
     return _estimate(win_rate, len(treatment))
@@ -162,7 +191,8 @@ def probability_of_improvement(treatment: Array, baseline: Array) -> Estimate:
 def performance_profile(scores: Array, thresholds: Array) -> tuple[Array, tuple[Array, Array] | None]:
     """Returns the fraction of (S, T) scores above each threshold, and its 95 % band; a higher curve is better."""
     above = (scores[:, :, None] > thresholds).mean(1)  # (S, thresholds)
-    return above.mean(0), None if len(scores) < ENOUGH_PAIRS else _bootstrap(above, np.mean)
+    band = _bootstrap(above, np.mean) if len(scores) >= ENOUGH_PAIRS else None
+    return above.mean(0), band
 
 
 def expanded_confidence(n: int) -> float:

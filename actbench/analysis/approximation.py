@@ -13,12 +13,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import linear_regression
-from typing import Any, NamedTuple
+from typing import NamedTuple, NotRequired
 
 import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.func import functional_call, grad, vmap
+from typing_extensions import TypedDict
 
 from actbench.activations import code_hash, create, get
 from actbench.config.approximation import ApproximationSection
@@ -26,7 +27,7 @@ from actbench.errors import BadInput, Problem, nearest
 from actbench.store import identity_hash
 from actbench.store.atomic import write_json
 from actbench.store.run import data_sha256
-from actbench.store.schema import StoredFit, check
+from actbench.store.schema import Integer, Number, check
 
 FORMAT = 1  # version of stored fits; increment it when fitting changes
 TRAIN_POINTS, TEST_POINTS = {1: 256, 2: 24}, {1: 2003, 2: 101}  # grid points per axis, by input dimension
@@ -65,6 +66,29 @@ class Fit:
     parameters: int
     rms: dict[str, float]
     largest: dict[str, float]
+
+
+class FitIdentity(TypedDict):
+    """Everything that a fit depends on."""
+
+    kind: str
+    version: int
+    target: str
+    activation: str
+    code: str | None
+    size: int
+    seeds: list[int]
+    steps: int
+
+
+class FitResult(TypedDict):
+    """A fit's file has these keys besides its identity. The errors are in the order of the seeds."""
+
+    width: Integer
+    parameters: Integer
+    rms: list[Number]
+    largest: list[Number]
+    sha256: NotRequired[str]  # of the other keys
 
 
 class StoredFits(NamedTuple):
@@ -146,40 +170,58 @@ def piecewise_bound(pieces: int) -> float:
     return 1 / (2 * pieces**2)  # on a piece of length h = 2 / pieces the best line misses x^2 by h^2 / 8
 
 
-def _locate(target: str, activation: str, size: int, seeds: Sequence[int], runs: Path) -> tuple[Path, dict[str, Any]]:
+def _locate(target: str, activation: str, size: int, seeds: Sequence[int], runs: Path) -> tuple[Path, FitIdentity]:
     """Returns the path of a fit's file, and the identity that is hashed into its name."""
-    identity = {
-        "kind": "approximation", "version": FORMAT, "target": target, "activation": activation,
-        "code": code_hash(activation), "size": size, "seeds": list(seeds), "steps": STEPS,
-    }  # fmt: skip
+    identity: FitIdentity = {
+        "kind": "approximation",
+        "version": FORMAT,
+        "target": target,
+        "activation": activation,
+        "code": code_hash(activation),
+        "size": size,
+        "seeds": list(seeds),
+        "steps": STEPS,
+    }
     legacy = {**identity, "code": code_hash(activation, whole_file=True)}  # the hash used by earlier versions
-    path, legacy_path = (runs / "approximation" / f"{identity_hash(fields)}.json" for fields in (identity, legacy))
-    return legacy_path if legacy_path.exists() and not path.exists() else path, identity
+    path = runs / "approximation" / f"{identity_hash(identity)}.json"
+    legacy_path = path.with_stem(identity_hash(legacy))
+    if legacy_path.exists() and not path.exists():
+        return legacy_path, identity
+    return path, identity
 
 
-def _read(path: Path, identity: dict[str, Any]) -> Fit:
+def _read(path: Path, identity: FitIdentity) -> Fit:
     damaged = BadInput(Problem("damaged: not the fit that was stored", str(path), hint="remove it"))
     try:
-        data = check(json.loads(path.read_text(encoding="utf-8")), StoredFit, str(path))
-        errors = [dict(zip(map(str, identity["seeds"]), data[key], strict=True)) for key in ("rms", "largest")]
+        data = check(json.loads(path.read_text(encoding="utf-8")), FitResult, str(path))
+        seeds = [str(seed) for seed in identity["seeds"]]
+        rms = dict(zip(seeds, data["rms"], strict=True))
+        largest = dict(zip(seeds, data["largest"], strict=True))
     except (BadInput, ValueError):
         raise damaged from None
-    if data.pop("sha256", None) not in (None, data_sha256(data)):  # older files have no checksum
+    digest = data.pop("sha256", None)  # older files have none
+    if digest is not None and digest != data_sha256(data):
         raise damaged
-    return Fit(identity["target"], identity["activation"], identity["size"], data["width"], data["parameters"], *errors)
+    width, parameters = data["width"], data["parameters"]
+    return Fit(identity["target"], identity["activation"], identity["size"], width, parameters, rms, largest)
 
 
-def _fit(target: str, activation: str, size: int, seeds: Sequence[int]) -> dict[str, Any]:
+def _fit(target: str, activation: str, size: int, seeds: Sequence[int]) -> FitResult:
     _, D, function = TARGETS[target]
     width = width_of(activation, size, D)
     network = Network(activation, width, D)
-    # Uniform grids on [-1, 1]^D that include the boundary.
-    lines = (torch.linspace(-1, 1, points[D], dtype=torch.float64) for points in (TRAIN_POINTS, TEST_POINTS))
-    x, x_test = (torch.cartesian_prod(*[line] * D).view(-1, D) for line in lines)
-    parameters = fit(network, torch.stack([network.initial_parameters(seed) for seed in seeds]), x, function(x))
+    x, x_test = _grid(TRAIN_POINTS[D], D), _grid(TEST_POINTS[D], D)
+    initial = torch.stack([network.initial_parameters(seed) for seed in seeds])
+    parameters = fit(network, initial, x, function(x))
     error = (network.predict(parameters, x_test) - function(x_test)).abs()
     rms, largest = error.square().mean(1).sqrt().tolist(), error.amax(1).tolist()
     return {"width": width, "parameters": network.size, "rms": rms, "largest": largest}
+
+
+def _grid(points: int, D: int) -> Tensor:
+    """Returns (points ** D, D): a uniform grid on [-1, 1]^D that includes the boundary."""
+    line = torch.linspace(-1, 1, points, dtype=torch.float64)
+    return torch.cartesian_prod(*[line] * D).view(-1, D)
 
 
 class Network(nn.Module):

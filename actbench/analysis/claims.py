@@ -139,25 +139,33 @@ def preregistered_at(claim: Claim, statements: Sequence[Statement]) -> datetime 
 def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
     """Returns the worst verdict over all models that the claim covers, and each model's finding."""
     comparisons = family.pretraining if claim.task is None else family.on_tasks
-    covered = dict.fromkeys(c.cohort for c in comparisons if _covers(claim, c.cohort))
+    cohorts = dict.fromkeys(comparison.cohort for comparison in comparisons)
+    covered = [cohort for cohort in cohorts if _covers(claim, cohort)]
     if not covered:
-        finding = Finding(claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, comparisons))
+        finding = Finding(claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, list(cohorts)))
         return finding.verdict, (finding,)
-    claimed = {c.cohort: c for c in comparisons if claim.is_about(c)}
-    adjusted: dict[Comparison, float | None] = {}
-    for question in family.questions:
-        p_values = [_p_value(claim, comparison) for comparison in question]
-        adjusted |= zip(question, holm(p_values), strict=True)
-    findings = [
-        _finding(claim, claimed[cohort], family.baseline, adjusted.get(claimed[cohort]))
-        if cohort in claimed
-        else Finding(cohort.name, "cannot be judged", why=cohort.why_not_found(claim.activation))
-        for cohort in covered
-    ]
+    claimed = {comparison.cohort: comparison for comparison in comparisons if claim.is_about(comparison)}
+    p_values = _adjusted_p_values(claim, family)
+    findings = []
+    for cohort in covered:
+        if cohort in claimed:
+            findings.append(_finding(claim, claimed[cohort], family.baseline, p_values[claimed[cohort]]))
+        else:
+            findings.append(Finding(cohort.name, "cannot be judged", why=cohort.why_not_found(claim.activation)))
     for cohort in family.without_results:
         if _covers(claim, cohort):
             findings.append(Finding(cohort.name, "cannot be judged", why="none of its runs is finished"))
-    return min((finding.verdict for finding in findings), key=get_args(Verdict).index), tuple(findings)
+    worst = min((finding.verdict for finding in findings), key=get_args(Verdict).index)
+    return worst, tuple(findings)
+
+
+def _adjusted_p_values(claim: Claim, family: Family) -> dict[Comparison, float | None]:
+    """Returns each comparison's p after Holm's correction. Those of the claim are tested against its margin."""
+    adjusted: dict[Comparison, float | None] = {}
+    for question in family.questions:
+        p_values = [_p_value(claim, comparison) for comparison in question]
+        adjusted.update(zip(question, holm(p_values), strict=True))
+    return adjusted
 
 
 def _covers(claim: Claim, cohort: Cohort) -> bool:
@@ -166,14 +174,14 @@ def _covers(claim: Claim, cohort: Cohort) -> bool:
     return cohort.task == claim.task and claim.model in (None, cohort.name, *names)
 
 
-def _why_no_comparison(claim: Claim, comparisons: Sequence[Comparison]) -> str:
+def _why_no_comparison(claim: Claim, cohorts: Sequence[Cohort]) -> str:
     """Returns the reason that there is no comparison of the claim's model and task."""
-    if not comparisons:
+    if not cohorts:
         return f"no finished run {'of pre-training' if claim.task is None else 'on any task'}"
-    tasks = sorted({str(c.cohort.task) for c in comparisons})
+    tasks = sorted({str(cohort.task) for cohort in cohorts})
     if claim.task is not None and claim.task not in tasks:
         return f"no finished run of the task '{claim.task}' ({nearest(claim.task, tasks)})"
-    models = sorted({c.cohort.name for c in comparisons if c.cohort.task == claim.task})
+    models = sorted({cohort.name for cohort in cohorts if cohort.task == claim.task})
     return f"no finished run of the model '{claim.model}' ({nearest(str(claim.model), models)})"
 
 

@@ -20,6 +20,7 @@ from actbench.analysis.statistics import (
 from actbench.config.placement import is_scaled
 from actbench.config.section import Section
 from actbench.store import Run
+from actbench.store.schema import Measure
 
 
 class PlannedComparison(Section):
@@ -47,7 +48,9 @@ class Comparison:
     @property
     def scale(self) -> Literal["as written", "matched", "itself"]:
         """Whether a side was brought to GELU's scale; "itself" if an activation is compared with its matched self."""
-        if self.partner is None or not any(is_scaled(side.first.recipe.model) for side in (self.variant, self.partner)):
+        if self.partner is None:
+            return "as written"
+        if not _is_scaled(self.variant) and not _is_scaled(self.partner):
             return "as written"
         return "itself" if without_scale(self.variant.label) == self.partner.label else "matched"
 
@@ -94,12 +97,14 @@ class Family:
     @property
     def searched(self) -> bool:
         """Whether any fine-tuning grid search had more than one point."""
-        return any(choice.points > 1 for c in self.finetuning for choice in c.variant.choices.values())
+        variants = [comparison.variant for comparison in self.finetuning]
+        return any(choice.points > 1 for variant in variants for choice in variant.choices.values())
 
     @property
     def tested(self) -> int:
         """How many differences have a p-value."""
-        return sum(c.difference is not None and c.difference.p_value is not None for c in self.all)
+        differences = [comparison.difference for comparison in self.all if comparison.difference]
+        return sum(difference.p_value is not None for difference in differences)
 
     @cached_property
     def checkpoint_estimates(self) -> dict[Comparison, Comparison]:
@@ -132,8 +137,16 @@ def compare(
     finished, without_results = cohorts_by_result(runs, chosen)
     comparable = [cohort for cohort in finished if cohort.measure != "import"]
 
-    def to_baseline(measure: str) -> tuple[Comparison, ...]:
-        return tuple(c for cohort in comparable if cohort.measure == measure for c in _to_baseline(cohort, baseline))
+    def to_baseline(measure: Measure) -> tuple[Comparison, ...]:
+        comparisons: list[Comparison] = []
+        for cohort in comparable:
+            if cohort.measure == measure:
+                comparisons += _to_baseline(cohort, baseline)
+        return tuple(comparisons)
+
+    def of_pair(pair: PlannedComparison) -> list[Comparison]:
+        comparisons = [_stated(cohort, pair, baseline) for cohort in comparable]
+        return [comparison for comparison in comparisons if comparison is not None]
 
     family = Family(
         baseline,
@@ -143,7 +156,7 @@ def compare(
         transfer=to_baseline("transfer"),
         evaluation=to_baseline("evaluate"),
         zero_shot=to_baseline("zero-shot"),
-        stated=[(pair, [c for cohort in comparable if (c := _stated(cohort, pair, baseline))]) for pair in stated],
+        stated=[(pair, of_pair(pair)) for pair in stated],
         unfinished=[run for run in runs if run.status != "finished"],
         without_results=without_results,
         chosen=[key for key in chosen if "." not in key],
@@ -170,7 +183,8 @@ def cohorts_by_result(runs: Sequence[Run], chosen: Sequence[str] = ()) -> tuple[
     for cohort in cohorts([run for run in runs if has_result(run) or run.is_training], chosen):
         variants = [_with_results(variant) for variant in cohort.variants]
         unfinished = frozenset(variant.label for variant in variants if not variant.runs)
-        if kept := tuple(variant for variant in variants if variant.runs):
+        kept = tuple(variant for variant in variants if variant.runs)
+        if kept:
             finished.append(replace(cohort, variants=kept, unfinished=unfinished))
         else:
             without_results.append(cohort)
@@ -181,7 +195,8 @@ def _with_results(variant: Variant) -> Variant:
     """Returns the variant with the newest run of each seed that has a result."""
     runs = [run for run in (*variant.repeats, *variant.runs.values()) if has_result(run)]
     newest = dict(sorted({seed_key(run): run for run in runs}.items()))
-    return replace(variant, runs=newest, repeats=tuple(run for run in runs if newest[seed_key(run)] is not run))
+    repeats = tuple(run for run in runs if newest[seed_key(run)] is not run)
+    return replace(variant, runs=newest, repeats=repeats)
 
 
 def results(variant: Variant) -> dict[SeedKey, float]:
@@ -197,8 +212,10 @@ def has_result(run: Run) -> bool:
 def result_of(run: Run) -> float:
     """Returns a finished run's headline score in percent or, without a task, its loss."""
     if "task" in run.info:
-        return 100 * float(run.summary["headline"]["value"])
-    return float(run.summary["validation_loss" if run.kind == "pretrain" else "loss"])
+        score = run.summary["headline"]["value"]
+        assert score is not None, "see has_result"
+        return 100 * float(score)
+    return float(run.summary["validation_loss"] if run.kind == "pretrain" else run.summary["loss"])
 
 
 def compare_finetuning_seeds(family: Family) -> list[Comparison]:
@@ -210,8 +227,10 @@ def compare_finetuning_seeds(family: Family) -> list[Comparison]:
     tuned = [comparison for comparison in family.all if "finetune" in comparison.variant.first.info]
     comparisons = []
     for group in grouped(tuned, lambda comparison: comparison.cohort.name).values():
-        seeds = [list(variant.runs) for comparison in group for variant in comparison.cohort.variants]
-        if len({seed for pairs in seeds for seed, _ in pairs}) == 1 and max(map(len, seeds)) > 1:
+        variants = [variant for comparison in group for variant in comparison.cohort.variants]
+        pretraining_seeds = {run.seed for variant in variants for run in variant.runs.values()}
+        has_several_runs = any(len(variant.runs) > 1 for variant in variants)
+        if len(pretraining_seeds) == 1 and has_several_runs:
             for comparison in group:
                 value, difference = _value_and_difference(comparison.variant, comparison.partner, aggregate=dict)
                 comparisons.append(replace(comparison, value=value, difference=difference))
@@ -239,23 +258,33 @@ def _usual_partner(cohort: Cohort, variant: Variant, baseline: Variant | None) -
     """The baseline; for a variant at matched scale, the baseline at matched scale, if the cohort has that too."""
     if baseline is None or variant is baseline:
         return None
-    if not is_scaled(variant.first.recipe.model):
-        return baseline
-    scaled = [other for other in cohort.variants if without_scale(other.label) == baseline.label != other.label]
-    return scaled[0] if scaled and scaled[0] is not variant else baseline
+    if _is_scaled(variant):
+        for other in cohort.variants:
+            if other is not baseline and without_scale(other.label) == baseline.label:
+                return baseline if other is variant else other
+    return baseline
 
 
-def _stated(cohort: Cohort, pair: PlannedComparison, baseline: str) -> Comparison | None:
-    """Compares the two, if the cohort has both and they are not compared anyway, as all are with the baseline.
+def _is_scaled(variant: Variant) -> bool:
+    return is_scaled(variant.first.recipe.model)
 
-    Here a label with a tuning mode matches only the fine-tuned model.
-    """
-    variant, partner = (
-        named if (named := cohort.find_variant(name)) and (f"{TUNE}=" not in name or named.label == name) else None
-        for name in (pair.activation, pair.against)
-    )
-    if variant is None or partner is None or variant is partner or cohort.find_variant(baseline) in (variant, partner):
+
+def _stated(cohort: Cohort, pair: PlannedComparison, baseline_name: str) -> Comparison | None:
+    """Compares the two, if the cohort has both and they are not compared anyway, as all are with the baseline."""
+    variant = _find_stated(cohort, pair.activation)
+    partner = _find_stated(cohort, pair.against)
+    if variant is None or partner is None or variant is partner:
         return None
-    if partner is _usual_partner(cohort, variant, cohort.find_variant(baseline)):
+    baseline = cohort.find_variant(baseline_name)
+    if baseline in (variant, partner) or partner is _usual_partner(cohort, variant, baseline):
         return None
-    return Comparison(cohort, variant, partner, *_value_and_difference(variant, partner), stated=True)
+    value, difference = _value_and_difference(variant, partner)
+    return Comparison(cohort, variant, partner, value, difference, stated=True)
+
+
+def _find_stated(cohort: Cohort, name: str) -> Variant | None:
+    """Like `Cohort.find_variant`, but a label with a tuning mode matches only the fine-tuned model."""
+    variant = cohort.find_variant(name)
+    if variant is not None and f"{TUNE}=" in name and variant.label != name:
+        return None
+    return variant

@@ -5,7 +5,6 @@ A slot is a place in the model that holds an activation: one feed-forward block,
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
 
 import numpy as np
 import torch
@@ -15,14 +14,15 @@ from safetensors.numpy import load_file
 
 from actbench.activations import Activation, curve
 from actbench.activations.describe import normal_inputs
-from actbench.config.finetuning import FULL, trained_kinds
+from actbench.analysis.grids import tuning_mode
+from actbench.config.finetuning import trained_kinds
 from actbench.config.model import ActivationSpec
 from actbench.config.placement import find_copy
 from actbench.config.resolve import read_recorded_settings
 from actbench.config.scale import create_scaled
 from actbench.errors import BadInput, Problem
 from actbench.store import Run
-from actbench.store.schema import Activations
+from actbench.store.schema import Activations, Coefficients, Slot
 
 Array = NDArray[np.float64]
 
@@ -64,25 +64,27 @@ def curves_over_training(run: Run, max_steps: int) -> dict[int, list[SlotCurve]]
     `slot_curves` does, and when the run logged no coefficients or only their summary statistics.
     """
     slots, samples = recorded_slots(run), input_samples(run)
-    rows = {0: {}, **logged_coefficients(run)}
-    steps = [list(rows)[i] for i in np.linspace(0, len(rows) - 1, min(max_steps, len(rows))).round().astype(int)]
-    return {
-        step: [
-            _slot_curve(run, {**slot, "final": _logged(run, slot, rows[step])}, samples.get(slot["name"]))
-            for slot in slots
-        ]
-        for step in steps
-    }
+    logged = {0: {}, **logged_coefficients(run)}
+    steps = list(logged)
+    evenly_spaced = np.linspace(0, len(steps) - 1, min(max_steps, len(steps))).round().astype(int)
+    curves: dict[int, list[SlotCurve]] = {}
+    for index in evenly_spaced:
+        step = steps[index]
+        curves[step] = []
+        for slot in slots:
+            at_step: Slot = {**slot, "final": _logged(run, slot, logged[step])}
+            curves[step].append(_slot_curve(run, at_step, samples.get(slot["name"])))
+    return curves
 
 
-def recorded_slots(run: Run) -> list[dict[str, Any]]:
+def recorded_slots(run: Run) -> list[Slot]:
     """Returns the slots of activations.json. Raises BadInput when the run has no such file or it is damaged."""
     if not run.file("activations.json").exists():
         hint = f"it is {run.status}; activations are written at the end of training"
         if not run.is_training:
             hint = f"it trained nothing: name its parent, {run.info.get('parent')}"
         raise BadInput(Problem(f"run {run.id} recorded no activations", hint=hint))
-    return list(run.read("activations.json", Activations)["slots"])
+    return run.read("activations.json", Activations)["slots"]
 
 
 def input_samples(run: Run) -> dict[str, NDArray[np.float32]]:
@@ -97,12 +99,13 @@ def input_samples(run: Run) -> dict[str, NDArray[np.float32]]:
         raise BadInput(Problem(f"damaged: {error}", where=str(path))) from None
 
 
-def logged_coefficients(run: Run) -> dict[int, dict[str, Any]]:
+def logged_coefficients(run: Run) -> dict[int, dict[str, Coefficients]]:
     """Returns the coefficients in a run's metrics, by step and slot. Raises BadInput if it logged none."""
-    if rows := {row["step"]: row["values"] for row in run.metrics() if row["kind"] == "coefficients"}:
-        return rows
+    by_step = {row["step"]: row["values"] for row in run.metrics() if row["kind"] == "coefficients"}
+    if by_step:
+        return by_step
     hint = "they are logged at every validation of pre-training, and after every epoch of fine-tuning"
-    mode = run.info.get("finetune", {}).get("tune", FULL)
+    mode = tuning_mode(run)
     if run.info["model"]["activation_parameters"] == 0:
         hint = "its activations have none"
     elif "activation" not in trained_kinds(mode):
@@ -110,7 +113,7 @@ def logged_coefficients(run: Run) -> dict[int, dict[str, Any]]:
     raise BadInput(Problem(f"run {run.id} logged no coefficients", hint=hint))
 
 
-def _logged(run: Run, slot: Mapping[str, Any], values: Mapping[str, Any]) -> Any:
+def _logged(run: Run, slot: Slot, values: Mapping[str, Coefficients]) -> Coefficients:
     """Returns a slot's coefficients in a metrics row; the initial ones where the row lacks the slot."""
     coefficients = values.get(slot["name"], slot["initial"])
     if any(isinstance(numbers, dict) for numbers in coefficients.values()):
@@ -119,18 +122,20 @@ def _logged(run: Run, slot: Mapping[str, Any], values: Mapping[str, Any]) -> Any
     return coefficients
 
 
-def _slot_curve(run: Run, slot: Mapping[str, Any], sample: NDArray[np.float32] | None) -> SlotCurve:
+def _slot_curve(run: Run, slot: Slot, sample: NDArray[np.float32] | None) -> SlotCurve:
     points = torch.from_numpy(X).float()
     rows = normal_inputs() if sample is None else torch.from_numpy(sample)
-    initial, final = (_rebuild(run, slot, slot[state]) for state in ("initial", "final"))
+    initial = _rebuild(run, slot, slot["initial"])
+    final = _rebuild(run, slot, slot["final"])
     with torch.no_grad():
-        before, after = (curve(module, points, rows).double().numpy() for module in (initial, final))
+        before = curve(initial, points, rows).double().numpy()
+        after = curve(final, points, rows).double().numpy()
     inputs = None if sample is None else np.histogram(sample, EDGES)[0] / max(1, sample.size)
     name, learnable = slot["activation"]["name"], bool(slot["final"])
     return SlotCurve(slot["name"], name, learnable, before, after, inputs, final.whole_row)
 
 
-def _rebuild(run: Run, slot: Mapping[str, Any], coefficients: Mapping[str, Any]) -> Activation:
+def _rebuild(run: Run, slot: Slot, coefficients: Coefficients) -> Activation:
     """Returns the slot's activation with these coefficients."""
     where = f"run {run.id}, slot {slot['name']}"
     recorded = {**slot["activation"], "name": find_copy(slot["activation"]["name"], run.file)}

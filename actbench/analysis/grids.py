@@ -8,12 +8,12 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import fmean
-from typing import Any
+from typing import cast
 
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, FULL, trained_kinds
 from actbench.store import Run
 
-GRID_SEED = 10**6  # seed of grid-search runs, distinct from the seeds used in comparisons
+GRID_SEED = 10**6  # seed of tuning runs, distinct from the seeds used in comparisons
 
 
 @dataclass(frozen=True)
@@ -49,7 +49,7 @@ class Choice:
     def not_chosen(self) -> tuple[Run, ...]:
         return tuple(run for point in self.others for run in point.runs)
 
-    def facts(self) -> list[dict[str, Any]]:
+    def facts(self) -> list[dict[str, object]]:
         """Returns the points as JSON data, the chosen one first."""
         return [
             {
@@ -67,21 +67,28 @@ def choose(runs: Sequence[Run], axes: Sequence[str]) -> Choice:
 
     The coefficients' learning rates are ignored if no coefficients are trained.
     """
-    axes = [axis for axis in axes if coefficients_learn(runs[0]) or axis not in COEFFICIENT_SETTINGS]
+    if not coefficients_learn(runs[0]):
+        axes = [axis for axis in axes if axis not in COEFFICIENT_SETTINGS]
     groups: dict[tuple[float | None, ...], list[Run]] = {}
     for run in sorted(runs, key=lambda run: (run.info["created"], run.id)):
-        groups.setdefault(tuple(run.info["finetune"].get(axis) for axis in axes), []).append(run)
-    points = [
-        Point(dict(zip(axes, values, strict=True)), _selection(group), tuple(group)) for values, group in groups.items()
-    ]
+        values = tuple(cast(float | None, run.info["finetune"].get(axis)) for axis in axes)  # a grid has only numbers
+        groups.setdefault(values, []).append(run)
+    points = []
+    for values, group in groups.items():
+        by_axis = dict(zip(axes, values, strict=True))
+        points.append(Point(by_axis, _selection(group), tuple(group)))
     chosen, *others = sorted(points, key=_rank)
     return Choice(chosen, tuple(others))
 
 
+def tuning_mode(run: Run) -> str:
+    """Which parameters the run fine-tuned, as in "bitfit". It is "full" for a run that was not fine-tuned."""
+    return str(run.info.get("finetune", {}).get("tune", FULL))
+
+
 def coefficients_learn(run: Run) -> bool:
     """Whether the run has activation coefficients and, if it is a fine-tuning, updated them."""
-    mode = run.info.get("finetune", {}).get("tune", FULL)
-    return run.info["model"]["activation_parameters"] != 0 and "activation" in trained_kinds(mode)
+    return run.info["model"]["activation_parameters"] != 0 and "activation" in trained_kinds(tuning_mode(run))
 
 
 def _selection(runs: Sequence[Run]) -> float:
@@ -90,6 +97,7 @@ def _selection(runs: Sequence[Run]) -> float:
     return fmean(-math.inf if score is None else score for score in newest.values())
 
 
-def _rank(point: Point) -> tuple[Any, ...]:
+def _rank(point: Point) -> tuple[int, list[int], float, list[float]]:
+    """Sort key: the most seeds first, then the best score on the selection set, then the smallest values."""
     values = [-math.inf if value is None else value for value in point.values.values()]
     return -len(point.seeds), point.seeds, -point.selection, values

@@ -3,9 +3,8 @@
 import json
 from collections import Counter
 from collections.abc import Collection, Sequence
-from typing import Any
 
-from actbench.analysis.grids import coefficients_learn
+from actbench.analysis.grids import coefficients_learn, tuning_mode
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, FULL
 from actbench.config.placement import POOLER, POOLER_DEFAULT, format_slots, is_scaled, placement, short_name
 from actbench.config.schema import ActivationOptimizer, ActivationSpec, BertSection, GptSection, Selector
@@ -20,14 +19,17 @@ def label(run: Run, chosen: Collection[str] = (), *, optimizer: bool = True) -> 
 
     Omits fine-tuning settings `chosen` by a grid and, unless `optimizer` is set, the coefficients' optimiser settings.
     """
-    mode = run.info.get("finetune", {}).get("tune", FULL)
+    mode = tuning_mode(run)
     parts = [] if mode == FULL else [f"tune={mode}"]
-    return activation_label(run.recipe.model, parts + (_optimizer_settings(run, chosen) if optimizer else []))
+    if optimizer:
+        parts += _optimizer_settings(run, chosen)
+    return activation_label(run.recipe.model, parts)
 
 
 def activation_label(model: BertSection | GptSection, extra: Sequence[str] = ()) -> str:
     """Returns the model's activation, followed in brackets by its `treatment` and the `extra` settings."""
-    name, parts = short_name(model.activation.name), [*treatment(model), *extra]
+    name = short_name(model.activation.name)
+    parts = [*treatment(model), *extra]
     return f"{name} ({', '.join(parts)})" if parts else name
 
 
@@ -52,7 +54,7 @@ def treatment(model: BertSection | GptSection) -> list[str]:
     for slot, spec in placed.items():
         if slot != POOLER and _describe(spec) != _describe(model.activation):
             slots_of.setdefault(_describe(spec), []).append(slot)
-    parts = [f"{key}={value}" for key, value in _options(model.activation, long=False).items()]
+    parts = _short_options(model.activation)
     parts += [f"{format_slots(slots)} {name}" for name, slots in slots_of.items()]
     if placed.get(POOLER, POOLER_DEFAULT) != POOLER_DEFAULT:
         parts.append(f"{POOLER} {_describe(placed[POOLER])}")
@@ -60,16 +62,23 @@ def treatment(model: BertSection | GptSection) -> list[str]:
         parts.append(MATCHED)
     if isinstance(model, GptSection) and model.moe and model.moe.activation_sharing == "expert":
         parts.append("one an expert")
-    long = {slot: options for slot, spec in placed.items() if (options := _options(spec, long=True))}
-    return [*parts, *([f"numbers #{identity_hash(long)[:4]}"] if long else [])]
+    long_options = {slot: _options(spec, long=True) for slot, spec in placed.items() if _options(spec, long=True)}
+    if long_options:
+        parts.append(f"numbers #{identity_hash(long_options)[:4]}")
+    return parts
 
 
 def _describe(spec: ActivationSpec) -> str:
     """Returns an activation with its short options: "raf degrees=[3, 2]"."""
-    return " ".join([short_name(spec.name), *(f"{key}={value}" for key, value in _options(spec, long=False).items())])
+    return " ".join([short_name(spec.name), *_short_options(spec)])
 
 
-def _options(spec: ActivationSpec, *, long: bool) -> dict[str, Any]:
+def _short_options(spec: ActivationSpec) -> list[str]:
+    return [f"{key}={value}" for key, value in _options(spec, long=False).items()]
+
+
+def _options(spec: ActivationSpec, *, long: bool) -> dict[str, object]:
+    """Returns the options that are too `long` for a label, or else the others."""
     options = sorted(spec.options.items())
     return {key: value for key, value in options if (len(json.dumps(value)) > MAX_VALUE_LENGTH) == long}
 
@@ -78,14 +87,18 @@ def _optimizer_settings(run: Run, chosen: Collection[str]) -> list[str]:
     """Returns the non-default optimiser settings of a run's activation coefficients."""
     if run.info["model"]["activation_parameters"] == 0:
         return []
-    section, default = run.info["recipe"].get("optimizer", {}), ActivationOptimizer().model_dump()
-    settings = sorted(section.get("activation", {}).items())
-    parts = [f"{key}={value}" for key, value in settings if default.get(key) != value]
-    for override in section.get("activation_overrides", []):
-        selector = Selector(**{key: override[key] for key in Selector.model_fields if key in override})
+    optimizer = run.info["recipe"].get("optimizer", {})
+    defaults = ActivationOptimizer().model_dump()
+    settings = sorted(optimizer.get("activation", {}).items())
+    parts = [f"{key}={value}" for key, value in settings if defaults.get(key) != value]
+    for override in optimizer.get("activation_overrides", []):
+        selector = Selector.model_validate({key: override[key] for key in Selector.model_fields if key in override})
         where = selector.slot or f"layers {selector.layers}"
-        parts += [f"{where} {key}={override[key]}" for key in sorted(override.keys() - Selector.model_fields.keys())]
+        changed = sorted(override.keys() - Selector.model_fields.keys())
+        parts += [f"{where} {key}={override[key]}" for key in changed]
     if coefficients_learn(run):
-        rates = {key: run.info.get("finetune", {}).get(key) for key in COEFFICIENT_SETTINGS if key not in chosen}
-        parts += [f"{key}={value:g}" for key, value in rates.items() if value is not None]
+        for key in COEFFICIENT_SETTINGS:
+            value = run.info.get("finetune", {}).get(key)
+            if key not in chosen and value is not None:
+                parts.append(f"{key}={value:g}")
     return parts

@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from functools import partial
+from typing import TypedDict
 
 import numpy as np
 import torch
@@ -41,28 +42,41 @@ def curves_of_runs(runs: Sequence[Run]) -> list[ModelCurves]:
 
     Raises BadInput for a run that recorded no activations.
     """
-    tasks = [str(run.info["task"]["name"]) if run.kind == "finetune" else "" for run in runs]
-    by_task = len(set(labels(runs, COEFFICIENT_SETTINGS))) == 1 and len(set(tasks)) > 1 and all(tasks)
+    tasks = [_finetuned_task(run) for run in runs]
+    has_one_activation = len(set(labels(runs, COEFFICIENT_SETTINGS))) == 1
+    by_task = has_one_activation and len(set(tasks)) > 1 and all(tasks)
     kinds = tasks if by_task else labels(runs)
+    models = []
+    for run, kind, label in zip(runs, kinds, _unique_labels(runs, kinds, by_task=by_task), strict=True):
+        slots = {curve.slot: curve for curve in slot_curves(run)}
+        activation = "" if by_task else run.activation
+        start = PRETRAINED if run.kind == "finetune" else BEFORE
+        models.append(ModelCurves(slots, label, kind, activation, start, run.id))
+    return models
+
+
+def _finetuned_task(run: Run) -> str:
+    return run.info["task"]["name"] if run.kind == "finetune" else ""
+
+
+def _unique_labels(runs: Sequence[Run], kinds: Sequence[str], *, by_task: bool) -> list[str]:
+    """Labels each run by its kind, task and seeds, or else by its ID, if those do not tell it from another."""
     seeds_differ = len({seed_key(run) for run in runs}) > 1
     names = []
-    for run, kind, task in zip(runs, kinds, tasks, strict=True):
-        seeds = f"seeds {run.seed}/{run.info['finetune_seed']}" if task else f"seed {run.seed}"
-        parts = [kind, "" if by_task else task, seeds if seeds_differ or not by_task else ""]
-        names.append(", ".join(filter(None, parts)))
+    for run, kind in zip(runs, kinds, strict=True):
+        parts, task = [kind], _finetuned_task(run)
+        if task and not by_task:
+            parts.append(task)
+        if seeds_differ or not by_task:
+            parts.append(f"seeds {run.seed}/{run.info['finetune_seed']}" if task else f"seed {run.seed}")
+        names.append(", ".join(parts))
     ids = [run.id.removeprefix(f"{run.info.get('parent', '')}-") for run in runs]
-    ids = ids if len(set(ids)) == len(ids) else [run.id for run in runs]
-    return [
-        ModelCurves(
-            slots={curve.slot: curve for curve in slot_curves(run)},
-            label=name if names.count(name) == 1 else f"{kind}, {short_id}",
-            kind=kind,
-            activation="" if by_task else run.activation,
-            start=PRETRAINED if run.kind == "finetune" else BEFORE,
-            run=run.id,
-        )
-        for run, kind, name, short_id in zip(runs, kinds, names, ids, strict=True)
-    ]
+    if len(set(ids)) < len(ids):
+        ids = [run.id for run in runs]
+    unique = []
+    for name, kind, short_id in zip(names, kinds, ids, strict=True):
+        unique.append(name if names.count(name) == 1 else f"{kind}, {short_id}")
+    return unique
 
 
 def curves_of_files(references: Sequence[str], pretrained: str | None = None) -> list[ModelCurves]:
@@ -81,9 +95,11 @@ def curves_of_files(references: Sequence[str], pretrained: str | None = None) ->
     initial = {curve.slot: curve.final for curve in coefficient_curves(start[1])} if start else {}
     results = []
     for reference, (name, entries) in zip(references, models, strict=True):
-        label, curves = (name if names.count(name) == 1 else reference), coefficient_curves(entries)
+        label = name if names.count(name) == 1 else reference
+        curves = coefficient_curves(entries)
         if start:
-            if missing := [curve.slot for curve in curves if curve.slot not in initial]:
+            missing = [curve.slot for curve in curves if curve.slot not in initial]
+            if missing:
                 raise BadInput(Problem(f"{start[0]} lacks {format_slots(missing)} of {label}", where="--pretrained"))
             curves = [replace(curve, initial=initial[curve.slot]) for curve in curves]
         slots = {curve.slot: curve for curve in curves}
@@ -101,9 +117,9 @@ def coefficient_curves(entries: Sequence[Entry]) -> list[SlotCurve]:
         slots[-1] = POOLER
     curves = []
     for slot, entry in zip(slots, entries, strict=True):
-        form: dict[str, Any] = {"version": entry.version, "degrees": entry.degrees}
-        learned = create("raf", numerator=entry.numerator, denominator=entry.denominator, **form)
-        curves.append(SlotCurve(slot, "raf", True, _values(create("raf", **form)), _values(learned)))
+        of_same_form = partial(create, "raf", version=entry.version, degrees=entry.degrees)
+        learned = of_same_form(numerator=entry.numerator, denominator=entry.denominator)
+        curves.append(SlotCurve(slot, "raf", True, _values(of_same_form()), _values(learned)))
     return curves
 
 
@@ -117,8 +133,10 @@ def chosen_slots(models: Sequence[ModelCurves], names: Sequence[str] | None = No
     for name in names or ():
         if name not in slots:
             raise BadInput(Problem(f"there is no slot '{name}'", where="--slot", hint=nearest(name, slots)))
+    if names:
+        return list(dict.fromkeys(names))
     learnable = {curve.slot for curve in curves if curve.learnable}
-    return list(dict.fromkeys(names or (slot for slot in slots if slot.startswith(LAYER) or slot in learnable)))
+    return [slot for slot in slots if slot.startswith(LAYER) or slot in learnable]
 
 
 def whole_row_notes(models: Sequence[ModelCurves]) -> list[str]:
@@ -140,17 +158,31 @@ def distance(a: Array, b: Array) -> float:
     return float(np.sqrt(np.mean((a - b)[..., IN_RANGE].ravel() ** 2)))
 
 
-def shape(curve: Array) -> dict[str, Any]:
-    """Returns the shape on [-3, 3] of a curve's values at the points X, as JSON data.
+class Distance(TypedDict):
+    """The root mean square difference and the largest difference of two curves."""
 
-    `rises` and `falls` are fractions of the interval; the rest is flat. `turns` counts the changes of direction.
-    `lowest` is the minimum, first reached at `lowest_at`. `nearest` is the closest of REFERENCES, and
-    `distance` holds the RMS and maximum difference from each of them.
-    """
+    rms: float
+    max: float
+
+
+class Shape(TypedDict):
+    """The shape of a curve on [-3, 3]."""
+
+    rises: float  # a fraction of the interval, as is `falls`; the rest is flat
+    falls: float
+    turns: int  # changes of direction
+    lowest: float
+    lowest_at: float  # where it is first reached
+    nearest: str  # of REFERENCES
+    distance: dict[str, Distance]  # from each of REFERENCES
+
+
+def shape(curve: Array) -> Shape:
+    """Returns the shape of a curve, which is given by its values at the points X."""
     x, y = X[IN_RANGE], curve[IN_RANGE]
     steps = np.diff(y)
     signs = np.where(np.abs(steps) > FLAT * np.abs(y).max(), np.sign(steps), 0.0)
-    distances = {
+    distances: dict[str, Distance] = {
         name: {"rms": distance(curve, reference), "max": float(np.abs(y - reference[IN_RANGE]).max())}
         for name, reference in REFERENCES.items()
     }

@@ -9,7 +9,7 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -19,10 +19,12 @@ from actbench.analysis.comparisons import cohorts_by_result
 from actbench.analysis.statistics import Difference, Interval, paired_difference
 from actbench.errors import BadInput, Problem
 from actbench.store import Run
+from actbench.store.rows import Row
 
 Array = NDArray[np.float64]
 Resource = Literal["tokens", "seconds", "flops"]
 LossKind = Literal["validation", "train"]
+Axis = Literal["step", "tokens", "seconds"]  # what a loss is logged against
 
 RESOURCES: tuple[Resource, ...] = ("tokens", "seconds", "flops")
 MAX_LOG_RATIO = 700.0  # upper limit on a log ratio, to keep exp() from overflowing
@@ -94,7 +96,7 @@ def speedups(runs: Sequence[Run], baseline: str, kind: LossKind = "validation") 
 
     Raises BadInput where no finished pre-training run has the baseline's activation, or nothing to compare with it.
     """
-    models = cohorts_by_result([run for run in runs if run.kind == "pretrain" and not run.imported])[0]
+    models, _ = cohorts_by_result([run for run in runs if run.measure == "pretrain"])
     if not models:
         raise BadInput(Problem("no finished pre-training run among these", hint="see actbench runs list"))
     if not any(cohort.find_variant(baseline) for cohort in models):
@@ -132,7 +134,8 @@ def token_speedups(cohort: Cohort, baseline: str) -> dict[Variant, Speedup]:
 def curves_of(run: Run, kind: LossKind = "validation") -> dict[Resource, Curve]:
     """Returns the run's curves by each kind of cost, smoothed for training. Raises BadInput without such a loss."""
     rows = run.metrics()
-    (tokens, loss), (seconds, _) = logged_losses(rows, kind, "tokens"), logged_losses(rows, kind, "seconds")
+    tokens, loss = logged_losses(rows, kind, "tokens")
+    seconds, _ = logged_losses(rows, kind, "seconds")
     if not len(loss):
         raise BadInput(Problem(f"run {run.id} logged no {kind} loss"))
     loss = smoothed(loss) if kind == "train" else loss
@@ -140,9 +143,9 @@ def curves_of(run: Run, kind: LossKind = "validation") -> dict[Resource, Curve]:
     return {"tokens": Curve(tokens, loss), "seconds": Curve(seconds, loss), "flops": Curve(flops, loss)}
 
 
-def logged_losses(rows: Iterable[Mapping[str, Any]], kind: str, spent: str) -> Curve:
-    """Returns the finite losses of one kind among a run's metrics, against the key `spent`."""
-    points = [(row[spent], row["loss"]) for row in rows if row["kind"] == kind and math.isfinite(row["loss"])]
+def logged_losses(rows: Iterable[Row], kind: LossKind, spent: Axis) -> Curve:
+    """Returns the losses of one kind among a run's metrics, against the key `spent`."""
+    points = [(row[spent], row["loss"]) for row in rows if row["kind"] == kind]
     return Curve(*np.array(points, dtype=float).reshape(-1, 2).T)
 
 
@@ -157,7 +160,10 @@ def _speedup(
 ) -> Speedup:
     crossings = {seed: curve.crossing(float(partner.loss[-1])) for seed, (curve, partner) in pairs.items()}
     ends = {seed: partner.end() for seed, (_, partner) in pairs.items()}
-    costs = {seed: crossing.spent if crossing else pairs[seed][0].spent[-1] for seed, crossing in crossings.items()}
+    costs = {}
+    for seed, (curve, _) in pairs.items():
+        crossing = crossings[seed]
+        costs[seed] = crossing.spent if crossing else curve.spent[-1]  # if it never got there, all that it spent
     log_ratio = paired_difference(
         {seed: math.log(end.spent) for seed, end in ends.items()},
         {seed: math.log(cost) for seed, cost in costs.items()},
@@ -166,23 +172,30 @@ def _speedup(
     speedup = partial(Speedup, cohort, variant, baseline, spent, _at_equal_cost(pairs), crossings)
     is_upper_bound = None in crossings.values() or not all(end.exact for end in ends.values())
     is_lower_bound = any(crossing is not None and not crossing.exact for crossing in crossings.values())
-    if is_upper_bound or is_lower_bound:
-        return speedup(at_most=None if is_lower_bound else ratio, at_least=None if is_upper_bound else ratio)
+    if is_upper_bound and is_lower_bound:
+        return speedup()
+    if is_upper_bound:
+        return speedup(at_most=ratio)
+    if is_lower_bound:
+        return speedup(at_least=ratio)
     interval, bootstrap = _exp(log_ratio.interval_95), _exp(log_ratio.bootstrap_interval_95)
     return speedup(ratio=ratio, interval=interval, bootstrap=bootstrap, caution=log_ratio.caution)
 
 
 def _at_equal_cost(pairs: Mapping[int, tuple[Curve, Curve]]) -> Difference:
     """Compares losses at the largest cost that both runs of a pair reached; skips pairs with none logged by then."""
-    losses: tuple[dict[int, float], dict[int, float]] = ({}, {})
-    for seed, pair in pairs.items():
-        spent = min(curve.spent[-1] for curve in pair)
-        if all(curve.spent[0] <= spent for curve in pair):
-            for side, curve in zip(losses, pair, strict=True):
-                side[seed] = float(np.interp(spent, curve.spent, curve.loss))
-    return paired_difference(*losses)
+    losses, baseline_losses = {}, {}
+    for seed, (curve, baseline) in pairs.items():
+        spent = min(curve.spent[-1], baseline.spent[-1])
+        if curve.spent[0] <= spent and baseline.spent[0] <= spent:
+            losses[seed] = float(np.interp(spent, curve.spent, curve.loss))
+            baseline_losses[seed] = float(np.interp(spent, baseline.spent, baseline.loss))
+    return paired_difference(losses, baseline_losses)
 
 
 def _exp(interval: Interval | None) -> Interval | None:
     """Converts an interval of log ratios to ratios; None if a bound would overflow."""
-    return (math.exp(interval[0]), math.exp(interval[1])) if interval and max(interval) < MAX_LOG_RATIO else None
+    if interval is None or max(interval) >= MAX_LOG_RATIO:
+        return None
+    low, high = interval
+    return math.exp(low), math.exp(high)

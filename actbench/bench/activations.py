@@ -15,7 +15,7 @@ from torch import Tensor, nn
 
 from actbench import activations
 from actbench.activations import Activation
-from actbench.bench.harness import Comparison, Json, Results, Work, take_turns, unknown, with_quartiles
+from actbench.bench.harness import CostRatios, Json, Results, Work, take_turns, unknown, with_quartiles
 from actbench.bench.training_step import FAMILIES, TrainingStep, hardware, small_recipe
 from actbench.errors import BadInput, Problem
 from actbench.training.runtime.hardware import compile_module
@@ -45,7 +45,7 @@ def compare(
     rounds: int,
     device: str = "cpu",
     baseline: nn.Module | None = None,
-) -> Comparison:
+) -> CostRatios:
     """Compares forward and backward passes with the baseline's, by default torch's own nn.GELU.
 
     The inputs (rows, width) and the upstream gradient are standard normal. The backward pass gives the gradients of
@@ -64,7 +64,7 @@ def compare(
         leaves = [*inputs, *(p for p in side.parameters() if p.requires_grad)]
         return lambda: torch.autograd.grad(side(*inputs), leaves, grad, allow_unused=True)
 
-    return Comparison(*take_turns(*map(forward_backward, sides), rounds=rounds, device=device))
+    return CostRatios(*take_turns(*map(forward_backward, sides), rounds=rounds, device=device))
 
 
 class LigerFormula(nn.Module):
@@ -177,13 +177,13 @@ def _measure_step(family: str, name: str, sequences: int, mode: str, rounds: int
     model: Json = {"n_heads": 8, **({"layout": "llama"} if family == "gpt" else {})}
     recipes = [small_recipe(family, sequences=sequences, activation={"name": n}, **model) for n in ("gelu", name)]
     steps = [TrainingStep(recipe, machine) for recipe in recipes]
-    comparison = Comparison(*take_turns(*steps, rounds=rounds, device=machine.device))
+    comparison = CostRatios(*take_turns(*steps, rounds=rounds, device=machine.device))
     about = {"kind": f"{family} step", "name": name, "against": "gelu", "shape": [sequences, recipes[0].batch.length]}
     activation = activations.create(name, width=recipes[0].model.d_ff)
     return _cell({**about, "dtype": machine.precision, "mode": mode}, comparison, activation)
 
 
-def _cell(about: Json, comparison: Comparison, activation: Activation) -> Json:
+def _cell(about: Json, comparison: CostRatios, activation: Activation) -> Json:
     """A comparison as JSON data. Only learnable, non-gated activations have a target."""
     target = TARGETS.get((about["kind"], about["mode"])) if _is_learnable(activation) and not activation.gated else None
     time, memory = comparison.time_ratio, comparison.memory_ratio

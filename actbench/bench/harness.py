@@ -50,7 +50,7 @@ class Measured:
     report: Json = field(default_factory=dict)  # what its function returned
 
 
-class Comparison:
+class CostRatios:
     """Ratios candidate / baseline. The time ratio is the median of the ratios within each round."""
 
     def __init__(self, baseline: Measured, candidate: Measured):

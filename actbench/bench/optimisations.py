@@ -11,7 +11,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from actbench.bench import harness
-from actbench.bench.harness import Comparison, Json, Results, unknown, with_quartiles
+from actbench.bench.harness import CostRatios, Json, Results, unknown, with_quartiles
 from actbench.bench.sides import Gate
 from actbench.bench.training_step import FAMILIES, TrainingStep, hardware, small_recipe
 from actbench.config.schema import Recipe
@@ -215,7 +215,7 @@ def measure(optimisation: Optimisation, recipe: Recipe, rounds: int) -> Json:
         losses, losses_without = optimised.report["losses"], plain.report["losses"]
     pairs = zip(losses, losses_without, strict=False)  # the faster side may have taken more steps
     difference = max(abs(a - b) / abs(a) for a, b in pairs)
-    comparison = Comparison(optimised, plain)
+    comparison = CostRatios(optimised, plain)
     return {
         "name": optimisation.name,
         "what": optimisation.what,

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory, mkdtemp
 from typing import Literal
 
 from actbench.bench import harness
-from actbench.bench.harness import Comparison, Json, Measured, Results, unknown, with_quartiles
+from actbench.bench.harness import CostRatios, Json, Measured, Results, unknown, with_quartiles
 from actbench.bench.training_step import hardware, small_recipe
 from actbench.config.finetuning import FinetuneSettings
 from actbench.data.corpus import builtin
@@ -121,7 +121,7 @@ def _measure(peer: Peer, folder: Path, glue: Path | None, rounds: int) -> Json:
         (f"{module}:{peer.work}", {"folder": Path(mkdtemp(dir=folder)), **arguments})
         for module in (ACTBENCH, peer.module)
     ]
-    comparison = Comparison(*harness.take_turns_in_processes(*sides, rounds=rounds, steps=steps))
+    comparison = CostRatios(*harness.take_turns_in_processes(*sides, rounds=rounds, steps=steps))
 
     def facts(side: Measured) -> Json:
         return {

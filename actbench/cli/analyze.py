@@ -82,7 +82,7 @@ def coefficients(options: Options) -> None:
 
     Example: actbench analyze coefficients bert-nano-raf-s0 -o coefficients.svg
     """
-    from actbench.report.figures.activations import coefficients_table, plot_coefficients, trajectories
+    from actbench.report.figures.coefficients import coefficients_table, plot_coefficients, trajectories
 
     output = options.output or Path("coefficients.svg")
     paths = trajectories(find_runs(options.run, options.runs))
@@ -116,8 +116,8 @@ def approximation(
     """
     from actbench.analysis.approximation import check_request, fit_once
     from actbench.config.approximation import MAX_PARAMETERS, ApproximationSection
+    from actbench.report.approximation import approximation_tables, plot_approximation
     from actbench.report.figures.drawing import figure_format
-    from actbench.report.inspection import approximation_tables, plot_approximation
 
     def words(text: str) -> tuple[str, ...]:
         return tuple(dict.fromkeys(word.strip() for word in text.split(",")))
@@ -153,17 +153,20 @@ def _analyze(analysis: Analysis, options: Options, corpus: list[str] | None = No
     figure_format(output)
     parents = find_runs(options.run, options.runs)
     plans = [plan_analysis(parent, analysis, corpus, options.runs, sequences) for parent in parents]
-    variants, figures = named_variants(cohorts(evaluate(plans, say))), []
+    variants = named_variants(cohorts(evaluate(plans, say)))
+    figures = []
     for suffix, (plot, _) in inspection.ANALYSES[analysis].figures.items():
         figures.append(output.with_stem(output.stem + suffix))
         plot(variants, variant_colours(variants.items()), figures[-1])
-    results = [
-        {"activation": name, "run": run, **result}
-        for name, variant in variants.items()
-        for run, result in zip(variant.ids, inspection.results(variant), strict=True)
-    ]
-    more = {"results": results, **({"training": inspection.rank_history(parents)} if analysis == "rank" else {})}
-    if history := more.get("training"):
+    results = []
+    for name, variant in variants.items():
+        for run, findings in zip(variant.ids, inspection.results(variant, dict), strict=True):
+            results.append({"activation": name, "run": run, **findings})
+    more = {"results": results}
+    history = []
+    if analysis == "rank":
+        more["training"] = history = inspection.rank_history(parents)
+    if history:
         figures.append(beside(output, "training"))
         inspection.plot_rank_history(history, parents, figures[-1])
         write_table(inspection.rank_history_table(history), options.table and beside(options.table, "training"))

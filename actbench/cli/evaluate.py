@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -37,16 +37,13 @@ def transfer(
     from actbench.evaluation.transfer import plan_transfer
 
     plans = [plan_transfer(parent, task, data, runs) for parent in find_runs(run, runs)]
-    left_out = ("without_label", "without_answer")
-    results = [
-        {**_facts(result), **{key: value for key, value in result.info["data"].items() if key in left_out}}
-        for result in evaluate(plans, say)
-    ]
-    rows = [
-        [result["run"], result["task"], metric, f"{value:.4f}", f"{result['examples']:,}"]
-        for result in results
-        for metric, value in result["scores"]["test"].items()
-    ]
+    results, rows = [], []
+    for test in evaluate(plans, say):
+        counts = {key: value for key, value in test.info["data"].items() if key in ("without_label", "without_answer")}
+        results.append(_facts(test) | counts)
+        examples = f"{test.summary['examples']:,}"
+        for metric, value in test.scores["test"].items():
+            rows.append([test.info["parent"], test.summary["task"], metric, f"{value:.4f}", examples])
     _print(results, ("run", "task", "metric", "score", "examples"), rows, as_json)
 
 
@@ -105,17 +102,19 @@ def zero_shot(
 
     parents = [check_decoder(parent) for parent in find_runs(run, runs)]
     chosen = find_tasks([name.strip() for name in tasks.split(",")], data, limit)
-    plans = [
-        plan for parent in parents for plan in plan_zero_shot(parent, chosen, runs, batch_size, literal_end_of_text)
-    ]
+    plans = []
+    for parent in parents:
+        plans += plan_zero_shot(parent, chosen, runs, batch_size, literal_end_of_text)
     try:
         for _ in evaluate(plans, say):
             pass
     finally:  # a failed task does not stop the others
         finished = [plan.run for plan in plans if plan.run.manifest]
-        results = [{**_facts(done), **{key: done.info["data"][key] for key in ("subset", "of")}} for done in finished]
-        columns = ("run", "task", "metric", "value", "standard error", "items")
-        _print(results, columns, [row for result in results for row in _zero_shot_rows(result)], as_json)
+        results, rows = [], []
+        for done in finished:
+            results.append({**_facts(done), "subset": done.info["data"]["subset"], "of": done.info["data"]["of"]})
+            rows += _zero_shot_rows(done)
+        _print(results, ("run", "task", "metric", "value", "standard error", "items"), rows, as_json)
 
 
 @app.command()
@@ -141,23 +140,27 @@ def perplexity(
     _print(results, PERPLEXITY, [[readable(key, result[key]) for key in PERPLEXITY] for result in results], as_json)
 
 
-def _facts(evaluation: Run) -> dict[str, Any]:
+def _facts(evaluation: Run) -> dict[str, object]:
     """Returns an evaluation as --json shows it."""
     return {"run": evaluation.info["parent"], "evaluation": evaluation.id, **evaluation.summary}
 
 
-def _print(results: list[dict[str, Any]], columns: tuple[str, ...], rows: list[list[str]], as_json: bool) -> None:
+def _print(results: list[dict[str, object]], columns: tuple[str, ...], rows: list[list[str]], as_json: bool) -> None:
     if as_json:
         print_json({"results": results})
     elif results:
         print_rows(columns, rows)
 
 
-def _zero_shot_rows(result: dict[str, Any]) -> list[list[str]]:
+def _zero_shot_rows(evaluation: Run) -> list[list[str]]:
     """Returns a row for each metric."""
-    task, errors = f"{result['task']} (subset)" if result["subset"] else result["task"], result["standard_errors"]
-    metrics = result["scores"] | ({"perplexity": result["perplexity"]} if "perplexity" in result else {})
-    return [
-        [result["run"], task, metric, *(readable("", n) for n in (value, errors.get(metric), result["items"]))]
-        for metric, value in metrics.items()
-    ]
+    summary = evaluation.summary
+    task = f"{summary['task']} (subset)" if evaluation.info["data"]["subset"] else summary["task"]
+    metrics: dict[str, object] = dict(summary["scores"])
+    if "perplexity" in summary:
+        metrics["perplexity"] = summary["perplexity"]
+    rows = []
+    for metric, value in metrics.items():
+        numbers = (value, summary["standard_errors"].get(metric), summary["items"])
+        rows.append([evaluation.info["parent"], task, metric, *(readable("", number) for number in numbers)])
+    return rows

@@ -188,7 +188,7 @@ def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
 
     `task_keys` specifies the tasks and their data, with the keys of a study's follow-up.
     """
-    from actbench.analysis.aggregates import mean_over_tasks
+    from actbench.analysis.aggregates import FinetuneResult, mean_over_tasks
     from actbench.analysis.cohorts import grouped
     from actbench.analysis.grids import choose
     from actbench.store import Run
@@ -212,18 +212,18 @@ def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
                 pass
     tasks = list({plan.data.task.name: plan.data for plan in plans}.values())
     finished = [plan.run for plan in plans if plan.run.manifest]
-    by_task = grouped(finished, lambda run: str(run.info["task"]["name"])) if grid.axes else {}
+    by_task = grouped(finished, lambda run: run.info["task"]["name"]) if grid.axes else {}
     choices = {task: choose(runs, grid.axes) for task, runs in by_task.items()}
     not_chosen = {run.id for choice in choices.values() for run in choice.not_chosen}
     runs = [run for run in finished if run.id not in not_chosen]
-    results = [{"run": run.id, "seed": run.info["finetune_seed"], **run.summary} for run in runs]
+    results: list[FinetuneResult] = [{"run": run.id, "seed": run.info["finetune_seed"], **run.summary} for run in runs]
     average = mean_over_tasks(results, [task.task.name for task in tasks])
     over_tasks = _over_tasks(tasks, average) if average else None
     if options.as_json:
         tried = [{"task": task, "points": choice.facts()} for task, choice in choices.items()]
         print_json({"results": results, "over_tasks": over_tasks, **({"grid": tried} if grid.axes else {})})
     else:
-        _print_scores(tasks, results, over_tasks, choices)
+        _print_scores(tasks, runs, over_tasks, choices)
     unfinished = [plan.run for plan in plans if plan.run.manifest is None]
     by_reason = grouped(unfinished, lambda run: "left to another process" if run.status == "running" else "failed")
     if lines := [f"{reason}: {', '.join(run.id for run in group)}" for reason, group in by_reason.items()]:
@@ -318,7 +318,7 @@ def _over_tasks(tasks: Sequence[TaskData], average: Spread) -> dict[str, Any]:
 
 def _print_scores(
     tasks: Sequence[TaskData],
-    results: Sequence[Mapping[str, Any]],
+    runs: Sequence[Run],
     over_tasks: Mapping[str, Any] | None,
     choices: Mapping[str, Choice],
 ) -> None:
@@ -335,7 +335,7 @@ def _print_scores(
         chosen = [str(choice.points), choice.chosen.words] if choice else []
         for evaluation_set in data.evaluation:  # MNLI has two sets, of which one may be absent
             for metric in dict.fromkeys([*task.metrics, task.headline]):
-                scores = [row["scores"][evaluation_set][metric] for row in results if row["task"] == task.name]
+                scores = [run.scores[evaluation_set][metric] for run in runs if run.task == task.name]
                 where = metric if evaluation_set == "dev" else f"{metric} ({evaluation_set})"
                 values = [mean(scores) if scores else None, stdev(scores) if len(scores) > 1 else None, len(scores)]
                 rows.append([name, where, *values, *chosen])

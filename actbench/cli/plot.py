@@ -1,7 +1,7 @@
 """`actbench plot`: draw finished runs."""
 
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 import typer
 
@@ -63,18 +63,21 @@ def activations(
     if by is not None and by not in PANELS[form]:
         hint = nearest("", PANELS[form]) if PANELS[form] else "leave it out"
         raise BadInput(Problem(f"--form {form} has no panels by {by}", where="--by", hint=hint))
-    facts: dict[str, Any] = {}
+    facts: dict[str, object] = {}
     if form == "training":
         run = models.only_run("--form training")
         figures.plot_over_training(run, output, "step" if by == "step" else "layer", models.slot)
     elif form == "curves":
-        (figures.plot_by_model if by == "model" else figures.plot_by_layer)(models.curves(), output, models.slot)
+        plot = figures.plot_by_model if by == "model" else figures.plot_by_layer
+        plot(models.curves(), output, models.slot)
     else:
         curves = models.curves()
-        by = by or ("layer" if len(curves) > 1 else "model")
-        measure = (
-            figures.drift if form == "drift" else figures.between_models if by == "layer" else figures.between_slots
-        )
+        if form == "drift":
+            measure = figures.drift
+        elif by == "layer" or (by is None and len(curves) > 1):
+            measure = figures.between_models
+        else:
+            measure = figures.between_slots
         facts["maps"] = [heat.to_json() for heat in figures.plot_distances(measure, curves, output, models.slot)]
     _report_output(output, as_json, facts)
 
@@ -93,7 +96,7 @@ def curves(
     _report_output(output, as_json, {})
 
 
-def _report_output(output: Path, as_json: bool, more: dict[str, Any]) -> None:
+def _report_output(output: Path, as_json: bool, more: dict[str, object]) -> None:
     if as_json:
         print_json({"output": str(output), **more})
     else:

@@ -2,7 +2,7 @@
 
 import sys
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -24,6 +24,9 @@ from actbench.cli.options import (
 )
 from actbench.cli.output import print_facts, print_json, print_rows, readable, terminal_width
 from actbench.errors import BadInput, Problem, RunFailed, nearest, say
+
+if TYPE_CHECKING:
+    from actbench.analysis.two_runs import NumberPair
 
 app = typer.Typer(no_args_is_help=True, help="List and manage runs.")
 
@@ -57,7 +60,8 @@ def list_(
 
     gc.disable()  # thousands of runs are many objects, and all are needed until the end
     table = readable_runs(runs)
-    keys = [key.strip() for key in (columns or (",".join(COLUMNS) if as_json else SHOWN)).split(",")]
+    default_columns = ",".join(COLUMNS) if as_json else SHOWN
+    keys = [key.strip() for key in (columns or default_columns).split(",")]
     check_keys([(key, "--columns") for key in keys], table)
     chosen = table if where is None else matching(table, where)
     chosen = ordered(chosen, sort, descending=descending)[:limit]
@@ -86,8 +90,11 @@ def show(
     from actbench.store import find_run
 
     shown = find_run(run, runs)
-    damaged, info = shown.damaged_files() if verify else [], shown.info
-    state = {"run": shown.id, "status": shown.status, **({"failure": shown.failure} if shown.failure else {})}
+    damaged = shown.damaged_files() if verify else []
+    info = shown.info
+    state = {"run": shown.id, "status": shown.status}
+    if shown.failure:
+        state["failure"] = shown.failure
     if as_json:
         checks = {"damaged": damaged, "left_out": shown.left_out} if verify else {}
         print_json({**state, "manifest": shown.manifest, "info": info, **checks})
@@ -178,7 +185,7 @@ def export(
 
     Example: actbench runs export bert-nano-raf-s0 bert-nano-gelu-s0 -o pair.tar
     """
-    from actbench.store import Run, archive
+    from actbench.store import archive
 
     if (output is None) == (to_hf is None):
         raise BadInput(Problem("where to?", hint="give -o FILE.tar for an archive, or --to-hf FOLDER"))
@@ -199,10 +206,8 @@ def export(
         print_facts(export_model(chosen[0], to_hf), as_json=as_json)
         return
     assert output is not None
-    for child in chosen if parents else ():  # the list grows: parents may have parents
-        parent = Run(child.folder.parent / (child.parent_id or child.id))
-        if (parent.folder / "run.json").is_file() and parent.id not in [other.id for other in chosen]:
-            chosen.append(parent)
+    if parents:
+        chosen = archive.with_parents(chosen)
     facts = archive.export(chosen, output, weights=not no_weights, checkpoints=with_checkpoints)
     hint = "" if parents else " (--with-parents includes it)"
     for orphan in facts["orphans"]:
@@ -226,8 +231,6 @@ def import_(
     from actbench.store.archive import import_archive
 
     facts = import_archive(archive, runs)
-    if as_json:
-        print_json(facts)
     for name, missing in facts["already_here"].items():
         lacking = f", without {', '.join(missing)}; remove it to import it again" if missing else ""
         say(f"{name} is here already{lacking}")
@@ -235,8 +238,10 @@ def import_(
         say(f"{name} came without {', '.join(left_out)}")
     for name in facts["with_code"]:
         say(f"{name} contains Python code: read its activation-*, then allow it with: actbench runs trust {name}")
-    for name in facts["imported"] if not as_json else ():
-        print(name)
+    if as_json:
+        print_json(facts)
+    elif facts["imported"]:
+        print("\n".join(facts["imported"]))
 
 
 @app.command()
@@ -293,7 +298,6 @@ def compare(
     """
     from actbench.analysis.two_runs import compare as compare_runs
     from actbench.store import find_run
-    from actbench.store.query import as_text
 
     facts = compare_runs(find_run(a, runs), find_run(b, runs))
     if as_json:
@@ -306,19 +310,24 @@ def compare(
         if not rows:
             print(f"\nthe same {title}")
             continue
-        cells = [[row["key"], *("-" if row[run] is None else as_text(row[run]) for run in ("a", "b"))] for row in rows]
         print()
-        print_rows([title, "A", "B"], cells)
+        print_rows([title, "A", "B"], [[row["key"], _cell(row["a"]), _cell(row["b"])] for row in rows])
     losses = facts["validation"]
     if len(losses) > MAX_STEPS:  # evenly spread, the last one included
         losses = [losses[round((i + 1) * len(losses) / MAX_STEPS) - 1] for i in range(MAX_STEPS)]
-    for title, rows in {"result": facts["results"], "validation loss at step": losses}.items():
-        if rows:
+    for title, numbers in {"result": facts["results"], "validation loss at step": losses}.items():
+        if numbers:
             print()
-            print_rows([title, "A", "B", "B − A"], map(_difference, rows))
+            print_rows([title, "A", "B", "B − A"], map(_difference, numbers))
 
 
-def _difference(row: dict[str, Any]) -> list[str]:
+def _cell(value: object) -> str:
+    from actbench.store.query import as_text
+
+    return "-" if value is None else as_text(value)
+
+
+def _difference(row: "NumberPair") -> list[str]:
     a, b, difference = (readable(row["key"], value) for value in (row["a"], row["b"], abs(row["difference"])))
     return [row["key"], a, b, f"{'−' if row['difference'] < 0 else '+'}{difference}"]
 
@@ -347,7 +356,8 @@ def test(
     """
     from actbench.config.finetuning import SquadGrid
 
-    settings, problems = [key.strip() for key in grid.split(",") if key.strip()], []
+    settings = [key.strip() for key in grid.split(",") if key.strip()]
+    problems = []
     if difference is not None and not 0 < difference < float("inf"):
         problems.append(Problem(f"{difference:g} is not a positive number", "--difference", hint="as in 0.01"))
     if not 0.05 < power < 1:

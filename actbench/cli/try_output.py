@@ -43,15 +43,18 @@ def announce(trial: Trial, graph: Graph) -> None:
 @contextmanager
 def live_table(trial: Trial, graph: Graph) -> Iterator[Say]:
     """Shows a progress line above the results so far. Yields a callback that updates them at each message."""
-    began, done, n_compared, results, failure = time.monotonic(), 0, 0, "", ""
+    began = time.monotonic()
+    done = n_compared = 0
+    results = failure = ""
 
     def update(message: str) -> None:
         nonlocal graph, done, n_compared, results, failure
         graph = graph.extended()
         finished = {run.id for run in graph.finished()}
-        done, failure = len(finished), message if "failed: " in message else ""
-        if len(finished - graph.trials) > n_compared:  # a run that tunes a rate changes no row
-            n_compared = len(finished - graph.trials)
+        done = len(finished)
+        failure = message if "failed: " in message else ""
+        if len(finished - graph.tuning_ids) > n_compared:  # a run that tunes a rate changes no row
+            n_compared = len(finished - graph.tuning_ids)
             summaries = _tables(trial, graph.study.baseline, trial_results(trial, graph))
             results = "\n".join(table.to_text(terminal_width()) for table in summaries)
 
@@ -74,11 +77,14 @@ class Summary:
     outcome: Outcome
     site: str
 
-    def facts(self) -> dict[str, Any]:
+    def facts(self) -> dict[str, object]:
         """JSON data. Rows are sorted by model, then by activation with the baseline first."""
         results = sorted(self.results, key=lambda result: (result.model, not result.is_baseline, result.label))
-        facts: dict[str, Any] = {"results": [result.facts() for result in results], "command": self.trial.command}
-        facts["advice"] = self._advice()
+        facts: dict[str, object] = {
+            "results": [result.facts() for result in results],
+            "command": self.trial.command,
+            "advice": self._advice(),
+        }
         if self.trial.thorough:
             facts["trends"] = {label: each.trend for label, each in self._conclusions.items()}
         return facts | self.outcome.facts()

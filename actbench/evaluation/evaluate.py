@@ -1,11 +1,11 @@
 """Evaluates finished runs. Each result is stored as a run, identified by a hash of its inputs."""
 
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache, partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal, NotRequired, TypedDict
 
 import torch
 
@@ -13,18 +13,39 @@ from actbench.errors import ActbenchError, BadInput, Interrupted, RunFailed, Say
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, device_of, load_on_device
 from actbench.store import Run, RunWriter, environment, identity_hash
 from actbench.store.atomic import write_json, write_text
+from actbench.store.schema import AnalysisRecord, DataRecord, Description, HardwareRecord, Kind, Summary, TaskRecord
 from actbench.store.writer import PlannedRun
 
-INHERITED = ("recipe", "code", "model", "finetune", "finetune_seed")  # copied from the parent's run.json
+
+class Batching(TypedDict):
+    batch_size: int
+
+
+class Record(TypedDict):
+    """The sections of an evaluation's run.json that it does not take from its parent or the machine."""
+
+    kind: Kind
+    measure: NotRequired[Literal["transfer", "zero-shot"]]
+    analysis: NotRequired[AnalysisRecord]
+    task: NotRequired[TaskRecord]
+    data: DataRecord
+    hardware: NotRequired[Batching]  # if the user can choose it
+
+
+class Learned(TypedDict, total=False):
+    """Sections that replace those of the planned record, because only measuring tells all about them."""
+
+    task: TaskRecord
+    data: DataRecord
 
 
 @dataclass(frozen=True)
 class Result:
     """A run's summary, further sections of its run.json, and its files by name: text, or JSON data."""
 
-    summary: dict[str, Any]
-    record: dict[str, Any] = field(default_factory=dict)
-    files: dict[str, Any] = field(default_factory=dict)
+    summary: Summary
+    record: Learned = field(default_factory=Learned)
+    files: Mapping[str, object] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -38,16 +59,15 @@ class Evaluation(PlannedRun):
     parent: Run
     name: str
     runs: Path
-    identity: dict[str, Any]
-    record: dict[str, Any]
+    identity: Mapping[str, object]
+    record: Record
     measure: Callable[[Any, Say], Result]
     reads: tuple[str, ...] = (WEIGHTS, TOKENIZER)
     warn: Callable[[Say], None] = lambda _: None
 
     @cached_property
     def folder(self) -> Path:
-        assert self.parent.manifest is not None
-        files = {name: self.parent.manifest["files"][name] for name in self.reads}
+        files = {name: self.parent.file_hashes[name] for name in self.reads}
         identity = {"kind": self.record["kind"], "parent": files, **self.identity}
         return self.runs / f"{self.parent.id}-{self.name}-{identity_hash(identity)}"
 
@@ -85,17 +105,37 @@ def _measure(evaluation: Evaluation, model_of: Callable[[Run], Any], say: Say, w
         raise
     except Exception as error:
         if not isinstance(error, BadInput):  # bad input leaves no run to report on
-            _describe(writer, evaluation.parent, evaluation.record)
+            writer.describe(_description(evaluation.parent, evaluation.record))
         writer.fail(str(error) if isinstance(error, ActbenchError) else f"{type(error).__name__}: {error}")
         raise
-    _describe(writer, evaluation.parent, evaluation.record | result.record)
+    writer.describe(_description(evaluation.parent, {**evaluation.record, **result.record}))
     for name, content in result.files.items():
-        (write_text if isinstance(content, str) else write_json)(writer.folder / name, content)
+        if isinstance(content, str):
+            write_text(writer.folder / name, content)
+        else:
+            write_json(writer.folder / name, content)
     writer.commit({**result.summary, "seconds": round(time.perf_counter() - began, 3)})
 
 
-def _describe(writer: RunWriter, parent: Run, record: dict[str, Any]) -> None:
-    hardware = {"device": device_of(parent), "precision": "fp32", "compiled": False, "threads": torch.get_num_threads()}
-    inherited = {key: parent.info[key] for key in INHERITED if key in parent.info}
-    hardware |= record.get("hardware", {})
-    writer.describe({**inherited, **record, "parent": parent.id, "hardware": hardware, "environment": environment()})
+def _description(parent: Run, record: Record) -> Description:
+    hardware: HardwareRecord = {
+        "device": device_of(parent),
+        "precision": "fp32",
+        "compiled": False,
+        "threads": torch.get_num_threads(),
+    }
+    if "hardware" in record:
+        hardware["batch_size"] = record["hardware"]["batch_size"]
+    description: Description = {
+        "recipe": parent.info["recipe"],
+        "code": parent.info.get("code", {}),
+        "model": parent.info["model"],
+        **record,
+        "parent": parent.id,
+        "hardware": hardware,
+        "environment": environment(),
+    }
+    if parent.kind == "finetune":
+        description["finetune"] = parent.info["finetune"]
+        description["finetune_seed"] = parent.info["finetune_seed"]
+    return description

@@ -15,7 +15,7 @@ def complete(
 
     Decoding is greedy unless `temperature` is positive, in which case it samples using `seed`.
     """
-    tokens = scorer.start + scorer.tokens(context) or scorer.empty_context
+    tokens = (scorer.start + scorer.tokens(context)) or scorer.empty_context
     prompt, prompt_length = scorer.tokenizer.decode(tokens), len(tokens)
     text, generator = "", torch.Generator().manual_seed(seed)
     while len(tokens) < prompt_length + max_tokens and not any(stop in text for stop in until):
@@ -29,7 +29,10 @@ def complete(
             break
         tokens.append(token)
         whole = scorer.tokenizer.decode(tokens)  # alone, the continuation may lose its first space
-        text = whole[len(prompt) :] if whole.startswith(prompt) else scorer.tokenizer.decode(tokens[prompt_length:])
+        if whole.startswith(prompt):
+            text = whole.removeprefix(prompt)
+        else:
+            text = scorer.tokenizer.decode(tokens[prompt_length:])
     for stop in until:
         text = text.split(stop)[0]
     return text

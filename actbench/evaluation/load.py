@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, cast
 
 import torch
 from safetensors import SafetensorError
@@ -25,6 +25,7 @@ from actbench.nn.gpt import Gpt
 from actbench.nn.heads import Classifier, Spans
 from actbench.nn.init import initialize_head
 from actbench.store import Run
+from actbench.store.schema import TaskRecord
 
 if TYPE_CHECKING:
     from transformers import PreTrainedTokenizerFast
@@ -53,10 +54,11 @@ def tokenizer_of(run: Run) -> PreTrainedTokenizerFast:
         if not run.imported and tokenizer.encode("").ids:  # it was trained without these
             tokenizer.post_processor = None
         specials = {name: token for name, token in (("bos", start), ("eos", end), ("pad", padding)) if token}
+    segments = ["token_type_ids"] if "cls" in specials else []
     return PreTrainedTokenizerFast(
         tokenizer_object=tokenizer,
         model_max_length=run.recipe.batch.length,
-        model_input_names=["input_ids", *(["token_type_ids"] if "cls" in specials else []), "attention_mask"],
+        model_input_names=["input_ids", *segments, "attention_mask"],
         **{f"{name}_token": token for name, token in specials.items()},
     )
 
@@ -66,13 +68,27 @@ def start_tokens(run: Run) -> list[int]:
     if not run.imported:
         return []
     encoded = load_tokenizer(run.file(TOKENIZER)).encode("a")
-    return list(encoded.ids[: [*encoded.special_tokens_mask, 0].index(0)])
+    n_leading_specials = [*encoded.special_tokens_mask, 0].index(0)
+    return list(encoded.ids[:n_leading_specials])
 
 
 def task_of(run: Run) -> Task:
     """Returns the task that a run was fine-tuned on."""
     task = run.info["task"]
-    return Task(task["name"], task["kind"], tuple(task["labels"]), tuple(task["metrics"]), bool(task["stand_in"]))
+    kind = cast(Any, task["kind"])  # the store does not know the kinds of tasks
+    return Task(task["name"], kind, tuple(task["labels"]), tuple(task["metrics"]), task["stand_in"])
+
+
+def task_record(task: Task) -> TaskRecord:
+    """Returns the `task` section of run.json, which `task_of` reads."""
+    return {
+        "name": task.name,
+        "kind": task.kind,
+        "labels": list(task.labels),
+        "metrics": list(task.metrics),
+        "stand_in": task.stand_in,
+        "headline": task.headline,
+    }
 
 
 def settings_of(run: Run) -> FinetuneSettings:
@@ -83,7 +99,7 @@ def settings_of(run: Run) -> FinetuneSettings:
 
 def has_untrained_head(run: Run) -> bool:
     """Whether the run is a pretrained checkpoint that came without a language-model head."""
-    return "head" in run.info.get("origin", {}).get("new", ())
+    return run.imported and "head" in run.info["origin"].get("new", ())
 
 
 def device_of(run: Run) -> str:
@@ -94,7 +110,7 @@ def device_of(run: Run) -> str:
 def load(run: Run) -> Bert | Gpt:
     """Returns a pre-trained run's model. Raises BadInput for another run, and for weights that do not load."""
     check_pretrained(run)
-    model = skeleton(recipe_of(run).model, int(run.info["data"]["vocabulary_size"]), run.recipe.batch.length)
+    model = skeleton(recipe_of(run).model, run.info["data"]["vocabulary_size"], run.recipe.batch.length)
     _load_weights(model, run)
     return model
 
@@ -105,7 +121,7 @@ def load_any(run: Run) -> Bert | Gpt | Finetuned:
         return load(run)
     check_keeps_weights(run)
     size = run.info["encoder"]
-    encoder = skeleton(recipe_of(run).model, int(size["vocabulary_size"]), int(size["length"]))
+    encoder = skeleton(recipe_of(run).model, size["vocabulary_size"], size["length"])
     model = with_head(encoder, run.recipe, task_of(run), seed=0)
     _load_weights(model, run)
     return model
@@ -147,7 +163,8 @@ def check_keeps_weights(run: Run) -> None:
 
 
 def _warn_of_updates(run: Run) -> None:
-    code, placed = run.info.get("code") or {}, placement(recipe_of(run).model)
+    code = run.info.get("code", {})
+    placed = placement(recipe_of(run).model)
     updated = {short_name(spec.name) for slot, spec in placed.items() if is_updated(spec.name, code.get(slot, ""))}
     for name in sorted(updated):
         say(f"warning: the installed code of {name} has changed since {run.id} was trained, so its results may differ")

@@ -26,7 +26,9 @@ def score(task: Task, predictions: np.ndarray, labels: np.ndarray) -> Scores:
     macro F1, the mean F1 of the classes that occur on either side.
     """
     scores = {metric: _metric(metric, predictions, labels) for metric in task.metrics}
-    return {**scores, MEAN: sum(scores.values()) / len(scores)} if task.headline == MEAN else scores
+    if task.headline == MEAN:
+        scores[MEAN] = sum(scores.values()) / len(scores)
+    return scores
 
 
 def _metric(name: str, predictions: np.ndarray, labels: np.ndarray) -> float:
@@ -43,8 +45,13 @@ def _metric(name: str, predictions: np.ndarray, labels: np.ndarray) -> float:
 
         correlation = stats.pearsonr if name == "pearson" else stats.spearmanr
         return float(correlation(predictions.astype(np.float64), labels.astype(np.float64))[0])
+    return _matthews(predictions, labels)
+
+
+def _matthews(predictions: np.ndarray, labels: np.ndarray) -> float:
+    """Returns Matthews' correlation for any number of classes: that of the one-hot vectors (Gorodkin 2004)."""
     classes = np.arange(1 + max(predictions.max(), labels.max()))
-    x, y = (side[:, None] == classes for side in (predictions, labels))  # (N, classes); Gorodkin 2004
+    x, y = (side[:, None] == classes for side in (predictions, labels))  # (N, classes)
     x, y = x - x.mean(0), y - y.mean(0)
     return float((x * y).sum() / np.sqrt((x * x).sum() * (y * y).sum()))
 
@@ -93,10 +100,13 @@ def squad_v2(questions: Sequence[Question], answers: Mapping[str, str]) -> Score
 
 def f1_v2(text: str, question: Question) -> float:
     """Returns the F1 of one answer as SQuAD 2.0 defines it."""
-    return max(
-        _overlap(text, gold) if normalize(text) and normalize(gold) else float(normalize(text) == normalize(gold))
-        for gold in _golds(question)
-    )
+    scores = []
+    for gold in _golds(question):
+        if normalize(text) and normalize(gold):
+            scores.append(_overlap(text, gold))
+        else:  # no answer is right only if there is none
+            scores.append(float(normalize(text) == normalize(gold)))
+    return max(scores)
 
 
 def normalize(text: str) -> str:

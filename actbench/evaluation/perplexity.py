@@ -12,7 +12,7 @@ import torch
 
 from actbench.data.tokens.batches import Batch, fixed_batches
 from actbench.errors import BadInput, Problem, RunFailed, Say
-from actbench.evaluation.evaluate import Evaluation, Result
+from actbench.evaluation.evaluate import Evaluation, Record, Result
 from actbench.evaluation.load import check_pretrained, has_untrained_head
 from actbench.evaluation.text import Text
 from actbench.nn.bert import Bert
@@ -89,10 +89,9 @@ def plan_perplexity(
         raise BadInput(Problem(message, hint="train it further first: actbench pretrain --from"))
     text = Text(parent, tuple(files or ()), literal_end)
     identity = {"measure": "perplexity", **text.identity}
-    record = {"kind": "evaluate", "data": text.record}
-    return Evaluation(
-        parent, "perplexity", runs, identity, record, partial(_measure, text), warn=text.warn_if_trained_on
-    )
+    record: Record = {"kind": "evaluate", "data": text.record}
+    measure = partial(_measure, text)
+    return Evaluation(parent, "perplexity", runs, identity, record, measure, warn=text.warn_if_trained_on)
 
 
 def _measure(text: Text, model: Bert | Gpt, say: Say) -> Result:
@@ -120,7 +119,11 @@ def _measure(text: Text, model: Bert | Gpt, say: Say) -> Result:
     loss = scored_nats / scored_tokens
     if not math.isfinite(loss):
         raise RunFailed(f"{text.parent.id}: the loss is not finite")
-    causal, nats = isinstance(model, Gpt), loss * len(tokens.ids)
+    bits_per_byte = word_perplexity = None
+    if isinstance(model, Gpt):
+        nats = loss * len(tokens.ids)
+        bits_per_byte = nats / math.log(2) / tokens.n_bytes
+        word_perplexity = perplexity_of(nats / tokens.n_words) if tokens.n_words else None
     return Result(
         {
             "text": text.name,
@@ -128,8 +131,8 @@ def _measure(text: Text, model: Bert | Gpt, say: Say) -> Result:
             "perplexity": perplexity_of(loss),
             "scored_tokens": scored_tokens,
             "text_tokens": len(tokens.ids),
-            "bits_per_byte": nats / math.log(2) / tokens.n_bytes if causal else None,
-            "word_perplexity": perplexity_of(nats / tokens.n_words) if causal and tokens.n_words else None,
+            "bits_per_byte": bits_per_byte,
+            "word_perplexity": word_perplexity,
             "headline": {"metric": "perplexity", "value": perplexity_of(loss)},
         }
     )

@@ -57,7 +57,8 @@ def encode_examples(
     if isinstance(settings, SquadSettings):
         cut = _windows_of if cached else windows_of
         return cut(tokenizer, tuple(examples), length, settings.max_query_length, settings.doc_stride)
-    return (_encode if cached else encode)(tokenizer, tuple(examples), length)
+    to_inputs = _encode if cached else encode
+    return to_inputs(tokenizer, tuple(examples), length)
 
 
 @torch.no_grad()
@@ -76,7 +77,8 @@ def predict(
         for batch in batches(examples, batch_size, order):
             results = model(*(batch[key].to(device) for key in ("tokens", "segments", "attention")))
             rows, lengths = results.float().cpu().numpy(), batch["attention"].sum(1).tolist()
-            outputs += [row if row.ndim == 1 else row[:length] for row, length in zip(rows, lengths, strict=True)]
+            for row, length in zip(rows, lengths, strict=True):
+                outputs.append(row if row.ndim == 1 else row[:length])  # a window's logits, without its padding
     model.train(was_training)
     return in_original_order(outputs, order)
 
@@ -106,11 +108,12 @@ def score_outputs(
     spans = best_spans(examples, outputs, settings.n_best_size, settings.max_answer_length)
     if task.name == "squad_v2" and null_threshold is None:
         null_threshold = choose_threshold(questions, spans)
-    answers = {
-        question.id: "" if null_threshold is not None and span.null_margin > null_threshold else span.text
-        for question, span in zip(questions, spans, strict=True)
-    }
-    return Scored((squad_v2 if task.name == "squad_v2" else squad_v1)(questions, answers), answers, null_threshold)
+    answers = {}
+    for question, span in zip(questions, spans, strict=True):
+        abstains = null_threshold is not None and span.null_margin > null_threshold
+        answers[question.id] = "" if abstains else span.text
+    official_scores = squad_v2 if task.name == "squad_v2" else squad_v1
+    return Scored(official_scores(questions, answers), answers, null_threshold)
 
 
 def best_spans(windows: Windows, logits: Sequence[np.ndarray], n_best: int, max_length: int) -> list[Span]:
@@ -123,6 +126,7 @@ def best_spans(windows: Windows, logits: Sequence[np.ndarray], n_best: int, max_
     Q = len(windows.questions)
     texts, best, null = [""] * Q, np.full(Q, -np.inf), np.full(Q, np.inf)
     for question, text, begin, window in zip(windows.owners, windows.texts, windows.begins, logits, strict=True):
+        # The context begins at token `text` of the window, which is token `begin` of the whole context.
         start, end = window.astype(np.float64).T
         null[question] = min(null[question], start[0] + end[0])
         firsts, lasts = (np.argsort(-x[text:-1], kind="stable")[:n_best] for x in (start, end))
@@ -150,4 +154,5 @@ def choose_threshold(questions: Sequence[Question], spans: Sequence[Span]) -> fl
         return 0.0
     thresholds = np.concatenate([[margins[0] - 1], (margins[:-1] + margins[1:]) / 2, [margins[-1] + 1]])
     total = np.concatenate([[0.0], np.cumsum(gains)])  # of answering the first k
-    return float(thresholds[np.argmax(total[np.searchsorted(margins, thresholds, side="right")])])
+    n_answered = np.searchsorted(margins, thresholds, side="right")  # at each threshold
+    return float(thresholds[np.argmax(total[n_answered])])

@@ -4,7 +4,7 @@ import tempfile
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
-from typing import Any, NamedTuple
+from typing import NamedTuple, TypedDict
 
 import numpy as np
 
@@ -21,6 +21,7 @@ from actbench.data.tokens.tokenizer import DROPS, drops_characters, end_marks, l
 from actbench.errors import BadInput, Problem, Say, silent
 from actbench.evaluation.load import TOKENIZER, recipe_of
 from actbench.store import Run, identity_hash
+from actbench.store.schema import DataRecord
 
 _load_once = lru_cache(maxsize=1)(load)  # each of a model's many fine-tunings looks for unknown tokens
 
@@ -31,6 +32,13 @@ class Tokens(NamedTuple):
     ids: Packed
     n_bytes: int
     n_words: int | None
+
+
+class TextIdentity(TypedDict):
+    """The part of an evaluation's identity that stands for its text."""
+
+    text: str  # a hash
+    held_out: bool
 
 
 @dataclass(frozen=True)
@@ -49,27 +57,20 @@ class Text:
         return ", ".join(self.files) or "held-out documents"
 
     @cached_property
-    def identity(self) -> dict[str, Any]:
+    def identity(self) -> TextIdentity:
         """A hash of the text. Raises BadInput for files that cannot be read, and where there is no text."""
         if self.files:
-            source = self._source(silent)
-            if source.token_files:
-                return {"text": identity_hash({"text": source.key}), "held_out": False}
-            # Earlier versions scored carriage returns and blank documents, so their results must not be reused.
-            other_lines = {"line_ends": "read as \\n"} if source.has_carriage_returns() else {}
-            blank = {"blank_documents": "skipped"} if source.has_blank_documents() else {}
-            ends = {"documents_end_at": self._marks} if self._marks and source.has_marks(self._marks) else {}
-            return {"text": identity_hash({"text": source.key, **other_lines, **blank, **ends}), "held_out": False}
+            return {"text": self._hash_of_files(), "held_out": False}
         if self.literal_end is not None:
             message = "held-out documents are read as in training"
             raise BadInput(Problem(message, "--literal-end-of-text", hint="leave it out, or name a text with --corpus"))
         if self.parent.imported:
             message = f"{self.parent.id} is a pretrained checkpoint: the text that it was trained on is not known"
             raise BadInput(Problem(message, hint="name a text with --corpus"))
-        return {"text": str(self.parent.info["data"]["hash"]), "held_out": True}
+        return {"text": self.parent.info["data"]["hash"], "held_out": True}
 
     @property
-    def record(self) -> dict[str, str]:
+    def record(self) -> DataRecord:
         """The `data` section of run.json. Its hash also covers the parent's training data."""
         trained_on = self.parent.info["data"]["hash"]
         return {"hash": identity_hash({"parent": trained_on, "text": self.identity["text"]}), "text": self.name}
@@ -88,9 +89,26 @@ class Text:
 
     def warn_if_trained_on(self, say: Say) -> None:
         """Warns of a file that is in the parent's training text."""
-        if self.files and (path := trained_file(self._source(silent).facts, self.parent.info["data"])):
+        if not self.files:
+            return
+        path = trained_file(self._source(silent).facts, self.parent.info["data"])
+        if path:
             hint = "name no text to measure the run's held-out documents"
             say(f"warning: {path} is in the corpus of {self.parent.id}, so this may score training text ({hint})")
+
+    def _hash_of_files(self) -> str:
+        source = self._source(silent)
+        identity: dict[str, object] = {"text": source.key}
+        if source.token_files:
+            return identity_hash(identity)
+        # Earlier versions scored carriage returns and blank documents, so their results must not be reused.
+        if source.has_carriage_returns():
+            identity["line_ends"] = "read as \\n"
+        if source.has_blank_documents():
+            identity["blank_documents"] = "skipped"
+        if self._marks and source.has_marks(self._marks):
+            identity["documents_end_at"] = self._marks
+        return identity_hash(identity)
 
     def _source(self, say: Say, marks: Sequence[str] = ()) -> Source:
         return files_source(list(self.files), self._field, say, marks)
@@ -105,7 +123,7 @@ class Text:
         try:
             next(files_source(list(self.files)).documents(None), None)
         except BadInput:
-            return str(self.parent.info["recipe"]["corpus"].get("text_field", "text"))
+            return getattr(self.parent.recipe.corpus, "text_field", "text")
         return "text"
 
     def _tokens(self, say: Say) -> Tokens:
@@ -115,10 +133,8 @@ class Text:
         if not source.token_files:
             return self._from_texts(source, say)
         tokenizer = _load_once(self.parent.file(TOKENIZER))
-        ids = FileTokens.of(
-            checked_files(source, tokenizer, f"the tokenizer of {self.parent.id} must have made it", say)
-        )
-        return self._decoded(ids)
+        hint = f"the tokenizer of {self.parent.id} must have made it"
+        return self._decoded(FileTokens.of(checked_files(source, tokenizer, hint, say)))
 
     def _decoded(self, ids: FileTokens) -> Tokens:
         """Counts the bytes that token files stand for."""
@@ -131,7 +147,8 @@ class Text:
         def counted(blocks: Iterable[str]) -> Iterator[str]:
             nonlocal n_bytes, n_words
             for block in unix_lines(blocks):  # no word spans two blocks
-                n_bytes, n_words = n_bytes + len(block.encode()), n_words + len(block.split())
+                n_bytes += len(block.encode())
+                n_words += len(block.split())
                 yield block
 
         # A pretrained RoBERTa has GPT-2's end-of-text token, and never saw it.

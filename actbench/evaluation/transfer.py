@@ -2,11 +2,11 @@
 
 import csv
 import io
-from collections.abc import Callable, Sequence
-from dataclasses import asdict, replace
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
-from typing import Any, Literal, NamedTuple, get_args
+from typing import Any, Literal, NamedTuple, TypedDict, get_args
 
 import numpy as np
 
@@ -16,12 +16,13 @@ from actbench.data.tasks.encoding import EncodedExamples
 from actbench.data.tasks.glue import NLI, SUBMITTED, load_tests, read_nli
 from actbench.data.tasks.table import labels_of, read_labelled, read_unlabelled
 from actbench.errors import BadInput, Problem, RunFailed, Say, nearest
-from actbench.evaluation.evaluate import Evaluation, Result
-from actbench.evaluation.load import check_keeps_weights, load_on_device, settings_of, task_of
+from actbench.evaluation.evaluate import Evaluation, Record, Result
+from actbench.evaluation.load import check_keeps_weights, load_on_device, settings_of, task_of, task_record
 from actbench.evaluation.predict import are_finite, encode_examples, predict, predicted_labels, score_outputs
 from actbench.files import csv_cell
 from actbench.store import Run, identity_hash
 from actbench.store.atomic import check_new, new_folder, write_json, write_text
+from actbench.store.schema import Summary, data_record
 
 TestName = Literal["snli", "nli", "squad", "triviaqa", "table"]
 
@@ -32,7 +33,7 @@ SNLI_ROWS = 9_824  # labelled pairs of SNLI's test set; its development set has 
 
 
 @cache
-def read_test(test: str, file: Path) -> tuple[Sequence[Any], dict[str, Any]]:
+def read_test(test: str, file: Path) -> tuple[Sequence[Any], Mapping[str, object]]:
     """Returns the examples of a test file, and its facts. Raises BadInput for an unknown name and a broken file."""
     if test in INFERENCE:
         pairs, facts = read_nli(file)
@@ -46,7 +47,7 @@ def read_test(test: str, file: Path) -> tuple[Sequence[Any], dict[str, Any]]:
     raise BadInput(Problem(f"there is no test '{test}'", "--task", hint=nearest(test, get_args(TestName))))
 
 
-def _read_table(run: Run, file: Path) -> tuple[Sequence[Any], dict[str, Any]]:
+def _read_table(run: Run, file: Path) -> tuple[Sequence[Any], Mapping[str, object]]:
     check_keeps_weights(run)
     if not _learned_table(run):
         message = f"{run.id} learned {task_of(run).name}, not a table of your own"
@@ -65,8 +66,10 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
     """
     examples, facts = _read_table(parent, file) if test == TABLE else read_test(test, file)
     check_keeps_weights(parent)
-    learned, sha256 = task_of(parent), facts["examples_sha256"]
-    mismatch = f"{parent.id} learned {learned.name}" + (f" ({', '.join(learned.labels)})" if learned.labels else "")
+    learned = task_of(parent)
+    mismatch = f"{parent.id} learned {learned.name}"
+    if learned.labels:
+        mismatch += f" ({', '.join(learned.labels)})"
     if test in QUESTIONS and learned.kind != "spans":
         raise BadInput(Problem(f"{mismatch}; {test} tests questions on texts", hint="a run fine-tuned on squad"))
     if test in INFERENCE and learned.labels != NLI:
@@ -78,26 +81,47 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
         encoded, outputs = _outputs(model, parent, examples)
         threshold = parent.summary.get("null_threshold")
         scores, answers, _ = score_outputs(learned, settings_of(parent), encoded, outputs, threshold)
-        headline = {"metric": task.headline, "value": scores[task.headline]}
-        summary = {"task": task.name, "scores": {"test": scores}, "headline": headline, "examples": len(examples)}
+        summary: Summary = {
+            "task": task.name,
+            "scores": {"test": scores},
+            "headline": {"metric": task.headline, "value": scores[task.headline]},
+            "examples": len(examples),
+        }
         return Result(summary, files={} if answers is None else {"predictions.json": answers})
 
+    sha256 = facts["examples_sha256"]
     data_hash = identity_hash({"parent": parent.info["data"]["hash"], "examples": sha256})
-    record = {
+    record: Record = {
         "kind": "evaluate",
         "measure": "transfer",
-        "task": {**asdict(task), "headline": task.headline},
-        "data": {"hash": data_hash, "learned": learned.name, "test": test, **facts},
+        "task": task_record(task),
+        "data": data_record(data_hash, {"learned": learned.name, "test": test, **facts}),
     }
     return Evaluation(parent, test, runs, {"measure": "transfer", "test": test, "examples": sha256}, record, measure)
 
 
-def write_predictions(runs: Sequence[Run], data: Path, folder: Path) -> dict[str, Any]:
+class PredictionFile(TypedDict):
+    """A file of predictions, and the run and the test set behind it."""
+
+    file: str
+    task: str
+    run: str
+    test: Mapping[str, object]  # facts on the test set
+
+
+class Predictions(TypedDict):
+    """A folder of predictions. `missing` are the files that a full submission to GLUE also has."""
+
+    folder: str
+    files: list[PredictionFile]
+    missing: list[str]
+
+
+def write_predictions(runs: Sequence[Run], data: Path, folder: Path) -> Predictions:
     """Predicts GLUE's test sets in `data`, then creates `folder` atomically with all the predictions.
 
     For runs that learned the user's own table, `data` is a file with the same columns of text.
 
-    Returns JSON data: the folder, its files with the run behind each, and the files missing from a full submission.
     Raises BadInput for unsuitable runs, broken files and a `folder` that is not empty; RunFailed as `_outputs` does.
     """
     check_new(folder)
@@ -107,7 +131,7 @@ def write_predictions(runs: Sequence[Run], data: Path, folder: Path) -> dict[str
     else:
         planned = [(run, _glue_tests(task, data)) for task, run in _by_glue_task(runs).items()]
     texts: dict[str, str] = {}
-    files: list[dict[str, Any]] = []
+    files: list[PredictionFile] = []
     for run, tests in planned:
         model, task = load_on_device(run), task_of(run)
         for test in tests:
@@ -129,7 +153,7 @@ class _Unlabelled(NamedTuple):
 
     file: str
     examples: Sequence[AnyExample]
-    facts: dict[str, Any]
+    facts: Mapping[str, object]
     written: Callable[[Sequence[float]], str]
 
 

@@ -3,9 +3,10 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
-from actbench.analysis.cohorts import Cohort, Variant, grouped, measure_of
+from actbench.analysis.cohorts import Cohort, Variant
 from actbench.analysis.comparisons import cohorts_by_result, result_of
 from actbench.analysis.labels import activation_label, without_scale
+from actbench.config import Recipe
 from actbench.report.numbers import fixed, join, plural, value_range
 from actbench.store import Run
 from actbench.store.outdated import corrected_faults
@@ -15,33 +16,21 @@ PAPER_PARAMETERS, PAPER_TOKENS = 100e6, 1e9
 SIZE_TOLERANCE = 0.01  # parameter counts within this fraction count as matched
 INCOMPARABLE = "cannot be compared with published ones"
 
-# Hardware and software that may differ within a cohort; device and precision may not.
-MACHINE = {
-    "processor": ("environment", "processor"),
-    "number of cores": ("environment", "cores"),
-    "GPU": ("environment", "gpu"),
-    "number of threads": ("hardware", "threads"),
-    "number of devices": ("hardware", "devices"),
-    "compiling": ("hardware", "compiled"),
-    "platform": ("environment", "platform"),
-    "version of Python": ("environment", "python"),
-    "version of actbench": ("environment", "actbench"),
-    "versions of libraries": ("environment", "libraries"),
-}
 
-
-def caveats(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), trials: Sequence[Run] = ()) -> list[str]:
+def caveats(
+    runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), tuning_runs: Sequence[Run] = ()
+) -> list[str]:
     """Returns caveats on missing runs, small scale, stand-in data and unequal treatment.
 
-    `chosen` are the grid-searched keys, and `trials` the runs of grid searches over recipe keys.
+    `chosen` are the grid-searched keys, and `tuning_runs` the runs of grids over recipe keys.
     """
     finished = [run for run in runs if run.status == "finished"]
     compared, _ = cohorts_by_result(runs, chosen)
-    tuned = {run.recipe.name for run in trials if "optimizer.lr" in chosen}
+    tuned = {run.recipe.name for run in tuning_runs if "optimizer.lr" in chosen}
     return [
         *_unfinished(runs),
         *_outdated(finished),
-        *_pretraining([run for run in finished if measure_of(run) == "pretrain"]),
+        *_pretraining([run for run in finished if run.measure == "pretrain"]),
         *_task_data(finished),
         *_same_scores(compared),
         *_unmatched_sizes(compared, baseline),
@@ -49,7 +38,7 @@ def caveats(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), tria
         *machine_caveats(compared),
         *_unequal_dropout(compared),
         *_shared_learning_rates([cohort for cohort in compared if cohort.runs[0].recipe.name not in tuned]),
-        *_untuned(compared, trials),
+        *_untuned(compared, tuning_runs),
         *_unequal_searches(compared, baseline),
     ]
 
@@ -72,62 +61,79 @@ def _unfinished(runs: Sequence[Run]) -> Iterator[str]:
 
 
 def _outdated(runs: Sequence[Run]) -> Iterator[str]:
-    for fault, number in Counter(fault for run in runs for fault in corrected_faults(run)).items():
+    faults = Counter(fault for run in runs for fault in corrected_faults(run))
+    for fault, number in faults.items():
         yield f"An earlier version trained the model of {plural(number, 'run')} with {fault}: train it again."
 
 
 def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
     """Yields caveats on small models, the built-in corpus, and recipes that treat activations unequally."""
-    recipes = [run.info["recipe"] for run in runs]
-    if runs and (
-        max(run.info["model"]["parameters"] for run in runs) < PAPER_PARAMETERS
-        or max(run.summary["tokens"] for run in runs) < PAPER_TOKENS
-    ):
+    if not runs:
+        return
+    recipes = [run.recipe for run in runs]
+    parameters = max(run.info["model"]["parameters"] for run in runs)
+    tokens = max(run.summary["tokens"] for run in runs)
+    if parameters < PAPER_PARAMETERS or tokens < PAPER_TOKENS:
         yield (
             "At this scale the numbers are not the papers' results, whose models have a hundred million parameters and "
             "more and saw billions of tokens."
         )
-    corpora = [part for recipe in recipes for part in recipe["corpus"].get("parts", [recipe["corpus"]])]
-    if any(corpus["source"] == "builtin" for corpus in corpora):
+    if any(map(_has_builtin_text, recipes)):
         yield "The built-in corpus stands in for real text: it is a small collection of software documentation."
-    if names := sorted({recipe["name"] for recipe in recipes if recipe["budget"].get("minutes")}):
+    timed = {recipe.name for recipe in recipes if recipe.budget.minutes}
+    if timed:
         yield (
-            f"{join(names)}: the budget is in minutes, so a slower activation, or a run on a busier machine, saw fewer "
-            "tokens."
+            f"{join(sorted(timed))}: the budget is in minutes, so a slower activation, or a run on a busier machine, "
+            "saw fewer tokens."
         )
-    if names := sorted({recipe["name"] for recipe in recipes if recipe["model"].get("ffn_in_std") == "as_released"}):
+    as_released = {run.recipe.name for run in runs if run.info["recipe"]["model"].get("ffn_in_std") == "as_released"}
+    if as_released:
         yield (
-            f"{join(names)}: the weights into the feed-forward blocks start as RAFT's code released them, smaller "
-            "before a rational function. A pair there differs in more than the activation."
+            f"{join(sorted(as_released))}: the weights into the feed-forward blocks start as RAFT's code released "
+            "them, smaller before a rational function. A pair there differs in more than the activation."
         )
+
+
+def _has_builtin_text(recipe: Recipe) -> bool:
+    parts = recipe.corpus.parts if recipe.corpus.source == "mixture" else [recipe.corpus]
+    return any(part.source == "builtin" for part in parts)
 
 
 def _task_data(runs: Sequence[Run]) -> Iterator[str]:
     """Yields caveats on task data that is a stand-in, a subset or truncated, and on selecting by the reported set."""
-    by_measure = grouped(runs, measure_of)
-    tuned, transfers, zero_shot = (by_measure.get(measure, []) for measure in ("finetune", "transfer", "zero-shot"))
+    tuned = [run for run in runs if run.measure == "finetune"]
+    transfers = [run for run in runs if run.measure == "transfer"]
+    zero_shot = [run for run in runs if run.measure == "zero-shot"]
 
-    def tasks(runs: Iterable[Run]) -> list[str]:
-        return sorted({run.info["task"]["name"] for run in runs})
-
-    if sizes := [run.summary["train_examples"] for run in tuned if run.info["finetune"].get("train_size")]:
+    sizes = [run.summary["train_examples"] for run in tuned if run.info["finetune"].get("train_size")]
+    if sizes:
         yield f"Fine-tuning used a subset of {value_range(sizes, fixed(0))} training examples per task."
-    if names := tasks(run for run in tuned if run.info["task"]["stand_in"]):
+    stand_ins = _tasks(run for run in tuned if run.info["task"]["stand_in"])
+    if stand_ins:
         yield (
-            f"The data of {join(names)} is a stand-in: the scores show that fine-tuning runs, and do not compare with "
+            f"The data of {stand_ins} is a stand-in: the scores show that fine-tuning runs, and do not compare with "
             "published ones. Chance is an accuracy of 50 % and a correlation of 0."
         )
-    if names := tasks(run for run in tuned + transfers if run.info["data"].get("subset")):
-        yield f"The data of {join(names)} is a subset of the published set: scores {INCOMPARABLE}."
-    if names := sorted({_subset_size(run) for run in zero_shot if run.info["data"]["subset"]}):
-        yield f"Zero-shot scores on a subset of the published items {INCOMPARABLE}: {join(names)}."
-    if names := tasks(run for run in zero_shot if run.summary.get("cut_contexts")):
-        yield f"Some contexts of {join(names)} are longer than the model's window, and were cut off at the left."
-    if names := tasks(run for run in tuned if run.info["finetune"].get("protocol") == "official"):
+    subsets = _tasks(run for run in tuned + transfers if run.info["data"].get("subset"))
+    if subsets:
+        yield f"The data of {subsets} is a subset of the published set: scores {INCOMPARABLE}."
+    subset_sizes = {_subset_size(run) for run in zero_shot if run.info["data"]["subset"]}
+    if subset_sizes:
+        yield f"Zero-shot scores on a subset of the published items {INCOMPARABLE}: {join(sorted(subset_sizes))}."
+    truncated = _tasks(run for run in zero_shot if run.summary.get("cut_contexts"))
+    if truncated:
+        yield f"Some contexts of {truncated} are longer than the model's window, and were cut off at the left."
+    official = _tasks(run for run in tuned if run.info["finetune"].get("protocol") == "official")
+    if official:
         yield (
-            f"The score on {join(names)} is that of the best epoch on the development set itself (protocol official). "
+            f"The score on {official} is that of the best epoch on the development set itself (protocol official). "
             "That inflates the score of every activation, and of the noisiest one most."
         )
+
+
+def _tasks(runs: Iterable[Run]) -> str:
+    """Names the runs' tasks, as in "cola and rte"; empty without runs."""
+    return join(sorted({run.info["task"]["name"] for run in runs}))
 
 
 def _subset_size(run: Run) -> str:
@@ -143,7 +149,8 @@ def _same_scores(compared: Sequence[Cohort]) -> Iterator[str]:
     for cohort in compared:
         if cohort.measure == "finetune":
             scores.setdefault(str(cohort.task), []).extend(map(result_of, cohort.runs))
-    if constant := [f"on {task}" for task, values in scores.items() if len(values) > 2 and len(set(values)) == 1]:
+    constant = [f"on {task}" for task, values in scores.items() if len(values) > 2 and len(set(values)) == 1]
+    if constant:
         yield (
             f"All runs have the same score {join(constant)}: they predict (nearly) the same label for every example. "
             "Models that have learnt more may differ there."
@@ -153,31 +160,50 @@ def _same_scores(compared: Sequence[Cohort]) -> Iterator[str]:
 def _unmatched_sizes(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
     for cohort in compared:
         partner = cohort.find_variant(baseline)
-        if cohort.measure == "pretrain" and partner is not None:
-            sizes = {variant.label: variant.first.info["model"]["parameters"] for variant in cohort.variants}
-            more = {label: size / sizes[partner.label] - 1 for label, size in sizes.items()}
-            if uneven := [
-                f"{label} {fixed(1, '+')(100 * x)} %" for label, x in more.items() if abs(x) > SIZE_TOLERANCE
-            ]:
-                yield (
-                    f"{cohort.name}: sizes are not matched. Parameters relative to {baseline}: {join(uneven)}. "
-                    "Differences may be due to size."
-                )
+        if cohort.measure != "pretrain" or partner is None:
+            continue
+        uneven = []
+        for variant in cohort.variants:
+            excess = variant.first.info["model"]["parameters"] / partner.first.info["model"]["parameters"] - 1
+            if abs(excess) > SIZE_TOLERANCE:
+                uneven.append(f"{variant.label} {fixed(1, '+')(100 * excess)} %")
+        if uneven:
+            yield (
+                f"{cohort.name}: sizes are not matched. Parameters relative to {baseline}: {join(uneven)}. "
+                "Differences may be due to size."
+            )
 
 
 def machine_caveats(compared: Iterable[Cohort]) -> Iterator[str]:
     """Names the hardware and software that differ between runs that are compared."""
     places: dict[tuple[str, ...], list[str]] = {}
     for cohort in compared:
-        infos = [run.info for run in cohort.runs]
-        values = {name: {repr(info.get(part, {}).get(key)) for info in infos} for name, (part, key) in MACHINE.items()}
-        if differing := tuple(name for name, different in values.items() if len(different) > 1):
+        first, *others = map(_machine, cohort.runs)
+        differing = tuple(name for name in first if any(other[name] != first[name] for other in others))
+        if differing:
             places.setdefault(differing, []).append(" ".join(cohort.title))
     for differing, names in places.items():
         yield (
             f"Runs that are compared differ in {join(differing)}: rounding differs, and speeds are not comparable. "
             f"This applies to {join(names)}."
         )
+
+
+def _machine(run: Run) -> dict[str, object]:
+    """The hardware and software that may differ within a cohort, by their names in a sentence."""
+    hardware, environment = run.info["hardware"], run.info["environment"]
+    return {
+        "processor": environment.get("processor"),
+        "number of cores": environment.get("cores"),
+        "GPU": environment.get("gpu"),
+        "number of threads": hardware.get("threads"),
+        "number of devices": hardware.get("devices"),
+        "compiling": hardware["compiled"],
+        "platform": environment.get("platform"),
+        "version of Python": environment.get("python"),
+        "version of actbench": environment.get("actbench"),
+        "versions of libraries": environment.get("libraries"),
+    }
 
 
 def _unequal_dropout(compared: Sequence[Cohort]) -> Iterator[str]:
@@ -189,7 +215,8 @@ def _unequal_dropout(compared: Sequence[Cohort]) -> Iterator[str]:
         return hardware.get("devices", 1) * hardware.get("nodes", 1) if hardware.get("fused_dropout") else 0
 
     with_dropout = [cohort for cohort in compared if cohort.runs[0].recipe.model.dropout]
-    if names := [" ".join(cohort.title) for cohort in with_dropout if len(set(map(drawn_by, cohort.runs))) > 1]:
+    names = [" ".join(cohort.title) for cohort in with_dropout if len(set(map(drawn_by, cohort.runs))) > 1]
+    if names:
         yield (
             f"{join(names)}: the runs do not share attention's dropout masks, because only some used the fused kernel "
             "or their numbers of GPUs differ. That adds noise to their differences, but favours no activation."
@@ -200,19 +227,23 @@ def _shared_learning_rates(compared: Sequence[Cohort]) -> Iterator[str]:
     rates: dict[str, set[float]] = {}
     for cohort in compared:
         if cohort.measure == "pretrain" and len(cohort.variants) > 1:
-            recipes = [variant.first.info["recipe"] for variant in cohort.variants]
-            rates.setdefault(recipes[0]["name"], set()).update(float(recipe["optimizer"]["lr"]) for recipe in recipes)
-    if single := sorted({rate for of_model in rates.values() if len(of_model) == 1 for rate in of_model}):
+            recipes = [variant.first.recipe for variant in cohort.variants]
+            rates.setdefault(recipes[0].name, set()).update(recipe.optimizer.lr for recipe in recipes)
+    shared = {min(of_model) for of_model in rates.values() if len(of_model) == 1}
+    if shared:
+        listed = join(f"{rate:g}" for rate in sorted(shared))
         yield (
-            f"Every activation of a model was trained at the same learning rate ({join(f'{rate:g}' for rate in single)}"
-            "). If that was chosen for one of them, the others are at a disadvantage that more seeds cannot reveal."
+            f"Every activation of a model was trained at the same learning rate ({listed}). "
+            "If that was chosen for one of them, the others are at a disadvantage that more seeds cannot reveal."
         )
 
 
-def _untuned(compared: Sequence[Cohort], trials: Sequence[Run]) -> Iterator[str]:
+def _untuned(compared: Sequence[Cohort], tuning_runs: Sequence[Run]) -> Iterator[str]:
     """Yields a caveat where a grid search tuned the recipe for some of a model's activations only."""
-    points = Counter((run.recipe.name, activation_label(run.recipe.model)) for run in trials)
-    for cohort in (cohort for cohort in compared if cohort.measure == "pretrain"):
+    points = Counter((run.recipe.name, activation_label(run.recipe.model)) for run in tuning_runs)
+    for cohort in compared:
+        if cohort.measure != "pretrain":
+            continue
         recipes = {variant.label: variant.first.recipe for variant in cohort.variants}
         untuned = [name for name, recipe in recipes.items() if points[recipe.name, activation_label(recipe.model)] < 2]
         if 0 < len(untuned) < len(recipes):
@@ -226,18 +257,20 @@ def _unequal_searches(compared: Sequence[Cohort], baseline: str) -> Iterator[str
     """Yields a caveat where a variant's settings were chosen among more points than the baseline's."""
 
     def points(variant: Variant | None) -> int:
-        return max((choice.points for choice in variant.choices.values()), default=0) if variant else 0
+        if variant is None:
+            return 0
+        return max((choice.points for choice in variant.choices.values()), default=0)
 
-    uneven: dict[tuple[str, str], dict[str, None]] = {}
+    uneven: dict[tuple[str, str], list[str]] = {}
     for cohort in compared:
         baseline_points = points(cohort.find_variant(baseline))
         for variant in cohort.variants:
             if 0 < baseline_points < points(variant):
                 between = plural(baseline_points, "point"), f"{variant.label} among {points(variant)}"
-                uneven.setdefault(between, {})[f"{cohort.task} of {cohort.name}"] = None
+                uneven.setdefault(between, []).append(f"{cohort.task} of {cohort.name}")
     for (fewer, more), places in uneven.items():
         yield (
             f"The selection set chose the settings of {baseline} among {fewer} of a grid, and those of {more}, on "
-            f"{join(places)}. A larger search finds better points by chance alone, so part of the difference may be "
-            "due to the search."
+            f"{join(dict.fromkeys(places))}. A larger search finds better points by chance alone, so part of the "
+            "difference may be due to the search."
         )

@@ -1,9 +1,9 @@
 """Numbers as text: a true minus sign, no false precision, and a dash where there is no value."""
 
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from statistics import fmean, stdev
-from typing import Any, NamedTuple
+from typing import NamedTuple, TypedDict
 
 MINUS, NOTHING = "\N{MINUS SIGN}", "\N{EN DASH}"
 SIGNIFICANT, MAX_DIGITS = 2, 10  # a number that needs more digits than the maximum is rounding error, shown as zero
@@ -30,9 +30,14 @@ def digits_for(values: Iterable[float], usual: int) -> int:
 
     The smallest such number then shows two significant digits.
     """
-    vanishing = [abs(value) for value in values if value and math.isfinite(value) and not float(f"{value:.{usual}f}")]
-    digits = [SIGNIFICANT - 1 - math.floor(math.log10(value)) for value in vanishing]
-    return max([usual, *(number for number in digits if number <= MAX_DIGITS)])
+    digits = usual
+    for value in values:
+        looks_like_zero = value != 0 and float(f"{value:.{usual}f}") == 0
+        if looks_like_zero:
+            needed = SIGNIFICANT - 1 - math.floor(math.log10(abs(value)))
+            if needed <= MAX_DIGITS:
+                digits = max(digits, needed)
+    return digits
 
 
 def fixed(digits: int, sign: str = "") -> Callable[[float], str]:
@@ -45,16 +50,21 @@ def significant(value: float, digits: int, sign: str = "") -> str:
     return fixed(digits_for([value], digits), sign)(value)
 
 
-def mean_sd(values: Iterable[float]) -> dict[str, Any]:
+class MeanSd(TypedDict):
+    mean: float
+    sd: float | None
+
+
+def mean_sd(values: Iterable[float]) -> MeanSd:
     """The mean and sample standard deviation as JSON data; one value has no deviation."""
     numbers = [float(value) for value in values]
     return {"mean": fmean(numbers), "sd": stdev(numbers) if len(numbers) > 1 else None}
 
 
-def mean_and_sd(digits: int, factor: float = 1) -> Callable[[Mapping[str, Any]], str]:
+def mean_and_sd(digits: int, factor: float = 1) -> Callable[[MeanSd], str]:
     """Formats {"mean", "sd"}, times `factor`, as 5.012 ± 0.004, or the mean alone of a single seed."""
 
-    def show(spread: Mapping[str, Any]) -> str:
+    def show(spread: MeanSd) -> str:
         values = [factor * value for value in (spread["mean"], spread["sd"]) if value is not None]
         return " ± ".join(map(fixed(digits_for(values, digits)), values))
 

@@ -16,19 +16,13 @@ from markupsafe import Markup
 from actbench.analysis.approximation import StoredFits
 from actbench.analysis.claims import Claim, Statement, preregistered_at
 from actbench.analysis.cohorts import ANALYSIS, seed_key
-from actbench.analysis.comparisons import Comparison, PlannedComparison, compare
+from actbench.analysis.comparisons import Comparison, Family, PlannedComparison, compare
 from actbench.analysis.labels import label
 from actbench.analysis.statistics import MARGIN
 from actbench.errors import BadInput, plain
 from actbench.report.caveats import caveats
-from actbench.report.findings import (
-    PROVISIONAL,
-    ClaimText,
-    claim_text,
-    describe_runs,
-    findings,
-    late_changes,
-)
+from actbench.report.claims import PROVISIONAL, ClaimText, claim_text, late_changes
+from actbench.report.findings import describe_runs, findings
 from actbench.report.numbers import plural
 from actbench.report.sections import Contents, Picture, Section
 from actbench.report.tables.scores import unigram_notes
@@ -78,6 +72,14 @@ class Report:
     caveats: list[str]
     sections: list[Section]
 
+    @property
+    def items(self) -> list[Table | Picture]:
+        """All its tables and figures."""
+        items: list[Table | Picture] = [self.overview] if self.overview else []
+        for section in self.sections:
+            items += section.items
+        return items
+
 
 def write_report(
     folder: Path,
@@ -90,9 +92,9 @@ def write_report(
 ) -> None:
     """Writes report.html, report.md with figures/*.svg, tables/*.csv and *.tex, and tables.json into `folder`.
 
-    `chosen` are the keys of grid searches: fine-tuning settings (see analysis/grids.py), and recipe keys, whose trials
-    are `tried`. `fitted` are fits of smooth functions. The same runs and fits give the same bytes. Raises BadInput when
-    none of the runs is finished.
+    `chosen` are the keys of grid searches: fine-tuning settings (see analysis/grids.py), and recipe keys, whose tuning
+    runs are `tried`. `fitted` are fits of smooth functions. The same runs and fits give the same bytes. Raises BadInput
+    when none of the runs is finished.
     """
     runs = sorted(runs, key=_order)
     finished = [run for run in runs if run.status == "finished"]
@@ -100,41 +102,70 @@ def write_report(
         raise BadInput("nothing to report: none of the runs is finished")
     family = compare(runs, baseline, chosen, text.comparisons, text.margin, text.claim_of)
     contents = Contents(folder, family, chosen)
-    missing = f"Not started: {plural(text.not_begun, 'run')} of the study."
-    if any(not cohort.from_checkpoint for cohort in family.cohorts):  # a checkpoint gets no verdicts
-        missing += f" {PROVISIONAL}"
+    with_results = [run for run in runs if run.kind != ANALYSIS]
     report = Report(
         title=text.title,
         claims=[claim_text(claim, family, text.statements, text.not_begun) for claim in text.claims],
         findings=findings(family),
         overview=contents.overview(),
         unigram_notes=unigram_notes(family.cohorts),
-        about=[" ".join(paragraph.split()) for paragraph in re.split(r"\n\s*\n", text.about) if paragraph.strip()],
+        about=_paragraphs(text.about),
         description=describe_runs(finished),
         caveats=[
-            *([missing] if text.not_begun else []),
+            *_not_started(text.not_begun, family),
             *late_changes(text.statements),
-            *caveats([run for run in runs if run.kind != ANALYSIS], baseline, chosen, [*chain(*tried)]),
+            *caveats(with_results, baseline, chosen, list(chain(*tried))),
         ],
         sections=contents.sections(runs, fitted, tried),
     )
     (folder / "tables").mkdir(parents=True, exist_ok=True)
     write_text(folder / "report.html", _html(report, folder, contents.colour_of))
     write_text(folder / "report.md", _markdown(report))
-    items = [report.overview, *(item for section in report.sections for item in section.items)]
-    tables = [item for item in items if isinstance(item, Table)]
+    tables = [item for item in report.items if isinstance(item, Table)]
     tables.sort(key=lambda table: table.name == "league")  # last: scripts find the others in tables.json by position
-    written = [item.file for item in items if isinstance(item, Picture) and not item.problem]
-    for table in tables:
-        for file, content in {f"{table.name}.tex": table.to_latex(), f"{table.name}.csv": table.to_csv()}.items():
-            write_text(folder / "tables" / file, content)
-            written.append(f"tables/{file}")
+    figures = [item.file for item in report.items if isinstance(item, Picture) and not item.problem]
+    written = [*figures, *_write_tables(tables, folder)]
     for file in _files_of_last_report(folder) - set(written):
         (folder / file).unlink(missing_ok=True)
-    about: dict[str, object] = {"title": text.title, "about": text.about, "baseline": baseline, "chosen": list(chosen)}
     claims = [claim.data for claim in report.claims]
-    about |= {"claim": claims[0] if claims else None, "claims": claims, "caveats": report.caveats, "files": written}
-    write_json(folder / "tables.json", {**about, "tables": [table.to_json() for table in tables]})
+    data = {
+        "title": text.title,
+        "about": text.about,
+        "baseline": baseline,
+        "chosen": list(chosen),
+        "claim": claims[0] if claims else None,
+        "claims": claims,
+        "caveats": report.caveats,
+        "files": written,
+        "tables": [table.to_json() for table in tables],
+    }
+    write_json(folder / "tables.json", data)
+
+
+def _paragraphs(text: str) -> list[str]:
+    """Splits a text at its empty lines, and puts each paragraph on one line."""
+    paragraphs = re.split(r"\n\s*\n", text)
+    return [" ".join(paragraph.split()) for paragraph in paragraphs if paragraph.strip()]
+
+
+def _not_started(n_runs: int, family: Family) -> list[str]:
+    """The caveat on runs that have not started, if there are any."""
+    if not n_runs:
+        return []
+    caveat = f"Not started: {plural(n_runs, 'run')} of the study."
+    has_verdicts = any(not cohort.from_checkpoint for cohort in family.cohorts)
+    return [f"{caveat} {PROVISIONAL}" if has_verdicts else caveat]
+
+
+def _write_tables(tables: Sequence[Table], folder: Path) -> list[str]:
+    """Writes each table as LaTeX and as CSV, and returns the files' names within the folder."""
+    contents = {}
+    for table in tables:
+        contents[f"tables/{table.name}.tex"] = table.to_latex()
+        contents[f"tables/{table.name}.csv"] = table.to_csv()
+    for file, content in contents.items():
+        write_text(folder / file, content)
+    return list(contents)
 
 
 def _files_of_last_report(folder: Path) -> set[str]:
@@ -192,8 +223,10 @@ def _markdown(report: Report) -> str:
         heading = "## Claim" if len(report.claims) == 1 else f"## Claim: {markdown(claim.text)}"
         appendix += [heading, _bullets([claim.tested, *claim.reasons])]
     main += [f"**{markdown(model)}**\n\n{_bullets(sentences)}" for model, sentences in report.findings.items()]
-    main += [_item(report.overview)] if report.overview else []
-    main += [_bullets(report.unigram_notes)] if report.unigram_notes else []
+    if report.overview:
+        main.append(_item(report.overview))
+    if report.unigram_notes:
+        main.append(_bullets(report.unigram_notes))
     appendix += ["## What these numbers are, and are not", *map(markdown, report.about)]
     appendix.append(_bullets([*report.description, *report.caveats]))
     size = len("\n\n".join(main).encode())
@@ -201,9 +234,14 @@ def _markdown(report: Report) -> str:
         for item in section.items:
             text, heading = _item(item), f"## {section.heading}"
             length = len(f"{heading}\n\n{text}\n\n".encode())
-            part = appendix if item.detail or size + length > MAIN_BYTES else main
-            size += length if part is main else 0
-            part += [text] if heading in part else [heading, text]
+            if item.detail or size + length > MAIN_BYTES:
+                part = appendix
+            else:
+                part = main
+                size += length
+            if heading not in part:
+                part.append(heading)
+            part.append(text)
     return "\n\n".join([*main, *appendix]) + "\n"
 
 
@@ -215,12 +253,11 @@ def _item(item: Table | Picture) -> str:
     if isinstance(item, Table):
         return item.to_markdown().strip()
     title = markdown(item.title)
-    return f"**{title}**\n\n" + (
-        markdown(item.problem) if item.problem else f"![{title}]({item.file})\n\n{markdown(item.caption)}"
-    )
+    if item.problem:
+        return f"**{title}**\n\n{markdown(item.problem)}"
+    return f"**{title}**\n\n![{title}]({item.file})\n\n{markdown(item.caption)}"
 
 
 def _order(run: Run) -> tuple[bool, str, str, str, tuple[int, int], str]:
     """Sort key: pre-training first, then by model, task, activation and seeds."""
-    task = run.info.get("task", {}).get("name", "")
-    return run.kind != "pretrain", run.info["recipe"]["name"], task, label(run), seed_key(run), run.id
+    return run.kind != "pretrain", run.info["recipe"]["name"], run.task or "", label(run), seed_key(run), run.id

@@ -1,9 +1,9 @@
 """Where a report's numbers come from: the runs, what they recorded of their data and machines, and their hashes."""
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
+from typing import Literal, TypedDict, get_args
 
-from actbench.analysis.cohorts import ANALYSIS, cohorts, data_hash, grouped, seed_key
+from actbench.analysis.cohorts import ANALYSIS, cohorts, seed_key
 from actbench.analysis.comparisons import has_result, result_of
 from actbench.analysis.labels import labels
 from actbench.analysis.two_runs import differing, settings_of_run
@@ -15,23 +15,27 @@ from actbench.store.index import flat
 MAX_CHARACTERS = 40  # longer recipe values are truncated
 MAX_DIFFERENCES = 8  # with more, only their number is shown
 HASH_DIGITS = 12  # hex digits of a sha256 that are shown; the CSV has all
-FACTS = ("data", "hardware", "environment")  # parts of run.json, each with a table
+Part = Literal["data", "hardware", "environment"]  # of run.json, each with a table
 HASHED_FILES = ("model.safetensors", "metrics.jsonl", "activations.json")
 
 
+class RecipeChange(TypedDict):
+    """A key's value in the baseline's run and in this one."""
+
+    key: str
+    baseline: object
+    run: object
+
+
 def provenance_tables(runs: Sequence[Run], baseline: str, chosen: Sequence[str]) -> list[Table]:
-    return [runs_table(runs, baseline, chosen), hashes_table(runs), *(facts_table(name, runs) for name in FACTS)]
+    """The tables of the runs, of their hashes, and of their data and machines."""
+    facts = [facts_table(part, runs) for part in get_args(Part)]
+    return [runs_table(runs, baseline, chosen), hashes_table(runs), *facts]
 
 
 def runs_table(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = ()) -> Table:
     """Every run, finished or not, its result, and how its recipe differs from the baseline run's of the same seeds."""
-    partners: dict[str, Run | None] = {}
-    for cohort in cohorts(runs, chosen):
-        if partner := cohort.find_variant(baseline):
-            for variant in cohort.variants:
-                not_chosen = (run for choice in variant.choices.values() for run in choice.not_chosen)
-                members = (*variant.runs.values(), *variant.repeats, *not_chosen)
-                partners |= {run.id: partner.runs.get(seed_key(run)) for run in members}
+    partners = _partners(runs, baseline, chosen)
     rows = [_run_row(run, activation, partners.get(run.id)) for run, activation in zip(runs, labels(runs), strict=True)]
     columns = [
         text("run"),
@@ -41,7 +45,7 @@ def runs_table(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = ()) -
         text("status"),
         number("result", "_result"),
         number("time", "seconds", duration),
-        text(f"recipe changes from the {baseline} run of the same seed", _changes),
+        text(f"recipe changes from the {baseline} run of the same seed", "_changes"),
     ]
     note = "Result: validation loss or loss in nats, or headline score in percent."
     return Table.of("runs", "Runs", columns, rows, [note], detail=True)
@@ -55,8 +59,7 @@ def hashes_table(runs: Sequence[Run]) -> Table:
 
     rows = []
     for run in runs:
-        files = run.manifest["files"] if run.manifest else {}
-        hashes = {"data": data_hash(run), "files": {name: files.get(name) for name in HASHED_FILES}}
+        hashes = {"data": run.info["data"]["hash"], "files": {name: run.file_hashes.get(name) for name in HASHED_FILES}}
         rows.append({"run": run.id, "identity": run.id.rpartition("-")[2], **hashes, "runs": (run.id,)})
     columns = [
         text("run"),
@@ -68,57 +71,82 @@ def hashes_table(runs: Sequence[Run]) -> Table:
     return Table.of("hashes", "Hashes", columns, rows, [note], detail=True)
 
 
-def facts_table(name: str, runs: Sequence[Run]) -> Table:
+def facts_table(name: Part, runs: Sequence[Run]) -> Table:
     """The facts that run.json holds under `name`: a row for each value, with the runs that have it."""
-    facts = [
-        (fact, _text(value), run.id) for run in runs for fact, value in flat(run.info.get(name, {})) if value != {}
-    ]
-    rows = [
-        {"fact": fact, "value": value, "runs": [run_id for *_, run_id in same]}
-        for (fact, value), same in sorted(grouped(facts, lambda fact: fact[:2]).items(), key=lambda item: item[0][0])
-    ]
+    runs_with: dict[str, dict[str, list[str]]] = {}  # by fact and value
+    for run in runs:
+        for fact, value in flat(run.info[name]):
+            if value != {}:
+                runs_with.setdefault(fact, {}).setdefault(_text(value), []).append(run.id)
+    rows = []
+    for fact in sorted(runs_with):
+        rows += [{"fact": fact, "value": value, "runs": ids} for value, ids in runs_with[fact].items()]
     number_of_runs = number("runs", lambda row: "all" if len(row["runs"]) == len(runs) else len(row["runs"]))
     return Table.of(name, name.capitalize(), [text("fact"), text("value"), number_of_runs], rows, detail=True)
 
 
-def _run_row(run: Run, activation: str, partner: Run | None) -> dict[str, Any]:
-    about = run.info["task"]["name"] if "task" in run.info else run.info["data"].get("text", "")
-    about = run.info["analysis"]["name"] if run.kind == ANALYSIS else about
+def _partners(runs: Sequence[Run], baseline: str, chosen: Sequence[str]) -> dict[str, Run | None]:
+    """Returns, by each run's ID, the baseline's run with the same seeds."""
+    partners: dict[str, Run | None] = {}
+    for cohort in cohorts(runs, chosen):
+        partner = cohort.find_variant(baseline)
+        if partner is None:
+            continue
+        for variant in cohort.variants:
+            members = [*variant.runs.values(), *variant.repeats]
+            for choice in variant.choices.values():
+                members += choice.not_chosen
+            for run in members:
+                partners[run.id] = partner.runs.get(seed_key(run))
+    return partners
+
+
+def _run_row(run: Run, activation: str, partner: Run | None) -> dict[str, object]:
     finished = run.status == "finished" and not run.imported
     result = result_of(run) if finished and run.kind != ANALYSIS and has_result(run) else None
-    changes = differing(settings_of_run(partner), settings_of_run(run)) if partner else []
+    changes: list[RecipeChange] = []
+    if partner is not None:
+        for row in differing(settings_of_run(partner), settings_of_run(run)):
+            changes.append({"key": row["key"], "baseline": row["a"], "run": row["b"]})
     return {
         "run": run.id,
-        "kind": f"{run.kind} {about}".rstrip(),
+        "kind": f"{run.kind} {_subject(run)}".rstrip(),
         "activation": activation,
         "seed": f"{run.seed}/{run.info['finetune_seed']}" if "finetune_seed" in run.info else str(run.seed),
         "status": f"failed: {run.failure}" if run.status == "failed" else run.status,
         "result": result,
         "seconds": run.summary["seconds"] if finished else None,
-        "baseline_run": partner and partner.id,
-        "recipe_difference": [{"key": row["key"], "baseline": row["a"], "run": row["b"]} for row in changes],
-        "_result": None if result is None else f"{result:.{scale_of(run.info.get('task')).digits}f}",
+        "baseline_run": partner.id if partner else None,
+        "recipe_difference": changes,
+        "_result": None if result is None else f"{result:.{scale_of(run.task).digits}f}",
+        "_changes": _describe_changes(run, partner, changes),
         "runs": (run.id,),
     }
 
 
-def _changes(row: Mapping[str, Any]) -> str:
-    changes = row["recipe_difference"]
-    if row["baseline_run"] is None:
+def _subject(run: Run) -> str:
+    """The run's analysis, task or text; empty for pre-training."""
+    if run.kind == ANALYSIS:
+        return run.info["analysis"]["name"]
+    return run.task or run.info["data"].get("text", "")
+
+
+def _describe_changes(run: Run, partner: Run | None, changes: Sequence[RecipeChange]) -> str:
+    if partner is None:
         return "no such run"
     if not changes:
-        return "the baseline itself" if row["baseline_run"] == row["run"] else "nothing"
+        return "the baseline itself" if partner.id == run.id else "nothing"
     if len(changes) > MAX_DIFFERENCES:
         return f"{len(changes)} keys"
     return "; ".join(f"{change['key']}: {_short(change['baseline'])} → {_short(change['run'])}" for change in changes)
 
 
-def _short(value: Any) -> str:
+def _short(value: object) -> str:
     text = NOTHING if value is None else str(value)
     return text if len(text) <= MAX_CHARACTERS else f"{text[: MAX_CHARACTERS - 1]}…"
 
 
-def _text(value: Any) -> str:
+def _text(value: object) -> str:
     if isinstance(value, list) and any(isinstance(item, dict) for item in value):
         return plural(len(value), "item")
     if isinstance(value, list):

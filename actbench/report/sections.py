@@ -1,11 +1,11 @@
 """The sections of a report: its tables, and its figures as files that the page and the Markdown share."""
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from actbench.analysis.aggregates import over_tasks
 from actbench.analysis.approximation import StoredFits
@@ -15,16 +15,17 @@ from actbench.analysis.grids import coefficients_learn
 from actbench.analysis.model_curves import curves_of_runs
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.errors import BadInput
+from actbench.report.approximation import approximation_tables, plot_approximation
 from actbench.report.figures.activations import plot_by_layer, plot_by_model
 from actbench.report.figures.drawing import variant_colours
 from actbench.report.figures.results import loss_chart, plot_curves, plot_differences, plot_profiles
 from actbench.report.findings import ONE_CHECKPOINT
-from actbench.report.inspection import ANALYSES, BAND, analysis_table, approximation_tables, plot_approximation
+from actbench.report.inspection import ANALYSES, BAND, analysis_table
 from actbench.report.provenance import provenance_tables
 from actbench.report.tables.costs import cost_table, speedups_of_report
 from actbench.report.tables.differences import stated_differences, tables_by_kind
+from actbench.report.tables.grids import recipe_grid_table
 from actbench.report.tables.league import league_table
-from actbench.report.tables.scores import recipe_grid_table
 from actbench.report.tables.table import Table
 from actbench.store import Run, identity_hash
 
@@ -46,7 +47,7 @@ class Picture:
     title: str
     caption: str
     problem: str = ""
-    chart: dict[str, Any] | None = None
+    chart: Mapping[str, object] | None = None
     detail: bool = False
 
 
@@ -63,9 +64,10 @@ class Contents:
 
     def __init__(self, folder: Path, family: Family, chosen: Sequence[str]):
         self.folder, self.family, self.chosen = folder, family, chosen
-        self.colour_of = variant_colours((v.label, v) for cohort in family.cohorts for v in cohort.variants)
+        variants = [variant for cohort in family.cohorts for variant in cohort.variants]
+        self.colour_of = variant_colours((variant.label, variant) for variant in variants)
         kinds = (family.pretraining, family.finetuning, family.evaluation, family.transfer, family.zero_shot)
-        self.headline = next((kind for kind in kinds if any(comparison.difference for comparison in kind)), ())
+        self.headline = next(filter(_has_differences, kinds), ())
 
     def overview(self) -> Picture | None:
         """Every difference to the baseline in the first kind of result that has any."""
@@ -73,25 +75,30 @@ class Contents:
         return self._differences("overview", title, self.headline) if self.headline else None
 
     def sections(self, runs: Sequence[Run], fitted: StoredFits | None, grids: Sequence[Sequence[Run]]) -> list[Section]:
-        """The sections that have something to show. `grids` are the runs that tried each grid's points."""
+        """The sections that have something to show. `grids` are the tuning runs of each grid over recipe keys."""
         family = self.family
         models = [cohort for cohort in family.cohorts if cohort.measure == "pretrain"]
-        # A checkpoint's activations learn only in fine-tuning.
-        with_curves = models + [c for c in family.cohorts if c.measure == "finetune" and c.from_checkpoint]
         recipe_keys = [key for key in self.chosen if "." in key]  # fine-tuning settings have no dot
-        (_, losses), *tasks = tables_by_kind(family)
-        losses += [stated_differences(family), recipe_grid_table(grids, recipe_keys)]
-        items: dict[tuple[str, str], Sequence[Table | Picture]] = {
-            ("league", "League"): [league_table(family, recipe_keys)],
-            ("loss", "Losses"): [*map(self._losses, models), *losses],
-            ("tasks", "Tasks and texts"): [item for kind in tasks for item in self._results(*kind)],
-            ("activations", "Learned activations"): [p for cohort in with_curves for p in self._activations(cohort)],
-            ("cost", "Speed and memory"): [cost_table(family), speedups_of_report(models, family.baseline)],
-            ("analyses", "Analyses"): [*self._analyses(runs), *self._approximation(fitted)],
-            ("runs", "Runs, data and environment"): provenance_tables(runs, family.baseline, self.chosen),
-        }
-        shown = {key: [item for item in items[key] if isinstance(item, Picture) or item.rows] for key in items}
-        return [Section(*key, shown[key]) for key in shown if shown[key]]
+        (_, loss_tables), *other_kinds = tables_by_kind(family)
+        loss_tables += [stated_differences(family), recipe_grid_table(grids, recipe_keys)]
+        tasks_and_texts: list[Table | Picture] = []
+        for comparisons, tables in other_kinds:
+            tasks_and_texts += self._results(comparisons, tables)
+        # A checkpoint's activations learn only in fine-tuning.
+        checkpoints = [cohort for cohort in family.cohorts if cohort.measure == "finetune" and cohort.from_checkpoint]
+        activations: list[Picture] = []
+        for cohort in models + checkpoints:
+            activations += self._activations(cohort)
+        sections = [
+            Section("league", "League", [league_table(family, recipe_keys)]),
+            Section("loss", "Losses", [*map(self._losses, models), *loss_tables]),
+            Section("tasks", "Tasks and texts", tasks_and_texts),
+            Section("activations", "Learned activations", activations),
+            Section("cost", "Speed and memory", [cost_table(family), speedups_of_report(models, family.baseline)]),
+            Section("analyses", "Analyses", [*self._analyses(runs), *self._approximation(fitted)]),
+            Section("runs", "Runs, data and environment", provenance_tables(runs, family.baseline, self.chosen)),
+        ]
+        return [section for section in map(_without_empty_tables, sections) if section.items]
 
     def _draw(self, name: str, title: str, caption: str, plot: Callable[[Path], None], detail: bool = False) -> Picture:
         """Draws figures/`name`.svg; on BadInput the report shows the error instead."""
@@ -104,8 +111,12 @@ class Contents:
 
     def _differences(self, name: str, title: str, comparisons: Sequence[Comparison], detail: bool = False) -> Picture:
         untested = self.family.checkpoint_estimates
-        captions = {ONE_CHECKPOINT if c in untested else DIFFERENCES_CAPTION for c in comparisons if c.difference}
-        plot = partial(plot_differences, [untested.get(c, c) for c in comparisons], self.colour_of)
+        captions = set()
+        for comparison in comparisons:
+            if comparison.difference:
+                captions.add(ONE_CHECKPOINT if comparison in untested else DIFFERENCES_CAPTION)
+        drawn = [untested.get(comparison, comparison) for comparison in comparisons]
+        plot = partial(plot_differences, drawn, self.colour_of)
         return self._draw(name, title, " ".join(sorted(captions)), plot, detail)
 
     def _losses(self, cohort: Cohort) -> Picture:
@@ -116,13 +127,15 @@ class Contents:
 
     def _results(self, comparisons: Sequence[Comparison], tables: Sequence[Table]) -> Iterator[Table | Picture]:
         """The tables of one kind of result, with the figure of its differences and its performance profiles."""
-        baseline, (results, *details) = self.family.baseline, tables
+        baseline = self.family.baseline
+        results, *details = tables
         yield results
-        if comparisons is not self.headline and any(comparison.difference for comparison in comparisons):
+        if comparisons is not self.headline and _has_differences(comparisons):
             title = f"{results.title.partition(':')[0]}: difference to {baseline}"
             yield self._differences(f"{results.name}-differences", title, comparisons, detail=True)
         yield from details
-        if not (name := details[-1].name).endswith("over-tasks"):
+        name = details[-1].name
+        if not name.endswith("over-tasks"):
             return
         caption = (
             f"For every τ, the share of tasks and seeds at which a score is more than τ points above that of "
@@ -137,7 +150,7 @@ class Contents:
 
     def _activations(self, cohort: Cohort) -> Iterator[Picture]:
         """The learned activations of a model, by its runs of the lowest seed: all in one figure, then each by layer."""
-        runs = {v.label: v.first for v in cohort.variants if coefficients_learn(v.first)}
+        runs = {variant.label: variant.first for variant in cohort.variants if coefficients_learn(variant.first)}
         if not runs:
             return
         model = " ".join(cohort.title)
@@ -158,7 +171,8 @@ class Contents:
         groups = grouped(finished, lambda run: (run.info["analysis"]["name"], run.info["data"].get("text") or ""))
         ordered = sorted(groups, key=lambda key: (list(ANALYSES).index(key[0]), key[1]))
         for number, (kind, text) in enumerate(ordered, start=1):
-            name, title = f"analysis-{number}-{kind}", ANALYSES[kind].title + (f" on {text}" if text else "")
+            name = f"analysis-{number}-{kind}"
+            title = f"{ANALYSES[kind].title} on {text}" if text else ANALYSES[kind].title
             try:
                 models = cohorts(groups[kind, text], self.chosen)
                 yield replace(analysis_table(named_variants(models), by_layer=False), name=name, detail=True)
@@ -184,6 +198,14 @@ class Contents:
         caption = "Largest error against parameter count of one-hidden-layer networks: median and range over seeds."
         plot = partial(plot_approximation, fitted.fits)
         yield from (slopes, errors, self._draw("approximation", "How fast functions are approximated", caption, plot))
+
+
+def _has_differences(comparisons: Sequence[Comparison]) -> bool:
+    return any(comparison.difference for comparison in comparisons)
+
+
+def _without_empty_tables(section: Section) -> Section:
+    return section._replace(items=[item for item in section.items if isinstance(item, Picture) or item.rows])
 
 
 def _plot_by_layer(run: Run, path: Path) -> None:

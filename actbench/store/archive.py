@@ -17,7 +17,7 @@ import tarfile
 import zlib
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any
+from typing import TypedDict
 
 from actbench.activations.custom.loading import UNTRUSTED_MARKER
 from actbench.errors import BadInput, Problem, RunFailed
@@ -30,45 +30,87 @@ from actbench.store.writer import UNRECORDED, files_in
 
 SUMS = "SHA256SUMS"
 MAX_SUMS = 64 * 2**20  # bytes, for some 400,000 files
+TAR_MAGIC = slice(257, 262)  # the bytes of a tar file that say "ustar"
 WEIGHTS = "model.safetensors"
 NOT_IN_NAMES = re.compile(r"[\\\x00-\x1f\x7f\ud800-\udfff]")
 
 
-def export(runs: Iterable[Run], output: Path, *, weights: bool = True, checkpoints: bool = False) -> dict[str, Any]:
+class Exported(TypedDict):
+    """The contents of a new archive."""
+
+    runs: list[str]
+    files: int
+    bytes: int
+    left_out: list[str]  # files
+    orphans: list[str]  # runs whose parent is not included
+
+
+class Imported(TypedDict):
+    """What an import did."""
+
+    imported: list[str]  # the new runs
+    already_here: dict[str, list[str]]  # the other runs, each with the archive's files that it lacks
+    left_out: dict[str, list[str]]  # the recorded files that a new run came without
+    with_code: list[str]  # new runs with Python code, which is not executed until the user allows it
+
+
+def export(runs: Iterable[Run], output: Path, *, weights: bool = True, checkpoints: bool = False) -> Exported:
     """Writes finished runs to one archive atomically, after verifying every file against its manifest.
 
-    With `weights=False` the archive omits the weights and records that; their hashes stay in the manifests. Returns a
-    JSON summary of the contents; `orphans` are runs whose parent is not included. Raises BadInput for an unfinished
-    run, RunFailed for one whose files do not match its manifest.
+    With `weights=False` the archive omits the weights and records that; their hashes stay in the manifests. Raises
+    BadInput for an unfinished run, RunFailed for one whose files do not match its manifest.
     """
-    if output.suffix != ".tar" or not output.parent.is_dir():
-        message = "no such folder" if output.suffix == ".tar" else "the name must end in .tar"
-        raise BadInput(Problem(message, str(output)))
+    if output.suffix != ".tar":
+        raise BadInput(Problem("the name must end in .tar", str(output)))
+    if not output.parent.is_dir():
+        raise BadInput(Problem("no such folder", str(output)))
     runs = sorted({run.id: run for run in runs}.values(), key=lambda run: run.id)
     if unfinished := [run for run in runs if run.manifest is None]:
         raise BadInput(Problem(f"run {run.id} is not finished ({run.status})") for run in unfinished)
     files: dict[str, Path | bytes] = {}
     left_out: list[str] = []
     for run in runs:
-        without = sorted({*run.left_out, *([WEIGHTS] if not weights and WEIGHTS in _recorded(run) else [])})
+        without = sorted(run.left_out)
+        if not weights and WEIGHTS in run.file_hashes:
+            without = sorted({*without, WEIGHTS})
         files |= _files(run, without, checkpoints)
         left_out += [f"{run.id}/{name}" for name in without]
     sums = "".join(f"{_sha256(content)}  {name}\n" for name, content in files.items())
     with replacing(output) as temporary, tarfile.open(temporary, "w", format=tarfile.PAX_FORMAT) as archive:
         for name, content in {SUMS: sums.encode(), **files}.items():
-            member = tarfile.TarInfo(name)  # without times, owners and modes, so that the same runs make the same bytes
-            member.size = len(content) if isinstance(content, bytes) else content.stat().st_size
-            with io.BytesIO(content) if isinstance(content, bytes) else content.open("rb") as file:
-                archive.addfile(member, file)
+            _add(archive, name, content)
     ids = [run.id for run in runs]
     orphans = [run.id for run in runs if run.parent_id not in (None, *ids)]
     size = output.stat().st_size
     return {"runs": ids, "files": len(files), "bytes": size, "left_out": left_out, "orphans": orphans}
 
 
+def with_parents(runs: Iterable[Run]) -> list[Run]:
+    """Returns the runs, and those of their ancestors that still exist."""
+    chosen = list(runs)
+    for child in chosen:  # the list grows: parents may have parents
+        if child.parent_id is None or child.parent_id in [run.id for run in chosen]:
+            continue
+        parent = Run(child.folder.parent / child.parent_id)
+        if (parent.folder / "run.json").is_file():
+            chosen.append(parent)
+    return chosen
+
+
+def _add(archive: tarfile.TarFile, name: str, content: Path | bytes) -> None:
+    member = tarfile.TarInfo(name)  # without times, owners and modes, so that the same runs make the same bytes
+    if isinstance(content, bytes):
+        member.size = len(content)
+        archive.addfile(member, io.BytesIO(content))
+        return
+    member.size = content.stat().st_size
+    with content.open("rb") as file:
+        archive.addfile(member, file)
+
+
 def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | bytes]:
     """A run's files by their name in the archive: recorded files, the manifest, and figures added later."""
-    names = {*_recorded(run), "manifest.json"}  # a recorded file may be a link to another disk
+    names = {*run.file_hashes, "manifest.json"}  # a recorded file may be a link to another disk
     excluded = set(UNRECORDED) - {"checkpoints"} if checkpoints else set(UNRECORDED)
     names |= {name for name in files_in(run.folder, excluded) if not (run.folder / name).is_symlink()}
     names -= set(without)
@@ -84,19 +126,14 @@ def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | 
     return files
 
 
-def import_archive(archive: Path, root: Path) -> dict[str, Any]:
-    """Imports the runs of an archive, also a gzipped one. On any problem, raises BadInput and leaves `root` unchanged.
-
-    Returns JSON data: the new runs, and the runs already present with the files they lack. It also lists the recorded
-    files that new runs came without, and the new runs that contain Python code, which is not executed until the user
-    allows it.
-    """
+def import_archive(archive: Path, root: Path) -> Imported:
+    """Imports the runs of an archive, also a gzipped one. On any problem, raises BadInput and imports none."""
     if not archive.is_file():
         raise BadInput(Problem("is a folder, not an archive" if archive.is_dir() else "no such file", str(archive)))
     with archive.open("rb") as file:
-        start = file.read(262)
+        start = file.read(TAR_MAGIC.stop)
     is_gzip = start.startswith(COMPRESSED[".gz"])
-    if not is_gzip and start[257:] not in (b"ustar", b""):
+    if not is_gzip and start[TAR_MAGIC] not in (b"ustar", b""):
         raise _bad(archive, "is not a tar file", "if it is compressed with another program than gzip, decompress it")
     existed = root.exists()
     root.mkdir(parents=True, exist_ok=True)
@@ -110,7 +147,7 @@ def import_archive(archive: Path, root: Path) -> dict[str, Any]:
             for name in names:
                 _check_run(Run(folder / name), sums, archive)
             new = [name for name in names if not _exists(root / name, folder / name, archive)]
-            left_out = {name: missing for name in new if (missing := Run(folder / name).left_out)}
+            left_out = {name: Run(folder / name).left_out for name in new if Run(folder / name).left_out}
             with_code = [name for name in new if any((folder / name).rglob("*.py"))]
             for name in with_code:
                 (folder / name / UNTRUSTED_MARKER).touch()
@@ -123,8 +160,9 @@ def import_archive(archive: Path, root: Path) -> dict[str, Any]:
             with contextlib.suppress(OSError):
                 root.rmdir()  # succeeds only if it is empty
     lacking: dict[str, list[str]] = {name: [] for name in names if name not in new}
-    for run_id, _, name in (path.partition("/") for path in sums if not (root / path).exists()):
-        if run_id in lacking and name not in (UNTRUSTED_MARKER, LEFT_OUT):
+    for path in sums:
+        run_id, _, name = path.partition("/")
+        if run_id in lacking and name not in (UNTRUSTED_MARKER, LEFT_OUT) and not (root / path).exists():
             lacking[run_id].append(name)
     return {"imported": new, "already_here": lacking, "left_out": left_out, "with_code": with_code}
 
@@ -141,9 +179,10 @@ def _unpack(archive: Path, folder: Path, *, is_gzip: bool) -> dict[str, str]:
                     continue
                 if not member.isreg() or member.sparse is not None:
                     raise _bad(archive, f"{member.name!r} is not a regular file")
-                if member.name in seen or member.name not in sums:  # `sums` has no path that escapes the folder
-                    where = "occurs twice" if member.name in seen else f"is not in its {SUMS}"
-                    raise _bad(archive, f"{member.name!r} {where}")
+                if member.name in seen:
+                    raise _bad(archive, f"{member.name!r} occurs twice")
+                if member.name not in sums:  # `sums` has no path that escapes the folder
+                    raise _bad(archive, f"{member.name!r} is not in its {SUMS}")
                 if is_gzip and member.size > shutil.disk_usage(folder).free:  # a small file may unpack to any size
                     raise _bad(archive, f"{member.name} has {member.size:,} bytes, more than the disk has free")
                 seen.add(member.name)
@@ -183,14 +222,17 @@ def _check_run(run: Run, sums: dict[str, str], archive: Path) -> None:
     """Raises BadInput unless the folder is a finished run whose files are those its manifest records."""
     try:
         read_row(run)
-        manifest: dict[str, Any] = dict(run.manifest or {})
-        formats, recorded, left_out = {manifest["format"], run.info["format"]}, _recorded(run), run.left_out
+        if run.manifest is None:
+            raise BadInput("not finished")
+        formats = {run.manifest["format"], run.info["format"]}
+        left_out = run.left_out
     except READ_ERRORS:
         raise _bad(archive, f"{run.id} is not a finished run's folder") from None
     if formats != {FORMAT}:
         raise _bad(archive, f"{run.id} has another format than this actbench reads ({FORMAT})")
-    names = {*recorded, "run.json"} - set(left_out)
-    if wrong := sorted(name for name in names if sums.get(f"{run.id}/{name}", "") != recorded.get(name)):
+    names = {*run.file_hashes, "run.json"} - set(left_out)
+    wrong = sorted(name for name in names if sums.get(f"{run.id}/{name}", "") != run.file_hashes.get(name))
+    if wrong:
         raise _bad(archive, f"{run.id}: not what its manifest records: {', '.join(wrong)}")
     flush(run.folder)
 
@@ -211,10 +253,6 @@ def _is_safe_name(name: str) -> bool:
     parts = name.split("/")
     escapes = name.startswith(".") or {"", ".", ".."} & set(parts)
     return len(parts) > 1 and not escapes and not NOT_IN_NAMES.search(name)
-
-
-def _recorded(run: Run) -> dict[str, str]:
-    return dict(run.manifest["files"]) if run.manifest else {}
 
 
 def _sha256(content: Path | bytes) -> str:

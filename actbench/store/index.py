@@ -8,15 +8,16 @@ import contextlib
 import json
 import os
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from actbench.errors import BadInput
 from actbench.store.atomic import replacing
 from actbench.store.run import Run, subfolders
+from actbench.store.schema import Summary
 
 INDEX = ".index"
 VERSION = "actbench index 3"
@@ -26,7 +27,20 @@ COLUMNS = (
 )  # fmt: skip
 ALIASES = {"val_loss": "loss", "validation_loss": "loss", "name": "model"}
 MISSING = object()
+NO_MANIFEST = "-"  # ends the stamp of an unfinished run
 READ_ERRORS = (BadInput, KeyError, TypeError, ValueError, AttributeError)  # what a damaged record raises
+
+
+Values = dict[str, object]  # by the keys that a user may type
+
+
+class _Cached(NamedTuple):
+    """What the index holds of a run; see Record."""
+
+    stamp: str
+    columns: Values
+    results: Values
+    recipe: Values
 
 
 @dataclass(frozen=True)
@@ -39,9 +53,9 @@ class Record:
     root: Path
     id: str
     stamp: str
-    columns: dict[str, Any]
-    results: dict[str, Any]
-    recipe: dict[str, Any]  # without seed and name, so that many runs share it
+    columns: Values
+    results: Values
+    recipe: Values  # without seed and name, so that many runs share it
 
     @property
     def folder(self) -> Path:
@@ -51,7 +65,7 @@ class Record:
     @cached_property
     def status(self) -> str:
         """The run's current status, which for an unfinished run can change without any file changing."""
-        return Run(self.folder).status if self.stamp.endswith("/-") else "finished"
+        return Run(self.folder).status if self.stamp.endswith(NO_MANIFEST) else "finished"
 
     def value(self, key: str, default: Any = None) -> Any:
         """A column, or a dotted key of the recipe or the results; `default` where the run does not mention it."""
@@ -60,8 +74,13 @@ class Record:
             return self.columns[key]
         if key == "status":
             return self.status
-        values = [value for part in (self.recipe, self.results) if (value := _dotted(part, key)) is not MISSING]
-        return next((value for value in values if value is not None), None if values else default)
+        for part in (self.recipe, self.results):
+            value = _dotted(part, key)
+            if value is None:
+                default = None  # it is mentioned, but the other part may have a value
+            elif value is not MISSING:
+                return value
+        return default
 
 
 def records(root: Path) -> tuple[list[Record], dict[str, str]]:
@@ -71,42 +90,47 @@ def records(root: Path) -> tuple[list[Record], dict[str, str]]:
     damaged: dict[str, str] = {}
     for name, stamp in _stamps(root):
         row = known.get(name)
-        if row is None or row[0] != stamp:
+        if row is None or row.stamp != stamp:
             try:
-                row = (stamp, *read_row(Run(root / name)))
+                row = _Cached(stamp, *read_row(Run(root / name)))
             except READ_ERRORS as error:
                 if _stamp(f"{root}/{name}/run.json") is not None:  # else it was removed at this moment
                     damaged[name] = str(error) if isinstance(error, BadInput) else f"damaged: {error!r}"
                 continue
         table.append(Record(root, name, *row))
-    if {record.id: record.stamp for record in table} != {name: row[0] for name, row in known.items()}:
+    if {record.id: record.stamp for record in table} != {name: row.stamp for name, row in known.items()}:
         _save(root / INDEX, table)
     return table, damaged
 
 
-def read_row(run: Run) -> tuple[dict[str, Any], dict[str, Any], dict[str, Any]]:
+def read_row(run: Run) -> tuple[Values, Values, Values]:
     """A run's columns, results and recipe. Raises one of READ_ERRORS where the run is damaged."""
-    info, recipe = run.info, run.info["recipe"]
-    summary = run.manifest["summary"] if run.manifest is not None else {}
-    headline = summary.get("headline") or {}
-    columns = {
+    info = run.info
+    summary: Summary = run.manifest["summary"] if run.manifest else {}
+    headline = summary.get("headline")
+    columns: Values = {
         "run": run.id,
         "kind": run.kind,
         "activation": run.activation,
-        "model": recipe.get("name"),
-        "seed": recipe.get("seed"),
-        "task": (info.get("task") or {}).get("name"),
+        "model": info["recipe"]["name"],
+        "seed": run.seed,
+        "task": run.task,
         "loss": summary.get("validation_loss"),
-        "metric": headline.get("metric"),
-        "score": headline.get("value"),
-        "created": info.get("created"),
+        "metric": headline["metric"] if headline else None,
+        "score": headline["value"] if headline else None,
+        "created": info["created"],
         "parent": run.parent_id,
     }
-    settings = {key: info[key] for key in ("finetune", "finetune_seed") if key in info}
-    return columns, {**summary, **settings}, {key: recipe[key] for key in recipe if key not in ("seed", "name")}
+    results: Values = dict(summary)
+    if "finetune" in info:
+        results["finetune"] = info["finetune"]
+    if "finetune_seed" in info:
+        results["finetune_seed"] = info["finetune_seed"]
+    recipe = {key: value for key, value in info["recipe"].items() if key not in ("seed", "name")}
+    return columns, results, recipe
 
 
-def flat(section: dict[str, Any], above: str = "") -> Iterator[tuple[str, Any]]:
+def flat(section: Mapping[str, object], above: str = "") -> Iterator[tuple[str, Any]]:
     """The dotted keys of nested sections, with their values; an empty section is a value."""
     for key, value in section.items():
         if isinstance(value, dict) and value:
@@ -126,8 +150,10 @@ def _dotted(section: Any, key: str) -> Any:
 def _stamps(root: Path) -> Iterator[tuple[str, str]]:
     """Each run's name and change stamp: the mtime, size and inode of run.json and manifest.json."""
     for name in subfolders(root):
-        if (run := _stamp(f"{root}/{name}/run.json")) is not None:
-            yield name, f"{run}/{_stamp(f'{root}/{name}/manifest.json') or '-'}"
+        of_info = _stamp(f"{root}/{name}/run.json")
+        if of_info is not None:
+            of_manifest = _stamp(f"{root}/{name}/manifest.json") or NO_MANIFEST
+            yield name, f"{of_info}/{of_manifest}"
 
 
 def _stamp(path: str) -> str | None:
@@ -141,17 +167,23 @@ def _stamp(path: str) -> str | None:
     return f"{state.st_mtime_ns}.{state.st_size}.{state.st_ino}"
 
 
-def _load(path: Path) -> dict[str, tuple[str, dict[str, Any], dict[str, Any], dict[str, Any]]]:
-    """{run: (stamp, columns, results, recipe)}; empty where the index cannot be trusted."""
+def _load(path: Path) -> dict[str, _Cached]:
+    """Returns the cached rows by run; none where the index cannot be trusted."""
     try:
         header, _, body = path.read_bytes().partition(b"\n")
-        recipes, rows = json.loads(body) if header == _header(body) else ((), ())
+        if header != _header(body):
+            return {}
+        recipes, rows = json.loads(body)
     except (OSError, ValueError):
         return {}
-    return {columns["run"]: (stamp, columns, results, recipes[number]) for stamp, columns, results, number in rows}
+    cached = {}
+    for stamp, columns, results, recipe_number in rows:
+        cached[columns["run"]] = _Cached(stamp, columns, results, recipes[recipe_number])
+    return cached
 
 
 def _save(path: Path, table: Iterable[Record]) -> None:
+    """Writes a header with a checksum, the distinct recipes, and the rows, which refer to a recipe by its number."""
     recipes: dict[str, int] = {}
     rows = []
     for record in table:

@@ -1,6 +1,6 @@
 """Filters runs with `--where 'activation=raf and (val_loss<4 or not model.n_layers>=12)'`, and sorts them.
 
-Python's parser reads how `and`, `or`, `not` and parentheses join the comparisons; nothing is evaluated as Python. A
+Python's parser reads how `and`, `or`, `not` and parentheses join the conditions; nothing is evaluated as Python. A
 value is a number, a word or text in quotes; a run without the key has `null`.
 """
 
@@ -11,12 +11,12 @@ import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, get_args
+from typing import Any, TypeGuard, get_args
 
 from actbench.errors import BadInput, Problem, did_you_mean, nearest
 from actbench.store.index import ALIASES, COLUMNS, MISSING, Record, flat
 from actbench.store.run import Status
-from actbench.store.schema import RECORDS
+from actbench.store.schema import Kind
 
 OPERATORS = {
     "=": operator.eq, "==": operator.eq, "!=": operator.ne,
@@ -24,14 +24,15 @@ OPERATORS = {
 }  # fmt: skip
 NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?")
 WORD = r"[^\s()'\"=<>~!]+"
-COMPARISON = re.compile(rf"""({WORD})\s*(!=|<=|>=|==|[=<>~])\s*('[^']*'|"[^"]*"|{WORD})""")
-WORDS = {"status": get_args(Status), "kind": tuple(RECORDS)}  # the only values of these keys
+CONDITION = re.compile(rf"""({WORD})\s*(!=|<=|>=|==|[=<>~])\s*('[^']*'|"[^"]*"|{WORD})""")
+WORDS = {"status": get_args(Status), "kind": get_args(Kind)}  # the only values of these keys
 TRUTH = {"true": "true", "yes": "true", "false": "false", "no": "false"}
+EQUALITY = ("=", "==", "!=")
 HINT = f"as in 'activation=raf and loss<4'; operators: {' '.join(OPERATORS)} ~"
 
 
 @dataclass(frozen=True)
-class Comparison:
+class Condition:
     """A key, an operator and a value as they are typed; ~ is "contains"."""
 
     key: str
@@ -41,25 +42,34 @@ class Comparison:
     @cached_property
     def text(self) -> str | None:
         """The value without quotes; None for null."""
-        return self.typed[1:-1] if self.typed[0] in "'\"" else None if self.typed == "null" else self.typed
+        if self.typed == "null":
+            return None
+        is_quoted = self.typed[0] in "'\""
+        return self.typed[1:-1] if is_quoted else self.typed
 
     @cached_property
     def number(self) -> float | None:
         """The value as a number, if it is one; in quotes it is text."""
         return float(self.typed) if NUMBER.fullmatch(self.typed) else None
 
-    def matches(self, value: Any) -> bool:
-        """Whether a run's value satisfies the comparison. A missing value equals only null and is unordered."""
+    def matches(self, value: object) -> bool:
+        """Whether a run's value satisfies the condition. A missing value equals only null and is unordered."""
         if value is None or self.text is None:
-            return self.sign in ("=", "==", "!=") and (value is self.text) != (self.sign == "!=")
+            return self.sign in EQUALITY and self._holds(is_equal=value is self.text)
         if self.sign == "~":
             return self.text in as_text(value)
-        if self.sign in ("=", "==", "!=") and isinstance(value, str):
-            short = value[: len(self.text)] if self.key == "created" else in_file(value)  # a day equals all its times
-            return (self.text in (value, short)) != (self.sign == "!=")
+        if self.sign in EQUALITY and isinstance(value, str):
+            # A day equals all its times, and a user's activation equals its name without the file.
+            short = value[: len(self.text)] if self.key == "created" else in_file(value)
+            return self._holds(is_equal=self.text in (value, short))
+        operation = OPERATORS[self.sign]
+        if is_number(value):
+            return self.sign == "!=" if self.number is None else bool(operation(value, self.number))
         text = TRUTH.get(self.text.lower(), self.text) if isinstance(value, bool) else self.text
-        pair = (value, self.number) if is_number(value) else (as_text(value), text)
-        return self.sign == "!=" if pair[1] is None else bool(OPERATORS[self.sign](*pair))
+        return bool(operation(as_text(value), text))
+
+    def _holds(self, *, is_equal: bool) -> bool:
+        return not is_equal if self.sign == "!=" else is_equal
 
     def rows(self, table: Sequence[Record]) -> set[int]:
         """The indices of the matching runs. Raises BadInput for a value that the key cannot have."""
@@ -69,19 +79,27 @@ class Comparison:
         return {i for i, value in enumerate(values) if self.matches(value)}
 
     def _check(self, text: str, values: Sequence[Any]) -> None:
-        """With !=, such a value would select every run, also for `runs rm`."""
-        key, types = self.key, set(map(type, values))
+        """Refuses a value that the key cannot have. With != it would select every run, also for `runs rm`."""
+        key = self.key
+        types = set(map(type, values))
         if types and types <= {int, float} and self.number is None:
-            hint = f"as in {key}{self.sign}{text if NUMBER.fullmatch(text) else 4}, without quotes"
+            example = text if NUMBER.fullmatch(text) else "4"
+            hint = f"as in {key}{self.sign}{example}, without quotes"
             raise BadInput(Problem(f"'{key}' holds numbers, but '{text}' is not a number", "--where", hint=hint))
         if types == {dict} and not text.startswith("{"):
             hint = nearest("", {f"{key}.{name}" for value in values for name in value})
             raise BadInput(Problem(f"'{key}' is a section: compare one of its keys", "--where", hint=hint))
-        if self.sign == "!=" and text not in values and in_file(text) != text and not text.startswith("activation-"):
-            raise BadInput(Problem(f"'{key}' is never '{text}'", "--where", hint=f"the name alone: {in_file(text)}"))
-        known, word = (TRUTH, text.lower()) if types == {bool} else (WORDS.get(key), text)
-        if known and word not in known and self.sign == "!=":
-            raise BadInput(Problem(f"'{key}' is never '{text}'", "--where", hint=nearest(text, known)))
+        if self.sign != "!=":
+            return
+        never = f"'{key}' is never '{text}'"
+        names_users_file = in_file(text) != text and not text.startswith("activation-")  # and not a run's copy
+        if names_users_file and text not in values:
+            raise BadInput(Problem(never, "--where", hint=f"the name alone: {in_file(text)}"))
+        if types == {bool}:
+            if text.lower() not in TRUTH:
+                raise BadInput(Problem(never, "--where", hint=nearest(text, TRUTH)))
+        elif key in WORDS and text not in WORDS[key]:
+            raise BadInput(Problem(never, "--where", hint=nearest(text, WORDS[key])))
 
 
 def matching(table: Sequence[Record], expression: str) -> list[Record]:
@@ -89,7 +107,7 @@ def matching(table: Sequence[Record], expression: str) -> list[Record]:
 
     Raises BadInput for a malformed expression, a key that no run has, or a value that its key cannot have.
     """
-    logic, comparisons = _split(expression)
+    logic, conditions = _split(expression)
 
     def rows(node: ast.expr) -> set[int]:
         match node:
@@ -100,12 +118,12 @@ def matching(table: Sequence[Record], expression: str) -> list[Record]:
             case ast.UnaryOp(ast.Not(), operand):
                 return set(range(len(table))) - rows(operand)
             case ast.Name(name):
-                return comparisons[name].rows(table)
+                return conditions[name].rows(table)
         raise SyntaxError("invalid syntax")
 
     try:
         tree = ast.parse(logic, mode="eval")
-        check_keys([(comparison.key, "--where") for comparison in comparisons.values()], table)
+        check_keys([(condition.key, "--where") for condition in conditions.values()], table)
         return [table[i] for i in sorted(rows(tree.body))]
     except SyntaxError as error:
         raise BadInput(Problem(f"cannot be read: {error.msg}", f"--where {expression}", hint=HINT)) from None
@@ -113,36 +131,43 @@ def matching(table: Sequence[Record], expression: str) -> list[Record]:
         raise BadInput(Problem("nested too deeply", "--where")) from None
 
 
-def _split(expression: str) -> tuple[str, dict[str, Comparison]]:
-    """Returns the expression with a name in place of each comparison, as in "c0 and not c1", and the comparisons."""
-    parts = COMPARISON.split(expression)  # text, key, operator, value, text, ...
-    comparisons = {f"c{i // 4}": Comparison(*parts[i : i + 3]) for i in range(1, len(parts), 4)}
+def _split(expression: str) -> tuple[str, dict[str, Condition]]:
+    """Returns the expression with a name in place of each condition, as in "c0 and not c1", and the conditions."""
+    parts = CONDITION.split(expression)  # text, key, operator, value, text, ...
+    conditions = {f"c{i // 4}": Condition(*parts[i : i + 3]) for i in range(1, len(parts), 4)}
     between = [text.lower() for text in parts[::4]]
     for word in re.findall(r"[^\s()]+", " ".join(between)):
         if word not in ("and", "or", "not"):
             hint = did_you_mean(word, ["and", "or", "not"]) or HINT
             raise BadInput(Problem(f"'{word}' is not a comparison", "--where", hint=hint))
-    logic = " ".join(f"{text} {name}" for text, name in zip(between, [*comparisons, ""], strict=True))
-    return " ".join(logic.split()), comparisons
+    logic = " ".join(f"{text} {name}" for text, name in zip(between, [*conditions, ""], strict=True))
+    return " ".join(logic.split()), conditions
 
 
 def suggestion(table: Sequence[Record], expression: str) -> str:
     """A hint for an expression that matches no run: the existing value closest to an unknown one, or ""."""
-    for comparison in _split(expression)[1].values():
-        words = {in_file(value) for record in table if isinstance(value := record.value(comparison.key), str)}
-        wrong = comparison.text if comparison.sign in ("=", "==") and comparison.text not in words else None
-        if wrong and (hint := did_you_mean(in_file(wrong), sorted(words))):
-            return hint
+    _, conditions = _split(expression)
+    for condition in conditions.values():
+        values = [record.value(condition.key) for record in table]
+        words = {in_file(value) for value in values if isinstance(value, str)}
+        if condition.sign in ("=", "==") and condition.text and condition.text not in words:
+            hint = did_you_mean(in_file(condition.text), sorted(words))
+            if hint:
+                return hint
     return ""
 
 
 def ordered(table: Sequence[Record], key: str, *, descending: bool = False) -> list[Record]:
     """Stable sort by a key's value, numbers before text; runs without the key come last in either direction."""
     check_keys([(key, "--sort")], table)
-    values = [(record.value(key), record) for record in table]
-    present = [(value if is_number(value) else as_text(value), record) for value, record in values if value is not None]
-    present.sort(key=lambda pair: (isinstance(pair[0], str), pair[0]), reverse=descending)
-    return [record for _, record in present] + [record for value, record in values if value is None]
+
+    def rank(record: Record) -> tuple[int, float | str]:
+        value = record.value(key)
+        return (0, value) if is_number(value) else (1, as_text(value))
+
+    with_value = [record for record in table if record.value(key) is not None]
+    without_value = [record for record in table if record.value(key) is None]
+    return sorted(with_value, key=rank, reverse=descending) + without_value
 
 
 def check_keys(keys: Iterable[tuple[str, str]], table: Sequence[Record]) -> None:
@@ -150,15 +175,24 @@ def check_keys(keys: Iterable[tuple[str, str]], table: Sequence[Record]) -> None
 
     If there are no runs, every key is accepted.
     """
-    names, problems = (*COLUMNS, *ALIASES), []
-    for key, where in keys:
-        if table and key not in names and all(record.value(key, MISSING) is MISSING for record in table):
-            known = [*names, *(name for record in table for name, _ in (*flat(record.recipe), *flat(record.results)))]
+    problems = []
+    for key, option in keys:
+        if not table or key in COLUMNS or key in ALIASES:
+            continue
+        if all(record.value(key, MISSING) is MISSING for record in table):
             columns = f"columns: {', '.join(COLUMNS)}; or a key of the recipe or the results"
-            hint = did_you_mean(key, dict.fromkeys(known)) or columns
-            problems.append(Problem(f"no run has a key '{key}'", where, hint=hint))
+            hint = did_you_mean(key, _all_keys(table)) or columns
+            problems.append(Problem(f"no run has a key '{key}'", option, hint=hint))
     if problems:
         raise BadInput(problems)
+
+
+def _all_keys(table: Sequence[Record]) -> list[str]:
+    keys = [*COLUMNS, *ALIASES]
+    for record in table:
+        for part in (record.recipe, record.results):
+            keys += [key for key, _ in flat(part)]
+    return list(dict.fromkeys(keys))
 
 
 def in_file(value: str) -> str:
@@ -166,7 +200,7 @@ def in_file(value: str) -> str:
     return value.rpartition(".py:")[2]
 
 
-def is_number(value: Any) -> bool:
+def is_number(value: object) -> TypeGuard[float]:
     """Whether the value is a number; booleans count as text."""
     return isinstance(value, float | int) and not isinstance(value, bool)
 

@@ -28,7 +28,11 @@ def children(ids: Collection[str], root: Path) -> dict[str, str]:
     """
     table, damaged = records(root)
     parents = {record.id: str(record.columns["parent"]) for record in table if record.columns["parent"] in ids}
-    return parents | {name: parent for name in damaged for parent in ids if name.startswith(f"{parent}-")}
+    for name in damaged:
+        for parent in ids:
+            if name.startswith(f"{parent}-"):
+                parents[name] = parent
+    return parents
 
 
 def with_children(runs: Iterable[Run], root: Path) -> list[Run]:

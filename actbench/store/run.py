@@ -13,16 +13,17 @@ import hashlib
 import json
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
 
 from actbench.errors import BadInput, Problem, did_you_mean
 from actbench.files import read_json, user_path
 from actbench.store import schema
 from actbench.store.atomic import sha256, sha256_once
+from actbench.store.rows import Row, read_rows
 
 if TYPE_CHECKING:
     from filelock import FileLock
@@ -34,16 +35,17 @@ FINDINGS = "analysis.json"  # in the folder of a run that is an analysis
 LEFT_OUT = "left_out.json"  # in an imported run's folder: what its archive came without
 LISTED = 6  # runs in a hint
 
+T = TypeVar("T")
 Status = Literal["finished", "running", "failed", "interrupted"]
 
 
-def identity_hash(identity: dict[str, Any]) -> str:
+def identity_hash(identity: Mapping[str, object]) -> str:
     """An eight-digit hex hash of everything that determines a run's result."""
     canonical = json.dumps({"format": FORMAT, **identity}, sort_keys=True, allow_nan=False)
     return hashlib.sha256(canonical.encode()).hexdigest()[:8]
 
 
-def data_sha256(data: dict[str, Any]) -> str:
+def data_sha256(data: Mapping[str, object]) -> str:
     """The hash of JSON data, independent of key order."""
     return hashlib.sha256(json.dumps(data, sort_keys=True).encode()).hexdigest()
 
@@ -60,15 +62,16 @@ class Run:
         return self.folder.name
 
     @cached_property
-    def info(self) -> dict[str, Any]:
+    def info(self) -> schema.RunInfo:
         """run.json."""
         path = self.folder / "run.json"
-        info = schema.check_by_kind(self._json(path), schema.RECORDS, str(path))
+        info = schema.check(self._json(path), schema.RunInfo, str(path))
+        schema.require(info, schema.KEYS_OF_KIND[info["kind"]], str(path))
         self.file(path.name)
         return info
 
     @cached_property
-    def manifest(self) -> dict[str, Any] | None:
+    def manifest(self) -> schema.Manifest | None:
         """manifest.json, or None while the run is not finished."""
         path = self.folder / "manifest.json"
         if not path.exists():
@@ -79,21 +82,26 @@ class Run:
             raise self._damaged(path)
         return manifest
 
+    @property
+    def file_hashes(self) -> dict[str, str]:
+        """The sha256 of each file that the manifest records; empty while the run is not finished."""
+        return self.manifest["files"] if self.manifest else {}
+
     def file(self, name: str) -> Path:
         """The path of one of the run's files, verified against the manifest if the run is finished.
 
         An activation's file is verified together with the files that were kept for it.
         """
-        if self.manifest and name.startswith("activation-") and "/" in name:
+        if name.startswith("activation-") and "/" in name:
             folder = name.partition("/")[0]
-            for other in self.manifest["files"]:
+            for other in self.file_hashes:
                 if other.startswith(f"{folder}/"):
                     self._verified(other)
         return self._verified(name)
 
     def _verified(self, name: str) -> Path:
         path = self.folder / name
-        digest = self.manifest["files"].get(name) if self.manifest else None
+        digest = self.file_hashes.get(name)
         if digest is None:
             return path
         if not path.is_file():
@@ -103,8 +111,8 @@ class Run:
             raise self._damaged(path)
         return path
 
-    def read(self, name: str, shape: schema.Shape) -> dict[str, Any]:
-        """The data of one of its JSON files."""
+    def read(self, name: str, shape: type[T]) -> T:
+        """Returns the data of one of its JSON files, which must be of the type `shape`."""
         data = schema.check(self._json(self.folder / name), shape, str(self.folder / name))
         self.file(name)
         return data
@@ -125,17 +133,35 @@ class Run:
         return f"restore it from a copy, or remove the run and make it again: actbench runs rm {self.id}"
 
     @property
-    def kind(self) -> str:
-        """ "pretrain", "finetune", "evaluate" or "analyze"."""
-        return str(self.info["kind"])
+    def kind(self) -> schema.Kind:
+        """The kind of run: pretrain, finetune, evaluate or analyze."""
+        return self.info["kind"]
+
+    @property
+    def measure(self) -> schema.Measure:
+        """What it measured. That is its kind, unless it is an import, a transfer test or a zero-shot evaluation."""
+        return "import" if self.imported else self.info.get("measure", self.kind)
+
+    @property
+    def task(self) -> str | None:
+        """The name of the task that it was fine-tuned or tested on, if there is one."""
+        return self.info["task"]["name"] if "task" in self.info else None
 
     @cached_property
-    def summary(self) -> dict[str, Any]:
+    def summary(self) -> schema.Summary:
         """The finished run's results. Raises BadInput when it is not finished."""
         if self.manifest is None:
             raise BadInput(Problem(f"run {self.id} is not finished ({self.status})"))
-        measured = "import" if self.imported else str(self.info.get("measure", self.kind))
-        return schema.check(self.manifest["summary"], schema.RESULTS[measured], f"{self.folder}/manifest.json: summary")
+        where = f"{self.folder}/manifest.json: summary"
+        summary = schema.check(self.manifest["summary"], schema.Summary, where)
+        schema.require(summary, schema.KEYS_OF_MEASURE[self.measure], where)
+        return summary
+
+    @property
+    def scores(self) -> dict[str, schema.Scores]:
+        """A finished run's scores on its task, by evaluation set and metric. A zero-shot task has the one set ""."""
+        scores = self.summary["scores"]
+        return cast(dict[str, schema.Scores], {"": scores} if self.measure == "zero-shot" else scores)
 
     @cached_property
     def recipe(self) -> Recipe:
@@ -145,12 +171,12 @@ class Run:
         """
         from actbench.config.resolve import read_recorded
 
-        return read_recorded(self.info["recipe"], str(self.folder / "run.json"))
+        return read_recorded(dict(self.info["recipe"]), str(self.folder / "run.json"))
 
     @property
     def activation(self) -> str:
         """The registered name of the model's activation."""
-        return str(self.info["recipe"]["model"]["activation"]["name"])
+        return self.info["recipe"]["model"]["activation"]["name"]
 
     @property
     def imported(self) -> bool:
@@ -160,22 +186,27 @@ class Run:
     @property
     def seed(self) -> int:
         """The pre-training seed."""
-        return int(self.info["recipe"]["seed"])
+        return self.info["recipe"]["seed"]
 
     @property
     def parent_id(self) -> str | None:
         """The run that this one fine-tuned, measured or trained further."""
+        if "parent" in self.info:
+            return self.info["parent"]
         start = self.info["recipe"].get("start")
-        return self.info.get("parent") or (Path(start["run"]).name if start else None)
+        return Path(start["run"]).name if start else None
 
     @cached_property
     def pretraining(self) -> Run:
         """The pre-training run at the root of this run's lineage, or else the earliest readable ancestor."""
         try:
             parent = Run(self.folder.parent / self.info.get("parent", self.id))
-            return parent.pretraining if len(parent.id) < len(self.id) and parent.info else self  # its ID prefixes ours
+            # A run's ID begins with its parent's. Requiring a shorter one rules out a circle.
+            if len(parent.id) < len(self.id) and parent.info:
+                return parent.pretraining
         except BadInput:
-            return self
+            pass
+        return self
 
     @property
     def status(self) -> Status:
@@ -190,7 +221,7 @@ class Run:
     def failure(self) -> str:
         """Why the last attempt failed; empty if it did not."""
         exists = (self.folder / "failure.json").exists()
-        return str(self.read("failure.json", schema.Failure)["reason"]) if exists else ""
+        return self.read("failure.json", schema.Failure)["reason"] if exists else ""
 
     @property
     def is_training(self) -> bool:
@@ -200,9 +231,14 @@ class Run:
     @property
     def diverged(self) -> bool:
         """Whether it failed on non-finite values, which a retry would repeat, rather than on a machine fault."""
-        return is_divergence(self.failure)
+        if not (self.folder / "failure.json").exists():
+            return False
+        failure = self.read("failure.json", schema.Failure)
+        if "diverged" in failure:
+            return failure["diverged"]
+        return is_divergence(failure["reason"])  # released versions recorded only their message
 
-    def metrics(self) -> list[dict[str, Any]]:
+    def metrics(self) -> list[Row]:
         """The rows of metrics.jsonl in order. A torn last line, left by a kill in mid-write, is left out."""
         rows = list(read_rows(self.folder / "metrics.jsonl"))
         self.file("metrics.jsonl")
@@ -211,33 +247,21 @@ class Run:
     @property
     def left_out(self) -> list[str]:
         """Names of recorded files that were deliberately omitted from the run's archive and are still missing."""
-        exists = (self.folder / LEFT_OUT).exists()
-        chosen = self.read(LEFT_OUT, schema.LeftOut)["left_out"] if exists else []
-        recorded = self.manifest["files"] if self.manifest else {}
-        return [name for name in recorded if name in chosen and not (self.folder / name).exists()]
+        if not (self.folder / LEFT_OUT).exists():
+            return []
+        omitted = self.read(LEFT_OUT, schema.LeftOut)["left_out"]
+        return [name for name in self.file_hashes if name in omitted and not (self.folder / name).exists()]
 
     def damaged_files(self) -> list[str]:
         """Names of files whose content is not what the manifest recorded, without those that were left out."""
-        recorded, left_out = self.manifest["files"] if self.manifest else {}, self.left_out
-        return [
-            name
-            for name, digest in recorded.items()
-            if name not in left_out and (not (self.folder / name).is_file() or sha256(self.folder / name) != digest)
-        ]
-
-
-def read_rows(path: Path) -> Iterator[dict[str, Any]]:
-    """The complete rows of a JSON-lines file; nothing when it does not exist. Raises BadInput for a damaged one."""
-    if not path.exists():
-        return
-    with path.open(encoding="utf-8", errors="replace") as file:
-        for number, line in enumerate(file, 1):
-            if line.endswith("\n"):
-                try:
-                    row = json.loads(line)
-                except (ValueError, RecursionError) as error:
-                    raise BadInput(Problem(f"damaged: {error}", f"{path}:{number}")) from None
-                yield schema.check_by_kind(row, schema.ROWS, f"{path}:{number}")
+        left_out = self.left_out
+        damaged = []
+        for name, digest in self.file_hashes.items():
+            path = self.folder / name
+            is_intact = path.is_file() and sha256(path) == digest
+            if not is_intact and name not in left_out:
+                damaged.append(name)
+        return damaged
 
 
 def subfolders(root: Path) -> list[str]:
@@ -279,9 +303,15 @@ def find_run(reference: str, root: Path) -> Run:
         return Run(root / matches[0])
     if matches:
         raise BadInput(Problem(f"'{reference}' could be any of {len(matches)} runs", hint=", ".join(matches[:LISTED])))
-    known = ", ".join(ids[:LISTED]) + (", ..." if len(ids) > LISTED else "")
-    hint = did_you_mean(reference, ids) or (f"known: {known}" if ids else f"there are no runs in {root}/")
-    raise BadInput(Problem(f"no run '{reference}' in {root}/", hint=hint))
+    raise BadInput(Problem(f"no run '{reference}' in {root}/", hint=_hint(reference, ids, root)))
+
+
+def _hint(reference: str, ids: list[str], root: Path) -> str:
+    """Suggests the closest of the IDs, or else lists the first few."""
+    if not ids:
+        return f"there are no runs in {root}/"
+    more = ", ..." if len(ids) > LISTED else ""
+    return did_you_mean(reference, ids) or f"known: {', '.join(ids[:LISTED])}{more}"
 
 
 def lock_of(folder: Path) -> FileLock:

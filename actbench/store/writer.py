@@ -11,12 +11,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
 
 from actbench import __version__
 from actbench.errors import BadInput, Problem
 from actbench.store.atomic import append, flush, sha256, write_json, write_text
-from actbench.store.run import FORMAT, LEFT_OUT, Run, data_sha256, lock_of, read_rows
+from actbench.store.rows import Row, read_rows
+from actbench.store.run import FORMAT, LEFT_OUT, Run, data_sha256, lock_of
+from actbench.store.schema import Description, Environment, Failure, Manifest, RunInfo, Summary
 
 JOURNALS = ("tensorboard", "trackio", "wandb", "mlflow")  # other tools' folders, which they may change later
 LOCK_TIMEOUT_S = 1.0  # a status check holds the run's lock briefly
@@ -35,7 +36,10 @@ def claim(folder: Path) -> Iterator[RunWriter]:
     lock = lock_of(folder)
     with contextlib.suppress(OSError):  # a copying tool may have left a link or an empty folder in its place
         path = Path(lock.lock_file)
-        path.unlink() if path.is_symlink() else path.rmdir()
+        if path.is_symlink():
+            path.unlink()
+        else:
+            path.rmdir()
     try:
         lock.acquire(timeout=LOCK_TIMEOUT_S)
     except Timeout:
@@ -56,19 +60,24 @@ class RunWriter:
         self.checkpoint = folder / "checkpoints" / "last.ckpt"
         self.metrics_path = folder / "metrics.jsonl"
 
-    def describe(self, info: dict[str, Any]) -> None:
+    def describe(self, info: Description) -> None:
         """Writes run.json: what the run is, before it starts."""
-        write_json(self.folder / "run.json", {"format": FORMAT, "id": self.folder.name, "created": _now(), **info})
+        record: RunInfo = {"format": FORMAT, "id": self.folder.name, "created": _now(), **info}
+        write_json(self.folder / "run.json", record)
 
-    def log(self, row: dict[str, Any]) -> None:
+    def log(self, row: Row) -> None:
         """Appends one row to metrics.jsonl in a single write."""
         append(self.metrics_path, json.dumps(row, allow_nan=False) + "\n")
 
     def seal(self) -> dict[str, tuple[int, str]]:
         """The size and sha256 of each file needed to resume, to be stored with the checkpoint."""
         self._flush_metrics()
-        files = [path for name in SEALED for path in self.folder.glob(name) if path.is_file()]
-        return {path.relative_to(self.folder).as_posix(): _size_and_hash(path.read_bytes()) for path in files}
+        seal = {}
+        for pattern in SEALED:
+            for path in self.folder.glob(pattern):
+                if path.is_file():
+                    seal[path.relative_to(self.folder).as_posix()] = _size_and_hash(path.read_bytes())
+        return seal
 
     def check_seal(self, seal: Mapping[str, tuple[int, str]]) -> None:
         """Raises BadInput naming the files that changed since `seal` was made; metrics.jsonl may have grown."""
@@ -76,7 +85,8 @@ class RunWriter:
         for name, (size, digest) in seal.items():
             path = self.folder / name
             data = path.read_bytes() if path.is_file() else b""
-            if _size_and_hash(data[:size] if path == self.metrics_path else data) != (size, digest):
+            sealed_part = data[:size] if path == self.metrics_path else data
+            if _size_and_hash(sealed_part) != (size, digest):
                 message = "changed since the last checkpoint was saved" if data else "missing or empty"
                 problems.append(Problem(message, str(path), hint=f"put it back, or {START_OVER}"))
         if problems:
@@ -88,7 +98,8 @@ class RunWriter:
         Given that checkpoint's seal, truncates to the sealed size, which also drops anything a power cut corrupted.
         """
         if seal is not None:
-            os.truncate(self.metrics_path, seal[self.metrics_path.name][0])
+            size, _ = seal[self.metrics_path.name]
+            os.truncate(self.metrics_path, size)
         else:
             rows = [json.dumps(row) + "\n" for row in read_rows(self.metrics_path) if row["step"] <= step]
             write_text(self.metrics_path, "".join(rows))
@@ -97,16 +108,22 @@ class RunWriter:
         """Starts a new attempt by clearing the recorded failure of the previous one."""
         (self.folder / "failure.json").unlink(missing_ok=True)
 
-    def fail(self, reason: str) -> None:
-        """Records why the run could not finish."""
-        write_json(self.folder / "failure.json", {"failed": _now(), "reason": reason})
+    def fail(self, reason: str, *, diverged: bool = False) -> None:
+        """Records why the run could not finish, and whether that was because its numbers stopped being finite."""
+        write_json(self.folder / "failure.json", Failure(failed=_now(), reason=reason, diverged=diverged))
 
-    def commit(self, summary: dict[str, Any]) -> Run:
+    def commit(self, summary: Summary) -> Run:
         """Writes the manifest, after which the run is finished and immutable."""
         self.begin()
         self._flush_metrics()
         files = {name: sha256(self.folder / name) for name in files_in(self.folder, UNRECORDED)}
-        manifest = {"format": FORMAT, "id": self.folder.name, "finished": _now(), "summary": summary, "files": files}
+        manifest: Manifest = {
+            "format": FORMAT,
+            "id": self.folder.name,
+            "finished": _now(),
+            "summary": summary,
+            "files": files,
+        }
         write_json(self.folder / "manifest.json", {**manifest, "sha256": data_sha256(manifest)})
         return Run(self.folder)
 
@@ -142,28 +159,41 @@ class PlannedRun(ABC):
 
 def files_in(folder: Path, without: Collection[str]) -> list[str]:
     """The names of a run's files, except the files and folders in `without` and hidden ones, such as .DS_Store."""
-    files = (path.relative_to(folder).parts for path in sorted(folder.rglob("*")) if path.is_file())
-    return ["/".join(parts) for parts in files if parts[0] not in without and all(part[0] != "." for part in parts)]
+    names = []
+    for path in sorted(folder.rglob("*")):
+        parts = path.relative_to(folder).parts
+        is_hidden = any(part.startswith(".") for part in parts)
+        if path.is_file() and parts[0] not in without and not is_hidden:
+            names.append("/".join(parts))
+    return names
 
 
-def environment() -> dict[str, Any]:
+def environment() -> Environment:
     """The machine, Python and the versions of the numerical libraries, for a run's record."""
     from importlib import metadata  # both imports are slow, and only new runs need them
 
     import torch
 
-    cpuinfo = Path("/proc/cpuinfo")
-    lines = cpuinfo.read_text(encoding="utf-8", errors="replace").splitlines() if cpuinfo.exists() else []
-    processors = [line.partition(":")[2].strip() for line in lines if line.startswith("model name")]
-    return {
+    record: Environment = {
         "actbench": __version__,
         "python": platform.python_version(),
         "platform": platform.platform(),
-        "processor": next(iter(processors), platform.processor() or platform.machine()),
+        "processor": _processor(),
         "cores": os.cpu_count(),
-        **({"gpu": torch.cuda.get_device_name()} if torch.cuda.is_available() else {}),
-        "libraries": {name: metadata.version(name) for name in LIBRARIES},
     }
+    if torch.cuda.is_available():
+        record["gpu"] = torch.cuda.get_device_name()
+    record["libraries"] = {name: metadata.version(name) for name in LIBRARIES}
+    return record
+
+
+def _processor() -> str:
+    cpuinfo = Path("/proc/cpuinfo")
+    if cpuinfo.exists():
+        for line in cpuinfo.read_text(encoding="utf-8", errors="replace").splitlines():
+            if line.startswith("model name"):
+                return line.partition(":")[2].strip()
+    return platform.processor() or platform.machine()
 
 
 def _now() -> str:

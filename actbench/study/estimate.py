@@ -1,15 +1,15 @@
 """Estimates the tokens, hours and disk space that a study still needs, from the timings of finished runs."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from statistics import fmean, median
-from typing import Any, NamedTuple
+from typing import NamedTuple, TypedDict
 
-from actbench.config import FinetuneSettings
 from actbench.config.placement import short_name
 from actbench.store import Run, environment
 from actbench.store.index import records
-from actbench.study.follow_ups import FollowUp, expected_runs
+from actbench.store.schema import Environment
+from actbench.study.follow_ups import ExpectedRun, FollowUp, expected_runs
 from actbench.study.graph import Graph, Node
 from actbench.study.status import Progress, status_by_node
 from actbench.training.hf.import_model import ImportPlan
@@ -17,7 +17,6 @@ from actbench.training.hf.import_model import ImportPlan
 BYTES_PER_PARAMETER = 16  # the weights, and the checkpoint's weights and two moments, in fp32
 BYTES_PER_WEIGHT = 4
 SMALL_RUN_BYTES = 400_000  # a fine-tuning's or an evaluation's files
-MACHINE = ("processor", "cores", "gpu")
 SAME_SIZE = 0.05  # models count as the same size if their FLOPs per token differ by less than this fraction
 # The sources of a time estimate, from most to least reliable.
 BASES = {
@@ -27,114 +26,180 @@ BASES = {
 }
 
 
+class Work(NamedTuple):
+    """The factors other than the model that determine a run's time."""
+
+    device: str
+    kind: str
+    task: str | None
+    train_size: object
+    epochs: object
+    tune: object
+
+
 class Timing(NamedTuple):
     """A run's time on this machine: per token for pre-training, and in thread-seconds on a CPU."""
 
-    work: tuple[Any, ...]
+    work: Work
     flops_per_token: float
     activation: str
     seconds: float
 
 
-def estimate(graph: Graph, jobs: int = 1) -> dict[str, Any]:
-    """Returns JSON data: sums, and `parts`, each a pre-training run or a follow-up of one. Trains nothing.
+class Part(TypedDict):
+    """What a pre-training run, or a follow-up of one, still needs."""
 
-    `seconds` and `hours` are None without a comparable finished run. `once_seconds` is time budgeted in minutes, which
-    does not depend on the number of parallel jobs. `basis` gives the sources of the estimates.
-    """
+    title: str
+    label: str
+    state: str
+    runs: int
+    finished: int
+    tokens: int
+    seconds: float | None  # None without a comparable finished run
+    once_seconds: float  # the part of that which is a budget in minutes
+    disk_bytes: int
+    basis: str  # the source of the estimate
+
+
+class Estimate(TypedDict):
+    """What a study still needs: the sums over its `parts`."""
+
+    runs: int
+    finished: int
+    tokens: int
+    disk_bytes: int
+    jobs: int
+    hours: float | None  # None if the time of a part is unknown
+    basis: list[str]  # a sentence on each source of estimates
+    parts: list[Part]
+
+
+def estimate(graph: Graph, jobs: int = 1) -> Estimate:
+    """Estimates what the study still needs with `jobs` runs at a time. Trains nothing."""
     timings = _timings(graph.runs)
     groups = status_by_node(graph)
-    parts: list[dict[str, Any]] = []
+    parts = []
     for node, (first, *lines) in zip(graph.nodes, groups, strict=False):
         parts.append(_pretraining(node, first, timings))
-        parts += [_follow_up(node, *pair, timings) for pair in zip(node.follow_ups, lines, strict=True)]
-    sums = {key: sum(part[key] for part in parts) for key in ("runs", "finished", "tokens", "disk_bytes")}
-    hours = None
-    if all(part["seconds"] is not None for part in parts):  # jobs share the cores, but not their budgets
-        once = sum(part["once_seconds"] for part in parts)
-        hours = (sum(part["seconds"] for part in parts) - once + once / jobs) / 3600
+        for follow_up, line in zip(node.follow_ups, lines, strict=True):
+            parts.append(_follow_up(node, follow_up, line, timings))
     used = {part["basis"] for part in parts}
     basis = [f"{name}: {meaning}" for name, meaning in BASES.items() if name in used]
-    if graph.study.approximation is not None and (fits := groups[-1][0]).state != "finished":
-        basis.append(
-            f"{fits.done} of {fits.total} fits of smooth functions are finished; the others follow the runs, one at a "
-            "time, and are not counted above."
-        )
-    return {**sums, "jobs": jobs, "hours": hours, "basis": basis, "parts": parts}
+    if graph.study.approximation is not None:
+        (fits,) = groups[-1]
+        if fits.state != "finished":
+            basis.append(
+                f"{fits.done} of {fits.total} fits of smooth functions are finished; the others follow the runs, one "
+                "at a time, and are not counted above."
+            )
+    return {
+        "runs": sum(part["runs"] for part in parts),
+        "finished": sum(part["finished"] for part in parts),
+        "tokens": sum(part["tokens"] for part in parts),
+        "disk_bytes": sum(part["disk_bytes"] for part in parts),
+        "jobs": jobs,
+        "hours": _hours(parts, jobs),
+        "basis": basis,
+        "parts": parts,
+    }
 
 
-def _part(line: Progress, runs: int, finished: int, **costs: Any) -> dict[str, Any]:
-    """One part of the estimate. Costs not given in `costs` are zero."""
-    facts = {"title": line.title, "label": line.label, "state": line.state, "runs": runs, "finished": finished}
-    return {**facts, "tokens": 0, "seconds": 0.0, "once_seconds": 0.0, "disk_bytes": 0, "basis": "finished", **costs}
+def _hours(parts: Sequence[Part], jobs: int) -> float | None:
+    """Jobs share the cores, so more of them save time only on budgets in minutes."""
+    seconds = [part["seconds"] for part in parts if part["seconds"] is not None]
+    if len(seconds) < len(parts):
+        return None
+    budgeted = sum(part["once_seconds"] for part in parts)
+    return (sum(seconds) - budgeted + budgeted / jobs) / 3600
 
 
-def _pretraining(node: Node, line: Progress, timings: Sequence[Timing]) -> dict[str, Any]:
-    plan, recipe = node.plan, node.plan.recipe
-    parameters = int(plan.model["parameters"])
+def _part(line: Progress, runs: int, finished: int) -> Part:
+    """A part that needs nothing more."""
+    return {
+        "title": line.title,
+        "label": line.label,
+        "state": line.state,
+        "runs": runs,
+        "finished": finished,
+        "tokens": 0,
+        "seconds": 0.0,
+        "once_seconds": 0.0,
+        "disk_bytes": 0,
+        "basis": "finished",
+    }
+
+
+def _pretraining(node: Node, line: Progress, timings: Sequence[Timing]) -> Part:
     if line.state == "finished":
-        return _part(line, 1, 1)
-    if isinstance(plan, ImportPlan):
-        return _part(line, 1, 0, disk_bytes=BYTES_PER_WEIGHT * parameters, basis="imported as it is")
-    per_token, basis = _seconds(node, timings, "pretrain")
-    costs = {"disk_bytes": BYTES_PER_PARAMETER * parameters, "basis": basis}
+        return _part(line, runs=1, finished=1)
+    part = _part(line, runs=1, finished=0)
+    recipe, parameters = node.plan.recipe, node.plan.model["parameters"]
+    if isinstance(node.plan, ImportPlan):
+        return {**part, "disk_bytes": BYTES_PER_WEIGHT * parameters, "basis": "imported as it is"}
+    part["disk_bytes"] = BYTES_PER_PARAMETER * parameters
+    per_token, basis = _seconds(node, timings, ExpectedRun("pretrain"))
     if recipe.budget.minutes is not None:
         seconds = 60 * recipe.budget.minutes
         tokens = int(seconds / per_token) if per_token else 0
-        costs["basis"] = "its budget"
-        return _part(line, 1, 0, tokens=tokens, seconds=seconds, once_seconds=seconds, **costs)
+        return {**part, "tokens": tokens, "seconds": seconds, "once_seconds": seconds, "basis": "its budget"}
     tokens = ((recipe.total_steps or 0) - line.done) * recipe.tokens_per_step
-    return _part(line, 1, 0, tokens=tokens, seconds=per_token and tokens * per_token, **costs)
+    return {**part, "tokens": tokens, "seconds": None if per_token is None else tokens * per_token, "basis": basis}
 
 
-def _follow_up(node: Node, follow_up: FollowUp, line: Progress, timings: Sequence[Timing]) -> dict[str, Any]:
+def _follow_up(node: Node, follow_up: FollowUp, line: Progress, timings: Sequence[Timing]) -> Part:
     expected = expected_runs(follow_up, node.plan.recipe)
+    part = _part(line, runs=len(expected), finished=line.done)
     to_do = len(expected) - line.done
     if not to_do:
-        return _part(line, line.done, line.done)
-    times, bases = zip(*(_seconds(node, timings, *run) for run in dict.fromkeys(expected)), strict=True)
+        return part
+    times, bases = zip(*(_seconds(node, timings, run) for run in dict.fromkeys(expected)), strict=True)
     size = SMALL_RUN_BYTES
     if follow_up.keeps_weights:
-        size += BYTES_PER_WEIGHT * int(node.plan.model["parameters"])
+        size += BYTES_PER_WEIGHT * node.plan.model["parameters"]
     seconds = None if None in times else to_do * fmean(times)
-    basis = max(bases, key=list(BASES).index)
-    return _part(line, len(expected), line.done, seconds=seconds, disk_bytes=to_do * size, basis=basis)
+    least_reliable = max(bases, key=list(BASES).index)
+    return {**part, "seconds": seconds, "disk_bytes": to_do * size, "basis": least_reliable}
 
 
 def _timings(runs: Path) -> list[Timing]:
     """The timings of the runs under `runs` that finished on this machine."""
-    finished = [Run(record.folder) for record in records(runs)[0] if record.status == "finished"]
-    here, timings = environment() if finished else {}, []
-    for run in finished:
-        info, hardware = run.info, run.info["hardware"]
-        if run.imported or any(info["environment"].get(key) != here.get(key) for key in MACHINE):
-            continue
-        settings = info["finetune"] if run.kind == "finetune" else {}
-        work = _work(hardware["device"], run.kind, (info.get("task") or {}).get("name"), settings)
-        seconds = run.summary["seconds"] / (run.summary["tokens"] if run.kind == "pretrain" else 1)
-        seconds *= hardware.get("threads", 1) if hardware["device"] == "cpu" else 1
-        timings.append(Timing(work, info["model"]["flops_per_token"], short_name(run.activation), seconds))
-    return timings
+    table, _ = records(runs)
+    finished = [Run(record.folder) for record in table if record.status == "finished"]
+    if not finished:
+        return []
+    here = _machine(environment())
+    return [_timing(run) for run in finished if not run.imported and _machine(run.info["environment"]) == here]
 
 
-def _seconds(
-    node: Node, timings: Sequence[Timing], kind: str, task: str | None = None, settings: FinetuneSettings | None = None
-) -> tuple[float | None, str]:
+def _machine(record: Environment) -> tuple[object, ...]:
+    return record.get("processor"), record.get("cores"), record.get("gpu")
+
+
+def _timing(run: Run) -> Timing:
+    hardware = run.info["hardware"]
+    seconds = run.summary["seconds"]
+    if run.kind == "pretrain":
+        seconds /= run.summary["tokens"]
+    if hardware["device"] == "cpu":
+        seconds *= hardware.get("threads", 1)
+    settings = run.info["finetune"] if run.kind == "finetune" else {}
+    work = _work(hardware["device"], run.kind, run.task, settings)
+    return Timing(work, run.info["model"]["flops_per_token"], short_name(run.activation), seconds)
+
+
+def _seconds(node: Node, timings: Sequence[Timing], run: ExpectedRun) -> tuple[float | None, str]:
     """The median time of finished runs that did the same with a model of the node's size, and its basis."""
     hardware, flops = node.plan.hardware, node.plan.model["flops_per_token"]
-    work = _work(hardware.device, kind, task, settings.model_dump() if settings else {})
-    alike = [
-        timing for timing in timings if timing.work == work and abs(timing.flops_per_token / flops - 1) < SAME_SIZE
-    ]
+    work = _work(hardware.device, run.kind, run.task, run.settings.model_dump() if run.settings else {})
+    same_work = [timing for timing in timings if timing.work == work]
+    alike = [timing for timing in same_work if abs(timing.flops_per_token / flops - 1) < SAME_SIZE]
     if not alike:
         return None, "unknown"
-    activation = short_name(node.plan.recipe.model.activation.name)
-    same = [timing for timing in alike if timing.activation == activation]
+    same_activation = [timing for timing in alike if timing.activation == node.activation]
     threads = hardware.threads if hardware.device == "cpu" else 1
-    basis = "measured" if same else "measured with another activation"
-    return median(timing.seconds for timing in same or alike) / threads, basis
+    basis = "measured" if same_activation else "measured with another activation"
+    return median(timing.seconds for timing in same_activation or alike) / threads, basis
 
 
-def _work(device: str, kind: str, task: str | None, settings: dict[str, Any]) -> tuple[Any, ...]:
-    """The factors other than the model that determine a run's time."""
-    return device, kind, task, settings.get("train_size"), settings.get("epochs"), settings.get("tune", "full")
+def _work(device: str, kind: str, task: str | None, settings: Mapping[str, object]) -> Work:
+    return Work(device, kind, task, settings.get("train_size"), settings.get("epochs"), settings.get("tune", "full"))

@@ -11,7 +11,7 @@ from actbench.config import FinetuneSettings, Recipe
 from actbench.config.problems import find_key
 from actbench.config.resolve import Source, apply_overrides, merge, override_source, read_chain, recipe_from, validate
 from actbench.config.shipped import find_file
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem, nearest, rewriting_problems
 from actbench.store.index import flat
 from actbench.study.follow_ups import FollowUp
 from actbench.study.schema import Experiment, Problems, Study, study_problems
@@ -71,32 +71,24 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
         jobs.append([])
         key = f"experiments.{i}"
         try:
-            file = Path(source.place(f"{key}.recipe").rpartition(":")[0])  # this one, or one that it extends
-            base = merge(_base(experiment.recipe, path.parent, file.parent), recipe_changes)
+            base = merge(_base_recipe(experiment, source, key, path), recipe_changes)
         except BadInput as error:
-            key, place = f"{key}.recipe", source.place(f"{key}.recipe")
-            for problem in error.problems:
-                missing = problem.message == "no such file"
-                message = f"no such file: {problem.where}"
-                problems.append(Problem(message, place, key, problem.hint) if missing else problem)
+            problems += error.problems
             continue
-        keys = [f"{key}.follow_ups.{j}" for j in range(len(experiment.follow_ups))]
-        places = tuple((source.place(key), key) for key in keys)
+        follow_up_keys = [f"{key}.follow_ups.{j}" for j in range(len(experiment.follow_ups))]
+        places = tuple((source.place(follow_up_key), follow_up_key) for follow_up_key in follow_up_keys)
         resolve = checkpoint_recipe if experiment.recipe.startswith(PREFIX) else recipe_from
-        axes, grid = (
-            [[(name, value, source.place(f"{key}.{part}.{name}")) for value in values] for name, values in keys.items()]
-            for part, keys in (("axes", experiment.axes), ("grid", experiment.grid))
-        )
-        in_recipes: set[str] = set()
-        for combination in itertools.product(*axes):
-            points = [reduce(_set, (*combination, *point), base) for point in itertools.product(*grid)]
-            in_recipes.update(*(point.places for point in points))
+        grid = _combinations(experiment.grid, source, f"{key}.grid")
+        keys_in_recipes: set[str] = set()
+        for combination in _combinations(experiment.axes, source, f"{key}.axes"):
+            points = [reduce(merge, (*combination, *point), base) for point in grid]
+            keys_in_recipes.update(*(point.places for point in points))
             try:
                 first, *others = map(resolve, points)
                 jobs[-1].append(Job(first, experiment.follow_ups, places, tuple(others), experiment.extend_grid))
             except BadInput as error:
                 problems += error.problems
-        warnings += _without_effect(recipe_changes, experiment, i + 1, in_recipes)
+        warnings += _without_effect(recipe_changes, experiment, i + 1, keys_in_recipes)
     recipes = [[job.recipe for job in experiment] for experiment in jobs]
     for key, message, hint in (*_pooling_problems(study, jobs), *study_problems(study, recipes)):
         problems.append(Problem(message, source.place(key), key, hint))
@@ -105,13 +97,40 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     return LoadedStudy(study, list(itertools.chain(*jobs)), tuple(warnings))
 
 
+def _base_recipe(experiment: Experiment, study: Source, key: str, path: Path) -> Source:
+    """The source of an experiment's recipe. A missing file is reported at the line of the study that names it."""
+    place = study.place(f"{key}.recipe")
+    naming_file = Path(place.rpartition(":")[0])  # the study's own, or one that it extends
+
+    def located(problem: Problem) -> Problem:
+        if problem.message != "no such file":
+            return problem
+        return Problem(f"no such file: {problem.where}", place, f"{key}.recipe", problem.hint)
+
+    with rewriting_problems(located):
+        return _base(experiment.recipe, path.parent, naming_file.parent)
+
+
+def _combinations(axes: Mapping[str, list[Any]], study: Source, key: str) -> list[tuple[Source, ...]]:
+    """Every combination of the axes' values, as changes to merge over a recipe. The first axis varies slowest."""
+    by_axis = []
+    for name, values in axes.items():
+        place = study.place(f"{key}.{name}")
+        by_axis.append([override_source(name, value, place) for value in values])
+    return list(itertools.product(*by_axis))
+
+
 def _without_effect(changes: Source, experiment: Experiment, number: int, in_recipes: set[str]) -> Iterator[str]:
     """Yields a warning for each key that the experiment sets again, or that none of its recipes has in the end."""
     listed = experiment.axes | experiment.grid
-    varied = {key for name, values in listed.items() for value in values for key, _ in flat({name: value})}
-    given = {key: f"--set {key}" for key, _ in flat(changes.data)}
-    for key, name in ({key: key for key in listed} | given).items():
-        if key in given and any(f"{each}.".startswith(f"{key}.") for each in varied):
+    varied: set[str] = set()  # an axis of whole sections varies the keys within them
+    for name, values in listed.items():
+        for value in values:
+            varied.update(key for key, _ in flat({name: value}))
+    given = [key for key, _ in flat(changes.data)]
+    for key in dict.fromkeys([*listed, *given]):
+        name = f"--set {key}" if key in given else key
+        if key in given and any(f"{other}.".startswith(f"{key}.") for other in varied):
             yield f"warning: {name} has no effect in experiment {number}, which lists its own values of it"
         elif key not in in_recipes:
             why = "a later axis replaces its section (list it as an axis after that one)"
@@ -122,22 +141,20 @@ def _pooling_problems(study: Study, jobs: list[list[Job]]) -> Problems:
     """Finds experiments whose runs the report would pool with others, because it ignores the keys of all grids."""
     keys = sorted({key for experiment in study.experiments for key in experiment.grid})
     prefixes = tuple(f"{key}." for key in keys if ".activation" not in key)  # the others are part of labels
+    if not prefixes:
+        return
     tried: dict[str, set[str]] = {}  # the points of a grid, by the rest of the recipe
 
     def values(recipe: Recipe, *, of_grid: bool) -> str:
         items = flat(recipe.model_dump(mode="json", exclude={"name", "seed", "logging", "checkpoint"}))
         return str([(key, value) for key, value in items if f"{key}.".startswith(prefixes) == of_grid])
 
-    for i, experiment in enumerate(jobs if prefixes else ()):
+    for i, experiment in enumerate(jobs):
         for job in experiment:
             points = {values(recipe, of_grid=True) for recipe in (job.recipe, *job.points)}
             if tried.setdefault(values(job.recipe, of_grid=False), points) != points:
                 message = f"has runs that differ from others in {', '.join(keys)} alone, which a grid chooses"
                 yield f"experiments.{i}", message, "give them the same grid, or a study of their own"
-
-
-def _set(recipe: Source, change: tuple[str, Any, str]) -> Source:
-    return merge(recipe, override_source(*change))
 
 
 def _base(recipe: str, *folders: Path) -> Source:
@@ -155,37 +172,49 @@ def _apply(changes: Changes, study: Source) -> Source:
 
     Raises BadInput for a key without a value, and for data that no follow-up has.
     """
-    recipe_changes = apply_overrides(Source({}), changes.keys)
-    sections = dict(_sections(study.data))
-    for key, section in sections.items():
-        name = str(section.get("finetune"))
-        if "finetune" in section:
-            _check_prefixes(recipe_changes, name)
-        if name not in recipe_changes.data:
+    overrides = apply_overrides(Source({}), changes.keys)
+    _move_settings(overrides, study)
+    _set_data(changes.data, study)
+    return overrides
+
+
+def _move_settings(overrides: Source, study: Source) -> None:
+    """Moves the overrides that begin with a fine-tuning's name, as glue.lr does, into the study's follow-ups."""
+    finetunings = {key: section for key, section in _sections(study.data) if "finetune" in section}
+    for key, section in finetunings.items():
+        name = str(section["finetune"])
+        _check_prefixes(overrides, name)
+        if name not in overrides.data:
             continue
-        settings, place = recipe_changes.data[name], recipe_changes.place(name)
+        settings = overrides.data[name]
         if not isinstance(settings, dict):
             hint = f"name one of its settings, as in --set {name}.train_size=300"
-            raise BadInput(Problem(f"'{name}' is a follow-up", place, hint=hint))
+            raise BadInput(Problem(f"'{name}' is a follow-up", overrides.place(name), hint=hint))
         section["settings"] = {**_mapping(section.get("settings")), **settings}
         grid = _mapping(section.get("grid"))
         section["grid"] = {axis: values for axis, values in grid.items() if axis not in settings}
-        study.places |= {f"{key}.settings.{setting}": recipe_changes.place(f"{name}.{setting}") for setting in settings}
-    for name in {str(section.get("finetune")) for section in sections.values()}:
-        recipe_changes.data.pop(name, None)
+        for setting in settings:
+            study.places[f"{key}.settings.{setting}"] = overrides.place(f"{name}.{setting}")
+    for section in finetunings.values():
+        overrides.data.pop(str(section["finetune"]), None)
+
+
+def _set_data(paths: Mapping[str, str], study: Source) -> None:
+    """Gives the study's follow-ups and transfer tests their data, by their names."""
+    sections = dict(_sections(study.data))
     names = {key: _name(section) for key, section in sections.items()}
-    for name, path in changes.data.items():
+    for name, path in paths.items():
         keys = [key for key in names if names[key] == name]
-        if len({".transfer." in key for key in keys}) == 2:  # SQuAD: a folder to learn from, and a file to test on
-            keys = [key for key in keys if (".transfer." in key) == Path(path).is_file()]
-        elif not keys:
-            known = sorted(set(names.values()) - {""})
-            hint = nearest(name, known) or "the study has none"
+        if not keys:
+            hint = nearest(name, sorted(set(names.values()) - {""})) or "the study has none"
             raise BadInput(Problem(f"no follow-up is called '{name}'", f"--data {name}", hint=hint))
+        tests = [key for key in keys if ".transfer." in key]
+        follow_ups = [key for key in keys if key not in tests]
+        if tests and follow_ups:  # SQuAD: a folder to learn from, and a file to test on
+            keys = tests if Path(path).is_file() else follow_ups
         for key in keys:
             sections[key]["data"] = path
             study.places[f"{key}.data"] = f"--data {name}={path}"
-    return recipe_changes
 
 
 def _check_prefixes(changes: Source, follow_up: str) -> None:
@@ -203,8 +232,9 @@ def _sections(study: Any) -> Iterator[tuple[str, dict[str, Any]]]:
             if isinstance(follow_up, dict):
                 key = f"experiments.{i}.follow_ups.{j}"
                 yield key, follow_up
-                tests = enumerate(_list(follow_up.get("transfer")))
-                yield from ((f"{key}.transfer.{k}", test) for k, test in tests if isinstance(test, dict))
+                for k, test in enumerate(_list(follow_up.get("transfer"))):
+                    if isinstance(test, dict):
+                        yield f"{key}.transfer.{k}", test
 
 
 def _name(section: Mapping[str, Any]) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 
 from pydantic import Discriminator, Field, Tag, model_validator
 
@@ -27,6 +27,7 @@ from actbench.evaluation.perplexity import plan_perplexity
 from actbench.evaluation.transfer import QUESTIONS, TABLE, TestName, plan_transfer, read_test
 from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
 from actbench.store import Run
+from actbench.store.schema import Kind
 from actbench.training.finetuning.plan import (
     NOT_CLIPPED,
     FinetunePlan,
@@ -151,7 +152,9 @@ class TextFollowUp(BaseFollowUp):
     @property
     def files(self) -> list[str] | None:
         """The text's files and globs; None for the held-out documents."""
-        return [self.corpus] if isinstance(self.corpus, str) else None if self.corpus is None else list(self.corpus)
+        if self.corpus is None:
+            return None
+        return [self.corpus] if isinstance(self.corpus, str) else list(self.corpus)
 
 
 class EvaluateFollowUp(TextFollowUp):
@@ -230,12 +233,11 @@ def plan_follow_up(parent: Run, follow_up: FollowUp, runs: Path) -> Sequence[Fin
     if isinstance(follow_up, ZeroShotFollowUp):
         return plan_zero_shot(parent, _requests(follow_up), runs)
     plans = plan_tuned_runs(parent, follow_up, runs)
-    tests = [
-        plan_transfer(plan.run, test.task, Path(test.data), runs)
-        for plan in plans
-        for test in follow_up.transfer
-        if test.follows(plan.data.task.name) and plan.run.manifest is not None
-    ]
+    tests = []
+    for plan in plans:
+        for test in follow_up.transfer:
+            if test.follows(plan.data.task.name) and plan.run.manifest is not None:
+                tests.append(plan_transfer(plan.run, test.task, Path(test.data), runs))
     return [*plans, *tests]
 
 
@@ -246,24 +248,37 @@ def plan_tuned_runs(parent: Run, follow_up: FinetuneFollowUp, runs: Path) -> lis
     return plan_finetuning(parent, tasks, seeds, settings, runs, follow_up.grid)
 
 
-def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[tuple[str, str | None, FinetuneSettings | None]]:
-    """Returns the kind, task and settings of every run that a follow-up creates for a model pre-trained by `recipe`.
+class ExpectedRun(NamedTuple):
+    """What is known of a run before its parent is finished."""
+
+    kind: Kind
+    task: str | None = None
+    settings: FinetuneSettings | None = None
+
+
+def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[ExpectedRun]:
+    """Returns every run that a follow-up creates for a model pre-trained by `recipe`.
 
     Empty if it needs a BERT, or an activation with coefficients to tune, and the model does not qualify.
     """
     if isinstance(follow_up, EvaluateFollowUp):
-        return [("evaluate", None, None)]
+        return [ExpectedRun("evaluate")]
     if isinstance(follow_up, AnalyzeFollowUp):
-        return [("analyze", None, None)]
+        return [ExpectedRun("analyze")]
     if isinstance(follow_up, ZeroShotFollowUp):
-        return [("evaluate", name, None) for name in follow_up.task_names]
-    model, spans, names = recipe.model, follow_up.finetune in squad.TASKS, follow_up.task_names
+        return [ExpectedRun("evaluate", name) for name in follow_up.task_names]
+    model, names = recipe.model, follow_up.task_names
+    spans = follow_up.finetune in squad.TASKS
     if not isinstance(model, BertSection) or not has_coefficients_for(follow_up.settings.tune, model, spans=spans):
         return []
     learn = trains_coefficients(follow_up.settings.tune, model, spans=spans)
     tried = follow_up.grid.points(follow_up.settings, coefficients_learn=learn)
-    tuned = [("finetune", name, settings) for name in names for settings in tried]
-    tests = [("evaluate", f"{n} to {test.task}", None) for n in names for test in follow_up.transfer if test.follows(n)]
+    tuned = [ExpectedRun("finetune", name, settings) for name in names for settings in tried]
+    tests = []
+    for name in names:
+        for test in follow_up.transfer:
+            if test.follows(name):
+                tests.append(ExpectedRun("evaluate", f"{name} to {test.task}"))
     return [*tuned, *tests] * len(set(follow_up.seeds))
 
 
@@ -282,9 +297,9 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
         _requests(follow_up)
     elif follow_up.files:
         open_source(FilesCorpus(source="files", files=follow_up.files), silent)
-    elif recipe.corpus.source == "checkpoint" and not (
-        isinstance(follow_up, AnalyzeFollowUp) and follow_up.analyze == "rank"
-    ):
+    elif isinstance(follow_up, AnalyzeFollowUp) and follow_up.analyze == "rank":
+        pass  # it reads no text
+    elif recipe.corpus.source == "checkpoint":
         message = f"the text that {recipe.name} was trained on is not known here"
         raise BadInput(Problem(message, hint="give it a corpus"))
 

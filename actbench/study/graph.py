@@ -1,6 +1,6 @@
 """Plans a study: its pre-training runs, the follow-ups of each, and what is left to do. Read from the store.
 
-If an experiment has a grid, its grid-search runs come first. The others wait, as their recipes depend on the result.
+If an experiment has a grid, its tuning runs come first. The others wait, as their recipes depend on the result.
 """
 
 from collections.abc import Collection
@@ -29,21 +29,21 @@ MAX_EXTENSIONS = 6  # rates that are added to a grid: one that doubles them then
 class Node:
     """One pre-training run, or a published checkpoint, and its follow-ups.
 
-    With a grid there is one plan per point; `trials`, which are runs with a separate seed, select the best.
+    With a grid there is one plan per point; its `tuning_runs`, which have a separate seed, select the best.
     `extensions` is the number of rates that may still be added to the grid.
     """
 
     plans: tuple[Plan | ImportPlan, ...]
     follow_ups: tuple[FollowUp, ...]
-    trials: tuple[Path, ...] = ()
+    tuning_runs: tuple[Path, ...] = ()
     extensions: int = 0
 
     @property
     def best(self) -> int | None:
-        """The point whose trial has the lowest validation loss; None until all have one or have diverged."""
-        if not self.trials:
+        """The point whose tuning run has the lowest validation loss; None until all have one or have diverged."""
+        if not self.tuning_runs:
             return 0
-        runs = list(map(Run, self.trials))
+        runs = list(map(Run, self.tuning_runs))
         losses = {point: run.summary["validation_loss"] for point, run in enumerate(runs) if run.manifest is not None}
         ended = all(point in losses or run.diverged for point, run in enumerate(runs))
         return min(losses, key=lambda point: losses[point]) if ended and losses else None
@@ -51,14 +51,14 @@ class Node:
     def next_rate(self) -> float | None:
         """The learning rate to add to the grid: a step beyond the best, if that is the lowest or the highest.
 
-        Where every trial has diverged, the lowest counts as the best.
+        Where every tuning run has diverged, the lowest counts as the best.
         """
         if not self.extensions:
             return None
         rates = sorted({plan.recipe.optimizer.lr for plan in self.plans})
         if self.best is not None:
             best = self.plan.recipe.optimizer.lr
-        elif all(Run(folder).diverged for folder in self.trials):
+        elif all(Run(folder).diverged for folder in self.tuning_runs):
             best = rates[0]
         else:
             return None
@@ -69,13 +69,17 @@ class Node:
 
     @property
     def plan(self) -> Plan | ImportPlan:
-        """The run's plan; the first point's plan while trials are pending."""
+        """The run's plan; the first point's plan while tuning runs are pending."""
         return self.plans[self.best or 0]
 
     @property
     def run(self) -> Run:
         """The run as it is now."""
         return Run(self.plan.folder)
+
+    def has_run(self, run_id: str) -> bool:
+        """Whether that is its run at any point of its grid."""
+        return any(plan.folder.name == run_id for plan in self.plans)
 
     @property
     def activation(self) -> str:
@@ -95,9 +99,14 @@ class Graph:
     runs: Path
 
     @cached_property
+    def tuning_ids(self) -> set[str]:
+        """The ids of the grids' tuning runs, which are excluded from all comparisons."""
+        return {folder.name for node in self.nodes for folder in node.tuning_runs}
+
+    @property
     def trials(self) -> set[str]:
-        """The ids of the grid-search runs, which are excluded from all comparisons."""
-        return {folder.name for node in self.nodes for folder in node.trials}
+        """The released name of `tuning_ids`."""
+        return self.tuning_ids
 
     @property
     def folder(self) -> Path:
@@ -110,19 +119,24 @@ class Graph:
         return follow_up_titles(follow_up for node in self.nodes for follow_up in node.follow_ups)
 
     def extended(self) -> "Graph":
-        """The study with the rates that its finished trials ask for, and with trials of those rates."""
-        nodes, new_trials = [], {}
+        """The study with the rates that its finished tuning runs ask for, and with tuning runs of those rates."""
+        nodes = []
+        tuning_nodes: dict[Path, Node] = {}
         for node in self.nodes:
             while (rate := node.next_rate()) is not None:
-                recipe = node.plan.recipe
-                recipe = recipe.model_copy(update={"optimizer": recipe.optimizer.model_copy(update={"lr": rate})})
-                point = _replanned(node.plan, recipe, self.runs)
-                trial = _replanned(node.plan, recipe.model_copy(update={"seed": GRID_SEED}), self.runs)
-                node = Node((*node.plans, point), node.follow_ups, (*node.trials, trial.folder), node.extensions - 1)
-                if trial.folder not in self.trials:
-                    new_trials[trial.folder] = Node((trial,), ())
+                optimizer = node.plan.recipe.optimizer.model_copy(update={"lr": rate})
+                recipe = node.plan.recipe.model_copy(update={"optimizer": optimizer})
+                plan = _replanned(node.plan, recipe, self.runs)
+                tuning_plan = _replanned(node.plan, _for_tuning(recipe), self.runs)
+                tuning_nodes[tuning_plan.folder] = Node((tuning_plan,), ())
+                node = replace(
+                    node,
+                    plans=(*node.plans, plan),
+                    tuning_runs=(*node.tuning_runs, tuning_plan.folder),
+                    extensions=node.extensions - 1,
+                )
             nodes.append(node)
-        return replace(self, nodes=(*new_trials.values(), *nodes))
+        return replace(self, nodes=(*tuning_nodes.values(), *nodes))
 
     def follow_up_runs(self, node: Node, follow_up: FollowUp) -> list[Run]:
         """The runs of a finished node's follow-up, as they are now. Raises BadInput when its data cannot be read."""
@@ -137,8 +151,8 @@ class Graph:
             run = node.run
             runs[run.id] = run
             if run.manifest is not None:
-                following = (run for follow_up in node.follow_ups for run in self.follow_up_runs(node, follow_up))
-                runs |= {run.id: run for run in following}
+                for follow_up in node.follow_ups:
+                    runs |= {child.id: child for child in self.follow_up_runs(node, follow_up)}
         return list(runs.values())
 
     def finished(self) -> list[Run]:
@@ -146,21 +160,21 @@ class Graph:
         return [run for run in self.known() if run.manifest is not None]
 
     def failed(self) -> dict[str, str]:
-        """The failure reason per run. A diverged trial is not a failure if another grid point was chosen."""
-        decided = {folder for node in self.nodes if node.best is not None for folder in node.trials}
+        """The failure reason per run. A diverged tuning run is no failure if another point was chosen."""
+        decided = {folder for node in self.nodes if node.best is not None for folder in node.tuning_runs}
         return {run.id: run.failure for run in self.known() if run.status == "failed" and run.folder not in decided}
 
     def next_tasks(self, node: Node, *, retry: bool) -> list[Task]:
         """The tasks of a node that can start now: to train it or, once it is finished, its follow-ups.
 
-        Failed runs are included only with `retry`. Diverged trials never are, so a grid's choice is final.
+        Failed runs are included only with `retry`. Diverged tuning runs never are, so a grid's choice is final.
         """
 
         def is_pending(run: Run) -> bool:
             return run.manifest is None and (retry or run.status != "failed")
 
         run = node.run
-        if node.best is None or (run.id in self.trials and run.diverged):
+        if node.best is None or (run.id in self.tuning_ids and run.diverged):
             return []
         if run.manifest is None:
             verb = "import" if isinstance(node.plan, ImportPlan) else "pretrain"
@@ -168,7 +182,8 @@ class Graph:
         tasks = []
         # A run that follow-ups share is made by the first task, so those that keep the weights come first.
         for follow_up in sorted(node.follow_ups, key=lambda follow_up: not follow_up.keeps_weights):
-            if run_ids := tuple(child.id for child in self.follow_up_runs(node, follow_up) if is_pending(child)):
+            run_ids = tuple(child.id for child in self.follow_up_runs(node, follow_up) if is_pending(child))
+            if run_ids:
                 tasks.append(Task(f"{self.titles[follow_up]} {run.id}", run_ids, parent=run.id, follow_up=follow_up))
         return tasks
 
@@ -199,13 +214,14 @@ def plan_graph(loaded: LoadedStudy, runs: Path, say: Say) -> Graph:
 
     for job in loaded.jobs:
         recipe, points = job.recipe, (job.recipe, *job.points)
-        if (data_key := f"{_preparation_key(recipe)} {job.places}") not in checked:
+        data_key = f"{_preparation_key(recipe)} {job.places}"
+        if data_key not in checked:
             checked.add(data_key)
             for follow_up, (place, key) in zip(job.follow_ups, job.places, strict=True):
                 problems += _missing_data(follow_up, recipe, place, key)
         try:
             plans = [prepare(point) for point in points]
-            trials = [prepare(point.model_copy(update={"seed": GRID_SEED})) for point in points if job.points]
+            tuning_plans = [prepare(_for_tuning(point)) for point in points] if job.points else []
         except Unreachable:
             raise
         except BadInput as error:
@@ -214,19 +230,23 @@ def plan_graph(loaded: LoadedStudy, runs: Path, say: Say) -> Graph:
         if recipe.hardware.nodes > 1 and Run(plans[0].folder).manifest is None:
             hint = "train this run by torchrun or srun; the study then finds it finished"
             problems.append(Problem("a study gives each run one node", key="hardware.nodes", hint=hint))
-        for trial in trials:
-            nodes.setdefault((trial.folder,), Node((trial,), ()))
+        for plan in tuning_plans:
+            nodes.setdefault((plan.folder,), Node((plan,), ()))
         folders = tuple(plan.folder for plan in plans)
         others = nodes[folders].follow_ups if folders in nodes else ()
         possible = (follow_up for follow_up in job.follow_ups if expected_runs(follow_up, recipe))
         follow_ups = tuple(dict.fromkeys([*others, *possible]))
         extensions = MAX_EXTENSIONS if job.extend_grid else 0
-        nodes[folders] = Node(tuple(plans), follow_ups, tuple(trial.folder for trial in trials), extensions)
+        nodes[folders] = Node(tuple(plans), follow_ups, tuple(plan.folder for plan in tuning_plans), extensions)
     if problems:
         raise BadInput(list(dict.fromkeys(problems)))
     for follow_up in dict.fromkeys(follow_up for node in nodes.values() for follow_up in node.follow_ups):
         announce(follow_up, runs, say)
     return Graph(loaded.study, tuple(nodes.values()), runs).extended()
+
+
+def _for_tuning(recipe: Recipe) -> Recipe:
+    return recipe.model_copy(update={"seed": GRID_SEED})
 
 
 def _preparation_key(recipe: Recipe) -> str:
@@ -264,45 +284,60 @@ def _missing_data(follow_up: FollowUp, recipe: Recipe, place: str, key: str) -> 
 
 
 def select(graph: Graph, names: Collection[str]) -> Graph:
-    """The part that `--only` names: the runs of these activations, models and tasks, with their baselines and trials.
+    """The part that `--only` names: the runs of these activations, models and tasks, their baselines and tuning runs.
 
     If no activation is named, all are kept; likewise for models and tasks. Raises BadInput for a name that the study
     lacks, and for names that have no run in common.
     """
     if not names:
         return graph
-    nodes = [node for node in graph.nodes if node.run.id not in graph.trials]
-    all_tasks = {task for node in nodes for follow_up in node.follow_ups for task in follow_up.task_names}
-    known = ({node.activation for node in nodes}, {node.model for node in nodes}, all_tasks)
-    wanted, all_names = set(map(short_name, names)), set().union(*known)
-    if unknown := sorted(wanted - all_names):
-        message = "not the name of an activation, a recipe or a follow-up's task in this study"
-        raise BadInput([Problem(message, f"--only {name}", hint=nearest(name, all_names)) for name in unknown])
-    activations, models, tasks = (wanted & of_kind for of_kind in known)
+    nodes = [node for node in graph.nodes if node.run.id not in graph.tuning_ids]
+    activations, models, tasks = _names_by_kind(names, nodes)
     if models:
         nodes = [node for node in nodes if node.model in models]
     if tasks:
-        nodes = [replace(node, follow_ups=kept) for node in nodes if (kept := _on_tasks(node.follow_ups, tasks))]
+        nodes = [replace(node, follow_ups=_on_tasks(node.follow_ups, tasks)) for node in nodes]
+        nodes = [node for node in nodes if node.follow_ups]
     if activations:
         models = {node.model for node in nodes if node.activation in activations}
-        stated = [
-            pair for pair in graph.study.comparisons if short_name(activation_in_label(pair.activation)) in activations
-        ]
-        baselines = [graph.study.baseline, *(pair.against for pair in stated)]
-        activations |= {short_name(activation_in_label(label)) for label in baselines}
+        activations |= _partners(graph.study, activations)
         nodes = [node for node in nodes if node.model in models and node.activation in activations]
     if not nodes:
         raise BadInput(Problem(f"no run has {' and '.join(names)} together", "--only"))
-    folders = {folder for node in nodes for folder in node.trials}
-    trials = [node for node in graph.nodes if node.plan.folder in folders]
-    return Graph(graph.study.model_copy(update={"approximation": None}), (*trials, *nodes), graph.runs)
+    folders = {folder for node in nodes for folder in node.tuning_runs}
+    tuning_nodes = [node for node in graph.nodes if node.plan.folder in folders]
+    return Graph(graph.study.model_copy(update={"approximation": None}), (*tuning_nodes, *nodes), graph.runs)
+
+
+def _names_by_kind(names: Collection[str], nodes: list[Node]) -> tuple[set[str], set[str], set[str]]:
+    """Sorts the names into activations, models and tasks. Raises BadInput for a name that none of the nodes has."""
+    activations = {node.activation for node in nodes}
+    models = {node.model for node in nodes}
+    tasks = {task for node in nodes for follow_up in node.follow_ups for task in follow_up.task_names}
+    known = activations | models | tasks
+    wanted = set(map(short_name, names))
+    if wanted - known:
+        message = "not the name of an activation, a recipe or a follow-up's task in this study"
+        raise BadInput(Problem(message, f"--only {name}", hint=nearest(name, known)) for name in sorted(wanted - known))
+    return wanted & activations, wanted & models, wanted & tasks
+
+
+def _partners(study: Study, activations: set[str]) -> set[str]:
+    """The activations that the study compares these with."""
+    labels = [study.baseline]
+    for pair in study.comparisons:
+        if short_name(activation_in_label(pair.activation)) in activations:
+            labels.append(pair.against)
+    return {short_name(activation_in_label(label)) for label in labels}
 
 
 def _on_tasks(follow_ups: tuple[FollowUp, ...], tasks: set[str]) -> tuple[FollowUp, ...]:
     """The follow-ups that have any of the tasks, without their other tasks."""
     kept = []
     for follow_up in follow_ups:
-        if names := [name for name in follow_up.task_names if name in tasks]:
-            is_whole = names == follow_up.task_names
-            kept.append(follow_up if is_whole else follow_up.model_copy(update={"tasks": tuple(names)}))
+        names = [name for name in follow_up.task_names if name in tasks]
+        if not names:
+            continue
+        is_whole = names == follow_up.task_names
+        kept.append(follow_up if is_whole else follow_up.model_copy(update={"tasks": tuple(names)}))
     return tuple(kept)

@@ -32,10 +32,13 @@ def distinguish(settings: Sequence[Mapping[str, str]]) -> list[str]:
     """
     keys = dict.fromkeys(key for words in settings for key in words)
     differing = [key for key in keys if len({words.get(key) for words in settings}) > 1]
-    sizes = range(min(MAX_WORDS, len(differing)) + 1)
-    choices = (chosen for size in sizes for chosen in itertools.combinations(differing, size))
-    labels = ([" ".join(words[key] for key in chosen if key in words) for words in settings] for chosen in choices)
-    return max(labels, key=lambda labels: len(set(labels)))  # ties go to the first, which is the shortest
+    best = [""] * len(settings)
+    for size in range(1, MAX_WORDS + 1):
+        for chosen in itertools.combinations(differing, size):
+            labels = [" ".join(words[key] for key in chosen if key in words) for words in settings]
+            if len(set(labels)) > len(set(best)):
+                best = labels
+    return best
 
 
 def run_labels(recipes: Mapping[str, Recipe]) -> dict[str, str]:
@@ -51,11 +54,12 @@ def follow_up_titles(follow_ups: Iterable[FollowUp]) -> dict[FollowUp, str]:
     """A short, unique title for each of a study's follow-ups."""
 
     def kind(follow_up: FollowUp) -> str:
-        tune = follow_up.settings.tune if isinstance(follow_up, FinetuneFollowUp) else FULL
         words = [f"{key} {value}" for key, value in follow_up if key in ("finetune", "eval", "analyze")]
         if isinstance(follow_up, TableFollowUp):
             words += follow_up.task_names
-        return " ".join([*words, *([] if tune == FULL else [tune])])
+        if isinstance(follow_up, FinetuneFollowUp) and follow_up.settings.tune != FULL:
+            words.append(follow_up.settings.tune)
+        return " ".join(words)
 
     titles: dict[FollowUp, str] = {}
     for title, group in grouped(dict.fromkeys(follow_ups), kind).items():
@@ -90,12 +94,15 @@ def _follow_up_words(follow_up: FollowUp) -> dict[str, str]:
     return words | _words(others.pop("settings", {})) | _words(others)
 
 
-def _words(section: Mapping[str, Any]) -> dict[str, str]:
+def _words(section: Mapping[str, object]) -> dict[str, str]:
     """Maps dotted keys to "key=value" without the section name, for all short, non-empty values."""
-    texts = {key: _text(value) for key, value in flat(dict(section))}
-    return {
-        key: f"{key.partition('.')[2] or key}={text}" for key, text in texts.items() if 0 < len(text) <= MAX_CHARACTERS
-    }
+    words = {}
+    for key, value in flat(section):
+        text = _text(value)
+        if 0 < len(text) <= MAX_CHARACTERS:
+            short_key = key.partition(".")[2] or key
+            words[key] = f"{short_key}={text}"
+    return words
 
 
 def _text(value: Any) -> str:
@@ -103,4 +110,6 @@ def _text(value: Any) -> str:
         return f"{value:g}"
     if isinstance(value, list | tuple):
         return ",".join(map(_text, value))
-    return "" if value in (None, {}) else value if isinstance(value, str) else json.dumps(value)
+    if value in (None, {}):
+        return ""
+    return value if isinstance(value, str) else json.dumps(value)

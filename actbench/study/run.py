@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 from pydantic import Field, ValidationError
 
@@ -31,14 +31,14 @@ class Outcome:
     finished: int = 0
     failed: dict[str, str] = field(default_factory=dict)  # run: reason
 
-    def facts(self) -> dict[str, Any]:
+    def facts(self) -> dict[str, object]:
         """JSON data."""
         report = None if self.report is None else str(self.report)
         return {"report": report, "finished": self.finished, "failed": self.failed}
 
 
 class Record(Section):
-    """`stated.json` in a study's folder: its claim and comparisons at each launch, oldest first."""
+    """`stated.json` in a study's folder: its claims and comparisons at each launch, oldest first."""
 
     statements: Annotated[tuple[Statement, ...], Field(min_length=1)]
 
@@ -60,8 +60,9 @@ def run_study(
     say(f"finished runs: {finished}; tasks to do: {scheduler.total}")
     run_tasks(launcher, tasks, scheduler.ended, STOPPED)
     graph, part = graph.extended(), scheduler.graph
-    if waiting := sum(node.best is None for node in part.nodes):
-        say(f"not started: {plural(waiting, 'run')}, since trials of the grid have failed")
+    waiting = sum(node.best is None for node in part.nodes)
+    if waiting:
+        say(f"not started: {plural(waiting, 'run')}, since tuning runs of the grid have failed")
     with interruptible(STOPPED):
         failed = scheduler.unrecorded | _approximate(part, say)
     report, finished = report_study(graph, say)
@@ -77,9 +78,9 @@ def report_study(graph: Graph, say: Say) -> tuple[Path | None, int]:
     study, known = graph.study, graph.known()
     begun = [run for run in known if (run.folder / "run.json").is_file()]
     finished = sum(run.manifest is not None for run in begun)
-    compared = [run for run in begun if run.id not in graph.trials]
-    grids = dict.fromkeys(node.trials for node in graph.nodes if node.trials and node.best is not None)
-    tried = [[Run(folder) for folder in trials] for trials in grids]
+    compared = [run for run in begun if run.id not in graph.tuning_ids]
+    grids = dict.fromkeys(node.tuning_runs for node in graph.nodes if node.tuning_runs and node.best is not None)
+    tried = [[Run(folder) for folder in grid] for grid in grids]
     if all(run.manifest is None for run in compared):
         return None, finished
     report = graph.folder / "report.html"
@@ -131,11 +132,12 @@ def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[S
 
 def _approximate(graph: Graph, say: Say) -> dict[str, str]:
     """Runs the missing fits of smooth functions, which need no launcher. Returns the reason for each failure."""
-    request, failed = graph.study.approximation, {}
+    request = graph.study.approximation
     if request is None:
         return {}
     from actbench.analysis.approximation import fit_once
 
+    failed = {}
     for target, activation, size in request.combinations:
         try:
             fit_once(target, activation, size, request.seeds, graph.runs, say)
@@ -148,27 +150,29 @@ def _approximate(graph: Graph, say: Say) -> dict[str, str]:
 class _Scheduler:
     """Finds runnable tasks, at the start and whenever one ends, and reports each task's result.
 
-    Runs with a grid wait for the trials of all grids, so that they start in the study's order.
+    Runs with a grid wait for the tuning runs of all grids, so that they start in the study's order.
     """
 
     def __init__(self, graph: Graph, say: Say, retry: bool):
         self.graph, self.say, self.retry = graph, say, retry
         self.submitted: dict[str, int | None] = {}  # by run id: its `_failed_at` when it was submitted
-        self.trials: set[str] = set()  # submitted, and not yet ended
+        self.tuning: set[str] = set()  # the tuning runs that were submitted and have not yet ended
         self.unrecorded: dict[str, str] = {}  # failure reasons not stored in a run's folder, by run id
         self.total = self.done = 0  # tasks
 
     def first_tasks(self) -> list[Task]:
         """The tasks that are runnable at the start. Also counts those that will follow."""
         nodes = self.graph.nodes
-        tasks = self._new_tasks(node for node in nodes if not node.trials)
-        self.trials = self.submitted.keys() & self.graph.trials
-        tasks += self._after_trials()
+        tasks = self._new_tasks(node for node in nodes if not node.tuning_runs)
+        self.tuning = self.submitted.keys() & self.graph.tuning_ids
+        tasks += self._after_tuning()
         self.total = len(tasks)
         for node in nodes:
-            is_waiting = bool(node.trials and self.trials) or node.best is None
+            is_waiting = bool(node.tuning_runs and self.tuning) or node.best is None
             if is_waiting or node.run.id in self.submitted:
-                self.total += is_waiting + len(node.follow_ups)
+                self.total += len(node.follow_ups)
+            if is_waiting:
+                self.total += 1
         return tasks
 
     def ended(self, task: Task, reason: str) -> list[Task]:
@@ -176,33 +180,37 @@ class _Scheduler:
         self.done += 1
         self.say(f"[{self.done}/{self.total}] {task.title}: {self._result(task, reason)}")
         run_id = task.parent or task.run_ids[0]
-        if run_id in self.trials:
-            self.trials.remove(run_id)
-            return self._after_trials()
+        if run_id in self.tuning:
+            self.tuning.remove(run_id)
+            return self._after_tuning()
         if task.follow_up is not None and not task.follow_up.keeps_weights:
             return []
-        tasks = self._new_tasks(node for node in self.graph.nodes if run_id in (p.folder.name for p in node.plans))
-        self.total += len(tasks) if task.follow_up is not None else 0  # transfer tests were not counted
+        tasks = self._new_tasks(node for node in self.graph.nodes if node.has_run(run_id))
+        if task.follow_up is not None:  # these are transfer tests, which were not counted
+            self.total += len(tasks)
         return tasks
 
-    def _after_trials(self) -> list[Task]:
-        """Once all trials have ended: the trials of rates that extend a grid or, without any, the runs that waited."""
-        if self.trials:
+    def _after_tuning(self) -> list[Task]:
+        """Once all tuning runs have ended: those of rates that extend a grid or, without any, the runs that waited."""
+        if self.tuning:
             return []
-        known, self.graph = self.graph.trials, self.graph.extended()
-        added = self.graph.trials - known
-        if tasks := self._new_tasks(node for node in self.graph.nodes if node.run.id in added):
-            self.trials = {task.run_ids[0] for task in tasks}
+        known = self.graph.tuning_ids
+        self.graph = self.graph.extended()
+        added = self.graph.tuning_ids - known
+        tasks = self._new_tasks(node for node in self.graph.nodes if node.run.id in added)
+        if tasks:
+            self.tuning = {task.run_ids[0] for task in tasks}
             self.total += len(tasks)
             return tasks
-        return self._new_tasks(node for node in self.graph.nodes if node.trials)
+        return self._new_tasks(node for node in self.graph.nodes if node.tuning_runs)
 
     def _new_tasks(self, nodes: Iterable[Node]) -> list[Task]:
         """The nodes' runnable tasks, without the runs that were already submitted."""
         tasks = []
         for node in nodes:
             for task in self.graph.next_tasks(node, retry=self.retry):
-                if run_ids := tuple(run_id for run_id in task.run_ids if run_id not in self.submitted):
+                run_ids = tuple(run_id for run_id in task.run_ids if run_id not in self.submitted)
+                if run_ids:
                     tasks.append(replace(task, run_ids=run_ids))
                     self.submitted |= {run_id: _failed_at(self.graph.runs / run_id) for run_id in run_ids}
         return tasks
@@ -243,5 +251,5 @@ def _summary(runs: list[Run]) -> str:
         return "imported"
     if "validation_loss" in summary:
         return f"validation loss {summary['validation_loss']:.4f} after {summary['seconds']:.0f} s"
-    metric, value = summary["headline"].values()
-    return f"{metric} {'not finite' if value is None else f'{value:.4f}'}"
+    metric, value = summary["headline"]["metric"], summary["headline"]["value"]
+    return f"{metric} not finite" if value is None else f"{metric} {value:.4f}"

@@ -85,10 +85,12 @@ class Study(Section):
     @property
     def chosen(self) -> tuple[str, ...]:
         """The recipe keys and fine-tuning settings that any experiment or follow-up grid-searches."""
-        follow_ups = (follow_up for experiment in self.experiments for follow_up in experiment.follow_ups)
-        grids = [follow_up.grid for follow_up in follow_ups if isinstance(follow_up, FinetuneFollowUp)]
         keys = [key for experiment in self.experiments for key in experiment.grid]
-        return tuple(dict.fromkeys([*keys, *(axis for grid in grids for axis in grid.axes)]))
+        for experiment in self.experiments:
+            for follow_up in experiment.follow_ups:
+                if isinstance(follow_up, FinetuneFollowUp):
+                    keys += follow_up.grid.axes
+        return tuple(dict.fromkeys(keys))
 
 
 def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problems:
@@ -98,25 +100,8 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
         models[recipe.name][short_name(recipe.model.activation.name)].add(recipe.seed)
     for i, experiment in enumerate(study.experiments):
         key = f"experiments.{i}"
-        parts = dict.fromkeys(experiment.axes, "axes") | dict.fromkeys(experiment.grid, "grid")
-        for name, part in parts.items():
-            sections = itertools.accumulate(name.split(".")[:-1], "{}.{}".format)
-            twice = [name] if part == "grid" and name in experiment.axes else []
-            for other in [*twice, *(section for section in sections if section in parts)]:
-                yield f"{key}.{part}.{name}", f"'{other}' sets it too", "leave one of them out"
-        for name in experiment.grid:
-            if name == "seed":
-                yield f"{key}.grid.seed", "seeds are not tuned", "axes.seed trains several"
-            elif name.startswith(("corpus", "tokenizer", "validation", "model.family", "model.mask", "batch.length")):
-                yield f"{key}.grid.{name}", "it changes what the loss measures, so none is best", "put it under axes"
-            elif "." not in name:
-                yield f"{key}.grid.{name}", "a grid tries single keys of a section", "as optimizer.lr"
-        rates = set(map(str, experiment.grid.get(RATE, ())))
-        if experiment.extend_grid and (len(experiment.grid) > 1 or len(rates) < 2):
-            hint = f"as in grid: {{{RATE}: [2e-3, 4e-3, 8e-3]}}"
-            yield f"{key}.extend_grid", f"needs a grid with several values of {RATE}, and no other key", hint
-        if experiment.grid and experiment.recipe.startswith(PREFIX):
-            yield f"{key}.grid", "a published model is not trained, so nothing can be chosen", "leave it out"
+        yield from _keys_set_twice(experiment, key)
+        yield from _grid_problems(experiment, key)
         for j, follow_up in enumerate(experiment.follow_ups):
             yield from _follow_up_problems(follow_up, f"{key}.follow_ups.{j}", recipes[i])
         here = {recipe.name: models[recipe.name] for recipe in recipes[i]}  # the baseline may be in another experiment
@@ -140,9 +125,35 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
             yield from _claim_problems(claim, f"claims.{i}", study, models, recipes)
 
 
+def _keys_set_twice(experiment: Experiment, key: str) -> Problems:
+    """Finds recipe keys that are both an axis and in the grid, or lie within a section that is one of these."""
+    parts = dict.fromkeys(experiment.axes, "axes") | dict.fromkeys(experiment.grid, "grid")
+    for name, part in parts.items():
+        others = [name] if name in experiment.axes and name in experiment.grid else []
+        others += [section for section in parts if name.startswith(f"{section}.")]
+        for other in others:
+            yield f"{key}.{part}.{name}", f"'{other}' sets it too", "leave one of them out"
+
+
+def _grid_problems(experiment: Experiment, key: str) -> Problems:
+    for name in experiment.grid:
+        if name == "seed":
+            yield f"{key}.grid.seed", "seeds are not tuned", "axes.seed trains several"
+        elif name.startswith(("corpus", "tokenizer", "validation", "model.family", "model.mask", "batch.length")):
+            yield f"{key}.grid.{name}", "it changes what the loss measures, so none is best", "put it under axes"
+        elif "." not in name:
+            yield f"{key}.grid.{name}", "a grid tries single keys of a section", "as optimizer.lr"
+    rates = set(map(str, experiment.grid.get(RATE, ())))
+    if experiment.extend_grid and (len(experiment.grid) > 1 or len(rates) < 2):
+        hint = f"as in grid: {{{RATE}: [2e-3, 4e-3, 8e-3]}}"
+        yield f"{key}.extend_grid", f"needs a grid with several values of {RATE}, and no other key", hint
+    if experiment.grid and experiment.recipe.startswith(PREFIX):
+        yield f"{key}.grid", "a published model is not trained, so nothing can be chosen", "leave it out"
+
+
 def _seeds_of(label: str, model: Seeds) -> set[int]:
     """The seeds of the model's runs with an activation, given by name or by label."""
-    return set().union(*(model.get(name, set()) for name in (short_name(label), activation_in_label(label))))
+    return model.get(short_name(label), set()) | model.get(activation_in_label(label), set())
 
 
 def _nearest_activation(label: str, models: Mapping[str, Seeds]) -> str:
@@ -162,8 +173,9 @@ def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]
         hint = f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"
         yield f"{key}.settings.tune", f"'{mode}': no run has an activation with coefficients", hint
     for k, test in enumerate(follow_up.transfer):
-        if not (file := Path(test.data)).is_file():
-            yield f"{key}.transfer.{k}.data", f"{'not a' if file.exists() else 'no such'} file: {test.data}", ""
+        if not Path(test.data).is_file():
+            why = "not a file" if Path(test.data).exists() else "no such file"
+            yield f"{key}.transfer.{k}.data", f"{why}: {test.data}", ""
     if isinstance(follow_up, TableFollowUp):  # its files are checked when they are read
         return
     known = KNOWN_TASKS[follow_up.finetune]
@@ -209,7 +221,8 @@ def _claim_problems(
     claim: Claim, key: str, study: Study, models: Mapping[str, Seeds], recipes: Sequence[Sequence[Recipe]]
 ) -> Problems:
     """Finds activations, models and tasks in the claim that no run has, and models with too few pairs to judge it."""
-    claimed = {name: seeds for name, model in models.items() if (seeds := _seeds_of(claim.activation, model))}
+    seeds_by_model = {name: _seeds_of(claim.activation, model) for name, model in models.items()}
+    claimed = {name: seeds for name, seeds in seeds_by_model.items() if seeds}
     if not claimed:
         message = f"no run has the claim's activation, '{claim.activation}'"
         yield f"{key}.activation", message, _nearest_activation(claim.activation, models)
@@ -230,13 +243,18 @@ def _claim_problems(
     if fewest and pairs[fewest] < ENOUGH_PAIRS:
         message = f"a claim needs {ENOUGH_PAIRS} pre-training seeds to be judged, and {fewest} has {pairs[fewest]}"
         yield key, f"{message}, with the baseline's among them", "leave the claim out or add seeds"
-    tasks = {
-        task
-        for experiment, experiment_recipes in zip(study.experiments, recipes, strict=True)
-        for follow_up in experiment.follow_ups
-        for _, task, _ in (expected_runs(follow_up, experiment_recipes[0]) if experiment_recipes else ())
-        if task is not None
-    }
+    tasks = _tasks(study, recipes)
     if claim.task is not None and claim.task not in tasks:
         message = f"no run is fine-tuned or scored on the claim's task, '{claim.task}'"
         yield f"{key}.task", message, nearest(claim.task, sorted(tasks))
+
+
+def _tasks(study: Study, recipes: Sequence[Sequence[Recipe]]) -> set[str]:
+    """The tasks that any follow-up fine-tunes or scores on."""
+    tasks: set[str] = set()
+    for experiment, of_experiment in zip(study.experiments, recipes, strict=True):
+        if not of_experiment:  # its recipes have problems of their own
+            continue
+        for follow_up in experiment.follow_ups:
+            tasks.update(run.task for run in expected_runs(follow_up, of_experiment[0]) if run.task is not None)
+    return tasks

@@ -10,7 +10,7 @@ from actbench.study.follow_ups import FollowUp, expected_runs
 from actbench.study.graph import Graph, Node
 from actbench.study.labels import run_labels
 
-State = Literal["finished", "running", "failed", "interrupted", "to do", "waiting"]  # for a parent or trials
+State = Literal["finished", "running", "failed", "interrupted", "to do", "waiting"]  # for a parent or tuning runs
 
 
 @dataclass(frozen=True)
@@ -62,22 +62,25 @@ def _pretraining(run: Run, recipe: Recipe, label: str) -> Progress:
     if state == "finished":
         if run.imported:
             return Progress(run.id, state, 0, 0, label=label)
-        steps, loss, rate = (run.summary[key] for key in ("steps", "validation_loss", "tokens_per_second"))
+        steps, loss, rate = run.summary["steps"], run.summary["validation_loss"], run.summary["tokens_per_second"]
         return Progress(run.id, state, steps, steps, loss, rate, label=label)
     failed = {run.id: run.failure} if state == "failed" else None
-    last = next((row for row in reversed(run.metrics()) if row["kind"] == "train"), None)
-    if last is None:
+    logged = [row for row in run.metrics() if row["kind"] == "train"]
+    if not logged:
         return Progress(run.id, state, 0, recipe.total_steps, failed=failed, label=label)
-    rate, seconds = last["tokens_per_second"], None
+    last = logged[-1]
+    rate = last["tokens_per_second"]
+    seconds = None
     if state == "running" and recipe.budget.minutes is not None:
         seconds = max(0.0, 60 * recipe.budget.minutes - float(last["seconds"]))
-    elif state == "running" and rate:
+    elif state == "running" and recipe.total_steps is not None and rate:
         seconds = float((recipe.total_steps - last["step"]) * recipe.tokens_per_step / rate)
     return Progress(run.id, state, last["step"], recipe.total_steps, last["loss"], rate, seconds, failed, label)
 
 
 def _follow_up(graph: Graph, node: Node, follow_up: FollowUp, parent_finished: bool) -> Progress:
-    title, total = f"  {graph.titles[follow_up]}", len(expected_runs(follow_up, node.plan.recipe))
+    title = f"  {graph.titles[follow_up]}"
+    total = len(expected_runs(follow_up, node.plan.recipe))
     if not parent_finished:
         return Progress(title, "waiting", 0, total)
     states = {run: _state(run) for run in graph.follow_up_runs(node, follow_up)}
@@ -91,7 +94,9 @@ def _combined_state(states: Sequence[State]) -> State:
         return "running"
     if "interrupted" in states or {"finished", "to do"} <= set(states):
         return "interrupted"
-    return next(state for state in ("failed", "to do", "finished") if state in states)
+    if "failed" in states:
+        return "failed"
+    return "to do" if "to do" in states else "finished"
 
 
 def _state(run: Run) -> State:

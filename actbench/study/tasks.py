@@ -39,7 +39,12 @@ def plan_run(recipe: Recipe, runs: Path, say: Say) -> Plan | ImportPlan:
     """Plans to train a recipe, or to import its checkpoint. Reports only warnings and slow steps."""
     if recipe.corpus.source == "checkpoint":
         return plan_import(recipe, runs)
-    return plan(recipe, runs, lambda message: say(message) if re.search("^warning|packing|held out", message) else None)
+
+    def say_if_important(message: str) -> None:
+        if re.search("^warning|packing|held out", message):
+            say(message)
+
+    return plan(recipe, runs, say_if_important)
 
 
 def perform(task: Task, runs: Path) -> str:

@@ -3,7 +3,7 @@
 from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import torch
 from safetensors.torch import save_file
@@ -14,6 +14,8 @@ from actbench.config.schema import BertSection, GptSection
 from actbench.data.tokens.batches import Batch
 from actbench.nn.build import activation_slots, slot_widths
 from actbench.store.atomic import replacing, write_json
+from actbench.store.rows import CoefficientValues
+from actbench.store.schema import Activations, Coefficients, Named, Slot
 
 MAX_VALUES = 1000  # coefficients of one parameter that a metrics row lists
 SAMPLE = 8192  # values kept of each slot's inputs: enough for a histogram, small enough to keep with every run
@@ -21,7 +23,7 @@ SAMPLE = 8192  # values kept of each slot's inputs: enough for a histogram, smal
 Gradients = dict[str, dict[str, Tensor | None]]  # by slot and parameter
 
 
-def coefficients(model: nn.Module) -> dict[str, dict[str, Any]]:
+def coefficients(model: nn.Module) -> dict[str, Coefficients]:
     """Every slot's learnable parameters as nested lists: {slot: {parameter: values}}."""
     return {
         slot: {name: parameter.detach().tolist() for name, parameter in activation.named_parameters()}
@@ -37,15 +39,15 @@ def gradients(model: nn.Module) -> Gradients:
     }
 
 
-def coefficients_row(model: nn.Module, grads: Gradients) -> dict[str, Any]:
-    """The learnable coefficients and their gradients for a metrics row; empty if there are none.
+def coefficients_row(model: nn.Module, grads: Gradients) -> CoefficientValues | None:
+    """The learnable coefficients and their gradients for a metrics row; None if there are none.
 
     Parameters of more than MAX_VALUES numbers are given by their mean, standard deviation, minimum and maximum.
     """
     slots = {slot: dict(activation.named_parameters()) for slot, activation in activation_slots(model).items()}
     slots = {slot: parameters for slot, parameters in slots.items() if parameters}
     if not slots:
-        return {}
+        return None
     return {
         "values": {slot: {name: _summary(p.detach()) for name, p in ps.items()} for slot, ps in slots.items()},
         "gradients": {slot: {name: _summary(grads[slot][name]) for name in ps} for slot, ps in slots.items()},
@@ -53,8 +55,10 @@ def coefficients_row(model: nn.Module, grads: Gradients) -> dict[str, Any]:
 
 
 def _summary(numbers: Tensor | None) -> Any:
-    if numbers is None or numbers.numel() <= MAX_VALUES:
-        return None if numbers is None else numbers.tolist()
+    if numbers is None:
+        return None
+    if numbers.numel() <= MAX_VALUES:
+        return numbers.tolist()
     exact = numbers.cpu().double()
     std = exact.std(correction=0)
     return {"mean": exact.mean().item(), "std": std.item(), "min": exact.min().item(), "max": exact.max().item()}
@@ -64,7 +68,7 @@ def save_activations(
     folder: Path,
     model: nn.Module,
     config: BertSection | GptSection,
-    initial: dict[str, Any],
+    initial: dict[str, Coefficients],
     batch: Batch,
     autocast: AbstractContextManager[None],
 ) -> None:
@@ -73,21 +77,25 @@ def save_activations(
 
 
 def write_activations(
-    folder: Path, model: nn.Module, config: BertSection | GptSection, initial: dict[str, Any], inputs: dict[str, Tensor]
+    folder: Path,
+    model: nn.Module,
+    config: BertSection | GptSection,
+    initial: dict[str, Coefficients],
+    inputs: dict[str, Tensor],
 ) -> None:
     """Writes each slot's activation, width, and `initial` and final coefficients, and the sample of its `inputs`."""
     final, specs = coefficients(model), placement(config)
-    slots = [
+    slots: list[Slot] = [
         {
             "name": slot,
-            "activation": specs[recipe_slot(slot)].model_dump(mode="json"),
+            "activation": cast(Named, specs[recipe_slot(slot)].model_dump(mode="json")),
             "width": width,
             "initial": initial[slot],
             "final": final[slot],
         }
         for slot, width in slot_widths(model).items()
     ]
-    write_json(folder / "activations.json", {"slots": slots})
+    write_json(folder / "activations.json", Activations(slots=slots))
     with replacing(folder / "activation_inputs.safetensors") as temporary:
         save_file(inputs, str(temporary))
 

@@ -13,7 +13,7 @@ import torch
 from torch import nn
 from torch.distributed.tensor import DTensor
 
-from actbench.errors import BadInput, Problem, RunFailed, Say
+from actbench.errors import BadInput, Diverged, Problem, Say
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import replacing
 from actbench.store.writer import START_OVER
@@ -33,11 +33,11 @@ def save(
 ) -> None:
     """Saves the weights, the optimiser and `progress`; a crash at any moment leaves the last checkpoint.
 
-    The files named in `unsealed` may change afterwards. Raises RunFailed rather than save weights that are not finite.
+    The files named in `unsealed` may change afterwards. Raises Diverged rather than save weights that are not finite.
     """
     broken = next((name for name, weight in model.named_parameters() if not local(weight).isfinite().all()), None)
     if names := [name for name in world.all_gather(broken) if name]:
-        raise RunFailed(f"the weights are no longer finite at step {progress['step']}, first {names[0]}")
+        raise Diverged(f"the weights are no longer finite at step {progress['step']}, first {names[0]}")
     state: State = {"model": model.state_dict(), "optimizer": optimizer.state_dict()}
     if any(isinstance(weight, DTensor) for weight in model.parameters()):
         state = gather(state, keep=world.is_rank_zero)

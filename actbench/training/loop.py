@@ -17,12 +17,13 @@ from torch import Tensor, nn
 from actbench.activations.whitening import whiten_gradients, whitened_step
 from actbench.config import Recipe
 from actbench.data.tokens.batches import Batch
-from actbench.errors import ActbenchError, BadInput, Interrupted, Problem, RunFailed, say
+from actbench.errors import ActbenchError, BadInput, Diverged, Interrupted, Problem, RunFailed, say
 from actbench.nn.attention import use_fused_dropout
 from actbench.nn.dropout import set_keys
 from actbench.nn.router import take_decisions, with_router_losses
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import write_json
+from actbench.store.rows import Row
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, gradients
 from actbench.training.coefficients import clipped_together, measure_whitening
@@ -138,7 +139,7 @@ class Loop(ABC):
     def validate(self, coefficient_gradients: Gradients) -> None:
         """Measures the model and records the result. A signal may interrupt it before it has recorded anything."""
 
-    def write(self, row: dict[str, Any]) -> None:
+    def write(self, row: Row) -> None:
         """Adds a row to metrics.jsonl and sends it to the loggers."""
         self.writer.log(row)
         log_row(self.loggers, row)
@@ -151,7 +152,7 @@ class Loop(ABC):
     def train(self, state: checkpoint.State | None) -> None:
         """Trains a run to its end, from a saved state if there is one.
 
-        Raises RunFailed for numbers that are not finite, and Interrupted after a signal, with the state saved.
+        Raises Diverged for numbers that are not finite, and Interrupted after a signal, with the state saved.
         """
         if state is not None:
             self.restore(state)
@@ -172,7 +173,7 @@ class Loop(ABC):
                 self.finish(stop)
         except RunFailed as error:
             if self.world.is_rank_zero:
-                self.writer.fail(str(error))
+                self.writer.fail(str(error), diverged=isinstance(error, Diverged))
             raise
         finally:
             for logger in self.loggers:
@@ -301,7 +302,7 @@ class Loop(ABC):
             self.save(unsealed=["run.json"])
         record = self.writer.folder / "run.json"
         self.world.on_rank_zero(
-            lambda: write_json(record, Run(record.parent).info | {"hardware": self.hardware.facts()})
+            lambda: write_json(record, {**Run(record.parent).info, "hardware": self.hardware.facts()})
         )
         self.recorded_hardware = self.hardware
 
@@ -342,13 +343,13 @@ class Loop(ABC):
         self.fail(f"the loss or its gradient is no longer finite at step {self.step + 1}", replay)
 
     def fail(self, message: str, compute: Callable[[], object]) -> NoReturn:
-        """Saves the state if its weights are finite, and raises RunFailed with the place where `compute` is not."""
+        """Saves the state if its weights are finite, and raises Diverged with the place where `compute` is not."""
         saved = ""
         if self.saves_on_failure and self.step:
             with contextlib.suppress(RunFailed):  # the last checkpoint stays
                 self.save()
                 saved = f"; the state after step {self.step} is saved"
-        raise RunFailed(f"{message}{self.locate(compute)}{saved}")
+        raise Diverged(f"{message}{self.locate(compute)}{saved}")
 
     def locate(self, compute: Callable[[], object]) -> str:
         """Repeats a computation that was not finite. Returns ", first in ..." for a message, or "" if it now is."""
@@ -366,7 +367,7 @@ class Loop(ABC):
         }
 
     def save(self, unsealed: Collection[str] = ()) -> None:
-        """Saves the state, as `checkpoint.save` does. Raises RunFailed rather than save weights that are not finite."""
+        """Saves the state, as `checkpoint.save` does. Raises Diverged rather than save weights that are not finite."""
         losses = self.world.all_gather([loss.cpu() for loss in self.module.losses])
         progress = {**self.state(), "losses": losses}
         checkpoint.save(self.writer, self.model, self.optimizer, self.world, progress, unsealed)

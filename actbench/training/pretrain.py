@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing, nullcontext
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import cast
 
 import torch
 from lightning.fabric import Fabric
@@ -19,12 +19,14 @@ from torch import Tensor
 from actbench.config import Recipe
 from actbench.config.placement import code_hashes
 from actbench.data.tokens.batches import Batch
-from actbench.errors import BadInput, Problem, RunFailed, Say, redraws, say, silent
+from actbench.errors import BadInput, Diverged, Problem, Say, redraws, say, silent
 from actbench.evaluation.inspection.weight_rank import model_ranks
 from actbench.evaluation.perplexity import likelihood
 from actbench.nn.build import build
 from actbench.nn.router import ROUTER_LOSSES, layer_statistics, model_statistics, watch_routers
 from actbench.store import Run, RunWriter, claim
+from actbench.store.rows import Clock, RouterLosses, RouterStatistics, Row
+from actbench.store.schema import SetLoss
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row
 from actbench.training.loop import Loop, TrainingModule
@@ -44,7 +46,7 @@ MAX_EXPONENT = 700  # exp overflows a little above this
 def pretrain(planned: Plan, *, resume: bool, say: Say) -> Run:
     """Trains the planned run, unless it is finished; in several processes if its recipe asks for them.
 
-    Raises BadInput if it was begun and `resume` is not set, RunFailed if the loss stops being finite, Interrupted after
+    Raises BadInput if it was begun and `resume` is not set, Diverged if the loss stops being finite, Interrupted after
     a signal, with the state saved.
     """
     folder, hardware = planned.folder, planned.hardware
@@ -143,23 +145,33 @@ class Pretraining(Loop):
         return self.prefetcher.get(step)
 
     def log(self, grad_norm: Tensor) -> None:
-        """Records the mean loss since the last call. Raises RunFailed if it is not finite."""
+        """Records the mean loss since the last call. Raises Diverged if it is not finite."""
         by_rank = self.world.all_gather(torch.stack(self.module.losses).cpu())
-        means = torch.stack([losses.double().mean(0) for losses in by_rank]).mean(0).tolist()
-        if not math.isfinite(means[0]):
-            raise RunFailed(f"the loss is no longer finite at step {self.step}")
+        loss, *router_means = torch.stack([losses.double().mean(0) for losses in by_rank]).mean(0).tolist()
+        if not math.isfinite(loss):
+            raise Diverged(f"the loss is no longer finite at step {self.step}")
         speed = round(self.tokens_per_second(), 1)
         self._first_log = self._first_log or (self.step, self.seconds)
-        lr = self.optimizer.param_groups[0]["lr"]
-        values = dict(zip(("loss", *ROUTER_LOSSES), means, strict=False))
-        self._record("train", {**values, "grad_norm": float(grad_norm), "lr": lr, "tokens_per_second": speed})
+        router_losses = cast(RouterLosses, dict(zip(ROUTER_LOSSES, router_means, strict=False)))
+        self._record(
+            {
+                "step": self.step,
+                "kind": "train",
+                **self._clock(),
+                "loss": loss,
+                **router_losses,
+                "grad_norm": float(grad_norm),
+                "lr": self.optimizer.param_groups[0]["lr"],
+                "tokens_per_second": speed,
+            }
+        )
         if self.step % self.recipe.logging.every_steps == 0:  # otherwise kept for a resume with a larger budget
             self.module.losses.clear()
 
     def validate(self, coefficient_gradients: Gradients) -> None:
         """Records the losses on held-out text and named sets, and the state of experts, coefficients and weights.
 
-        Raises RunFailed if the held-out loss is not finite; a named set's is null then.
+        Raises Diverged if the held-out loss is not finite; a named set's is null then.
         """
         with ExitStack() as hooks:
             routed = hooks.enter_context(watch_routers(self.model))
@@ -169,15 +181,18 @@ class Pretraining(Loop):
         first, *others = self.world.all_gather(routed)  # a process without a batch has no sums
         totals = {name: sums + sum(part.get(name, 0) for part in others) for name, sums in first.items()}
         layers = {name: layer_statistics(sums) for name, sums in totals.items()}
-        experts = model_statistics(list(layers.values())) if layers else {}
+        experts = cast(RouterStatistics, model_statistics(list(layers.values())) if layers else {})
         set_losses = {name: self._validation_loss(name) for name in self.recipe.validation.sets}
-        self._record("validation", {**_with_perplexity(loss), **experts})
+        step, clock = self.step, self._clock()
+        perplexity = _perplexity(loss)
+        self._record({"step": step, "kind": "validation", **clock, "loss": loss, "perplexity": perplexity, **experts})
         for name, set_loss in set_losses.items():
-            self._record("validation_set", {"set": name, **_with_perplexity(set_loss)})
+            self._record({"step": step, "kind": "validation_set", **clock, "set": name, **_set_loss(set_loss)})
         if layers:
-            self._record("experts", {"layers": layers}, clock=False)
-        if row := coefficients_row(self.model, coefficient_gradients):
-            self._record("coefficients", row, clock=False)
+            self._record({"step": step, "kind": "experts", "layers": layers})
+        values = coefficients_row(self.model, coefficient_gradients)
+        if values is not None:
+            self._record({"step": step, "kind": "coefficients", **values})
         self._record_ranks()
 
     def tokens_per_second(self) -> float:
@@ -195,14 +210,12 @@ class Pretraining(Loop):
 
     def _record_ranks(self) -> None:
         if self.recipe.logging.ranks:
-            self._record("ranks", {"slots": model_ranks(self.model)})
+            self._record({"step": self.step, "kind": "ranks", **self._clock(), "slots": model_ranks(self.model)})
 
-    def _record(self, kind: str, values: dict[str, Any], *, clock: bool = True) -> None:
-        row: dict[str, Any] = {"step": self.step, "kind": kind}
-        if clock:
-            row |= {"tokens": self.step * self.recipe.tokens_per_step, "seconds": round(self.seconds, 3)}
-        row |= values
+    def _clock(self) -> Clock:
+        return {"tokens": self.step * self.recipe.tokens_per_step, "seconds": round(self.seconds, 3)}
 
+    def _record(self, row: Row) -> None:
         def write() -> None:
             self.write(row)
             self.display.show(row, min(1.0, self.progress))
@@ -215,10 +228,14 @@ def _build_step(planned: Plan, step: int) -> list[Batch]:
     return [planned.stream.batch(step * count + number) for number in range(count)]
 
 
-def _with_perplexity(loss: float) -> dict[str, float | None]:
+def _perplexity(loss: float) -> float:
+    return math.exp(min(loss, MAX_EXPONENT))
+
+
+def _set_loss(loss: float) -> SetLoss:
     if not math.isfinite(loss):
         return {"loss": None, "perplexity": None}
-    return {"loss": loss, "perplexity": math.exp(min(loss, MAX_EXPONENT))}
+    return {"loss": loss, "perplexity": _perplexity(loss)}
 
 
 class Display:
@@ -239,9 +256,9 @@ class Display:
         self.bar.update(self._task, completed=progress)
         self._next, self._validation = progress, ""
 
-    def show(self, row: dict[str, Any], progress: float) -> None:
-        step, kind = f"step {row['step']:>6}", row["kind"]
-        if kind == "train":
+    def show(self, row: Row, progress: float) -> None:
+        step = f"step {row['step']:>6}"
+        if row["kind"] == "train":
             speed = f"{row['tokens_per_second']:,.0f} tokens/s"
             text = f"step {row['step']}  loss {row['loss']:.3f}{self._validation} {speed}"
             self.bar.update(self._task, completed=progress, description=text)
@@ -249,10 +266,10 @@ class Display:
                 self._next = progress + 0.1
                 remaining = row["seconds"] / progress * (1 - progress)
                 self._line(f"{step}  loss {row['loss']:.4f}  {speed}  about {remaining:.0f} s left")
-        elif kind == "validation":
+        elif row["kind"] == "validation":
             self._validation = f" (validation {row['loss']:.3f})"
             self._line(f"{step}  validation loss {row['loss']:.4f}  perplexity {row['perplexity']:.2f}")
-        elif kind == "validation_set":
+        elif row["kind"] == "validation_set":
             loss = "not finite" if row["loss"] is None else format(row["loss"], ".4f")
             self._line(f"{step}  {row['set']} loss {loss}")
 

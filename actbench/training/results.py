@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterator
-from typing import Any
+from typing import Final
 
 import numpy as np
 from safetensors.torch import save_model
@@ -16,6 +16,7 @@ from actbench.nn.build import skeleton
 from actbench.nn.gpt import Gpt
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import replacing, write_text
+from actbench.store.schema import Coefficients, SetLoss, Summary, data_record
 from actbench.training import checkpoint
 from actbench.training.activation_record import sample_inputs, write_activations
 from actbench.training.plan import Plan, write_description
@@ -23,16 +24,13 @@ from actbench.training.runtime.peak import Peak, measured_peak
 
 COUNTED_AT_ONCE = 1 << 22  # tokens: counting takes 8 bytes for each
 SAMPLE_BLOCKS, SAMPLE_BLOCK = 1000, 100_000  # of token files, at most so many blocks of so many tokens are counted
-ROUTER_STATISTICS = (
-    *("router_entropy", "busiest_expert", "idle_experts", "dropped_tokens"),
-    *("load_balance", "router_z"),
-)
+EXPERT_KEYS: Final = ("router_entropy", "busiest_expert", "idle_experts", "dropped_tokens", "load_balance", "router_z")
 
 
 def describe_run(planned: Plan, writer: RunWriter) -> None:
     """Writes recipe.yaml, the tokenizer, the code of the user's activations, and run.json."""
     write_text(writer.folder / "recipe.yaml", dump(planned.recipe))
-    data: dict[str, Any] = {"hash": planned.tokens.hash, **planned.tokens.facts}
+    data = data_record(planned.tokens.hash, planned.tokens.facts)
     if planned.set_facts:
         data["validation_sets"] = planned.set_facts
     facts = {"data": data, "model": planned.model, "hardware": planned.hardware.facts()}
@@ -46,7 +44,7 @@ def activation_inputs(model: Bert | Gpt, planned: Plan) -> dict[str, Tensor]:
 
 
 def save_results(
-    writer: RunWriter, model: Bert | Gpt, initial: dict[str, Any], inputs: dict[str, Tensor], planned: Plan
+    writer: RunWriter, model: Bert | Gpt, initial: dict[str, Coefficients], inputs: dict[str, Tensor], planned: Plan
 ) -> None:
     """Writes the weights, and each activation's coefficients and `inputs`."""
     # A sharded model holds only this process's shard. The full weights come from the checkpoint and stay on the CPU.
@@ -59,37 +57,44 @@ def save_results(
     write_activations(writer.folder, model, recorded.model, initial, inputs)
 
 
-def summary(planned: Plan, writer: RunWriter, tokens_per_second: float, peak_memory: int) -> dict[str, Any]:
+def summary(planned: Plan, writer: RunWriter, tokens_per_second: float, peak_memory: int) -> Summary:
     """The run's results, for its manifest."""
     rows = Run(writer.folder).metrics()
     training = [row for row in rows if row["kind"] == "train"]
     validation = [row for row in rows if row["kind"] == "validation"][-1]
     step = validation["step"]
     last_tenth = training[-max(1, len(training) // 10) :]
-    results: dict[str, Any] = {
+    results: Summary = {
         "steps": step,
-        "tokens": validation["tokens"],
+        "tokens": int(validation["tokens"]),
         "seconds": validation["seconds"],
         "train_loss": sum(row["loss"] for row in last_tenth) / len(last_tenth),
         "validation_loss": validation["loss"],
         "validation_perplexity": validation["perplexity"],
         "unigram_loss": unigram_loss(planned),
-        "tokens_per_second": round(tokens_per_second, 1),  # of all devices together
-        "peak_memory_bytes": peak_memory,  # the maximum over processes
-        **{key: planned.model[key] for key in ("parameters", "active_parameters") if key in planned.model},
+        "tokens_per_second": round(tokens_per_second, 1),
+        "peak_memory_bytes": peak_memory,
+        "parameters": planned.model["parameters"],
     }
-    if ROUTER_STATISTICS[0] in validation:
-        results["experts"] = {key: validation[key] for key in ROUTER_STATISTICS}
+    if "active_parameters" in planned.model:
+        results["active_parameters"] = planned.model["active_parameters"]
+    if "router_entropy" in validation:
+        results["experts"] = {key: validation[key] for key in EXPERT_KEYS}
     sets = [row for row in rows if row["kind"] == "validation_set" and row["step"] == step]
     if sets:
-        results["validation_sets"] = {row["set"]: {key: row[key] for key in ("loss", "perplexity")} for row in sets}
-    if mixture := planned.mixture(step):
+        results["validation_sets"] = {
+            row["set"]: SetLoss(loss=row["loss"], perplexity=row["perplexity"]) for row in sets
+        }
+    mixture = planned.mixture(step)
+    if mixture:
         results["mixture"] = mixture
-    if (stated := planned.recipe.hardware.peak_tflops) is not None:
+    stated = planned.recipe.hardware.peak_tflops
+    if stated is not None:
         hardware = planned.hardware
         peak = measured_peak(hardware.precision, hardware.device) if stated == "measured" else Peak(stated * 1e12)
         utilisation = tokens_per_second * planned.model["flops_per_token"] / (peak.flops * hardware.processes)
-        results |= {"mfu": round(utilisation, 4), "peak": peak.to_json()}
+        results["mfu"] = round(utilisation, 4)
+        results["peak"] = peak.to_json()
     return results
 
 

@@ -11,7 +11,7 @@ import torch
 from actbench.activations import available
 from actbench.analysis.approximation import TARGETS, Fit, Network, fit, fit_once, piecewise_bound, stored_fits, width_of
 from actbench.config.approximation import ApproximationSection
-from actbench.report.inspection import approximation_tables, plot_approximation
+from actbench.report.approximation import approximation_tables, plot_approximation
 from support.faults import refusal
 
 

@@ -11,7 +11,7 @@ from scipy import stats
 
 from actbench.analysis.claims import Claim, Statement
 from actbench.analysis.comparisons import compare
-from actbench.report.findings import claim_text, late_changes, preregistration
+from actbench.report.claims import claim_text, late_changes, preregistration
 from actbench.study import Graph, Study, report_study, run_study
 from actbench.study.graph import Node
 from support import fake_runs

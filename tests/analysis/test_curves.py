@@ -8,7 +8,8 @@ from safetensors.numpy import load_file
 
 from actbench.analysis.curves import X, curves_over_training, slot_curves
 from actbench.analysis.model_curves import REFERENCES, chosen_slots, curves_of_files, curves_of_runs, shape
-from actbench.report.figures.activations import between_models, between_slots, coefficients_table, drift, trajectories
+from actbench.report.figures.activations import between_models, between_slots, drift
+from actbench.report.figures.coefficients import coefficients_table, trajectories
 from actbench.report.inspection import shapes_table
 from support import fake_runs
 from support.fake_runs import finetuned, log_coefficients

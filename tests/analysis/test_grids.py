@@ -9,7 +9,8 @@ from actbench.analysis.comparisons import compare
 from actbench.analysis.grids import choose
 from actbench.report.caveats import caveats
 from actbench.report.provenance import runs_table
-from actbench.report.tables.scores import finetuning_table, grid_table
+from actbench.report.tables.grids import grid_table
+from actbench.report.tables.scores import finetuning_table
 from support import fake_runs
 from support.commands import command
 

@@ -69,7 +69,7 @@ def test_a_machine_that_slows_down_changes_no_ratio_and_short_work_is_repeated(m
 
     measured = harness.take_turns(partial(work, "b", 1, 1), partial(work, "c", 3, slowdown), rounds=5, device="cpu")
     assert machine["calls"] == "bc" * (harness.WARM_UP + 2) + round_ * 5
-    assert harness.Comparison(*measured).time_quartiles == pytest.approx([3, 3])
+    assert harness.CostRatios(*measured).time_quartiles == pytest.approx([3, 3])
 
 
 def test_tensors_saved_for_the_backward_pass_count_as_memory():
@@ -124,7 +124,7 @@ def test_a_process_that_fails_says_why():
 @pytest.mark.parametrize(("seconds", "memory", "marked"), [(1.1, 100, []), (1.2, 100, ["time"]), (1, 110, ["memory"])])
 def test_the_ratio_that_misses_its_target_is_marked(monkeypatch, seconds, memory, marked):
     measured = [harness.Measured([1, 1], 100), harness.Measured([seconds] * 2, memory)]
-    monkeypatch.setattr(activations, "compare", lambda *_, **__: harness.Comparison(*measured))
+    monkeypatch.setattr(activations, "compare", lambda *_, **__: harness.CostRatios(*measured))
     cell = activations._measure_function("function", "raf", [8, 16], "fp32", "compiled", rounds=2)
     assert [key for key, text in activations._row(cell).items() if "✗" in text] == marked
     assert cell["met"] is (not marked)

@@ -77,7 +77,7 @@ def test_compare_prints_tables_or_json(tmp_path):
     assert json.loads(command("runs", "compare", a.folder, b.folder, "--json").stdout)["pair"] is False
 
 
-def test_runs_are_paired_by_seed_each_once_and_without_the_trials_of_a_grid(tmp_path):
+def test_runs_are_paired_by_seed_each_once_and_without_the_tuning_runs_of_a_grid(tmp_path):
     losses = {"gelu": (5.00, 5.02, 4.98), "raf": (4.94, 4.97, 4.93)}
     runs = fake_runs.over_seeds(tmp_path, losses) + [pretrain(tmp_path, name, 10**6) for name in losses]
     folders = [run.folder for run in (*runs, runs[0])]

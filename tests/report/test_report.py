@@ -18,6 +18,7 @@ from actbench.analysis.claims import Claim
 from actbench.analysis.comparisons import compare
 from actbench.report.page import StudyText, write_report
 from actbench.report.sections import slug
+from actbench.report.tables.costs import cost_table
 from actbench.report.tables.league import league_table
 from actbench.store import list_runs
 from support import fake_runs
@@ -68,8 +69,8 @@ def test_the_league_groups_activations_by_verdict_and_does_not_rank_within_a_gro
     shifts = {"silu": -0.1, "mish": 0.002, "swiglu": -0.002, "relu": 0.2, "tanh": 0.1}
     losses = {name: [5 + shift + noise for noise in fake_runs.NOISE] for name, shift in shifts.items()}
     runs = fake_runs.over_seeds(tmp_path, {"gelu": [5.0] * 6, **losses, "geglu": [4.0, 4.001, 4.002]}, layers=1)
-    for run in runs[6:12]:  # silu: half as fast, and slower still on a busy machine
-        run.summary["tokens_per_second"] /= 2 + run.seed
+    for run in runs[6:12]:  # silu: half as fast, but for one lucky run and one on a busy machine
+        run.summary["tokens_per_second"] /= {0: 1, 1: 10}.get(run.seed, 2)
     rows = list(csv.DictReader(league_table(compare(runs, "gelu"), ["optimizer.lr"]).to_csv().splitlines()))
     assert [row["activation"] for row in rows] == ["silu", "gelu", "mish", "swiglu", "relu", "tanh", "geglu"]
     assert rows.pop()["group"] == "too few seeds"
@@ -78,6 +79,8 @@ def test_the_league_groups_activations_by_verdict_and_does_not_rank_within_a_gro
     assert float(rows[0]["tokens.percent"]) == pytest.approx(57, abs=1), "where 3.2 exp(-6 t) is 0.1 above its end"
     assert float(rows[0]["seconds_percent"]) == pytest.approx(2 * float(rows[0]["tokens.percent"]))
     assert rows[0]["chosen.optimizer.lr"] == "0.001"
+    costs = {row.values["activation"]: row.values for row in cost_table(compare(runs, "gelu")).rows}
+    assert costs["silu"]["speed_ratio"] == float(rows[0]["speed_ratio"]) == 0.5, "both tables take the median"
 
 
 def test_each_name_has_a_file_of_its_own():

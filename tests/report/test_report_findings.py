@@ -134,8 +134,8 @@ def test_a_large_study_on_real_text_has_only_the_caveat_on_learning_rates(tmp_pa
 def test_a_baseline_that_no_grid_tuned_has_a_caveat(tmp_path):
     def text(*tuned):
         recipes = [{"optimizer": {"lr": lr}} for lr in (1e-4, 1e-2)]
-        trials = [fake_runs.pretrain(tmp_path, name, 99, recipe=recipe) for name in tuned for recipe in recipes]
-        return " ".join(caveats(runs, "gelu", ["optimizer.lr"], trials))
+        tuning_runs = [fake_runs.pretrain(tmp_path, name, 99, recipe=recipe) for name in tuned for recipe in recipes]
+        return " ".join(caveats(runs, "gelu", ["optimizer.lr"], tuning_runs))
 
     runs = pairs(tmp_path, seeds=1)
     assert "a grid tuned the other activations, but not gelu" in text("raf") and "a grid" not in text("raf", "gelu")

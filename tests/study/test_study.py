@@ -101,7 +101,7 @@ def test_each_activation_gets_the_best_value_of_a_grid(study, launcher):
     outcome = carry_out(path, launcher, messages := [])
     assert (outcome.finished, outcome.failed) == (8, {}) and messages[-2].startswith("[10/10] ")
     trained = [(task.recipe.seed, task.recipe.optimizer.lr) for task in launcher.tasks[6:]]
-    assert trained == [(0, 1e-2), (0, 1e-2), (1, 1e-2), (1, 1e-2)], "after the trials, pair after pair"
+    assert trained == [(0, 1e-2), (0, 1e-2), (1, 1e-2), (1, 1e-2)], "after the tuning runs, pair after pair"
     graph = planned(path)
     assert not any(graph.next_tasks(node, retry=True) for node in graph.nodes)
     assert "1e+38: diverged" in outcome.report.read_text()
@@ -123,7 +123,7 @@ def test_a_retry_that_fails_before_it_trains_reports_its_own_reason(study, launc
         assert [*carry_out(study(ONE_RUN), launcher, retry=True).failed.values()] == [reason]
 
 
-def test_only_selects_runs_with_their_baselines_and_trials(study, tmp_path):
+def test_only_selects_runs_with_their_baselines_and_tuning_runs(study, tmp_path):
     searched = experiment("gpt.yaml", ["gelu", "relu", "silu"], grid={"optimizer.lr": [1e-9, 1e-2]})
     tuned = experiment(activations=["gelu"], follow_ups=[finetuning(tmp_path, tasks=["sst2", "mrpc"]), PERPLEXITY])
     graph = planned(study(searched, tuned, comparisons=[{"activation": "relu", "against": "silu"}]))
@@ -206,13 +206,13 @@ def test_a_full_disk_fails_a_task_without_a_traceback(study, launcher, capsys):
 
 
 def test_a_grid_of_rates_is_extended_until_its_best_is_inside(tiny_recipe, study_file):
-    """Rates so high that every trial diverges lead downwards too."""
+    """Rates so high that every tuning run diverges lead downwards too."""
     tiny_recipe("gpt", model={"n_layers": 1}, budget={"steps": 3}, optimizer={"clip_norm": None})
     for name, rates in {"low": [1e-4, 1e-3], "diverging": [1e20, 1e24]}.items():
         tuned = experiment("gpt.yaml", ["gelu"], grid={"optimizer.lr": rates}, extend_grid=True)
         file = study_file(name=name, experiments=[tuned])
         assert not carry_out(file).failed
-        (node,) = (node for node in planned(file).nodes if node.trials)
+        (node,) = (node for node in planned(file).nodes if node.tuning_runs)
         tried = sorted(plan.recipe.optimizer.lr for plan in node.plans)
         assert len(tried) > 2 and node.run.status == "finished"
         assert tried[0] < node.plan.recipe.optimizer.lr < tried[-1] or not node.extensions

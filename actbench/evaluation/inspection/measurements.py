@@ -5,10 +5,10 @@ Shapes: N tokens of a batch, D model width, S = layers + 1 states: the embedding
 """
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from statistics import fmean
-from typing import Any, Literal
+from typing import Literal
 
 import numpy as np
 import torch
@@ -19,7 +19,7 @@ from actbench.activations import Activation
 from actbench.config.placement import recipe_slot
 from actbench.data.tokens.batches import Batch, fixed_batches
 from actbench.errors import BadInput, Problem, RunFailed, Say
-from actbench.evaluation.evaluate import Evaluation, Result
+from actbench.evaluation.evaluate import Evaluation, Record, Result
 from actbench.evaluation.inspection.weight_rank import model_ranks
 from actbench.evaluation.load import WEIGHTS, check_pretrained, has_untrained_head
 from actbench.evaluation.text import Text
@@ -28,6 +28,14 @@ from actbench.nn.build import activation_slots
 from actbench.nn.float64 import to_float64, where_float64_exists
 from actbench.nn.gpt import Gpt
 from actbench.store import FINDINGS, Run
+from actbench.store.findings import (
+    ActivityFindings,
+    Distribution,
+    GradientNorms,
+    RankFindings,
+    SimilarityFindings,
+    SlotActivity,
+)
 
 Analysis = Literal["rank", "similarity", "activity"]
 
@@ -45,10 +53,11 @@ def plan_analysis(
     Raises BadInput for a run or a file that cannot be used.
     """
     check_pretrained(parent)
+    record: Record
     if analysis == "rank":
         if files:
             raise BadInput(Problem("the rank depends only on the weights: no text is read", hint="leave the text out"))
-        record = {"kind": "analyze", "analysis": {"name": "rank"}, "data": {"hash": str(parent.info["data"]["hash"])}}
+        record = {"kind": "analyze", "analysis": {"name": "rank"}, "data": {"hash": parent.info["data"]["hash"]}}
         return Evaluation(parent, "rank", runs, {"analysis": "rank"}, record, _measure_ranks, reads=(WEIGHTS,))
     text = Text(parent, tuple(files or ()))
     identity = {"analysis": analysis, **text.identity, "sequences": sequences}
@@ -63,11 +72,12 @@ def plan_analysis(
         batches = fixed_batches(available, max(1, BATCH_TOKENS // length), sequences)
         sample = {"text": text.name, "sequences": count, "tokens": count * length}
         if analysis == "similarity":
-            results = similarity(model, batches)
-            return _result(sample | results, "mean cosine of adjacent layers", np.diagonal(results["cosines"], 1))
-        results = activity(model, batches)
-        dead = [slot["dead_share"] for slot in results["slots"].values()]
-        return _result(sample | results, "mean share of dead units", dead)
+            similarities = similarity(model, batches)
+            adjacent = np.diagonal(similarities["cosines"], 1)
+            return _result({**sample, **similarities}, "mean cosine of adjacent layers", adjacent)
+        activities = activity(model, batches)
+        dead = [slot["dead_share"] for slot in activities["slots"].values()]
+        return _result({**sample, **activities}, "mean share of dead units", dead)
 
     return Evaluation(parent, analysis, runs, identity, record, measure)
 
@@ -75,23 +85,25 @@ def plan_analysis(
 def _measure_ranks(model: Bert | Gpt, say: Say) -> Result:
     slots = model_ranks(model)
     relative = [ranks["effective_rank_share"] for matrices in slots.values() for ranks in matrices.values()]
-    return _result({"slots": slots}, "mean effective rank over full rank", relative)
+    return _result(RankFindings(slots=slots), "mean effective rank over full rank", relative)
 
 
-def _result(results: dict[str, Any], headline: str, values: Iterable[float]) -> Result:
+def _result(results: Mapping[str, object], headline: str, values: Iterable[float]) -> Result:
     """Stores the results, with the mean of `values` as the number that a list of runs shows."""
-    if not math.isfinite(mean := fmean(values)):
+    mean = fmean(values)
+    if not math.isfinite(mean):
         raise RunFailed(f"the {headline} is not finite")
     return Result({"headline": {"metric": headline, "value": mean}}, files={FINDINGS: results})
 
 
 @torch.no_grad()
-def similarity(model: Bert | Gpt, batches: Iterable[Batch]) -> dict[str, Any]:
+def similarity(model: Bert | Gpt, batches: Iterable[Batch]) -> SimilarityFindings:
     """Returns `cosines` (S, S) between a token's hidden states at two depths, averaged over tokens. Dropout is off."""
     states: list[Tensor] = []
     hooks = [model.layers[0].register_forward_pre_hook(lambda _, inputs: states.append(inputs[0]))]
     hooks += [layer.register_forward_hook(lambda _, inputs, output: states.append(output)) for layer in model.layers]
-    device, total, tokens = next(model.parameters()).device, torch.zeros((), dtype=torch.float64), 0
+    device = next(model.parameters()).device
+    total, tokens = torch.zeros((), dtype=torch.float64), 0
     model.eval()
     try:
         with torch.compiler.set_stance("force_eager"):
@@ -112,8 +124,8 @@ def cosines(states: Tensor) -> Tensor:
     return to_float64(torch.einsum("ind,jnd->ij", unit, unit))
 
 
-def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> dict[str, Any]:
-    """Returns JSON data: {"slots": {slot: facts}, "gradient_norms": {layer: norms}, "edges": the histograms' edges}.
+def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> ActivityFindings:
+    """Returns the statistics of each slot's inputs and outputs, and each layer's gradient norms.
 
     A unit is dead if its output and the loss gradient with respect to all its inputs are 0 for every token. It is weak
     if the RMS of its outputs is at most WEAK times the RMS of the whole slot. Dead units are weak too. Gradient norms
@@ -146,7 +158,7 @@ def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> dict[str, Any]:
     return {"slots": facts, "gradient_norms": norms, "edges": edges, "scored_tokens": tokens}
 
 
-def gradient_norms(model: nn.Module, tokens: int) -> dict[str, dict[str, float]]:
+def gradient_norms(model: nn.Module, tokens: int) -> dict[str, GradientNorms]:
     """Returns each layer's gradient L2 norms divided by `tokens`: for the block, its feed-forward and attention."""
     squares: dict[str, dict[str, float]] = {}
     for name, parameter in model.named_parameters():
@@ -155,7 +167,14 @@ def gradient_norms(model: nn.Module, tokens: int) -> dict[str, dict[str, float]]
             layer = squares.setdefault(f"layers.{number}", {"block": 0.0, "feed_forward": 0.0, "attention": 0.0})
             for key in {"block", part} & layer.keys():
                 layer[key] += to_float64(parameter.grad).square().sum().item()
-    return {name: {key: math.sqrt(value) / tokens for key, value in layer.items()} for name, layer in squares.items()}
+    norms = {}
+    for name, layer in squares.items():
+        norms[name] = GradientNorms(
+            block=math.sqrt(layer["block"]) / tokens,
+            feed_forward=math.sqrt(layer["feed_forward"]) / tokens,
+            attention=math.sqrt(layer["attention"]) / tokens,
+        )
+    return norms
 
 
 class _Statistics:
@@ -190,26 +209,31 @@ def _sums(x: Tensor) -> Tensor:
     return torch.cat([*counts, torch.histc(inside, BINS, -LIMIT, LIMIT).double().cpu()])
 
 
-def _facts(observed: list[_Statistics]) -> dict[str, Any]:
-    """Returns a slot's facts as JSON data. Shares of units are means over its activations, weighted by rows."""
+def _facts(observed: list[_Statistics]) -> SlotActivity:
+    """Returns a slot's statistics. Shares of units are means over its activations, weighted by rows."""
     rows = sum(stats.rows for stats in observed)
-    dead = [~(stats.has_output | stats.has_gradient) for stats in observed]
-    weak = [stats.squares <= WEAK**2 * stats.squares.mean() for stats in observed]
-    dead_share, weak_share = (
-        sum(units.double().mean().item() * stats.rows for units, stats in zip(share, observed, strict=True)) / rows
-        for share in (dead, weak)
-    )
-    sides = {}
-    for side in ("inputs", "outputs"):
-        total = torch.stack([getattr(stats, side) for stats in observed]).sum(0)
-        _, zeros, below, above, mean, mean_square, *histogram = (total / total[0]).tolist()
-        sd = math.sqrt(max(0.0, mean_square - mean**2))
-        sides[side] = {"mean": mean, "sd": sd, "below": below, "above": above, "fractions": histogram}
+    dead = weak = 0.0
+    for stats in observed:
+        is_dead = ~(stats.has_output | stats.has_gradient)  # (F,)
+        is_weak = stats.squares <= WEAK**2 * stats.squares.mean()
+        dead += is_dead.double().mean().item() * stats.rows
+        weak += is_weak.double().mean().item() * stats.rows
+    inputs, _ = _distribution([stats.inputs for stats in observed])
+    outputs, zero_share = _distribution([stats.outputs for stats in observed])
     return {
         "units": observed[0].squares.numel(),
         "rows": rows,
-        "dead_share": dead_share,
-        "weak_share": weak_share,
-        "zero_share": zeros,  # of the outputs, the last side
-        **sides,
+        "dead_share": dead / rows,
+        "weak_share": weak / rows,
+        "zero_share": zero_share,
+        "inputs": inputs,
+        "outputs": outputs,
     }
+
+
+def _distribution(sums: list[Tensor]) -> tuple[Distribution, float]:
+    """Returns the distribution of the values whose `_sums` these are, and their share of zeros."""
+    total = torch.stack(sums).sum(0)
+    _, zeros, below, above, mean, mean_square, *histogram = (total / total[0]).tolist()
+    sd = math.sqrt(max(0.0, mean_square - mean**2))
+    return {"mean": mean, "sd": sd, "below": below, "above": above, "fractions": histogram}, zeros

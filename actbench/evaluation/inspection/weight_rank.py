@@ -13,11 +13,10 @@ from torch.distributed.tensor import DTensor
 from actbench.nn.bert import Bert
 from actbench.nn.float64 import where_float64_exists
 from actbench.nn.gpt import Gpt
+from actbench.store.schema import Ranks
 
 MATRICES = {"up": "in", "gate": "gate", "down": "out"}  # by the name of the module
 THRESHOLD = 0.01  # relative to the largest singular value
-
-Ranks = dict[str, dict[str, dict[str, float]]]  # {slot: {matrix: {measure: value}}}
 
 
 def model_ranks(model: Bert | Gpt) -> Ranks:

@@ -1,24 +1,28 @@
-"""Figures of learned activations, as in RAFT's paper: their curves, distances, and coefficients over training."""
+"""Figures of learned activations, as in RAFT's paper: their curves, and the distances between them."""
 
 import io
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Literal, NamedTuple
+from typing import Literal
 
 import numpy as np
 from matplotlib.figure import Figure
 from PIL import Image
 
-from actbench.analysis.cohorts import cohorts, grouped, named_variants
-from actbench.analysis.curves import EDGES, SlotCurve, X, curves_over_training, logged_coefficients, recorded_slots
+from actbench.analysis.curves import (
+    EDGES,
+    Array,
+    SlotCurve,
+    X,
+    curves_over_training,
+)
 from actbench.analysis.model_curves import BEFORE, PRETRAINED, ModelCurves, chosen_slots, distance, whole_row_notes
 from actbench.config.placement import LAYER, POOLER
 from actbench.errors import BadInput, Problem
 from actbench.report.figures.drawing import (
     MUTED,
-    PALETTE,
     HeatMap,
     Line,
     LinePanel,
@@ -31,8 +35,6 @@ from actbench.report.figures.drawing import (
     shades,
     style,
 )
-from actbench.report.numbers import join, mean_and_sd, mean_sd
-from actbench.report.tables.table import Table, number, text
 from actbench.store import Run
 from actbench.store.atomic import replacing
 
@@ -52,9 +54,11 @@ def plot_by_layer(models: Sequence[ModelCurves], path: Path, slots: Sequence[str
     """
     slots = chosen_slots(models, slots)
     # Models of one kind have shades of one colour.
-    colour_of, kinds = colours((model.kind, model.activation) for model in models), [model.kind for model in models]
+    colour_of = colours((model.kind, model.activation) for model in models)
+    kinds = [model.kind for model in models]
     shades_of = {kind: iter(shades(colour_of[kind], kinds.count(kind))) for kind in set(kinds)}
-    save(_by_layer(models, slots, [next(shades_of[kind]) for kind in kinds], _y_limits(models, slots)), path)
+    model_colours = [next(shades_of[kind]) for kind in kinds]
+    save(_by_layer(models, slots, model_colours, _y_limits(models, slots)), path)
 
 
 def plot_by_model(models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None) -> None:
@@ -75,11 +79,13 @@ def plot_over_training(
     if animated and by == "step":
         raise BadInput(Problem("a .gif shows one step after another, with one panel per layer", where=str(path)))
     start = PRETRAINED if run.kind == "finetune" else BEFORE
-    max_steps = MAX_FRAMES if animated else MAX_LINES if by == "layer" else MAX_PANELS
-    models = [
-        ModelCurves({curve.slot: curve for curve in curves}, f"step {step:,}", "", run.activation, start, run.id)
-        for step, curves in curves_over_training(run, max_steps).items()
-    ]
+    max_steps = MAX_LINES if by == "layer" else MAX_PANELS
+    if animated:
+        max_steps = MAX_FRAMES
+    models = []
+    for step, curves in curves_over_training(run, max_steps).items():
+        by_slot = {curve.slot: curve for curve in curves}
+        models.append(ModelCurves(by_slot, f"step {step:,}", "", run.activation, start, run.id))
     slots = chosen_slots(models, slots)
     ylim = _y_limits(models, slots)
     if animated:
@@ -100,18 +106,21 @@ def plot_distances(
     maps = measure(models, slots)
     # The layers set the scale, as the pooler's distances can be far larger.
     vmax = _largest(measure(models, _layers(slots))) or _largest(maps) or 1.0
-    heat = [HeatMap(_label(m.title), [*map(_label, m.rows)], [*map(_label, m.columns)], m.values) for m in maps]
-    title = "RMS difference on [−3, 3]" + (f" to: {initial_label(models)}" if measure is drift else "")
-    save(heat_figure(heat, title, vmax, whole_row_notes(models)), path)
+    title = "RMS difference on [−3, 3]"
+    if measure is drift:
+        title += f" to: {initial_label(models)}"
+    save(heat_figure([_with_readable_labels(heat) for heat in maps], title, vmax, whole_row_notes(models)), path)
     return maps
 
 
 def between_slots(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[HeatMap]:
     """Returns for each model the pairwise distances between those of `slots` that it has."""
-    curves = [
-        (model.label, {slot: model.slots[slot].final for slot in slots if slot in model.slots}) for model in models
-    ]
-    return [_pairwise(label, by_slot) for label, by_slot in curves if by_slot]
+    maps = []
+    for model in models:
+        curves = {slot: model.slots[slot].final for slot in slots if slot in model.slots}
+        if curves:
+            maps.append(_pairwise(model.label, curves))
+    return maps
 
 
 def between_models(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[HeatMap]:
@@ -124,17 +133,25 @@ def between_models(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[
     layers = _layers(slots)
     if any(slot not in model.slots for model in models for slot in layers):
         raise BadInput("distances between models need models of as many layers")
-    groups = ({"All layers": layers} if len(layers) > 1 else {}) | {slot: [slot] for slot in slots}
-    return [
-        _pairwise(title, {m.label: np.array([m.slots[s].final for s in group]) for m in models if group[0] in m.slots})
-        for title, group in groups.items()
-    ]
+    groups = {"All layers": layers} if len(layers) > 1 else {}
+    groups |= {slot: [slot] for slot in slots}
+    maps = []
+    for title, group in groups.items():
+        stacks = {}
+        for model in models:
+            if group[0] in model.slots:
+                stacks[model.label] = np.array([model.slots[slot].final for slot in group])
+        maps.append(_pairwise(title, stacks))
+    return maps
 
 
 def drift(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[HeatMap]:
     """Returns one map of the distances from the initial curve, by model and slot; NaN where a model lacks the slot."""
-    curves = [[model.slots.get(slot) for slot in slots] for model in models]
-    values = np.array([[distance(curve.final, curve.initial) if curve else np.nan for curve in row] for row in curves])
+    values = np.full((len(models), len(slots)), np.nan)
+    for row, model in enumerate(models):
+        for column, slot in enumerate(slots):
+            if slot in model.slots:
+                values[row, column] = distance(model.slots[slot].final, model.slots[slot].initial)
     return [HeatMap("", [model.label for model in models], slots, values)]
 
 
@@ -158,9 +175,10 @@ def _by_layer(
     for slot in slots:
         shown = [(model, colour) for model, colour in zip(models, colour_of, strict=True) if slot in model.slots]
         curves = [(model.label, colour, model.slots[slot]) for model, colour in shown]
-        inputs = {
-            c.inputs.tobytes(): Line("", colour, EDGES, c.inputs) for _, colour, c in curves if c.inputs is not None
-        }
+        inputs = {}  # equal histograms are drawn once
+        for _, colour, curve in curves:
+            if curve.inputs is not None:
+                inputs[curve.inputs.tobytes()] = Line("", colour, EDGES, curve.inputs)
         panel = _panel(panel_title(slot), curves, initial_label(models), ylim[slot])
         panels.append(replace(panel, inputs=list(inputs.values())))
     return line_figure(panels)
@@ -172,7 +190,8 @@ def _by_model(models: Sequence[ModelCurves], slots: Sequence[str], per_row: int 
     ylim = _y_limits(models, slots)[(layers or slots)[0]]
     panels = []
     for model in models:
-        curves = [(panel_title(s), colour_of.get(s, MUTED), model.slots[s]) for s in slots if s in model.slots]
+        present = [slot for slot in slots if slot in model.slots]
+        curves = [(panel_title(slot), colour_of.get(slot, MUTED), model.slots[slot]) for slot in present]
         if curves:
             panels.append(_panel(model.label, curves, initial_label(models), ylim))
     return line_figure(panels, per_row)
@@ -199,7 +218,9 @@ def _y_limits(models: Sequence[ModelCurves], slots: Sequence[str]) -> dict[str, 
 def _y_range(models: Sequence[ModelCurves], slots: Sequence[str]) -> AxisLimits:
     """Returns limits that show the curves where 99 % of the inputs fall; elsewhere, only within TYPICAL_RANGE."""
     curves = [model.slots[slot] for model in models for slot in slots if slot in model.slots]
-    values = np.concatenate([part for c in curves for part in (c.final[_input_range(c)], c.final.clip(*TYPICAL_RANGE))])
+    where_inputs_fall = [curve.final[_input_range(curve)] for curve in curves]
+    elsewhere = [curve.final.clip(*TYPICAL_RANGE) for curve in curves]
+    values = np.concatenate(where_inputs_fall + elsewhere)
     margin = 0.06 * (float(np.ptp(values)) or 1.0)
     return float(values.min()) - margin, float(values.max()) + margin
 
@@ -208,7 +229,9 @@ def _input_range(curve: SlotCurve) -> slice:
     """The points among which 99 % of the inputs fall; all where no inputs are known."""
     if curve.inputs is None or not curve.inputs.any():
         return slice(None)
-    low, high = np.searchsorted(X, np.interp((0.005, 0.995), np.cumsum(curve.inputs) / curve.inputs.sum(), EDGES[1:]))
+    cumulative = np.cumsum(curve.inputs) / curve.inputs.sum()
+    quantiles = np.interp((0.005, 0.995), cumulative, EDGES[1:])
+    low, high = np.searchsorted(X, quantiles)
     return slice(int(low), int(high) + 1)
 
 
@@ -216,11 +239,15 @@ def _layers(slots: Sequence[str]) -> list[str]:
     return [slot for slot in slots if slot.startswith(LAYER)]
 
 
+def _with_readable_labels(heat: HeatMap) -> HeatMap:
+    return HeatMap(_label(heat.title), list(map(_label, heat.rows)), list(map(_label, heat.columns)), heat.values)
+
+
 def _label(slot_or_label: str) -> str:
     return panel_title(slot_or_label) if slot_or_label.startswith(LAYER) or slot_or_label == POOLER else slot_or_label
 
 
-def _pairwise(title: str, curves: Mapping[str, Any]) -> HeatMap:
+def _pairwise(title: str, curves: Mapping[str, Array]) -> HeatMap:
     values = np.array([[distance(a, b) for b in curves.values()] for a in curves.values()])
     return HeatMap(title, list(curves), list(curves), values)
 
@@ -241,84 +268,3 @@ def _animate(figures: Sequence[Figure], path: Path) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     with replacing(path) as temporary:
         frames[0].save(temporary, "gif", save_all=True, append_images=frames[1:], duration=durations, loop=0)
-
-
-class Trajectory(NamedTuple):
-    """One coefficient of one slot of a run: its value at every step it was logged, the first before training.
-
-    `activation` is the variant's unique name. Where a slot has several sets of coefficients, a value is their mean.
-    """
-
-    activation: str
-    run: str
-    slot: str
-    coefficient: str
-    steps: list[int]
-    values: list[float]
-
-
-def trajectories(runs: Sequence[Run]) -> list[Trajectory]:
-    """Returns the runs' coefficients, in the order of variants, seeds and slots.
-
-    Raises BadInput for a run that logged none, or different ones at different steps.
-    """
-    paths: list[Trajectory] = []
-    for name, variant in named_variants(cohorts(runs)).items():
-        for run in variant.runs.values():
-            try:
-                paths += _trajectories_of(name, run)
-            except (KeyError, TypeError, ValueError) as error:
-                message = f"damaged: the coefficients of one step do not fit those of another ({error!r})"
-                raise BadInput(Problem(message, str(run.folder / "metrics.jsonl"))) from None
-    return paths
-
-
-def plot_coefficients(paths: Sequence[Trajectory], file: Path) -> None:
-    """Draws one panel per variant and slot, with one colour per coefficient and one line per seed."""
-    panels = []
-    for variant, of_variant in grouped(paths, lambda path: path.activation).items():
-        names = list(dict.fromkeys(path.coefficient for path in of_variant))
-        palette = PALETTE if len(names) <= len(PALETTE) else progress_colours(len(names))
-        for slot, of_slot in grouped(of_variant, lambda path: path.slot).items():
-            lines = []
-            for path in of_slot:
-                colour = palette[names.index(path.coefficient)]
-                lines.append(Line(path.coefficient, colour, np.array(path.steps), np.array(path.values), width=1.1))
-            panels.append(LinePanel(f"{variant}, {panel_title(slot).lower()}", "step", "value", lines))
-    save(line_figure(panels), file)
-
-
-def coefficients_table(paths: Sequence[Trajectory]) -> Table:
-    """One row per variant, slot and coefficient: its value before and after training, and the change, over seeds."""
-    rows, groups = [], grouped(paths, lambda path: (path.activation, path.slot, path.coefficient))
-    for (variant, slot, name), seeds in groups.items():
-        first, last = ([path.values[end] for path in seeds] for end in (0, -1))
-        where = {"activation": variant, "slot": slot, "coefficient": name, "seeds": len(seeds)}
-        values = {"first": mean_sd(first), "last": mean_sd(last), "moved": mean_sd(np.subtract(last, first))}
-        rows.append({**where, **values, "runs": [path.run for path in seeds]})
-    ends = join(f"{step:,}" for step in sorted({path.steps[-1] for path in paths}))
-    note = f"First: before training, or where it was logged first; last: after {ends} steps."
-    columns = [text("activation"), text("slot"), text("coefficient"), number("seeds")]
-    columns += [number(title, show=mean_and_sd(4)) for title in ("first", "last", "moved")]
-    return Table.of("coefficients", "Coefficients over training, mean ± sd over seeds", columns, rows, [note])
-
-
-def _trajectories_of(variant: str, run: Run) -> Iterator[Trajectory]:
-    rows = logged_coefficients(run)
-    slots = {slot["name"]: slot for slot in recorded_slots(run)} if run.manifest is not None else {}
-    for slot, parameters in next(iter(rows.values())).items():
-        recorded: Mapping[str, Any] = slots.get(slot, {"activation": run.info["recipe"]["model"]["activation"]})
-        several_sets = recorded["activation"].get("sharing", "layer") != "layer"  # they lie along the first axis
-        for name, first in parameters.items():
-            shape = () if isinstance(first, Mapping) else np.shape(first)[several_sets:]
-            size = shape[-1] if shape else 1
-            logged = {step: values[slot][name] for step, values in rows.items()}
-            if name in recorded.get("initial", {}):
-                logged = {0: recorded["initial"][name], **logged}
-            history = [  # a set of many coefficients is logged by its mean
-                [value["mean"]] if isinstance(value, Mapping) else np.reshape(value, (-1, size)).mean(0)
-                for value in logged.values()
-            ]
-            for index, values in enumerate(np.array(history, dtype=float).T):
-                indexed = f"{name}[{index}]" if size > 1 else name
-                yield Trajectory(variant, run.id, slot, indexed, list(logged), values.tolist())

@@ -13,7 +13,7 @@ import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import numpy as np
 from matplotlib import colormaps
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 Array = NDArray[np.float64]
 
 # Metadata that would change with the clock or the library's version, by format. None removes an entry.
-METADATA: dict[str, dict[str, Any]] = {"pdf": {"CreationDate": None}, "png": {"Software": None}, "svg": {"Date": None}}
+METADATA: dict[str, dict[str, None]] = {"pdf": {"CreationDate": None}, "png": {"Software": None}, "svg": {"Date": None}}
 # After Okabe & Ito (2008) and the muted scheme of Tol (2021), each with a contrast of 3 on white at least (WCAG 2.2).
 KNOWN_COLOURS = {
     "gelu": "#222222",
@@ -74,7 +74,8 @@ def style() -> Iterator[None]:
 
 def figure_format(path: Path, *, animated: bool = False) -> str:
     """The format that the path's suffix names. Raises BadInput for any but svg, png, pdf and, if `animated`, gif."""
-    suffix, known = path.suffix.removeprefix(".").lower(), [*METADATA, *(["gif"] if animated else [])]
+    suffix = path.suffix.removeprefix(".").lower()
+    known = [*METADATA, "gif"] if animated else list(METADATA)
     if suffix in known:
         return suffix
     problem = f"cannot draw a '.{suffix}' file" if suffix else "the file's suffix must name a format"
@@ -88,22 +89,27 @@ def save(figure: Figure, path: Path) -> None:
     """
     suffix = figure_format(path)
     path.parent.mkdir(parents=True, exist_ok=True)
+    drawn = io.BytesIO()
     # The ids in an SVG depend on its name, so that a page can hold several.
     with style(), context({"svg.hashsalt": path.stem}):
-        figure.savefig(drawn := io.BytesIO(), format=suffix, metadata=METADATA[suffix])
-    # A control character of a name would make an SVG unreadable.
-    write_bytes(path, plain(drawn.getvalue().decode()).encode() if suffix == "svg" else drawn.getvalue())
+        figure.savefig(drawn, format=suffix, metadata=METADATA[suffix])
+    content = drawn.getvalue()
+    if suffix == "svg":  # a control character of a name would make it unreadable
+        content = plain(content.decode()).encode()
+    write_bytes(path, content)
 
 
 def colours(names: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Maps each (label, activation) to a colour. An activation's shortest label gets its entry in KNOWN_COLOURS."""
     ordered = sorted(set(names), key=lambda pair: (len(pair[0]), pair))
-    first = {activation: label for label, activation in reversed(ordered)}
-    unused = itertools.cycle([KNOWN_COLOURS[name] for name in sorted(KNOWN_COLOURS, key=first.__contains__)])
-    return {
-        label: KNOWN_COLOURS[activation] if activation in KNOWN_COLOURS and first[activation] == label else next(unused)
-        for label, activation in ordered
-    }
+    shortest_label = {activation: label for label, activation in reversed(ordered)}
+    absent_first = sorted(KNOWN_COLOURS, key=lambda activation: activation in shortest_label)
+    spare = itertools.cycle([KNOWN_COLOURS[activation] for activation in absent_first])
+    colour_of = {}
+    for label, activation in ordered:
+        has_own_colour = activation in KNOWN_COLOURS and shortest_label[activation] == label
+        colour_of[label] = KNOWN_COLOURS[activation] if has_own_colour else next(spare)
+    return colour_of
 
 
 def variant_colours(variants: Iterable[tuple[str, Variant]]) -> dict[str, str]:
@@ -161,12 +167,10 @@ class HeatMap(NamedTuple):
     columns: Sequence[str]
     values: Array
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, object]:
         """JSON data, with null for NaN."""
-        return {
-            **self._asdict(),
-            "values": [[None if math.isnan(x) else x for x in row] for row in self.values.tolist()],
-        }
+        with_nulls = np.where(np.isnan(self.values), np.array(None), self.values)
+        return {**self._asdict(), "values": with_nulls.tolist()}
 
 
 def mean_line(label: str, colour: str, x: Array, seeds: Array, width: float = 1.5) -> Line:
@@ -188,10 +192,10 @@ def line_figure(panels: Sequence[LinePanel], per_row: int | None = None) -> Figu
     figure, axes = _axes(len(panels), per_row, width, height)
     for ax, panel in zip(axes, panels, strict=True):
         _draw_lines(ax, panel)
-    handles = [
-        Line2D([], [], color=MUTED if label in mixed else line.colour, lw=line.width, ls=line.style, label=label)
-        for label, line in entries.items()
-    ]
+    handles = []
+    for label, line in entries.items():
+        colour = MUTED if label in mixed else line.colour
+        handles.append(Line2D([], [], color=colour, lw=line.width, ls=line.style, label=label))
     if handles:
         figure.legend(handles=handles, loc="outside upper left", ncols=columns)
     return figure
@@ -233,7 +237,8 @@ def _draw_lines(axes: Axes, panel: LinePanel) -> None:
     for line in panel.lines:
         if line.band is not None:
             axes.fill_between(line.x, *line.band, color=line.colour, alpha=0.16, linewidth=0)
-        marker = "o" if len(line.x) <= (MAX_MARKED if panel.integer_x else 1) else None
+        max_marked = MAX_MARKED if panel.integer_x else 1  # a single point is invisible without a marker
+        marker = "o" if len(line.x) <= max_marked else None
         axes.plot(line.x, line.y, color=line.colour, linewidth=line.width, linestyle=line.style, marker=marker)
     if panel.integer_x:
         axes.xaxis.set_major_locator(MaxNLocator(nbins=6, integer=True))

@@ -16,11 +16,12 @@ from matplotlib.figure import Figure
 from actbench.analysis.aggregates import TaskScores, performance_profile
 from actbench.analysis.cohorts import Cohort, cohorts, grouped, named_variants
 from actbench.analysis.comparisons import Comparison
-from actbench.analysis.speedups import RESOURCES, Curve, LossKind, Speedup, curves_of, logged_losses, smoothed
+from actbench.analysis.speedups import RESOURCES, Axis, Curve, LossKind, Speedup, curves_of, logged_losses, smoothed
 from actbench.errors import BadInput, Problem
 from actbench.report.figures.drawing import MUTED, Line, LinePanel, line_figure, mean_line, save, style, variant_colours
 from actbench.report.numbers import scale_of, significant
 from actbench.store import Run
+from actbench.store.rows import Row
 
 MAX_AXIS_RATIO = 3.0  # an axis reaches at most this many times as far as the median interval
 SHORTEST_AXIS = {"nats": 0.002, "points": 0.2}  # so that tiny differences look tiny
@@ -33,7 +34,7 @@ UNITS = {
     "flops": ((1e18, "EFLOPs"), (1e15, "PFLOPs"), (1e12, "TFLOPs"), (1, "FLOPs")),
 }
 
-Rows = Sequence[Mapping[str, Any]]
+Rows = Sequence[Row]
 
 
 class Dot(NamedTuple):
@@ -51,11 +52,13 @@ def plot_differences(comparisons: Sequence[Comparison], colour_of: Mapping[str, 
 
     Dots are filled if the difference is significant, else hollow. Raises BadInput where there is no difference.
     """
-    panels = [group for group in grouped(comparisons, lambda c: c.cohort).values() if len(_dots(group)) > 1]
+    by_cohort = grouped(comparisons, lambda comparison: comparison.cohort)
+    panels = [group for group in by_cohort.values() if len(_dots(group)) > 1]
     if not panels:
         raise BadInput("no differences to draw")
     with style():
-        rows, longest = [len(group) for group in panels], max(len(c.variant.label) for c in comparisons)
+        rows = [len(group) for group in panels]
+        longest = max(len(comparison.variant.label) for comparison in comparisons)
         size = (4.4 + 0.07 * max(0, longest - 12), 0.5 + 0.45 * len(panels) + 0.25 * sum(rows))
         figure = Figure(figsize=size, layout="constrained")
         axes = figure.subplots(len(panels), 1, squeeze=False, gridspec_kw={"height_ratios": [n + 0.4 for n in rows]})
@@ -73,7 +76,8 @@ def _dots(comparisons: Sequence[Comparison]) -> list[Dot]:
         difference, label = comparison.difference, comparison.variant.label
         if comparison.is_baseline:
             dots.append(Dot(label, 0.0, (0.0, 0.0), True, "baseline"))
-        elif difference is not None and (mean := difference.mean) is not None:
+        elif difference is not None and difference.mean is not None:
+            mean = difference.mean
             text = significant(mean, scale.digits - 1, "+")
             dots.append(Dot(label, mean, difference.interval or (mean, mean), difference.is_significant, text))
     return sorted(dots, key=lambda dot: -scale.better * dot.mean)
@@ -84,7 +88,9 @@ def _draw_intervals(axes: Axes, comparisons: Sequence[Comparison], colour_of: Ma
     cohort, dots = comparisons[0].cohort, _dots(comparisons)
     extents = [max(map(abs, dot.interval)) for dot in dots if any(dot.interval)] or [0.0]
     shortest = SHORTEST_AXIS[scale_of(cohort.task).unit]
-    limit = 1.08 * max(shortest, *(abs(dot.mean) for dot in dots), min(max(extents), MAX_AXIS_RATIO * median(extents)))
+    farthest_dot = max(abs(dot.mean) for dot in dots)
+    farthest_bar = min(max(extents), MAX_AXIS_RATIO * median(extents))
+    limit = 1.08 * max(shortest, farthest_dot, farthest_bar)
     axes.axvline(0.0, color=MUTED, linewidth=0.9)
     for y, (label, mean, (low, high), filled, text) in enumerate(dots):
         colour, errors = colour_of[label], [[mean - low], [high - mean]]
@@ -121,8 +127,9 @@ def plot_curves(runs: Sequence[Run], path: Path) -> None:
     pre-trainings or have logged nothing.
     """
     logs = {run.id: run.metrics() for run in runs}
-    if problems := [problem for run in runs if (problem := _why_not_drawable(run, logs[run.id]))]:
-        raise BadInput(problems)
+    problems = [_why_not_drawable(run, logs[run.id]) for run in runs]
+    if any(problems):
+        raise BadInput(filter(None, problems))
     variants = named_variants(cohorts(runs))
     colour_of = variant_colours(variants.items())
     panels = []
@@ -131,9 +138,11 @@ def plot_curves(runs: Sequence[Run], path: Path) -> None:
         for name, variant in variants.items():
             of_variant = (*variant.runs.values(), *variant.repeats)
             # A mean ends with its shortest run, so unfinished runs have lines of their own.
-            if finished := [logs[run.id] for run in of_variant if run.manifest]:
+            finished = [logs[run.id] for run in of_variant if run.manifest]
+            unfinished = [run for run in of_variant if not run.manifest]
+            if finished:
                 lines += _lines(name, colour_of[name], finished, spent)
-            for run in (run for run in of_variant if not run.manifest):
+            for run in unfinished:
                 label = f"{name} (seed {run.seed}, {run.status})"
                 lines += [replace(line, style="--") for line in _lines(label, colour_of[name], [logs[run.id]], spent)]
         panels.append(_panel("", spent, sorted(lines, key=lambda line: line.label in TRAINING)))
@@ -158,7 +167,7 @@ def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: LossKind = "val
     save(line_figure(panels, len(RESOURCES)), path)
 
 
-def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, Any]:
+def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, object]:
     """The data of the page's interactive chart of a model's losses.
 
     `lines` are the activations' means over seeds, then the seeds of each; `of` is the index of the activation. For
@@ -175,13 +184,14 @@ def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, Any]:
     return {"lines": [*means, *seeds], **columns}
 
 
-def _columns(cohort: Cohort, kind: str, reduction: str) -> list[Any]:
+def _columns(cohort: Cohort, kind: LossKind, reduction: str) -> list[Any]:
     """[steps, losses, losses, ...]; null where a run logged no loss at a step."""
     curves = {run.id: logged_losses(run.metrics(), kind, "step") for run in cohort.runs}
     by_step = {id_: pd.Series(dict(zip(*curve, strict=True)), dtype=float) for id_, curve in curves.items()}
     losses = pd.DataFrame(by_step).sort_index()
     group = np.arange(len(losses)) // max(1, math.ceil(len(losses) / MAX_POINTS))
-    steps, losses = losses.index.to_series().groupby(group).max(), losses.groupby(group).agg(reduction)
+    steps = losses.index.to_series().groupby(group).max()
+    losses = losses.groupby(group).agg(reduction)
     means = [losses[[*variant.ids]].mean(axis=1, skipna=False) for variant in cohort.variants]
     seeds = [losses[id_] for variant in cohort.variants for id_ in variant.ids if len(variant.runs) > 1]
     return list(json.loads(pd.DataFrame([steps, *means, *seeds]).to_json(orient="values", double_precision=4)))
@@ -195,16 +205,17 @@ def _why_not_drawable(run: Run, rows: Rows) -> Problem | None:
     return None
 
 
-def _lines(name: str, colour: str, runs: Sequence[Rows], spent: str) -> list[Line]:
+def _lines(name: str, colour: str, runs: Sequence[Rows], spent: Axis) -> list[Line]:
     """The losses of a variant's runs, each given by its logged rows."""
-    training, validation = ([logged_losses(rows, kind, spent) for rows in runs] for kind in ("train", "validation"))
+    training = [logged_losses(rows, "train", spent) for rows in runs]
+    validation = [logged_losses(rows, "validation", spent) for rows in runs]
     averaged = [Curve(curve.spent, smoothed(curve.loss)) for curve in training]
     validated = [curve for curve in validation if len(curve.spent)]
-    return [
-        *([mean_curve(RAW, f"{colour}60", training, 0.6)] if len(runs) == 1 else []),
-        mean_curve(SMOOTHED, colour, averaged, 0.8),
-        mean_curve(name if len(runs) == 1 else f"{name} ({len(runs)} runs)", colour, validated, 1.7),
-    ]
+    label = name if len(runs) == 1 else f"{name} ({len(runs)} runs)"
+    lines = [mean_curve(SMOOTHED, colour, averaged, 0.8), mean_curve(label, colour, validated, 1.7)]
+    if len(runs) == 1:
+        lines.insert(0, mean_curve(RAW, f"{colour}60", training, 0.6))  # translucent
+    return lines
 
 
 def mean_curve(label: str, colour: str, curves: Sequence[Curve], width: float = 1.5) -> Line:
@@ -217,7 +228,8 @@ def mean_curve(label: str, colour: str, curves: Sequence[Curve], width: float = 
         grid = grid[(grid >= max(start, SKIPPED_FRACTION * end)) & (grid <= end)]
     else:  # runs that logged one loss each may have no time in common: their mean is then a point
         grid = grid.mean(keepdims=True)
-    return mean_line(label, colour, grid, np.stack([np.interp(grid, c.spent, c.loss) for c in curves]), width)
+    losses = np.stack([np.interp(grid, curve.spent, curve.loss) for curve in curves])
+    return mean_line(label, colour, grid, losses, width)
 
 
 def _panel(title: str, spent: str, lines: Sequence[Line]) -> LinePanel:

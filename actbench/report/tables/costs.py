@@ -1,26 +1,36 @@
 """What each activation cost in the runs, and how much sooner it reaches the baseline's loss."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from statistics import fmean
-from typing import Any
 
-from actbench.analysis.cohorts import Cohort, grouped, measure_of
-from actbench.analysis.comparisons import Family
+from actbench.analysis.cohorts import Cohort, Variant, grouped
+from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.labels import label
 from actbench.analysis.speedups import LossKind, Speedup, cohort_speedups
 from actbench.errors import BadInput
 from actbench.report.caveats import machine_caveats
-from actbench.report.numbers import LOSS, count, duration, fixed, join, mean_and_sd, mean_sd, plural, with_interval
+from actbench.report.numbers import (
+    LOSS,
+    MeanSd,
+    count,
+    duration,
+    fixed,
+    join,
+    mean_sd,
+    plural,
+    with_interval,
+)
 from actbench.report.tables.scores import ACTIVATION, MODEL, row_of
 from actbench.report.tables.table import Table, number, text
 from actbench.store import Run
 
 UNITS = {"tokens": "tokens", "seconds": "seconds", "flops": "FLOPs"}
 COST = (
-    "Measured during the runs, so other load on the machine affects them; actbench bench measures activations side "
-    "by side. Memory is the process's peak on a CPU, and torch's peak on a GPU. FLOPs count matrix products alone."
+    "Speed is the median over runs; memory and time are means. "
+    "They were measured during the runs, so other load on the machine affects them; actbench bench measures "
+    "activations side by side. Memory is the process's peak on a CPU, and torch's peak on a GPU. FLOPs count matrix "
+    "products alone."
 )
 BOUNDS = {  # a table gets the note if one of its cells contains the key
     "no loss logged yet": "No loss logged yet: one run of the pair had none at equal cost, so the pair is "
@@ -35,34 +45,40 @@ BOUNDS = {  # a table gets the note if one of its cells contains the key
 
 def cost_table(family: Family) -> Table:
     """A row for each activation and model: its pre-training runs' speed, memory and time, beside the baseline's."""
-    rows, keys = [], ("tokens_per_second", "peak_memory_bytes", "seconds")
+    rows = []
     for comparison in family.pretraining:
-        variant, baseline = comparison.variant, comparison.cohort.find_variant(family.baseline)
-        speed, memory, seconds = (mean_sd(variant.summary_values(key)) for key in keys)
-        rows.append(
-            {
-                **row_of(comparison),
-                "run_count": len(variant.runs),
-                "tokens_per_second": speed,
-                "speed_ratio": baseline and speed["mean"] / fmean(baseline.summary_values("tokens_per_second")),
-                "peak_memory_bytes": memory,
-                "memory_ratio": baseline and memory["mean"] / fmean(baseline.summary_values("peak_memory_bytes")),
-                "flops_per_token": float(variant.first.info["model"]["flops_per_token"]),
-                "seconds": seconds,
-            }
-        )
+        rows.append(_cost_row(comparison, comparison.cohort.find_variant(family.baseline)))
     columns = [
         MODEL,
         ACTIVATION,
         number("runs", "run_count"),
-        number("tokens/s", "tokens_per_second", mean_and_sd(0)),
+        number("tokens/s", "tokens_per_second.median", fixed(0)),
         number(f"speed × {family.baseline}", "speed_ratio", fixed(3)),
         number("peak memory (MB)", "peak_memory_bytes.mean", lambda value: fixed(0)(value / 1e6)),
         number(f"memory × {family.baseline}", "memory_ratio", fixed(3)),
         number("FLOPs per token", "flops_per_token", count),
         number("time per run", "seconds.mean", duration),
     ]
-    return Table.of("cost", "Speed and memory of pre-training, mean ± sd over runs", columns, rows, [COST])
+    return Table.of("cost", "Speed and memory of pre-training", columns, rows, [COST])
+
+
+def _cost_row(comparison: Comparison, baseline: Variant | None) -> dict[str, object]:
+    variant = comparison.variant
+    speeds = [summary["tokens_per_second"] for summary in variant.summaries]
+    return {
+        **row_of(comparison),
+        "run_count": len(variant.runs),
+        "tokens_per_second": {**mean_sd(speeds), "median": variant.tokens_per_second},
+        "speed_ratio": variant.tokens_per_second / baseline.tokens_per_second if baseline else None,
+        "peak_memory_bytes": _memory(variant),
+        "memory_ratio": _memory(variant)["mean"] / _memory(baseline)["mean"] if baseline else None,
+        "flops_per_token": float(variant.first.info["model"]["flops_per_token"]),
+        "seconds": mean_sd(summary["seconds"] for summary in variant.summaries),
+    }
+
+
+def _memory(variant: Variant) -> MeanSd:
+    return mean_sd(summary["peak_memory_bytes"] for summary in variant.summaries)
 
 
 def speedups_of_report(models: Sequence[Cohort], baseline: str) -> Table:
@@ -94,7 +110,7 @@ def speedup_table(
         number("pairs", "_pairs"),
         difference,
         number("reach its final loss", lambda row: f"{row['reached']} of {row['pairs']}"),
-        number(f"speed-up over {baseline} [95 %]", "speedup", _ratio),
+        number(f"speed-up over {baseline} [95 %]", "_ratio"),
     ]
     notes = [
         f"By {loss}, paired by seed. Equal cost: the most that both runs of a pair spent. Speed-up: what {baseline} "
@@ -105,37 +121,46 @@ def speedup_table(
         *_left_out(runs, speedups),
     ]
     table = Table.of("speedups", f"Speed-ups beside {baseline}", columns, map(_speedup_row, speedups), notes)
-    cells = " ".join(cell for row in table.rows for cell in row.cells[4:])
-    return replace(table, notes=(*notes, *(note for words, note in BOUNDS.items() if words in cells)))
+    first_result = columns.index(difference)  # the cells before it hold the user's names
+    cells = " ".join(cell for row in table.rows for cell in row.cells[first_result:])
+    notes += [note for words, note in BOUNDS.items() if words in cells]
+    return replace(table, notes=tuple(notes))
 
 
 def _left_out(runs: Sequence[Run], speedups: Sequence[Speedup]) -> Iterator[str]:
-    paired = {v.runs[seed, 0].id for each in speedups for v in (each.variant, each.baseline) for seed in each.crossings}
-    others = [run for run in runs if measure_of(run) == "pretrain" and run.id not in paired]
+    paired = set()
+    for speedup in speedups:
+        for seed in speedup.crossings:
+            paired |= {speedup.variant.runs[seed, 0].id, speedup.baseline.runs[seed, 0].id}
+    others = [run for run in runs if run.measure == "pretrain" and run.id not in paired]
     for status, group in grouped(others, lambda run: run.status).items():
         names = Counter(f"{run.recipe.name} {label(run)}" for run in group)
         why = "not in a pair (other settings or seeds, or a newer run)" if status == "finished" else status
         yield f"Left out, {why}: {join(f'{name} ({n})' for name, n in names.items())}."
 
 
-def _ratio(speedup: Mapping[str, Any]) -> str:
-    if speedup["at_most"] is not None:
-        return f"at most {speedup['at_most']:.3f}"
-    if speedup["at_least"] is not None:
-        return f"at least {speedup['at_least']:.3f}"
-    return "unbounded" if speedup["ratio"] is None else with_interval(speedup["ratio"], speedup["interval_95"], 3)
+def _ratio(speedup: Speedup) -> str:
+    if speedup.at_most is not None:
+        return f"at most {speedup.at_most:.3f}"
+    if speedup.at_least is not None:
+        return f"at least {speedup.at_least:.3f}"
+    return "unbounded" if speedup.ratio is None else with_interval(speedup.ratio, speedup.interval, 3)
 
 
-def _speedup_row(speedup: Speedup) -> dict[str, Any]:
+def _speedup_row(speedup: Speedup) -> dict[str, object]:
     pairs, difference = len(speedup.crossings), speedup.difference
     shown = with_interval(difference.mean, difference.interval_95, LOSS.digits, "+")
-    if too_early := pairs - difference.pairs:
-        caution = difference.caution if difference.pairs and difference.caution != speedup.caution else ""
-        remarks = [f"no loss logged yet in {too_early} of {plural(pairs, 'pair')}", caution]
-        shown += f" ({', '.join(filter(None, remarks))})"
+    if difference.pairs < pairs:
+        remark = f"no loss logged yet in {pairs - difference.pairs} of {plural(pairs, 'pair')}"
+        if difference.pairs and difference.caution not in ("", speedup.caution):
+            remark += f", {difference.caution}"
+        shown += f" ({remark})"
 
     def spent(exact: bool) -> dict[str, float | None]:
-        return {str(seed): at.spent if at and at.exact == exact else None for seed, at in speedup.crossings.items()}
+        by_seed = {}
+        for seed, crossing in speedup.crossings.items():
+            by_seed[str(seed)] = crossing.spent if crossing and crossing.exact == exact else None
+        return by_seed
 
     return {
         "model": speedup.cohort.name,
@@ -157,4 +182,5 @@ def _speedup_row(speedup: Speedup) -> dict[str, Any]:
         "runs": (*speedup.variant.ids, *speedup.baseline.ids),
         "_pairs": f"{pairs} ({speedup.caution})" if speedup.caution else str(pairs),
         "_difference": shown,
+        "_ratio": _ratio(speedup),
     }

@@ -1,8 +1,7 @@
 """The tables of differences to the baseline: intervals, tests, aggregates over tasks, and the seeds needed."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
-from typing import Any
 
 from actbench.analysis import aggregates
 from actbench.analysis.comparisons import Comparison, Family, compare_finetuning_seeds
@@ -19,6 +18,7 @@ from actbench.report.numbers import (
     with_interval,
 )
 from actbench.report.tables import scores as score_tables
+from actbench.report.tables.grids import grid_table
 from actbench.report.tables.scores import ACTIVATION, MEAN_SCORE, MODEL, TASK, row_of, task_name
 from actbench.report.tables.table import Column, Table, estimate, number, text
 
@@ -45,15 +45,18 @@ OVER_TASKS = (
 
 def result_tables(family: Family, difference: float | None = None, power: float = 0.8) -> list[Table]:
     """All non-empty result tables, each followed by its details. `difference` and `power` go to `seeds_table`."""
-    of_kinds = [table for _, of_kind in tables_by_kind(family, difference, power) for table in of_kind]
-    return [table for table in (*of_kinds, stated_differences(family)) if table.rows]
+    tables = []
+    for _, of_kind in tables_by_kind(family, difference, power):
+        tables += of_kind
+    tables.append(stated_differences(family))
+    return [table for table in tables if table.rows]
 
 
 def tables_by_kind(
     family: Family, difference: float | None = None, power: float = 0.8
 ) -> Iterator[tuple[Sequence[Comparison], list[Table]]]:
     """Yields the comparisons and tables of each kind of result, pre-training first. Tables may have no rows."""
-    of_finetuning = [one_pretraining_table(family), score_tables.grid_table(family), tasks_table(family)]
+    of_finetuning = [one_pretraining_table(family), grid_table(family), tasks_table(family)]
     for comparisons, results, others in (
         (family.pretraining, score_tables.pretraining_table(family), [score_tables.validation_sets_table(family)]),
         (family.finetuning, score_tables.finetuning_table(family), of_finetuning),
@@ -71,26 +74,26 @@ def differences_table(family: Family, comparisons: Sequence[Comparison], results
     result = {"pretraining": "validation loss", "evaluation": "loss"}.get(results.name, "score")
     better = ", in points; above zero is better" if result == "score" else "; below zero is better"
     title = f"{results.title.partition(':')[0]}: paired difference of {result} to {family.baseline}{better}"
-    rows = [{**row_of(c), "difference": asdict(c.difference)} for c in comparisons if c.difference]
-    return _differences(f"{results.name}-differences", title, columns, rows)
+    compared = [comparison for comparison in comparisons if comparison.difference]
+    return _differences(f"{results.name}-differences", title, columns, map(_difference_row, compared), compared)
 
 
 def stated_differences(family: Family) -> Table:
     """A row for each model, task and text of the comparisons that a study states, or a row saying why not."""
-    rows = []
+    rows: list[dict[str, object]] = []
+    compared: list[Comparison] = []
     for stated, comparisons in family.stated:
-        rows += [
-            {**row_of(c), "difference": asdict(c.difference), "against": c.partner.label}
-            for c in comparisons
-            if c.difference and c.partner
-        ] or [{**stated.model_dump(), "difference": None}]
+        compared += comparisons
+        rows += map(_difference_row, comparisons)
+        if not comparisons:
+            rows.append({**stated.model_dump(), "difference": None, "_pairs": NOT_FOUND})
     title = "Stated comparisons: paired differences; below zero is better for a loss (nats), above for a score (points)"
     columns = [
         text("model"),
-        text("of", lambda row: row.get("_task") or row.get("text") or ("model" in row and "pre-training") or None),
+        text("of", "_of"),
         text("difference", lambda row: f"{row['activation']} − {row['against']}"),
     ]
-    return _differences("stated-differences", title, columns, rows)
+    return _differences("stated-differences", title, columns, rows, compared)
 
 
 def one_pretraining_table(family: Family) -> Table:
@@ -100,17 +103,21 @@ def one_pretraining_table(family: Family) -> Table:
     means = aggregates.over_tasks([comparison for comparison in tuned if not comparison.stated], aggregate=dict)
     baselines = {mean.model: mean.label for mean in means if mean.baseline is None}
 
-    def untested(against: str | None, value: Spread, difference: Difference | None) -> dict[str, Any]:
+    def untested(against: str | None, value: Spread, difference: Difference | None) -> dict[str, object]:
         keys = ("mean", "sd", "interval_95", "pairs", "dropped")
         return {
             "against": against if difference else None,
             "score_percent": {"mean": value.mean, "sd": value.sd, "finetuning_seeds": value.seeds},
             "difference": difference and {key: getattr(difference, key) for key in keys},
+            "_pairs": difference and _format_pairs(difference, "" if difference.interval_95 else "no interval"),
         }
 
-    rows = [row_of(c) | untested(c.partner.label if c.partner else None, c.value, c.difference) for c in comparisons]
+    rows = []
+    for comparison in comparisons:
+        against = comparison.partner.label if comparison.partner else None
+        rows.append(row_of(comparison) | untested(against, comparison.value, comparison.difference))
     for mean in means:
-        row = {"model": mean.model, "tasks": mean.tasks, "activation": mean.label, "runs": mean.runs}
+        row: dict[str, object] = {"model": mean.model, "tasks": mean.tasks, "activation": mean.label, "runs": mean.runs}
         row |= untested(baselines.get(mean.model), mean.mean, mean.mean_difference)
         rows.append({**row, "_task": f"mean of {len(mean.tasks)}"})
     columns = [
@@ -121,7 +128,7 @@ def one_pretraining_table(family: Family) -> Table:
         number("fine-tuning seeds", "score_percent.finetuning_seeds"),
         MEAN_SCORE,
         estimate("Δ [95 %]", "difference", "mean", SCORE.digits, "+"),
-        text("pairs", "difference", _format_pairs),
+        text("pairs", "_pairs"),
     ]
     title = "One pre-trained model each: score in percent, mean ± sd over fine-tuning seeds; higher is better"
     notes = [ONE_PRETRAINING, *_task_notes(tuned, means), *_missing(tuned, means)]
@@ -131,7 +138,8 @@ def one_pretraining_table(family: Family) -> Table:
 def tasks_table(family: Family, *, zero_shot: bool = False) -> Table:
     """A row for each activation and model with several tasks: interquartile mean, P of improvement, mean."""
     comparisons = family.zero_shot if zero_shot else family.finetuning
-    variants, rows = aggregates.over_tasks(comparisons), []
+    variants = aggregates.over_tasks(comparisons)
+    rows = []
     for variant in variants:
         scores, baseline, mean = variant.scores, variant.baseline, variant.mean_difference
         iqm_difference = improvement = None
@@ -186,23 +194,19 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
             continue
         sd, pairs = measured.sd, measured.pairs
         target = abs(measured.mean) if difference is None else difference
-        detectable = minimum_detectable(sd, pairs, power) if pairs >= ENOUGH_PAIRS else None
-        seeds = seeds_needed(target, sd, pairs, power) if pairs >= MIN_PAIRS_TO_PLAN else None
-        rows.append(
-            {
-                **row_of(comparison),
-                "pairs": pairs,
-                "sd": sd,
-                "power": power,
-                "visible": detectable and dict(zip(("difference", "low", "high"), detectable, strict=True)),
-                "seeds_needed": seeds
-                and {"difference": target, **dict(zip(("seeds", "low", "high"), seeds, strict=True))},
-            }
-        )
+        row = {**row_of(comparison), "pairs": pairs, "sd": sd, "power": power, "visible": None, "seeds_needed": None}
+        if pairs >= ENOUGH_PAIRS:
+            detectable, smallest, largest = minimum_detectable(sd, pairs, power)
+            row["visible"] = {"difference": detectable, "low": smallest, "high": largest}
+        if pairs >= MIN_PAIRS_TO_PLAN:
+            seeds, fewest, most = seeds_needed(target, sd, pairs, power)
+            row["seeds_needed"] = {"difference": target, "seeds": seeds, "low": fewest, "high": most}
+        rows.append(row)
     scale = scale_of(comparisons[0].cohort.task if comparisons else None)
 
     def detectable_range(detectable: Mapping[str, float]) -> str:
-        return "{} [{} to {}]".format(*map(fixed(digits_for(detectable.values(), scale.digits)), detectable.values()))
+        show = fixed(digits_for(detectable.values(), scale.digits))
+        return f"{show(detectable['difference'])} [{show(detectable['low'])} to {show(detectable['high'])}]"
 
     target_name = "the measured one" if difference is None else f"{difference:g}"
     columns = [
@@ -227,77 +231,105 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
 
 def _format_seeds(needed: Mapping[str, int | None]) -> str:
     """Formats the seeds needed with their 95 % interval, as in "34 [14 to 262]". None means above MAX_SEEDS."""
-    seeds, low, high = (
-        f"> {MAX_SEEDS:,}" if needed[key] is None else f"{needed[key]:,}" for key in ("seeds", "low", "high")
-    )
-    return low if needed["low"] is None else f"{seeds} [{low} to {high}]"
+
+    def show(seeds: int | None) -> str:
+        return f"> {MAX_SEEDS:,}" if seeds is None else f"{seeds:,}"
+
+    if needed["low"] is None:
+        return show(None)
+    return f"{show(needed['seeds'])} [{show(needed['low'])} to {show(needed['high'])}]"
 
 
 def _name_columns(comparisons: Sequence[Comparison]) -> list[Column]:
     """The columns that identify comparisons of one kind."""
-    on_task, on_text = (any(getattr(c.cohort, key) is not None for c in comparisons) for key in ("task", "text"))
-    return [MODEL, *([TASK] if on_task else []), *([text("text")] if on_text else []), ACTIVATION]
+    columns = [MODEL]
+    if any(comparison.cohort.task is not None for comparison in comparisons):
+        columns.append(TASK)
+    if any(comparison.cohort.text is not None for comparison in comparisons):
+        columns.append(text("text"))
+    return [*columns, ACTIVATION]
 
 
-def _format_pairs(difference: Mapping[str, Any]) -> str:
+def _format_pairs(difference: Difference, caution: str) -> str:
     """Formats the number of pairs, as in "6" or "3 (too few seeds, 1 dropped)"."""
-    caution = difference.get("caution", "" if difference["interval_95"] else "no interval")
-    dropped = f"{difference['dropped']} dropped" if difference["dropped"] else ""
-    remarks = ", ".join(filter(None, (caution, dropped)))
-    return f"{difference['pairs']} ({remarks})" if remarks else str(difference["pairs"])
+    remarks = [caution] if caution else []
+    if difference.dropped:
+        remarks.append(f"{difference.dropped} dropped")
+    return f"{difference.pairs} ({', '.join(remarks)})" if remarks else str(difference.pairs)
 
 
-def _differences(name: str, title: str, names: Sequence[Column], rows: Sequence[Mapping[str, Any]]) -> Table:
+def _difference_row(comparison: Comparison) -> dict[str, object]:
+    """The row of a comparison that has a partner."""
+    difference, partner, cohort = comparison.difference, comparison.partner, comparison.cohort
+    assert difference is not None and partner is not None
+    digits = scale_of(cohort.task).digits
+    row = {**row_of(comparison), "difference": asdict(difference)}
+    if comparison.stated:
+        row["against"] = partner.label
+    row["_of"] = _subject(comparison) or "pre-training"
+    row["_change"] = with_interval(difference.mean, difference.interval, digits, "+")
+    row["_pairs"] = _format_pairs(difference, difference.caution)
+    if difference.bootstrap_interval_95 is not None:
+        row["_bootstrap"] = interval(difference.bootstrap_interval_95, digits)
+    if difference.holm_p is not None:
+        row["_holm"] = f"{p_value(difference.holm_p)} ({difference.tests})"
+    if difference.permutation_p is not None and difference.least_permutation_p is not None:
+        row["_permutation"] = f"{p_value(difference.permutation_p)} ({p_value(difference.least_permutation_p)})"
+    return row
+
+
+def _subject(comparison: Comparison) -> str | None:
+    """The task or the text; None for pre-training."""
+    return task_name(comparison) if comparison.cohort.task else comparison.cohort.text
+
+
+def _differences(
+    name: str, title: str, names: Sequence[Column], rows: Iterable[Mapping[str, object]], compared: Sequence[Comparison]
+) -> Table:
     """A table of differences; its notes say where the bootstrap disagrees, and how many runs have no partner."""
-    compared = [(row, row["difference"]) for row in rows if row["difference"]]
-    resampled = any(difference["bootstrap_interval_95"] for _, difference in compared)
-
-    def change(row: Mapping[str, Any]) -> str | None:
-        difference, digits = row["difference"], scale_of(row.get("task")).digits
-        return difference and with_interval(difference["mean"], difference["interval"], digits, "+")
-
-    def bootstrap(row: Mapping[str, Any]) -> str | None:
-        ends = row["difference"] and row["difference"]["bootstrap_interval_95"]
-        return ends and interval(ends, scale_of(row.get("task")).digits)
-
-    def holm(difference: Mapping[str, Any]) -> str:
-        p = difference["holm_p"]
-        return "–" if p is None else f"{p_value(p)} ({difference['tests']})"
-
-    def permutation(difference: Mapping[str, Any]) -> str:
-        p = difference["permutation_p"]
-        return "–" if p is None else f"{p_value(p)} ({p_value(difference['least_permutation_p'])})"
-
-    columns = [
-        *names,
-        number("Δ [95 %]", change),
-        *([number("bootstrap [95 %]", bootstrap)] if resampled else []),
+    differences = [comparison.difference for comparison in compared if comparison.difference]
+    columns = [*names, number("Δ [95 %]", "_change")]
+    notes = [HOLM, D_Z]
+    if any(difference.bootstrap_interval_95 for difference in differences):
+        columns.append(number("bootstrap [95 %]", "_bootstrap"))
+        notes.append(BOOTSTRAP)
+    columns += [
         estimate("d_z [95 %]", "difference", "d_z", 2, "+", interval="d_z_interval_95"),
         number("p", "difference.p_value", p_value),
-        number("p, Holm (of)", "difference", holm),
-        number("permutation p (least)", "difference", permutation),
-        text("pairs", lambda row: _format_pairs(row["difference"]) if row["difference"] else NOT_FOUND),
+        number("p, Holm (of)", "_holm"),
+        number("permutation p (least)", "_permutation"),
+        text("pairs", "_pairs"),
     ]
-    notes = [HOLM, D_Z, *([BOOTSTRAP] if resampled else [])]
-    for row, difference in compared:
-        t, studentised = difference["interval_95"], difference["bootstrap_interval_95"]
-        if studentised and (t[0] <= 0 <= t[1]) != (studentised[0] <= 0 <= studentised[1]):
-            where = ", ".join(row[key] for key in ("model", "_task", "text", "activation") if key in row)
-            against = f" against {row['against']}" if "against" in row else ""
-            notes.append(
-                f"{where}{against}: skewed? The studentised bootstrap, {bootstrap(row)}, disagrees on including zero."
-            )
-    if dropped := sum(difference["dropped"] for _, difference in compared):
+    notes += filter(None, map(_skew_note, compared))
+    dropped = sum(difference.dropped for difference in differences)
+    if dropped:
         notes.append(f"{plural(dropped, 'run')} without a partner of the same seed left out of a difference.")
     return Table.of(name, title, columns, rows, notes, detail=True)
+
+
+def _skew_note(comparison: Comparison) -> str:
+    """Returns a note if only one of the t-interval and the bootstrap interval includes zero; otherwise ""."""
+    difference, cohort = comparison.difference, comparison.cohort
+    if difference is None or difference.interval_95 is None or difference.bootstrap_interval_95 is None:
+        return ""
+    t, studentised = difference.interval_95, difference.bootstrap_interval_95
+    if (t[0] <= 0 <= t[1]) == (studentised[0] <= 0 <= studentised[1]):
+        return ""
+    where = ", ".join(filter(None, (cohort.name, _subject(comparison), comparison.variant.label)))
+    if comparison.stated and comparison.partner:
+        where += f" against {comparison.partner.label}"
+    ends = interval(studentised, scale_of(cohort.task).digits)
+    return f"{where}: skewed? The studentised bootstrap, {ends}, disagrees on including zero."
 
 
 def _task_notes(comparisons: Sequence[Comparison], variants: Sequence[aggregates.TaskScores]) -> list[str]:
     """For every model, its tasks and the score that represents each task."""
     notes = []
     for model in dict.fromkeys(variant.model for variant in variants):
-        by_task = {str(c.cohort.task): c for c in comparisons if c.cohort.name == model}
-        sets = {task: list(comparison.variant.first.summary["scores"]) for task, comparison in by_task.items()}
+        by_task = {
+            str(comparison.cohort.task): comparison for comparison in comparisons if comparison.cohort.name == model
+        }
+        sets = {task: list(comparison.variant.first.scores) for task, comparison in by_task.items()}
         notes.append(f"{model}: over {', '.join(map(task_name, by_task.values()))}. {aggregates.how_counted(sets)}")
     return notes
 
@@ -305,7 +337,8 @@ def _task_notes(comparisons: Sequence[Comparison], variants: Sequence[aggregates
 def _missing(comparisons: Sequence[Comparison], variants: Sequence[aggregates.TaskScores]) -> list[str]:
     """Names the variants that have no seed with all tasks."""
     models = {variant.model for variant in variants}
-    missing = {(c.cohort.name, c.variant.label) for c in comparisons if c.cohort.name in models}
+    of_models = [comparison for comparison in comparisons if comparison.cohort.name in models]
+    missing = {(comparison.cohort.name, comparison.variant.label) for comparison in of_models}
     missing -= {(variant.model, variant.label) for variant in variants}
     names = ", ".join(f"{model} {label}" for model, label in sorted(missing))
     return [f"Left out, without a seed that was run on all tasks: {names}."] if missing else []

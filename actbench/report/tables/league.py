@@ -1,7 +1,7 @@
 """The league table: many activations compared with the baseline, grouped by the test's verdict."""
 
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import TypedDict
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
@@ -19,19 +19,25 @@ NOTES = (
     "Within a group the names are in alphabetical order: each is tested against the baseline, not against the others.",
     "Tokens, seconds: the cost of reaching the baseline's final loss, in percent of the baseline's cost. If that "
     "is not known for every seed, the cell shows how many seeds reached it.",
-    "Speed and seconds are those of each activation's fastest run, since other load on the machine only slows a run.",
+    "Speed is the median over an activation's runs. Seconds are estimated from it and the tokens.",
 )
+
+
+class Tokens(TypedDict):
+    """The tokens that reach the baseline's final loss, in percent of the baseline's, and how many pairs reach it."""
+
+    percent: float | None
+    reached: int
+    pairs: int
 
 
 def league_table(family: Family, keys: Sequence[str]) -> Table:
     """A row for each activation of every model that has many. `keys` are the grid-searched recipe keys."""
     models = grouped(family.pretraining, lambda comparison: comparison.cohort.name).values()
-    rows = [
-        row
-        for comparisons in models
-        if len(comparisons) >= MIN_ACTIVATIONS and comparisons[0].is_baseline
-        for row in sorted(_rows(comparisons, family.baseline, keys), key=lambda row: GROUPS.index(row["group"]))
-    ]
+    rows: list[dict[str, object]] = []
+    for comparisons in models:
+        if len(comparisons) >= MIN_ACTIVATIONS and comparisons[0].is_baseline:
+            rows += _rows(comparisons, family.baseline, keys)
     columns = [
         MODEL,
         text("group"),
@@ -39,39 +45,49 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
         estimate("Δ loss [95 %]", "difference", "mean", 3, "+", interval="interval"),
         number("p, Holm", "difference.holm_p", p_value),
         *(number(key, f"_recipe.{key}") for key in keys),
-        number(f"best speed × {family.baseline}", "speed_ratio", fixed(2)),
+        number(f"speed × {family.baseline}", "speed_ratio", fixed(2)),
         number("tokens", show=_cost),
         number("seconds, estimated", "seconds_percent", "{:.0f} %".format),
     ]
     cohorts = (comparisons[0].cohort for comparisons in models)
-    missing = [f"{c.name}: no finished run of {join(sorted(c.unfinished))}." for c in cohorts if c.unfinished]
+    missing = []
+    for cohort in cohorts:
+        if cohort.unfinished:
+            missing.append(f"{cohort.name}: no finished run of {join(sorted(cohort.unfinished))}.")
     title = f"League: validation loss and cost beside {family.baseline}"
     return Table.of("league", title, columns, rows, [*NOTES, *missing])
 
 
-def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str]) -> Iterator[dict[str, Any]]:
-    """The rows of one model, whose baseline comes first."""
+def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str]) -> Iterator[dict[str, object]]:
+    """The rows of one model, by group. Its first comparison is the baseline's."""
     try:
         speedups = token_speedups(comparisons[0].cohort, baseline)
     except BadInput:  # a damaged log, which the table of speed-ups names
         speedups = {}
-    baseline_speed = max(comparisons[0].variant.summary_values("tokens_per_second"))
-    for comparison in comparisons:
+    baseline_speed = comparisons[0].variant.tokens_per_second
+    for comparison in sorted(comparisons, key=lambda comparison: GROUPS.index(_group(comparison))):
         variant, difference = comparison.variant, comparison.difference
-        speed, speedup = max(variant.summary_values("tokens_per_second")) / baseline_speed, speedups.get(variant)
+        speed = variant.tokens_per_second / baseline_speed
+        speedup = speedups.get(variant)
         percent = 100 / speedup.ratio if speedup and speedup.ratio else None
         yield {
             **row_of(comparison),
-            "group": difference.loss_verdict if difference else "baseline",
+            "group": _group(comparison),
             "validation_loss": comparison.value.mean,
             "difference": difference and {key: getattr(difference, key) for key in EXPORTED},
             "chosen": {key: value_at(variant.first.info["recipe"], key) for key in keys},
             "speed_ratio": speed,
-            "tokens": speedup and {"percent": percent, "reached": speedup.reached, "pairs": len(speedup.crossings)},
-            "seconds_percent": percent and percent / speed,
+            "tokens": Tokens(percent=percent, reached=speedup.reached, pairs=len(speedup.crossings))
+            if speedup
+            else None,
+            "seconds_percent": percent / speed if percent else None,
             "_recipe": variant.first.info["recipe"],
         }
 
 
-def _cost(tokens: dict[str, Any]) -> str:
+def _group(comparison: Comparison) -> str:
+    return comparison.difference.loss_verdict if comparison.difference else "baseline"
+
+
+def _cost(tokens: Tokens) -> str:
     return f"{tokens['percent']:.0f} %" if tokens["percent"] else f"{tokens['reached']} of {tokens['pairs']} seeds"

@@ -1,19 +1,17 @@
 """The tables of each activation's losses and scores. differences.py has their differences and tests."""
 
-import math
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict
 from statistics import fmean
-from typing import Any
 
-from actbench.analysis.cohorts import Cohort, cohorts, grouped, measure_of
+from actbench.analysis.cohorts import Cohort, Variant
 from actbench.analysis.comparisons import Comparison, Family, results
+from actbench.analysis.grids import tuning_mode
 from actbench.analysis.statistics import spread
 from actbench.config.finetuning import FULL
-from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural, value_range
-from actbench.report.tables.table import Column, Table, number, text, value_at
-from actbench.store import Run
+from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural
+from actbench.report.tables.table import Column, Table, number, text
+from actbench.store.schema import Measure, SetLoss
 
 MODEL, TASK, ACTIVATION = text("model"), text("task", "_task"), text("activation")
 MEAN_LOSS, PERPLEXITY = number("loss", show=mean_and_sd(LOSS.digits)), number("perplexity", show=fixed(2))
@@ -25,10 +23,10 @@ ZERO_SHOT = (
 )
 
 
-def row_of(comparison: Comparison) -> dict[str, Any]:
+def row_of(comparison: Comparison) -> dict[str, object]:
     """Starts a comparison's row: model, task or text if there is one, activation and runs."""
     cohort, variant = comparison.cohort, comparison.variant
-    row: dict[str, Any] = {"model": cohort.name}
+    row: dict[str, object] = {"model": cohort.name}
     if cohort.task is not None:
         row |= {"task": cohort.task, "_task": task_name(comparison)}
     if cohort.text is not None:
@@ -50,8 +48,9 @@ def unigram_notes(compared: Iterable[Cohort]) -> list[str]:
     """The unigram loss as a yardstick: a sentence for each pre-trained model whose runs recorded it."""
     notes = []
     for cohort in compared:
-        unigram = next((run.summary["unigram_loss"] for run in cohort.runs if "unigram_loss" in run.summary), None)
-        if cohort.measure == "pretrain" and unigram is not None:
+        recorded = [run.summary["unigram_loss"] for run in cohort.runs if "unigram_loss" in run.summary]
+        if cohort.measure == "pretrain" and recorded:
+            unigram = recorded[0]
             best = min(fmean(results(variant).values()) for variant in cohort.variants)
             reached = f"the best activation reaches {best:.2f}" if best < unigram else "no activation does better yet"
             notes.append(f"{cohort.name}: a unigram model has a loss of {unigram:.2f} nats; {reached}.")
@@ -63,6 +62,7 @@ def pretraining_table(family: Family) -> Table:
     rows = []
     for comparison in family.pretraining:
         model = comparison.variant.first.info["model"]
+        perplexities = [summary["validation_perplexity"] for summary in comparison.variant.summaries]
         rows.append(
             {
                 **row_of(comparison),
@@ -70,7 +70,7 @@ def pretraining_table(family: Family) -> Table:
                 "active_parameters": model.get("active_parameters", model["parameters"]),
                 "parameters_ratio_to_gelu": model["parameters_ratio_to_gelu"],
                 "validation_loss": asdict(comparison.value),
-                "validation_perplexity": _mean(comparison.variant.summary_values("validation_perplexity")),
+                "validation_perplexity": fmean(perplexities),
             }
         )
     sparse = any(row["active_parameters"] != row["parameters"] for row in rows)
@@ -85,46 +85,10 @@ def pretraining_table(family: Family) -> Table:
         number("perplexity", "validation_perplexity", PERPLEXITY.show),
     ]
     notes = unigram_notes(family.cohorts)
-    notes += ["Active: the parameters that take part in the prediction of a token."] if sparse else []
+    if sparse:
+        notes.append("Active: the parameters that take part in the prediction of a token.")
     title = "Pre-training: loss on held-out text, mean ± sd over seeds; lower is better"
     return Table.of("pretraining", title, columns, rows, [*notes, *_omissions(family, "pretrain")])
-
-
-def recipe_grid_table(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> Table:
-    """A row for each grid search over recipe `keys`, listing its finished or diverged trials, the best first."""
-
-    def loss(run: Run) -> float | None:
-        return run.summary["validation_loss"] if run.manifest else None
-
-    def show(point: Mapping[str, Any]) -> str:
-        result = "diverged" if point["validation_loss"] is None else fixed(LOSS.digits)(point["validation_loss"])
-        return f"{' '.join(str(point[key]) for key in keys)}: {result}"
-
-    ranked = [sorted(trials, key=lambda run: (loss(run) is None, loss(run))) for trials in grids]
-    by_best = {trials[0]: trials for trials in ranked}
-    rows, edges = [], []
-    for cohort in cohorts(by_best, keys):
-        for variant in cohort.variants:
-            points = [
-                {
-                    **{key: value_at(run.info["recipe"], key) for key in keys},
-                    "validation_loss": loss(run),
-                    "run": run.id,
-                }
-                for run in by_best[variant.first]
-            ]
-            runs = [point["run"] for point in points]
-            rows.append({"model": cohort.name, "activation": variant.label, "points": points, "runs": runs})
-            for key in keys:
-                values = sorted({point[key] for point in points if isinstance(point[key], int | float)})
-                if len(values) > 2 and points[0][key] in (values[0], values[-1]):
-                    edges.append(variant.label)
-    notes = ["The first value was chosen. These runs use a separate seed and are not part of any comparison."]
-    if edges:
-        notes.append(f"The best of {join(dict.fromkeys(edges))} is at the end of the grid: a wider grid may do better.")
-    tried = text(f"{' '.join(keys)}: validation loss", "points", lambda points: ", ".join(map(show, points)))
-    title = f"Values of {', '.join(keys)} tried for each activation, and the loss on held-out text"
-    return Table.of("tried", title, [MODEL, ACTIVATION, tried], rows, notes, detail=True)
 
 
 def validation_sets_table(family: Family) -> Table:
@@ -132,13 +96,14 @@ def validation_sets_table(family: Family) -> Table:
     rows = []
     for comparison in family.pretraining:
         for name, measured in _validation_sets(comparison).items():
-            finite = None not in [values["loss"] for values in measured]
+            losses = [values["loss"] for values in measured if values["loss"] is not None]
+            are_finite = len(losses) == len(measured)
             rows.append(
                 {
                     **row_of(comparison),
                     "set": name,
-                    "loss": asdict(spread(values["loss"] for values in measured)) if finite else None,
-                    "perplexity": fmean(values["perplexity"] for values in measured) if finite else None,
+                    "loss": asdict(spread(losses)) if are_finite else None,
+                    "perplexity": _mean([values["perplexity"] for values in measured]),
                     "_seeds": len(measured),
                 }
             )
@@ -155,16 +120,17 @@ def finetuning_table(family: Family) -> Table:
         rows.append(
             {
                 **_scores(comparison),
-                "stand_in": bool(run.info["task"]["stand_in"]),
+                "stand_in": run.info["task"]["stand_in"],
                 "train_examples": run.summary["train_examples"],
                 "trained_parameters": run.summary.get("trained_parameters"),  # None in runs of older versions
             }
         )
-        if run.info["finetune"].get("tune", FULL) != FULL:
+        if tuning_mode(run) != FULL:
             trained.add((comparison.variant.label, count(run.summary["trained_parameters_without_head"])))
     if family.chosen:
-        how = "chosen on the selection set where several were tried"
-        how = how if family.searched else "as given for each activation and mode"
+        how = "as given for each activation and mode"
+        if family.searched:
+            how = "chosen on the selection set where several were tried"
         notes.append(f"{join(family.chosen)}: {how}, see the table of settings.")
     if trained:
         counts = ", ".join(f"{label} {number}" for label, number in sorted(trained))
@@ -172,41 +138,6 @@ def finetuning_table(family: Family) -> Table:
     title = "Fine-tuning: headline score in percent, mean ± sd over pre-training seeds; higher is better"
     columns = _score_columns(number("examples", "train_examples", fixed(0)))
     return Table.of("finetuning", title, columns, rows, [*notes, *_omissions(family, "finetune")])
-
-
-def grid_table(family: Family) -> Table:
-    """A row for each activation, model and task with a grid of settings: how many points, the best, and its score."""
-    rows = []
-    for comparison in family.finetuning:
-        choices = comparison.variant.choices
-        if not choices:
-            continue
-        points = sorted({choice.points for choice in choices.values()})
-        settings = Counter(choice.chosen.words for choice in choices.values() if choice.chosen.words)
-        selection = fmean(choice.chosen.selection for choice in choices.values())
-        rows.append(
-            {
-                **row_of(comparison),
-                "points": points[-1],
-                "selection_percent": 100 * selection if math.isfinite(selection) else None,
-                "by_pretraining_seed": {str(seed): choice.facts() for seed, choice in choices.items()},
-                "_points": value_range(points),
-                "_settings": ", ".join(f"{words} ({times})" for words, times in settings.most_common()) or None,
-            }
-        )
-    title, notes = "Fine-tuning: settings given to each activation and mode", ["Nothing was chosen among them."]
-    if family.searched:
-        title = "Fine-tuning: settings chosen on the selection set"
-        notes = [
-            f"Chosen: {', '.join(family.chosen)}. For each pre-trained model and task the point with the best mean "
-            "score over seeds on the selection set, a part of the training set. A single point was given, not chosen.",
-            "Only the points with the most fine-tuning seeds compete: one with fewer may be unfinished or diverged.",
-            "Test scores were not used to choose. All other tables show only the chosen points; "
-            "actbench runs test without --grid compares all.",
-        ]
-    columns = [MODEL, TASK, ACTIVATION, number("points", "_points"), text("settings (models)", "_settings")]
-    columns.append(number("selection score", "selection_percent", fixed(SCORE.digits)))
-    return Table.of("grid", title, columns, rows, notes, detail=True)
 
 
 def transfer_table(family: Family) -> Table:
@@ -221,7 +152,7 @@ def transfer_table(family: Family) -> Table:
                 "learned": data["learned"],
                 "tested_on": data["test"],
                 "file": data["file"],
-                "stand_in": bool(run.info["task"]["stand_in"]),
+                "stand_in": run.info["task"]["stand_in"],
                 "examples": run.summary["examples"],
             }
         )
@@ -237,14 +168,17 @@ def transfer_table(family: Family) -> Table:
 
 def evaluation_table(family: Family) -> Table:
     """A row for each activation, model and text: the loss over seeds."""
-    rows = [
-        {
-            **row_of(comparison),
-            "loss": asdict(comparison.value),
-            **{key: _mean(comparison.variant.summary_values(key)) for key in ("perplexity", "bits_per_byte")},
-        }
-        for comparison in family.evaluation
-    ]
+    rows = []
+    for comparison in family.evaluation:
+        summaries = comparison.variant.summaries
+        rows.append(
+            {
+                **row_of(comparison),
+                "loss": asdict(comparison.value),
+                "perplexity": _mean([summary["perplexity"] for summary in summaries]),
+                "bits_per_byte": _mean([summary["bits_per_byte"] for summary in summaries]),
+            }
+        )
     bits = number("bits per byte", "bits_per_byte", fixed(4))
     columns = [MODEL, text("text"), ACTIVATION, number("seeds", "loss.seeds"), MEAN_LOSS, PERPLEXITY, bits]
     title = "Evaluation: loss on whole texts, mean ± sd over seeds; lower is better"
@@ -255,15 +189,18 @@ def zero_shot_table(family: Family) -> Table:
     """A row for each activation, model and task: the headline score over seeds."""
     rows = []
     for comparison in family.zero_shot:
-        scores, variant = _scores(comparison), comparison.variant
-        mean_error = _mean([errors[scores["metric"]] for errors in variant.summary_values("standard_errors")])
+        variant = comparison.variant
+        metric = variant.first.summary["headline"]["metric"]
+        mean_error = _mean([summary["standard_errors"][metric] for summary in variant.summaries])
+        perplexity = _mean([summary.get("perplexity") for summary in variant.summaries])
+        row = _scores(comparison, also=f"perplexity {perplexity:.4g}" if perplexity else "")
         rows.append(
             {
-                **scores,
-                "subset": bool(variant.first.info["data"]["subset"]),
+                **row,
+                "subset": variant.first.info["data"]["subset"],
                 "items": variant.first.summary["items"],
-                "standard_error_percent": mean_error and 100 * mean_error,
-                "perplexity": _mean(variant.summary_values("perplexity")),
+                "standard_error_percent": None if mean_error is None else 100 * mean_error,
+                "perplexity": perplexity,
             }
         )
     error = number("se", "standard_error_percent", fixed(SCORE.digits))
@@ -272,61 +209,74 @@ def zero_shot_table(family: Family) -> Table:
     return Table.of("zero-shot", title, _score_columns(number("items", show=fixed(0)), error), rows, notes)
 
 
-def _scores(comparison: Comparison) -> dict[str, Any]:
-    """The headline, and the means of other scores by metric, and by evaluation set where there are several."""
-    headline = str(comparison.variant.first.summary["headline"]["metric"])
-    values: dict[str, list[float]] = {}
-    for run in comparison.variant.runs.values():
-        sets = {"": run.summary["scores"]} if comparison.cohort.measure == "zero-shot" else run.summary["scores"]
-        for name, scores in sets.items():
-            for metric, value in scores.items():
-                if (name, metric) != (next(iter(sets)), headline):
-                    values.setdefault(metric if len(sets) == 1 else f"{name} {metric}", []).append(100 * value)
+def _scores(comparison: Comparison, also: str = "") -> dict[str, object]:
+    """Starts a row with the headline score and the other scores. `also` is shown after those."""
+    others = _other_scores(comparison.variant)
+    words = [f"{name} {fixed(SCORE.digits)(score)}" for name, score in others.items()]
+    if also:
+        words.append(also)
     return {
         **row_of(comparison),
-        "metric": headline,
+        "metric": comparison.variant.first.summary["headline"]["metric"],
         "score_percent": asdict(comparison.value),
-        "other_scores_percent": {name: fmean(scores) for name, scores in values.items()},
+        "other_scores_percent": others,
+        "_other_scores": ", ".join(words) or None,
     }
+
+
+def _other_scores(variant: Variant) -> dict[str, float]:
+    """The mean in percent of every score but the headline: by metric, and by evaluation set where there are several."""
+    headline = variant.first.summary["headline"]["metric"]
+    percents: dict[str, list[float]] = {}
+    for run in variant.runs.values():
+        first_set, *other_sets = run.scores
+        for evaluation_set, scores in run.scores.items():
+            for metric, value in scores.items():
+                if (evaluation_set, metric) != (first_set, headline):
+                    name = f"{evaluation_set} {metric}" if other_sets else metric
+                    percents.setdefault(name, []).append(100 * value)
+    return {name: fmean(values) for name, values in percents.items()}
 
 
 def _score_columns(examples: Column, error: Column | None = None) -> list[Column]:
     """The columns of a table of scores; zero-shot ones have an error, and one run for each seed."""
-
-    def others(row: Mapping[str, Any]) -> str | None:
-        scores = [f"{name} {fixed(SCORE.digits)(score)}" for name, score in row["other_scores_percent"].items()]
-        scores += [f"perplexity {row['perplexity']:.4g}"] if row.get("perplexity") else []
-        return ", ".join(scores) or None
-
     score = [MEAN_SCORE, error] if error else [number("runs", lambda row: len(row["runs"])), MEAN_SCORE]
     seeds = number("seeds", "score_percent.seeds")
-    return [MODEL, TASK, ACTIVATION, text("metric"), examples, seeds, *score, text("other scores", others)]
+    return [MODEL, TASK, ACTIVATION, text("metric"), examples, seeds, *score, text("other scores", "_other_scores")]
 
 
-def _mean(values: Sequence[Any]) -> float | None:
+def _mean(values: Sequence[float | None]) -> float | None:
     """The mean over runs; None if a run has no value."""
-    return None if None in values else fmean(values)
+    numbers = [value for value in values if value is not None]
+    return fmean(numbers) if len(numbers) == len(values) else None
 
 
-def _validation_sets(comparison: Comparison) -> dict[str, list[dict[str, Any]]]:
+def _validation_sets(comparison: Comparison) -> dict[str, list[SetLoss]]:
     """Returns the measurements by validation set. A hash distinguishes different texts with the same name."""
-    recorded = (run.info["data"].get("validation_sets", {}) for run in reversed(comparison.cohort.runs))
-    first_texts = {name: str(text["hash"]) for texts in recorded for name, text in texts.items()}
-    sets: dict[str, list[dict[str, Any]]] = {}
+    first_texts: dict[str, str] = {}  # the hash of the text that keeps a name
+    for run in comparison.cohort.runs:
+        for name, recorded in run.info["data"].get("validation_sets", {}).items():
+            first_texts.setdefault(name, recorded["hash"])
+    sets: dict[str, list[SetLoss]] = {}
     for run in comparison.variant.runs.values():
         for name, measured in run.summary.get("validation_sets", {}).items():
-            digest = str(run.info["data"]["validation_sets"][name]["hash"])
-            sets.setdefault(name if digest == first_texts[name] else f"{name} #{digest[:4]}", []).append(measured)
+            digest = run.info["data"]["validation_sets"][name]["hash"]
+            unique_name = name if digest == first_texts[name] else f"{name} #{digest[:4]}"
+            sets.setdefault(unique_name, []).append(measured)
     return sets
 
 
-def _omissions(family: Family, measure: str) -> Iterator[str]:
+def _omissions(family: Family, measure: Measure) -> Iterator[str]:
     """Notes on a missing baseline, on runs that newer ones replace, and on unfinished runs."""
-    for cohort in (cohort for cohort in family.cohorts if cohort.measure == measure):
+    for cohort in family.cohorts:
+        if cohort.measure != measure:
+            continue
         where = ", ".join(cohort.title)
         if cohort.find_variant(family.baseline) is None:
             yield f"{where}: {cohort.why_not_found(family.baseline)}."
-        if repeats := [run.id for variant in cohort.variants for run in variant.repeats]:
+        repeats = [run.id for variant in cohort.variants for run in variant.repeats]
+        if repeats:
             yield f"{where}: a newer run of the same recipe and seed replaces {', '.join(repeats)}."
-    if unfinished := grouped(family.unfinished, measure_of).get(measure):
-        yield "Left out, not finished: " + ", ".join(f"{run.id} ({run.status})" for run in unfinished) + "."
+    unfinished = [f"{run.id} ({run.status})" for run in family.unfinished if run.measure == measure]
+    if unfinished:
+        yield f"Left out, not finished: {', '.join(unfinished)}."

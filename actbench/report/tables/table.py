@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import cache
 from itertools import zip_longest
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
 from actbench.errors import BadInput, Problem, nearest, plain
 from actbench.files import csv_cell
@@ -92,8 +92,16 @@ class Row:
     """A row's formatted cells, its unrounded values, and the ids of the runs they come from."""
 
     cells: tuple[str, ...]
-    values: dict[str, Any]
+    values: dict[str, object]
     runs: tuple[str, ...]
+
+
+class TableData(TypedDict):
+    """A table as JSON data. The keys of a row depend on the table."""
+
+    title: str
+    rows: list[dict[str, Any]]
+    notes: list[str]
 
 
 @dataclass(frozen=True)
@@ -121,15 +129,12 @@ class Table:
         detail: bool = False,
     ) -> Table:
         """Makes a table from rows of JSON data, with run ids under `runs`. Keys that begin with _ are not exported."""
-        formatted = tuple(
-            Row(
-                tuple(column.cell(row) for column in columns),
-                {key: value for key, value in row.items() if key != "runs" and not key.startswith("_")},
-                tuple(row.get("runs", ())),
-            )
-            for row in rows
-        )
-        return cls(title, tuple(columns), formatted, tuple(notes), name, detail)
+        formatted = []
+        for row in rows:
+            cells = tuple(column.cell(row) for column in columns)
+            exported = {key: value for key, value in row.items() if key != "runs" and not key.startswith("_")}
+            formatted.append(Row(cells, exported, tuple(row.get("runs", ()))))
+        return cls(title, tuple(columns), tuple(formatted), tuple(notes), name, detail)
 
     def to_text(self, width: int = 120) -> str:
         """The table for a terminal."""
@@ -138,7 +143,7 @@ class Table:
         notes = [textwrap.fill(f"- {plain(note)}", width, subsequent_indent="  ") for note in self.notes]
         return _paragraphs([plain(self.title)], lines, notes)
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self) -> TableData:
         """JSON data: each row's unrounded values, with the runs they come from."""
         rows = [{**row.values, "runs": list(row.runs)} for row in self.rows]
         return {"title": self.title, "rows": rows, "notes": list(self.notes)}
@@ -153,13 +158,14 @@ class Table:
 
     def to_latex(self) -> str:
         """A floating table with the rules of booktabs, the only package it needs."""
+        alignment = "".join("r" if column.numeric else "l" for column in self.columns)
         lines = [
             r"% \usepackage{booktabs}",
             r"\begin{table}",
             r"  \centering\small",
             rf"  \caption{{{latex(self.title)}.}}",
             rf"  \label{{tab:{self.name}}}",
-            rf"  \begin{{tabular}}{{@{{}}{''.join('r' if column.numeric else 'l' for column in self.columns)}@{{}}}}",
+            rf"  \begin{{tabular}}{{@{{}}{alignment}@{{}}}}",
             r"    \toprule",
             _latex_row(column.title for column in self.columns),
             r"    \midrule",
@@ -193,25 +199,36 @@ def aligned(
     """
     clean = cache(lambda cell: plain(" ".join(cell.split())))  # most cells of a long table repeat
     lines = [list(map(clean, cells)) for cells in (headers, *rows)]
-    columns = list(map(set, zip(*lines, strict=True)))
-    widths = [max(map(len, column)) for column in columns]
-    words = [max(map(len, " ".join(column).split(" "))) for column in columns]
-    numbers = {index for index, is_numeric in enumerate(numeric) if is_numeric}
-    while sum(widths) + len(GAP) * (len(widths) - 1) > width and widths != words:
-        shrinkable = [index for index, size in enumerate(widths) if size > words[index]]
-        # Text is wrapped before numbers are, so that an interval stays on one line.
-        roomy = [index for index in shrinkable if index not in numbers and widths[index] > NARROW]
-        widths[max(roomy or shrinkable, key=lambda index: (widths[index], index))] -= 1
+    widths = _widths(lines, width, numeric)
     lines.insert(1, ["─" * size for size in widths])
-    layout = GAP.join(f"{{:{'>' if right else '<'}{size}}}" for size, right in zip_longest(widths, numeric))
+    formats = []
+    for size, is_numeric in zip_longest(widths, numeric):
+        formats.append(f"{{:>{size}}}" if is_numeric else f"{{:<{size}}}")
+    layout = GAP.join(formats)
     for cells in lines:
-        sized = zip(cells, widths, strict=True)
-        wrapped = [
-            [cell] if len(cell) <= size else textwrap.wrap(cell, size, break_on_hyphens=False) for cell, size in sized
-        ]
-        for parts in zip_longest(*wrapped, fillvalue=""):
+        for parts in zip_longest(*map(_wrapped, cells, widths), fillvalue=""):
             line = layout.format(*parts).rstrip()
             yield line if len(line) <= width else f"{line[: width - 1]}…"
+
+
+def _widths(lines: Sequence[Sequence[str]], width: int, numeric: Sequence[bool]) -> list[int]:
+    """Narrows the widest column, a character at a time, until the table fits or no column can be wrapped further."""
+    columns = list(map(set, zip(*lines, strict=True)))
+    widths = [max(map(len, column)) for column in columns]
+    longest_words = [max(map(len, " ".join(column).split(" "))) for column in columns]
+    numbers = {index for index, is_numeric in enumerate(numeric) if is_numeric}
+    gaps = len(GAP) * (len(widths) - 1)
+    while sum(widths) + gaps > width and widths != longest_words:
+        shrinkable = [index for index, size in enumerate(widths) if size > longest_words[index]]
+        # Text is wrapped before numbers are, so that an interval stays on one line.
+        roomy = [index for index in shrinkable if index not in numbers and widths[index] > NARROW]
+        widest = max(roomy or shrinkable, key=lambda index: (widths[index], index))
+        widths[widest] -= 1
+    return widths
+
+
+def _wrapped(cell: str, size: int) -> list[str]:
+    return [cell] if len(cell) <= size else textwrap.wrap(cell, size, break_on_hyphens=False)
 
 
 def table_text(path: Path) -> Callable[[Table], str]:
@@ -239,11 +256,13 @@ def _paragraphs(*paragraphs: Iterable[str]) -> str:
 
 def _latex_row(cells: Iterable[str]) -> str:
     # A bracket or star after a line's end would be read as that command's option.
-    texts = [latex(cell) for cell in cells]
-    return "    " + " & ".join("{" + text + "}" if text.startswith(("[", "*")) else text for text in texts) + r" \\"
+    texts = []
+    for text in map(latex, cells):
+        texts.append("{" + text + "}" if text.startswith(("[", "*")) else text)
+    return "    " + " & ".join(texts) + r" \\"
 
 
-def _flat(values: dict[str, Any]) -> Iterator[tuple[str, Any]]:
+def _flat(values: Mapping[str, object]) -> Iterator[tuple[str, Any]]:
     for name, value in flat(values):
         if "interval" in name.rpartition(".")[2]:
             low, high = value or (None, None)

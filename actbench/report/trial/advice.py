@@ -90,7 +90,8 @@ def trend_of(by_setting: Mapping[str, Difference]) -> tuple[Trend, list[str]]:
     smaller = [setting for setting, difference in others if _is_nearer_to_zero(difference, first, sign)]
     if smaller and first.is_significant:
         return "fades", [join(smaller)]
-    if larger := [setting for setting, difference in others if _is_nearer_to_zero(first, difference, sign)]:
+    larger = [setting for setting, difference in others if _is_nearer_to_zero(first, difference, sign)]
+    if larger:
         return "grows", [join(larger)]
     return "holds", []
 

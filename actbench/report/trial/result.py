@@ -1,15 +1,53 @@
 """One row of `actbench try`: an activation against the baseline, and the verdict on its function and its scale."""
 
 from dataclasses import dataclass
-from statistics import median
-from typing import Any
+from typing import TypedDict
 
 from actbench.activations.base import Scale
 from actbench.analysis.cohorts import Variant
-from actbench.analysis.statistics import Difference, Spread, seeds_needed
+from actbench.analysis.statistics import Difference, Interval, Spread, seeds_needed
 
 NO_PAIR = "no pair"
 VERDICTS = ("better", "level", "not shown", "worse")
+
+
+class MatchedFacts(TypedDict):
+    """An activation at GELU's scale, in a row of `actbench try --json`."""
+
+    input_scale: float
+    output_scale: float
+    difference: float | None
+    interval: Interval | None
+    verdict: str
+    p: float | None
+    runs: tuple[str, ...]
+
+
+class DifferenceFacts(TypedDict, total=False):
+    """A row has these keys once a pair of its runs is finished."""
+
+    difference: float
+    interval: Interval | None
+    pairs: int
+    times_fewer_tokens: float | None
+
+
+class ResultFacts(DifferenceFacts):
+    """A row of `actbench try --json`. All keys but `matched` describe the activation as it is written."""
+
+    model: str
+    activation: str
+    loss: float
+    seeds: int
+    tokens: int
+    unigram_loss: float | None
+    parameters: int
+    tokens_per_second: float
+    runs: tuple[str, ...]
+    lr: float
+    verdict: str
+    p: float | None
+    matched: MatchedFacts
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,11 +73,6 @@ class Result:
     def label(self) -> str:
         """The activation's name in tables."""
         return self.variant.label
-
-    @property
-    def tokens_per_second(self) -> float:
-        """The median speed of its runs."""
-        return float(median(self.variant.summary_values("tokens_per_second")))
 
     @property
     def is_unchanged_by_matching(self) -> bool:
@@ -78,43 +111,56 @@ class Result:
             return written
         if written == matched:
             return f"{written} either way" if written in ("better", "level", "worse") else written
-        if matched == "better" or (matched == "level" and written != "better"):
-            return f"{'better than' if matched == 'better' else 'level with'} {baseline} once scaled{advice}"
+        if matched == "better":
+            return f"better than {baseline} once scaled{advice}"
+        if matched == "level" and written != "better":
+            return f"level with {baseline} once scaled{advice}"
         return f"{written} as written, {matched} once scaled"
 
-    def facts(self) -> dict[str, Any]:
-        """JSON data. The keys at the top describe the activation as it is written."""
+    def facts(self) -> ResultFacts:
+        """Returns the row as JSON data."""
         first, difference = self.variant.first, self.as_written
-        row: dict[str, Any] = {
+        seeds = seeds_to_decide(difference)
+        return {
             "model": self.model,
             "activation": self.label,
             "loss": self.loss.mean,
             "seeds": self.loss.seeds,
-            **{key: first.summary.get(key) for key in ("tokens", "unigram_loss")},
+            "tokens": first.summary["tokens"],
+            "unigram_loss": first.summary.get("unigram_loss"),
             "parameters": first.info["model"]["parameters"],
-            "tokens_per_second": self.tokens_per_second,
+            "tokens_per_second": self.variant.tokens_per_second,
             "runs": self.variant.ids,
             "lr": first.recipe.optimizer.lr,
+            **self._difference_facts(),
+            "verdict": f"{self.written_verdict}; needs about {seeds} seeds" if seeds else self.written_verdict,
+            "p": difference.holm_p if difference else None,
+            "matched": self._matched_facts(),
         }
-        verdict = self.written_verdict
-        if difference is not None and difference.mean is not None:
-            row |= {"difference": difference.mean, "interval": difference.interval, "pairs": difference.pairs}
-            row["times_fewer_tokens"] = self.times_fewer_tokens
-            if seeds := seeds_to_decide(difference):
-                verdict += f"; needs about {seeds} seeds"
-        return {**row, "verdict": verdict, "p": difference and difference.holm_p, "matched": self._matched_facts()}
 
-    def _matched_facts(self) -> dict[str, Any]:
-        measured, verdict = self.at_matched_scale, self.matched_verdict
-        facts: dict[str, Any] = {"input_scale": self.scale.input, "output_scale": self.scale.output}
-        if self.is_baseline or self.is_baseline_in_disguise:
-            facts |= {"difference": 0.0, "interval": (0.0, 0.0)}
-        else:
-            facts |= {"difference": measured and measured.mean, "interval": measured and measured.interval}
+    def _difference_facts(self) -> DifferenceFacts:
+        difference = self.as_written
+        if difference is None or difference.mean is None:
+            return {}
         return {
-            **facts,
-            "verdict": verdict if verdict in VERDICTS else "not shown",
-            "p": measured and measured.holm_p,
+            "difference": difference.mean,
+            "interval": difference.interval,
+            "pairs": difference.pairs,
+            "times_fewer_tokens": self.times_fewer_tokens,
+        }
+
+    def _matched_facts(self) -> MatchedFacts:
+        measured = self.at_matched_scale
+        mean, interval = (measured.mean, measured.interval) if measured else (None, None)
+        if self.is_baseline or self.is_baseline_in_disguise:
+            mean, interval = 0.0, (0.0, 0.0)
+        return {
+            "input_scale": self.scale.input,
+            "output_scale": self.scale.output,
+            "difference": mean,
+            "interval": interval,
+            "verdict": self.matched_verdict if self.matched_verdict in VERDICTS else "not shown",
+            "p": measured.holm_p if measured else None,
             "runs": self.matched.ids if self.matched else (),
         }
 
@@ -128,8 +174,8 @@ def seeds_to_decide(difference: Difference | None) -> int | None:
         return None
     size = abs(difference.mean)
     distance = max(size, (difference.margin or 0.0) - size)
-    seeds = seeds_needed(distance, difference.sd, difference.pairs, tests=difference.tests)[0]
-    return seeds and max(seeds, difference.pairs + 1)
+    seeds, _, _ = seeds_needed(distance, difference.sd, difference.pairs, tests=difference.tests)
+    return None if seeds is None else max(seeds, difference.pairs + 1)
 
 
 def _verdict(difference: Difference | None) -> str:

@@ -53,7 +53,9 @@ def _row(result: Result, baseline: str) -> dict[str, str]:
     elif result.is_unchanged_by_matching:
         matched = "the same runs"
     verdict = result.verdict(baseline)
-    if incomplete := [each.pairs for each in (result.as_written, result.at_matched_scale) if each and each.dropped]:
+    differences = (result.as_written, result.at_matched_scale)
+    incomplete = [difference.pairs for difference in differences if difference and difference.dropped]
+    if incomplete:
         verdict += f" ({plural(min(incomplete), 'pair')})"
     return {"activation": result.label, WRITTEN: _cell(result.as_written), MATCHED: matched, "verdict": verdict}
 
@@ -70,8 +72,9 @@ def _speeds(of_model: Sequence[Result]) -> list[str]:
     first, *others = of_model
     if not others:
         return []
-    ratios = [f"{other.label} {other.tokens_per_second / first.tokens_per_second:.2f}x" for other in others]
-    return [f"Speed: {first.label} {first.tokens_per_second:,.0f} tokens/s, {', '.join(ratios)}."]
+    speed = first.variant.tokens_per_second
+    ratios = [f"{other.label} {other.variant.tokens_per_second / speed:.2f}x" for other in others]
+    return [f"Speed: {first.label} {speed:,.0f} tokens/s, {', '.join(ratios)}."]
 
 
 def _notes(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str]) -> list[str]:

@@ -49,7 +49,8 @@ def run_tasks(
                     if outcome is not None:
                         task = jobs.pop(job)
                         following = [task] if outcome == AGAIN else ended(task, outcome)
-                        jobs |= zip(launcher.submit(following), following, strict=True) if following else ()
+                        if following:
+                            jobs.update(zip(launcher.submit(following), following, strict=True))
                 time.sleep(0.05 + len(jobs) / 2000)  # polling cluster jobs reads files on a shared disk
         except BaseException as error:
             launcher.stop(error.number if isinstance(error, Signalled) else signal.SIGTERM)

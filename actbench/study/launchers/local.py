@@ -67,7 +67,9 @@ class LocalLauncher:
         return fork_server(PRELOADED)
 
     def submit(self, tasks: Sequence[Task]) -> list[Job]:
-        return [Job(task, self.logs and self.logs / log_name(task)) for task in tasks]
+        if self.logs is None:
+            return [Job(task, log=None) for task in tasks]
+        return [Job(task, self.logs / log_name(task)) for task in tasks]
 
     def outcome(self, job: Job) -> str | None:
         """Also starts a queued job as soon as a slot is free."""

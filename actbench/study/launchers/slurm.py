@@ -51,15 +51,19 @@ def _minutes(value: Any) -> int:
     if match is None:
         raise ValueError(f"'{value}' is not a time: minutes, or as in 1-12:00:00")
     days, *parts = (int(part) if part is not None else None for part in match.groups())
-    if days is None and parts[2] is None:
+    if days is None and parts[2] is None:  # it begins with the minutes
         parts = [0, *parts[:2]]
     hours, minutes, seconds = (part or 0 for part in parts)
     return 24 * 60 * (days or 0) + 60 * hours + minutes + (seconds > 0)
 
 
-Lines = Annotated[
-    list[str], BeforeValidator(lambda value: list(map(str, value if isinstance(value, list) else [value])))
-]
+def _lines(value: object) -> list[str]:
+    """One line may be given without a list."""
+    items = value if isinstance(value, list) else [value]
+    return [str(item) for item in items]
+
+
+Lines = Annotated[list[str], BeforeValidator(_lines)]
 
 
 class CheckedOptions(Section):

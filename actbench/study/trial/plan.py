@@ -8,7 +8,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from statistics import fmean
-from typing import Any
 
 import yaml
 
@@ -50,10 +49,12 @@ def plan_trial(trial: Trial, runs: Path, launcher: OpenLauncher, jobs: int, say:
     _check_options(trial)
     _check_activations(trial)
     folder = runs / trial.name
-    if (minutes := trial.minutes) is not None:
+    minutes = trial.minutes
+    if minutes is not None:
         if minutes < COMPILED_FROM and trial.recipes[0].hardware.compile == "auto":
             trial = replace(trial, changes=(*trial.changes, "hardware.compile=never"))
-        if (planned := folder / "recipe-0.yaml").exists():
+        planned = folder / "recipe-0.yaml"
+        if planned.exists():
             steps = load_recipe(planned).budget.steps
         else:
             timed = _train_briefly(trial, runs, launcher, say)
@@ -96,14 +97,16 @@ def _write_study(trial: Trial, folder: Path, *, tuned: bool = True) -> Path:
     folder.mkdir(parents=True, exist_ok=True)
     experiments, comparisons = [], []
     for number, (recipe, scaled) in enumerate(zip(trial.recipes, trial.scaled, strict=True)):
-        experiment: dict[str, Any] = {"recipe": f"recipe-{number}.yaml"}
-        write_text(folder / experiment["recipe"], dump(recipe))
+        file = f"recipe-{number}.yaml"
+        write_text(folder / file, dump(recipe))
+        experiment: dict[str, object] = {"recipe": file}
         if trial.thorough and tuned:
             rates = [factor * recipe.optimizer.lr for factor in RATE_FACTORS]
             experiment |= {"grid": {RATE: rates}, "extend_grid": True}
         axes = {"seed": seeds, "model.activation": list(trial.specs.values())}
         experiments.append({**experiment, "axes": axes})
-        if matched := [trial.specs[each.activation] for each in scaled if each.needs_runs]:
+        matched = [trial.specs[each.activation] for each in scaled if each.needs_runs]
+        if matched:
             axes = {"seed": seeds, "model.activation": matched, "model.activation_scale": ["matched"]}
             experiments.append({**experiment, "axes": axes})
         comparisons += [pair for pair in _matched_pairs(scaled) if pair not in comparisons]
@@ -218,5 +221,9 @@ def seconds_left(trial: Trial, graph: Graph, launcher: OpenLauncher, jobs: int, 
 
 def passes_over_text(graph: Graph) -> dict[str, float]:
     """How often each model reads its training text, by its name."""
-    facts = {node.model: node.plan.facts() for node in graph.nodes if isinstance(node.plan, Plan)}
-    return {name: (each["tokens"] or 0) / each["training_tokens_available"] for name, each in facts.items()}
+    passes = {}
+    for node in graph.nodes:
+        if isinstance(node.plan, Plan):
+            facts = node.plan.facts()
+            passes[node.model] = (facts["tokens"] or 0) / facts["training_tokens_available"]
+    return passes

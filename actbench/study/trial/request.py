@@ -108,11 +108,16 @@ class Trial:
         """The command that reproduces the runs of a planned trial on any machine. It names no launcher or folder."""
         words = ["actbench", "try", *self.activations, "--against", ",".join(self.against)]
         words += ["--recipe", str(self.recipe)]
-        words += [word for change in self.changes for word in ("--set", change)]
-        words += [] if self.sizes == 1 else ["--sizes", str(self.sizes)]
-        words += [] if self.steps is None else ["--steps", str(self.steps)]
-        words += [] if self.margin == MARGIN else ["--margin", f"{self.margin:g}"]
-        words += ["--thorough"] if self.thorough else []
+        for change in self.changes:
+            words += ["--set", change]
+        if self.sizes != 1:
+            words += ["--sizes", str(self.sizes)]
+        if self.steps is not None:
+            words += ["--steps", str(self.steps)]
+        if self.margin != MARGIN:
+            words += ["--margin", f"{self.margin:g}"]
+        if self.thorough:
+            words.append("--thorough")
         return shlex.join([*words, "--seeds", str(self.seeds)])
 
     def _recipe_with(self, setting: Setting, activation: str, *changes: str) -> Recipe:

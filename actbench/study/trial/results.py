@@ -17,7 +17,7 @@ from actbench.study.trial.scales import Scaled
 def trial_results(trial: Trial, graph: Graph) -> list[Result]:
     """A result for each setting and activation that has a finished run, the baseline first in each setting."""
     graph = graph.extended()
-    runs = [run for run in graph.finished() if run.id not in graph.trials]
+    runs = [run for run in graph.finished() if run.id not in graph.tuning_ids]
     study = graph.study
     results: list[Result] = []
     for setting, scaled in zip(trial.settings, trial.scaled, strict=True):

@@ -5,7 +5,7 @@ import shutil
 import tempfile
 import time
 from collections.abc import Iterable, Iterator
-from dataclasses import asdict, replace
+from dataclasses import replace
 from functools import lru_cache, partial
 from typing import IO, Any
 
@@ -18,14 +18,15 @@ from torch.nn import functional as F
 from actbench.config import Recipe, schema
 from actbench.data.tasks.encoding import EncodedExamples, batches, epoch_order, longest_first
 from actbench.data.tokens.batches import Batch
-from actbench.errors import BadInput, RunFailed, Say
-from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of, with_head
+from actbench.errors import BadInput, Diverged, RunFailed, Say
+from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of, task_record, with_head
 from actbench.evaluation.predict import BATCH_SIZE, Scored, are_finite, encode_examples, predict, score_outputs
 from actbench.evaluation.text import warn_of_unknown
 from actbench.nn.bert import Finetuned
 from actbench.nn.build import activation_parameters
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import replacing, write_bytes, write_json
+from actbench.store.schema import Summary, data_record
 from actbench.store.writer import files_in
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row, save_activations
@@ -139,13 +140,15 @@ class Finetuning(Loop):
             {
                 "kind": "finetune",
                 "parent": parent.id,
-                **{key: parent.info[key] for key in ("recipe", "code", "model")},
+                "recipe": parent.info["recipe"],
+                "code": parent.info["code"],
+                "model": parent.info["model"],
                 "encoder": {"vocabulary_size": encoder.tokens.num_embeddings, "length": encoder.length},
-                "task": {**asdict(plan.data.task), "headline": plan.data.task.headline},
+                "task": task_record(plan.data.task),
                 "finetune": plan.settings.model_dump(mode="json", exclude=unrecorded),
                 "micro_batches": self.recipe.batch.accumulate,
                 "finetune_seed": plan.seed,
-                "data": {"hash": plan.data_hash, **plan.data.facts},
+                "data": data_record(plan.data_hash, plan.data.facts),
                 "hardware": self.hardware.facts(),
                 "environment": environment(),
             }
@@ -178,13 +181,14 @@ class Finetuning(Loop):
         scores, _, null_threshold = self._score(self.selection)
         loss = torch.stack(self.module.losses).cpu().double().mean().item()
         if not math.isfinite(loss):
-            raise RunFailed(f"the loss is no longer finite at step {self.step}")
+            raise Diverged(f"the loss is no longer finite at step {self.step}")
         self.module.losses.clear()
         self.epochs += 1
         self.write({"step": self.step, "kind": "epoch", "epoch": self.epochs, "loss": loss, "selection": scores})
         if any(parameter.requires_grad for parameter in activation_parameters(self.model)):
-            row = coefficients_row(self.model, coefficient_gradients)
-            self.write({"step": self.step, "kind": "coefficients", **row})
+            values = coefficients_row(self.model, coefficient_gradients)
+            assert values is not None
+            self.write({"step": self.step, "kind": "coefficients", **values})
         metric, epochs = self.plan.data.task.headline, self.plan.settings.epochs
         score = float(scores[metric])
         if score > self.best_score:
@@ -239,7 +243,7 @@ class Finetuning(Loop):
         head = sum(p.numel() for name, p in self.model.named_parameters() if not name.startswith("encoder."))
         if first.answers is not None:
             write_json(self.writer.folder / "predictions.json", first.answers)
-        summary = {
+        summary: Summary = {
             "task": data.task.name,
             "scores": {name: test.scores for name, test in tests.items()},
             "headline": {"metric": data.task.headline, "value": first.scores[data.task.headline]},

@@ -1,0 +1,92 @@
+"""The tables and the figure of fits of smooth functions: how fast the error falls with a network's size."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from pathlib import Path
+from statistics import median
+
+import numpy as np
+
+from actbench.analysis.approximation import EXACT, TARGETS, Fit, piecewise_bound, slopes
+from actbench.analysis.cohorts import grouped
+from actbench.analysis.statistics import paired_difference
+from actbench.config.placement import short_name
+from actbench.report.figures.drawing import (
+    MUTED,
+    Line,
+    LinePanel,
+    colours,
+    line_figure,
+    save,
+)
+from actbench.report.tables.table import Table, estimate, number, text
+
+NAMES = (text("target"), text("activation", show=short_name))
+
+
+def approximation_tables(fits: Sequence[Fit]) -> tuple[Table, Table]:
+    """The slope of each target and activation with the smallest exact size, and the median errors of each size."""
+    return _slopes_table(fits), _errors_table(fits)
+
+
+def _slopes_table(fits: Sequence[Fit]) -> Table:
+    rows = []
+    for (target, activation), sizes in grouped(fits, lambda fit: (fit.target, fit.activation)).items():
+        by_seed = slopes(sizes)
+        slope = paired_difference(by_seed, dict.fromkeys(by_seed, 0.0))
+        exact_sizes = [fit.parameters for fit in sizes if median(fit.largest.values()) <= EXACT]
+        rows.append(
+            {
+                "target": target,
+                "activation": activation,
+                "seeds": slope.pairs,
+                "slope": slope.mean,
+                "slope_interval_95": slope.interval_95,
+                "slopes": by_seed,
+                "exact_from": exact_sizes[0] if exact_sizes else None,
+            }
+        )
+    slope_column = estimate("slope of log error [95 %]", dict, "slope", 2, "+", interval="slope_interval_95")
+    columns = [*NAMES, number("seeds"), slope_column, number("smallest exact fit (parameters)", "exact_from")]
+    notes = (
+        "Slope: largest error ~ parameters^slope, fitted for each seed over the sizes; mean and t-interval over seeds.",
+        f"Exact: the median largest error is at most {EXACT:g}. Smaller errors come from the optimiser and "
+        "are left out of slopes.",
+    )
+    title = "Fits of smooth functions: how fast the error falls with the parameters"
+    return Table.of("approximation-rates", title, columns, rows, notes)
+
+
+def _errors_table(fits: Sequence[Fit]) -> Table:
+    def median_error(errors: Mapping[str, float]) -> str:
+        return f"{median(errors.values()):.2e}"
+
+    columns = [
+        *NAMES,
+        number("size"),
+        number("width"),
+        number("parameters"),
+        number("seeds", lambda row: len(row["rms"])),
+        number("rms error", "rms", median_error),
+        number("largest error", "largest", median_error),
+    ]
+    title = "Fits of smooth functions: errors, medians over seeds"
+    return Table.of("approximation", title, columns, map(asdict, fits), detail=True)
+
+
+def plot_approximation(fits: Sequence[Fit], path: Path) -> None:
+    """Draws for each target the median over seeds of the largest error, seeds in a band, both axes logarithmic."""
+    colour_of = colours((short_name(fit.activation), fit.activation) for fit in fits)
+    panels = []
+    for target, of_target in grouped(fits, lambda fit: fit.target).items():
+        lines = []
+        for name, sizes in grouped(of_target, lambda fit: fit.activation).items():
+            errors = np.array([list(fit.largest.values()) for fit in sizes]).clip(EXACT)
+            x = np.array([fit.parameters for fit in sizes], dtype=float)
+            band = (errors.min(1), errors.max(1))
+            lines.append(Line(short_name(name), colour_of[short_name(name)], x, np.median(errors, 1), band))
+            if target == "square" and name == "relu":
+                bound = np.array([piecewise_bound(fit.width + 1) for fit in sizes])
+                lines.append(Line("lower bound for relu", MUTED, x, bound, style=":"))
+        panels.append(LinePanel(f"{target}: {TARGETS[target].formula}", "parameters", "largest error", lines, log="xy"))
+    save(line_figure(panels), path)

@@ -1,0 +1,122 @@
+"""The verdict on a study's claim in words, and the sentences on when it was stated."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import UTC
+from typing import TypedDict
+
+from actbench.analysis.claims import Change, Claim, Finding, Statement, Verdict, changes, judge, preregistered_at
+from actbench.analysis.comparisons import Family
+from actbench.analysis.statistics import ENOUGH_PAIRS
+from actbench.report.numbers import join, p_value, plural, scale_of, with_interval
+
+PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
+MEANING: dict[Verdict, str] = {
+    "supported": "The difference has the claimed sign and is statistically significant.",
+    "not supported": "The runs neither confirm the claim nor rule it out.",
+    "refuted": "The runs show that the claim is wrong.",
+    "cannot be judged": "These runs cannot tell.",
+}
+
+
+class FindingFacts(TypedDict):
+    """One model's verdict on a claim, in tables.json."""
+
+    model: str
+    verdict: Verdict
+    mean: float | None
+    p_value: float | None
+    why: str
+
+
+@dataclass(frozen=True)
+class ClaimText:
+    """The claim and its verdict for readers; `data` is the same as JSON data.
+
+    `tested` is the claim in exact terms, and when it was stated if that was before the first run was finished.
+    """
+
+    text: str
+    tested: str
+    verdict: Verdict
+    meaning: str
+    reasons: tuple[str, ...]
+    data: dict[str, object]
+
+
+def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (), not_begun: int = 0) -> ClaimText:
+    """The verdict on a claim, in words. `statements` tell when it was stated, if that is known."""
+    verdict, results = judge(claim, family)
+    what = "validation loss after pre-training" if claim.task is None else f"score on {claim.task}"
+    margin = f" by more than {claim.margin:g} {scale_of(claim.task).unit}" if claim.margin else ""
+    models = "every model" if claim.model is None else claim.model
+    than = f"than {family.baseline}{margin}"
+    tested = f"Tested: {claim.activation} has a {claim.expected_direction} {what} {than}, in {models}."
+    data = {
+        **claim.model_dump(mode="json"),
+        "direction": claim.expected_direction,
+        "verdict": verdict,
+        "findings": [_facts(result) for result in results],
+    }
+    reasons = tuple(f"{result.model}: {result.verdict}, {_reason(result, claim)}." for result in results)
+    tested = f"{tested} {preregistration(claim, statements)}".rstrip()
+    meaning = MEANING[verdict]
+    if not statements:
+        meaning += " No record says that the claim was stated before the runs."
+    elif len(statements[-1].all_claims) > 1 and preregistered_at(claim, statements) is None:
+        meaning += " This claim was not stated before the runs."
+    missing = len(family.unfinished) + not_begun
+    if missing:
+        meaning += f" This leaves out {plural(missing, 'failed or unfinished run')} of the study. {PROVISIONAL}"
+    return ClaimText(claim.text, tested, verdict, meaning, reasons, data)
+
+
+def _facts(finding: Finding) -> FindingFacts:
+    return {
+        "model": finding.model,
+        "verdict": finding.verdict,
+        "mean": finding.difference.mean if finding.difference else None,
+        "p_value": finding.p_value,
+        "why": finding.why,
+    }
+
+
+def preregistration(claim: Claim, statements: Sequence[Statement]) -> str:
+    """Returns a sentence with the claim's date if it was last changed before any run finished; otherwise ""."""
+    time = preregistered_at(claim, statements)
+    if time is None:
+        return ""
+    return f"Stated on {time.astimezone(UTC).date()}, before the first run was finished."
+
+
+def late_changes(statements: Sequence[Statement]) -> list[str]:
+    """A sentence for each change that was made after some runs had finished."""
+    return list(dict.fromkeys(_late(change) for change in changes(statements) if change.statement.finished))
+
+
+def _late(change: Change) -> str:
+    parts = change.parts
+    if change.kept or len(change.statement.all_claims) > 1:
+        parts = ["claims" if part == "claim" else part for part in parts]
+    subject = join(f"the {part}" for part in parts).capitalize()
+    be = "was" if parts in (["claim"], ["baseline"]) else "were"
+    finished = change.statement.finished
+    runs = f"{finished} of the study's runs {'was' if finished == 1 else 'were'} finished"
+    return f"{subject} {be} {change.verb} after {runs}."
+
+
+def _reason(finding: Finding, claim: Claim) -> str:
+    difference = finding.difference
+    if difference is None or difference.mean is None:
+        return finding.why
+    scale = scale_of(claim.task)
+    measured = with_interval(difference.mean, difference.interval, scale.digits, "+")
+    over = f"{measured} {scale.unit} over {plural(difference.pairs, 'seed')}"
+    if finding.why == "too few seeds":
+        return f"{over}; it takes {ENOUGH_PAIRS} to conclude"
+    if finding.why or finding.p_value is None:
+        return f"{over}; {finding.why}"
+    against = f" against the margin of {claim.margin:g}" if claim.margin else ""
+    p = f"p = {p_value(finding.p_value)}".replace("= <", "<")
+    correction = f" after Holm's correction for {difference.tests} comparisons" if difference.tests > 1 else ""
+    return f"{over}; paired t-test{against}, {p}{correction}"

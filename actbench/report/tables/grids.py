@@ -1,0 +1,100 @@
+"""The tables of grid searches: which values were tried for each activation, and which were chosen."""
+
+import math
+from collections import Counter
+from collections.abc import Sequence
+from statistics import fmean
+
+from actbench.analysis.cohorts import cohorts
+from actbench.analysis.comparisons import Family
+from actbench.report.numbers import LOSS, SCORE, fixed, join, value_range
+from actbench.report.tables.scores import ACTIVATION, MODEL, TASK, row_of
+from actbench.report.tables.table import Table, number, text, value_at
+from actbench.store import Run
+
+
+def recipe_grid_table(grids: Sequence[Sequence[Run]], keys: Sequence[str]) -> Table:
+    """A row for each grid over recipe `keys`, which lists its finished or diverged tuning runs, the best first."""
+    ranked = [sorted(runs, key=lambda run: (_loss(run) is None, _loss(run))) for runs in grids]
+    by_best = {runs[0]: runs for runs in ranked}
+    rows, at_edge = [], []
+    for cohort in cohorts(by_best, keys):
+        for variant in cohort.variants:
+            runs = by_best[variant.first]
+            rows.append(
+                {
+                    "model": cohort.name,
+                    "activation": variant.label,
+                    "points": [{**_point(run, keys), "validation_loss": _loss(run), "run": run.id} for run in runs],
+                    "runs": [run.id for run in runs],
+                    "_points": ", ".join(_describe(run, keys) for run in runs),
+                }
+            )
+            if any(_best_is_at_edge(runs, key) for key in keys):
+                at_edge.append(variant.label)
+    notes = ["The first value was chosen. These runs use a separate seed and are not part of any comparison."]
+    if at_edge:
+        notes.append(
+            f"The best of {join(dict.fromkeys(at_edge))} is at the end of the grid: a wider grid may do better."
+        )
+    tried = text(f"{' '.join(keys)}: validation loss", "_points")
+    title = f"Values of {', '.join(keys)} tried for each activation, and the loss on held-out text"
+    return Table.of("tried", title, [MODEL, ACTIVATION, tried], rows, notes, detail=True)
+
+
+def _loss(run: Run) -> float | None:
+    """None for a run that diverged."""
+    return run.summary["validation_loss"] if run.manifest else None
+
+
+def _point(run: Run, keys: Sequence[str]) -> dict[str, object]:
+    return {key: value_at(run.info["recipe"], key) for key in keys}
+
+
+def _describe(run: Run, keys: Sequence[str]) -> str:
+    """A tuning run's values and its loss, as in "0.002: 4.1234"."""
+    values = " ".join(map(str, _point(run, keys).values()))
+    loss = _loss(run)
+    return f"{values}: diverged" if loss is None else f"{values}: {fixed(LOSS.digits)(loss)}"
+
+
+def _best_is_at_edge(runs: Sequence[Run], key: str) -> bool:
+    """Whether the first run has the lowest or the highest of three or more numbers."""
+    values = [value_at(run.info["recipe"], key) for run in runs]
+    numbers = {value for value in values if isinstance(value, int | float)}
+    return len(numbers) > 2 and values[0] in (min(numbers), max(numbers))
+
+
+def grid_table(family: Family) -> Table:
+    """A row for each activation, model and task with a grid of settings: how many points, the best, and its score."""
+    rows = []
+    for comparison in family.finetuning:
+        choices = comparison.variant.choices
+        if not choices:
+            continue
+        points = sorted({choice.points for choice in choices.values()})
+        settings = Counter(choice.chosen.words for choice in choices.values() if choice.chosen.words)
+        selection = fmean(choice.chosen.selection for choice in choices.values())
+        rows.append(
+            {
+                **row_of(comparison),
+                "points": points[-1],
+                "selection_percent": 100 * selection if math.isfinite(selection) else None,
+                "by_pretraining_seed": {str(seed): choice.facts() for seed, choice in choices.items()},
+                "_points": value_range(points),
+                "_settings": ", ".join(f"{words} ({times})" for words, times in settings.most_common()) or None,
+            }
+        )
+    title, notes = "Fine-tuning: settings given to each activation and mode", ["Nothing was chosen among them."]
+    if family.searched:
+        title = "Fine-tuning: settings chosen on the selection set"
+        notes = [
+            f"Chosen: {', '.join(family.chosen)}. For each pre-trained model and task the point with the best mean "
+            "score over seeds on the selection set, a part of the training set. A single point was given, not chosen.",
+            "Only the points with the most fine-tuning seeds compete: one with fewer may be unfinished or diverged.",
+            "Test scores were not used to choose. All other tables show only the chosen points; "
+            "actbench runs test without --grid compares all.",
+        ]
+    columns = [MODEL, TASK, ACTIVATION, number("points", "_points"), text("settings (models)", "_settings")]
+    columns.append(number("selection score", "selection_percent", fixed(SCORE.digits)))
+    return Table.of("grid", title, columns, rows, notes, detail=True)
