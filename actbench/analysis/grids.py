@@ -33,6 +33,15 @@ class Point:
         """The values, as in "lr=0.0001 activation_lr=0.005"."""
         return " ".join(f"{key}={value:g}" for key, value in self.values.items() if value is not None)
 
+    def facts(self) -> dict[str, object]:
+        """Returns the point as JSON data."""
+        return {
+            **self.values,
+            "selection": self.selection if math.isfinite(self.selection) else None,
+            "seeds": len(self.seeds),
+            "runs": [run.id for run in self.runs],
+        }
+
 
 @dataclass(frozen=True)
 class Choice:
@@ -51,15 +60,7 @@ class Choice:
 
     def facts(self) -> list[dict[str, object]]:
         """Returns the points as JSON data, the chosen one first."""
-        return [
-            {
-                **point.values,
-                "selection": point.selection if math.isfinite(point.selection) else None,
-                "seeds": len(point.seeds),
-                "runs": [run.id for run in point.runs],
-            }
-            for point in (self.chosen, *self.others)
-        ]
+        return [point.facts() for point in (self.chosen, *self.others)]
 
 
 def choose(runs: Sequence[Run], axes: Sequence[str]) -> Choice:

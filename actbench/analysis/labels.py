@@ -43,8 +43,8 @@ def without_scale(label: str) -> str:
 def labels(runs: Sequence[Run], chosen: Collection[str] = ()) -> list[str]:
     """Returns a label per run, with the coefficients' optimiser settings only where needed to disambiguate."""
     pairs = [(label(run, optimizer=False), label(run, chosen)) for run in runs]
-    uses = Counter(short for short, _ in set(pairs))
-    return [short if uses[short] == 1 else full for short, full in pairs]
+    meanings = Counter(short for short, _ in set(pairs))  # how many full labels each short one stands for
+    return [short if meanings[short] == 1 else full for short, full in pairs]
 
 
 def treatment(model: BertSection | GptSection) -> list[str]:

@@ -88,22 +88,22 @@ def curves_of_files(references: Sequence[str], pretrained: str | None = None) ->
     try:
         references = [name for reference in references for name in matching(reference)]
         models = [read(reference) for reference in references]
-        start = read(pretrained) if pretrained else None
+        start_name, start_entries = read(pretrained) if pretrained else ("", [])
     except ValueError as error:
         raise BadInput(str(error)) from None
     names = [name for name, _ in models]
-    initial = {curve.slot: curve.final for curve in coefficient_curves(start[1])} if start else {}
+    initial = {curve.slot: curve.final for curve in coefficient_curves(start_entries)}
     results = []
     for reference, (name, entries) in zip(references, models, strict=True):
         label = name if names.count(name) == 1 else reference
         curves = coefficient_curves(entries)
-        if start:
+        if pretrained:
             missing = [curve.slot for curve in curves if curve.slot not in initial]
             if missing:
-                raise BadInput(Problem(f"{start[0]} lacks {format_slots(missing)} of {label}", where="--pretrained"))
+                raise BadInput(Problem(f"{start_name} lacks {format_slots(missing)} of {label}", where="--pretrained"))
             curves = [replace(curve, initial=initial[curve.slot]) for curve in curves]
         slots = {curve.slot: curve for curve in curves}
-        results.append(ModelCurves(slots, label, label, "raf", PRETRAINED if start else LIKE_GELU))
+        results.append(ModelCurves(slots, label, label, "raf", PRETRAINED if pretrained else LIKE_GELU))
     return results
 
 
@@ -112,8 +112,10 @@ def coefficient_curves(entries: Sequence[Entry]) -> list[SlotCurve]:
 
     A single entry applies to every layer. Several map to the layers in order; with an odd count the last is the pooler.
     """
-    slots = [f"{LAYER}{i}" for i in range(len(entries))] if len(entries) > 1 else ["every layer"]
-    if len(entries) > 1 and len(entries) % 2:
+    slots = [f"{LAYER}{i}" for i in range(len(entries))]
+    if len(entries) == 1:
+        slots = ["every layer"]
+    elif len(entries) % 2:
         slots[-1] = POOLER
     curves = []
     for slot, entry in zip(slots, entries, strict=True):

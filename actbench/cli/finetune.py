@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from statistics import mean, stdev
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
 import typer
 
@@ -305,11 +305,24 @@ def _parent(options: Options) -> Run | ImportPlan:
     return find_parent(options.from_run, options.runs)
 
 
-def _over_tasks(tasks: Sequence[TaskData], average: Spread) -> dict[str, Any]:
+class OverTasks(TypedDict):
     """The mean over tasks, and which of them are stand-ins or subsets."""
+
+    tasks: list[str]
+    mean: float
+    sd: float | None
+    seeds: int
+    stand_ins: list[str]
+    subsets: list[str]
+    evaluation_sets: dict[str, list[str]]
+
+
+def _over_tasks(tasks: Sequence[TaskData], average: Spread) -> OverTasks:
     return {
         "tasks": [data.task.name for data in tasks],
-        **asdict(average),
+        "mean": average.mean,
+        "sd": average.sd,
+        "seeds": average.seeds,
         "stand_ins": [data.task.name for data in tasks if data.task.stand_in],
         "subsets": [data.task.name for data in tasks if data.facts.get("subset")],
         "evaluation_sets": {data.task.name: list(data.evaluation) for data in tasks},
@@ -319,7 +332,7 @@ def _over_tasks(tasks: Sequence[TaskData], average: Spread) -> dict[str, Any]:
 def _print_scores(
     tasks: Sequence[TaskData],
     runs: Sequence[Run],
-    over_tasks: Mapping[str, Any] | None,
+    over_tasks: OverTasks | None,
     choices: Mapping[str, Choice],
 ) -> None:
     """Prints a row for each task, metric and evaluation set; then, if there is one, the mean over tasks and its parts.
@@ -340,7 +353,7 @@ def _print_scores(
                 values = [mean(scores) if scores else None, stdev(scores) if len(scores) > 1 else None, len(scores)]
                 rows.append([name, where, *values, *chosen])
     if over_tasks:
-        rows.append([f"mean over {len(tasks)} tasks", "", *(over_tasks[key] for key in ("mean", "sd", "seeds"))])
+        rows.append([f"mean over {len(tasks)} tasks", "", over_tasks["mean"], over_tasks["sd"], over_tasks["seeds"]])
     heads = ["task", "metric", "mean", "sd", "seeds", *(["points", "chosen"] if choices else [])]
     print_rows(heads, [[readable("", cell) for cell in [*row, *[None] * (len(heads) - len(row))]] for row in rows])
     if over_tasks:

@@ -157,7 +157,8 @@ class Text:
         cache.root().mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=cache.root()) as file:
             for document in source.documents(None):
-                if blocks := unless_blank(document.blocks):
+                blocks = unless_blank(document.blocks)
+                if blocks:
                     file.writelines(encoder.document(counted(blocks)))
             file.flush()
             ids = np.memmap(file, encoder.dtype, "r") if file.tell() else np.empty(0, encoder.dtype)
@@ -203,5 +204,6 @@ def warn_of_unknown(tokens: np.ndarray, name: str, run: Run, say: Say) -> None:
     tokenizer = _load_once(run.file(TOKENIZER))
     if drops_characters(tokenizer):
         say(f"warning: the tokenizer of {run.id} {DROPS}")
-    if (share := unknown_share(tokenizer, tokens)) > TOLERATED_UNKNOWN:
+    share = unknown_share(tokenizer, tokens)
+    if share > TOLERATED_UNKNOWN:
         say(f"warning: tokens of {name}: {share:.1%} are unknown to the tokenizer of {run.id}")

@@ -143,8 +143,10 @@ def write_predictions(runs: Sequence[Run], data: Path, folder: Path) -> Predicti
         for name, text in texts.items():
             write_text(complete / name, text)
         write_json(complete / "provenance.json", {"files": files})
-    submission = [f"{name}.tsv" for names in SUBMITTED.values() for name in names]
-    missing = [] if are_tables else [name for name in submission if name not in texts]
+    missing = []
+    if not are_tables:
+        submission = [f"{name}.tsv" for names in SUBMITTED.values() for name in names]
+        missing = [name for name in submission if name not in texts]
     return {"folder": str(folder), "files": files, "missing": missing}
 
 

@@ -65,7 +65,8 @@ def export(runs: Iterable[Run], output: Path, *, weights: bool = True, checkpoin
     if not output.parent.is_dir():
         raise BadInput(Problem("no such folder", str(output)))
     runs = sorted({run.id: run for run in runs}.values(), key=lambda run: run.id)
-    if unfinished := [run for run in runs if run.manifest is None]:
+    unfinished = [run for run in runs if run.manifest is None]
+    if unfinished:
         raise BadInput(Problem(f"run {run.id} is not finished ({run.status})") for run in unfinished)
     files: dict[str, Path | bytes] = {}
     left_out: list[str] = []
@@ -114,10 +115,12 @@ def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | 
     excluded = set(UNRECORDED) - {"checkpoints"} if checkpoints else set(UNRECORDED)
     names |= {name for name in files_in(run.folder, excluded) if not (run.folder / name).is_symlink()}
     names -= set(without)
-    if damaged := set(run.damaged_files()) & names:
+    damaged = set(run.damaged_files()) & names
+    if damaged:
         raise RunFailed(f"{run.id}: damaged, not exported: {', '.join(sorted(damaged))}")
     files: dict[str, Path | bytes] = {f"{run.id}/{name}": run.folder / name for name in sorted(names)}
-    if invalid := [name for name in files if not _is_safe_name(name)]:
+    invalid = [name for name in files if not _is_safe_name(name)]
+    if invalid:
         raise BadInput(Problem("an archive cannot hold a file with this name", where=repr(invalid[0])))
     if any(name.endswith(".py") for name in names):  # protects those who unpack the archive with tar
         files[f"{run.id}/{UNTRUSTED_MARKER}"] = b""
@@ -198,7 +201,8 @@ def _unpack(archive: Path, folder: Path, *, is_gzip: bool) -> dict[str, str]:
         raise _bad(archive, f"{member.name!r} collides with another name") from None
     except (tarfile.TarError, EOFError, ValueError, OverflowError, gzip.BadGzipFile, zlib.error) as error:
         raise _bad(archive, f"cannot be read as an archive of runs: {error}", "it may have been cut short") from None
-    if missing := sorted(sums.keys() - seen):
+    missing = sorted(sums.keys() - seen)
+    if missing:
         raise _bad(archive, f"{missing[0]} is missing", "it may have been cut short")
     if not sums:
         raise _bad(archive, "holds no runs")

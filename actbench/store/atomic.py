@@ -66,7 +66,8 @@ def naming(path: Path) -> Iterator[None]:
         yield
     except Exception as error:
         cause = error.__context__ if isinstance(error, RuntimeError) else error
-        if number := re.search(r"\(os error (\d+)\)", str(error)):
+        number = re.search(r"\(os error (\d+)\)", str(error))
+        if number:
             cause = OSError(int(number[1]), os.strerror(int(number[1])))
         if not isinstance(cause, OSError):
             raise

@@ -105,7 +105,7 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
         for j, follow_up in enumerate(experiment.follow_ups):
             yield from _follow_up_problems(follow_up, f"{key}.follow_ups.{j}", recipes[i])
         here = {recipe.name: models[recipe.name] for recipe in recipes[i]}  # the baseline may be in another experiment
-        if here and not any(_seeds_of(study.baseline, model) for model in here.values()):
+        if here and not _models_with(study.baseline, here):
             message = f"no run of experiment {i + 1} has the baseline's activation, '{study.baseline}'"
             yield key, message, _nearest_activation(study.baseline, here)
     if study.approximation is not None:
@@ -156,6 +156,11 @@ def _seeds_of(label: str, model: Seeds) -> set[int]:
     return model.get(short_name(label), set()) | model.get(activation_in_label(label), set())
 
 
+def _models_with(label: str, models: Mapping[str, Seeds]) -> set[str]:
+    """The names of the models that have runs with an activation."""
+    return {name for name, model in models.items() if _seeds_of(label, model)}
+
+
 def _nearest_activation(label: str, models: Mapping[str, Seeds]) -> str:
     return nearest(activation_in_label(label), sorted(set().union(*models.values())))
 
@@ -191,7 +196,7 @@ def _comparison_problems(study: Study, models: Mapping[str, Seeds]) -> Problems:
     pairs = [(stated.activation, stated.against) for stated in study.comparisons]
     for i, pair in enumerate(pairs):
         key = f"comparisons.{i}"
-        missing = [name for name in pair if not any(_seeds_of(name, model) for model in models.values())]
+        missing = [name for name in pair if not _models_with(name, models)]
         for side, name in zip(("activation", "against"), pair, strict=True):
             if name in missing:
                 message = f"no run has the activation to compare, '{name}'"
@@ -201,7 +206,7 @@ def _comparison_problems(study: Study, models: Mapping[str, Seeds]) -> Problems:
             yield key, message, "leave the comparison out"
         elif pair[0] == pair[1]:
             yield key, f"'{pair[0]}' is compared with itself", ""
-        elif not missing and not any(all(_seeds_of(name, model) for name in pair) for model in models.values()):
+        elif not missing and _models_with(pair[0], models).isdisjoint(_models_with(pair[1], models)):
             yield key, "no model is trained with both", ""
         if any(set(pair) == set(other) for other in pairs[:i]):
             yield key, "duplicate comparison", "leave one of them out"

@@ -78,7 +78,8 @@ def coefficients_table(paths: Sequence[Trajectory]) -> Table:
         where = {"activation": variant, "slot": slot, "coefficient": name, "seeds": len(seeds)}
         values = {"first": mean_sd(first), "last": mean_sd(last), "moved": mean_sd(np.subtract(last, first))}
         rows.append({**where, **values, "runs": [path.run for path in seeds]})
-    ends = join(f"{step:,}" for step in sorted({path.steps[-1] for path in paths}))
+    last_steps = sorted({path.steps[-1] for path in paths})
+    ends = join(f"{step:,}" for step in last_steps)
     note = f"First: before training, or where it was logged first; last: after {ends} steps."
     columns = [text("activation"), text("slot"), text("coefficient"), number("seeds")]
     columns += [number(title, show=mean_and_sd(4)) for title in ("first", "last", "moved")]

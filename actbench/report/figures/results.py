@@ -154,11 +154,16 @@ def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: LossKind = "val
     panels = []
     for cohort, of_model in grouped(speedups, lambda speedup: speedup.cohort).items():
         baseline = of_model[0].baseline
-        variants = {variant.label: variant for variant in (baseline, *(speedup.variant for speedup in of_model))}
+        variants = {baseline.label: baseline}
+        variants |= {speedup.variant.label: speedup.variant for speedup in of_model}
         colour_of = variant_colours(variants.items())
-        curves = {label: [curves_of(run, kind) for run in variant.runs.values()] for label, variant in variants.items()}
+        curves = {}  # by label, seed and resource
+        for label, variant in variants.items():
+            curves[label] = [curves_of(run, kind) for run in variant.runs.values()]
         for spent in RESOURCES:
-            lines = [mean_curve(label, colour_of[label], [seed[spent] for seed in curves[label]]) for label in curves]
+            lines = []
+            for label, seeds in curves.items():
+                lines.append(mean_curve(label, colour_of[label], [seed[spent] for seed in seeds]))
             final = np.mean([seed[spent].loss[-1] for seed in curves[baseline.label]])
             x = np.concatenate([line.x for line in lines])
             ends = np.array([x.min(), x.max()]) if len(x) else np.zeros(2)

@@ -186,7 +186,8 @@ class Table:
         file = io.StringIO()
         writer = csv.writer(file, lineterminator="\n")
         writer.writerow(map(csv_cell, [*headers, "runs"]))
-        writer.writerows([csv_cell(row.get(header)) for header in [*headers, "runs"]] for row in rows)
+        for row in rows:
+            writer.writerow(csv_cell(row.get(header)) for header in [*headers, "runs"])
         return file.getvalue()
 
 

@@ -68,8 +68,11 @@ def _warn_if_no_node_fits(options: Options) -> None:
     wanted |= options.resources or {}
     if options.accelerator_type:
         wanted[f"accelerator_type:{options.accelerator_type}"] = 1
-    nodes = [node["Resources"] for node in ray.nodes() if node["Alive"]]
-    if not any(all(node.get(name, 0) >= amount for name, amount in wanted.items()) for node in nodes):
+
+    def fits(resources: dict[str, Number]) -> bool:
+        return all(resources.get(name, 0) >= amount for name, amount in wanted.items())
+
+    if not any(fits(node["Resources"]) for node in ray.nodes() if node["Alive"]):
         listed = " and ".join(f"{amount:g} {name}" for name, amount in wanted.items() if amount)
         say(f"warning: no node of the cluster has {listed}: the runs wait until one joins")
 

@@ -12,7 +12,6 @@ from statistics import fmean
 import yaml
 
 from actbench.activations.custom.check import check
-from actbench.analysis.cohorts import grouped
 from actbench.analysis.labels import activation_label
 from actbench.config import Recipe, dump, load_recipe
 from actbench.config.placement import as_recorded, is_scaled, short_name
@@ -205,10 +204,11 @@ def seconds_left(trial: Trial, graph: Graph, launcher: OpenLauncher, jobs: int, 
     file = graph.folder / "seconds-per-step.json"
     if not file.exists():
         timed = _train_briefly(trial, graph.runs, launcher, say)
-        by_setting = grouped(timed, lambda pair: pair[0].name)
-        names = [recipe.name for recipe in replace(trial, steps=TIMED_STEPS).recipes]
-        means = [fmean(seconds for _, seconds in by_setting[name]) for name in names]
-        write_json(file, {recipe.name: mean for recipe, mean in zip(trial.recipes, means, strict=True)})
+        brief_recipes = replace(trial, steps=TIMED_STEPS).recipes  # their names may differ from the trial's
+        means = {}
+        for recipe, brief in zip(trial.recipes, brief_recipes, strict=True):
+            means[recipe.name] = fmean(seconds for measured, seconds in timed if measured.name == brief.name)
+        write_json(file, means)
     step_s, total_s = read_object(file), 0.0
     for node in graph.nodes:
         if node.best is None or node.run.manifest is None:
