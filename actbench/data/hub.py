@@ -9,8 +9,8 @@ from typing import Any
 
 from actbench.config.corpus import HubCorpus
 from actbench.data import cache
-from actbench.data.corpus.documents import Document, Source, row_text
 from actbench.data.corpus.end_marks import split_text
+from actbench.data.corpus.source import Document, Source, row_text
 from actbench.data.tokens.special_tokens import NAMED_IN, NUMBERED_IN
 from actbench.errors import BadInput, Problem, RunFailed, Say, first_line
 from actbench.files import user_path
@@ -109,12 +109,14 @@ def _documents(corpus: HubCorpus, commit: str, marks: Sequence[str], position: A
         if n_read and not n_skipped:
             rows.load_state_dict(state)
         n_left = None if corpus.max_documents is None else corpus.max_documents - n_read
-        for row in islice(islice(rows, n_skipped, None), n_left):
+        unread = islice(rows, n_skipped, None)
+        for row in islice(unread, n_left):
             n_read += 1
             text = row_text(row, corpus.text_field, f"{corpus.dataset}: row {n_read}")
             if text is not None:
                 *earlier, last = split_text(text, marks)
-                yield from (Document([piece], None) for piece in earlier)  # reading cannot resume inside a row
+                for document in earlier:
+                    yield Document([document], None)  # reading cannot resume inside a row
                 yield Document([last], partial(_position, n_read, rows, is_streamed))
     except BadInput:
         raise

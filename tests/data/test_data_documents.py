@@ -15,7 +15,7 @@ import pytest
 
 from actbench.data.corpus import documents
 from actbench.data.corpus.documents import files_source
-from actbench.data.corpus.split import validation_files
+from actbench.data.corpus.split_names import validation_files
 from actbench.evaluation.text import Text
 from actbench.store import identity_hash
 from support.faults import refusal

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tomllib
 from functools import cache
+from graphlib import TopologicalSorter
 from importlib import import_module
 from importlib.util import resolve_name
 
@@ -52,6 +53,38 @@ def test_a_package_imports_only_from_those_below_it():
     for layer, place, (top, *below) in imports():
         allowed = {*LAYERS[: LAYERS.index(layer) + 1], "__version__"} - FORBIDDEN.get(layer, set())
         assert top != "actbench" or not below or below[0] in allowed, place
+
+
+def run_time_nodes(node):
+    """Yields all nodes, also inside functions, but for those under `if TYPE_CHECKING:`."""
+    if isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING":
+        return
+    yield node
+    for child in ast.iter_child_nodes(node):
+        yield from run_time_nodes(child)
+
+
+def imported_names(file):
+    """Yields the dotted names that a file imports at run time. The last part may be a module, or a name in one."""
+    for node in run_time_nodes(ast.parse(file.read_text(encoding="utf-8"))):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            assert not node.level, f"{file}:{node.lineno}: a relative import"
+            yield from (f"{node.module}.{alias.name}" for alias in node.names)
+
+
+def test_no_files_import_each_other_in_a_circle():
+    files = {}
+    for file in (ROOT / "actbench").rglob("*.py"):
+        parts = file.relative_to(ROOT).with_suffix("").parts
+        files[".".join(parts).removesuffix(".__init__")] = file
+    graph = TopologicalSorter()
+    for module, file in files.items():
+        for name in imported_names(file):
+            if name != "actbench.__version__":  # a constant of the package, which is imported before any of its files
+                graph.add(module, name if name in files else name.rpartition(".")[0])
+    graph.prepare()  # raises CycleError, which names the circle
 
 
 @pytest.mark.parametrize("library", HEAVY)

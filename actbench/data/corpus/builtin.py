@@ -66,24 +66,34 @@ def _build(folder: Path, _: Path) -> dict[str, Any]:
 
     That release cached one text per set of versions. The one matching the installed versions wins, else the newest.
     """
-    former = [cache.open_entry(path, verify=True) for path in cache.folders().values() if path.parent.name == "builtin"]
-    if entries := [entry for entry in former if entry]:
-        entries.sort(key=lambda entry: (entry.facts["versions"] == versions(), (entry.folder / FILE).stat().st_mtime))
-        shutil.copyfile(entries[-1].folder / FILE, folder / FILE)
-        return entries[-1].facts
+    folders = [path for path in cache.folders().values() if path.parent.name == "builtin"]
+    opened = [cache.open_entry(path, verify=True) for path in folders]
+    entries = sorted(filter(None, opened), key=_preference)
+    if entries:
+        best = entries[-1]
+        shutil.copyfile(best.folder / FILE, folder / FILE)
+        return best.facts
     n_documents = characters = 0
     with (folder / FILE).open("w", encoding="utf-8") as lines:
         for document in documents():
             lines.write(json.dumps(document) + "\n")
-            n_documents, characters = n_documents + 1, characters + len(document)
+            n_documents += 1
+            characters += len(document)
     return {"versions": versions(), "documents": n_documents, "characters": characters}
+
+
+def _preference(entry: cache.Entry) -> tuple[bool, float]:
+    return entry.facts["versions"] == versions(), (entry.folder / FILE).stat().st_mtime
 
 
 def versions() -> dict[str, str | None]:
     """Returns the versions that the extracted text depends on: the filter's, Python's and each installed package's."""
-    installed = {name: _distribution(name) for name in DISTRIBUTIONS}
-    numbers = {name: item.version if item and item.read_text("RECORD") else None for name, item in installed.items()}
-    return {"filter": str(FILTER_VERSION), "python": platform.python_version(), **numbers}
+    numbers: dict[str, str | None] = {"filter": str(FILTER_VERSION), "python": platform.python_version()}
+    for name in DISTRIBUTIONS:
+        package = _distribution(name)
+        # A package that does not list its files gives no text.
+        numbers[name] = package.version if package and package.read_text("RECORD") else None
+    return numbers
 
 
 def _distribution(name: str) -> importlib.metadata.Distribution | None:
@@ -101,9 +111,13 @@ def documents() -> Iterator[str]:
     """
     seen: set[str] = set()
     for texts in _pages():
-        unique = dict.fromkeys(paragraph for text in texts for paragraph in paragraphs(text))
-        document = "\n\n".join(paragraph for paragraph in unique if paragraph not in seen)
-        seen.update(unique)
+        new_paragraphs = []
+        for text in texts:
+            for paragraph in paragraphs(text):
+                if paragraph not in seen:
+                    seen.add(paragraph)
+                    new_paragraphs.append(paragraph)
+        document = "\n\n".join(new_paragraphs)
         if len(document) >= MIN_CHARACTERS:
             yield document
 
@@ -131,8 +145,12 @@ def _standard_library() -> Iterator[Path]:
 def _sources(name: str) -> Iterator[Path]:
     """Yields the Python sources that an installed package lists as its own, sorted."""
     distribution = _distribution(name)
-    files = {file.as_posix(): file for file in (distribution and distribution.files) or []}
-    yield from (Path(str(files[path].locate())) for path in sorted(files) if _is_source(files[path]))
+    if distribution is None:
+        return
+    files = {file.as_posix(): file for file in distribution.files or []}
+    for path in sorted(files):
+        if _is_source(files[path]):
+            yield Path(str(files[path].locate()))
 
 
 def _is_source(file: PurePosixPath) -> bool:

@@ -9,7 +9,7 @@ from itertools import permutations
 from pathlib import Path
 from typing import Any
 
-from actbench.data.corpus.split import validation_files
+from actbench.data.corpus.split_names import validation_files
 from actbench.data.file_formats import EXTENSIONS, TEXT
 
 Facts = Mapping[str, Any]
@@ -20,9 +20,10 @@ def overlaps(tokens: Facts, sets: Mapping[str, Facts], parent: Facts) -> Iterato
     """Yields a warning for each text that training may have seen. `parent` is of the run to start from, or empty."""
     corpus = tokens["corpus"]
     parts = () if _is_split_by_hash(tokens) else corpus.get("parts", ())
-    splits = [(_files(part, "validation"), _files(part, "train")) for part in parts]
-    for (held_out, _), (_, trained) in permutations(splits, 2):
-        if path := _shared(held_out, trained):
+    held_out = [_files(part, "validation") for part in parts]
+    trained = [_files(part, "train") for part in parts]
+    for one, other in permutations(range(len(parts)), 2):
+        if path := _shared(held_out[one], trained[other]):
             yield f"warning: {path} is in two parts of the mixture: one may train on what the other holds out"
             break
     for name, text in sets.items():
@@ -61,13 +62,16 @@ def _shared(files: Mapping[object, str], others: Mapping[object, str]) -> str | 
 
 
 def _files(corpus: Facts, split: str | None = None) -> dict[object, str]:
-    """The paths, by content, of all files or a split's. Without validation files, each file is in both splits."""
-    found: dict[object, str] = {}
+    """Returns the paths of all files or a split's, by content. Without validation files, each is in both splits."""
+    paths: dict[object, str] = {}
     for part in corpus.get("parts", [corpus]):
         files = part.get("files", [])
         held_out = set(validation_files([Path(file["path"]) for file in files]))
         for number, file in enumerate(files):
-            if not (split and held_out) or (number in held_out) == (split == "validation"):
-                has_fields = not _WITH_FIELDS.isdisjoint(Path(file["path"].lower()).suffixes)
-                found[file["sha256"], part.get("text_field") if has_fields else None] = file["path"]
-    return found
+            its_split = "validation" if number in held_out else "train"
+            if split and held_out and its_split != split:
+                continue
+            has_fields = not _WITH_FIELDS.isdisjoint(Path(file["path"].lower()).suffixes)
+            field = part.get("text_field") if has_fields else None
+            paths[file["sha256"], field] = file["path"]
+    return paths

@@ -16,7 +16,8 @@ MIN_PARAGRAPH = 50  # characters
 
 # Comment blocks and docstrings start a line. Other comments and strings are matched so that a quote in a comment and a
 # hash in a string are not misread. A parser is ten times slower, and misses documentation passed to a function.
-_TRIPLE_QUOTED = "|".join(rf"{q * 3}[^{q}\\]*(?:(?:\\.|{q}(?!{q * 2}))[^{q}\\]*)*{q * 3}" for q in "\"'")
+_IN_TRIPLE_QUOTES = r'"""[^"\\]*(?:(?:\\.|"(?!""))[^"\\]*)*"""'
+_TRIPLE_QUOTED = _IN_TRIPLE_QUOTES + "|" + _IN_TRIPLE_QUOTES.replace('"', "'")
 _TOKEN = re.compile(
     r"(?m:^(?P<indent>[ \t]*+))"
     rf"(?:(?P<comments>#[^\n]*(?:\n(?P=indent)#[^\n]*)*)|(?P<raw>[rRuU]?)(?P<text>{_TRIPLE_QUOTED}))"
@@ -97,7 +98,8 @@ def paragraphs(text: str) -> Iterator[str]:
 def _blocks(text: str) -> Iterator[str]:
     """Joins lines of equal indentation; leaves out code, doctests, directives, headings and parameter sections."""
     block: list[str] = []
-    column, deepest = 0, math.inf  # lines with a larger indentation than the deepest are skipped
+    column = 0  # the block's indentation
+    deepest = math.inf  # lines with a larger indentation are skipped
     in_doctest = in_section = False
     for line in [*text.expandtabs().splitlines(), ""]:
         words, indent = line.strip(), len(line) - len(line.lstrip())
@@ -114,12 +116,14 @@ def _blocks(text: str) -> Iterator[str]:
         bullet = _BULLET.match(words)
         if block and (not words or bullet or indent != column or words.startswith((">>>", "..", ":"))):
             yield " ".join(block)
-            deepest = column if block[-1].endswith("::") else deepest  # code follows
+            if block[-1].endswith("::"):  # code follows
+                deepest = column
             block = []
         if words.startswith((">>>", "...", "In [")):
             in_doctest = True
         elif words.startswith(("..", ":")):
-            deepest = deepest if _PROSE_DIRECTIVE.match(words) else indent
+            if not _PROSE_DIRECTIVE.match(words):
+                deepest = indent
         elif words.endswith(":") and _has_no_prose(words):
             deepest = indent
         elif words and not in_section:

@@ -30,16 +30,8 @@ from tokenizers import Tokenizer
 
 from actbench.data import cache
 from actbench.data.corpus import split
-from actbench.data.corpus.documents import (
-    BLOCK,
-    Document,
-    Documents,
-    Source,
-    numbered,
-    under_key,
-    unix_lines,
-    unless_blank,
-)
+from actbench.data.corpus.documents import BLOCK, under_key, unix_lines
+from actbench.data.corpus.source import Document, Documents, Source, numbered, unless_blank
 from actbench.data.tokens.document_encoder import Encoder
 from actbench.errors import BadInput, Problem, RunFailed, Say
 from actbench.store.atomic import write_bytes, write_json
@@ -95,35 +87,53 @@ class ShardedCorpus:
         With `max_tokens`, stops after the document that completes the training tokens; without a tokenizer, after the
         shard that completes the text on which one is trained.
         """
-        missing = (self.max_tokens if tokenizer else self.weight * TOKENIZER_BYTES) if self.max_tokens else None
-        self.shards, indices, n_bytes, reported = [], [], 0, time.monotonic()
+        missing = math.inf  # tokens, or bytes without a tokenizer
+        if self.max_tokens:
+            missing = self.max_tokens if tokenizer else self.weight * TOKENIZER_BYTES
+        self.shards = []
+        indices = []
         with under_key(self.key):
-            for shard in _tokenise(self._shards(), tokenizer, self.jobs) if tokenizer else self._shards():
-                index = shard.index()
+            for shard in self._shards_with_progress(tokenizer):
                 self.shards.append(shard)
-                indices.append(index)
-                n_bytes += int(index["bytes"].sum())
-                if time.monotonic() > reported + PROGRESS_S:
-                    reported = time.monotonic()
-                    self.say(
-                        f"  {'tokenising' if tokenizer else 'reading'} {self.source.name}: {n_bytes / 1e6:,.0f} MB"
-                    )
-                if missing is not None:
-                    sizes = (shard.token_counts() if tokenizer else index["bytes"]) * (index["rank"] >= self.fraction)
+                index = shard.index()
+                if self.max_tokens:
+                    sizes = shard.token_counts() if tokenizer else index["bytes"]
+                    training_sizes = sizes * (index["rank"] >= self.fraction)
                     if tokenizer:
-                        indices[-1] = index[: 1 + np.searchsorted(sizes.cumsum(), missing)]
-                    if (missing := missing - int(sizes.sum())) <= 0:
-                        break
+                        last_needed = np.searchsorted(training_sizes.cumsum(), missing)
+                        index = index[: last_needed + 1]
+                    missing -= int(training_sizes.sum())
+                indices.append(index)
+                if missing <= 0:
+                    break
         self.index = np.concatenate(indices)
+
+    def _shards_with_progress(self, tokenizer: Tokenizer | None) -> Iterator[Shard]:
+        """Yields the shards, tokenised if there is a tokenizer, and says now and then how much text that was."""
+        shards = self._shards()
+        if tokenizer:
+            shards = _tokenise(shards, tokenizer, self.jobs)
+        verb = "tokenising" if tokenizer else "reading"
+        n_bytes = 0
+        last_message = time.monotonic()
+        for shard in shards:
+            n_bytes += int(shard.index()["bytes"].sum())
+            if time.monotonic() > last_message + PROGRESS_S:
+                last_message = time.monotonic()
+                self.say(f"  {verb} {self.source.name}: {n_bytes / 1e6:,.0f} MB")
+            yield shard
 
     def _shards(self) -> Iterator[Shard]:
         whole = _read_shards(self.source.documents, self.folder / "documents")
         if not self.cut_size:
             return whole
-        texts = (
-            text for shard in whole for blocks in shard.texts() for text in split.cut_document(blocks, self.cut_size)
-        )
-        return _read_shards(numbered(lambda: texts), self.folder / f"cut-{self.cut_size}")
+
+        def cut_texts() -> Iterator[str]:
+            for shard in whole:
+                for blocks in shard.texts():
+                    yield from split.cut_document(blocks, self.cut_size)
+
+        return _read_shards(numbered(cut_texts), self.folder / f"cut-{self.cut_size}")
 
     def hold_out(self, tokenizer: Tokenizer | None = None) -> None:
         """Reads the documents and holds out the fraction of their text; cuts long ones where that is impossible.
@@ -140,19 +150,25 @@ class ShardedCorpus:
         if may_move and not split.is_near(self.held_out_share, self.fraction):
             self.threshold = split.nearest_threshold(ranks, sizes, self.fraction)
         cut_size = split.cut_size(sizes.sum(), self.fraction)
+        cutting_helps = 2 * cut_size < min(sizes.max(), self.cut_size or math.inf)
         if self.source.held_out:
-            if self.threshold > 1 or self.held_out.all():
-                message = "the files named for training, or those named for validation, hold no text"
-                raise BadInput(Problem(message, name, self.key))
-            files = [self.source.facts["files"][number]["path"] for number in self.source.held_out]
-            more = ", ..." * (len(files) > 3)
-            self.say(f"{name}: the files named for validation are held out ({', '.join(files[:3])}{more})")
-        elif not self.is_split_well and 2 * cut_size < min(sizes.max(), self.cut_size or math.inf):
+            self._check_validation_files()
+        elif not self.is_split_well and cutting_helps:
             self.cut_size = cut_size
             self.hold_out(tokenizer)
         elif self.held_out.all():
             message = "holds one short text; training and validation need different ones"
             raise BadInput(Problem(message, name, self.key, "give more text"))
+
+    def _check_validation_files(self) -> None:
+        """Says which files are held out for their names. Raises BadInput if either split has no text."""
+        if self.threshold > 1 or self.held_out.all():
+            message = "the files named for training, or those named for validation, hold no text"
+            raise BadInput(Problem(message, self.source.name, self.key))
+        files = [self.source.facts["files"][number]["path"] for number in self.source.held_out]
+        if len(files) > 3:
+            files = [*files[:3], "..."]
+        self.say(f"{self.source.name}: the files named for validation are held out ({', '.join(files)})")
 
     def check_split(self) -> None:
         """Warns of a held-out share that is far from the fraction. Raises BadInput when nothing is held out."""
@@ -173,7 +189,8 @@ class ShardedCorpus:
         """Appends a split's tokens to a file; returns its documents, characters, UTF-8 bytes and tokens."""
         start, chosen = file.tell(), self.held_out == held_out
         documents = chain.from_iterable(shard.tokens(dtype) for shard in self.shards)
-        file.writelines(chain.from_iterable(compress(documents, chosen)))
+        for blocks in compress(documents, chosen):
+            file.writelines(blocks)
         return {
             "documents": int(chosen.sum()),
             "characters": int(self.index["characters"][chosen].sum()),
@@ -233,7 +250,8 @@ class Shard:
             counts = array("q")
             with tokens_file.open("wb") as file:
                 for blocks in self.texts():
-                    counts.append(sum(map(file.write, encoder.document(blocks))) // encoder.dtype.itemsize)
+                    n_bytes = sum(file.write(tokens) for tokens in encoder.document(blocks))
+                    counts.append(n_bytes // encoder.dtype.itemsize)
             write_bytes(counts_file, counts.tobytes())
             cache.write_checksum(tokens_file, counts_file)
         return self
@@ -244,13 +262,15 @@ def _documents(read: Callable[[int], AnyStr], lengths: np.ndarray) -> Iterator[I
     for length in lengths.tolist():
         blocks = (read(min(BLOCK, length - start)) for start in range(0, length, BLOCK))
         yield blocks
-        deque(blocks, maxlen=0)
+        for _ in blocks:
+            pass
 
 
 def _read_shards(documents: Documents, folder: Path) -> Iterator[Shard]:
     """Yields all documents in shards; writes them from the first one that is missing or damaged."""
     folder.mkdir(parents=True, exist_ok=True)
-    position, unread = None, None
+    position = None
+    unread = None  # the source's documents, once a shard had to be written; all later shards are written too
     for number in count():
         path = folder / f"{number:06d}.json"
         files = (path, path.with_suffix(".text"), path.with_suffix(".index"))
@@ -260,7 +280,8 @@ def _read_shards(documents: Documents, folder: Path) -> Iterator[Shard]:
             cache.write_checksum(*files)
         state = json.loads(path.read_text(encoding="utf-8"))
         yield Shard(path, state["empty"])
-        if (position := state["position"]) is None:
+        position = state["position"]
+        if position is None:
             return
 
 

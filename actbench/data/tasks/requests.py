@@ -11,6 +11,7 @@ import json
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
 from typing import Any, Literal
 
@@ -71,6 +72,11 @@ class RequestTask:
     items: tuple[Item, ...]
     headline: str
     facts: dict[str, Any]
+
+    @property
+    def requests(self) -> list[Request]:
+        """The requests of all items, in their order."""
+        return list(chain.from_iterable(item.requests for item in self.items))
 
 
 def load_requests(name: str, data: Path, limit: int | None) -> RequestTask:

@@ -17,7 +17,8 @@ import torch
 from torch import Tensor
 
 from actbench.config.schema import Recipe
-from actbench.data.corpus.split import TOLERANCE, validation_files
+from actbench.data.corpus.split import TOLERANCE
+from actbench.data.corpus.split_names import validation_files
 from actbench.data.keys import keyed_generator, keyed_generators
 from actbench.data.tokens.order import Computed, shuffled_index
 from actbench.data.tokens.packing import TokenData
@@ -88,9 +89,12 @@ class MaskedSequences:
         """Returns the batch of those samples, each masked by its key."""
         original = _windows(self.tokens, self.starts, samples, self.length - 2)
         tokens = np.empty((len(samples), self.length), dtype=np.int64)
-        tokens[:, 0], tokens[:, -1] = self.cls_id, self.sep_id
-        tokens[:, 1:-1], positions = self.masking.apply(original, keys)
-        batch = {"tokens": tokens, "masked": positions + 1, "targets": np.take_along_axis(original, positions, axis=1)}
+        masked, positions = self.masking.apply(original, keys)
+        tokens[:, 0] = self.cls_id
+        tokens[:, 1:-1] = masked
+        tokens[:, -1] = self.sep_id
+        targets = np.take_along_axis(original, positions, axis=1)
+        batch = {"tokens": tokens, "masked": positions + 1, "targets": targets}  # [CLS] shifts the positions by 1
         return {name: torch.from_numpy(values) for name, values in batch.items()}
 
 
@@ -146,7 +150,8 @@ class Shuffled:
         """Returns the epoch and the sample at a position in the order."""
         epoch, index = divmod(position, self._n)
         if epoch != self._epoch:
-            self._epoch, self._order = epoch, keyed_generator("order", *self._key, epoch).permutation(self._n)
+            self._epoch = epoch
+            self._order = keyed_generator("order", *self._key, epoch).permutation(self._n)
         return epoch, int(self._order[index])
 
 
@@ -180,7 +185,8 @@ class Mixed:
     def samples_before(self, position: int) -> list[int]:
         """Returns how many samples of each part precede a position."""
         block, index = divmod(position, BLOCK)
-        in_block = np.bincount(self._block(block)[0][:index], minlength=len(self.counts))
+        parts, _ = self._block(block)
+        in_block = np.bincount(parts[:index], minlength=len(self.counts))
         return [block * n + int(more) for n, more in zip(self.counts, in_block, strict=True)]
 
     def _block_order(self, block: int) -> tuple[np.ndarray, np.ndarray]:
@@ -277,7 +283,8 @@ def sequences_for(recipe: Recipe, data: TokenData) -> Split:
 
     Raises BadInput when the tokenizer does not suit the model, or a split is shorter than one sequence.
     """
-    train, validation = (cut(recipe, data.tokenizer_file, tokens) for tokens in (data.train, data.validation))
+    train = cut(recipe, data.tokenizer_file, data.train)
+    validation = cut(recipe, data.tokenizer_file, data.validation)
     if "parts" not in data.facts:
         if len(validation) == 0:
             sizes = f"{len(data.validation):,} tokens, and batch.length is {recipe.batch.length:,}"
@@ -286,9 +293,9 @@ def sequences_for(recipe: Recipe, data: TokenData) -> Split:
         return Split(train, validation)
     starts = _starts_by_part(train, data.spans("train"))
     held_out = _starts_by_part(validation, data.spans("validation"))
-    counts = without_repeats([*map(len, held_out)], data.weights)
+    counts = without_repeats([len(part) for part in held_out], data.weights)
     offsets = np.concatenate([part[:n] for part, n in zip(held_out, counts, strict=True)])
-    order = Mixed([*map(len, starts)], data.weights, recipe.seed)
+    order = Mixed([len(part) for part in starts], data.weights, recipe.seed)
     return Split(replace(train, offsets=np.concatenate(starts)), replace(validation, offsets=offsets), order)
 
 
@@ -309,8 +316,11 @@ def _how_to_hold_out_more(recipe: Recipe, data: TokenData) -> str:
 
 def _starts_by_part(sequences: Sequences, spans: Sequence[slice]) -> list[np.ndarray]:
     """Returns the sequence start offsets of each part of a mixture. No sequence spans two parts."""
-    parts = (replace(sequences, tokens=sequences.tokens[span]) for span in spans)
-    return [span.start + np.array(part.starts, dtype=np.int64) for span, part in zip(spans, parts, strict=True)]
+    starts = []
+    for span in spans:
+        part = replace(sequences, tokens=sequences.tokens[span])
+        starts.append(span.start + np.array(part.starts, dtype=np.int64))
+    return starts
 
 
 def cut(recipe: Recipe, tokenizer_file: Path, tokens: Packed) -> Sequences:

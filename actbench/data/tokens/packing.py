@@ -24,8 +24,9 @@ from actbench.config.corpus import CheckpointCorpus, Corpus, FilesCorpus, HubCor
 from actbench.config.schema import Recipe, TokenizerSection
 from actbench.data import cache
 from actbench.data.corpus import shards
-from actbench.data.corpus.documents import BLOCK, Source, open_source, under_key
+from actbench.data.corpus.documents import BLOCK, open_source, under_key
 from actbench.data.corpus.shards import ShardedCorpus
+from actbench.data.corpus.source import Source
 from actbench.data.hub import tokenizer_path
 from actbench.data.tokens import token_corpus
 from actbench.data.tokens import tokenizer as tokenizing

@@ -9,8 +9,9 @@ import numpy as np
 from tokenizers import Tokenizer, models
 
 from actbench.config.corpus import FilesCorpus
-from actbench.data.corpus.documents import Source, expand
-from actbench.data.corpus.split import validation_files
+from actbench.data.corpus.listing import expand
+from actbench.data.corpus.source import Source
+from actbench.data.corpus.split_names import validation_files
 from actbench.data.tokens.token_files import (
     READ_AT_ONCE,
     FileTokens,
@@ -96,6 +97,8 @@ def find_separator(tokenizer: Tokenizer, tokens: FileTokens) -> bool:
 
 def text_bytes(tokenizer: Tokenizer, tokens: FileTokens) -> int:
     """Returns the size in UTF-8 of the text that the ids stand for, without special tokens."""
-    blocks = (tokens[start : start + DECODED_AT_ONCE] for start in range(0, len(tokens), DECODED_AT_ONCE))
-    n_bytes = sum(len(tokenizer.decode(np.asarray(block).tolist()).encode()) for block in blocks)
+    n_bytes = 0
+    for start in range(0, len(tokens), DECODED_AT_ONCE):
+        ids = np.asarray(tokens[start : start + DECODED_AT_ONCE])
+        n_bytes += len(tokenizer.decode(ids.tolist()).encode())
     return max(1, n_bytes)  # a loss is divided by it

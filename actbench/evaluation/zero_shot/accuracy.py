@@ -6,10 +6,11 @@ Metrics are those of lm-evaluation-harness 0.4, with the standard error over ite
 import json
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from importlib.metadata import version
 from importlib.util import find_spec
+from itertools import chain, islice
 from pathlib import Path
 from statistics import fmean, stdev
 from typing import Any
@@ -22,22 +23,14 @@ from actbench.evaluation.load import start_tokens
 from actbench.evaluation.perplexity import perplexity_of
 from actbench.evaluation.text import end_marks_of
 from actbench.evaluation.zero_shot.scoring import Scorer, check_decoder
+from actbench.evaluation.zero_shot.task_names import LOCAL, HarnessTask
 from actbench.files import no_folder
 from actbench.nn.gpt import Gpt
 from actbench.store import Run, identity_hash
 
 Score = tuple[float, bool]  # a continuation's log-likelihood, and whether greedy decoding gives it
 
-LOCAL = ("piqa", "arc_easy", "sciq", "boolq", "lambada", BLIMP)  # with --data, never taken from the harness
 BATCH_SIZE = 32
-
-
-@dataclass(frozen=True)
-class HarnessTask:
-    """A task of lm-evaluation-harness by its name there, with the first `limit` items or all of them."""
-
-    name: str
-    limit: int | None
 
 
 def find_tasks(names: Sequence[str], data: Path | None, limit: int | None) -> list[RequestTask | HarnessTask]:
@@ -96,7 +89,8 @@ def plan_zero_shot(
             identity |= {"harness": version("lm_eval"), "limit": task.limit, "seeded": True}
         else:
             identity |= {"items": task.facts["items_sha256"], "headline": task.headline}
-            identity |= {"of": None} if task.facts["of"] is None else {}
+            if task.facts["of"] is None:
+                identity["of"] = None
         record = {"kind": "evaluate", "measure": "zero-shot", "hardware": {"batch_size": batch_size}}
         record |= _sections(parent, reading, {"name": task.name}, {})  # for a run that fails
         measure = partial(_measure, parent, task, batch_size, literal_end)
@@ -120,8 +114,7 @@ def _reading(parent: Run, task: RequestTask | HarnessTask, literal_end: bool | N
             reading["literal_end_of_text"] = literal_end
         return reading
     marks = end_marks_of(parent, literal_end)
-    texts = (request.context + request.continuation for item in task.items for request in item.requests)
-    if any(has_mark(text, marks) for text in texts):
+    if any(has_mark(request.context + request.continuation, marks) for request in task.requests):
         reading["documents_end_at"] = marks
     return reading
 
@@ -146,19 +139,22 @@ def _measure(
 
 
 def _score_requests(task: RequestTask, scorer: Scorer) -> Result:
-    requests = [scorer.encode(r.context, r.continuation) for item in task.items for r in item.requests]
-    remaining = iter(scorer.score(requests))
-    scores = [[next(remaining) for _ in item.requests] for item in task.items]
+    requests = [scorer.encode(request.context, request.continuation) for request in task.requests]
+    all_scores = iter(scorer.score(requests))
+    scores = [list(islice(all_scores, len(item.requests))) for item in task.items]  # by item
+    too_long = [request for request in requests if len(request.context + request.continuation) > scorer.length + 1]
+    n_split = sum(len(request.continuation) > scorer.length for request in too_long)
+
     summary = summarize(task, scores)
-    too_long = [request for request in requests if sum(map(len, request)) > scorer.length + 1]
-    split = sum(len(request.continuation) > scorer.length for request in too_long)
-    summary |= {"items": len(task.items), "cut_contexts": len(too_long) - split, "split_continuations": split}
+    summary["items"] = len(task.items)
+    summary["cut_contexts"] = len(too_long) - n_split
+    summary["split_continuations"] = n_split
     summary["headline"] = {"metric": task.headline, "value": summary["scores"][task.headline]}
-    rows = (
-        {"id": item.id, "gold": item.gold, "log_likelihoods": [nats for nats, _ in likelihoods]}
-        for item, likelihoods in zip(task.items, scores, strict=True)
-    )
-    return Result(summary, {"data": task.facts}, {"items.jsonl": "".join(json.dumps(row) + "\n" for row in rows)})
+    lines = []
+    for item, item_scores in zip(task.items, scores, strict=True):
+        row = {"id": item.id, "gold": item.gold, "log_likelihoods": [nats for nats, _ in item_scores]}
+        lines.append(json.dumps(row) + "\n")
+    return Result(summary, {"data": task.facts}, {"items.jsonl": "".join(lines)})
 
 
 def summarize(task: RequestTask, scores: Sequence[Sequence[Score]]) -> dict[str, Any]:
@@ -173,23 +169,41 @@ def summarize(task: RequestTask, scores: Sequence[Sequence[Score]]) -> dict[str,
         lengths |= {"acc_norm": len, "acc_bytes": lambda text: len(text.encode())}
     summary: dict[str, Any] = {"scores": {}, "standard_errors": {}}
     for metric, length in lengths.items():
-        groups: dict[str, list[float]] = {}  # one group, or one per BLiMP paradigm
-        for item, likelihoods in zip(task.items, scores, strict=True):
-            greedy = likelihoods[0][1]
-            right = greedy if task.kind == "last word" else _likeliest(item, likelihoods, length) == item.gold
-            groups.setdefault(item.group, []).append(float(right))
+        groups = _correct_by_group(task, scores, length)
         errors = {name: standard_error(values) for name, values in groups.items()}
-        known = [error for error in errors.values() if error is not None]
-        summary["scores"][metric] = fmean(map(fmean, groups.values()))
-        summary["standard_errors"][metric] = math.hypot(*known) / len(known) if len(known) == len(errors) else None
+        summary["scores"][metric] = fmean(fmean(values) for values in groups.values())
+        summary["standard_errors"][metric] = _error_of_mean(list(errors.values()))
         if task.kind == "pairs":
             summary["paradigms"] = {
                 name: {"acc": fmean(values), "standard_error": errors[name], "items": len(values)}
                 for name, values in groups.items()
             }
     if task.kind == "last word":
-        summary["perplexity"] = perplexity_of(-fmean(nats for ((nats, _),) in scores))
+        log_likelihoods = [nats for nats, _ in chain.from_iterable(scores)]
+        summary["perplexity"] = perplexity_of(-fmean(log_likelihoods))
     return summary
+
+
+def _correct_by_group(
+    task: RequestTask, scores: Sequence[Sequence[Score]], length: Callable[[str], int]
+) -> dict[str, list[float]]:
+    """Returns 1 for each correct item and 0 for the others: in one group, or in one for each BLiMP paradigm."""
+    groups: dict[str, list[float]] = {}
+    for item, item_scores in zip(task.items, scores, strict=True):
+        if task.kind == "last word":
+            _, is_correct = item_scores[0]  # whether greedy decoding gives the word
+        else:
+            is_correct = _likeliest(item, item_scores, length) == item.gold
+        groups.setdefault(item.group, []).append(float(is_correct))
+    return groups
+
+
+def _error_of_mean(errors: Sequence[float | None]) -> float | None:
+    """Returns the standard error of a mean of independent values with these errors; None if one is unknown."""
+    known = [error for error in errors if error is not None]
+    if len(known) < len(errors):
+        return None
+    return math.hypot(*known) / len(known)
 
 
 def _likeliest(item: Item, scores: Sequence[Score], length: Callable[[str], int]) -> int:

@@ -5,6 +5,7 @@ import os
 import random
 import sys
 from functools import cache
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -24,8 +25,8 @@ from actbench.errors import BadInput, Problem, RunFailed, did_you_mean, first_li
 from actbench.evaluation.evaluate import Result
 from actbench.evaluation.generation import complete
 from actbench.evaluation.load import load_on_device
-from actbench.evaluation.zero_shot.accuracy import LOCAL, HarnessTask
 from actbench.evaluation.zero_shot.scoring import Request, Scorer
+from actbench.evaluation.zero_shot.task_names import LOCAL, HarnessTask
 from actbench.files import user_path
 from actbench.store import Run, identity_hash
 
@@ -69,7 +70,8 @@ class ActbenchLM(TemplateLM):
         return identity_hash({"tokenizer": self.scorer.tokenizer.to_str()})
 
     def tok_encode(self, string: str, add_special_tokens: bool | None = None, **_: Any) -> list[int]:
-        return [*(() if add_special_tokens is False else self.scorer.start), *self.scorer.tokens(string)]
+        tokens = self.scorer.tokens(string)
+        return tokens if add_special_tokens is False else [*self.scorer.start, *tokens]
 
     def _loglikelihood_tokens(
         self, requests: list[tuple[Any, list[int], list[int]]], **_: Any
@@ -79,8 +81,9 @@ class ActbenchLM(TemplateLM):
     def loglikelihood_rolling(self, requests: list[Any], disable_tqdm: bool = False) -> list[float]:
         """Returns the log-likelihoods of whole texts, each token scored once with as much context as fits."""
         likelihoods = []
-        for text in (request.args[0] for request in requests):
-            windows = get_rolling_token_windows(self.tok_encode(text), self.prefix_token_id, self.max_length, 1)
+        for request in requests:
+            tokens = self.tok_encode(request.args[0])
+            windows = get_rolling_token_windows(tokens, self.prefix_token_id, self.max_length, 1)
             scores = self.scorer.score([Request(*make_disjoint_window(window)) for window in windows])
             likelihoods.append(sum(nats for nats, _ in scores))
         return likelihoods
@@ -88,7 +91,8 @@ class ActbenchLM(TemplateLM):
     def generate_until(self, requests: list[Any], disable_tqdm: bool = False) -> list[str]:
         """Returns greedy continuations. Raises BadInput for a task that samples."""
         texts = []
-        for context, settings in (request.args for request in requests):
+        for request in requests:
+            context, settings = request.args
             settings = normalize_gen_kwargs(settings, MAX_GENERATED)
             if settings["do_sample"]:
                 raise BadInput("only greedy generation is computed here, and the task asks for samples")
@@ -125,43 +129,67 @@ def score_task(task: HarnessTask, scorer: Scorer) -> Result:
             output = evaluate(ActbenchLM(scorer=scorer), loaded, limit=task.limit, bootstrap_iters=RESAMPLES)
     except ValueError as error:
         raise BadInput(Problem(str(error), task.name)) from error
-    # Keys are "acc,none" and "acc_stderr,none"; a filter's name may replace "none".
-    values = {key.removesuffix(",none"): value for key, value in output["results"].get(task.name, {}).items()}
-    numbers = {key: float(v) for key, v in values.items() if isinstance(v, int | float) and "_stderr" not in key}
-    scores = {key: value for key, value in numbers.items() if key.partition(",")[0] in HEADLINES}
-    if not scores:
-        measured = ", ".join(numbers.keys() - {"sample_len"}) or "nothing"
-        raise RunFailed(f"{task.name} reports no accuracy, only {measured}")
-    headline = min(scores, key=lambda key: HEADLINES.index(key.partition(",")[0]))
-    errors = {key: values.get("_stderr,".join(key.split(",")) if "," in key else f"{key}_stderr") for key in scores}
-    items, of = (sum(count[key] for count in output["n-samples"].values()) for key in ("effective", "original"))
-    samples = [sample for of_task in output["samples"].values() for sample in of_task]
-    summary = {
-        "scores": scores,
-        **({"perplexity": numbers["perplexity"]} if "perplexity" in numbers else {}),
-        "standard_errors": {key: error if isinstance(error, float) else None for key, error in errors.items()},
-        "items": items,
-        "headline": {"metric": headline, "value": scores[headline]},
-    }
+    items = sum(count["effective"] for count in output["n-samples"].values())
+    all_items = sum(count["original"] for count in output["n-samples"].values())
+    summary = _summary(task.name, output["results"].get(task.name, {}), items)
+    samples = list(chain.from_iterable(output["samples"].values()))
     data = {
         "source": "lm-evaluation-harness",
         "versions": {key: output["versions"].get(key) for key in loaded["tasks"]},
         "shots": 0,
         "items": items,
-        "of": of,
-        "subset": items < of,
+        "of": all_items,
+        "subset": items < all_items,
         "items_sha256": _items_hash(samples, scorer.end_marks),
     }
     return Result(summary, {"data": data})
 
 
+def _summary(name: str, results: dict[str, Any], items: int) -> dict[str, Any]:
+    """Turns the harness' results for a task into a run's summary. Raises RunFailed if they have no accuracy."""
+    # Keys are "acc,none" and "acc_stderr,none"; a filter's name may replace "none".
+    values = {key.removesuffix(",none"): value for key, value in results.items()}
+    numbers = {}
+    for key, value in values.items():
+        if isinstance(value, int | float) and "_stderr" not in key:
+            numbers[key] = float(value)
+    scores = {key: value for key, value in numbers.items() if _metric(key) in HEADLINES}
+    if not scores:
+        measured = ", ".join(numbers.keys() - {"sample_len"}) or "nothing"
+        raise RunFailed(f"{name} reports no accuracy, only {measured}")
+
+    errors = {}
+    for key in scores:
+        metric, comma, filter_name = key.partition(",")
+        error = values.get(f"{metric}_stderr{comma}{filter_name}")
+        errors[key] = error if isinstance(error, float) else None
+    headline = min(scores, key=lambda key: HEADLINES.index(_metric(key)))
+
+    summary: dict[str, Any] = {"scores": scores}
+    if "perplexity" in numbers:
+        summary["perplexity"] = numbers["perplexity"]
+    summary["standard_errors"] = errors
+    summary["items"] = items
+    summary["headline"] = {"metric": headline, "value": scores[headline]}
+    return summary
+
+
+def _metric(key: str) -> str:
+    """Returns "exact_match" for "exact_match,strict-match"."""
+    return key.partition(",")[0]
+
+
 def _items_hash(samples: list[dict[str, Any]], marks: tuple[str, ...]) -> str:
     """Hashes the items. Those with an end-of-text token are other items than those that have it as ordinary text."""
     content: dict[str, Any] = {"items": [[sample["doc_hash"], sample["prompt_hash"]] for sample in samples]}
-    arguments = (argument for sample in samples for request in sample["arguments"] for argument in request)
-    if any(isinstance(argument, str) and has_mark(argument, marks) for argument in arguments):
+    if any(_has_mark(sample, marks) for sample in samples):
         content["documents_end_at"] = marks
     return identity_hash(content)
+
+
+def _has_mark(sample: dict[str, Any], marks: tuple[str, ...]) -> bool:
+    arguments = chain.from_iterable(sample["arguments"])  # of all its requests
+    return any(isinstance(argument, str) and has_mark(argument, marks) for argument in arguments)
 
 
 def _seed() -> None:
@@ -178,7 +206,8 @@ def _load(name: str) -> Any:
     except Exception as error:  # every data set's loader raises its own
         message = f"the task's data set cannot be loaded: {type(error).__name__}: {first_line(error)}"
         hint = "lm-evaluation-harness reads it from the Hugging Face hub, which needs a network"
-        hint += "; --data DIR reads files instead" if name in LOCAL else ""
+        if name in LOCAL:
+            hint += "; --data DIR reads files instead"
         raise BadInput(Problem(message, name, hint=hint)) from error
     tasks = loaded["tasks"]
     if name not in tasks and not getattr(loaded["groups"].get(name), "has_aggregation", False):

@@ -82,7 +82,8 @@ class Scorer:
         The context's trailing spaces move to the continuation. Raises BadInput if the continuation gets no token.
         """
         stripped = context.rstrip()
-        context, continuation = stripped, context[len(stripped) :] + continuation
+        continuation = context[len(stripped) :] + continuation
+        context = stripped
         if not context:
             return Request(self.empty_context, self.tokens(continuation))
         before, text = self.tokens(context), self.tokens(context + continuation)
@@ -96,18 +97,24 @@ class Scorer:
         Windows with identical inputs, such as an item's one-token answers, share a row. Raises RunFailed for a
         non-finite log-likelihood.
         """
-        rows: dict[tuple[int, ...], list[tuple[int, list[int]]]] = defaultdict(list)
+        by_inputs: dict[tuple[int, ...], list[tuple[int, list[int]]]] = defaultdict(list)  # (request, targets)
         for number, request in enumerate(requests):
             for inputs, targets in windows_of(request, self.length):
-                rows[inputs].append((number, targets))
+                by_inputs[inputs].append((number, targets))
+        longest_first = sorted(by_inputs, key=lambda inputs: (-len(inputs), inputs))
+
         scores = [(0.0, True)] * len(requests)
-        order = sorted(rows, key=lambda row: (-len(row), row))
-        for start in range(0, len(order), self.batch_size):
-            batch = order[start : start + self.batch_size]
-            windows = [(row, number, targets) for row, inputs in enumerate(batch) for number, targets in rows[inputs]]
-            results = self._score_windows(batch, [(row, targets) for row, _, targets in windows])
-            for (_, number, _), (nats, greedy) in zip(windows, results, strict=True):
-                scores[number] = (scores[number][0] + nats, scores[number][1] and greedy)
+        for start in range(0, len(longest_first), self.batch_size):
+            rows = longest_first[start : start + self.batch_size]
+            windows = []
+            request_numbers = []  # of each window
+            for row, inputs in enumerate(rows):
+                for number, targets in by_inputs[inputs]:
+                    windows.append((row, targets))
+                    request_numbers.append(number)
+            for number, (nats, is_greedy) in zip(request_numbers, self._score_windows(rows, windows), strict=True):
+                nats_so_far, is_greedy_so_far = scores[number]
+                scores[number] = (nats_so_far + nats, is_greedy_so_far and is_greedy)
         if not all(math.isfinite(nats) for nats, _ in scores):
             raise RunFailed("a log-likelihood is not a number")
         return scores
@@ -118,23 +125,35 @@ class Scorer:
     ) -> list[tuple[float, bool]]:
         """Scores windows, each given as a row index and the target tokens for that row's last positions."""
         hidden = self.hidden_states(rows)
-        last = [hidden[row, len(rows[row]) - len(targets) : len(rows[row])] for row, targets in windows]
-        expected = torch.tensor([token for _, targets in windows for token in targets], device=self.device)
-        size, nats, greedy = CHUNK * hidden.shape[-1], list[Tensor](), list[Tensor]()
-        for states, targets in zip(torch.cat(last).split(size), expected.split(size), strict=True):  # (S, D) and (S,)
-            logits = self.model.head.logits(states).float()  # (S, V)
-            nats.append(-F.cross_entropy(logits, targets, reduction="none"))
-            greedy.append(logits.argmax(-1) == targets)
+        scored_states = []
+        all_targets = []
+        for row, targets in windows:
+            end = len(rows[row])
+            scored_states.append(hidden[row, end - len(targets) : end])
+            all_targets += targets
+        states_SD = torch.cat(scored_states)
+        targets_S = torch.tensor(all_targets, device=self.device)
+
+        chunk_size = CHUNK * hidden.shape[-1]
+        nats = []
+        is_greedy = []
+        for states, expected in zip(states_SD.split(chunk_size), targets_S.split(chunk_size), strict=True):
+            logits = self.model.head.logits(states).float()  # (chunk_size, V)
+            nats.append(-F.cross_entropy(logits, expected, reduction="none"))
+            is_greedy.append(logits.argmax(-1) == expected)
+
         sizes = [len(targets) for _, targets in windows]
-        parts = zip(torch.cat(nats).cpu().double().split(sizes), torch.cat(greedy).cpu().split(sizes), strict=True)
-        return [(float(likelihoods.sum()), bool(same.all())) for likelihoods, same in parts]
+        nats_by_window = torch.cat(nats).cpu().double().split(sizes)
+        greedy_by_window = torch.cat(is_greedy).cpu().split(sizes)
+        by_window = zip(nats_by_window, greedy_by_window, strict=True)
+        return [(float(token_nats.sum()), bool(greedy.all())) for token_nats, greedy in by_window]
 
     def hidden_states(self, rows: Sequence[Sequence[int]]) -> Tensor:
         """Returns the hidden states (B, T, D) of rows padded at the right to the longest."""
         longest = max(map(len, rows))
-        padded = torch.tensor([[*row, *[0] * (longest - len(row))] for row in rows], device=self.device)
+        padded = [list(row) + [0] * (longest - len(row)) for row in rows]
         with torch.compiler.set_stance("force_eager"):
-            return self.model.encode(padded)
+            return self.model.encode(torch.tensor(padded, device=self.device))
 
 
 def windows_of(request: Request, length: int) -> Iterator[tuple[tuple[int, ...], list[int]]]:

@@ -1,0 +1,122 @@
+"""`Source`, the one interface to text files, the built-in text and data sets of the hub, and its `Document`s.
+
+A source's cache key is known before its documents are read, so text that is already packed is not read again.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import chain, islice
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from actbench.data import cache
+from actbench.data.corpus.end_marks import has_mark
+from actbench.data.file_formats import Row
+from actbench.errors import BadInput, Problem, nearest
+
+
+class Document(NamedTuple):
+    """A document's text in blocks, so that a long one need not be in memory as a whole.
+
+    `position` is JSON data with which the source resumes after the document, or a function that returns it; None
+    where it cannot. `held_out` says whether its file is for validation; None: a hash of the text decides.
+    """
+
+    blocks: Iterable[str]
+    position: Any
+    held_out: bool | None = None
+
+
+Documents = Callable[[Any], Iterator[Document]]
+
+
+@dataclass(frozen=True)
+class Source:
+    """A corpus that can be read.
+
+    name: for messages.
+    key: JSON data; equal keys mean equal texts in equal order.
+    facts: JSON data for the manifest.
+    documents: yields the documents from the first one (None) or after a document's position; raises BadInput.
+    held_out: for text files, the indices of the validation files.
+    split_warnings: doubts about those, for a reader that splits the text.
+    marks: the strings at which the texts are split into documents.
+    token_files: its files, if they hold token ids. It has no documents then.
+    """
+
+    name: str
+    key: dict[str, Any]
+    facts: dict[str, Any]
+    documents: Documents
+    held_out: tuple[int, ...] = ()
+    split_warnings: Iterable[str] = ()
+    marks: Sequence[str] = ()
+    token_files: Sequence[Path] = ()
+
+    def has_carriage_returns(self) -> bool:
+        """Returns whether lines end in anything but `\\n`; reads the text once."""
+        answers = ("\r" in block for block in self._blocks())
+        return _cached_any([self.key, "returns"], answers)
+
+    def has_marks(self, marks: Sequence[str]) -> bool:
+        """Returns whether a document has one of the end marks; reads the text once."""
+        answers = (has_mark(block, marks) for block in self._blocks())
+        return _cached_any([self.key, "marks", marks], answers)
+
+    def has_blank_documents(self) -> bool:
+        """Returns whether a document is empty or all white space; reads the text once."""
+        answers = (unless_blank(document.blocks) is None for document in self.documents(None))
+        return _cached_any([self.key, "blank"], answers)
+
+    def _blocks(self) -> Iterator[str]:
+        for document in self.documents(None):
+            yield from document.blocks
+
+
+def _cached_any(key: Any, answers: Iterable[bool]) -> bool:
+    """Returns `any(answers)`. They are not computed if the cache has the result for this key."""
+    return cache.memoized(key, lambda: str(any(answers))) == "True"
+
+
+def unless_blank(blocks: Iterable[str]) -> Iterator[str] | None:
+    """Returns a document's blocks, or None if they hold nothing but white space."""
+    unread = iter(blocks)
+    already_read = []
+    for block in unread:
+        already_read.append(block)
+        if block.strip():
+            return chain(already_read, unread)
+    return None
+
+
+def numbered(read: Callable[[], Iterable[str]]) -> Documents:
+    """Returns the `documents` of a Source whose texts `read` yields; a document's position is its number."""
+
+    def documents(position: int | None) -> Iterator[Document]:
+        for number, text in islice(enumerate(read(), start=1), position, None):
+            yield Document([text], number)
+
+    return documents
+
+
+def row_text(row: dict[str, Any], text_field: str, where: str) -> str | None:
+    """Returns a row's text, None for a null. Raises BadInput when it is missing, not text, or no valid Unicode."""
+    if isinstance(row, Row) and row.fault:
+        raise BadInput(Problem(row.fault, where))
+    if text_field not in row and text_field.lower() in row:  # a table's columns are named in lower case
+        text_field = text_field.lower()
+    if text_field not in row:
+        raise BadInput(Problem(f"no field '{text_field}'", where, "corpus.text_field", nearest(text_field, [*row])))
+    value = row[text_field]
+    if value is None:
+        return None
+    if type(value) in (int, float):  # pandas writes a text such as 1984 as a number, and a missing one as NaN
+        return None if str(value) == "nan" else str(value)
+    if not isinstance(value, str):
+        message = f"'{text_field}' holds {type(value).__name__}, expected text"
+        raise BadInput(Problem(message, where, "corpus.text_field"))
+    try:
+        value.encode()
+    except UnicodeEncodeError as error:
+        raise BadInput(Problem(f"'{text_field}' is not valid Unicode: {error.reason}", where)) from None
+    return value
