@@ -36,13 +36,18 @@ Spec = TypeVar("Spec", ActivationSpec, ActivationOverride)
 
 def slot_names(family: str, n_layers: int) -> list[str]:
     """Every slot of a model: its layers', then a BERT's pooler."""
-    return [*(f"{LAYER}{i}" for i in range(n_layers)), *([POOLER] if family == "bert" else [])]
+    slots = [f"{LAYER}{i}" for i in range(n_layers)]
+    if family == "bert":
+        slots.append(POOLER)
+    return slots
 
 
 def placement(model: BertSection | GptSection) -> dict[str, ActivationSpec]:
     """The activation of every slot, in the model's order. Raises BadInput when an override names no slot."""
     slots = slot_names(model.family, model.n_layers)
-    placed = {slot: POOLER_DEFAULT if slot == POOLER else model.activation for slot in slots}
+    placed = dict.fromkeys(slots, model.activation)
+    if POOLER in placed:
+        placed[POOLER] = POOLER_DEFAULT
     for override in model.activation_overrides:
         placed.update(dict.fromkeys(selected_slots(override, slots), override.spec))
     return placed
@@ -57,7 +62,8 @@ def coefficient_settings(section: OptimizerSection, slots: Sequence[str]) -> dic
     """The optimiser settings of every slot's coefficients. Raises BadInput when an override names no slot."""
     by_slot = dict.fromkeys(slots, section.activation)
     for override in section.activation_overrides:
-        by_slot.update({slot: override.over(by_slot[slot]) for slot in selected_slots(override, slots)})
+        for slot in selected_slots(override, slots):
+            by_slot[slot] = override.over(by_slot[slot])
     return by_slot
 
 
@@ -75,7 +81,8 @@ def selected_slots(selector: Selector, slots: Sequence[str]) -> list[str]:
         return [slot]
     if slot == POOLER:
         raise BadInput(Problem("only a BERT has a pooler", key="slot", hint=hint))
-    hint = hint if slot.startswith(LAYER) else nearest(slot, [*slots[:1], *slots[n_layers:]])
+    if not slot.startswith(LAYER):
+        hint = nearest(slot, [*slots[:1], *slots[n_layers:]])  # one layer as an example, and the pooler
     raise BadInput(Problem(f"there is no slot '{slot}'", key="slot", hint=hint))
 
 
@@ -93,8 +100,11 @@ def format_slots(slots: Iterable[str]) -> str:
     """Formats slots briefly: "layers 0,4-6, pooler"."""
     names = list(dict.fromkeys(map(recipe_slot, slots)))
     numbers = [int(name.removeprefix(LAYER)) for name in names if name.startswith(LAYER)]
-    words = [f"layer{'s' * (len(numbers) > 1)} {layers_text(numbers)}"] if numbers else []
-    return ", ".join([*words, *(name for name in names if not name.startswith(LAYER))])
+    parts = [name for name in names if not name.startswith(LAYER)]
+    if numbers:
+        noun = "layers" if len(numbers) > 1 else "layer"
+        parts.insert(0, f"{noun} {layers_text(numbers)}")
+    return ", ".join(parts)
 
 
 def short_name(activation: str) -> str:
@@ -106,12 +116,6 @@ def short_name(activation: str) -> str:
 def activation_in_label(label: str) -> str:
     """The activation's name in a report label such as "raf (tune=bitfit)" or "mine #1a2b"."""
     return re.split(r" [(#]", label, maxsplit=1)[0]
-
-
-def activation_tag(model: BertSection | GptSection) -> str:
-    """The layers' activations for a run's name: "gelu", "gelu+raf", or "mixed" for four or more."""
-    names = dict.fromkeys(short_name(spec.name) for slot, spec in placement(model).items() if slot != POOLER)
-    return "+".join(names).lower().replace("/", "-") if len(names) <= 3 else "mixed"  # a run is one folder
 
 
 def user_files(recipe: Recipe) -> dict[str, Path | bytes]:
@@ -129,17 +133,8 @@ def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
     return {slot: digest for slot, digest in hashes.items() if digest is not None}
 
 
-def single_file_hashes(recipe: Recipe) -> dict[str, str]:
-    """The `code_hashes` of a stored run that has kept each activation's file, and nothing that this reads."""
-    hashes = code_hashes(recipe)
-    for slot, spec in placement(recipe.model).items():
-        if file := source_file(spec.name):
-            hashes[slot] = _rehashed(hashes[slot], file, spec.name)
-    return hashes
-
-
-def _rehashed(code: str, file: Path, name: str) -> str:
-    """A code hash with its tags, for an activation that is this single file."""
+def rehashed(code: str, file: Path, name: str) -> str:
+    """Returns a code hash with the same tags, but for an activation that is this single file."""
     _, *tags = code.split(TAG)
     return TAG.join([definition_hash(file.read_bytes(), short_name(name)), *tags])
 
@@ -152,8 +147,9 @@ def recorded_code(recipe: Recipe, code: Mapping[str, str], folder: Path) -> dict
     hashes = dict(code)
     for slot, spec in placement(recipe.model).items():
         file = source_file(spec.name)
-        if file is not None and _in_run(file) == file.name and (copy := folder / file.name).is_file():
-            hashes[slot] = _rehashed(code.get(slot, ""), copy, spec.name)
+        is_single_file = file is not None and _in_run(file) == file.name
+        if file and is_single_file and (folder / file.name).is_file():
+            hashes[slot] = rehashed(code.get(slot, ""), folder / file.name, spec.name)
     return hashes
 
 
@@ -164,7 +160,8 @@ def as_recorded(recipe: Recipe) -> Recipe:
     """
 
     def recorded(spec: Spec) -> Spec:
-        keys = {key: getattr(spec, key) for key in spec.model_fields_set & set(type(spec).model_fields)}
+        given_fields = spec.model_fields_set & set(type(spec).model_fields)  # without the activation's options
+        keys = {key: getattr(spec, key) for key in given_fields}
         options = spec.__pydantic_extra__ or {}
         if kept := sources(spec.name, options):
             keys["name"] = f"{kept.main}:{short_name(spec.name)}"

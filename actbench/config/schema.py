@@ -19,10 +19,10 @@ from pydantic import (
     model_validator,
 )
 
-from actbench.activations import canonical, has_coefficients
 from actbench.config.corpus import CheckpointCorpus, Corpus, PlainCorpus
+from actbench.config.identity import DATA_PATH_KEYS as DATA_PATH_KEYS
+from actbench.config.identity import recipe_identity
 from actbench.config.model import ActivationSpec, BertSection, GptSection, Model, Selector
-from actbench.config.placement import coefficient_settings, placement, short_name, slot_names
 from actbench.config.section import Fraction, Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several
 
 __all__ = ["ActivationSpec", "BertSection", "GptSection", "Model", "Recipe"]
@@ -49,8 +49,10 @@ class TokenizerSection(Section):
 
     @model_serializer(mode="wrap")
     def _without_unused_size(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        unused = {"vocab_size"} if self.file is not None else set()
-        return {key: value for key, value in dict(write(self)).items() if key not in unused}
+        written = dict(write(self))
+        if self.file is not None:
+            written.pop("vocab_size", None)
+        return written
 
 
 class BatchSection(Section):
@@ -127,8 +129,11 @@ class ActivationOptimizerOverride(Selector, ActivationOptimizer):
         """Returns `base` updated with this override; setting a key resets its partner in ALTERNATIVES."""
         fields = ActivationOptimizer.model_fields
         changes = {key: getattr(self, key) for key in fields if key in self.model_fields_set}
-        replaced = {key for pair in ALTERNATIVES if changes.keys() & set(pair) for key in pair}
-        return base.model_copy(update={**{key: fields[key].default for key in replaced}, **changes})
+        resets = {}
+        for pair in ALTERNATIVES:
+            if changes.keys() & set(pair):
+                resets |= {key: fields[key].default for key in pair}
+        return base.model_copy(update=resets | changes)
 
 
 Beta = Annotated[float, Field(ge=0, lt=1)]
@@ -264,22 +269,6 @@ class LoggingSection(Section):
     """for MLflow"""
 
 
-# Keys that locate data or say how to read it. A run's identity uses hashes of the data instead.
-DATA_PATH_KEYS: dict[str, Any] = {
-    "corpus": {
-        "files": True,
-        "checkpoint": True,
-        "literal_end_of_text": True,
-        "parts": {"__all__": {"files", "literal_end_of_text"}},
-    },
-    "tokenizer": {"file"},
-    "validation": {"sets"},
-    "start": {"run"},
-}
-# Keys of `hardware` that change how a run is computed but affect its result only through rounding in sums.
-EXECUTION_KEYS = ("strategy", "devices", "nodes", "checkpoint_activations", "peak_tflops")
-
-
 class Recipe(Section):
     """The full configuration of a pre-training run: model, data, budget, optimiser and activation."""
 
@@ -363,41 +352,4 @@ class Recipe(Section):
         the text, the tokenizer and the activation's code replace them. Activations and their optimiser settings are
         listed per slot, however the recipe writes them.
         """
-        without = {"name": True, "logging": True, "hardware": set(EXECUTION_KEYS), **DATA_PATH_KEYS}
-        data = self.model_dump(mode="json", exclude_defaults=True, exclude=without)
-        if not data.get("hardware"):
-            data.pop("hardware", None)
-        placed = placement(self.model)
-        for section in ("model", "optimizer"):
-            data.setdefault(section, {}).pop("activation_overrides", None)
-        data["model"].pop("activation_scale", None)  # the constants that it found are listed instead
-        data["model"]["activation"] = {slot: _activation_identity(spec) for slot, spec in placed.items()}
-        slots = slot_names(self.model.family, self.model.n_layers)
-        data["optimizer"]["activation"] = {
-            slot: section.model_dump(mode="json", exclude_defaults=True)
-            for slot, section in coefficient_settings(self.optimizer, slots).items()
-        }
-        _keep_run_ids(data["model"], self, any(has_coefficients(spec.name, spec.options) for spec in placed.values()))
-        return data
-
-
-def _activation_identity(spec: ActivationSpec) -> dict[str, Any]:
-    scale = {"matched_scale": spec.matched_scale.model_dump()} if spec.matched_scale else {}
-    return {**canonical(spec.name, spec.options), "name": short_name(spec.name), **scale}
-
-
-def _keep_run_ids(model: dict[str, Any], recipe: Recipe, has_coefficients: bool) -> None:
-    """Edits `model` before hashing: a run keeps its id across versions, unless a bug fix changed its results."""
-    moe = recipe.model.moe if isinstance(recipe.model, GptSection) else None
-    if moe:
-        model["moe"].pop("load_balance_over", None)  # "micro_batch" was the default once
-        if recipe.batch.accumulate > 1 and moe.load_balance_over == "step":
-            model["moe"]["load_balance_over"] = "step"
-        if moe.top_k > 1 and moe.router_z > 0:  # runs that did not divide it by top_k have no such key
-            model["moe"]["router_z_over"] = "top_k"
-        if not has_coefficients:
-            model["moe"].pop("activation_sharing", None)
-    if model.get("ffn_in_std") == "as_released":
-        model["ffn_in_std"] = "all as released"  # "as_released" used to change only ffn_in
-    if model.get("n_kv_heads") == recipe.model.n_heads:
-        del model["n_kv_heads"]
+        return recipe_identity(self)

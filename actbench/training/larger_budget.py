@@ -10,8 +10,9 @@ from actbench.store import Run, RunWriter, claim
 from actbench.store.atomic import write_text
 from actbench.store.outdated import has_wrong_mixture_weights
 from actbench.training import checkpoint
+from actbench.training.compat import run_names, sibling_runs
 from actbench.training.loop import budget_used
-from actbench.training.plan import Plan, run_names, sibling_runs
+from actbench.training.plan import Plan
 from actbench.training.results import describe_run
 from actbench.training.runtime.distributed import is_main_process
 
@@ -24,7 +25,8 @@ def resume_shorter_run(planned: Plan, say: Say) -> None:
     is_begun = Run(planned.folder).manifest is not None or RunWriter(planned.folder).checkpoint.exists()
     if is_begun or not is_main_process(planned.hardware):
         return
-    runs, schedule = planned.folder.parent, planned.recipe.schedule
+    runs = planned.folder.parent
+    schedule = planned.recipe.schedule
     begun = [Run(runs / name) for name in sibling_runs(planned.folder) if (runs / name / "run.json").is_file()]
     shorter = [run for run in begun if _differs_in_budget_alone(run, planned)]
     if shorter and (schedule.kind != "constant" or schedule.warmup_fraction):
@@ -33,7 +35,11 @@ def resume_shorter_run(planned: Plan, say: Say) -> None:
             "schedule.kind=constant and schedule.warmup_fraction=0): training from the start"
         )
         return
-    states = [(run, state) for run in shorter if (state := _state(run, planned, say)) is not None]
+    states = []
+    for run in shorter:
+        state = _state(run, planned, say)
+        if state is not None:
+            states.append((run, state))
     if not states:
         others = [run.id for run in begun if run not in shorter]
         why = f"{others[0]} differs in more than its budget, so there is " if others else ""
@@ -42,7 +48,8 @@ def resume_shorter_run(planned: Plan, say: Say) -> None:
     run, state = max(states, key=lambda pair: pair[1]["step"])
     with claim(planned.folder) as writer:
         fused_dropout = bool(run.info["hardware"].get("fused_dropout"))  # the masks stay of one kind
-        describe_run(replace(planned, hardware=replace(planned.hardware, fused_dropout=fused_dropout)), writer)
+        hardware = replace(planned.hardware, fused_dropout=fused_dropout)
+        describe_run(replace(planned, hardware=hardware), writer)
         _copy(run, state, planned, writer)
     same_compilation = run.info["hardware"]["compiled"] == planned.hardware.compiled
     rounding = "" if same_compilation else " (only one of the two is compiled, which changes the rounding)"
@@ -55,15 +62,17 @@ def _state(run: Run, planned: Plan, say: Say) -> checkpoint.State | None:
     if not writer.checkpoint.exists():
         say(f"{run.id} differs in its budget alone, but its checkpoint is gone")
         return None
-    # The budget decides whether a run is worth compiling.
-    state = checkpoint.read_if_usable(writer, replace(planned.hardware, compiled=run.info["hardware"]["compiled"]), say)
-    if state and budget_used(planned.recipe, state["step"], state["seconds"] - state.get("start_up", 0.0)) < 1:
-        return state
-    return None
+    # The budget decides whether a run is worth compiling, so the two may differ in that.
+    hardware = replace(planned.hardware, compiled=run.info["hardware"]["compiled"])
+    state = checkpoint.read_if_usable(writer, hardware, say)
+    if not state:
+        return None
+    training_seconds = state["seconds"] - state.get("start_up", 0.0)
+    return state if budget_used(planned.recipe, state["step"], training_seconds) < 1 else None
 
 
 def _differs_in_budget_alone(run: Run, planned: Plan) -> bool:
-    """How often it saved checkpoints does not matter."""
+    """Whether the run is the planned one with another budget. How often it saved checkpoints does not matter."""
     try:
         recorded = run.info["recipe"]
         budget = BudgetSection.model_validate(recorded["budget"])
@@ -78,11 +87,21 @@ def _differs_in_budget_alone(run: Run, planned: Plan) -> bool:
 
 def _copy(run: Run, state: checkpoint.State, planned: Plan, writer: RunWriter) -> None:
     """Copies the metrics and the state, without what was done only because the smaller budget ended."""
-    recipe, last = planned.recipe, state["step"]
-    logs, validates = (last % section.every_steps == 0 for section in (recipe.logging, recipe.validation))
-    is_due, is_validated = {"train": logs}, validates and state.get("unvalidated") is None
+    # A run logs and validates at its last step in any case. The longer run does so there only if it is due.
+    last_step = state["step"]
+    is_logging_due = last_step % planned.recipe.logging.every_steps == 0
+    is_validation_due = last_step % planned.recipe.validation.every_steps == 0
+    keeps_validation = is_validation_due and state.get("unvalidated") is None
+
     shutil.copyfile(run.file(writer.metrics_path.name), writer.metrics_path)
-    writer.keep_metrics_until(last, state.get("seal"))  # a run that was killed has later rows
-    rows = [row for row in Run(writer.folder).metrics() if row["step"] < last or is_due.get(row["kind"], is_validated)]
-    write_text(writer.metrics_path, "".join(json.dumps(row) + "\n" for row in rows))
-    checkpoint.write(state if validates else {**state, "unvalidated": None}, writer)
+    writer.keep_metrics_until(last_step, state.get("seal"))  # a run that was killed has later rows
+    lines = []
+    for row in Run(writer.folder).metrics():
+        is_due = is_logging_due if row["kind"] == "train" else keeps_validation
+        if row["step"] < last_step or is_due:
+            lines.append(json.dumps(row) + "\n")
+    write_text(writer.metrics_path, "".join(lines))
+
+    if not is_validation_due:
+        state = {**state, "unvalidated": None}
+    checkpoint.write(state, writer)

@@ -5,7 +5,8 @@ import json
 import pytest
 
 from actbench.config import dump, load_recipe
-from actbench.config.placement import activation_tag, format_slots, placement
+from actbench.config.placement import format_slots, placement
+from actbench.training.identity import activation_tag
 from support.recipe_text import GOOD, changed, the_problem
 
 

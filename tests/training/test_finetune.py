@@ -21,8 +21,8 @@ from actbench.evaluation import text
 from actbench.evaluation.predict import encode_examples
 from actbench.store import Run, claim
 from actbench.study import open_study
+from actbench.training.compat import predates_clipping
 from actbench.training.finetuning import finetune as training
-from actbench.training.finetuning.plan import predates_clipping
 from actbench.training.runtime import hardware
 from support import fake_runs
 from support.faults import flip_a_bit, refusal

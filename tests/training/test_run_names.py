@@ -15,8 +15,8 @@ from actbench.activations import get
 from actbench.activations.constructor import options_model
 from actbench.config import FinetuneSettings, SquadSettings, load_recipe
 from actbench.store.index import flat
+from actbench.training.compat import folder_of
 from actbench.training.finetuning.plan import FinetunePlan
-from actbench.training.plan import folder_of
 
 PINNED = yaml.safe_load(Path(__file__).with_name("run_names.yaml").read_text(encoding="utf-8"))
 SETTINGS = {"sst2": FinetuneSettings, "squad": SquadSettings}

@@ -1,9 +1,8 @@
 """Plans fine-tunings: a run for each task, point of a grid and seed. Importing this does not import Lightning."""
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import cache, cached_property
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -17,19 +16,20 @@ from actbench.config.finetuning import (
     trained_kinds,
     with_swap_defaults,
 )
-from actbench.config.placement import activation_tag
 from actbench.config.schema import BertSection
 from actbench.data.tasks.base import TaskData, sample, shuffled
 from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.evaluation.load import WEIGHTS, check_pretrained, recipe_of
 from actbench.store import Run, identity_hash
 from actbench.store.writer import PlannedRun
+from actbench.training.compat import finetuning_folder, turns_clipping_off
 from actbench.training.finetuning.trainable import tunable
+from actbench.training.identity import activation_tag, example_hashes, finetuning_name
 from actbench.training.loggers import check_installed
 from actbench.training.warm_start import has_swapped_activation
 
-SPLIT_SEED, TRAIN_FRACTION = 96, 0.75  # of RAFT's code
-SAMPLING = "2022-RAFT"  # hashed, to distinguish earlier runs that sampled 2 N examples from one order
+SPLIT_SEED = 96  # as in RAFT's code
+TRAIN_FRACTION = 0.75  # as in RAFT's code; the rest is the selection set
 MIN_EXAMPLES = 4  # leaves one example for epoch selection
 HOW_TO_RESUME = "the same command resumes from there, and keeps finished runs"
 NOT_CLIPPED = (
@@ -51,44 +51,30 @@ class FinetunePlan(PlannedRun):
 
     @cached_property
     def folder(self) -> Path:
-        """Settings that change no result are not hashed, so that one baseline serves every rate of the coefficients.
-
-        A finished run is never rewritten: if it lacks the weights that are now asked for, there is a second run.
-        """
-        unused = () if self.coefficients_learn else COEFFICIENT_SETTINGS
-        folder = self._folder_ignoring("keep_weights")  # earlier versions hashed the unused settings
-        if unused and not folder.exists():
-            folder = self._folder_ignoring("keep_weights", *unused)
+        """A finished run is never rewritten: if it lacks the weights that are now asked for, there is a second run."""
+        folder = finetuning_folder(self)
         if self.settings.keep_weights:
-            second, manifest = self._folder_ignoring(*unused), Run(folder).manifest
+            second = self.runs / finetuning_name(self, ignored=self.unused_settings)
+            manifest = Run(folder).manifest
             if second.exists() or (manifest and WEIGHTS not in manifest["files"]):
                 return second
         return folder
 
-    def _folder_ignoring(self, *settings: str) -> Path:
+    @property
+    def unused_settings(self) -> tuple[str, ...]:
+        """The run's name leaves these out, so that one baseline serves every rate of the coefficients."""
+        return () if self.coefficients_learn else COEFFICIENT_SETTINGS
+
+    @property
+    def parent_weights_hash(self) -> str:
+        """The sha256 of the weights that the run starts from."""
         assert self.parent.manifest is not None
-        excluded = {"logger", "checkpoint_activations", "clip_norm", *self.settings.switched_off, *settings}
-        changed = self.settings.model_dump(mode="json", exclude_defaults=True, exclude=excluded)
-        identity = {
-            "kind": "finetune",
-            "parent": self.parent.manifest["files"][WEIGHTS],
-            "task": self.data.task.name,
-            "data": self._example_hashes,
-            "settings": changed | self.settings.model_dump(include={"clip_norm"}, exclude_none=True),
-            "seed": self.seed,
-        }
-        name = f"{self.parent.id}-{self.data.task.name}-{self.settings.train_size or 'all'}-s{self.seed}"
-        return self.runs / f"{name}-{identity_hash(identity)}"
+        return str(self.parent.manifest["files"][WEIGHTS])
 
     @property
     def data_hash(self) -> str:
         """The hash of all text that the run learns from or is tested on: its parent's and the task's."""
-        return identity_hash({"parent": self.parent.info["data"]["hash"], "examples": self._example_hashes})
-
-    @property
-    def _example_hashes(self) -> dict[str, str]:
-        splits = {split: str(facts["examples_sha256"]) for split, facts in self.data.facts["splits"].items()}
-        return {"drawing": SAMPLING, **splits}
+        return identity_hash({"parent": self.parent.info["data"]["hash"], "examples": example_hashes(self.data)})
 
     @property
     def train_examples(self) -> int:
@@ -106,9 +92,12 @@ class FinetunePlan(PlannedRun):
         N = self.settings.train_size
         if self.settings.protocol == "official":
             train = self.data.train if N is None else sample(self.data.train, N, self.seed)
-            return list(train), list(next(iter(self.data.evaluation.values())))
-        examples, cut = shuffled(self.data.train, SPLIT_SEED), max_train_size(self.data, self.settings)
-        train, selection = examples[:cut], examples[cut:]
+            first_evaluation_set, *_ = self.data.evaluation.values()
+            return list(train), list(first_evaluation_set)
+        examples = shuffled(self.data.train, SPLIT_SEED)
+        cut = max_train_size(self.data, self.settings)
+        train = examples[:cut]
+        selection = examples[cut:]
         if N is None:
             return train, selection
         return sample(train, N, self.seed), sample(selection, min(N, len(selection)), self.seed)
@@ -132,35 +121,19 @@ def plan_finetuning(
     model = recipe_of(parent).model
     if not isinstance(model, BertSection):
         raise BadInput(Problem(f"{parent.id} is not a pre-trained BERT", hint="fine-tuning starts from one"))
-    tasks, seeds = list(tasks), list(seeds)
+    tasks = list(tasks)
+    seeds = list(seeds)
     check_request(tasks, settings, model)
     if turns_clipping_off(runs, settings):
         settings = settings.model_copy(update=UNCLIPPED)
-    plans, swapped = [], has_swapped_activation(parent)
+    plans = []
+    swapped = has_swapped_activation(parent)
     for data in tasks:
         learn = trains_coefficients(settings.tune, model, spans=data.task.kind == "spans")
         for point in (grid or FinetuneGrid()).points(settings, coefficients_learn=learn):
             decided = with_swap_defaults(point, swapped=swapped, coefficients_learn=learn)
             plans += [FinetunePlan(parent, data, decided, seed, runs, learn) for seed in seeds]
     return plans
-
-
-def turns_clipping_off(runs: Path, settings: FinetuneSettings) -> bool:
-    """Whether `clip_norm` is left to its default, and that is no clipping in this folder."""
-    return "clip_norm" not in settings.model_fields_set and predates_clipping(runs.resolve())
-
-
-@cache  # a study calls this once per run
-def predates_clipping(runs: Path) -> bool:
-    """Whether the folder has fine-tunings of a version that did not clip by default.
-
-    Such a folder keeps the old default, so that its runs are still found and new ones can be paired with them.
-    """
-    for record in runs.glob("*-s*-s*/run.json"):
-        with suppress(BadInput, KeyError):  # damaged, or of another kind
-            if "accumulate" not in Run(record.parent).info["finetune"]:  # a setting that came with the new default
-                return True
-    return False
 
 
 def trains_coefficients(mode: str, model: BertSection, *, spans: bool) -> bool:
@@ -177,19 +150,31 @@ def check_request(tasks: Sequence[TaskData], settings: FinetuneSettings, model: 
     """Raises BadInput for a missing logger, a task with too few examples, and a mode that the model does not allow."""
     with rewriting_problems(lambda problem: replace(problem, key="logger")):
         check_installed([settings.logger] if settings.logger else [])
-    raft, mode = settings.protocol == "raft", settings.tune
     for data in tasks:
-        too_few = f"{data.task.name} has {len(data.train)} training examples: too few"
-        if raft and len(data.train) < MIN_EXAMPLES:
-            raise BadInput(Problem(f"{too_few} for a training and a selection set"))
-        if (settings.train_size or 0) > (max_size := max_train_size(data, settings)):
-            others = " when a quarter is held out for selection" if raft else ""
-            hint = f"a train size of at most {max_size}"
-            raise BadInput(Problem(f"{too_few} for a train size of {settings.train_size}{others}", hint=hint))
-        spans, count = data.task.kind == "spans", random_biases(mode)
-        if not has_coefficients_for(mode, model, spans=spans):
-            message = f"'{mode}' needs activation coefficients, and {activation_tag(model)} has none"
-            raise BadInput(Problem(message, key="tune", hint=f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"))
-        if count is not None and count > (biases := tunable(model, pools=not spans)["bias"]):
-            message = f"the model has fewer biases than {count:,}"
-            raise BadInput(Problem(message, key="tune", hint=f"at most random-bias:{biases}"))
+        _check_size(data, settings)
+        _check_mode(settings.tune, model, spans=data.task.kind == "spans")
+
+
+def _check_size(data: TaskData, settings: FinetuneSettings) -> None:
+    has_selection_set = settings.protocol == "raft"
+    too_few = f"{data.task.name} has {len(data.train)} training examples: too few"
+    if has_selection_set and len(data.train) < MIN_EXAMPLES:
+        raise BadInput(Problem(f"{too_few} for a training and a selection set"))
+    max_size = max_train_size(data, settings)
+    if settings.train_size and settings.train_size > max_size:
+        message = f"{too_few} for a train size of {settings.train_size}"
+        if has_selection_set:
+            message += " when a quarter is held out for selection"
+        raise BadInput(Problem(message, hint=f"a train size of at most {max_size}"))
+
+
+def _check_mode(mode: str, model: BertSection, *, spans: bool) -> None:
+    if not has_coefficients_for(mode, model, spans=spans):
+        message = f"'{mode}' needs activation coefficients, and {activation_tag(model)} has none"
+        raise BadInput(Problem(message, key="tune", hint=f"use '{WITHOUT_COEFFICIENTS[mode]}' instead"))
+    n_requested = random_biases(mode)
+    if n_requested is not None:
+        n_biases = tunable(model, pools=not spans)["bias"]
+        if n_requested > n_biases:
+            message = f"the model has fewer biases than {n_requested:,}"
+            raise BadInput(Problem(message, key="tune", hint=f"at most random-bias:{n_biases}"))

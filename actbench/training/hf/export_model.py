@@ -16,7 +16,7 @@ from torch import Tensor
 
 from actbench import __version__
 from actbench.activations import Activation, canonical, get
-from actbench.config.placement import POOLER, POOLER_DEFAULT, activation_tag, placement
+from actbench.config.placement import POOLER, POOLER_DEFAULT, placement
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.data.tasks.table import labels_of
 from actbench.data.tokens.tokenizer import load as load_tokenizer
@@ -51,6 +51,7 @@ from actbench.training.hf.conversion import (
     write_config,
 )
 from actbench.training.hf.export_code import write_code
+from actbench.training.identity import activation_tag
 
 # The values of model settings that `transformers` can represent.
 SUPPORTED: dict[str, tuple[Any, ...]] = {

@@ -37,9 +37,11 @@ from actbench.store import Run, RunWriter, identity_hash
 from actbench.store.atomic import replacing
 from actbench.store.writer import PlannedRun
 from actbench.training.activation_record import coefficients, save_activations
+from actbench.training.compat import names_by_identity, run_folder
 from actbench.training.hf.conversion import Weights
 from actbench.training.hf.pretrained import Checkpoint, open_checkpoint
-from actbench.training.plan import names_by_identity, run_folder, write_description
+from actbench.training.identity import Identity, import_identity
+from actbench.training.plan import write_description
 from actbench.training.runtime.hardware import Hardware, choose
 
 PREFIX = "hf:"  # marks a folder or hub ID in arguments that also accept a run
@@ -64,7 +66,10 @@ CHANGEABLE = {"model": {"activation", "activation_overrides", "dropout", "mask_f
 OF_CHECKPOINT = ("model", "corpus", "tokenizer", "batch", "budget")
 OF_TRAINING = ("optimizer", "schedule", "validation", "checkpoint")
 
-DOCUMENTS, SEQUENCES, LENGTH = 40, 4, 128  # of Python's language reference, on which a swap is measured
+# A swap is measured on a sample of Python's language reference.
+DOCUMENTS = 40
+SEQUENCES = 4
+LENGTH = 128
 TOLERANCE = 0.05  # the RMS logit change allowed for a fitted RAF, relative to the logits' standard deviation
 
 
@@ -76,7 +81,7 @@ class ImportPlan(PlannedRun):
     original: Recipe
     checkpoint: Checkpoint
     origin: dict[str, Any]
-    identity: dict[str, Any]
+    identity: Identity
     runs: Path
     model: dict[str, Any]
     hardware: Hardware  # for follow-up runs
@@ -108,7 +113,8 @@ def checkpoint_recipe(source: Source) -> Recipe:
 
     Raises BadInput for an invalid recipe, including one with a training corpus.
     """
-    corpus, model = source.data.get("corpus"), source.data.get("model")
+    corpus = source.data.get("corpus")
+    model = source.data.get("model")
     if isinstance(corpus, dict) and corpus.get("source") != "checkpoint":
         message = "a pretrained checkpoint is not trained on a text here"
         hint = f"actbench pretrain --from {PREFIX}MODEL trains it further"
@@ -129,8 +135,11 @@ def with_raf_init(model: Mapping[str, Any]) -> dict[str, Any]:
         like = LIKE_TANH if spec.get("slot") == POOLER else LIKE_GELU
         return _with_default_init(spec, like) if spec.get("name") == "raf" else spec
 
-    changed = {key: initialised(value) if key == "activation" else value for key, value in model.items()}
-    if isinstance(overrides := model.get("activation_overrides"), list):
+    changed = dict(model)
+    if "activation" in model:
+        changed["activation"] = initialised(model["activation"])
+    overrides = model.get("activation_overrides")
+    if isinstance(overrides, list):
         changed["activation_overrides"] = [initialised(spec) for spec in overrides]
     return changed
 
@@ -159,29 +168,35 @@ def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
     original = recipe_from(checkpoint_source(checkpoint))
     if problems := list(_contradictions(recipe, original, checkpoint.architecture.length)):
         raise BadInput(problems)
-    origin, tokenizer = checkpoint.facts(), checkpoint.tokenizer()
-    identity = {"kind": "import", "recipe": recipe.identity(), "data": origin["sha256"]}
-    if special := unusual_tokens(tokenizer):  # an import that assumed the usual ones is another model
-        identity["data"] = origin["sha256"] | {"special_tokens": special._asdict()}
-    # The file hashes do not cover a normaliser that differs from tokenizer.json's or from BERT's default.
-    path, normalizer = checkpoint.vocabulary, json.loads(tokenizer.to_str())["normalizer"]
-    usual = read_json(path).get("normalizer") if path.name == "tokenizer.json" else None
-    if normalizer != (UNCASED if path.name == "vocab.txt" else usual):
-        identity["normalizer"] = normalizer
+    origin = checkpoint.facts()
+    tokenizer = checkpoint.tokenizer()
+    normalizer = json.loads(tokenizer.to_str())["normalizer"]
+    unusual = {} if normalizer == _usual_normalizer(checkpoint.vocabulary) else {"normalizer": normalizer}
+    identity = import_identity(recipe, origin["sha256"], unusual_tokens(tokenizer), unusual)
     model = size(recipe.model, checkpoint.architecture.vocab_size, recipe.batch.length)
     hardware = choose(recipe.hardware, recipe.model.d_model)
     return ImportPlan(recipe, original, checkpoint, origin, identity, runs, model, hardware)
+
+
+def _usual_normalizer(vocabulary: Path) -> Any:
+    """Returns the normaliser that follows from the tokenizer's file alone, as JSON data."""
+    if vocabulary.name == "tokenizer.json":
+        return read_json(vocabulary).get("normalizer")
+    return UNCASED if vocabulary.name == "vocab.txt" else None
 
 
 def gate_problems(recipe: Recipe, original: Recipe) -> Iterator[Problem]:
     """Yields a problem for each slot that is gated in only one of `recipe` and `original`."""
     before = placement(original.model)
     for slot, spec in placement(recipe.model).items():
-        if get(spec.name).gated != get(before[slot].name).gated:
-            needs, has = ("is", "no weights") if get(spec.name).gated else ("is not", "weights")
-            yield Problem(
-                f"'{spec.name}' {needs} gated, and the model has {has} for a gate", key=f"the activation of {slot}"
-            )
+        is_gated = get(spec.name).gated
+        if is_gated == get(before[slot].name).gated:
+            continue
+        if is_gated:
+            message = f"'{spec.name}' is gated, and the model has no weights for a gate"
+        else:
+            message = f"'{spec.name}' is not gated, and the model has weights for a gate"
+        yield Problem(message, key=f"the activation of {slot}")
 
 
 def _contradictions(recipe: Recipe, original: Recipe, length: int) -> Iterator[Problem]:
@@ -195,7 +210,8 @@ def _contradictions(recipe: Recipe, original: Recipe, length: int) -> Iterator[P
         hint = "fine-tuning has seeds of its own"
         yield Problem("a pretrained checkpoint is the same for every seed: leave it out", key="seed", hint=hint)
     yield from gate_problems(recipe, original)
-    values, expected = recipe.model_dump(mode="json"), original.model_dump(mode="json")
+    values = recipe.model_dump(mode="json")
+    expected = original.model_dump(mode="json")
     for section in (*OF_CHECKPOINT, *OF_TRAINING):
         for key, value in expected[section].items():
             if key in CHANGEABLE.get(section, ()) or values[section].get(key, value) == value:
@@ -210,7 +226,9 @@ def import_model(plan: ImportPlan, say: Say) -> Run:
     """Imports the planned checkpoint, unless that is done already. Raises BadInput for weights that do not fit."""
     if plan.run.manifest is not None:
         return plan.run
-    recipe, weights, vocab_size = plan.recipe, _weights(plan, say), plan.checkpoint.architecture.vocab_size
+    recipe = plan.recipe
+    weights = _weights(plan, say)
+    vocab_size = plan.checkpoint.architecture.vocab_size
     model, new = _model(recipe, vocab_size, weights)
 
     def write(writer: RunWriter) -> None:
@@ -223,12 +241,14 @@ def import_model(plan: ImportPlan, say: Say) -> Run:
         write_description(writer, recipe, plan.checkpoint.tokenizer().to_str(), facts)
         if new:
             say(f"{plan.run.id}: the checkpoint has no {' and no '.join(new)}: randomly initialised")
-        batch, swap = _sample(recipe, writer.folder / TOKENIZER), None
+        batch = _sample(recipe, writer.folder / TOKENIZER)
+        swap = None
         if placement(recipe.model) != placement(plan.original.model):
             original, _ = _model(recipe.model_copy(update={"model": plan.original.model}), vocab_size, weights)
             swap = _logit_change(original, model, batch["tokens"])
             same_pooler = placement(recipe.model).get(POOLER) == placement(plan.original.model).get(POOLER)
-            say(f"{plan.run.id}: {_describe_swap(swap)}{'' if same_pooler else '. The logits bypass the pooler'}")
+            remark = "" if same_pooler else ". The logits bypass the pooler"
+            say(f"{plan.run.id}: {_describe_swap(swap)}{remark}")
         with replacing(writer.folder / WEIGHTS) as temporary:
             save_model(model, str(temporary))
         save_activations(writer.folder, model, as_recorded(recipe).model, coefficients(model), batch, nullcontext())
@@ -246,7 +266,8 @@ def _logit_change(original: Bert | Gpt, swapped: Bert | Gpt, tokens: Tensor) -> 
     """
     before, after = (model.eval().logits(tokens) for model in (original, swapped))  # (B, T, V)
     difference = after - before
-    rms, spread = difference.square().mean().sqrt(), before.var(-1).mean().sqrt()
+    rms = difference.square().mean().sqrt()
+    spread = before.var(-1).mean().sqrt()
     same = (before.argmax(-1) == after.argmax(-1)).float().mean()
     values = {"rms": rms, "max": difference.abs().max(), "relative": rms / spread, "same_top": same}
     return {name: value.item() for name, value in values.items()}
@@ -262,7 +283,8 @@ def _describe_swap(swap: dict[str, float]) -> str:
 
 def _weights(plan: ImportPlan, say: Say) -> Weights:
     """The checkpoint's weights, with position embeddings truncated to the recipe's sequence length."""
-    weights, architecture = plan.checkpoint.tensors(say), plan.checkpoint.architecture
+    weights = plan.checkpoint.tensors(say)
+    architecture = plan.checkpoint.architecture
     head = weights.get("head.decoder.weight", torch.empty(0))
     if getattr(plan.original.model, "tie_embeddings", True) and not torch.equal(head, weights["tokens.weight"]):
         message = "the head's decoder has weights of its own, and config.json says that they are the embeddings"

@@ -12,12 +12,14 @@ import torch
 from actbench.activations import code_hash, create
 from actbench.activations.custom import source_hash
 from actbench.activations.custom.source_hash import definition_hash
-from actbench.config.placement import recorded_code, single_file_hashes
+from actbench.config import load_recipe
+from actbench.config.placement import recorded_code
 from actbench.evaluation.load import load, recipe_of
 from actbench.nn.build import activation_slots
 from actbench.store import Run, RunWriter
 from actbench.store.archive import export, import_archive
 from actbench.training import plan
+from actbench.training.compat import single_file_hashes
 from support.commands import command
 from support.faults import flip_a_bit, refusal
 from support.pretraining import plan_run, train
@@ -180,8 +182,9 @@ def test_a_stored_run_of_a_refused_activation_is_found(value, project, tiny_reci
     arguments = tiny_recipe("gpt"), f"model.activation.name={name}", "budget.steps=1"
     with monkeypatch.context() as unchecked:
         unchecked.setattr(plan, "check_copies", lambda _: None)
-        unchecked.setattr(plan, "code_hashes", lambda recipe, *_: single_file_hashes(recipe))
-        unchecked.setattr("actbench.training.pretrain.code_hashes", single_file_hashes)
+        hashes = single_file_hashes(load_recipe(arguments[0], arguments[1:]))
+        for module in ("plan", "compat", "pretrain"):
+            unchecked.setattr(f"actbench.training.{module}.code_hashes", lambda *_, **__: hashes)
         stored = train(*arguments)
     said = []
     assert plan_run(*arguments, say=said.append).folder == stored.folder

@@ -10,7 +10,7 @@ from actbench.activations.custom.check import check
 from actbench.activations.custom.source_hash import definition_hash
 from actbench.config import load_recipe
 from actbench.nn.width import widths
-from actbench.training.plan import names_by_identity, run_folder
+from actbench.training.compat import names_by_identity, run_folder
 from actbench.training.pretrain import pretrain
 from support.activation_values import EAGER_CHECKS
 from support.faults import refusal

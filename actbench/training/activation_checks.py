@@ -1,0 +1,55 @@
+"""Checks a recipe's activations before training: whether they fit their slots, and whether a run can keep them."""
+
+from functools import partial
+
+from actbench.activations import code_hash, create, faults
+from actbench.activations.custom.rehearsal import rehearse
+from actbench.activations.registry import is_built_in
+from actbench.config import ActivationSpec, Recipe
+from actbench.config.placement import POOLER, placement, user_files
+from actbench.config.scale import scale_caveats
+from actbench.errors import BadInput, Problem, Say
+from actbench.nn.width import excess_parameters, widths
+
+CHANGES_BUFFERS = (
+    "changes its buffers at every call, even where it is frozen. So its results depend on checkpoint_activations and "
+    "the number of devices, which a run's id leaves out. Figures show it with its initial buffers"
+)
+
+
+def check_activations(recipe: Recipe, say: Say) -> None:
+    """Raises BadInput for an activation that does not fit its slot, and warns of faults in a user's own."""
+    width_of = widths(recipe.model)
+    placed = placement(recipe.model)
+    last_slots = {spec.name: slot for slot, spec in placed.items() if not is_built_in(spec.name)}
+    for name, slot in last_slots.items():
+        spec = placed[slot]
+        _check_behaviour(spec, width_of[slot], say)
+        if slot != POOLER and (excess := excess_parameters(recipe.model, spec, width_of[slot])):
+            say(f"warning: the sizes are not matched: a block with {name} has {excess:.0%} more parameters than GELU's")
+        if code_hash(name, options=spec.options) is None:
+            say(f"warning: {name} has no source file, so an edit to it makes no new run (put it in a file)")
+    for name, caveat in scale_caveats(recipe.model).items():
+        say(f"warning: {name}: {caveat}")
+
+
+def _check_behaviour(spec: ActivationSpec, width: int, say: Say) -> None:
+    """Calls the activation on example inputs. Each test gets a new module, since it may change it."""
+    name = spec.name
+    build = partial(create, name, width=width, **spec.options)
+    if changed := sorted(faults.changed_settings(build(), width)):
+        raise BadInput(Problem(f"each call changes {changed[0]} for the whole model", key=name, hint="remove that"))
+    if faults.mixes_tokens(build, width):
+        say(f"warning: {name} {faults.MIXES_TOKENS}")
+    if faults.changes_buffers(build(), width):
+        say(f"warning: {name} {CHANGES_BUFFERS}")
+    if faults.has_unregistered_parameters(build(), width):
+        say(f"warning: {name} {faults.UNREGISTERED}")
+
+
+def check_copies(recipe: Recipe) -> None:
+    """Raises BadInput for a user's activation that would compute something else from the files that its run keeps."""
+    if user_files(recipe):
+        width_of = widths(recipe.model)
+        for slot, spec in placement(recipe.model).items():
+            rehearse(spec.name, spec.options, width_of[slot])

@@ -1,0 +1,194 @@
+"""Finds a planned run among the stored ones, also where an earlier release gave it another name.
+
+identity.py says what a new run is called. A stored run may have another name, for one of these reasons:
+
+- Its name hashes the whole file of a user's activation, or too little of it.
+- It was trained on the built-in text of other package versions.
+- It is a fine-tuning whose name hashes settings without effect, or which did not clip its gradients.
+
+A stored run may also have the name, and yet be another run: it has kept other code, or it was trained with the mixture
+weights of another recipe. It is passed over, and the planned run gets a spare name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from actbench.activations import source_file
+from actbench.config import FinetuneSettings, Recipe
+from actbench.config.placement import code_hashes, placement, recorded_code, rehashed, user_files
+from actbench.errors import BadInput
+from actbench.store import Run
+from actbench.store.outdated import has_wrong_mixture_weights
+from actbench.store.run import subfolders
+from actbench.training.identity import CodeHashes, Identity, finetuning_name, pretraining_identity, run_name
+
+if TYPE_CHECKING:
+    from actbench.data.tokens.packing import TokenData
+    from actbench.training.finetuning.plan import FinetunePlan
+
+
+def folder_of(
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any], code: CodeHashes | None = None
+) -> Path:
+    """Returns the folder of the recipe's run on these tokens. `code` takes the place of its `code_hashes`.
+
+    The built-in text depends on the packages installed when a machine first used it. So if there is no exact match, a
+    finished run that differs only in that text is accepted.
+    """
+    names = candidate_names(recipe, runs, tokens, set_facts, code)
+    wrong = with_wrong_mixture_weights(runs, names, tokens)
+    folder = run_folder(runs, [name for name in names if name not in wrong])
+    if recipe.corpus.source != "builtin" or recipe.tokenizer.file or folder.exists():
+        return folder
+    for data_hash in sorted(_data_hashes_beside(folder) - {tokens.hash}):
+        other_tokens = replace(tokens, hash=data_hash)
+        for name in candidate_names(recipe, runs, other_tokens, set_facts, code):
+            if (runs / name / "manifest.json").exists():
+                return runs / name
+    return folder
+
+
+def run_folder(runs: Path, names: Sequence[str]) -> Path:
+    """Returns the folder of the first name that exists; where none does, that of the first name."""
+    for name in names:
+        if (runs / name).exists():
+            return runs / name
+    return runs / names[0]
+
+
+def names_by_identity(recipe: Recipe, identity: Identity, code: CodeHashes | None = None) -> list[str]:
+    """Returns the name of a new run, and then the name that hashes the whole file of a user's activation.
+
+    With `code`, there is the one name with these hashes.
+    """
+    if code:
+        return [run_name(recipe, identity, code)]
+    return [
+        run_name(recipe, identity, code_hashes(recipe)),
+        run_name(recipe, identity, code_hashes(recipe, whole_file=True)),
+    ]
+
+
+def run_names(
+    recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, Any], code: CodeHashes | None = None
+) -> list[str]:
+    """Returns the names that the recipe's run on these tokens may have, that of a new run first.
+
+    A mixture also has spare names, in case a run with the wrong weights has taken its name.
+    """
+    identity = pretraining_identity(recipe, tokens.hash, set_facts)
+    names = names_by_identity(recipe, identity, code)
+    if "parts" in tokens.facts:
+        names += names_by_identity(recipe, identity | {"weights": "its own"}, code)
+    return names
+
+
+def candidate_names(
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any], code: CodeHashes | None
+) -> list[str]:
+    """Returns the recipe's `run_names`, corrected by the code that the stored runs have kept.
+
+    A stored run's name may come from a hash that overlooked a statement. So a run that has kept this code is found
+    under that name, and one that has kept other code is passed over: a spare name takes the place of its name.
+    """
+    names = run_names(recipe, tokens, set_facts, code)
+    if not user_files(recipe):
+        return names
+    code = dict(code or code_hashes(recipe))
+    new_name, *earlier_names = names
+    spare_names = run_names(recipe, tokens, set_facts, code | {"name": "spare"})
+    names = [new_name, *spare_names, *earlier_names]
+
+    for name in (new_name, *sibling_runs(runs / new_name)):
+        with suppress(BadInput, KeyError):  # not begun, or damaged
+            run = Run(runs / name)
+            its_code = run.info["code"]
+            if name not in names:
+                differs_in_code_alone = its_code != code and name in run_names(recipe, tokens, set_facts, its_code)
+                if not differs_in_code_alone:
+                    continue
+            if recorded_code(run.recipe, its_code, run.folder) == code:
+                names.append(name)
+            else:
+                names = [other for other in names if other != name]
+    return names
+
+
+def single_file_hashes(recipe: Recipe) -> dict[str, str]:
+    """Returns the `code_hashes` of a stored run that has kept each activation's file, and nothing that this reads."""
+    hashes = code_hashes(recipe)
+    for slot, spec in placement(recipe.model).items():
+        if file := source_file(spec.name):
+            hashes[slot] = rehashed(hashes[slot], file, spec.name)
+    return hashes
+
+
+def with_wrong_mixture_weights(runs: Path, names: Sequence[str], tokens: TokenData) -> set[str]:
+    """Returns those of the names whose stored run was trained with the mixture weights of another recipe."""
+    if "parts" not in tokens.facts:
+        return set()
+    begun = [name for name in names if (runs / name / "run.json").is_file()]
+    return {name for name in begun if has_wrong_mixture_weights(Run(runs / name))}
+
+
+def sibling_runs(folder: Path) -> list[str]:
+    """Returns the names of the other folders that differ from this run's only in the hash."""
+    names = runs_with_prefix(folder.parent, _prefix(folder.name))
+    return [name for name in names if name != folder.name]
+
+
+def runs_with_prefix(runs: Path, prefix: str) -> list[str]:
+    """Returns the names of the folders in `runs` that consist of this prefix and a hash."""
+    return [name for name in subfolders(runs) if _prefix(name) == prefix]
+
+
+def _prefix(name: str) -> str:
+    return name.rpartition("-")[0]
+
+
+def _data_hashes_beside(folder: Path) -> set[str]:
+    hashes = set()
+    for name in sibling_runs(folder):
+        with suppress(BadInput):  # not begun, or damaged
+            hashes.add(_data_hash(folder.parent, name))
+    return hashes
+
+
+@cache  # a study asks for every run, and a run's name fixes its data
+def _data_hash(runs: Path, name: str) -> str:
+    return str(Run(runs / name).info["data"]["hash"])
+
+
+def finetuning_folder(plan: FinetunePlan) -> Path:
+    """Returns the folder of a fine-tuning, whether or not it keeps its weights.
+
+    A stored run's name may hash the settings that the plan does not use. A new run's leaves them out.
+    """
+    with_unused_settings = plan.runs / finetuning_name(plan, ignored=["keep_weights"])
+    if not plan.unused_settings or with_unused_settings.exists():
+        return with_unused_settings
+    return plan.runs / finetuning_name(plan, ignored=["keep_weights", *plan.unused_settings])
+
+
+def turns_clipping_off(runs: Path, settings: FinetuneSettings) -> bool:
+    """Whether `clip_norm` is left to its default, and that is no clipping in this folder."""
+    return "clip_norm" not in settings.model_fields_set and predates_clipping(runs.resolve())
+
+
+@cache  # a study calls this once per run
+def predates_clipping(runs: Path) -> bool:
+    """Whether the folder has fine-tunings of a version that did not clip by default.
+
+    Such a folder keeps the old default, so that its runs are still found and new ones can be paired with them.
+    """
+    for record in runs.glob("*-s*-s*/run.json"):
+        with suppress(BadInput, KeyError):  # damaged, or of another kind
+            if "accumulate" not in Run(record.parent).info["finetune"]:  # a setting that came with the new default
+                return True
+    return False

@@ -1,0 +1,98 @@
+"""What names a run. A name is a readable prefix and the hash of an identity: all that the run's result depends on.
+
+    bert-nano-raf-s0-b56e7dc3                        recipe, activation, seed, hash
+    bert-nano-raf-s0-b56e7dc3-sst2-all-s1-59fa597f   parent, task, training examples, seed, hash
+
+So the same command finds its finished run again, and a change that alters the result makes a new one. A setting at its
+default is left out, and a new setting therefore changes no name. tests/training/run_names.yaml pins names and defaults.
+The other names under which a stored run may be found are in compat.py.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING, Any
+
+from actbench.config import Recipe
+from actbench.config.placement import POOLER, placement, short_name
+from actbench.config.schema import BertSection, GptSection
+from actbench.store import identity_hash
+
+if TYPE_CHECKING:
+    from actbench.data.tasks.base import TaskData
+    from actbench.data.tokens.special_tokens import SpecialTokens
+    from actbench.training.finetuning.plan import FinetunePlan
+
+Identity = dict[str, Any]  # JSON data
+CodeHashes = Mapping[str, str]  # of the user's activations, by slot
+
+MAX_NAMED_ACTIVATIONS = 3
+WITHOUT_EFFECT = ("logger", "checkpoint_activations")  # settings of a fine-tuning that change no result
+SAMPLING = "2022-RAFT"  # how examples are drawn: it keeps runs apart from those that sampled 2 N from one order
+
+
+def run_name(recipe: Recipe, identity: Identity, code: CodeHashes) -> str:
+    """Returns the name of a run that is pre-trained or imported."""
+    return f"{name_prefix(recipe)}-{identity_hash({**identity, 'code': code})}"
+
+
+def name_prefix(recipe: Recipe) -> str:
+    """Returns a run's name without its hash."""
+    return f"{recipe.name}-{activation_tag(recipe.model)}-s{recipe.seed}"
+
+
+def activation_tag(model: BertSection | GptSection) -> str:
+    """Returns the layers' activations for a run's name: "gelu", "gelu+raf", or "mixed" for four or more."""
+    in_layers = [spec for slot, spec in placement(model).items() if slot != POOLER]
+    names = dict.fromkeys(short_name(spec.name) for spec in in_layers)
+    if len(names) > MAX_NAMED_ACTIVATIONS:
+        return "mixed"
+    return "+".join(names).lower().replace("/", "-")  # a run is one folder
+
+
+def pretraining_identity(recipe: Recipe, data_hash: str, set_facts: Mapping[str, Any]) -> Identity:
+    """`data_hash` covers the text, its split and the tokenizer. `set_facts` are those of the validation sets."""
+    identity: Identity = {"kind": "pretrain", "recipe": recipe.identity(), "data": data_hash}
+    if set_facts:  # what is recorded depends on them, though training does not
+        identity["validation_sets"] = {name: facts["hash"] for name, facts in set_facts.items()}
+    return identity
+
+
+def import_identity(
+    recipe: Recipe, file_hashes: Mapping[str, str], special_tokens: SpecialTokens | None, reading: Mapping[str, Any]
+) -> Identity:
+    """`file_hashes` are those of the checkpoint. They do not cover the settings beside its tokenizer.
+
+    So `special_tokens` are given where they are not the usual ones, and `reading` has an unusual normaliser.
+    """
+    data: dict[str, Any] = dict(file_hashes)
+    if special_tokens:
+        data["special_tokens"] = special_tokens._asdict()
+    return {"kind": "import", "recipe": recipe.identity(), "data": data, **reading}
+
+
+def finetuning_name(plan: FinetunePlan, ignored: Collection[str]) -> str:
+    """Returns the name of a fine-tuning. The `ignored` settings are left out of its identity."""
+    left_out = {*WITHOUT_EFFECT, *plan.settings.switched_off, *ignored, "clip_norm"}
+    settings = plan.settings.model_dump(mode="json", exclude_defaults=True, exclude=left_out)
+    if plan.settings.clip_norm is not None:  # even at its default: a name without it means no clipping
+        settings["clip_norm"] = plan.settings.clip_norm
+    task = plan.data.task.name
+    identity = {
+        "kind": "finetune",
+        "parent": plan.parent_weights_hash,
+        "task": task,
+        "data": example_hashes(plan.data),
+        "settings": settings,
+        "seed": plan.seed,
+    }
+    size = plan.settings.train_size or "all"
+    return f"{plan.parent.id}-{task}-{size}-s{plan.seed}-{identity_hash(identity)}"
+
+
+def example_hashes(data: TaskData[Any]) -> dict[str, str]:
+    """Returns what decides a fine-tuning's examples: how they are drawn, and the hash of each split."""
+    hashes = {"drawing": SAMPLING}
+    for split, facts in data.facts["splits"].items():
+        hashes[split] = str(facts["examples_sha256"])
+    return hashes
