@@ -90,12 +90,16 @@ def _build(folder: Path, build: Build, title: str) -> Entry:
     write_text(work / "title", title)
     try:
         facts = build(new, work)
-        files = {path.name: {"bytes": path.stat().st_size, "sha256": sha256(path)} for path in sorted(new.iterdir())}
+        files = {}
+        for path in sorted(new.iterdir()):
+            files[path.name] = {"bytes": path.stat().st_size, "sha256": sha256(path)}
         meta = {"format": FORMAT, "what": title, "files": files, "facts": facts, "facts_sha256": data_sha256(facts)}
         (new / META).write_text(json.dumps(meta, indent=1) + "\n", encoding="utf-8")
         for path in (*new.iterdir(), new):
             flush(path)
-        shutil.rmtree(folder) if folder.is_dir() else folder.unlink(missing_ok=True)
+        if folder.is_dir():  # a damaged entry
+            shutil.rmtree(folder)
+        folder.unlink(missing_ok=True)
         new.rename(folder)
         flush(folder.parent)
     except BaseException:
@@ -130,7 +134,9 @@ def open_entry(folder: Path, *, verify: bool = False) -> Entry | None:
             path = folder / name
             if path.stat().st_size != file["bytes"] or (verify and _current_sha256(path) != file["sha256"]):
                 return None
-        return Entry(folder, meta["facts"], meta.get("what", "")) if meta["format"] == FORMAT else None
+        if meta["format"] != FORMAT:
+            return None
+        return Entry(folder, meta["facts"], meta.get("what", ""))
     except (OSError, ValueError, KeyError, TypeError, AttributeError):
         return None
 
@@ -138,34 +144,42 @@ def open_entry(folder: Path, *, verify: bool = False) -> Entry | None:
 def folders() -> dict[str, Path]:
     """Returns the folders of all entries, complete or not, by name. Folders of other names are the user's."""
     paths = sorted(path.with_suffix("") for path in root().glob("*/*") if path.is_dir())
-    return {name: path for path in paths if ENTRY.fullmatch(name := f"{path.parent.name}/{path.name}")}
+    by_name = {f"{path.parent.name}/{path.name}": path for path in paths}
+    return {name: path for name, path in by_name.items() if ENTRY.fullmatch(name)}
 
 
 def describe(folder: Path) -> dict[str, Any]:
     """Returns an entry's row in `actbench data list`."""
     entry = open_entry(folder)
     facts = entry.facts if entry else {}
-    splits = facts.get("splits")
+    tokens = facts.get("tokens")
+    if facts.get("splits"):
+        tokens = sum(split["tokens"] for split in facts["splits"].values())
     return {
         "state": "whole" if entry else "unfinished",
-        "size_bytes": sum(
-            file.stat().st_size for path in _on_disk(folder) for file in path.rglob("*") if file.is_file()
-        ),
-        "tokens": sum(split["tokens"] for split in splits.values()) if splits else facts.get("tokens"),
+        "size_bytes": _size_bytes(folder),
+        "tokens": tokens,
         "text": entry.title if entry else _read(work_folder(folder) / "title"),
     }
+
+
+def _size_bytes(folder: Path) -> int:
+    size = 0
+    for path in _on_disk(folder):
+        size += sum(file.stat().st_size for file in path.rglob("*") if file.is_file())
+    return size
 
 
 def remove(folder: Path) -> int:
     """Removes an entry, complete or not, and returns its size in bytes. Raises BadInput while it is being built."""
     try:
         with FileLock(folder.with_suffix(".lock"), timeout=0):
-            size = describe(folder)["size_bytes"]
+            size = _size_bytes(folder)
             for path in _on_disk(folder):
                 shutil.rmtree(path)
     except Timeout:
         raise BadInput(Problem("is being packed by another process", str(folder))) from None
-    return int(size)
+    return size
 
 
 def _on_disk(folder: Path) -> list[Path]:
@@ -190,8 +204,10 @@ def _version(path: Path) -> list[Any]:
 
 def memoized(key: Any, compute: Callable[[], str]) -> str:
     """Returns the result of `compute`, cached on disk by `key` (JSON data)."""
-    if (text := recall(key)) is None:
-        remember(key, text := compute())
+    text = recall(key)
+    if text is None:
+        text = compute()
+        remember(key, text)
     return text
 
 

@@ -71,7 +71,8 @@ def hub_source(corpus: HubCorpus, say: Say, marks: Sequence[str] = ()) -> Source
 
     Raises BadInput when the data set cannot be found or reached.
     """
-    reference, commit = [corpus.dataset, corpus.revision], corpus.revision or ""
+    reference = [corpus.dataset, corpus.revision]
+    commit = corpus.revision or ""
     if not re.fullmatch(r"[0-9a-f]{40}", commit):
         try:
             commit = _commit(corpus.dataset, corpus.revision)

@@ -97,7 +97,8 @@ def files_source(
 
 def _warn_of_misread_json(kinds: dict[Path, str], say: Say) -> None:
     """Warns of JSON in a text file, and of a JSON list of strings among other files, which may be an index of them."""
-    as_text, lists = [], []
+    as_text = []
+    lists = []
     for path, kind in kinds.items():
         with suppress(BadInput):  # an unreadable file is reported when it is read
             if kind.startswith(TEXT) and begins_as_json(path):

@@ -102,7 +102,8 @@ def _blocks(text: str) -> Iterator[str]:
     deepest = math.inf  # lines with a larger indentation are skipped
     in_doctest = in_section = False
     for line in [*text.expandtabs().splitlines(), ""]:
-        words, indent = line.strip(), len(line) - len(line.lstrip())
+        words = line.strip()
+        indent = len(line) - len(line.lstrip())
         if not words:
             in_doctest = False
         elif in_doctest or indent > deepest:

@@ -77,6 +77,11 @@ class ShardedCorpus:
         return float(self.index["bytes"][self.held_out].sum() / self.index["bytes"].sum())
 
     @property
+    def n_blank_documents(self) -> int:
+        """The number of documents that were skipped, since they hold nothing but white space."""
+        return sum(shard.empty for shard in self.shards)
+
+    @property
     def is_split_well(self) -> bool:
         """Whether the held-out text is about the fraction, or is the user's own validation files."""
         return bool(self.source.held_out) or split.is_near(self.held_out_share, self.fraction)
@@ -141,7 +146,9 @@ class ShardedCorpus:
         Raises BadInput when either split would be empty.
         """
         self.read(tokenizer)
-        ranks, sizes, name = self.index["rank"], self.index["bytes"], self.source.name
+        ranks = self.index["rank"]
+        sizes = self.index["bytes"]
+        name = self.source.name
         if not len(ranks):
             raise BadInput(Problem("holds no text", name, self.key))
         self.threshold = split.default_threshold(ranks, self.fraction)
@@ -172,7 +179,8 @@ class ShardedCorpus:
 
     def check_split(self) -> None:
         """Warns of a held-out share that is far from the fraction. Raises BadInput when nothing is held out."""
-        share, name = self.held_out_share, self.source.name
+        share = self.held_out_share
+        name = self.source.name
         if not share:
             message = f"of the documents of the first {self.max_tokens:,} training tokens, none is held out"
             hint = "give more tokens, a larger validation.fraction, or a tokenizer.file"
@@ -187,7 +195,8 @@ class ShardedCorpus:
 
     def write_tokens(self, file: BinaryIO, dtype: np.dtype, *, held_out: bool) -> dict[str, int]:
         """Appends a split's tokens to a file; returns its documents, characters, UTF-8 bytes and tokens."""
-        start, chosen = file.tell(), self.held_out == held_out
+        start = file.tell()
+        chosen = self.held_out == held_out
         documents = chain.from_iterable(shard.tokens(dtype) for shard in self.shards)
         for blocks in compress(documents, chosen):
             file.writelines(blocks)
@@ -245,7 +254,8 @@ class Shard:
 
     def tokenise(self, encoder: Encoder) -> Shard:
         """Writes the tokens, unless they are on disk."""
-        tokens_file, counts_file = self._token_file("tokens"), self._token_file("counts")
+        tokens_file = self._token_file("tokens")
+        counts_file = self._token_file("counts")
         if not cache.checksum_matches(tokens_file, counts_file):
             counts = array("q")
             with tokens_file.open("wb") as file:
@@ -287,11 +297,15 @@ def _read_shards(documents: Documents, folder: Path) -> Iterator[Shard]:
 
 def _write_shard(documents: Iterator[Document], path: Path) -> dict[str, Any]:
     """Writes the next documents; returns the number of blank ones and the position to resume at, None at the end."""
-    index, empty, position = [], 0, None
+    index = []
+    empty = 0
+    position = None
     with path.with_suffix(".text").open("wb") as file:
         for document in documents:
             if blocks := unless_blank(document.blocks):
-                start, characters, digest = file.tell(), 0, split.text_hash()
+                start = file.tell()
+                characters = 0
+                digest = split.text_hash()
                 for block in unix_lines(blocks):
                     data = block.encode()
                     file.write(data)

@@ -30,6 +30,12 @@ class Example:
         return self.text_a, self.text_b, float(np.float32(self.label))
 
 
+def example_of(texts: Sequence[str], label: float) -> Example:
+    """Returns the example of one text, or of two."""
+    second = texts[1] if len(texts) > 1 else None
+    return Example(texts[0], second, label)
+
+
 @dataclass(frozen=True)
 class Answer:
     """An answer span: its text, and its character offset in the context."""
@@ -129,11 +135,15 @@ def split_files(folder: Path, split: str, name: str, *, required: bool = True, s
     exports = map("".join, product(stems, EXPORTS, ("", *COMPRESSED)))
 
     def first_found(patterns: Iterable[str]) -> list[Path]:
-        return next((files for pattern in patterns if (files := sorted(folder.glob(pattern)))), [])
+        for pattern in patterns:
+            if files := sorted(folder.glob(pattern)):
+                return files
+        return []
 
     files = first_found(patterns) or nested or first_found(exports)
     if len(files) > 1:
-        files = list({_sha256([file]): file for file in files}.values())
+        by_content = {_sha256([file]): file for file in files}
+        files = list(by_content.values())
     if required and not files:
         present = ", ".join(sorted(path.name for path in folder.glob("[!.]*")))
         raise BadInput(Problem(f"no {name} here", where=str(folder), hint=f"found: {present or 'no file'}"))

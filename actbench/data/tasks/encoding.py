@@ -7,6 +7,7 @@ Shapes: N examples, B batch, T time (the longest of a batch, rounded up to a mul
 C tokens of a question's context.
 """
 
+import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -69,8 +70,9 @@ def encode(tokenizer_file: Path, examples: Sequence[Example], length: int) -> En
     """
     tokenizer, layout = encoder_tokenizer(tokenizer_file)
     tokenizer.enable_truncation(length, strategy="longest_first")
-    tokens, segments = [np.empty(0, np.int32)], [np.empty(0, np.uint8)]
-    texts = [e.text_a if e.text_b is None else (e.text_a, e.text_b) for e in examples]
+    tokens = [np.empty(0, np.int32)]
+    segments = [np.empty(0, np.uint8)]
+    texts = [_text_or_pair(example) for example in examples]
     for encoding in _encodings(tokenizer, texts, special=True):
         tokens.append(np.array(encoding.ids, dtype=np.int32))
         segments.append(np.array(encoding.type_ids, dtype=np.uint8))
@@ -78,10 +80,14 @@ def encode(tokenizer_file: Path, examples: Sequence[Example], length: int) -> En
         tokens=np.concatenate(tokens),
         segments=np.concatenate(segments),
         offsets=np.cumsum([*map(len, tokens)], dtype=np.int64),
-        labels=np.array([e.label for e in examples], dtype=np.float32),
+        labels=np.array([example.label for example in examples], dtype=np.float32),
         length=length,
         pad=layout.pad,
     )
+
+
+def _text_or_pair(example: Example) -> str | tuple[str, str]:
+    return example.text_a if example.text_b is None else (example.text_a, example.text_b)
 
 
 @dataclass(frozen=True)
@@ -114,9 +120,13 @@ def windows_of(
     queries = _tokenised(tokenizer, [question.text for question in questions])
     texts = _tokenised(tokenizer, [question.context for question in questions])
     max_query_length = min(max_query_length, (length - 2 - len(layout.between)) // 2)
-    tokens, segments, labels, positions = [], [], [], []
+    tokens = []
+    segments = []
+    labels = []
+    positions = []
     for owner, question in enumerate(questions):
-        head = np.concatenate([[layout.cls], queries[question.text][0][:max_query_length], layout.between])
+        query, _ = queries[question.text]
+        head = np.concatenate([[layout.cls], query[:max_query_length], layout.between])
         text, characters = texts[question.context]
         first, last = _span(question.answers[0], characters) if question.answers else (0, -1)
         room = length - len(head) - 1
@@ -125,8 +135,11 @@ def windows_of(
             window = np.concatenate([head, text[begin : begin + room], [layout.sep]])
             tokens.append(window)
             segments.append(layout.second * (np.arange(len(window)) >= len(head)))
-            is_inside = begin <= first <= last < begin + room
-            labels.append((first - begin + len(head), last - begin + len(head)) if is_inside else (0, 0))
+            if begin <= first <= last < begin + room:
+                shift = len(head) - begin  # from a position in the context to one in the window
+                labels.append((first + shift, last + shift))
+            else:
+                labels.append((0, 0))
             positions.append((owner, len(head), begin))
     owners, starts, begins = np.array(positions, dtype=np.int64).T
     return Windows(
@@ -147,10 +160,12 @@ def windows_of(
 def _tokenised(tokenizer: Tokenizer, texts: Iterable[str]) -> dict[str, tuple[np.ndarray, np.ndarray]]:
     """Returns each text's tokens (C,), without special ones, and the characters (C, 2) at which they begin and end."""
     unique = list(dict.fromkeys(texts))
-    return {
-        text: (np.array(encoding.ids, np.int32), np.array(encoding.offsets, np.int32).reshape(-1, 2))
-        for text, encoding in zip(unique, _encodings(tokenizer, unique), strict=True)
-    }
+    by_text = {}
+    for text, encoding in zip(unique, _encodings(tokenizer, unique), strict=True):
+        tokens = np.array(encoding.ids, np.int32)
+        characters = np.array(encoding.offsets, np.int32).reshape(-1, 2)
+        by_text[text] = (tokens, characters)
+    return by_text
 
 
 def _encodings(tokenizer: Tokenizer, texts: Sequence[Any], *, special: bool = False) -> Iterator[Any]:
@@ -163,7 +178,8 @@ def _span(answer: Answer, characters: np.ndarray) -> tuple[int, int]:
     """Returns the first and last token that overlap the answer; last < first if none does."""
     begins, ends = characters.T
     first = int(np.searchsorted(ends, answer.start, side="right"))
-    return first, int(np.searchsorted(begins, answer.start + len(answer.text), side="left")) - 1
+    last = int(np.searchsorted(begins, answer.start + len(answer.text), side="left")) - 1
+    return first, last
 
 
 def batches(encoded: EncodedExamples, batch_size: int, order: Sequence[int] | np.ndarray) -> Iterator[Batch]:
@@ -175,8 +191,8 @@ def batches(encoded: EncodedExamples, batch_size: int, order: Sequence[int] | np
     for start in range(0, len(order), batch_size):
         rows = np.asarray(order[start : start + batch_size], dtype=np.int64)
         lengths = encoded.lengths[rows]
-        width = min(-(-int(lengths.max()) // _MULTIPLE) * _MULTIPLE, encoded.length)
-        column = np.arange(width)
+        rounded_up = math.ceil(lengths.max() / _MULTIPLE) * _MULTIPLE
+        column = np.arange(min(rounded_up, encoded.length))
         attention = column < lengths[:, None]  # (B, T)
         source = np.where(attention, encoded.offsets[rows][:, None] + column, 0)
         batch = {
@@ -195,7 +211,8 @@ def epoch_order(n: int, seed: int, epoch: int) -> np.ndarray:
 
 def longest_first(encoded: EncodedExamples, batch_size: int, order: np.ndarray) -> np.ndarray:
     """Sorts each batch of `order` (n,) by length: neighbours are then of similar length."""
-    return order[np.lexsort((-encoded.lengths[order], np.arange(len(order)) // batch_size))]
+    batch_numbers = np.arange(len(order)) // batch_size
+    return order[np.lexsort((-encoded.lengths[order], batch_numbers))]  # lexsort's last key comes first
 
 
 def evaluation_order(encoded: EncodedExamples) -> np.ndarray:

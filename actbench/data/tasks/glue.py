@@ -13,7 +13,7 @@ from typing import Any
 
 from actbench.data.file_formats import Row, find_columns, parse_rows, text_of
 from actbench.data.hub import download
-from actbench.data.tasks.base import Example, T, Task, TaskData, digest, file_facts, split_files, task_data
+from actbench.data.tasks.base import Example, T, Task, TaskData, digest, example_of, file_facts, split_files, task_data
 from actbench.data.tasks.labels import parse_number
 from actbench.errors import BadInput, Problem, nearest, rewriting_problems
 from actbench.files import no_folder
@@ -25,61 +25,110 @@ TOLERANCE = 0.0025  # of QQP's rows: releases differ by a few, some broken by a 
 NLI = ("entailment", "neutral", "contradiction")
 _ENTAILMENT = ("entailment", "not_entailment")
 _PAIR = ("sentence1", "sentence2")
-_01 = ("0", "1")
+_ZERO_ONE = ("0", "1")
 
 
 @dataclass(frozen=True)
 class Layout:
-    """A task and its files. `labels` are its classes in the hub's order, `classes` their names in the files.
-
-    Both are empty for regression. `official` maps splits to row counts, and `tests` maps the leaderboard's submission
-    files to row counts. `texts` and `label` are column names.
-    """
+    """A task and its files. A regression has neither `labels` nor `classes`."""
 
     folder: str
     metrics: tuple[str, ...]
-    labels: tuple[str, ...]
-    classes: tuple[str, ...]
-    official: dict[str, int]
-    tests: dict[str, int]
-    texts: tuple[str, ...] = _PAIR
-    label: str = "label"
-    hub_texts: tuple[str, ...] = _PAIR
+    official: dict[str, int]  # the number of rows of each split
+    tests: dict[str, int]  # the number of rows of each submission file for the leaderboard
+    labels: tuple[str, ...] = ()  # the classes, named and ordered as on the hub
+    classes: tuple[str, ...] = ()  # the same classes, as GLUE's files name them
+    texts: tuple[str, ...] = _PAIR  # the columns of the texts in GLUE's files
+    label: str = "label"  # the column of the label there
+    hub_texts: tuple[str, ...] = _PAIR  # the columns of the texts on the hub
 
 
-_SENTENCE = ("sentence",)
-_ACCURACY, _ACCURACY_F1 = ("accuracy",), ("accuracy", "f1")
 LAYOUTS = {
     "cola": Layout(
-        "CoLA", ("matthews",), ("unacceptable", "acceptable"), _01,
-        {"train": 8551, "dev": 1043}, {"CoLA": 1063}, _SENTENCE, hub_texts=_SENTENCE,
+        folder="CoLA",
+        metrics=("matthews",),
+        official={"train": 8551, "dev": 1043},
+        tests={"CoLA": 1063},
+        labels=("unacceptable", "acceptable"),
+        classes=_ZERO_ONE,
+        texts=("sentence",),
+        hub_texts=("sentence",),
     ),
     "sst2": Layout(
-        "SST-2", _ACCURACY, ("negative", "positive"), _01,
-        {"train": 67_349, "dev": 872}, {"SST-2": 1821}, _SENTENCE, hub_texts=_SENTENCE,
+        folder="SST-2",
+        metrics=("accuracy",),
+        official={"train": 67_349, "dev": 872},
+        tests={"SST-2": 1821},
+        labels=("negative", "positive"),
+        classes=_ZERO_ONE,
+        texts=("sentence",),
+        hub_texts=("sentence",),
     ),
     "mrpc": Layout(
-        "MRPC", _ACCURACY_F1, ("not_equivalent", "equivalent"), _01,
-        {"train": 3668, "dev": 408}, {"MRPC": 1725}, ("#1 string", "#2 string"), "quality",
+        folder="MRPC",
+        metrics=("accuracy", "f1"),
+        official={"train": 3668, "dev": 408},
+        tests={"MRPC": 1725},
+        labels=("not_equivalent", "equivalent"),
+        classes=_ZERO_ONE,
+        texts=("#1 string", "#2 string"),
+        label="quality",
     ),
     "stsb": Layout(
-        "STS-B", ("pearson", "spearman"), (), (), {"train": 5749, "dev": 1500}, {"STS-B": 1379}, label="score"
+        folder="STS-B",
+        metrics=("pearson", "spearman"),
+        official={"train": 5749, "dev": 1500},
+        tests={"STS-B": 1379},
+        label="score",
     ),
     "qqp": Layout(
-        "QQP", _ACCURACY_F1, ("not_duplicate", "duplicate"), _01, {"train": 363_846, "dev": 40_430},
-        {"QQP": 390_965}, ("question1", "question2"), "is_duplicate", ("question1", "question2"),
+        folder="QQP",
+        metrics=("accuracy", "f1"),
+        official={"train": 363_846, "dev": 40_430},
+        tests={"QQP": 390_965},
+        labels=("not_duplicate", "duplicate"),
+        classes=_ZERO_ONE,
+        texts=("question1", "question2"),
+        label="is_duplicate",
+        hub_texts=("question1", "question2"),
     ),
     "mnli": Layout(
-        "MNLI", _ACCURACY, NLI, NLI, {"train": 392_702, "dev_matched": 9815, "dev_mismatched": 9832},
-        {"MNLI-m": 9796, "MNLI-mm": 9847, "AX": 1104}, label="gold_label", hub_texts=("premise", "hypothesis"),
+        folder="MNLI",
+        metrics=("accuracy",),
+        official={"train": 392_702, "dev_matched": 9815, "dev_mismatched": 9832},
+        tests={"MNLI-m": 9796, "MNLI-mm": 9847, "AX": 1104},
+        labels=NLI,
+        classes=NLI,
+        label="gold_label",
+        hub_texts=("premise", "hypothesis"),
     ),
     "qnli": Layout(
-        "QNLI", _ACCURACY, _ENTAILMENT, _ENTAILMENT, {"train": 104_743, "dev": 5463}, {"QNLI": 5463},
-        texts=("question", "sentence"), hub_texts=("question", "sentence"),
+        folder="QNLI",
+        metrics=("accuracy",),
+        official={"train": 104_743, "dev": 5463},
+        tests={"QNLI": 5463},
+        labels=_ENTAILMENT,
+        classes=_ENTAILMENT,
+        texts=("question", "sentence"),
+        hub_texts=("question", "sentence"),
     ),
-    "rte": Layout("RTE", _ACCURACY, _ENTAILMENT, _ENTAILMENT, {"train": 2490, "dev": 277}, {"RTE": 3000}),
-    "wnli": Layout("WNLI", _ACCURACY, _ENTAILMENT[::-1], _01, {"train": 635, "dev": 71}, {"WNLI": 146}),
-}  # fmt: skip
+    "rte": Layout(
+        folder="RTE",
+        metrics=("accuracy",),
+        official={"train": 2490, "dev": 277},
+        tests={"RTE": 3000},
+        labels=_ENTAILMENT,
+        classes=_ENTAILMENT,
+    ),
+    "wnli": Layout(
+        folder="WNLI",
+        metrics=("accuracy",),
+        official={"train": 635, "dev": 71},
+        tests={"WNLI": 146},
+        labels=("not_entailment", "entailment"),
+        classes=_ZERO_ONE,
+    ),
+}
 
 TASKS = {
     name: Task(name, "classification" if layout.labels else "regression", layout.labels, layout.metrics)
@@ -106,12 +155,16 @@ def load_glue(name: str, data: Path | None) -> TaskData[Example]:
     """
     if name not in TASKS:
         raise BadInput(Problem(f"GLUE has no task '{name}'", hint=nearest(name, list(TASKS))))
-    source, tolerance = "files", TOLERANCE if name == "qqp" else 0
+    source = "files"
+    tolerance = TOLERANCE if name == "qqp" else 0
     if data is None:
         hint = f"give --data DIR (in a study --data glue=DIR), a folder with GLUE's TSV files in {_FOLDERS}; "
         hint += "or try the built-in stand-in tasks: actbench finetune probes"
-        source, data = HUB_DATASET, download(HUB_DATASET, f"{name}/*.parquet", hint)
-    folder, splits, files_read = task_folder(name, data), {}, {}
+        source = HUB_DATASET
+        data = download(HUB_DATASET, f"{name}/*.parquet", hint)
+    folder = task_folder(name, data)
+    splits = {}
+    files_read = {}
     for split in LAYOUTS[name].official:
         if files := split_files(folder, split, f"{split}.tsv", required=split != "dev_mismatched"):
             with rewriting_problems(_suggest_table):
@@ -130,7 +183,10 @@ def _suggest_table(problem: Problem) -> Problem:
 
 def expand(names: Iterable[str]) -> list[str]:
     """Replaces the names of groups by their tasks; returns each task once."""
-    return list(dict.fromkeys(task for name in names for task in GROUPS.get(name, (name,))))
+    tasks: list[str] = []
+    for name in names:
+        tasks += GROUPS.get(name, [name])
+    return list(dict.fromkeys(tasks))
 
 
 def task_folder(name: str, data: Path) -> Path:
@@ -141,7 +197,8 @@ def task_folder(name: str, data: Path) -> Path:
     folders = {re.sub(r"[\W_]", "", path.absolute().name.lower()): path for path in (data, *inside)}  # SST-2 and sst_2
     if name in folders:
         return folders[name]
-    expected, known = LAYOUTS[name].folder, [folders[task].name for task in TASKS if task in folders]
+    expected = LAYOUTS[name].folder
+    known = [folders[task].name for task in TASKS if task in folders]
     message = f"no folder {expected} here; task folders found: {', '.join(known) or 'none'}"
     hint = nearest(expected, [path.name for path in inside]) or f"expected: {_FOLDERS}"
     raise BadInput(Problem(message, str(data), hint=hint))
@@ -155,7 +212,8 @@ def _read(
     skipped = 0
     for file in files:
         rows, broken = parse_rows(file, parse, tolerance, **_OPTIONS.get(name, {}))
-        parsed, skipped = parsed + rows, skipped + broken
+        parsed += rows
+        skipped += broken
     if not parsed:
         raise BadInput(Problem("the file has no rows", where=str(files[0])))
     return parsed, file_facts(files) | {"skipped_rows": skipped}
@@ -163,20 +221,25 @@ def _read(
 
 def _example(name: str, row: Row) -> Example:
     layout = LAYOUTS[name]
-    columns = (*layout.texts, layout.label)
-    *texts, label = (text_of(row, column) for column in find_columns(row, columns, (*layout.hub_texts, "label")))
-    numbered = "idx" in row or layout.label not in row  # as on the hub
-    return Example(
-        texts[0], texts[1] if len(texts) > 1 else None, _label_of(label, _classes_of(name, numbered=numbered))
-    )
+    columns = find_columns(row, (*layout.texts, layout.label), (*layout.hub_texts, "label"))
+    *texts, label = (text_of(row, column) for column in columns)
+    is_from_hub = "idx" in row or layout.label not in row
+    classes = _classes_of(name, numbered=is_from_hub)
+    return example_of(texts, _label_of(label, classes))
 
 
 @cache
 def _classes_of(name: str, *, numbered: bool) -> dict[str, float]:
     """Returns the index of each class by its names in files, and with `numbered` also by its number on the hub."""
-    words, labels = LAYOUTS[name].classes, TASKS[name].labels
-    numbers = [str(index) for index in range(len(words))] if numbered else ()
-    return {word: float(index) for known in (words, labels, numbers) for index, word in enumerate(known)}
+    layout = LAYOUTS[name]
+    spellings: list[Sequence[str]] = [layout.classes, layout.labels]
+    if numbered:
+        spellings.append([str(index) for index in range(len(layout.classes))])
+    indices = {}
+    for words in spellings:
+        for index, word in enumerate(words):
+            indices[word] = float(index)
+    return indices
 
 
 def _label_of(text: str, classes: Mapping[str, float]) -> float:
@@ -192,7 +255,8 @@ def _label_of(text: str, classes: Mapping[str, float]) -> float:
     return score
 
 
-_NLI_COLUMNS, _HUB_COLUMNS = ("sentence1", "sentence2", "gold_label"), ("premise", "hypothesis", "label")
+_NLI_COLUMNS = ("sentence1", "sentence2", "gold_label")
+_HUB_COLUMNS = ("premise", "hypothesis", "label")
 _NO_GOLD = ("-", "-1")  # the annotators of the pair did not agree
 
 
@@ -232,9 +296,14 @@ class TestSet:
 
     def written(self, predictions: Sequence[float]) -> str:
         """Returns the submission file's content, given a class index or a score per example."""
-        words = [self.words[int(x)] if self.words else f"{min(5.0, max(0.0, x)):.3f}" for x in predictions]
-        rows = (f"{index}\t{word}\n" for index, word in zip(self.indices, words, strict=True))
-        return "".join(["index\tprediction\n", *rows])
+        lines = ["index\tprediction\n"]
+        for index, prediction in zip(self.indices, predictions, strict=True):
+            if self.words:
+                lines.append(f"{index}\t{self.words[int(prediction)]}\n")
+            else:
+                score = min(5.0, max(0.0, prediction))
+                lines.append(f"{index}\t{score:.3f}\n")
+        return "".join(lines)
 
 
 def load_tests(task: str, data: Path) -> list[TestSet]:
@@ -243,11 +312,12 @@ def load_tests(task: str, data: Path) -> list[TestSet]:
     Raises BadInput for a missing folder or file and, since every row must be answered, for any broken row. AX may be
     absent.
     """
-    folder, layout, tests = task_folder(task, data), LAYOUTS[task], []
+    folder = task_folder(task, data)
+    layout = LAYOUTS[task]
+    tests = []
     for name, official in layout.tests.items():
         if name == "AX":
-            files = [file for path in _AX_FILES if (file := data / path).is_file()][:1]
-            files = files or split_files(data / "ax", "test", "test.tsv", required=False)
+            files = _diagnostic_files(data)
         else:
             split = _TEST_SPLITS.get(name, "test")
             files = split_files(folder, split, f"{split}.tsv")
@@ -259,8 +329,17 @@ def load_tests(task: str, data: Path) -> list[TestSet]:
     return tests
 
 
+def _diagnostic_files(data: Path) -> list[Path]:
+    for name in _AX_FILES:
+        if (data / name).is_file():
+            return [data / name]
+    return split_files(data / "ax", "test", "test.tsv", required=False)
+
+
 def _test_row(layout: Layout, row: Row) -> tuple[str, Example]:
     """Returns a test row's index, which QQP calls id and the hub idx, and its texts."""
-    choices = [(index, *texts) for texts in (layout.texts, layout.hub_texts) for index in ("index", "id", "idx")]
+    choices = []
+    for text_columns in (layout.texts, layout.hub_texts):
+        choices += [(index_column, *text_columns) for index_column in ("index", "id", "idx")]
     index, *texts = (text_of(row, column) for column in find_columns(row, *choices))
-    return index, Example(texts[0], texts[1] if len(texts) > 1 else None, 0.0)
+    return index, example_of(texts, label=0.0)

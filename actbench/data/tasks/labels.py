@@ -129,8 +129,11 @@ def _class_names(cells: Sequence[Cell]) -> tuple[str, ...]:
     spellings: dict[str, Counter[str]] = defaultdict(Counter)
     for text, _ in cells:
         spellings[_key(text)][_without_point_zero(text)] += 1
-    in_order = sorted(spellings, key=_rank)
-    return tuple(max(sorted(spellings[key]), key=spellings[key].__getitem__) for key in in_order)
+    names = []
+    for key in sorted(spellings, key=_rank):
+        counts = spellings[key]
+        names.append(max(sorted(counts), key=counts.__getitem__))  # of equally common ones, the first by the alphabet
+    return tuple(names)
 
 
 def _rank(key: str) -> tuple[float, str]:

@@ -6,11 +6,12 @@ used once in a task, with one label only, so training examples can be divided fu
 """
 
 import hashlib
+import math
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache, partial
-from itertools import chain, pairwise
+from itertools import chain, combinations, pairwise
 
 import numpy as np
 
@@ -82,7 +83,9 @@ def build_probes(documents: Iterable[str]) -> dict[str, TaskData]:
     Raises BadInput where there is too little text.
     """
     by_split = _split(documents)
-    counts = Counter(word for stretch in by_split["train"] for passage in stretch for word in passage)
+    counts: Counter[str] = Counter()
+    for passage in chain.from_iterable(by_split["train"]):
+        counts.update(passage)
     ranked = sorted(counts, key=lambda word: (-counts[word], word))
     makers: dict[str, Callable[[list[Stretch], np.random.Generator], list[Example]]] = {
         "probe_swap": partial(_altered, _swapped),
@@ -93,12 +96,7 @@ def build_probes(documents: Iterable[str]) -> dict[str, TaskData]:
     tasks = {}
     for name, make in makers.items():
         splits = {split: make(stretches, keyed_generator(name, SEED, split)) for split, stretches in by_split.items()}
-        if any(len(splits[split]) < minimum for split, minimum in _MIN_EXAMPLES.items()):
-            sizes = ", ".join(f"{len(examples)} {split}" for split, examples in splits.items())
-            minimum = ", ".join(f"{n} {split}" for split, n in _MIN_EXAMPLES.items())
-            message = f"too little held-out text for {name}: it gives {sizes} examples, needed: {minimum}"
-            hint = "use a corpus with more text, more documents or a larger held-out fraction"
-            raise BadInput(Problem(message, hint=hint))
+        _check_sizes(name, splits)
         facts = {
             "task": name,
             "source": "stand-in made from held-out text, not a public benchmark",
@@ -111,9 +109,19 @@ def build_probes(documents: Iterable[str]) -> dict[str, TaskData]:
     return tasks
 
 
+def _check_sizes(name: str, splits: dict[str, list[Example]]) -> None:
+    if any(len(splits[split]) < minimum for split, minimum in _MIN_EXAMPLES.items()):
+        sizes = ", ".join(f"{len(examples)} {split}" for split, examples in splits.items())
+        needed = ", ".join(f"{minimum} {split}" for split, minimum in _MIN_EXAMPLES.items())
+        message = f"too little held-out text for {name}: it gives {sizes} examples, needed: {needed}"
+        hint = "use a corpus with more text, more documents or a larger held-out fraction"
+        raise BadInput(Problem(message, hint=hint))
+
+
 def _split(documents: Iterable[str]) -> dict[str, list[Stretch]]:
     """Returns the passages of whole documents for training and for evaluation, each passage once."""
-    characters, texts = 0, set()
+    characters = 0
+    texts = set()
     for text in documents:
         texts.add(text)
         characters += len(text)
@@ -121,7 +129,8 @@ def _split(documents: Iterable[str]) -> dict[str, list[Stretch]]:
             break
     ranked = sorted(texts, key=lambda text: hashlib.sha256(f"{SEED}/{text}".encode()).digest())
     by_document = [list(_stretches(text)) for text in ranked]
-    limit = _DEV_SHARE * sum(len(stretch) for stretches in by_document for stretch in stretches)
+    n_passages = sum(len(stretch) for stretch in chain.from_iterable(by_document))
+    limit = _DEV_SHARE * n_passages
     train: list[Stretch] = []
     dev: list[Stretch] = []
     n_dev = 0
@@ -154,7 +163,8 @@ def _stretches(text: str) -> Iterator[Stretch]:
     """Yields each paragraph's stretches of passages. A sentence that is too short or not prose ends one."""
     for paragraph in re.split(r"\n\s*\n", text):
         stretch: Stretch = []
-        for sentence in [*_SENTENCE_END.split(" ".join(paragraph.split())), ""]:
+        sentences = _SENTENCE_END.split(" ".join(paragraph.split()))
+        for sentence in [*sentences, ""]:  # the empty one ends the last stretch
             if passages := _passages(sentence):
                 stretch += passages
             elif stretch:
@@ -168,10 +178,11 @@ def _passages(sentence: str) -> list[Passage]:
     is_prose = sentence.endswith((".", "!", "?", '"', ")")) and not _CODE.search(sentence)
     if not is_prose or len(words) < _WORDS.start or sum(word.isalpha() for word in words) < 0.8 * len(words):
         return []
-    n_parts = -(-len(words) // (_WORDS.stop - 1))
+    n_parts = math.ceil(len(words) / max(_WORDS))
     cuts = [len(words) * i // n_parts for i in range(n_parts + 1)]
     parts = [tuple(words[start:end]) for start, end in pairwise(cuts)]
-    return parts if all(len(set(part)) > len(part) // 2 for part in parts) else []
+    is_repetitive = any(len(set(part)) <= len(part) // 2 for part in parts)
+    return [] if is_repetitive else parts
 
 
 def _balanced(n: int, random: np.random.Generator) -> np.ndarray:
@@ -187,16 +198,17 @@ def _altered(
     """Returns every passage, half of them altered and labelled 1."""
     passages = [*chain.from_iterable(stretches)]
     labels = _balanced(len(passages), random)
-    return [
-        Example(" ".join(alter(passage, random) if label else passage), None, float(label))
-        for passage, label in zip(passages, labels, strict=True)
-    ]
+    examples = []
+    for passage, label in zip(passages, labels, strict=True):
+        words = alter(passage, random) if label else passage
+        examples.append(Example(" ".join(words), None, float(label)))
+    return examples
 
 
 def _swapped(passage: Passage, random: np.random.Generator) -> Sequence[str]:
     """Exchanges two different words that are at most 3 apart."""
-    places = range(len(passage))
-    pairs = [(i, j) for i in places for j in places[i + 1 : i + _SWAP_DISTANCE + 1] if passage[i] != passage[j]]
+    all_pairs = combinations(range(len(passage)), 2)
+    pairs = [(i, j) for i, j in all_pairs if j - i <= _SWAP_DISTANCE and passage[i] != passage[j]]
     i, j = pairs[random.integers(len(pairs))]
     words = list(passage)
     words[i], words[j] = words[j], words[i]
@@ -212,9 +224,14 @@ def _shuffled(passage: Passage, random: np.random.Generator) -> Sequence[str]:
 
 
 def _order(stretches: list[Stretch], random: np.random.Generator) -> list[Example]:
-    pairs = [(" ".join(a), " ".join(b)) for stretch in stretches for a, b in pairwise(stretch)]
-    labels = _balanced(len(pairs), random)
-    return [Example(a, b, 1.0) if label else Example(b, a, 0.0) for (a, b), label in zip(pairs, labels, strict=True)]
+    """Returns every two neighbouring passages: half of them in their order and labelled 1, the others exchanged."""
+    pairs: list[tuple[str, str]] = []
+    for stretch in stretches:
+        pairs += pairwise(" ".join(passage) for passage in stretch)
+    examples = []
+    for (first, second), label in zip(pairs, _balanced(len(pairs), random), strict=True):
+        examples.append(Example(first, second, 1.0) if label else Example(second, first, 0.0))
+    return examples
 
 
 def _overlap(function_words: frozenset[str], stretches: list[Stretch], random: np.random.Generator) -> list[Example]:
@@ -226,9 +243,11 @@ def _overlap(function_words: frozenset[str], stretches: list[Stretch], random: n
     for number, donor, share in zip(ring, np.roll(ring, -1), shares, strict=True):
         passage = passages[number]
         other = np.resize(passages[donor], len(passage))  # repeated where it is shorter
-        mixed = tuple(np.where(random.random(len(passage)) < share, passage, other).tolist())
-        contents = [set(words) - function_words for words in (passage, mixed)]
-        if len(contents[0]) > 1:  # otherwise there is next to nothing to have in common
-            common = 2 * len(contents[0] & contents[1]) / (len(contents[0]) + len(contents[1]))
-            examples.append(Example(" ".join(passage), " ".join(mixed), 5 * common))
+        stays = random.random(len(passage)) < share
+        mixed = np.where(stays, passage, other).tolist()
+        content = set(passage) - function_words
+        mixed_content = set(mixed) - function_words
+        if len(content) > 1:  # otherwise there is next to nothing to have in common
+            dice = 2 * len(content & mixed_content) / (len(content) + len(mixed_content))
+            examples.append(Example(" ".join(passage), " ".join(mixed), 5 * dice))
     return examples

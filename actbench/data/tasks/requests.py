@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from actbench.data.file_formats import Row, parse_rows, text_of
 from actbench.errors import BadInput, Problem, nearest
@@ -85,31 +85,50 @@ def load_requests(name: str, data: Path, limit: int | None) -> RequestTask:
     Raises BadInput for a missing or broken file, naming file and line.
     """
     folder = _request_folder(name, data)
-    config, files = _config(folder) or _config(task_folder(name, data) or folder), _files(folder)
+    config = _config(folder) or _config(task_folder(name, data) or folder)
     settings = _settings(config)
-    items = list(dict.fromkeys(item for path in files for item in _items(path)))  # an item in two files counts once
+    files = _files(folder)
+    items: list[Item] = []
+    for path in files:
+        items += _items(path)
+    items = list(dict.fromkeys(items))  # an item in two files counts once
     if not items:
         raise BadInput(Problem("no items", where=str(folder)))
-    available = max(_count(config, "num_instances", folder), len(items))
-    published = str(settings.get("task_core") or settings.get("task_name") or name).lower().replace("-", "_")
-    sizes, split = OFFICIAL.get(published) or OFFICIAL.get(name, {}), str(settings.get("split"))
-    official = sizes.get(split) or min((size for size in sizes.values() if size >= available), default=0)
-    cut = settings.get("limit")  # a maximum item count, or a fraction, of a set whose size is not recorded
-    was_cut = isinstance(cut, int | float) and 0 < cut <= available != official
-    of = None if was_cut else max(official, available)
+    sizes = _official_sizes(name, settings)
+    n_written = max(_count(config, "num_instances", folder), len(items))
+    full_size = _full_size(n_written, sizes, settings)
     items = items[:limit]
     facts = {
         "files": {path.name: sha256(path) for path in files},
         "split": settings.get("split"),
         "shots": _count(settings, "num_shots", folder),
-        "of": of,
-        "subset": of is None or len(items) < of,
+        "of": full_size,
+        "subset": full_size is None or len(items) < full_size,
     }
     if all(len(item.requests) == 1 for item in items):
         if "validation" in sizes:  # all but LAMBADA are multiple choice
             raise BadInput(Problem(f"{name} needs a row for each choice, and its items have one", str(folder)))
         return _task(name, "last word", items, "acc", folder, facts)
-    return _task(name, "choice", items, METRIC_NAMES.get(str(settings.get("primary_metric")), "acc"), folder, facts)
+    headline = METRIC_NAMES.get(str(settings.get("primary_metric")), "acc")
+    return _task(name, "choice", items, headline, folder, facts)
+
+
+def _official_sizes(name: str, settings: dict[str, Any]) -> dict[str, int]:
+    """Returns the size of each published split of the task that OLMES names, or else of the folder's name."""
+    published_name = settings.get("task_core") or settings.get("task_name") or name
+    return OFFICIAL.get(str(published_name).lower().replace("-", "_")) or OFFICIAL.get(name, {})
+
+
+def _full_size(n_written: int, sizes: dict[str, int], settings: dict[str, Any]) -> int | None:
+    """Returns the size of the set that OLMES has written `n_written` items of; None if that is unknown."""
+    official = sizes.get(str(settings.get("split")))
+    if not official:  # the smallest split that the items can be from
+        official = min((size for size in sizes.values() if size >= n_written), default=0)
+    limit = settings.get("limit")  # a maximum item count, or a fraction, of a set whose size is not recorded
+    has_reached_limit = isinstance(limit, int | float) and 0 < limit <= n_written
+    if has_reached_limit and n_written != official:
+        return None
+    return max(official, n_written)
 
 
 def load_blimp(data: Path, limit: int | None) -> RequestTask:
@@ -121,7 +140,11 @@ def load_blimp(data: Path, limit: int | None) -> RequestTask:
     files = _files(folder)
     if not files:
         raise BadInput(Problem("no BLiMP here", str(folder), hint=f"its files end in {' or '.join(SUFFIXES)}"))
-    items = list(dict.fromkeys(item for path in files for item in parse_rows(path, _pair)[0][:limit]))
+    items: list[Item] = []
+    for path in files:
+        pairs, _ = parse_rows(path, _pair)
+        items += pairs[:limit]
+    items = list(dict.fromkeys(items))
     sizes = Counter(item.group for item in items)
     facts = {
         "paradigms": len(sizes),
@@ -164,14 +187,18 @@ def _request_folder(name: str, data: Path) -> Path:
     """Returns the folder with the task's files; of several, the only one that its config.json calls zero-shot."""
     folder = task_folder(name, data)
     if folder is None:
-        known = [path.name for place in (data, data / "requests") for path in place.glob("[!.]*")]
+        known = [path.name for path in (*data.glob("[!.]*"), *data.glob("requests/[!.]*"))]
         raise BadInput(Problem(f"no folder {name} here", where=str(data), hint=nearest(name, known)))
-    folders = sorted(path for path in (folder, *folder.rglob("*")) if path.is_dir() and _files(path))
-    folders = [path for path in folders if not any(part.startswith(".") for part in path.relative_to(folder).parts)]
+    folders = []
+    for path in sorted([folder, *folder.rglob("*")]):
+        is_hidden = any(part.startswith(".") for part in path.relative_to(folder).parts)
+        if path.is_dir() and not is_hidden and _files(path):
+            folders.append(path)
     if not folders:
         raise BadInput(Problem("no request file here", where=str(folder), hint=f"files end in {' or '.join(SUFFIXES)}"))
     if len(folders) > 1:
-        folders = [path for path in folders if _settings(_config(path)).get("num_shots") == 0] or folders
+        zero_shot = [path for path in folders if _settings(_config(path)).get("num_shots") == 0]
+        folders = zero_shot or folders
     if len(folders) > 1:
         names = ", ".join(str(path.relative_to(folder)) for path in folders)
         raise BadInput(Problem(f"several sets of requests: {names}", where=str(folder), hint="leave one in the folder"))
@@ -197,50 +224,73 @@ def _count(settings: dict[str, Any], name: str, folder: Path) -> int:
         raise BadInput(Problem(f"{name} is not an integer", str(folder / "config.json"))) from None
 
 
-def _continuation(row: Row) -> tuple[str, int, Request, int | None]:
-    """Returns the item's id, the continuation index, the request, and the index of the correct continuation."""
-    texts, doc, label = row["request"], row.get("doc") or {}, str(row.get("label")).removesuffix(".0")
+class _Choice(NamedTuple):
+    """A row of a request file: continuation `number` of an item, whose correct continuation is `gold`."""
+
+    item_id: str
+    number: int
+    request: Request
+    gold: int | None
+
+
+def _choice(row: Row) -> _Choice:
+    texts = row["request"]
     request = Request(text_of(texts, "context"), text_of(texts, "continuation"))
     if not request.continuation.strip():
         raise ValueError("the continuation must not be empty")
-    gold = label if doc.get("gold") is None and label.isdecimal() else doc.get("gold")
-    return text_of(row, "doc_id").removesuffix(".0"), int(row["idx"]), request, None if gold is None else int(gold)
+    gold = (row.get("doc") or {}).get("gold")
+    label = str(row.get("label")).removesuffix(".0")  # pandas writes integers as floats if values are missing
+    if gold is None and label.isdecimal():
+        gold = label
+    item_id = text_of(row, "doc_id").removesuffix(".0")
+    return _Choice(item_id, int(row["idx"]), request, None if gold is None else int(gold))
 
 
-def _is_unconditional(doc: str, contexts: dict[str, str]) -> bool:
+def _is_unconditional(item_id: str, contexts: dict[str, str]) -> bool:
     """Whether an item repeats another without its question, rather than just having a large id."""
-    if not doc.isdecimal() or int(doc) < UNCONDITIONAL:
+    if not item_id.isdecimal() or int(item_id) < UNCONDITIONAL:
         return False
-    original, prompt = contexts.get(str(int(doc) - UNCONDITIONAL), ""), contexts[doc].strip()
+    original = contexts.get(str(int(item_id) - UNCONDITIONAL), "")
+    prompt = contexts[item_id].strip()
     return prompt in ("", "Answer:") or original.rstrip().endswith(prompt)
 
 
-def _items(path: Path) -> tuple[Item, ...]:
-    requests: defaultdict[str, list[Request]] = defaultdict(list)
-    right: dict[str, int | None] = {}
-    rows = parse_rows(path, _continuation)[0]
-    contexts = {doc: request.context for doc, _, request, _ in rows}
-    for doc, number, request, gold in rows:
-        if not _is_unconditional(doc, contexts):
-            if number != len(requests[doc]):
-                message = f"item {doc}: found continuation {number}, expected {len(requests[doc])}"
-                raise BadInput(Problem(message, where=str(path)))
-            requests[doc].append(request)
-            if right.setdefault(doc, gold) != gold and gold is not None:
-                hint = "doc.gold or label is the index of the correct continuation, the same in each row"
-                raise BadInput(Problem(f"item {doc}: its rows name different answers", str(path), hint=hint))
-    items, is_choice = [], any(len(texts) > 1 for texts in requests.values())
-    for doc, texts in requests.items():
-        if is_choice and len(texts) == 1:  # it would always count as right
-            message = f"item {doc}: one continuation, where others have several"
+def _items(path: Path) -> list[Item]:
+    """Reads a request file. Raises BadInput for an item without a correct continuation, or with too few."""
+    by_item = _choices_by_item(path)
+    is_multiple_choice = any(len(choices) > 1 for choices in by_item.values())
+    items = []
+    for item_id, choices in by_item.items():
+        if is_multiple_choice and len(choices) == 1:  # it would always count as right
+            message = f"item {item_id}: one continuation, where others have several"
             raise BadInput(Problem(message, str(path), hint="cut a file after an item's last row"))
-        gold = right[doc] if is_choice else 0  # with a single continuation, the label means something else
-        if gold is None or not 0 <= gold < len(texts):
-            message = f"gold is {gold} of {len(texts)} continuations"
-            message = "neither doc.gold nor label gives the correct continuation" if gold is None else message
-            raise BadInput(Problem(f"item {doc}: {message}", where=str(path)))
-        items.append(Item(doc, tuple(texts), gold))
-    return tuple(items)
+        gold = choices[0].gold if is_multiple_choice else 0  # with one continuation, the label means something else
+        if gold is None:
+            message = f"item {item_id}: neither doc.gold nor label gives the correct continuation"
+            raise BadInput(Problem(message, str(path)))
+        if not 0 <= gold < len(choices):
+            raise BadInput(Problem(f"item {item_id}: gold is {gold} of {len(choices)} continuations", str(path)))
+        items.append(Item(item_id, tuple(choice.request for choice in choices), gold))
+    return items
+
+
+def _choices_by_item(path: Path) -> dict[str, list[_Choice]]:
+    """Raises BadInput for an item whose rows are out of order, or contradict one another."""
+    all_choices, _ = parse_rows(path, _choice)
+    contexts = {choice.item_id: choice.request.context for choice in all_choices}
+    by_item: dict[str, list[_Choice]] = defaultdict(list)
+    for choice in all_choices:
+        if _is_unconditional(choice.item_id, contexts):
+            continue
+        earlier = by_item[choice.item_id]
+        if choice.number != len(earlier):
+            message = f"item {choice.item_id}: found continuation {choice.number}, expected {len(earlier)}"
+            raise BadInput(Problem(message, where=str(path)))
+        if earlier and choice.gold not in (None, earlier[0].gold):
+            hint = "doc.gold or label is the index of the correct continuation, the same in each row"
+            raise BadInput(Problem(f"item {choice.item_id}: its rows name different answers", str(path), hint=hint))
+        earlier.append(choice)
+    return by_item
 
 
 def _pair(row: Row) -> Item:

@@ -43,7 +43,10 @@ def load_squad(name: str, data: Path | None) -> TaskData[Question]:
     split_facts: dict[str, dict[str, Any]] = {}
     for split, published in files.items():
         paths = split_files(data, split, published, skip=OTHER_VERSION[name])
-        splits[split] = [q for path in paths for q in read_questions(path, training=split == "train")[0]]
+        splits[split] = []
+        for path in paths:
+            questions, _ = read_questions(path, training=split == "train")
+            splits[split] += questions
         split_facts[split] = file_facts(paths)
     if name == "squad":
         answered = [question for question in splits["train"] if question.answers]
@@ -62,11 +65,12 @@ def read_questions(file: Path, *, training: bool) -> tuple[list[Question], dict[
     """
     questions: list[Question] = []
     contexts: dict[str, str] = {}
-    problems, ids = [], set()
+    problems = []
+    ids = set()
     for location, context, fields in _questions(file):
         try:
-            # One string for all questions about a text.
-            question = _question(fields, contexts.setdefault(context, context), training)
+            shared_context = contexts.setdefault(context, context)  # one string for all questions about a text
+            question = _question(fields, shared_context, training)
             if question.id in ids:
                 raise ValueError(f"duplicate id '{question.id}'")
             ids.add(question.id)
@@ -91,11 +95,15 @@ def _questions(file: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:
     try:
         for i, article in enumerate(articles):
             location = f"data[{i}]"
-            is_question = "context" in article and "paragraphs" not in article  # a row of the hub
-            for j, paragraph in enumerate([{**article, "qas": [article]}] if is_question else article["paragraphs"]):
+            if "context" in article and "paragraphs" not in article:  # a row of the hub is a single question
+                paragraphs = [{**article, "qas": [article]}]
+            else:
+                paragraphs = article["paragraphs"]
+            for j, paragraph in enumerate(paragraphs):
                 location = f"data[{i}].paragraphs[{j}]"
                 context = text_of(paragraph, "context")
-                yield from ((f"{location}.qas[{k}]", context, fields) for k, fields in enumerate(paragraph["qas"]))
+                for k, fields in enumerate(paragraph["qas"]):
+                    yield f"{location}.qas[{k}]", context, fields
     except (KeyError, TypeError, ValueError) as error:
         raise BadInput(Problem(_fault(error), str(file), location, FORMAT)) from None
 
@@ -103,16 +111,22 @@ def _questions(file: Path) -> Iterator[tuple[str, str, dict[str, Any]]]:
 def _question(fields: dict[str, Any], context: str, training: bool) -> Question:
     """Raises ValueError for contradictory fields, KeyError or TypeError for fields not in SQuAD's format."""
     rows = fields["answers"]
-    if isinstance(rows, dict):  # the hub's lists
-        rows = [dict(zip(rows, values, strict=False)) for values in zip(*rows.values(), strict=False)]
+    if isinstance(rows, dict):  # the hub has a list for each column
+        columns = rows
+        rows = [dict(zip(columns, values, strict=False)) for values in zip(*columns.values(), strict=False)]
     answers = tuple(Answer(text_of(row, "text"), int(row["answer_start"])) for row in rows)
     if fields.get("is_impossible") and answers:
         raise ValueError("is_impossible is true, but it has answers")
-    for answer in answers if training else ():
-        text = context[max(0, answer.start) : max(0, answer.start + len(answer.text))]
-        if answer.start < 0 or not answer.text or text.lower() != answer.text.lower():
-            raise ValueError(f"answer_start {answer.start} points at '{text}' instead of '{answer.text}'")
+    if training:
+        for answer in answers:
+            _check_offset(answer, context)
     return Question(text_of(fields, "id"), text_of(fields, "question"), context, answers)
+
+
+def _check_offset(answer: Answer, context: str) -> None:
+    text = context[max(0, answer.start) : max(0, answer.start + len(answer.text))]
+    if answer.start < 0 or not answer.text or text.lower() != answer.text.lower():
+        raise ValueError(f"answer_start {answer.start} points at '{text}' instead of '{answer.text}'")
 
 
 def _fault(error: Exception) -> str:

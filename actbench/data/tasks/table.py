@@ -12,7 +12,7 @@ from typing import Any
 from actbench.config.table import TableSection
 from actbench.data.file_formats import Row, find_columns, parse_rows, read_rows, text_of
 from actbench.data.tasks import glue, probes, squad
-from actbench.data.tasks.base import Example, Task, TaskData, digest, file_facts, split_files
+from actbench.data.tasks.base import Example, Task, TaskData, digest, example_of, file_facts, split_files
 from actbench.data.tasks.labels import Cell, Labels, find_labels
 from actbench.errors import BadInput, Problem, nearest
 
@@ -95,7 +95,9 @@ def load_table(table: TableSection) -> TaskData[Example]:
 
 def describe_table(data: TaskData[Example]) -> list[str]:
     """Returns lines that tell the user how the table was understood."""
-    task, columns, dev = data.task, data.facts["columns"], data.evaluation["dev"]
+    task = data.task
+    columns = data.facts["columns"]
+    dev = data.evaluation["dev"]
     counts = Counter(int(example.label) for example in (*data.train, *dev))
     classes = [f"{name} {counts[index]:,}" for index, name in enumerate(task.labels[:MAX_SHOWN])]
     if len(task.labels) > MAX_SHOWN:
@@ -107,12 +109,14 @@ def describe_table(data: TaskData[Example]) -> list[str]:
         f"{task.name}: text in {texts}, {label} in '{columns['label']}'",
         f"{task.name}: {len(data.train):,} training rows; scored on {len(dev):,} rows {source}",
     ]
-    if rare := [name for index, name in enumerate(task.labels) if counts[index] == 1]:
+    rare = [name for index, name in enumerate(task.labels) if counts[index] == 1]
+    if rare:
         lines.append(f"warning: {task.name}: classes with one row, perhaps misspelt: {', '.join(rare[:MAX_SHOWN])}")
     for name in labels_of(task, data.facts).placeholders:
         lines.append(f"warning: {task.name}: '{name}' is learnt as a class; if it means no label, remove its rows")
     known = {(example.text_a, example.text_b) for example in data.train}
-    if n_seen := sum((example.text_a, example.text_b) in known for example in dev):
+    n_seen = sum((example.text_a, example.text_b) in known for example in dev)
+    if n_seen:
         lines.append(f"warning: {task.name}: training rows have the same text as {n_seen:,} of the scored rows")
     return lines
 
@@ -124,7 +128,8 @@ def labels_of(task: Task, facts: Mapping[str, Any]) -> Labels:
 
 def read_labelled(file: Path, task: Task, facts: Mapping[str, Any]) -> tuple[list[Example], dict[str, Any]]:
     """Reads more rows with the columns and labels of a table that a run has learned; also returns facts on them."""
-    labels, columns = labels_of(task, facts), facts["columns"]
+    labels = labels_of(task, facts)
+    columns = facts["columns"]
     examples = _examples(_read([file], columns["text"], columns["label"]), labels)
     return examples, _facts([file], examples, labels)
 
@@ -133,7 +138,7 @@ def read_unlabelled(file: Path, facts: Mapping[str, Any]) -> list[Example]:
     """Reads the texts of rows with the columns of a table that a run has learned."""
     _first_row(file)
     texts, _ = parse_rows(file, partial(_texts, facts["columns"]["text"]))
-    return [_example(each, 0.0) for each in texts]
+    return [example_of(of_row, label=0.0) for of_row in texts]
 
 
 def own_table_in(task: str, data: Path) -> Path | None:
@@ -175,7 +180,9 @@ def choose_columns(file: Path, texts: Sequence[str] | None, label: str | None) -
 
 def _usual(columns: Collection[str], usual: Sequence[str], role: str, file: Path) -> str:
     """Returns the column that is named as its role, or else the only one with a usual name."""
-    candidates = [role] if role in columns else [name for name in columns if _plain(name) in usual]
+    if role in columns:
+        return role
+    candidates = [name for name in columns if _plain(name) in usual]
     if len(candidates) == 1:
         return candidates[0]
     hint = f"name it with --{role}, in a study with {role}"
@@ -220,7 +227,8 @@ def _files(table: TableSection) -> dict[str, list[Path]]:
 
 def _read(files: Iterable[Path], text_columns: Sequence[str], label_column: str) -> list[LabelledRow]:
     def parse(row: Row) -> LabelledRow:
-        texts, label = _texts(text_columns, row), _label(label_column, row)
+        texts = _texts(text_columns, row)
+        label = _label(label_column, row)
         if not any(texts):  # as in a row of totals
             raise ValueError(f"no text under {text_columns[0]}")
         if (texts[0].lower(), label.lower()) == (text_columns[0], label_column):
@@ -250,11 +258,7 @@ def _label(column: str, row: Row) -> str:
 
 
 def _examples(rows: Iterable[LabelledRow], labels: Labels) -> list[Example]:
-    return [_example(row.texts, labels.target(row.label)) for row in rows]
-
-
-def _example(texts: Sequence[str], label: float) -> Example:
-    return Example(texts[0], texts[1] if len(texts) > 1 else None, label)
+    return [example_of(row.texts, labels.target(row.label)) for row in rows]
 
 
 def _hold_out(examples: Sequence[Example], where: str) -> tuple[list[Example], list[Example]]:

@@ -143,8 +143,10 @@ class Shuffled:
     """An endless order of n samples, reshuffled every epoch."""
 
     def __init__(self, n: int, *key: object):
-        self._n, self._key = n, key
-        self._epoch, self._order = -1, np.empty(0, dtype=np.int64)
+        self._n = n
+        self._key = key
+        self._epoch = -1
+        self._order = np.empty(0, dtype=np.int64)
 
     def at(self, position: int) -> tuple[int, int]:
         """Returns the epoch and the sample at a position in the order."""
@@ -164,7 +166,9 @@ class Mixed:
     """
 
     def __init__(self, lengths: Sequence[int], weights: Sequence[float], seed: int):
-        self.lengths, self.counts, self._seed = list(lengths), _block_counts(weights), seed
+        self.lengths = list(lengths)
+        self.counts = _block_counts(weights)
+        self._seed = seed
         for number, (length, n) in enumerate(zip(lengths, self.counts, strict=True)):
             if not length:
                 raise _part_too_small(number, "its training text is shorter than one sequence")
@@ -231,7 +235,9 @@ class TrainingStream:
         if len(sequences) < batch_size:
             message = f"the training text gives {len(sequences)} sequences, fewer than one batch of {batch_size}"
             raise BadInput(Problem(message, hint="use more text, shorter sequences or smaller batches"))
-        self.sequences, self.batch_size, self.seed = sequences, batch_size, seed
+        self.sequences = sequences
+        self.batch_size = batch_size
+        self.seed = seed
         # Token files may hold billions of sequences, too many for Shuffled's table.
         shuffled = Computed if isinstance(sequences.tokens, FileTokens) else Shuffled
         self.order = order or shuffled(len(sequences), seed)
@@ -304,7 +310,8 @@ def _how_to_hold_out_more(recipe: Recipe, data: TokenData) -> str:
     files = data.facts["corpus"].get("files", ())
     if validation_files([Path(file["path"]) for file in files]):
         return "give a longer validation file, or lower batch.length"
-    n_tokens, per_sequence = len(data.train) + len(data.validation), recipe.batch.length + 1
+    n_tokens = len(data.train) + len(data.validation)
+    per_sequence = recipe.batch.length + 1
     per_batch = recipe.batch.sequences // recipe.batch.accumulate * per_sequence
     # Whole documents are held out, so their share may miss the fraction by the tolerance, either way.
     fraction = math.ceil(100 * TOLERANCE * per_sequence / n_tokens) / 100
@@ -335,7 +342,8 @@ def cut(recipe: Recipe, tokenizer_file: Path, tokens: Packed) -> Sequences:
             message = "only a tokenizer with an end-of-text token keeps documents apart"
             raise BadInput(Problem(message, key="batch.separate_documents", hint="tokenizer.kind: byte_bpe"))
         return CausalSequences(tokens, length, separator)
-    _, _, cls, sep, mask = map(tokenizer.token_to_id, encoder_specials(tokenizer))
+    specials = encoder_specials(tokenizer)
+    cls, sep, mask = map(tokenizer.token_to_id, (specials.cls, specials.sep, specials.mask))
     if cls is None or sep is None or mask is None:
         message = "a BERT needs a tokenizer with [CLS], [SEP] and [MASK]"
         raise BadInput(Problem(message, hint="tokenizer.kind: wordpiece"))

@@ -21,8 +21,7 @@ _RARE_CUT = re.compile(
 
 def cut_between_words(blocks: Iterable[str]) -> Iterator[str]:
     """Yields a document in blocks that keep its tokens: encoding a long text at once needs too much memory."""
-    # A huge block is taken in parts, or its rest would be copied at every cut.
-    parts = (block[start : start + SEARCHED] for block in blocks for start in range(0, len(block), SEARCHED))
+    parts = _in_small_parts(blocks)
     text = ""
     while True:
         cut = _CUT.search(text, ENCODED_BLOCK, ENCODED_BLOCK + SEARCHED)
@@ -38,21 +37,35 @@ def cut_between_words(blocks: Iterable[str]) -> Iterator[str]:
             return
 
 
+def _in_small_parts(blocks: Iterable[str]) -> Iterator[str]:
+    """Divides a huge block, whose rest would otherwise be copied at every cut."""
+    for block in blocks:
+        for start in range(0, len(block), SEARCHED):
+            yield block[start : start + SEARCHED]
+
+
 # Words whose tokens do not depend on the text around them. ASCII punctuation is a word of its own, so that "word," and
 # "word" are not cached twice; but not the apostrophe, because GPT-2 has words like 's.
-_MARK, _PLAIN = r"[!-&(-/:-@\[-`{-~]", r"[A-Za-z0-9]"  # no other letter: an accent might follow
+_MARK = r"[!-&(-/:-@\[-`{-~]"
+_PLAIN = r"[A-Za-z0-9]"  # no other letter: an accent might follow
 
 
 def _space_and_word(not_spaces: str) -> tuple[str, str]:
     """Patterns of white space and of a word; `not_spaces` are white space to Python, but not to the tokenizer."""
-    space, solid = rf"[^\S{not_spaces}]", rf"[\S{not_spaces}]"
+    space = rf"[^\S{not_spaces}]"
+    solid = rf"[\S{not_spaces}]"
     return space, rf"(?:{_PLAIN}++(?={_MARK}|{space}|\Z)|{_MARK}++(?={_PLAIN})|{solid}++)"
 
 
 # BERT's normaliser removes these controls, and joins the words around them.
 _BERT_WORD = re.compile(_space_and_word(r"\x0b\x0c\x1c-\x1f\x85")[1])
 # GPT-2's words begin with the white space before them.
-_GPT2_WORD = re.compile(" {2}++(?={3}|[ \\n])|{0}*+{1}|{0}++\\Z".format(*_space_and_word(r"\x1c-\x1f"), _PLAIN, _MARK))
+_SPACE, _WORD = _space_and_word(r"\x1c-\x1f")
+_GPT2_WORD = re.compile(
+    rf" {_PLAIN}++(?={_MARK}|[ \n])"  # the usual case, which is matched fastest
+    rf"|{_SPACE}*+{_WORD}"
+    rf"|{_SPACE}++\Z"
+)
 _LETTERS = re.compile(" ?[A-Za-z]+")
 _LONGEST_WORD = 32  # characters in the longest cached word; scripts without spaces have long ones
 _MAX_WORDS = 1 << 18  # cached at a time: about 60 MB
@@ -71,7 +84,8 @@ class Encoder(dict[str, bytes]):
         separator = end_of_text_id(tokenizer) if ends else None
         self.dtype = token_type(tokenizer)
         self._end = b"" if separator is None else np.array(separator, self.dtype).tobytes()
-        self._tokenizer, self._word = tokenizer, word_pattern(tokenizer)
+        self._tokenizer = tokenizer
+        self._word = word_pattern(tokenizer)
 
     def document(self, blocks: Iterable[str]) -> Iterator[bytes]:
         """Yields a document's tokens, some at a time."""
@@ -105,7 +119,8 @@ def word_pattern(tokenizer: Tokenizer) -> re.Pattern[str] | None:
     has_dropout = isinstance(tokenizer.model, models.BPE) and tokenizer.model.dropout  # a word has many encodings
     if has_dropout or not all(token.special for token in tokenizer.get_added_tokens_decoder().values()):
         return None  # an added token may hold a space
-    rules, normalizer = tokenizer.pre_tokenizer, tokenizer.normalizer
+    rules = tokenizer.pre_tokenizer
+    normalizer = tokenizer.normalizer
     if isinstance(rules, pre_tokenizers.BertPreTokenizer) and isinstance(normalizer, normalizers.BertNormalizer):
         return _BERT_WORD
     is_gpt2 = isinstance(rules, pre_tokenizers.ByteLevel) and rules.use_regex and not rules.add_prefix_space

@@ -1,18 +1,19 @@
 """Packs a corpus into two token files in the cache: train.bin and validation.bin.
 
-The documents are read into shards (shards.py) and some are held out (split.py). A tokenizer is loaded, or trained on
-the others, and each split's tokens are streamed into its file. The parts of a mixture follow one another in both files,
-whatever their weights: batches choose among them (see batches.Mixed). Files of token ids need no packing
-(token_corpus.py).
+The documents are read into shards (corpus/shards.py) and some are held out (corpus/split.py). A tokenizer is loaded, or
+trained on the others (tokenizer_training.py), and each split's tokens are streamed into its file. The parts of a
+mixture follow one another in both files, whatever their weights: batches choose among them (see batches.Mixed). Files
+of token ids need no packing (token_corpus.py).
 """
 
 import hashlib
 import json
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
-from itertools import accumulate, compress, islice, pairwise
+from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -30,10 +31,10 @@ from actbench.data.corpus.source import Source
 from actbench.data.hub import tokenizer_path
 from actbench.data.tokens import token_corpus
 from actbench.data.tokens import tokenizer as tokenizing
-from actbench.data.tokens.document_encoder import Encoder, cut_between_words
+from actbench.data.tokens.document_encoder import Encoder
 from actbench.data.tokens.token_files import FileTokens, Packed
+from actbench.data.tokens.tokenizer_training import train_and_tokenise
 from actbench.errors import BadInput, Problem, Say, rewriting_problems, silent
-from actbench.store.atomic import write_text
 
 FORMAT = 1  # part of a run's identity: raise with every change that alters the tokens of all unchanged corpora
 CACHE_FORMAT = 7  # raise with every change that alters the tokens of some
@@ -66,12 +67,15 @@ class TokenData:
     @property
     def weights(self) -> list[float]:
         """The weight of each part. A corpus that is no mixture has one part."""
-        return [part["weight"] for part in self.facts.get("parts", ())] or [1.0]
+        if "parts" not in self.facts:
+            return [1.0]
+        return [part["weight"] for part in self.facts["parts"]]
 
     def spans(self, split: str) -> list[slice]:
         """Returns where the tokens of each part are in a split."""
-        sizes = (part["splits"][split]["tokens"] for part in self.facts.get("parts", [self.facts]))
-        return [slice(start, end) for start, end in pairwise(accumulate(sizes, initial=0))]
+        parts = self.facts.get("parts", [self.facts])
+        bounds = accumulate((part["splits"][split]["tokens"] for part in parts), initial=0)
+        return [slice(start, end) for start, end in pairwise(bounds)]
 
 
 class ValidationSet(NamedTuple):
@@ -83,7 +87,8 @@ class ValidationSet(NamedTuple):
 
 def prepare_recipe(recipe: Recipe, say: Say, jobs: int = 1) -> tuple[TokenData, dict[str, ValidationSet]]:
     """Packs a recipe's corpus, and its validation sets by name. Raises as `prepare`."""
-    for part in recipe.corpus.parts if isinstance(recipe.corpus, MixtureCorpus) else [recipe.corpus]:
+    parts = recipe.corpus.parts if isinstance(recipe.corpus, MixtureCorpus) else [recipe.corpus]
+    for part in parts:
         if isinstance(part, HubCorpus) and part.streaming and not (part.max_documents or part.max_tokens):
             max_tokens = f"{recipe.total_steps * recipe.tokens_per_step:_}" if recipe.total_steps else "N"
             hint = f"max_tokens: {max_tokens} in its corpus section packs what the budget needs"
@@ -116,10 +121,13 @@ def prepare(
     """
     if isinstance(corpus, FilesCorpus) and token_corpus.has_token_files(corpus):
         return _open_token_files(corpus, settings, validation_fraction, say)
-    loaded = None if settings.file is None else tokenizing.load_checked(tokenizer_path(settings.file), settings, say)
+    loaded = None  # the tokenizer, unless one is trained
+    if settings.file is not None:
+        loaded = tokenizing.load_checked(tokenizer_path(settings.file), settings, say)
     parts = _open(corpus, say, tokenizing.end_marks(loaded), validation_fraction, jobs)
-    for warning in (warning for part in parts for warning in part.source.split_warnings):
-        say(warning)
+    for part in parts:
+        for warning in part.source.split_warnings:
+            say(warning)
     key = {
         "tokenizer": _sha256(loaded.to_str()) if loaded else [settings.model_dump(mode="json"), shards.TOKENIZER_BYTES],
         "validation_fraction": validation_fraction,
@@ -128,11 +136,14 @@ def prepare(
     def build(folder: Path, work: Path) -> dict[str, Any]:
         for part in parts:
             part.hold_out(loaded)
-        tokenizer, amounts = (loaded, None) if loaded else _train_and_tokenise(settings, parts, work)
-        return _write_splits(parts, tokenizer, folder, say) | {"tokenizer_learnt_from": amounts}
+        if loaded:
+            return _write_splits(parts, loaded, folder, say) | {"tokenizer_learnt_from": None}
+        trained, learnt_from = train_and_tokenise(settings, parts, work / TOKENIZER_FILE)
+        return _write_splits(parts, trained, folder, say) | {"tokenizer_learnt_from": learnt_from}
 
     entry = _fetch("tokens", parts, key, build, say, weighted=loaded is None and len(parts) > 1)
-    train, validation = (np.memmap(entry.folder / f"{split}.bin", entry.facts["dtype"], "r") for split in SPLITS)
+    train = np.memmap(entry.folder / "train.bin", entry.facts["dtype"], "r")
+    validation = np.memmap(entry.folder / "validation.bin", entry.facts["dtype"], "r")
     return TokenData(train, validation, entry.folder / TOKENIZER_FILE, entry.facts["hash"], entry.facts, entry.built)
 
 
@@ -188,7 +199,8 @@ def _prepare_set(corpus: Corpus, tokenizer: Tokenizer, say: Say) -> ValidationSe
     source = parts[0].source
     if source.token_files:
         files = token_corpus.checked_files(source, tokenizer, "the corpus' tokenizer must have made it", say)
-        tokens, identity = FileTokens.of(files), {"text_sha256": _sha256(source.key["files"]), **key}
+        tokens = FileTokens.of(files)
+        identity = {"text_sha256": _sha256(source.key["files"]), **key}
         facts = {"hash": _sha256(identity), **identity, "tokens": len(tokens), "corpus": source.facts}
         return ValidationSet(tokens, facts)
 
@@ -209,7 +221,10 @@ def pack_texts(tokenizer_file: Path, texts: Iterable[str], *, ends: bool = True)
     `ends=False` leaves out the end-of-text tokens, which a published RoBERTa never saw.
     """
     encoder = Encoder(tokenizing.load(tokenizer_file), ends=ends)
-    return np.frombuffer(b"".join(tokens for text in texts for tokens in encoder.document([text])), encoder.dtype)
+    blocks: list[bytes] = []
+    for text in texts:
+        blocks += encoder.document([text])
+    return np.frombuffer(b"".join(blocks), encoder.dtype)
 
 
 def _open(
@@ -240,15 +255,12 @@ def _fetch(
         weight = part.weight if weighted else None
         listed.append([part.source.key, part.source.marks, part.source.held_out, part.max_tokens, weight])
     key = {"format": CACHE_FORMAT, "parts": listed, "library": tokenizers.__version__, **key}
-    folder, title = cache.root() / kind / _sha256(key)[:32], f"tokens of {_name(parts)}"
+    folder = cache.root() / kind / _sha256(key)[:32]
+    title = f"tokens of {_name(parts)}"
     for number, part in enumerate(parts):
         part.folder = cache.work_folder(folder) / f"part-{number}"
     entry = cache.fetch(folder, build, say, title)
-    for fact, tokens in (("unknown", title), ("unknown_held_out", f"held-out {title}")):
-        if (share := entry.facts.get(fact, 0.0)) > TOLERATED_UNKNOWN:
-            hint = "without a tokenizer.file, raise tokenizer.vocab_size or set tokenizer.kind=byte_bpe"
-            say(f"warning: {tokens}: {share:.1%} are unknown to the tokenizer ({hint})")
-            break
+    _warn_of_unknown_tokens(entry.facts, title, say)
     # The entry may have been packed from the same text in other files, or with other weights.
     sources = [part.source.facts | {"weight": part.weight} for part in parts]
     corpus = {"source": "mixture", "parts": sources} if len(parts) > 1 else parts[0].source.facts
@@ -257,49 +269,14 @@ def _fetch(
     return replace(entry, facts=entry.facts | {"corpus": corpus})
 
 
-def _train_and_tokenise(settings: TokenizerSection, parts: list[ShardedCorpus], work: Path) -> tuple[Tokenizer, str]:
-    """Trains a tokenizer, tokenises the parts with it, and returns what `_train` does.
-
-    Only a tokenizer can say where `max_tokens` ends a part. If the text up to there is badly split, it is split again,
-    and a second tokenizer is trained: the first has seen text that is now held out.
-    """
-    tokenizer, amounts = _train(settings, parts, work / TOKENIZER_FILE)
-    is_split_again = False
-    for part in parts:
-        part.read(tokenizer)
-        if part.max_tokens and (part.index["rank"] < part.fraction).any():
-            part.threshold = min(part.threshold, part.fraction)  # with which the tokens were counted
-        if part.max_tokens and not part.is_split_well:
-            part.hold_out(tokenizer)
-            is_split_again = True
-    if is_split_again:
-        for part in parts:
-            part.read()
-        tokenizer, amounts = _train(settings, parts, work / f"second-{TOKENIZER_FILE}")
-        for part in parts:
-            part.read(tokenizer)
-    return tokenizer, amounts
-
-
-def _train(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -> tuple[Tokenizer, str]:
-    """Returns a tokenizer trained on each part's training documents by its weight, and how much of them it read."""
-    steps, amounts = [], []
-    for part in parts:
-        n_bytes = int(part.index["bytes"][~part.held_out].sum())
-        steps.append(1 if part.max_tokens else max(1, math.ceil(n_bytes / (part.weight * shards.TOKENIZER_BYTES))))
-        all_text = f"the first {n_bytes:,} bytes of training text" if part.max_tokens else "all training text"
-        amounts.append(all_text if steps[-1] == 1 else f"one piece in {steps[-1]}")
-
-    def texts() -> Iterator[str]:
-        for part, step in zip(parts, steps, strict=True):
-            documents = compress(part.texts(), ~part.held_out)
-            blocks = (block for document in documents for block in cut_between_words(document))
-            yield from islice(blocks, 0, None, step)
-
-    if not cache.checksum_matches(file):
-        write_text(file, tokenizing.train(settings, texts).to_str())
-        cache.write_checksum(file)
-    return Tokenizer.from_str(file.read_text(encoding="utf-8")), "; ".join(amounts)
+def _warn_of_unknown_tokens(facts: dict[str, Any], title: str, say: Say) -> None:
+    """Warns once: of the training tokens, or else of the held-out ones."""
+    for key, subject in (("unknown", title), ("unknown_held_out", f"held-out {title}")):
+        share = facts.get(key, 0.0)
+        if share > TOLERATED_UNKNOWN:
+            hint = "without a tokenizer.file, raise tokenizer.vocab_size or set tokenizer.kind=byte_bpe"
+            say(f"warning: {subject}: {share:.1%} are unknown to the tokenizer ({hint})")
+            return
 
 
 def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path, say: Say) -> dict[str, Any]:
@@ -311,30 +288,41 @@ def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path
     totals = {split: _total(sizes[split]) for split in SPLITS}
     for split, total in totals.items():
         say(f"tokens of {_name(parts)}: {total['tokens']:,} {split} tokens of {total['documents']:,} documents")
-    texts, split_hashes = [part.text_sha256() for part in parts], [part.split_sha256() for part in parts]
-    identity = {
-        "format": FORMAT,
-        "text_sha256": texts[0] if len(parts) == 1 else _sha256(texts),
-        "tokenizer_sha256": _sha256(tokenizing.identity(tokenizer)),
-        "validation_fraction": parts[0].fraction,
-        **({"split_sha256": split_hashes} if any(split_hashes) else {}),
-    }
-    by_part = [
-        {"weight": part.weight, "splits": {split: sizes[split][number] for split in SPLITS}}
-        for number, part in enumerate(parts)
-    ]
-    return {
+
+    identity = _identity(parts, tokenizer)
+    facts = {
         **identity,
         "hash": _sha256(identity),
         **_token_facts(tokenizer, folder / "train.bin"),
         "unknown_held_out": _token_facts(tokenizer, folder / "validation.bin")["unknown"],
         "vocabulary_size": tokenizing.vocabulary_size(tokenizer),
         "tokenizers_version": tokenizers.__version__,
-        "empty_documents": sum(shard.empty for part in parts for shard in part.shards),
+        "empty_documents": sum(part.n_blank_documents for part in parts),
         "splits": totals,
-        **({"documents_cut": True} if any(part.cut_size for part in parts) else {}),
-        **({"parts": by_part} if len(parts) > 1 else {}),
     }
+    if any(part.cut_size for part in parts):
+        facts["documents_cut"] = True
+    if len(parts) > 1:
+        facts["parts"] = []
+        for number, part in enumerate(parts):
+            its_sizes = {split: sizes[split][number] for split in SPLITS}
+            facts["parts"].append({"weight": part.weight, "splits": its_sizes})
+    return facts
+
+
+def _identity(parts: list[ShardedCorpus], tokenizer: Tokenizer) -> dict[str, Any]:
+    """Returns all that decides the tokens. Its hash goes into the names of runs."""
+    text_hashes = [part.text_sha256() for part in parts]
+    identity = {
+        "format": FORMAT,
+        "text_sha256": text_hashes[0] if len(parts) == 1 else _sha256(text_hashes),
+        "tokenizer_sha256": _sha256(tokenizing.identity(tokenizer)),
+        "validation_fraction": parts[0].fraction,
+    }
+    split_hashes = [part.split_sha256() for part in parts]
+    if any(split_hashes):
+        identity["split_sha256"] = split_hashes
+    return identity
 
 
 def _write_tokens(parts: list[ShardedCorpus], tokenizer: Tokenizer, path: Path) -> list[dict[str, int]]:
@@ -354,13 +342,18 @@ def _token_facts(tokenizer: Tokenizer, file: Path) -> dict[str, Any]:
 
 def unknown_share(tokenizer: Tokenizer, tokens: np.ndarray) -> float:
     """Returns the share of [UNK] among the tokens."""
-    unknown = tokenizer.token_to_id(tokenizing.encoder_specials(tokenizer)[1])
-    count = sum(int((tokens[start : start + BLOCK] == unknown).sum()) for start in range(0, len(tokens), BLOCK))
+    unknown = tokenizer.token_to_id(tokenizing.encoder_specials(tokenizer).unknown)
+    count = 0
+    for start in range(0, len(tokens), BLOCK):
+        count += int((tokens[start : start + BLOCK] == unknown).sum())
     return count / max(1, len(tokens))
 
 
 def _total(sizes: list[dict[str, int]]) -> dict[str, int]:
-    return {name: sum(part[name] for part in sizes) for name in sizes[0]}
+    totals: Counter[str] = Counter()
+    for of_part in sizes:
+        totals.update(of_part)
+    return dict(totals)
 
 
 def _name(parts: list[ShardedCorpus]) -> str:

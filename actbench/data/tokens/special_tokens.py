@@ -37,7 +37,8 @@ class SpecialTokens(NamedTuple):
 
 def declared(folder: Path, tokenizer: Tokenizer) -> SpecialTokens:
     """Returns the tokens that the `transformers` files in a folder declare, the tokenizer's files first."""
-    named, numbered = _settings(folder, NAMED_IN), _settings(folder, NUMBERED_IN)
+    named = _settings(folder, NAMED_IN)
+    numbered = _settings(folder, NUMBERED_IN)
     tokens = {}
     for key in ("bos_token", "eos_token", "pad_token"):
         candidates = [*_named(named, key, tokenizer), *_numbered(numbered, f"{key}_id", tokenizer)]
@@ -75,9 +76,13 @@ def _numbered(settings: list[dict[str, Any]], key: str, tokenizer: Tokenizer) ->
     A configuration that nobody filled in has default ids, so one that names an ordinary token does not count.
     """
     value: Any = next((file[key] for file in settings if file.get(key) is not None), [])
-    added, tokens = tokenizer.get_added_tokens_decoder(), []
-    for number in value if isinstance(value, list) else [value]:
-        token = tokenizer.id_to_token(number) if type(number) is int and 0 <= number < 2**32 else None
+    numbers = value if isinstance(value, list) else [value]
+    added = tokenizer.get_added_tokens_decoder()
+    tokens = []
+    for number in numbers:
+        if type(number) is not int or not 0 <= number < 2**32:
+            continue
+        token = tokenizer.id_to_token(number)
         if token is not None and (number in added or _BRACKETED.fullmatch(token)):
             tokens.append(token)
     return tokens
@@ -89,8 +94,11 @@ def recorded(tokenizer: Tokenizer) -> SpecialTokens | None:
     if step is None:
         return None
     tokens = {role: entry["tokens"] for role, entry in step["special_tokens"].items()}
-    start, end, padding = (next(iter(tokens[role]), None) for role in ("start", "end", "padding"))
-    return SpecialTokens(start, end, padding, tuple(tokens["other_ends"]))
+
+    def single(role: str) -> str | None:
+        return tokens[role][0] if tokens[role] else None
+
+    return SpecialTokens(single("start"), single("end"), single("padding"), tuple(tokens["other_ends"]))
 
 
 def record(tokenizer: Tokenizer, tokens: SpecialTokens | None) -> None:
@@ -113,7 +121,8 @@ def _post_processing(tokenizer: Tokenizer) -> tuple[Any, Any]:
     steps = processor.get("processors") if processor else None
     if not steps or set(steps[0].get("special_tokens", ())) != set(SpecialTokens._fields):
         return None, processor
-    return steps[0], steps[1] if len(steps) > 1 else None
+    original = steps[1] if len(steps) > 1 else None
+    return steps[0], original
 
 
 def _as_json(processor: processors.PostProcessor | None) -> Any:

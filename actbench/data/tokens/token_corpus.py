@@ -85,7 +85,8 @@ def find_separator(tokenizer: Tokenizer, tokens: FileTokens) -> bool:
 
     Files of Llama 3's or SentencePiece's ids put the start token before each document, and never have the end token.
     """
-    special, first_ids = special_tokens(tokenizer), np.asarray(tokens[:READ_AT_ONCE])
+    special = special_tokens(tokenizer)
+    first_ids = np.asarray(tokens[:READ_AT_ONCE])
     if special.end is not None and tokenizer.token_to_id(special.end) in first_ids:
         return True
     is_bert = isinstance(tokenizer.model, models.WordPiece)  # whose start token is [CLS]

@@ -111,15 +111,18 @@ class TokenFile:
 def open_token_file(path: Path, vocabulary_size: int) -> TokenFile:
     """Reads a file's layout. Raises BadInput for one that cannot be read, is empty or has a wrong length."""
     try:
-        start, stat = _start(path), path.stat()
+        start = _start(path)
+        stat = path.stat()
     except OSError as error:
         raise unreadable(path, error) from None
     if start.startswith(NPY):
         dtype, offset = _npy_layout(path)
     elif int.from_bytes(start[:4], "little") in HEADERS:
-        dtype, offset = _type_by_header(start, stat.st_size, path), HEADER_BYTES
+        dtype = _type_by_header(start, stat.st_size, path)
+        offset = HEADER_BYTES
     else:
-        dtype, offset = _bare_type(start, vocabulary_size), 0
+        dtype = _bare_type(start, vocabulary_size)
+        offset = 0
     length, rest = divmod(stat.st_size - offset, dtype.itemsize)
     if rest:
         raise _wrong_length(path, f"its {stat.st_size:,} bytes are no whole number of {dtype.name} token ids")
@@ -211,7 +214,8 @@ class FileTokens:
         position = self.span.start
         while position < self.span.stop:
             number = bisect_right(self.bounds, position) - 1
-            first, stop = self.bounds[number], min(self.span.stop, self.bounds[number + 1])
+            first = self.bounds[number]
+            stop = min(self.span.stop, self.bounds[number + 1])
             place = slice(position - self.span.start, stop - self.span.start)
             ids[place] = self.files[number].read(position - first, stop - first)
             position = stop

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 from tokenizers import AddedToken, Tokenizer, decoders, models, normalizers, pre_tokenizers, processors, trainers
@@ -17,18 +18,23 @@ from actbench.data.tokens.vocabularies import from_meta, from_sentencepiece
 from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.files import open_bytes, read_json, read_text, user_path
 
+
+class EncoderSpecials(NamedTuple):
+    """An encoder's special tokens, by their role."""
+
+    pad: str
+    unknown: str
+    cls: str
+    sep: str
+    mask: str
+
+
 END_OF_TEXT = "<|endoftext|>"
 ENDS_OF_TEXT = (END_OF_TEXT, "<|end_of_text|>", "</s>")  # GPT-2's, Llama 3's and Llama 2's
-BERT_SPECIALS = ("[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]")  # ids 0..4
-ROBERTA_SPECIALS = ("<pad>", "<unk>", "<s>", "</s>", "<mask>")  # the same roles, in the same order
-FILES = (
-    "tokenizer.json",
-    "encoder.json",
-    "vocab.json",
-    "vocab.txt",
-    "tokenizer.model",
-    "meta.pkl",
-)  # of which a folder holds one
+BERT_SPECIALS = EncoderSpecials("[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]")  # ids 0..4
+ROBERTA_SPECIALS = EncoderSpecials("<pad>", "<unk>", "<s>", "</s>", "<mask>")
+# In a folder, the first of these is read.
+FILES = ("tokenizer.json", "encoder.json", "vocab.json", "vocab.txt", "tokenizer.model", "meta.pkl")
 MERGES = ("vocab.bpe", "merges.txt")  # the first one found next to encoder.json is used
 MIN_ALPHABET = 1000  # characters that a WordPiece vocabulary holds if it has room, however rare they are
 MAX_UNKNOWN = 1e-4  # share of a text's characters that may be [UNK], to leave room for words
@@ -86,7 +92,8 @@ def _with_usual(tokens: SpecialTokens, tokenizer: Tokenizer) -> SpecialTokens:
     """Fills in a usual spelling for the end token; for the start token, the one put before a text, or else the end."""
     end = tokens.end or _usual_end(tokenizer)
     encoded = tokenizer.encode("a")
-    start = encoded.tokens[0] if encoded.special_tokens_mask[:1] == [1] else end
+    adds_start_token = encoded.special_tokens_mask[:1] == [1]
+    start = encoded.tokens[0] if adds_start_token else end
     return tokens._replace(start=tokens.start or start, end=end)
 
 
@@ -94,12 +101,13 @@ def identity(tokenizer: Tokenizer) -> str:
     """Returns the tokenizer's JSON as far as it decides a corpus' tokens: of the special tokens, only the end does."""
     if recorded(tokenizer) is None:
         return str(tokenizer.to_str())
-    end, plain = end_of_text(tokenizer), Tokenizer.from_str(tokenizer.to_str())
+    end = end_of_text(tokenizer)
+    plain = Tokenizer.from_str(tokenizer.to_str())
     record(plain, None if end == _usual_end(plain) else SpecialTokens(end=end))
     return str(plain.to_str())
 
 
-def encoder_specials(tokenizer: Tokenizer) -> tuple[str, ...]:
+def encoder_specials(tokenizer: Tokenizer) -> EncoderSpecials:
     """Returns BERT's special tokens or RoBERTa's, whichever the tokenizer has more of; BERT's where it has none."""
     vocabulary = tokenizer.get_vocab()
     return max(BERT_SPECIALS, ROBERTA_SPECIALS, key=lambda names: len(vocabulary.keys() & set(names)))
@@ -126,7 +134,8 @@ def drops_characters(tokenizer: Tokenizer) -> bool:
     model = tokenizer.model
     if not isinstance(model, models.BPE) or model.unk_token or model.byte_fallback:
         return False
-    return sum(tokenizer.token_to_id(byte) is None for byte in pre_tokenizers.ByteLevel.alphabet()) > NEVER_IN_UTF8
+    n_missing = sum(tokenizer.token_to_id(byte) is None for byte in pre_tokenizers.ByteLevel.alphabet())
+    return n_missing > NEVER_IN_UTF8
 
 
 def train(settings: TokenizerSection, texts: Callable[[], Iterable[str]]) -> Tokenizer:
@@ -175,17 +184,19 @@ def _alphabet(tokenizer: Tokenizer, texts: Iterable[str], room: int) -> list[str
     counts: Counter[str] = Counter()
     for text in texts:
         counts.update(tokenizer.normalizer.normalize_str(text))
-    ranked = sorted((-count, character) for character, count in counts.items() if not character.isspace())
-    unknown = -sum(count for count, _ in ranked)
-    allowed = MAX_UNKNOWN * unknown
-    known: list[str] = []
-    for count, character in ranked:
-        room -= 1 + _continues_word(tokenizer, character)
-        if room < 0 or (len(known) >= MIN_ALPHABET and unknown <= allowed):
+    characters = [character for character in counts if not character.isspace()]
+    characters.sort(key=lambda character: (-counts[character], character))
+    n_unknown = sum(counts[character] for character in characters)
+    max_unknown = MAX_UNKNOWN * n_unknown
+    alphabet: list[str] = []
+    for character in characters:
+        room -= 2 if _continues_word(tokenizer, character) else 1
+        is_enough = len(alphabet) >= MIN_ALPHABET and n_unknown <= max_unknown
+        if room < 0 or is_enough:
             break
-        known.append(character)
-        unknown += count
-    return sorted(known)
+        alphabet.append(character)
+        n_unknown -= counts[character]
+    return sorted(alphabet)
 
 
 def _continues_word(tokenizer: Tokenizer, character: str) -> bool:
@@ -219,7 +230,8 @@ def load(path: Path, lowercase: bool = True) -> Tokenizer:
     """
     path = user_path(path)
     if not path.exists():
-        raise _problem(path, "no such file", "" if path.suffix else f"a tokenizer of the Hugging Face hub is hf:{path}")
+        hint = "" if path.suffix else f"a tokenizer of the Hugging Face hub is hf:{path}"
+        raise _problem(path, "no such file", hint)
     if path.is_dir():
         files = [path / name for name in FILES if (path / name).is_file()]
         if not files:
@@ -274,18 +286,25 @@ def _from_json(path: Path) -> Tokenizer:
         return tokenizer
     if not isinstance(content, dict) or not all(type(index) is int for index in content.values()):
         raise _problem(path, "neither a tokenizer.json nor a vocabulary of tokens and ids")
-    prefix = path.name.removesuffix("vocab.json")  # `save_model` writes mine-vocab.json and mine-merges.txt
-    names = (*(prefix + name for name in MERGES), *MERGES)
-    merges_file = next((file for name in names if (file := path.with_name(name)).is_file()), None)
-    if merges_file is None:
-        raise _problem(path, "a vocabulary without its merges", f"put {' or '.join(MERGES)} beside it")
-    lines = read_text(merges_file).rstrip("\n").split("\n")
-    pairs = (line.split(" ") for line in lines if not line.startswith("#version"))
-    merges = [(first, second) for first, second in pairs]
-    tokenizer = _byte_level(models.BPE(content, merges))
+    tokenizer = _byte_level(models.BPE(content, _merges_beside(path)))
     if tokenizer.token_to_id(END_OF_TEXT) is not None:
         tokenizer.add_special_tokens([AddedToken(END_OF_TEXT, special=True, normalized=False)])
     return tokenizer
+
+
+def _merges_beside(vocabulary: Path) -> list[tuple[str, str]]:
+    prefix = vocabulary.name.removesuffix("vocab.json")  # `save_model` writes mine-vocab.json and mine-merges.txt
+    with_prefix = [prefix + name for name in MERGES]
+    candidates = [vocabulary.with_name(name) for name in (*with_prefix, *MERGES)]
+    file = next(filter(Path.is_file, candidates), None)
+    if file is None:
+        raise _problem(vocabulary, "a vocabulary without its merges", f"put {' or '.join(MERGES)} beside it")
+    merges = []
+    for line in read_text(file).rstrip("\n").split("\n"):
+        if not line.startswith("#version"):
+            first, second = line.split(" ")
+            merges.append((first, second))
+    return merges
 
 
 def kind_of(tokenizer: Tokenizer, path: Path) -> str:
@@ -303,7 +322,10 @@ def load_checked(path: Path, settings: TokenizerSection, say: Say) -> Tokenizer:
     if kind != settings.kind:
         raise _problem(path, f"holds a {kind} tokenizer, the recipe says {settings.kind}", f"set tokenizer.kind={kind}")
     take_declared_tokens(tokenizer, path)
-    check_specials(tokenizer, BERT_SPECIALS if kind == "wordpiece" else (end_of_text(tokenizer) or END_OF_TEXT,), path)
+    if kind == "wordpiece":
+        check_specials(tokenizer, BERT_SPECIALS, path)
+    else:
+        check_specials(tokenizer, [end_of_text(tokenizer) or END_OF_TEXT], path)
     if loses_capitals(tokenizer):
         hint = "with a vocab.txt, tokenizer.lowercase=false keeps them"
         say(f"warning: {path} has tokens with capitals, but the text is lower-cased ({hint})")

@@ -41,6 +41,11 @@ NORMAL, UNKNOWN, CONTROL, USER_DEFINED, BYTE = 1, 2, 3, 4, 6  # types of pieces
 UNIGRAM, BPE = 1, 2  # algorithms
 SPACE = "\N{LOWER ONE EIGHTH BLOCK}"
 
+# The wire types of protocol buffers, which say how a field's value is stored.
+VARINT = 0
+WITH_LENGTH = 2
+FIXED_SIZES = {1: 8, 5: 4}  # in bytes
+
 Fields = defaultdict[int, list[Any]]
 
 
@@ -61,8 +66,9 @@ def from_sentencepiece(content: bytes) -> tuple[Tokenizer, SpecialTokens]:
         if kind in (UNKNOWN, CONTROL, USER_DEFINED):
             tokenizer.add_tokens([AddedToken(token, special=kind != USER_DEFINED, normalized=False)])
     by_id = dict(enumerate(tokens))
-    ids = (_value(trainer, START_ID, 1), _value(trainer, END_ID, 2), _value(trainer, PADDING_ID, -1))
-    start, end, padding = map(by_id.get, ids)
+    start = by_id.get(_value(trainer, START_ID, 1))
+    end = by_id.get(_value(trainer, END_ID, 2))
+    padding = by_id.get(_value(trainer, PADDING_ID, -1))
     return tokenizer, SpecialTokens(start, end, padding)
 
 
@@ -76,8 +82,10 @@ def _model(algorithm: int, tokens: list[str], scores: list[float], types: list[i
     normal = {token: score for token, score, kind in zip(tokens, scores, types, strict=True) if kind == NORMAL}
     merges = []
     for token in sorted(normal, key=normal.__getitem__, reverse=True):
-        halves = ((token[:cut], token[cut:]) for cut in range(1, len(token)))
-        merges += [(left, right) for left, right in halves if left in normal and right in normal]
+        for cut in range(1, len(token)):
+            left, right = token[:cut], token[cut:]
+            if left in normal and right in normal:
+                merges.append((left, right))
     ids = {token: number for number, token in enumerate(tokens)}
     return models.BPE(ids, merges, unk_token=tokens[unknown], fuse_unk=True, byte_fallback=has_bytes)
 
@@ -107,10 +115,10 @@ def _fields(message: bytes) -> Fields:
     stream = io.BytesIO(message)
     while stream.tell() < len(message):
         number, wire_type = divmod(_varint(stream), 8)
-        if wire_type == 0:
+        if wire_type == VARINT:
             fields[number].append(_varint(stream))
             continue
-        size = _varint(stream) if wire_type == 2 else {1: 8, 5: 4}.get(wire_type)
+        size = _varint(stream) if wire_type == WITH_LENGTH else FIXED_SIZES.get(wire_type)
         if size is None or stream.tell() + size > len(message):
             raise ValueError("it is no whole SentencePiece model")
         fields[number].append(stream.read(size))

@@ -127,12 +127,15 @@ def _measure(
     if isinstance(task, HarnessTask):
         from actbench.evaluation.zero_shot.harness import score_task
 
-        kind, result = "harness", score_task(task, scorer)
+        kind = "harness"
+        result = score_task(task, scorer)
     else:
         if shots := task.facts.get("shots"):
             say(f"warning: the requests of {task.name} have {shots} examples each: this is not a zero-shot score")
-        kind, result = task.kind, _score_requests(task, scorer)
-    summary, headline = {"task": task.name, **result.summary}, result.summary["headline"]["metric"]
+        kind = task.kind
+        result = _score_requests(task, scorer)
+    summary = {"task": task.name, **result.summary}
+    headline = result.summary["headline"]["metric"]
     about = {"name": task.name, "kind": kind, "metrics": list(summary["scores"]), "headline": headline}
     record = _sections(parent, _reading(parent, task, literal_end), about, result.record["data"])
     return replace(result, summary=summary, record=record)

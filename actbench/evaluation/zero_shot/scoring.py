@@ -41,11 +41,13 @@ class Scorer:
         """`model` is the run's; `literal_end` is as in Text. Raises BadInput as `check_decoder` does."""
         self.length = check_decoder(run).recipe.batch.length
         self.model: Gpt = model.eval()
-        self.batch_size, self.device = batch_size, next(model.parameters()).device
+        self.batch_size = batch_size
+        self.device = next(model.parameters()).device
         self.tokenizer = load(run.file(TOKENIZER))
         self.tokenizer.encode_special_tokens = True  # as in training: all but the end marks is text
         self.start, special = start_tokens(run), special_tokens(self.tokenizer)
-        self._run_id, self._end = run.id, special.end
+        self._run_id = run.id
+        self._end = special.end
         self.end_marks = () if special.end is None else end_marks_of(run, literal_end)
         self.stops = {self.tokenizer.token_to_id(token) for token in special.ends}
         self._before_texts = special.start if run.imported else special.end  # training here adds no start token
@@ -86,7 +88,8 @@ class Scorer:
         context = stripped
         if not context:
             return Request(self.empty_context, self.tokens(continuation))
-        before, text = self.tokens(context), self.tokens(context + continuation)
+        before = self.tokens(context)
+        text = self.tokens(context + continuation)
         if len(text) <= len(before):
             raise BadInput(Problem(f"no token of {continuation!r} is left after {context[-40:]!r}"))
         return Request(self.start + before, text[len(before) :])

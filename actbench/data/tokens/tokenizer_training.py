@@ -1,0 +1,75 @@
+"""Trains a corpus' own tokenizer on its training documents, and never on the held-out ones."""
+
+import math
+from collections.abc import Iterator
+from itertools import chain, compress, islice
+from pathlib import Path
+
+from tokenizers import Tokenizer
+
+from actbench.config.schema import TokenizerSection
+from actbench.data import cache
+from actbench.data.corpus import shards
+from actbench.data.corpus.shards import ShardedCorpus
+from actbench.data.tokens.document_encoder import cut_between_words
+from actbench.data.tokens.tokenizer import train
+from actbench.store.atomic import write_text
+
+
+def train_and_tokenise(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -> tuple[Tokenizer, str]:
+    """Trains a tokenizer, and tokenises the parts with it. Returns it, and in words how much text it learnt from.
+
+    Only a tokenizer can say where `max_tokens` ends a part. If the text up to there is badly split, it is split again,
+    and a second tokenizer is trained: the first has seen text that is now held out.
+    """
+    tokenizer, learnt_from = _train(settings, parts, file)
+    is_split_again = False
+    for part in parts:
+        part.read(tokenizer)
+        if part.max_tokens and (part.index["rank"] < part.fraction).any():
+            part.threshold = min(part.threshold, part.fraction)  # with which the tokens were counted
+        if part.max_tokens and not part.is_split_well:
+            part.hold_out(tokenizer)
+            is_split_again = True
+    if is_split_again:
+        for part in parts:
+            part.read()
+        tokenizer, learnt_from = _train(settings, parts, file.with_name(f"second-{file.name}"))
+        for part in parts:
+            part.read(tokenizer)
+    return tokenizer, learnt_from
+
+
+def _train(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -> tuple[Tokenizer, str]:
+    """Trains a tokenizer into the file, unless an interrupted command has done so."""
+
+    def texts() -> Iterator[str]:
+        for part in parts:
+            documents = compress(part.texts(), ~part.held_out)
+            blocks = chain.from_iterable(map(cut_between_words, documents))
+            yield from islice(blocks, 0, None, _stride(part))
+
+    if not cache.checksum_matches(file):
+        write_text(file, train(settings, texts).to_str())
+        cache.write_checksum(file)
+    tokenizer = Tokenizer.from_str(file.read_text(encoding="utf-8"))
+    return tokenizer, "; ".join(_amount_in_words(part) for part in parts)
+
+
+def _stride(part: ShardedCorpus) -> int:
+    """Returns n, such that every nth block of the part's training text gives its share of the tokenizer's text."""
+    if part.max_tokens:  # no more than its share has been read
+        return 1
+    share = part.weight * shards.TOKENIZER_BYTES
+    return max(1, math.ceil(_training_bytes(part) / share))
+
+
+def _amount_in_words(part: ShardedCorpus) -> str:
+    if part.max_tokens:
+        return f"the first {_training_bytes(part):,} bytes of training text"
+    stride = _stride(part)
+    return "all training text" if stride == 1 else f"one piece in {stride}"
+
+
+def _training_bytes(part: ShardedCorpus) -> int:
+    return int(part.index["bytes"][~part.held_out].sum())
