@@ -1,5 +1,6 @@
 """Settings of the approximation experiment, which fits networks with each activation to smooth functions."""
 
+from itertools import product
 from typing import Annotated
 
 from pydantic import Field, field_validator
@@ -29,9 +30,4 @@ class ApproximationSection(Section):
     @property
     def combinations(self) -> list[tuple[str, str, int]]:
         """The distinct (target, activation, size) triples; one fit covers all seeds."""
-        return [
-            (target, activation, size)
-            for target in dict.fromkeys(self.targets)
-            for activation in dict.fromkeys(self.activations)
-            for size in sorted(set(self.sizes))
-        ]
+        return list(product(dict.fromkeys(self.targets), dict.fromkeys(self.activations), sorted(set(self.sizes))))

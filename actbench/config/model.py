@@ -5,7 +5,6 @@ A slot is a place in the model that holds an activation: "layers.0" is the first
 
 from __future__ import annotations
 
-import itertools
 import math
 from collections.abc import Iterable
 from typing import Annotated, Any, Literal
@@ -27,16 +26,24 @@ MAX_LAYERS = 10_000
 
 def layers_text(numbers: Iterable[int]) -> str:
     """Layers in their shortest form: "0,4-6" for [4, 6, 5, 0]."""
-    by_distance = itertools.groupby(enumerate(sorted(set(numbers))), key=lambda pair: pair[1] - pair[0])
-    ranges = [[number for _, number in group] for _, group in by_distance]
-    return ",".join(str(numbers[0]) if len(numbers) == 1 else f"{numbers[0]}-{numbers[-1]}" for numbers in ranges)
+    ranges: list[list[int]] = []  # [first, last]
+    for number in sorted(set(numbers)):
+        if ranges and ranges[-1][1] == number - 1:
+            ranges[-1][1] = number
+        else:
+            ranges.append([number, number])
+    texts = []
+    for first, last in ranges:
+        texts.append(str(first) if first == last else f"{first}-{last}")
+    return ",".join(texts)
 
 
 def _normalised_layers(value: object) -> str | None:
     """Normalises a layer selection, which may be written as "8-11", "0,4-6", 3 or [0, 4]."""
     if value is None:
         return None
-    return layers_text(numbers_in(",".join(map(str, value)) if isinstance(value, list) else str(value), "layer"))
+    text = ",".join(map(str, value)) if isinstance(value, list) else str(value)
+    return layers_text(numbers_in(text, "layer"))
 
 
 class MatchedScale(Section):
@@ -57,8 +64,10 @@ class ActivationSpec(BaseModel):
 
     @model_serializer(mode="wrap")
     def _without_null_scale(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        unused = {"matched_scale"} if self.matched_scale is None else set()
-        return {key: value for key, value in dict(write(self)).items() if key not in unused}
+        written = dict(write(self))
+        if self.matched_scale is None:
+            written.pop("matched_scale", None)
+        return written
 
     @property
     def options(self) -> dict[str, Any]:

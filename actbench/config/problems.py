@@ -10,7 +10,7 @@ from pydantic import BaseModel, ValidationError
 from actbench.activations import get, option_problems
 from actbench.config.model import MAX_LAYERS, ActivationOverride, ActivationSpec, Selector
 from actbench.config.placement import POOLER, selected_slots, slot_names
-from actbench.config.yaml_source import Source
+from actbench.config.yaml_source import Source, children
 from actbench.errors import MAX_PROBLEMS, BadInput, Problem, closest
 
 TAGS = ("family", "source", "finetune", "eval", "analyze")  # the discriminator keys of unions
@@ -21,45 +21,64 @@ Key = tuple[str, ...]
 def explain(error: ValidationError, source: Source, section: type[BaseModel]) -> list[Problem]:
     """One problem per pydantic error, in the schema's key order."""
     known = list(_known_keys(section, source.data))
-    # Finding the nearest key is slow, so problems beyond the display limit get no hint.
-    return [
-        _problem(item, source, known if number < MAX_PROBLEMS else [])
-        for number, item in enumerate(error.errors(include_url=False))
-    ]
+    problems = []
+    for number, details in enumerate(error.errors(include_url=False)):
+        # Finding the nearest key is slow, so problems beyond the display limit get no hint.
+        problems.append(_problem(details, source, known if number < MAX_PROBLEMS else []))
+    return problems
 
 
-def _problem(item: Any, source: Source, known: list[Key]) -> Problem:
-    path = _data_path(item["loc"], source.data, ends_in_key=item["type"] in ("missing", "extra_forbidden"))
+def _problem(details: Any, source: Source, known: list[Key]) -> Problem:
+    """Rewords one of pydantic's errors. `known` are the keys that a hint may suggest."""
+    kind = details["type"]
+    path = _data_path(details["loc"], source.data, ends_in_key=kind in ("missing", "extra_forbidden"))
     key = ".".join(path)
     where = source.place(key)
-    if item["type"] == "extra_forbidden":
+    if kind == "extra_forbidden":
         return Problem("unknown key", where, key, _nearest_key(path, known))
-    if item["type"] == "missing" and isinstance(item["loc"][-1], int):
-        return Problem(f"too few values: {len(item['input'])}", where, key)
-    if item["type"] == "missing":
+    if kind == "missing" and isinstance(details["loc"][-1], int):
+        return Problem(f"too few values: {len(details['input'])}", where, key)
+    if kind == "missing":
         return Problem("missing", where, key, "this key is required")
-    if item["type"].startswith("union_tag"):
-        tag, expected = item["ctx"]["discriminator"].strip("'"), item["ctx"].get("expected_tags", "")
-        if item["type"] == "union_tag_not_found":
-            return Problem(f"needs '{tag}'", where, key, f"one of {expected}" if expected else f"add '{tag}:'")
-        message = f"unknown {tag} '{item['ctx']['tag']}'"
-        return Problem(message, source.place(f"{key}.{tag}"), f"{key}.{tag}", f"one of {expected}")
-    message = item["msg"].removeprefix("Value error, ").replace("valid tuple", "valid list")
-    if item["type"] in ("dict_type", "model_type", "model_attributes_type"):
+    if kind.startswith("union_tag"):
+        return _tag_problem(details, source, key)
+    hint = _nearest_literal(details) if kind == "literal_error" else ""
+    return Problem(_message(details), where, key, hint)
+
+
+def _tag_problem(details: Any, source: Source, key: str) -> Problem:
+    """Reports a section whose tag, such as `family`, is missing or unknown."""
+    context = details["ctx"]
+    tag = context["discriminator"].strip("'")
+    expected = context.get("expected_tags", "")
+    if details["type"] == "union_tag_not_found":
+        hint = f"one of {expected}" if expected else f"add '{tag}:'"
+        return Problem(f"needs '{tag}'", source.place(key), key, hint)
+    tag_key = f"{key}.{tag}"
+    return Problem(f"unknown {tag} '{context['tag']}'", source.place(tag_key), tag_key, f"one of {expected}")
+
+
+def _message(details: Any) -> str:
+    """Returns pydantic's message in YAML's words, with the wrong value if that is short."""
+    message: str = details["msg"].removeprefix("Value error, ").replace("valid tuple", "valid list")
+    if details["type"] in ("dict_type", "model_type", "model_attributes_type"):
         message = "input should be a mapping"
     message = message[0].lower() + message[1:]
-    value = item.get("input")
-    if not isinstance(value, dict | list | BaseModel) and item["type"] != "value_error":
-        message += f", not {'null' if value is None else repr(value)}"
-    hint = None
-    if item["type"] == "literal_error":
-        words = item["ctx"]["expected"].replace(" or ", ",").split(",")
-        hint = closest(str(value), [word.strip(" '") for word in words])
-    return Problem(message, where, key, f"did you mean '{hint}'?" if hint else "")
+    value = details.get("input")
+    if isinstance(value, dict | list | BaseModel) or details["type"] == "value_error":
+        return message
+    written = "null" if value is None else repr(value)
+    return f"{message}, not {written}"
+
+
+def _nearest_literal(details: Any) -> str:
+    quoted = details["ctx"]["expected"].replace(" or ", ",").split(",")  # from "'a', 'b' or 'c'"
+    close = closest(str(details.get("input")), [word.strip(" '") for word in quoted])
+    return f"did you mean '{close}'?" if close else ""
 
 
 def _data_path(loc: tuple[int | str, ...], data: Any, *, ends_in_key: bool) -> Key:
-    """pydantic's location without the union tags that it inserts: only keys and indices of the user's data.
+    """Returns pydantic's location without the union tags that it inserts: only keys and indices of the user's data.
 
     `ends_in_key`: the last part is a key even where the data lack it.
     """
@@ -69,13 +88,14 @@ def _data_path(loc: tuple[int | str, ...], data: Any, *, ends_in_key: bool) -> K
         if not after_tag and isinstance(data, dict) and part in [data.get(tag) for tag in TAGS]:
             after_tag = True  # the tag comes first, and may have the name of a key: corpus.files
             continue
-        if (isinstance(data, list) and isinstance(part, int) and part < len(data)) or (
-            isinstance(data, dict) and part in data
-        ):
-            data, after_tag = data[part], False  # type: ignore[index]
-        elif i < len(loc) - 1 or not isinstance(data, dict) or not ends_in_key:
-            continue
-        path.append(str(part))
+        is_index = isinstance(data, list) and isinstance(part, int) and part < len(data)
+        is_key = isinstance(data, dict) and part in data
+        if is_index or is_key:
+            path.append(str(part))
+            data = data[part]
+            after_tag = False
+        elif ends_in_key and i == len(loc) - 1 and isinstance(data, dict):
+            path.append(str(part))
     return tuple(path)
 
 
@@ -94,23 +114,35 @@ def find_key(name: str, section: type[BaseModel]) -> str:
     """The first dotted key of a section that ends in this name; "" if there is none."""
     keys = list(_known_keys(section, {}))
     sections = {key[:-1] for key in keys}
-    return next((".".join(key) for key in keys if key[-1] == name and key not in sections), "")
+    for key in keys:
+        if key[-1] == name and key not in sections:
+            return ".".join(key)
+    return ""
 
 
 def _known_keys(section: type[BaseModel], data: Any, path: Key = ()) -> Iterator[Key]:
     """Every valid key for a file with this data; the data selects the member of each union."""
     for name, field in section.model_fields.items():
         yield (*path, name)
+        choices = list(_sections(field.annotation))
+        if not choices:
+            continue
         value = data.get(name) if isinstance(data, dict) else None
-        parts: dict[Key, Any] = {(): value}
-        if get_origin(field.annotation) in (list, tuple, dict):  # sections by number or by name
-            parts = {(str(i),): item for i, item in enumerate(value)} if isinstance(value, list) else {}
-            parts |= {(str(key),): item for key, item in value.items()} if isinstance(value, dict) else {}
-        sections = list(_sections(field.annotation))
-        for inner, item in parts.items() if sections else ():
-            tags = [item[tag] for tag in TAGS if tag in item] if isinstance(item, dict) else []
-            fitting = (option for option in sections for tag in TAGS if _literals(option, tag) & {*map(str, tags)})
-            yield from _known_keys(next(fitting, sections[0]), item, (*path, name, *inner))
+        if get_origin(field.annotation) in (list, tuple, dict):  # several sections, by number or by name
+            for label, item in children(value):
+                yield from _known_keys(_chosen_section(choices, item), item, (*path, name, label))
+        else:
+            yield from _known_keys(_chosen_section(choices, value), value, (*path, name))
+
+
+def _chosen_section(choices: list[type[BaseModel]], data: Any) -> type[BaseModel]:
+    """Returns the member of a union that the data's tag selects; the first if it selects none."""
+    if isinstance(data, dict):
+        given = {str(data[tag]) for tag in TAGS if tag in data}
+        for section in choices:
+            if any(_literals(section, tag) & given for tag in TAGS):
+                return section
+    return choices[0]
 
 
 def _literals(section: type[BaseModel], key: str) -> set[str]:
@@ -131,17 +163,19 @@ def activation_problems(source: Source) -> Iterator[Problem]:
 
     Works on the raw data, so that these problems are reported together with schema errors.
     """
-    model, optimizer = (
-        section if isinstance(section := source.data.get(name), dict) else {} for name in ("model", "optimizer")
-    )
-    family, n_layers = model.get("family"), model.get("n_layers")
+    model = _mapping(source.data.get("model"))
+    optimizer = _mapping(source.data.get("optimizer"))
+    family = model.get("family")
+    n_layers = model.get("n_layers")
     slots: list[str] = []
     if isinstance(family, str) and isinstance(n_layers, int) and 0 < n_layers <= MAX_LAYERS:
         slots = slot_names(family, n_layers)
     by_key = {"model.activation": _option_problems(model.get("activation"), ActivationSpec, [])}
     for name, section in (("model", model), ("optimizer", optimizer)):
         overrides = section.get("activation_overrides")
-        for i, override in enumerate(overrides if isinstance(overrides, list) else []):
+        if not isinstance(overrides, list):
+            continue
+        for i, override in enumerate(overrides):
             selected, problems = _selection(override, slots)
             if name == "model":
                 problems += _option_problems(override, ActivationOverride, selected)
@@ -150,6 +184,11 @@ def activation_problems(source: Source) -> Iterator[Problem]:
         for problem in problems:
             key = f"{prefix}.{problem.key}"
             yield replace(problem, where=source.place(key), key=key)
+
+
+def _mapping(value: Any) -> dict[str, Any]:
+    """Takes anything else for an empty mapping. Schema validation reports it."""
+    return value if isinstance(value, dict) else {}
 
 
 def _selection(override: Any, slots: list[str]) -> tuple[list[str], list[Problem]]:
@@ -167,7 +206,8 @@ def _selection(override: Any, slots: list[str]) -> tuple[list[str], list[Problem
 
 def _option_problems(spec: Any, section: type[BaseModel], slots: list[str]) -> list[Problem]:
     """The problems of an activation for these slots. Its options are all keys that are not the section's fields."""
-    if not (isinstance(spec, dict) and isinstance(name := spec.get("name"), str)):
+    name = _mapping(spec).get("name")
+    if not isinstance(name, str):
         return []  # schema validation reports it
     options = {key: value for key, value in spec.items() if key not in section.model_fields}
     problems = [Problem(message, key=key, hint=hint) for key, message, hint in option_problems(name, options)]

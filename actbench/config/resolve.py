@@ -17,7 +17,7 @@ from actbench.config.scale import with_matched_scales
 from actbench.config.schema import Recipe
 from actbench.config.section import Section
 from actbench.config.shipped import find_file
-from actbench.config.yaml_source import Source
+from actbench.config.yaml_source import Source, children
 from actbench.errors import BadInput, Problem
 
 S = TypeVar("S", bound=BaseModel)
@@ -54,7 +54,8 @@ def recipe_from(source: Source) -> Recipe:
     if model.activation_scale == "matched":
         model = with_matched_scales(model)
     elif is_scaled(recipe.model):
-        key, hint = "model.activation_scale", "set it to matched, or matched_scale to null"
+        key = "model.activation_scale"
+        hint = "set it to matched, or matched_scale to null"
         raise BadInput(Problem("is as_written, but an activation has a matched_scale", source.place(key), key, hint))
     return recipe.model_copy(update={"model": model})
 
@@ -67,8 +68,10 @@ def _with_file_contents(model: BertSection | GptSection, source: Source) -> Bert
     slots = slot_names(model.family, model.n_layers)
     sets = _option_sets(model.activation, slots, source, "model.activation")
     activation = ActivationSpec(name=model.activation.name, **sets[0])
-    by_slot = dict(zip(slots, sets, strict=False)) if len(sets) > 1 else {}
-    overrides = [ActivationOverride(slot=slot, name=activation.name, **options) for slot, options in by_slot.items()]
+    overrides = []
+    if len(sets) > 1:
+        for slot, options in zip(slots, sets, strict=False):  # the pooler may have none
+            overrides.append(ActivationOverride(slot=slot, name=activation.name, **options))
     for i, override in enumerate(model.activation_overrides):
         key = f"model.activation_overrides.{i}"
         sets = _option_sets(override.spec, slots, source, key)
@@ -76,7 +79,8 @@ def _with_file_contents(model: BertSection | GptSection, source: Source) -> Bert
             selector = override.model_dump(include={"layers", "slot"})
             overrides.append(ActivationOverride(**selector, name=override.name, **sets[0]))
             continue
-        by_slot, selected = dict(zip(slots, sets, strict=False)), selected_slots(override, slots)
+        by_slot = dict(zip(slots, sets, strict=False))
+        selected = selected_slots(override, slots)
         if not set(selected) <= set(by_slot):
             message = f"{len(sets)} sets of options, none of them for the pooler"
             raise BadInput(Problem(message, source.place(key), key))
@@ -90,7 +94,9 @@ def _option_sets(spec: ActivationSpec, slots: list[str], source: Source, key: st
     n_layers = len([slot for slot in slots if slot != POOLER])
     if len(sets) in {1, n_layers, len(slots)}:
         return sets
-    hint = f"one for all, or one for each of the {n_layers} layers" + (" and the pooler" if POOLER in slots else "")
+    hint = f"one for all, or one for each of the {n_layers} layers"
+    if POOLER in slots:
+        hint += " and the pooler"
     raise BadInput(Problem(f"{len(sets)} sets of options", source.place(key), key, hint))
 
 
@@ -116,7 +122,8 @@ def read_chain(path: Path, seen: tuple[Path, ...] = ()) -> Source:
     path = find_file(path)
     seen = (*seen, path.resolve())
     source = yaml_source.read(path)
-    parent, place = source.data.pop("extends", None), source.place("extends")
+    parent = source.data.pop("extends", None)
+    place = source.place("extends")
     if parent is None:
         return source
     if not isinstance(parent, str) or not parent:
@@ -138,7 +145,8 @@ def apply_overrides(source: Source, overrides: Sequence[str], option: str = "--s
     changes = Source({})  # merged first, since an option may precede the name it belongs to
     for override in overrides:
         key, equals, text = override.partition("=")
-        key, place = key.strip(), f"{option} {override}"
+        key = key.strip()
+        place = f"{option} {override}"
         if not equals or not all(key.split(".")):
             problems.append(Problem("expected key=value", place, hint="for example --set seed=1"))
             continue
@@ -148,7 +156,8 @@ def apply_overrides(source: Source, overrides: Sequence[str], option: str = "--s
             problems.append(replace(error.problems[0], where=place, key=key))
             continue
         changes = merge(changes, override_source(key, parsed.data["value"], place))
-        changes.numbers |= {key + inner.removeprefix("value"): text for inner, text in parsed.numbers.items()}
+        for inner_key, spelling in parsed.numbers.items():  # "value", or "value.0" inside a list
+            changes.numbers[key + inner_key.removeprefix("value")] = spelling
     if problems:
         raise BadInput(problems)
     return merge(source, changes)
@@ -166,8 +175,7 @@ def override_source(key: str, value: Any, place: str) -> Source:
 
 def _keys(value: Any, key: str) -> Iterator[str]:
     """The dotted keys within a value."""
-    items = value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ()
-    for part, item in items:
+    for part, item in children(value):
         yield f"{key}.{part}"
         yield from _keys(item, f"{key}.{part}")
 
@@ -186,16 +194,20 @@ def _merge(base: Any, over: Any, path: str, places: dict[str, str]) -> Any:
         entries = {str(index): entry for index, entry in enumerate(base)}
         if over and over.keys() <= entries.keys():
             return list(_merge(entries, over, path, places).values())
-    mappings = isinstance(base, dict) and isinstance(over, dict)
-    if mappings and not (path and any(base[key] != over[key] for key in KIND_KEYS if key in base and key in over)):
-        changes = {
-            key: _merge(base.get(key), value, f"{path}.{key}".lstrip("."), places) for key, value in over.items()
-        }
-        return {**base, **changes}
+    if isinstance(base, dict) and isinstance(over, dict) and not (path and _changes_kind(base, over)):
+        merged = dict(base)
+        for key, value in over.items():
+            merged[key] = _merge(base.get(key), value, f"{path}.{key}".lstrip("."), places)
+        return merged
     if isinstance(base, dict | list):
-        for key in [key for key in places if key.startswith(f"{path}.")]:
-            del places[key]
+        for key in list(places):
+            if key.startswith(f"{path}."):
+                del places[key]
     return over
+
+
+def _changes_kind(base: dict[str, Any], over: dict[str, Any]) -> bool:
+    return any(base[key] != over[key] for key in KIND_KEYS if key in base and key in over)
 
 
 def validate(source: Source, model: type[S]) -> S:
@@ -204,8 +216,13 @@ def validate(source: Source, model: type[S]) -> S:
         return model.model_validate(source.data)
     except ValidationError as error:
         problems = explain(error, source, model)
-        others = {p.key for p, item in zip(problems, error.errors(), strict=True) if item["type"] != "string_type"}
-    if texts := {p.key: source.numbers[p.key] for p in problems if p.key in source.numbers and p.key not in others}:
+        error_types = [details["type"] for details in error.errors()]
+    # A number whose only fault is that text was expected, as in `name: 1.10`, is taken as it was spelt.
+    texts = {problem.key: source.numbers[problem.key] for problem in problems if problem.key in source.numbers}
+    for problem, error_type in zip(problems, error_types, strict=True):
+        if error_type != "string_type":
+            texts.pop(problem.key, None)
+    if texts:
         return validate(Source(_with_texts(source.data, texts), source.places), model)
     raise BadInput(problems)
 

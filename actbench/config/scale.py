@@ -50,12 +50,15 @@ def with_inherited_scales(
 
 
 def _with_block_specs(model: BertSection | GptSection, change: Callable[[Any], Any]) -> BertSection | GptSection:
-    overrides = tuple(each if each.slot == POOLER else change(each) for each in model.activation_overrides)
-    return model.model_copy(update={"activation": change(model.activation), "activation_overrides": overrides})
+    """Applies `change` to the model's activation and to its overrides, except the pooler's."""
+    overrides = []
+    for override in model.activation_overrides:
+        overrides.append(override if override.slot == POOLER else change(override))
+    return model.model_copy(update={"activation": change(model.activation), "activation_overrides": tuple(overrides)})
 
 
 def scale_caveats(model: BertSection | GptSection) -> dict[str, str]:
-    """Says for each activation of a matched model to which the rule does not apply in full, by its name, why."""
+    """Returns the activations of a matched model that cannot be matched in full: the reason for each, by its name."""
     if model.activation_scale != "matched":
         return {}
     specs = [spec for slot, spec in placement(model).items() if slot != POOLER]

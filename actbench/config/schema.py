@@ -317,7 +317,8 @@ class Recipe(Section):
             if section.unfreeze_after and self.total_steps and section.unfreeze_after >= self.total_steps:
                 rest = f"leaves none of {self.total_steps} steps for training"
                 raise ValueError(f"optimizer: unfreeze_after {section.unfreeze_after} {rest}")
-        micro_batch, processes = self.batch.sequences // self.batch.accumulate, self.hardware.processes
+        micro_batch = self.batch.sequences // self.batch.accumulate
+        processes = self.hardware.processes
         if micro_batch % processes:
             shared = f"{micro_batch} sequences (batch.sequences / accumulate)"
             raise ValueError(f"hardware: {processes} processes cannot split {shared} evenly")

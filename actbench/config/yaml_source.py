@@ -24,18 +24,19 @@ class _Loader(yaml.SafeLoader):
     """SafeLoader with YAML 1.2's implicit types."""
 
 
+def _recognise(kind: str, pattern: str, first_characters: list[str]) -> None:
+    """Makes the loader read an unquoted value that matches the pattern as this kind."""
+    _Loader.add_implicit_resolver(f"tag:yaml.org,2002:{kind}", re.compile(f"^({pattern})$"), first_characters)
+
+
+_DECIMAL = r"[-+]?(\.[0-9]+|[0-9][0-9_]*(\.[0-9]*)?)([eE][-+]?[0-9]+)?"
+_NOT_FINITE = r"[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)"
+
 _Loader.yaml_implicit_resolvers = {}
-for _kind, _first, _pattern in (
-    ("bool", [*"tTfF"], "true|True|TRUE|false|False|FALSE"),
-    ("null", ["~", "n", "N", ""], "~|null|Null|NULL|"),
-    ("int", [*"-+0123456789"], "[-+]?[0-9][0-9_]*"),
-    (
-        "float",
-        [*"-+0123456789."],
-        r"[-+]?(\.[0-9]+|[0-9][0-9_]*(\.[0-9]*)?)([eE][-+]?[0-9]+)?|[-+]?\.(inf|Inf|INF)|\.(nan|NaN|NAN)",
-    ),
-):
-    _Loader.add_implicit_resolver(f"tag:yaml.org,2002:{_kind}", re.compile(f"^({_pattern})$"), _first)
+_recognise("bool", "true|True|TRUE|false|False|FALSE", list("tTfF"))
+_recognise("null", "~|null|Null|NULL|", ["~", "n", "N", ""])
+_recognise("int", "[-+]?[0-9][0-9_]*", list("-+0123456789"))
+_recognise("float", f"{_DECIMAL}|{_NOT_FINITE}", list("-+0123456789."))
 
 
 def _integer(loader: yaml.SafeLoader, node: yaml.ScalarNode) -> int:
@@ -43,7 +44,8 @@ def _integer(loader: yaml.SafeLoader, node: yaml.ScalarNode) -> int:
 
 
 def _number(loader: yaml.SafeLoader, node: yaml.ScalarNode) -> float:
-    return float(re.sub(r"_|\.(?=[in])", "", loader.construct_scalar(node).lower()))
+    text = loader.construct_scalar(node).lower()
+    return float(re.sub(r"_|\.(?=[in])", "", text))  # Python writes .inf and .nan without the dot
 
 
 _Loader.add_constructor("tag:yaml.org,2002:int", _integer)
@@ -63,6 +65,15 @@ class Source:
         while key and key not in self.places:
             key = key.rpartition(".")[0]
         return self.places.get(key, "")
+
+
+def children(value: Any) -> list[tuple[str, Any]]:
+    """Returns the entries of a mapping or a list, each with its part of a dotted key. Other values have none."""
+    if isinstance(value, dict):
+        return [(str(key), item) for key, item in value.items()]
+    if isinstance(value, list):
+        return [(str(index), item) for index, item in enumerate(value)]
+    return []
 
 
 def parse(text: str, name: str) -> Source:
@@ -105,11 +116,19 @@ def read(path: Path) -> Source:
     """Reads a YAML file. Raises BadInput when it is missing, unreadable or malformed."""
     if path.exists():
         return parse(read_text(path), str(path))
-    names = [p.name for p in sorted(path.parent.glob("*.y*ml"))] if path.parent.is_dir() else []
-    close = closest(path.name, names)
-    suggestion = path.with_name(close) if close else closest(str(path.with_suffix("")), shipped())
-    hint = f"did you mean '{suggestion}'?" if suggestion else f"in that folder: {', '.join(names)}" if names else ""
-    raise BadInput(Problem("no such file", where=str(path), hint=hint))
+    raise BadInput(Problem("no such file", where=str(path), hint=_other_files(path)))
+
+
+def _other_files(path: Path) -> str:
+    """Returns a hint for a missing file: a similar one beside it, else a shipped one, else all that are beside it."""
+    beside = []
+    if path.parent.is_dir():
+        beside = [file.name for file in sorted(path.parent.glob("*.y*ml"))]
+    if close := closest(path.name, beside):
+        return f"did you mean '{path.with_name(close)}'?"
+    if close := closest(str(path.with_suffix("")), shipped()):
+        return f"did you mean '{close}'?"
+    return f"in that folder: {', '.join(beside)}" if beside else ""
 
 
 def parse_value(text: str) -> Source:
@@ -131,7 +150,8 @@ class _Reader:
     """Turns composed nodes into data, noting each key's line. Problems are collected, not raised."""
 
     def __init__(self, loader: yaml.SafeLoader, name: str):
-        self.loader, self.name = loader, name
+        self.loader = loader
+        self.name = name
         self.places: dict[str, str] = {}
         self.numbers: dict[str, str] = {}
         self.problems: list[Problem] = []
@@ -141,7 +161,8 @@ class _Reader:
     def convert(self, node: yaml.Node, path: str, depth: int = 0) -> Any:
         """The node's data; `path` is its dotted key."""
         where = f"{self.name}:{node.start_mark.line + 1}"
-        self.repeats += id(node) in self.seen
+        if id(node) in self.seen:  # through an alias
+            self.repeats += 1
         self.seen.add(id(node))
         if self.repeats > MAX_REPEATS or depth > MAX_DEPTH:
             raise BadInput(Problem("nested too deeply, or too many nested aliases", where=where))
@@ -149,20 +170,27 @@ class _Reader:
         if isinstance(node, yaml.SequenceNode):
             return [self.convert(child, f"{path}.{i}".lstrip("."), depth + 1) for i, child in enumerate(node.value)]
         if isinstance(node, yaml.MappingNode):
-            data: dict[str, Any] = {}
-            for key_node, value_node in node.value:
-                key, place = str(key_node.value), f"{self.name}:{key_node.start_mark.line + 1}"
-                dotted = f"{path}.{key}".lstrip(".")
-                if not isinstance(key_node, yaml.ScalarNode):
-                    self.problems.append(Problem("a key must be a word", where=place, key=path))
-                elif key in data:
-                    first = self.places[dotted].rpartition(":")[2]
-                    message = f"duplicate key, first given on line {first}"
-                    self.problems.append(Problem(message, where=place, key=dotted))
-                else:
-                    self.places[dotted] = place
-                    data[key] = self.convert(value_node, dotted, depth + 1)
-            return data
+            return self._mapping(node, path, depth)
+        return self._scalar(node, path, where)
+
+    def _mapping(self, node: yaml.MappingNode, path: str, depth: int) -> dict[str, Any]:
+        data: dict[str, Any] = {}
+        for key_node, value_node in node.value:
+            key = str(key_node.value)
+            dotted = f"{path}.{key}".lstrip(".")
+            where = f"{self.name}:{key_node.start_mark.line + 1}"
+            if not isinstance(key_node, yaml.ScalarNode):
+                self.problems.append(Problem("a key must be a word", where=where, key=path))
+            elif key in data:
+                first_line = self.places[dotted].rpartition(":")[2]
+                message = f"duplicate key, first given on line {first_line}"
+                self.problems.append(Problem(message, where=where, key=dotted))
+            else:
+                self.places[dotted] = where
+                data[key] = self.convert(value_node, dotted, depth + 1)
+        return data
+
+    def _scalar(self, node: yaml.Node, path: str, where: str) -> Any:
         if node.tag.endswith((":int", ":float")):
             self.numbers[path] = node.value
         try:

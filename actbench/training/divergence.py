@@ -39,7 +39,8 @@ def watch_finite(model: nn.Module) -> Iterator[list[str]]:
 
     with contextlib.ExitStack() as hooks:
         for path, module in model.named_modules():
-            name, is_activation = activations.get(module, path), module in activations
+            name = activations.get(module, path)
+            is_activation = module in activations
             parameters = dict(module.named_parameters(recurse=is_activation))
             if parameters or is_activation:
                 hooks.enter_context(module.register_forward_hook(partial(check_pass, name)))

@@ -85,7 +85,8 @@ class Trackio(Logger):
         with contextlib.redirect_stdout(sys.stderr):  # it says where its dashboard is
             import trackio
 
-            self.trackio, quiet = trackio, {"embed": False, "auto_log_gpu": False, "auto_log_cpu": False}
+            self.trackio = trackio
+            quiet = {"embed": False, "auto_log_gpu": False, "auto_log_cpu": False}
             self.run = trackio.init(project=project, name=folder.parent.name, config=config, **quiet)
 
     def log(self, step: int, values: Mapping[str, float]) -> None:
@@ -104,7 +105,8 @@ class Wandb(Logger):
     def __init__(self, folder: Path, project: str, config: dict[str, Any]):
         import wandb
 
-        online, run = os.environ.get("WANDB_MODE") == "online", folder.parent.name
+        online = os.environ.get("WANDB_MODE") == "online"
+        run = folder.parent.name
         self.run = wandb.init(
             dir=str(folder.parent),  # it adds wandb/ itself
             project=project,
@@ -135,7 +137,8 @@ class MLflow(Logger):
         from mlflow.tracking import MlflowClient
 
         folder.mkdir()
-        self.metric, self.client = Metric, MlflowClient(tracking_uri=f"sqlite:///{folder.resolve() / 'mlflow.db'}")
+        self.metric = Metric
+        self.client = MlflowClient(tracking_uri=f"sqlite:///{folder.resolve() / 'mlflow.db'}")
         artifacts = (folder / "artifacts").resolve().as_uri()
         experiment = self.client.create_experiment(project, artifact_location=artifacts)
         self.id = self.client.create_run(experiment, run_name=folder.parent.name).info.run_id
@@ -181,7 +184,8 @@ def open_loggers(names: Sequence[str], folder: Path) -> list[Logger]:
     """The loggers of the run in `folder`, each with the rows that the run has logged so far."""
     if not names:
         return []
-    info, loggers = Run(folder).info, []
+    info = Run(folder).info
+    loggers = []
     config = {**info["recipe"], **{key: info[key] for key in ("task", "finetune") if key in info}}
     for name in names:
         shutil.rmtree(folder / name, ignore_errors=True)

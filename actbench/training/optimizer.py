@@ -67,19 +67,18 @@ def _activation_groups(model: nn.Module, section: OptimizerSection) -> list[dict
             whitened.append(group | {"slot": slot, WHITENING: None})
         else:
             slots_by_settings.setdefault(resolved, []).append(slot)
-    shared = [
-        _group(
-            "activation" if len(slots_by_settings) == 1 else f"activation of {format_slots(slots)}",
-            [parameter for slot in slots for parameter in learnable[slot]],
-            *resolved,
-        )
-        for resolved, slots in slots_by_settings.items()
-    ]
+    shared = []
+    for resolved, slots in slots_by_settings.items():
+        name = "activation" if len(slots_by_settings) == 1 else f"activation of {format_slots(slots)}"
+        parameters = []
+        for slot in slots:
+            parameters += learnable[slot]
+        shared.append(_group(name, parameters, *resolved))
     return [*shared, *whitened]
 
 
 def _resolved(activation: Activation, setting: ActivationOptimizer, section: OptimizerSection) -> tuple[Any, ...]:
-    """Rate, weight decay, schedule and unfreeze_after; the activation's defaults where the recipe has none."""
+    """Returns rate, weight decay, schedule and unfreeze_after. The activation's defaults fill the recipe's gaps."""
     multiplier = activation.lr_multiplier if setting.lr_multiplier is None else setting.lr_multiplier
     lr = section.lr * multiplier if setting.lr is None else setting.lr
     decay = activation.weight_decay if setting.weight_decay is None else setting.weight_decay
@@ -125,7 +124,8 @@ def set_eps(optimizer: torch.optim.Optimizer, section: OptimizerSection, step: i
 
 def _rate(section: ScheduleSection, progress: float, *, decays: bool) -> float:
     """The fraction of the peak rate: a linear warm-up, then a linear or cosine decay to `final_fraction`."""
-    warmup, final = section.warmup_fraction, section.final_fraction
+    warmup = section.warmup_fraction
+    final = section.final_fraction
     if progress < warmup:
         return progress / warmup
     if section.kind == "constant" or not decays:

@@ -60,7 +60,10 @@ def load(file: str) -> dict[str, list[Entry]]:
         key = ".".join(map(str, first["loc"]))
         reason = f"{key}: {first['msg']}" if key else 'it has no "models"'
         raise ValueError(f"{file} is not a coefficient file: {reason}") from None
-    return {model: [Entry(data.version, f.num, f.den) for f in functions] for model, functions in data.models.items()}
+    entries = {}
+    for model, functions in data.models.items():
+        entries[model] = [Entry(data.version, function.num, function.den) for function in functions]
+    return entries
 
 
 def read(reference: str) -> tuple[str, list[Entry]]:
@@ -68,7 +71,8 @@ def read(reference: str) -> tuple[str, list[Entry]]:
     match = REFERENCE.fullmatch(reference)
     if match is None:
         raise ValueError(f"'{reference}' is not a coefficient file: expected FILE.json or FILE.json:MODEL")
-    file, models = match["file"], load(match["file"])
+    file = match["file"]
+    models = load(match["file"])
     if match["model"] is None and len(models) > 1:
         raise ValueError(f"{file} holds several models: name one as {file}:MODEL ({nearest('', models)})")
     model = match["model"] or next(iter(models))

@@ -7,6 +7,7 @@ converge to the global optimum. A non-linear least-squares fit starts from that 
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from operator import itemgetter
 from typing import Any, Literal
 
 import numpy as np
@@ -78,7 +79,8 @@ def fit(
     bump; so in version N the last coefficient is zero if n is odd. Raises ValueError for degrees outside (0, 1) to (16,
     16), an empty or infinite interval, or a target that is not finite on it.
     """
-    (m, n), (low, high) = degrees, interval
+    m, n = degrees
+    low, high = interval
     if not (0 <= m <= MAX_DEGREE and 1 <= n <= MAX_DEGREE):
         raise ValueError(f"degrees {degrees} must be from (0, 1) to ({MAX_DEGREE}, {MAX_DEGREE})")
     if not -np.inf < low < high < np.inf:
@@ -87,25 +89,28 @@ def fit(
     values: Array = np.asarray(target(x), dtype=np.float64)
     if not np.isfinite(values).all():
         raise ValueError(f"the function is not finite at x = {x[~np.isfinite(values)][0]:g}")
-    width, height = max(abs(low), abs(high)), np.abs(values).max() or 1.0  # fitted in units of these
-    points, values = x / width, values / height
+    # The fit is made in units of these, in which x and the values lie in [-1, 1].
+    width = max(abs(low), abs(high))
+    height = np.abs(values).max() or 1.0
+    points = x / width
+    values = values / height
 
     def scaled(s: Array) -> Array:
         return np.asarray(target(s * width), dtype=np.float64) / height
 
-    fits: list[tuple[float, int, Array, Array, Array]] = []
+    fits: list[tuple[float, Array, Array, Array]] = []
     for form, terms in _forms(version, n):
-        best = _as_version(version, form, n, points, *_best_fit(form, m, terms, scaled, points))
-        for a, b in (best, _least_squares(version, form, terms, scaled, points, *best)):
+        minimax = _as_version(version, form, n, points, *_best_fit(form, m, terms, scaled, points))
+        least_squares = _least_squares(version, form, terms, scaled, points, *minimax)
+        for a, b in (minimax, least_squares):
             denominator = _denominator(version, b, points)
-            outside = (_denominator(version, b, side * OUTSIDE) for side in (-1, 1))
-            if denominator.min() > 0 and all((q >= (1 - MAX_DIP) * np.maximum.accumulate(q)).all() for q in outside):
-                error = polyval(points, a) / denominator - values
-                size = np.abs(error).max() if minimize == "max" else np.square(error).mean()
-                fits.append((float(size), len(fits), a, b, error))
+            if denominator.min() > 0 and _grows_outside(version, b):
+                errors = polyval(points, a) / denominator - values
+                size = np.abs(errors).max() if minimize == "max" else np.square(errors).mean()
+                fits.append((float(size), a, b, errors))
     if not fits:
         raise ValueError("no fit without a pole was found")
-    _, _, a, b, errors = min(fits)
+    _, a, b, errors = min(fits, key=itemgetter(0))
     worst = int(np.abs(errors).argmax())
     powers = np.arange(len(b)) + (version != "C")
     return Fit(
@@ -115,6 +120,16 @@ def fit(
         float(x[worst]),
         float(height * np.sqrt(np.square(errors).mean())),
     )
+
+
+def _grows_outside(version: Version, b: Array) -> bool:
+    """Whether Q never falls by more than MAX_DIP on the way out, to the left or to the right."""
+    for side in (-1, 1):
+        q = _denominator(version, b, side * OUTSIDE)
+        highest_so_far = np.maximum.accumulate(q)
+        if not (q >= (1 - MAX_DIP) * highest_so_far).all():
+            return False
+    return True
 
 
 def _denominator(version: Version, b: Array, x: Array) -> Array:
@@ -135,7 +150,8 @@ def _forms(version: Version, n: int) -> list[tuple[Form, int]]:
     """
     if version == "A":
         return [("terms", n)]
-    even, odd = n - n % 2, n - 1 + n % 2
+    even = n - n % 2
+    odd = n - 1 + n % 2
     if version == "N":
         return [("positive", even)]
     return [("positive" if version == "C" else "sum", even), ("odd sum", odd)]
@@ -167,7 +183,8 @@ def _constraints(form: Form, n: int, x: Array) -> tuple[Array, Array]:
     positive = float(form == "positive")
     at_x = _powers(form, n, x)
     at_x[:, 0] = positive
-    inverse, j = np.r_[1 / OUTSIDE, 0][:, None], np.arange(n + 1)
+    inverse = np.r_[1 / OUTSIDE, 0][:, None]
+    j = np.arange(n + 1)
     growth = j * inverse ** (n - j)  # the slope over |x|^(n - 1), on the right and on the left
     mirrored = growth * (-1.0) ** (j + (form == "odd sum"))
     floors = np.r_[np.full(len(x), positive * MIN_VALUE), np.full(2 * len(inverse), MIN_SLOPE if n else 0.0)]
@@ -179,14 +196,17 @@ def _best_fit(form: Form, m: int, n: int, target: Function, dense: Array) -> tup
 
     It starts with 301 points; some are added where the error between them is larger.
     """
-    low, high = dense[0], dense[-1]
+    low = dense[0]
+    high = dense[-1]
     x = (low + high) / 2 - (high - low) / 2 * np.cos(np.linspace(0, np.pi, 301))
     a: Array = np.linalg.lstsq(_powers("sum", m, x), target(x), rcond=None)[0]
     b: Array = np.zeros(n)
     values = target(dense)
     for _ in range(8):
         a, b, largest = _minimax_fit(form, x, target(x), a, b)
-        error = np.abs(values - _powers("sum", m, dense) @ a / (_powers(form, n, dense) @ np.r_[1.0, b]))
+        p = _powers("sum", m, dense) @ a
+        q = _powers(form, n, dense) @ np.r_[1.0, b]
+        error = np.abs(values - p / q)
         if error.max() <= 1.0001 * largest + 1e-12:
             break
         peaks = (error[1:-1] >= error[:-2]) & (error[1:-1] >= error[2:]) & (error[1:-1] > largest)
@@ -202,11 +222,13 @@ def _minimax_fit(form: Form, x: Array, y: Array, a: Array, b: Array) -> tuple[Ar
     """
     from scipy.optimize import linprog
 
-    p_basis, q_basis = _powers("sum", len(a) - 1, x), _powers(form, len(b), x)
+    p_basis = _powers("sum", len(a) - 1, x)
+    q_basis = _powers(form, len(b), x)
     constraints, floors = _constraints(form, len(b), x)
     unit = 1 / max(1.0, np.abs(b).max(initial=0.0))
     q = q_basis @ np.r_[1.0, b] * unit
     largest = np.abs(y - unit * p_basis @ a / q).max()
+    # The programme's variables are P's coefficients, then Q's, and last -w, which is minimised.
     objective = np.r_[np.zeros(len(a) + 1 + len(b)), 1.0]
     lowest = 0.0 if form == "terms" else -1.0
     bounds = [(None, None)] * len(a) + [(1e-4, 1.0)] + [(lowest, 1.0)] * len(b) + [(None, None)]
@@ -218,11 +240,15 @@ def _minimax_fit(form: Form, x: Array, y: Array, a: Array, b: Array) -> tuple[Ar
         result = linprog(objective, A_ub=np.vstack([too_low, too_high, constraint_rows]), b_ub=limits, bounds=bounds)
         if result.status != 0:
             break
-        p, z = result.x[: len(a)], result.x[len(a) : -1]
+        p = result.x[: len(a)]
+        z = result.x[len(a) : -1]
         error = np.abs(y - p_basis @ p / (q_basis @ z)).max()
         gain = largest - error
         if gain > 0:
-            a, b, q, largest = p / z[0], z[1:] / z[0], q_basis @ z, error
+            a = p / z[0]
+            b = z[1:] / z[0]
+            q = q_basis @ z
+            largest = error
         if gain <= 1e-5 * largest:
             break
     return a, b, float(largest)
@@ -239,9 +265,12 @@ def _least_squares(
     constraints, floors = _constraints(form, n, x if version == "N" else x[:0])
 
     def residuals(v: Array) -> Array:
-        error = polyval(x, v[: len(a)]) / _denominator(version, v[len(a) :], x) - y
-        inner = v[len(a) :] if version == "C" else np.r_[1.0, v[len(a) :]]
-        return np.r_[error, 100 * np.minimum(0, constraints @ inner[: n + 1] - floors)]
+        numerator = v[: len(a)]
+        denominator = v[len(a) :]
+        error = polyval(x, numerator) / _denominator(version, denominator, x) - y
+        inner = denominator if version == "C" else np.r_[1.0, denominator]
+        violations = np.minimum(0, constraints @ inner[: n + 1] - floors)
+        return np.r_[error, 100 * violations]
 
     lowest = np.r_[np.full(len(a), -np.inf), np.full(len(b), 0.0 if version == "A" else -np.inf)]
     start = np.maximum(np.r_[a, b], lowest)

@@ -11,10 +11,11 @@ from pydantic import Field
 from torch import Tensor
 
 from actbench.activations.base import Activation, ElementwiseActivation, Sharing, horner
+from actbench.activations.constructor import validate_options
 from actbench.activations.eager import EagerForm, derivative, horner_in_place, power_sums
 from actbench.activations.functions.coefficients import Entry, load, names_file, read
 from actbench.activations.functions.fitting import ALIASES, C_OFFSET, MAX_DEGREE, Version, fit, function_of
-from actbench.activations.options import refuse_import_path, validate_options
+from actbench.activations.options import refuse_import_path
 from actbench.activations.registry import get, is_built_in, register
 from actbench.errors import BadInput
 
@@ -74,7 +75,10 @@ class RAF(ElementwiseActivation):
             raise ValueError(f"range must go from a negative to a positive number, not from {range[0]} to {range[1]}")
         if init != DEFAULT_INIT and (numerator is not None or denominator is not None):
             raise ValueError(f"give init '{init}' or coefficients, not both")
-        self.degrees, self.version, self.outside, self.range = degrees, version, outside, range
+        self.degrees = degrees
+        self.version = version
+        self.outside = outside
+        self.range = range
         if numerator is None and denominator is None:
             if names_file(init):
                 raise ValueError(f"init: the file {init} is read only by recipes and by `create`")
@@ -109,7 +113,8 @@ class RAF(ElementwiseActivation):
         if self.draws:
             numerator = numerator * torch.empty_like(numerator).uniform_(1 - NOISE, 1 + NOISE)
             denominator = denominator * torch.empty_like(denominator).uniform_(1 - NOISE, 1 + NOISE)
-        a, b = self.terms(numerator), self.terms(_magnitude(denominator) if self.version == "A" else denominator)
+        a = self.terms(numerator)
+        b = self.terms(_magnitude(denominator) if self.version == "A" else denominator)
         if self.outside == "linear":
             low, high = self.range
             inside = x.clamp(low, high)
@@ -136,13 +141,17 @@ class RAF(ElementwiseActivation):
 
     def _slope(self, a: Sequence[Tensor], b: Sequence[Tensor], x: float) -> Tensor:
         """The derivative at an x that is not zero, by the quotient rule: () or (F,)."""
-        inner, t = self._inner(b), abs(x) if self.version == "A" else x
-        p, q = horner(a, x), horner(inner, t)
-        dp, dq = (horner([i * c for i, c in enumerate(terms)][1:] or [0.0], at) for terms, at in ((a, x), (inner, t)))
+        inner = self._inner(b)
+        t = abs(x) if self.version == "A" else x
+        p = horner(a, x)
+        q = horner(inner, t)
+        dp = horner(_derivative_terms(a), x)
+        dq = horner(_derivative_terms(inner), t)
         if self.version == "A" and x < 0:
             dq = -dq
         elif self.version in "BCD":
-            q, dq = self._offset + _magnitude(q), torch.where(q >= 0, dq, -dq)
+            dq = torch.where(q >= 0, dq, -dq)
+            q = self._offset + _magnitude(q)
         slope: Tensor = (dp - p / q * dq) / q
         return slope
 
@@ -186,7 +195,8 @@ class _EagerRAF(EagerForm):
 
     def backward(self, grad: Tensor, *saved: Tensor) -> tuple[Tensor, ...]:
         x, numerator, denominator, p, q = saved
-        a, b = numerator.tolist(), denominator.tolist()
+        a = numerator.tolist()
+        b = denominator.tolist()
         by_p = grad / q
         by_minus_q = torch.mul(by_p, p).div_(q)
 
@@ -231,6 +241,12 @@ def _cached_initial(
     return fitted.numerator, fitted.denominator
 
 
+def _derivative_terms(coefficients: Sequence[Tensor | float]) -> list[Tensor | float]:
+    """Returns the coefficients of a polynomial's derivative."""
+    terms = [power * coefficient for power, coefficient in enumerate(coefficients)]
+    return terms[1:] or [0.0]
+
+
 def _magnitude(value: Tensor) -> Tensor:
     """|value|, with the derivative 1 at zero: with torch's, which is 0 there, a b_j of zero would never move."""
     return torch.where(value >= 0, value, -value)
@@ -241,6 +257,7 @@ def _with_entry(options: Mapping[str, Any], entry: Entry) -> dict[str, Any]:
     recorded = {**vars(entry), "degrees": list(entry.degrees)}
     for key, value in recorded.items():
         option = options.get(key, value)
-        if (list(option) if isinstance(option, list | tuple) else option) != value:
+        comparable = list(option) if isinstance(option, tuple) else option
+        if comparable != value:
             raise ValueError(f"{key}: {option} contradicts the coefficient file, which has {value}")
     return {**options, **recorded}

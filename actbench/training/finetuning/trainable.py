@@ -23,7 +23,9 @@ def set_trainable(model: Finetuned, mode: str, seed: int) -> int:
     then leaves them alone, because biases have no weight decay.
     """
     parts = encoder_parts(model.encoder, pools=isinstance(model, BertClassifier))
-    trained = [parameter for part in sorted(trained_kinds(mode)) for parameter in parts[part]]
+    trained = []
+    for kind in sorted(trained_kinds(mode)):
+        trained += parts[kind]
     head = [parameter for name, parameter in model.named_parameters() if not name.startswith("encoder.")]
     model.requires_grad_(False)
     for parameter in (*trained, *head):
@@ -41,12 +43,18 @@ def encoder_parts(encoder: Bert, *, pools: bool) -> dict[str, list[nn.Parameter]
     An activation's coefficients are never biases, whatever their name. The language-model head is not used, and the
     pooler only where the task `pools`.
     """
-    coefficients, unused = activation_parameters(encoder), ("head.",) if pools else ("head.", "pooler.")
+    coefficients = activation_parameters(encoder)
+    unused = ("head.",) if pools else ("head.", "pooler.")
     parts: dict[str, list[nn.Parameter]] = {"bias": [], "activation": [], "weight": []}
     for name, parameter in encoder.named_parameters():
-        if parameter.requires_grad and not name.startswith(unused):
-            part = "activation" if parameter in coefficients else "bias" if name.endswith(".bias") else "weight"
-            parts[part].append(parameter)
+        if not parameter.requires_grad or name.startswith(unused):
+            continue
+        if parameter in coefficients:
+            parts["activation"].append(parameter)
+        elif name.endswith(".bias"):
+            parts["bias"].append(parameter)
+        else:
+            parts["weight"].append(parameter)
     return parts
 
 
@@ -66,7 +74,8 @@ def _size(parameters: list[nn.Parameter]) -> int:
 def _train_random_entries(parameters: list[nn.Parameter], count: int, seed: int) -> None:
     sizes = [parameter.numel() for parameter in parameters]
     trained = torch.zeros(sum(sizes), dtype=torch.bool)
-    trained[torch.from_numpy(keyed_generator(seed, "random-bias").permutation(len(trained))[:count])] = True
+    drawn = keyed_generator(seed, "random-bias").permutation(len(trained))[:count]
+    trained[torch.from_numpy(drawn)] = True
     for parameter, entries in zip(parameters, trained.split(sizes), strict=True):
         parameter.requires_grad_(bool(entries.any()))
         if parameter.requires_grad:

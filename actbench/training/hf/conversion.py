@@ -60,7 +60,8 @@ REQUIRED = {
 REQUIRED_OF_ENCODERS = {"is_decoder": False, "tie_word_embeddings": True}
 REQUIRED_OF_LLAMAS = {"attention_dropout": 0.0}  # our dropout rate would also apply outside attention
 
-GELU, TANH_GELU = {"name": "gelu"}, {"name": "gelu", "approximate": "tanh"}
+GELU = {"name": "gelu"}
+TANH_GELU = {"name": "gelu", "approximate": "tanh"}
 ACTIVATIONS: dict[str, dict[str, Any]] = {  # by hidden_act
     "gelu": GELU,
     "gelu_new": TANH_GELU,
@@ -100,16 +101,28 @@ def read_config(settings: Mapping[str, Any], where: str) -> Architecture:
 
     The oldest configs lack `model_type`; it defaults to RoBERTa if `architectures` names one, else to BERT.
     """
-    kind = settings.get("model_type") or ("roberta" if "Roberta" in str(settings.get("architectures")) else "bert")
+    kind = settings.get("model_type")
+    if not kind:
+        kind = "roberta" if "Roberta" in str(settings.get("architectures")) else "bert"
     if str(kind) not in KEYS:  # and its other keys may mean something else
         raise BadInput(Problem(f"{kind!r} is not supported", where, "model_type", f"supported: {', '.join(KEYS)}"))
     try:
         config = import_transformers().CONFIG_MAPPING[kind].from_dict(dict(settings))
     except Exception as error:  # the library's own, which names the key
         raise BadInput(Problem(str(error).split("Error: ")[-1], where)) from None
-    if problems := [Problem(message, where, key) for key, message in _unsupported(settings, config, kind)]:
+    problems = [Problem(message, where, key) for key, message in _unsupported(settings, config, kind)]
+    if problems:
         raise BadInput(problems)
-    keys, encoder = KEYS[kind], kind in ENCODERS
+    first_position = config.pad_token_id + 1 if kind == "roberta" else 0
+    length = config.max_position_embeddings - first_position
+    if kind == "mistral" and config.sliding_window:  # up to that length, its attention is the ordinary one
+        length = min(length, config.sliding_window)
+    return Architecture(kind, _model_section(config, kind), config.vocab_size, length, first_position)
+
+
+def _model_section(config: Any, kind: str) -> dict[str, Any]:
+    """Converts a configuration of `transformers` to a recipe's model section."""
+    keys = KEYS[kind]
     activation = dict(ACTIVATIONS[getattr(config, keys.activation)])
     if kind in GATED:
         activation["name"] = GLUS[activation["name"]]
@@ -122,7 +135,7 @@ def read_config(settings: Mapping[str, Any], where: str) -> Architecture:
         "ffn_width": "fixed",
         "init_std": config.initializer_range,
     }
-    if encoder:
+    if kind in ENCODERS:
         head = "tanh" if activation == TANH_GELU and kind != "roberta" else "erf"
         model |= {"family": "bert", "norm_placement": "post", "head_gelu": head}
     else:
@@ -130,25 +143,24 @@ def read_config(settings: Mapping[str, Any], where: str) -> Architecture:
         if kind != "gpt2":
             theta = config.rope_parameters["rope_theta"]
             model |= {"layout": "llama", "n_kv_heads": config.num_key_value_heads, "rope_theta": theta}
-    first = config.pad_token_id + 1 if kind == "roberta" else 0
-    length = config.max_position_embeddings - first
-    if kind == "mistral" and config.sliding_window:  # up to that length, its attention is the ordinary one
-        length = min(length, config.sliding_window)
-    return Architecture(kind, model, config.vocab_size, length, first)
+    return model
 
 
 def _unsupported(settings: Mapping[str, Any], config: Any, kind: str) -> Iterator[tuple[str, str]]:
     """Yields each config.json key that has an unsupported value, with the reason."""
     keys = KEYS[kind]
-    more = REQUIRED_OF_ENCODERS if kind in ENCODERS else REQUIRED_OF_LLAMAS if keys is _LLAMA else {}
-    for key, value in {**REQUIRED, **more}.items():
+    required: dict[str, Any] = dict(REQUIRED)
+    if kind in ENCODERS:
+        required |= REQUIRED_OF_ENCODERS
+    if keys is _LLAMA:
+        required |= REQUIRED_OF_LLAMAS
+    for key, value in required.items():
         actual = settings.get(key, getattr(config, key, None))
         if actual not in (None, value):
             yield key, "a model with custom code" if key == "auto_map" else f"{actual!r} is not supported"
-    known = [name for name in ACTIVATIONS if kind not in ENCODERS or ACTIVATIONS[name]["name"] == "gelu"]
-    if kind in GATED:
-        known = [name for name in known if ACTIVATIONS[name]["name"] in GLUS]
-    if (activation := getattr(config, keys.activation)) not in known:
+    known = _supported_activations(kind)
+    activation = getattr(config, keys.activation)
+    if activation not in known:
         yield keys.activation, f"{activation!r} is not supported, only {', '.join(known)}"
     rates = {getattr(config, key) for key in keys.dropout}
     if len(rates) > 1:
@@ -165,12 +177,22 @@ def _unsupported(settings: Mapping[str, Any], config: Any, kind: str) -> Iterato
             yield "head_dim", f"{config.head_dim} is not hidden_size / num_attention_heads"
 
 
+def _supported_activations(kind: str) -> list[str]:
+    """Returns the values of `hidden_act` that are supported in this type of model."""
+    if kind in ENCODERS:
+        return [name for name, spec in ACTIVATIONS.items() if spec["name"] == "gelu"]
+    if kind in GATED:
+        return [name for name, spec in ACTIVATIONS.items() if spec["name"] in GLUS]
+    return list(ACTIVATIONS)
+
+
 def write_config(model: Mapping[str, Any], kind: str, vocab_size: int, length: int) -> Any:
     """Converts a recipe's model section to a config of type `kind`, with the library's default activation.
 
     A "roformer" is a BERT with rotary positions.
     """
-    config, keys = import_transformers().CONFIG_MAPPING[kind], KEYS.get(kind, _BERT)
+    config = import_transformers().CONFIG_MAPPING[kind]
+    keys = KEYS.get(kind, _BERT)
     settings = {
         "vocab_size": vocab_size,
         "max_position_embeddings": length,
@@ -276,7 +298,9 @@ NAMES["roformer"] = replace(
 
 def layout_of(model: Mapping[str, Any]) -> str:
     """The key in NAMES for the `transformers` weight names of a recipe's model section."""
-    return str(model.get("layout", "roformer" if model.get("positions") == "rotary" else "bert"))
+    if "layout" in model:  # a GPT
+        return str(model["layout"])
+    return "roformer" if model.get("positions") == "rotary" else "bert"
 
 
 def from_transformers(weights: Weights, layout: str, n_layers: int) -> Weights:
@@ -284,7 +308,9 @@ def from_transformers(weights: Weights, layout: str, n_layers: int) -> Weights:
     renamed = {}
     for module, names in NAMES[layout].modules(n_layers):
         for part in ("weight", "bias"):
-            if tensors := [weights[f"{name}.{part}"] for name in names if f"{name}.{part}" in weights]:
+            keys = [f"{name}.{part}" for name in names]
+            tensors = [weights[key] for key in keys if key in weights]
+            if tensors:
                 joined = torch.cat(tensors)
                 renamed[f"{module}.{part}"] = joined.T if _is_transposed(names[0], part) else joined
     return renamed
@@ -296,15 +322,23 @@ def to_transformers(weights: Weights, layout: str, n_layers: int) -> Weights:
     d_model = weights["tokens.weight"].shape[1]
     for module, names in NAMES[layout].modules(n_layers):
         for part in ("weight", "bias"):
-            if (tensor := weights.get(f"{module}.{part}")) is None:
+            tensor = weights.get(f"{module}.{part}")
+            if tensor is None:
                 continue
-            tensor = tensor.T if _is_transposed(names[0], part) else tensor
-            n_keys = (len(tensor) - d_model) // 2  # in a fused qkv, keys and values may be narrower than queries
-            tensors = tensor.split([d_model, n_keys, n_keys]) if len(names) == 3 else [tensor]
-            renamed |= {f"{name}.{part}": tensor for name, tensor in zip(names, tensors, strict=True)}
+            if _is_transposed(names[0], part):
+                tensor = tensor.T
+            tensors = _split_qkv(tensor, d_model) if len(names) == 3 else [tensor]
+            for name, unfused in zip(names, tensors, strict=True):
+                renamed[f"{name}.{part}"] = unfused
     if layout in ("bert", "roformer"):
         renamed["cls.predictions.bias"] = weights["head.decoder.bias"]
     return renamed
+
+
+def _split_qkv(fused: Tensor, d_model: int) -> list[Tensor]:
+    """Returns queries, keys and values. The last two are narrower with grouped-query attention."""
+    d_keys = (len(fused) - d_model) // 2
+    return list(fused.split([d_model, d_keys, d_keys]))
 
 
 def _is_transposed(name: str, part: str) -> bool:

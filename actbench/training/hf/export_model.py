@@ -3,18 +3,13 @@
 An activation that `transformers` lacks is included as a small Python file.
 """
 
-import textwrap
-from contextlib import suppress
 from pathlib import Path
-from string import Template
 from typing import Any
 
 import torch
-import yaml
 from safetensors.torch import save_file
 from torch import Tensor
 
-from actbench import __version__
 from actbench.activations import Activation, canonical, get
 from actbench.config.placement import POOLER, POOLER_DEFAULT, placement
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
@@ -51,7 +46,7 @@ from actbench.training.hf.conversion import (
     write_config,
 )
 from actbench.training.hf.export_code import write_code
-from actbench.training.identity import activation_tag
+from actbench.training.hf.model_card import model_card, origin_of
 
 # The values of model settings that `transformers` can represent.
 SUPPORTED: dict[str, tuple[Any, ...]] = {
@@ -63,23 +58,9 @@ SUPPORTED: dict[str, tuple[Any, ...]] = {
 SCALED = (".attention.output.weight", ".attention.output.bias", ".feed_forward.down.weight", ".feed_forward.down.bias")
 MODULE = "modeling_actbench"
 NEEDS_CODE = "load this model with trust_remote_code=True"  # as the activation's name, which an error then quotes
-# Besides the language model's; a decoder gets the first two.
-HEADS = ("ForSequenceClassification", "ForTokenClassification", "ForQuestionAnswering", "ForMultipleChoice")
-CARD = Template("""$header
-# $name
-
-A $family with the activation function `$activation`, written by actbench $version.
-
-```python
-from transformers import $auto, AutoTokenizer
-
-model = $auto.from_pretrained("FOLDER"$trust)
-tokenizer = AutoTokenizer.from_pretrained("FOLDER")
-```
-
-What the run recorded:
-
-$facts""")
+# The heads that exported code offers besides the language model's.
+DECODER_HEADS = ("ForSequenceClassification", "ForTokenClassification")
+ENCODER_HEADS = (*DECODER_HEADS, "ForQuestionAnswering", "ForMultipleChoice")
 
 
 def export_model(run: Run, folder: Path) -> dict[str, Any]:
@@ -99,80 +80,141 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     kind = model_type(section)
     # Made before the trained model is loaded, so that the two are never in memory together.
     untrained = _layer_activations(skeleton(section, vocab_size=1, length=1))
-    whole, tokenizer, layout = load_any(run).eval(), tokenizer_of(run), layout_of(vars(section))
-    model = whole if isinstance(whole, Bert | Gpt) else whole.encoder
-    specs = [spec for slot, spec in placement(section).items() if slot != POOLER]
-    width = next(width for slot, width in widths(section).items() if slot != POOLER)  # which all layers have
-    config = write_config({**vars(section), "d_ff": width}, kind, len(model.tokens.weight), recipe.batch.length)
-    for token in ("bos", "eos", "pad"):
-        setattr(config, f"{token}_token_id", getattr(tokenizer, f"{token}_token_id"))
-    if len(ends := special_tokens(load_tokenizer(run.file(TOKENIZER))).ends) > 1:  # as in chat models
-        config.eos_token_id = tokenizer.convert_tokens_to_ids(list(ends))
-    auto, classes = "AutoModelForCausalLM", import_transformers().MODEL_FOR_CAUSAL_LM_MAPPING
-    if section.family == "bert":
-        auto, classes = "AutoModelForMaskedLM", import_transformers().MODEL_FOR_MASKED_LM_MAPPING
+    whole = load_any(run).eval()
+    model = whole if isinstance(whole, Bert | Gpt) else whole.encoder  # without a classifier's head
+    tokenizer = tokenizer_of(run)
     if is_classifier:
-        auto = "AutoModelForSequenceClassification"
-        classes = import_transformers().MODEL_FOR_SEQUENCE_CLASSIFICATION_MAPPING
         tokenizer.model_max_length = min(settings_of(run).length, recipe.batch.length)
-    base = classes[type(config)].__name__
-    config.architectures, config.dtype = [base], "float32"
 
-    state = model.state_dict()
-    scale = model.layers[0].residual_scale  # DeepNet's: norm(a x + f(x)) is norm(x + f(x) / a)
-    state |= {name: tensor / scale for name, tensor in state.items() if name.endswith(SCALED)}
-    if kind == "roformer":
-        state |= {name: _interleaved(state[name], section.n_heads) for name in state if ".qkv." in name}
-    tensors = to_transformers(state, layout, section.n_layers)
-    unused = ("cls.predictions.decoder.", *(["lm_head."] if config.tie_word_embeddings else []))
+    width = widths(section)["layers.0"]  # which all layers have
+    config = write_config({**vars(section), "d_ff": width}, kind, len(model.tokens.weight), recipe.batch.length)
+    _set_special_tokens(config, tokenizer, run)
+    auto, base = _class_names(section, config, is_classifier=is_classifier)
+    config.architectures = [base]
+    config.dtype = "float32"
+
+    tensors = _weights(model, section)
     if isinstance(whole, BertClassifier):
         tensors |= _classifier(run, whole, config)
-        unused = ("cls.",)
-    # Otherwise only a published checkpoint's pooler is trained, and `transformers` has it with tanh alone.
-    elif "pooler" in _origin(run).get("new", ["pooler"]) or placement(section).get(POOLER) != POOLER_DEFAULT:
-        unused += (f"{kind}.pooler.",)
+    unused = _unused_prefixes(run, section, config, is_classifier=is_classifier)
     tensors = {name: tensor for name, tensor in tensors.items() if not name.startswith(unused)}
 
-    known = {library_activation(spec) for spec in specs}
-    if section.family == "bert" and not is_classifier:
-        # config.json sets one activation for both the blocks and the language-model head.
-        head = "gelu_new" if section.head_gelu == "tanh" else "gelu"
-        config.hidden_act = head
-        known |= {head}
-    elif len(known) == 1 and None not in known:
-        setattr(config, KEYS[kind].activation, *known)
     code = ""
-    if len(known) > 1 or None in known:
-        key, family = KEYS.get(kind, KEYS["bert"]).activation, type(config).__name__.removesuffix("Config")
-        heads = HEADS if section.family == "bert" else HEADS[:2]
-        bases = {auto: base, "AutoModel": f"{family}Model", **{f"AutoModel{head}": family + head for head in heads}}
-        trained = _layer_activations(model)
-        code, coefficients = write_code(trained, untrained, bases, NAMES[layout], width, (key, getattr(config, key)))
+    if not _set_activation(config, section, is_classifier=is_classifier):
+        code, coefficients = _own_activations(config, section, _layer_activations(model), untrained, auto)
         tensors |= coefficients
-        setattr(config, key, NEEDS_CODE)
-        config.architectures = [f"Actbench{base}"]
-        config.auto_map = {name: f"{MODULE}.Actbench{each}" for name, each in bases.items()}
 
     with new_folder(folder) as work:
         config.save_pretrained(work)
         tokenizer.save_pretrained(work)
         # Version 4 of `transformers` knows these by their older names alone.
         _update(work / "tokenizer_config.json", tokenizer_class="PreTrainedTokenizerFast")
-        if layout == "llama":
+        if layout_of(vars(section)) == "llama":
             _update(work / "config.json", rope_theta=config.rope_parameters["rope_theta"])
         contiguous = {name: tensor.detach().clone().contiguous() for name, tensor in tensors.items()}
         save_file(contiguous, work / WEIGHTS, {"format": "pt"})
         (work / WEIGHTS).chmod((work / "config.json").stat().st_mode)  # safetensors makes its files private
         if code:
             (work / f"{MODULE}.py").write_text(code, encoding="utf-8")
-        (work / "README.md").write_text(_card(run, auto, trust=bool(code)), encoding="utf-8")
+        (work / "README.md").write_text(model_card(run, auto, trust=bool(code)), encoding="utf-8")
     return {"run": run.id, "folder": str(folder), "class": auto, "trust_remote_code": bool(code)}
+
+
+def _set_special_tokens(config: Any, tokenizer: Any, run: Run) -> None:
+    config.bos_token_id = tokenizer.bos_token_id
+    config.eos_token_id = tokenizer.eos_token_id
+    config.pad_token_id = tokenizer.pad_token_id
+    ends = special_tokens(load_tokenizer(run.file(TOKENIZER))).ends
+    if len(ends) > 1:  # as in chat models
+        config.eos_token_id = tokenizer.convert_tokens_to_ids(list(ends))
+
+
+def _class_names(section: BertSection | GptSection, config: Any, *, is_classifier: bool) -> tuple[str, str]:
+    """Returns the Auto class that loads the model, and the class that it chooses, such as "BertForMaskedLM"."""
+    transformers = import_transformers()
+    if is_classifier:
+        auto = "AutoModelForSequenceClassification"
+        classes = transformers.MODEL_FOR_SEQUENCE_CLASSIFICATION_MAPPING
+    elif section.family == "bert":
+        auto = "AutoModelForMaskedLM"
+        classes = transformers.MODEL_FOR_MASKED_LM_MAPPING
+    else:
+        auto = "AutoModelForCausalLM"
+        classes = transformers.MODEL_FOR_CAUSAL_LM_MAPPING
+    return auto, classes[type(config)].__name__
+
+
+def _weights(model: Bert | Gpt, section: BertSection | GptSection) -> dict[str, Tensor]:
+    """Returns the weights by their names in `transformers`, converted so that its model computes the same."""
+    layout = layout_of(vars(section))
+    scale = model.layers[0].residual_scale  # DeepNet's: norm(a x + f(x)) is norm(x + f(x) / a)
+    state = {}
+    for name, tensor in model.state_dict().items():
+        if name.endswith(SCALED):
+            tensor = tensor / scale
+        if layout == "roformer" and ".qkv." in name:
+            tensor = _interleaved(tensor, section.n_heads)
+        state[name] = tensor
+    return to_transformers(state, layout, section.n_layers)
+
+
+def _unused_prefixes(
+    run: Run, section: BertSection | GptSection, config: Any, *, is_classifier: bool
+) -> tuple[str, ...]:
+    """Returns how the names of the weights begin that are left out: tied ones, and parts that were never trained."""
+    if is_classifier:
+        return ("cls.",)
+    prefixes = ["cls.predictions.decoder."]
+    if config.tie_word_embeddings:
+        prefixes.append("lm_head.")
+    # Before fine-tuning, only a published checkpoint's pooler is trained, and `transformers` has it with tanh alone.
+    is_pooler_untrained = "pooler" in origin_of(run).get("new", ["pooler"])
+    if is_pooler_untrained or placement(section).get(POOLER) != POOLER_DEFAULT:
+        prefixes.append(f"{config.model_type}.pooler.")
+    return tuple(prefixes)
+
+
+def _set_activation(config: Any, section: BertSection | GptSection, *, is_classifier: bool) -> bool:
+    """Names the activation in the configuration. Returns False if no single name of `transformers` fits all layers."""
+    names = {library_activation(spec) for slot, spec in placement(section).items() if slot != POOLER}
+    if section.family == "bert" and not is_classifier:
+        # config.json sets one activation for both the blocks and the language-model head.
+        config.hidden_act = "gelu_new" if section.head_gelu == "tanh" else "gelu"
+        return names == {config.hidden_act}
+    if len(names) > 1 or None in names:
+        return False
+    setattr(config, _activation_key(config), names.pop())
+    return True
+
+
+def _own_activations(
+    config: Any, section: BertSection | GptSection, trained: list[Activation], untrained: list[Activation], auto: str
+) -> tuple[str, dict[str, Tensor]]:
+    """Returns the code of models with these activations, and their coefficients. Points the configuration to it."""
+    (base,) = config.architectures
+    family = type(config).__name__.removesuffix("Config")
+    bases = {auto: base, "AutoModel": f"{family}Model"}  # by their Auto class
+    for head in ENCODER_HEADS if section.family == "bert" else DECODER_HEADS:
+        bases[f"AutoModel{head}"] = f"{family}{head}"
+    key = _activation_key(config)
+    names = NAMES[layout_of(vars(section))]
+    width = widths(section)["layers.0"]
+    code, coefficients = write_code(trained, untrained, bases, names, width, (key, getattr(config, key)))
+    setattr(config, key, NEEDS_CODE)
+    config.architectures = [f"Actbench{base}"]
+    config.auto_map = {auto_class: f"{MODULE}.Actbench{name}" for auto_class, name in bases.items()}
+    return code, coefficients
+
+
+def _activation_key(config: Any) -> str:
+    return KEYS.get(config.model_type, KEYS["bert"]).activation  # RoFormer has BERT's keys
 
 
 def _check_classifier(run: Run) -> None:
     """Raises BadInput unless the fine-tuned run has a model that BertForSequenceClassification can hold."""
     check_keeps_weights(run)
-    section, hint = run.recipe.model, "its pre-trained run can be exported, and fine-tuned in transformers"
+    section = run.recipe.model
+    hint = "its pre-trained run can be exported, and fine-tuned in transformers"
     if task_of(run).kind == "spans":
         raise BadInput(Problem(f"{run.id} answers questions, and only classifiers are exported", hint=hint))
     if layout_of(vars(section)) != "bert":
@@ -202,12 +244,12 @@ def _update(path: Path, **values: Any) -> None:
 
 def model_type(model: BertSection | GptSection) -> str:
     """The `transformers` model type that matches a recipe's model. Raises BadInput if there is none."""
-    problems = [
-        Problem(f"transformers has no such model with {getattr(model, key)}", key=f"model.{key}")
-        for key, values in SUPPORTED.items()
-        if getattr(model, key, values[0]) not in values
-    ]
-    blocks = {(get(spec.name).gated, widths(model)[slot]) for slot, spec in placement(model).items() if slot != POOLER}
+    problems = []
+    for key, values in SUPPORTED.items():
+        if hasattr(model, key) and getattr(model, key) not in values:
+            problems.append(Problem(f"transformers has no such model with {getattr(model, key)}", key=f"model.{key}"))
+    width_of = widths(model)
+    blocks = {(get(spec.name).gated, width_of[slot]) for slot, spec in placement(model).items() if slot != POOLER}
     if len(blocks) > 1:
         problems.append(Problem("transformers has no model with different blocks", key="model.activation_overrides"))
     gated = any(is_gated for is_gated, _ in blocks)
@@ -236,37 +278,3 @@ def _interleaved(qkv: Tensor, n_heads: int) -> Tensor:
     q_and_k, v = qkv.split([2 * len(qkv) // 3, len(qkv) // 3])
     pairs = q_and_k.unflatten(0, (2 * n_heads, 2, -1)).transpose(1, 2)
     return torch.cat((pairs.flatten(0, 2), v))
-
-
-def _card(run: Run, auto: str, *, trust: bool) -> str:
-    """The model card. User-written content goes in an indented code block, so it is not rendered as Markdown."""
-    recipe, origin = recipe_of(run), _origin(run)
-    header = {"library_name": "transformers", "license": origin.get("licence") or "unknown", "tags": ["actbench"]}
-    facts = {"run": run.id, "results": run.summary, "origin": origin, "recipe": run.info["recipe"]}
-    return CARD.substitute(
-        header=f"---\n{yaml.safe_dump(header)}---\n",
-        name=recipe.name,
-        family="BERT" if recipe.model.family == "bert" else "GPT",
-        activation=activation_tag(recipe.model),
-        version=__version__,
-        auto=auto,
-        trust=", trust_remote_code=True" if trust else "",
-        facts=textwrap.indent(yaml.safe_dump(facts, sort_keys=False), "    "),
-    )
-
-
-def _origin(run: Run) -> dict[str, Any]:
-    """The source and licence of the pretrained checkpoint that the run is or was trained from; empty if unknown."""
-    if run.kind == "finetune":
-        with suppress(BadInput, OSError):
-            return _origin(Run(run.folder.parent / run.info["parent"]))
-        return {}
-    start = run.recipe.start
-    if start is None:
-        return dict(run.info.get("origin", {}))
-    for folder in (run.folder.parent / Path(start.run).name, Path(start.run)):  # the runs may have been moved
-        with suppress(BadInput, OSError):  # a damaged or unreadable parent does not prevent the export
-            parent = Run(folder)
-            if parent.manifest is not None and parent.manifest["files"].get(WEIGHTS) == start.weights:
-                return _origin(parent)
-    return {}

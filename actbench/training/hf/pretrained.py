@@ -111,7 +111,8 @@ class Checkpoint:
         if not isinstance(shards, dict) or not shards:
             raise BadInput(Problem("names no files", str(first), "weight_map"))
         files = [first.with_name(name) for name in sorted(set(map(str, shards.values())))]
-        if missing := [file.name for file in files if not file.is_file()]:
+        missing = [file.name for file in files if not file.is_file()]
+        if missing:
             raise BadInput(Problem(f"{', '.join(missing)}, which {first.name} names, is missing", where=self.reference))
         return [first, *files]
 
@@ -132,9 +133,10 @@ class Checkpoint:
         """JSON data: the source, the licence in README.md, and the sha256 of every file that is used."""
         readme = self.folder / "README.md"
         licence = LICENCE.match(readme.read_text("utf-8-sig", errors="replace")) if readme.is_file() else None
-        merges = () if self.vocabulary.name == "tokenizer.json" else ("merges.txt", "added_tokens.json")
-        names = (*merges, "tokenizer_config.json")
-        used = [self.folder / "config.json", *self.weights, self.vocabulary, *(self.folder / name for name in names)]
+        used = [self.folder / "config.json", *self.weights, self.vocabulary]
+        if self.vocabulary.name != "tokenizer.json":  # which holds these itself
+            used += [self.folder / "merges.txt", self.folder / "added_tokens.json"]
+        used.append(self.folder / "tokenizer_config.json")
         return {
             "from": f"hf:{self.reference}",
             "commit": self.commit,
@@ -148,7 +150,8 @@ class Checkpoint:
         Raises BadInput when it cannot be read or does not fit the model. If the files do not specify casing, a BERT
         tokenizer lower-cases text only if its vocabulary has no capitals.
         """
-        transformers, path = import_transformers(), self.vocabulary
+        transformers = import_transformers()
+        path = self.vocabulary
         config = transformers.CONFIG_MAPPING[self.architecture.model_type]()
         with _clean_copies(self.folder / name for name in TOKENIZER_FILES) as clean:
             settings = clean / "tokenizer_config.json"
@@ -176,19 +179,22 @@ class Checkpoint:
 
     def _check(self, tokenizer: Tokenizer) -> None:
         """Raises BadInput unless the tokenizer is of the model's kind, and all its tokens have embeddings."""
-        path, vocab_size, model_type = self.vocabulary, self.architecture.vocab_size, self.architecture.model_type
+        path = self.vocabulary
+        vocab_size = self.architecture.vocab_size
+        model_type = self.architecture.model_type
         if (kind := kind_of(tokenizer, path)) != self.tokenizer_kind:
             message = f"holds a {kind} tokenizer: of a {model_type}, only a {self.tokenizer_kind} one is supported"
             raise BadInput(Problem(message, str(path)))
-        ids, specials = tokenizer.get_vocab(), ROBERTA_SPECIALS if model_type == "roberta" else BERT_SPECIALS
+        ids = tokenizer.get_vocab()
+        specials = ROBERTA_SPECIALS if model_type == "roberta" else BERT_SPECIALS
         missing = [token for token in specials if ids.get(token, vocab_size) >= vocab_size]
         if missing and model_type in ENCODERS:  # the library appends missing ones after the last embedding row
             raise BadInput(Problem(f"has no {', '.join(missing)}", str(path)))
-        if (n_tokens := vocabulary_size(tokenizer)) > vocab_size:
+        n_tokens = vocabulary_size(tokenizer)
+        if n_tokens > vocab_size:
+            message = f"has {n_tokens:,} tokens, and the model embeds {vocab_size:,}"
             hint = "remove the added tokens, or save the model after resize_token_embeddings"
-            raise BadInput(
-                Problem(f"has {n_tokens:,} tokens, and the model embeds {vocab_size:,}", str(path), hint=hint)
-            )
+            raise BadInput(Problem(message, str(path), hint=hint))
 
     def tensors(self, say: Say) -> Weights:
         """The weights in fp32, by their actbench names. An encoder's pooler and head are omitted if it has none.
@@ -197,7 +203,35 @@ class Checkpoint:
         """
         import torch
 
-        transformers, path, architecture = import_transformers(), str(self.weights[0]), self.architecture
+        path = str(self.weights[0])
+        architecture = self.architecture
+        model, report = self._load()
+        if report["mismatched_keys"]:
+            name, shape, expected = min(report["mismatched_keys"])
+            raise BadInput(Problem(f"{name} has shape {tuple(shape)}, but config.json implies {tuple(expected)}", path))
+        unused = sorted(filter(OF_A_LAYER.search, report["unexpected_keys"]))
+        if unused:
+            say(f"warning: {path}: {len(unused)} tensors are not in config.json's model: ignored, first {unused[0]}")
+
+        missing = set(report["missing_keys"])
+        weights = {name: tensor for name, tensor in model.state_dict().items() if name not in missing}
+        if architecture.model_type == "distilbert":  # DistilBERT has no token type embeddings
+            weights[TYPES] = torch.zeros_like(model.state_dict()[TYPES])
+            missing.discard(TYPES)
+        needed = [name for name in missing if not name.startswith(NOT_NEEDED)]
+        if needed:
+            raise BadInput(Problem(f"{min(needed)} is missing", path))
+        for name, tensor in weights.items():
+            if not tensor.isfinite().all():
+                raise BadInput(Problem(f"{name} has non-finite values", path))
+        return from_transformers(weights, layout_of(architecture.model), architecture.model["n_layers"])
+
+    def _load(self) -> tuple[Any, dict[str, Any]]:
+        """Returns the model of `transformers`, and its report on the weights that are missing or do not fit."""
+        import torch
+
+        transformers = import_transformers()
+        architecture = self.architecture
         settings = read_object(self.folder / "config.json")
         kind = architecture.model_type
         if kind in ENCODERS:
@@ -206,7 +240,8 @@ class Checkpoint:
             if kind == "distilbert":
                 config = write_config(architecture.model, "bert", architecture.vocab_size, architecture.length)
         else:
-            loader, config = transformers.AutoModelForCausalLM, transformers.CONFIG_MAPPING[kind].from_dict(settings)
+            loader = transformers.AutoModelForCausalLM
+            config = transformers.CONFIG_MAPPING[kind].from_dict(settings)
         with _clean_copies([self.folder / "config.json", *self.weights]) as clean:
             try:
                 model, report = loader.from_pretrained(
@@ -224,20 +259,7 @@ class Checkpoint:
                     reject_lfs_pointer(stream.read(100), file)
                 message = f"the weights do not load as tensors alone: {first_line(error)}"
                 raise BadInput(Problem(message, str(file))) from None
-        for name, shape, expected in sorted(report["mismatched_keys"]):
-            raise BadInput(Problem(f"{name} has shape {tuple(shape)}, but config.json implies {tuple(expected)}", path))
-        if unused := sorted(filter(OF_A_LAYER.search, report["unexpected_keys"])):
-            say(f"warning: {path}: {len(unused)} tensors are not in config.json's model: ignored, first {unused[0]}")
-        missing = set(report["missing_keys"])
-        weights = {name: tensor for name, tensor in model.state_dict().items() if name not in missing}
-        if kind == "distilbert":  # DistilBERT has no token type embeddings
-            weights[TYPES] = torch.zeros_like(model.state_dict()[TYPES])
-            missing.discard(TYPES)
-        if needed := sorted(name for name in missing if not name.startswith(NOT_NEEDED)):
-            raise BadInput(Problem(f"{needed[0]} is missing", path))
-        if damaged := next((name for name, tensor in weights.items() if not tensor.isfinite().all()), None):
-            raise BadInput(Problem(f"{damaged} has non-finite values", path))
-        return from_transformers(weights, layout_of(architecture.model), architecture.model["n_layers"])
+        return model, report
 
     def _first(self, names: tuple[str, ...], message: str) -> Path:
         for name in names:

@@ -70,7 +70,8 @@ class World:
 
         If it raises, the others exit silently with the same code.
         """
-        result, code = None, 0
+        result = None
+        code = 0
         if self.is_rank_zero:
             try:
                 result = work()
@@ -129,7 +130,8 @@ def is_main_process(hardware: Hardware) -> bool:
 def connected(recipe: Recipe, hardware: Hardware) -> Iterator[tuple[Fabric, World]]:
     """Connects the processes of the run. Raises BadInput if their number is not the one that the recipe asks for."""
     variables = launch_variables(hardware)
-    devices, size = int(variables.get("LOCAL_WORLD_SIZE", 1)), int(variables.get("WORLD_SIZE", 1))
+    devices = int(variables.get("LOCAL_WORLD_SIZE", 1))
+    size = int(variables.get("WORLD_SIZE", 1))
     if (devices, size) != (hardware.devices, hardware.processes):
         expected = f"{hardware.devices} devices on each of {hardware.nodes} nodes"
         message = f"the recipe asks for {expected}, {size} processes were started"

@@ -96,10 +96,16 @@ def choose(section: HardwareSection, width: int | None = None, *, compile_key: s
     if precision == "auto":
         narrow = device == "cpu" and not compiled and width is not None and width < BF16_WIDTH
         precision = "bf16" if bf16_is_faster(device) and not narrow else "fp32"
-    topology = (section.strategy, section.devices, section.nodes)
-    fused_dropout = device == "cuda" and not section.deterministic
     return Hardware(
-        device, precision, compiled, torch.get_num_threads(), *topology, section.deterministic, fused_dropout
+        device=device,
+        precision=precision,
+        compiled=compiled,
+        threads=torch.get_num_threads(),
+        strategy=section.strategy,
+        devices=section.devices,
+        nodes=section.nodes,
+        deterministic=section.deterministic,
+        fused_dropout=device == "cuda" and not section.deterministic,
     )
 
 
@@ -136,7 +142,8 @@ def compile_blocks(model: Bert | Gpt) -> None:
     """Compiles `embedded`, each block and the loss in place, keeping parameter names. Equal layers share graphs."""
     reset_compiler(len(model.layers))
     _compile_method(model, "embedded", dynamic=False)
-    for module in (*model.layers, *(part for part in model.modules() if isinstance(part, CrossEntropyChunk))):
+    losses = [module for module in model.modules() if isinstance(module, CrossEntropyChunk)]
+    for module in (*model.layers, *losses):
         compile_module(module)
 
 
@@ -164,9 +171,13 @@ def warm_up_compiler(model: Finetuned, batch_sizes: Collection[int]) -> None:
     The compiler lays out loops for the sizes of its first inputs. Without this, a run's rounding would depend on what
     was trained earlier, in this process or in another that left its graphs in the cache.
     """
-    device, length = next(model.parameters()).device, min(FIRST_BATCH[1], model.encoder.length)
-    # The compiler treats a batch of one sequence as a special case.
-    for count in (FIRST_BATCH[0], 1) if 1 in batch_sizes else (FIRST_BATCH[0],):
+    device = next(model.parameters()).device
+    n_sequences, max_length = FIRST_BATCH
+    length = min(max_length, model.encoder.length)
+    counts = [n_sequences]
+    if 1 in batch_sizes:  # the compiler treats a batch of one sequence as a special case
+        counts.append(1)
+    for count in counts:
         tokens = torch.zeros(count, length, dtype=torch.int64, device=device)
         lengths = length - torch.arange(count, device=device) % 2
         real = torch.arange(length, device=device) < lengths[:, None]

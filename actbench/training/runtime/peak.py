@@ -8,7 +8,8 @@ import torch
 from actbench.training.runtime.hardware import now
 
 DTYPES = {"fp32": torch.float32, "bf16": torch.bfloat16}
-MIN_SIZE, MAX_SIZE = 256, 16384
+MIN_SIZE = 256
+MAX_SIZE = 16384
 MAX_SECONDS = 0.5  # sizes whose matmul would take longer are not tried
 SECONDS_PER_SIZE = 0.4  # time spent on each size; the fastest matmul counts
 
@@ -33,7 +34,8 @@ class Peak:
 
 def measured_peak(precision: str, device: str) -> Peak:
     """The fastest product of two square matrices, over sizes and repetitions, with torch's current threads."""
-    best, size = Peak(0.0), MIN_SIZE
+    best = Peak(0.0)
+    size = MIN_SIZE
     while size <= MAX_SIZE:
         try:
             seconds = _fastest(size, DTYPES[precision], device)
@@ -53,7 +55,8 @@ def _fastest(size: int, dtype: torch.dtype, device: str) -> float:
     a, b = (torch.randn(size, size, device=device, dtype=dtype) for _ in range(2))
     out = torch.empty_like(a)
     torch.mm(a, b, out=out)  # warm-up
-    fastest, end = float("inf"), now(device) + SECONDS_PER_SIZE
+    fastest = float("inf")
+    end = now(device) + SECONDS_PER_SIZE
     while (began := now(device)) < end:
         torch.mm(a, b, out=out)
         fastest = min(fastest, now(device) - began)

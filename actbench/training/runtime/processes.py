@@ -42,7 +42,8 @@ def spawn(hardware: Hardware, train: Callable[[], object]) -> None:
         raise BadInput(Problem(message, key="hardware.nodes", hint=hint))
     context = fork_server(PRELOADED)
     reports: SimpleQueue[Report] = context.SimpleQueue()
-    size, n_threads = str(hardware.devices), max(1, hardware.threads // hardware.devices)
+    size = str(hardware.devices)
+    n_threads = max(1, hardware.threads // hardware.devices)
     variables = {**os.environ, "LOCAL_WORLD_SIZE": size, "WORLD_SIZE": size, "GROUP_RANK": "0"}
     variables |= {"MASTER_ADDR": "127.0.0.1", "MASTER_PORT": str(_free_port())}
     processes = []
@@ -56,12 +57,19 @@ def spawn(hardware: Hardware, train: Callable[[], object]) -> None:
                 worker.start()
             failed = _watch(processes, lambda: stop.number is not None)
             if failed and stop.number is None:
-                raise _error(failed, [reports.get() for _ in iter(reports.empty, True)])
+                raise _error(failed, _drain(reports))
     finally:
         for worker in processes:
             if worker.is_alive():
                 worker.kill()
                 worker.join()
+
+
+def _drain(queue: SimpleQueue[Report]) -> list[Report]:
+    reports = []
+    while not queue.empty():
+        reports.append(queue.get())
+    return reports
 
 
 def fork_server(preloaded: list[str]) -> ForkServerContext:
@@ -71,7 +79,8 @@ def fork_server(preloaded: list[str]) -> ForkServerContext:
     """
     context = multiprocessing.get_context("forkserver")
     context.set_forkserver_preload(preloaded)
-    folder, safe_path = tempfile.gettempdir(), os.environ.get("PYTHONSAFEPATH", "")
+    folder = tempfile.gettempdir()
+    safe_path = os.environ.get("PYTHONSAFEPATH", "")
     try:
         tempfile.tempdir = folder if len(folder) <= MAX_SOCKET_FOLDER else "/tmp"
         os.environ["PYTHONSAFEPATH"] = safe_path if imports_from_working_folder() else "1"
@@ -79,13 +88,17 @@ def fork_server(preloaded: list[str]) -> ForkServerContext:
         signal.pthread_sigmask(signal.SIG_BLOCK, STOPPING)
         forkserver.ensure_running()
     finally:
-        tempfile.tempdir, os.environ["PYTHONSAFEPATH"] = folder, safe_path
+        tempfile.tempdir = folder
+        os.environ["PYTHONSAFEPATH"] = safe_path
         signal.pthread_sigmask(signal.SIG_UNBLOCK, STOPPING)
     return context
 
 
 def imports_from_working_folder() -> bool:
-    """Whether this process does, as under `python -m`. If not, its jobs must not: a statistics.py may lie there."""
+    """Whether this process imports from the working folder, as under `python -m`.
+
+    If it does not, its jobs must not either: a user's statistics.py may lie there.
+    """
     return not {"", str(Path.cwd())}.isdisjoint(sys.path)
 
 
@@ -95,10 +108,17 @@ def _watch(processes: Sequence[BaseProcess], is_stopped: Callable[[], bool]) -> 
     After a failure or `is_stopped`, the rest get SIGTERM. After a failure, any that do not exit are killed.
     """
     failed: list[BaseProcess] = []
-    is_terminated, deadline = False, float("inf")
-    while alive := [process for process in processes if process.exitcode is None]:
+    is_terminated = False
+    deadline = float("inf")
+    while True:
+        alive = [process for process in processes if process.exitcode is None]
+        if not alive:
+            return failed
         wait([process.sentinel for process in alive], timeout=POLL_S)
-        failed += [process for process in alive if process.exitcode and not (is_terminated and process.exitcode < 0)]
+        for process in alive:
+            code = process.exitcode  # negative after a signal, which may have been ours
+            if code and not (is_terminated and code < 0):
+                failed.append(process)
         if (failed or is_stopped()) and not is_terminated:
             is_terminated = True
             for process in alive:
@@ -108,7 +128,6 @@ def _watch(processes: Sequence[BaseProcess], is_stopped: Callable[[], bool]) -> 
         if time.monotonic() > deadline:
             for process in alive:
                 process.kill()
-    return failed
 
 
 def _error(failed: Sequence[BaseProcess], reports: Sequence[Report]) -> ActbenchError:
@@ -119,10 +138,13 @@ def _error(failed: Sequence[BaseProcess], reports: Sequence[Report]) -> Actbench
         if code:
             return Interrupted(code - 128, message) if code > 128 else RunFailed(message)
     for process in failed:
-        if (process.exitcode or 0) < 0:
-            name = signal.Signals(-(process.exitcode or 0)).name
+        if process.exitcode is not None and process.exitcode < 0:
+            name = signal.Signals(-process.exitcode).name
             return RunFailed(f"{process.name} was ended by {name}; --resume continues from the last checkpoint")
-    return RunFailed(next((message for _, message in reports), f"{failed[0].name} exited without an error message"))
+    if reports:
+        _, message = reports[0]
+        return RunFailed(message)
+    return RunFailed(f"{failed[0].name} exited without an error message")
 
 
 def _worker(
