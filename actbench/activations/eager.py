@@ -34,7 +34,7 @@ class EagerForm(ABC):
         """Computes the function by hand where that is possible, and otherwise by its formula."""
         if all(is_ordinary(tensor) and tensor.dtype == x.dtype for tensor in (x, *coefficients)):
             with suppress(RuntimeError):  # torch.func refuses _ByHand, even where it transforms none of its inputs
-                output: Tensor = _ByHand.apply(self, x, *coefficients)  # type: ignore[no-untyped-call]
+                output: Tensor = _ByHand.apply(self, x, *coefficients)
                 return output
         return self.formula(x, *coefficients)
 
@@ -60,7 +60,7 @@ class _ByHand(torch.autograd.Function):
 
 def is_ordinary(tensor: Tensor) -> bool:
     """Whether a tensor is just numbers in the CPU's memory, which nothing traces or transforms."""
-    if torch.jit.is_tracing():  # type: ignore[attr-defined, no-untyped-call]
+    if torch.jit.is_tracing():
         return False
     if type(tensor) not in (Tensor, nn.Parameter) or not tensor.is_cpu or tensor.is_nested:
         return False

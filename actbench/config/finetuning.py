@@ -32,7 +32,8 @@ WITHOUT_COEFFICIENTS: Mapping[str, str] = {
     "activation": "head",
     "bitfit+activation": "bitfit",
 }
-RANDOM_BIAS, EXAMPLE = re.compile(r"random-bias:([1-9][0-9]{0,17})"), "random-bias:117"  # as in RAFT's code
+RANDOM_BIAS = re.compile(r"random-bias:([1-9][0-9]{0,17})")
+EXAMPLE = "random-bias:117"  # as in RAFT's code
 SWAP_SETTINGS = ("activation_whiten", "activation_clip_apart")  # on by default where the activation was swapped in
 COEFFICIENT_SETTINGS = ("activation_lr", "activation_weight_decay", *SWAP_SETTINGS)  # matter where coefficients learn
 WHITENED_LR = 1e-3  # the default rate of whitened coefficients
@@ -191,8 +192,11 @@ class FinetuneGrid(Section):
         Settings of the coefficients are not varied if no coefficients are trained.
         """
         axes = [name for name in self.axes if coefficients_learn or name not in COEFFICIENT_SETTINGS]
-        combinations = itertools.product(*(getattr(self, name) for name in axes))
-        points = (settings.model_copy(update=dict(zip(axes, values, strict=True))) for values in combinations)
+        values_by_axis = [getattr(self, name) for name in axes]
+        points = []
+        for values in itertools.product(*values_by_axis):
+            changes = dict(zip(axes, values, strict=True))
+            points.append(settings.model_copy(update=changes))
         return list(dict.fromkeys(points))
 
 

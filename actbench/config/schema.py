@@ -129,7 +129,7 @@ class ActivationOptimizerOverride(Selector, ActivationOptimizer):
         """Returns `base` updated with this override; setting a key resets its partner in ALTERNATIVES."""
         fields = ActivationOptimizer.model_fields
         changes = {key: getattr(self, key) for key in fields if key in self.model_fields_set}
-        resets = {}
+        resets: dict[str, Any] = {}
         for pair in ALTERNATIVES:
             if changes.keys() & set(pair):
                 resets |= {key: fields[key].default for key in pair}

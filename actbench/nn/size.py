@@ -39,12 +39,14 @@ def with_gelu(config: BertSection | GptSection) -> BertSection | GptSection:
 def _counted(config: BertSection | GptSection, vocab_size: int, length: int, classes: Any) -> dict[str, Any]:
     gelu = with_gelu(config)
     with torch.device("meta"):
-        model, gelu_model = (skeleton(section, vocab_size, length) for section in (config, gelu))
+        model = skeleton(config, vocab_size, length)
+        gelu_model = skeleton(gelu, vocab_size, length)
     parameters = _count(model)
     counts = {"parameters": parameters}
     if config.family == "gpt" and (moe := config.moe):
         experts = sum(_count(part) for part in model.modules() if isinstance(part, ExpertLinear | ExpertActivations))
-        counts["active_parameters"] = parameters - experts // moe.experts * (moe.experts - moe.top_k)
+        per_expert = experts // moe.experts  # in all layers together
+        counts["active_parameters"] = parameters - per_expert * (moe.experts - moe.top_k)
     growing = sum(p.numel() for name, p in model.named_parameters() if name.startswith(GROWING))
     ffn_widths = _widths(model)
     return {
@@ -73,13 +75,16 @@ def _flops_per_token(config: BertSection | GptSection, model: nn.Module, length:
     Only matrices count, and only a token's active experts. BERT's head, and its last block except for the qkv
     projection, run at masked positions only; its pooler is unused in pre-training.
     """
-    attention, weights = 12.0 * length * config.d_model, matrices(model, config)
+    attention = 12.0 * length * config.d_model
+    weights = matrices(model, config)
     if not isinstance(config, BertSection):
         return config.n_layers * attention + 6.0 * sum(weights.values())
     last = f"layers.{config.n_layers - 1}."
     masked = sum(n for name, n in weights.items() if name.startswith((last, "head.")) and not name.endswith(".qkv"))
     everywhere = sum(weights.values()) - masked - weights["pooler.dense"]
-    return (config.n_layers - 1 + config.mask_fraction) * attention + 6.0 * (everywhere + config.mask_fraction * masked)
+    layers_per_token = config.n_layers - 1 + config.mask_fraction
+    weights_per_token = everywhere + config.mask_fraction * masked
+    return layers_per_token * attention + 6.0 * weights_per_token
 
 
 def _ffn_flops(config: BertSection | GptSection, model: nn.Module) -> float:

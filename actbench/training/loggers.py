@@ -162,8 +162,9 @@ def log_row(loggers: Iterable[Logger], row: Mapping[str, Any]) -> None:
     kind = f"validation/{row['set']}" if row["kind"] == "validation_set" else row["kind"]
     values = {f"{kind}/{key}": float(row[key]) for key in SCALARS if row.get(key) is not None}
     values |= {f"selection/{metric}": float(score) for metric, score in row.get("selection", {}).items()}
-    for logger in loggers if values else ():
-        logger.log(row["step"], values)
+    if values:
+        for logger in loggers:
+            logger.log(row["step"], values)
 
 
 def enabled_loggers(section: LoggingSection) -> list[str]:
@@ -186,7 +187,11 @@ def open_loggers(names: Sequence[str], folder: Path) -> list[Logger]:
         return []
     info = Run(folder).info
     loggers = []
-    config = {**info["recipe"], **{key: info[key] for key in ("task", "finetune") if key in info}}
+    config: dict[str, Any] = dict(info["recipe"])
+    if "task" in info:
+        config["task"] = info["task"]
+    if "finetune" in info:
+        config["finetune"] = info["finetune"]
     for name in names:
         shutil.rmtree(folder / name, ignore_errors=True)
         loggers.append(LOGGERS[name](folder / name, config["name"], config))

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, NotRequired, TypedDict, cast
 
 from actbench.activations.custom.sources import contents
 from actbench.config import Recipe
@@ -20,6 +20,7 @@ from actbench.errors import BadInput, Problem, Say
 from actbench.nn.size import size, with_gelu
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import write_bytes, write_text
+from actbench.store.schema import Description, HardwareRecord, Hashed, ModelSize
 from actbench.training import compat
 from actbench.training.activation_checks import check_activations, check_copies
 from actbench.training.compat import folder_of
@@ -32,6 +33,27 @@ STEP_S = 0.01  # the rough overhead of a step
 FLOPS = {"cpu": 2.5e10, "cuda": 1e14}  # rough FLOP/s in eager mode
 
 
+class PartUse(TypedDict):
+    """How much of one part of a mixture a run reads."""
+
+    weight: float
+    sequences: int
+    epochs: float
+
+
+class PlanFacts(ModelSize):
+    """What `--dry-run` shows. `steps` and `tokens` are None where the budget is a time."""
+
+    steps: int | None
+    tokens: int | None
+    training_tokens_available: int
+    held_out_tokens: int
+    vocabulary: int
+    hardware: HardwareRecord
+    mixture: NotRequired[dict[str, PartUse] | None]
+    validation_sets: NotRequired[dict[str, Hashed]]
+
+
 @dataclass(frozen=True)
 class Plan:
     """A run that could start: its recipe, tokens and folder, the size of its model, and its hardware."""
@@ -39,7 +61,7 @@ class Plan:
     recipe: Recipe
     tokens: TokenData
     folder: Path
-    model: dict[str, Any]
+    model: ModelSize
     hardware: Hardware
     stream: TrainingStream
     validation: Sequences
@@ -53,22 +75,22 @@ class Plan:
         per_process = self.stream.batch_size // self.hardware.processes  # no more than fits in training
         return fixed_batches(sequences, per_process, self.recipe.validation.sequences)
 
-    def mixture(self, steps: int) -> dict[str, Any] | None:
+    def mixture(self, steps: int) -> dict[str, PartUse] | None:
         """How much of each mixture part, by index, is read in `steps` steps; None without a mixture."""
         order = self.stream.order
         if not isinstance(order, Mixed):
             return None
         counts = order.samples_before(steps * self.recipe.batch.sequences)
-        parts = {}
+        parts: dict[str, PartUse] = {}
         for number, (weight, count, length) in enumerate(zip(self.tokens.weights, counts, order.lengths, strict=True)):
             parts[str(number)] = {"weight": weight, "sequences": count, "epochs": count / length}
         return parts
 
-    def facts(self) -> dict[str, Any]:
+    def facts(self) -> PlanFacts:
         """What `--dry-run` shows, as JSON data."""
         steps = self.recipe.total_steps
         splits = self.tokens.facts["splits"]
-        facts = {
+        facts: PlanFacts = {
             **self.model,
             "steps": steps,
             "tokens": steps * self.recipe.tokens_per_step if steps else None,
@@ -106,7 +128,7 @@ def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
     auto_compiled = hardware.compiled and recipe.hardware.compile == "auto"
     if auto_compiled and not _is_worth_compiling(recipe, hardware.device, folder):
         hardware = choose(recipe.hardware.model_copy(update={"compile": "never"}), recipe.model.d_model)
-    model = size(recipe.model, int(tokens.facts["vocabulary_size"]), recipe.batch.length)
+    model = model_size(recipe, int(tokens.facts["vocabulary_size"]))
 
     sequences = sequences_for(recipe, tokens)
     if sequences.order:
@@ -115,6 +137,11 @@ def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
     stream = TrainingStream(sequences.train, batch_size, recipe.seed, sequences.order)
     sets = {name: _validation_sequences(recipe, tokens, name, text) for name, text in texts.items()}
     return Plan(recipe, tokens, folder, model, hardware, stream, sequences.validation, sets, set_facts, code)
+
+
+def model_size(recipe: Recipe, vocab_size: int) -> ModelSize:
+    """Returns the parameters and FLOPs of the recipe's model, as a run records them."""
+    return cast(ModelSize, size(recipe.model, vocab_size, recipe.batch.length))
 
 
 def _warn_of_overlaps(recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, Any], say: Say) -> None:
@@ -165,7 +192,7 @@ def _refusal_of_copies(recipe: Recipe, runs: Path) -> BadInput | None:
     return None
 
 
-def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: dict[str, Any]) -> None:
+def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: Mapping[str, object]) -> None:
     """Writes the tokenizer's JSON, the code of the user's activations, and run.json with the recipe and `facts`."""
     check_copies(recipe)  # an imported checkpoint has no plan that has done so
     for name, source in user_files(recipe).items():
@@ -175,7 +202,8 @@ def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: 
     recorded = as_recorded(recipe).model_dump(mode="json")
     code = code_hashes(recipe)
     machine = environment()
-    writer.describe({"kind": "pretrain", "recipe": recorded, "code": code, **facts, "environment": machine})
+    description = {"kind": "pretrain", "recipe": recorded, "code": code, **facts, "environment": machine}
+    writer.describe(cast(Description, description))
 
 
 def _is_worth_compiling(recipe: Recipe, device: str, folder: Path) -> bool:

@@ -91,7 +91,7 @@ def test_the_harness_has_the_same_scores_with_the_exported_model_and_with_ours(h
 def test_items_with_the_end_of_text_token_are_not_those_read_literally(harness, decoder, tmp_path, query, differ):
     files.lines(tmp_path / "pick.jsonl", [{"query": query, "choices": ["river", "stone"], "gold": 0}] * 2)
     scorers = [Scorer(decoder, load(decoder), 2, literal_end) for literal_end in (None, True)]
-    token, literal = (harness.score_task(HarnessTask("pick", None), scorer).record["data"] for scorer in scorers)
+    token, literal = (harness.score_task(HarnessTask("pick", None), scorer)[1] for scorer in scorers)
     assert (token["items_sha256"] != literal["items_sha256"]) == differ
 
 

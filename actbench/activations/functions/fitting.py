@@ -30,7 +30,9 @@ POINTS = 12001  # evenly spaced points at which errors are measured
 SAMPLES = 801  # points used by the least-squares fit
 OUTSIDE = np.geomspace(1, 1e5, 401)  # where the denominator is checked on either side, in units of the interval
 MAX_DIP = 0.01  # the relative drop tolerated there; the denominator should grow
-MIN_VALUE, MIN_SLOPE = 5e-4, 1e-6  # of the denominator (the slope: outside), scaled to a largest coefficient of 1
+# The denominator's least value, and its least slope outside, when it is scaled to a largest coefficient of 1.
+MIN_VALUE = 5e-4
+MIN_SLOPE = 1e-6
 
 
 @dataclass(frozen=True)
@@ -105,7 +107,7 @@ def fit(
         for a, b in (minimax, least_squares):
             denominator = _denominator(version, b, points)
             if denominator.min() > 0 and _grows_outside(version, b):
-                errors = polyval(points, a) / denominator - values
+                errors: Array = polyval(points, a) / denominator - values
                 size = np.abs(errors).max() if minimize == "max" else np.square(errors).mean()
                 fits.append((float(size), a, b, errors))
     if not fits:

@@ -21,7 +21,8 @@ from actbench.data.corpus.prose import FILTER_VERSION, paragraphs, texts_in
 from actbench.errors import Say
 
 MIN_CHARACTERS = 200  # modules with less prose are skipped
-ENTRY, FILE = "builtin/text", "documents.jsonl"  # in the cache
+ENTRY = "builtin/text"  # the folder in the cache
+FILE = "documents.jsonl"
 
 DISTRIBUTIONS = (
     "aiohttp", "attrs", "click", "datasets", "filelock", "fonttools", "fsspec", "huggingface_hub", "jinja2",

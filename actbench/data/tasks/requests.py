@@ -34,7 +34,8 @@ OFFICIAL = {
 """The numbers of items of the published splits."""
 
 BLIMP = "blimp"
-PARADIGMS, PAIRS = 67, 1000  # of BLiMP, and of each paradigm
+PARADIGMS = 67  # of BLiMP
+PAIRS = 1000  # of each paradigm
 UNCONDITIONAL = 1_000_000  # OLMES adds this to the doc_id of rows that repeat an item without its question
 METRIC_NAMES = {"acc_raw": "acc", "acc_per_char": "acc_norm"}  # by OLMES' names
 SUFFIXES = (".jsonl", ".jsonl.gz", ".jsonl.zst")

@@ -11,8 +11,8 @@ from actbench.config.schema import TokenizerSection
 from actbench.data import cache
 from actbench.data.corpus import shards
 from actbench.data.corpus.shards import ShardedCorpus
+from actbench.data.tokens import tokenizer as tokenizing
 from actbench.data.tokens.document_encoder import cut_between_words
-from actbench.data.tokens.tokenizer import train
 from actbench.store.atomic import write_text
 
 
@@ -50,7 +50,7 @@ def _train(settings: TokenizerSection, parts: list[ShardedCorpus], file: Path) -
             yield from islice(blocks, 0, None, _stride(part))
 
     if not cache.checksum_matches(file):
-        write_text(file, train(settings, texts).to_str())
+        write_text(file, tokenizing.train(settings, texts).to_str())
         cache.write_checksum(file)
     tokenizer = Tokenizer.from_str(file.read_text(encoding="utf-8"))
     return tokenizer, "; ".join(_amount_in_words(part) for part in parts)

@@ -6,19 +6,18 @@ Metrics are those of lm-evaluation-harness 0.4, with the standard error over ite
 import json
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from functools import partial
 from importlib.metadata import version
 from importlib.util import find_spec
 from itertools import chain, islice
 from pathlib import Path
 from statistics import fmean, stdev
-from typing import Any
+from typing import Any, cast
 
 from actbench.data.corpus.end_marks import has_mark
 from actbench.data.tasks.requests import BLIMP, Item, RequestTask, load_blimp, load_requests, task_folder
 from actbench.errors import BadInput, Problem, Say, nearest
-from actbench.evaluation.evaluate import Evaluation, Result
+from actbench.evaluation.evaluate import Evaluation, Record, Result
 from actbench.evaluation.load import start_tokens
 from actbench.evaluation.perplexity import perplexity_of
 from actbench.evaluation.text import end_marks_of
@@ -27,6 +26,7 @@ from actbench.evaluation.zero_shot.task_names import LOCAL, HarnessTask
 from actbench.files import no_folder
 from actbench.nn.gpt import Gpt
 from actbench.store import Run, identity_hash
+from actbench.store.schema import DataRecord, Summary, TaskRecord, data_record
 
 Score = tuple[float, bool]  # a continuation's log-likelihood, and whether greedy decoding gives it
 
@@ -91,17 +91,23 @@ def plan_zero_shot(
             identity |= {"items": task.facts["items_sha256"], "headline": task.headline}
             if task.facts["of"] is None:
                 identity["of"] = None
-        record = {"kind": "evaluate", "measure": "zero-shot", "hardware": {"batch_size": batch_size}}
-        record |= _sections(parent, reading, {"name": task.name}, {})  # for a run that fails
+        record: Record = {
+            "kind": "evaluate",
+            "measure": "zero-shot",
+            "hardware": {"batch_size": batch_size},
+            # These two are for a run that fails. Measuring replaces them.
+            "task": {"name": task.name, "stand_in": False},
+            "data": _data_record(parent, reading, {}),
+        }
         measure = partial(_measure, parent, task, batch_size, literal_end)
         plans.append(Evaluation(parent, task.name, runs, identity, record, measure))
     return plans
 
 
-def _sections(parent: Run, reading: dict[str, Any], task: dict[str, Any], data: dict[str, Any]) -> dict[str, Any]:
-    """Returns two sections of run.json. The data hash covers the parent's training data and the items."""
-    digest = identity_hash({"parent": parent.info["data"]["hash"], "items": data.get("items_sha256"), **reading})
-    return {"task": {**task, "stand_in": False}, "data": {"hash": digest, **data}}
+def _data_record(parent: Run, reading: dict[str, Any], facts: dict[str, Any]) -> DataRecord:
+    """Returns the `data` section of run.json. Its hash covers the parent's training data and the items."""
+    digest = identity_hash({"parent": parent.info["data"]["hash"], "items": facts.get("items_sha256"), **reading})
+    return data_record(digest, facts)
 
 
 def _reading(parent: Run, task: RequestTask | HarnessTask, literal_end: bool | None) -> dict[str, Any]:
@@ -128,20 +134,28 @@ def _measure(
         from actbench.evaluation.zero_shot.harness import score_task
 
         kind = "harness"
-        result = score_task(task, scorer)
+        summary, facts = score_task(task, scorer)
+        files = {}
     else:
         if shots := task.facts.get("shots"):
             say(f"warning: the requests of {task.name} have {shots} examples each: this is not a zero-shot score")
         kind = task.kind
-        result = _score_requests(task, scorer)
-    summary = {"task": task.name, **result.summary}
-    headline = result.summary["headline"]["metric"]
-    about = {"name": task.name, "kind": kind, "metrics": list(summary["scores"]), "headline": headline}
-    record = _sections(parent, _reading(parent, task, literal_end), about, result.record["data"])
-    return replace(result, summary=summary, record=record)
+        summary, item_lines = _score_requests(task, scorer)
+        facts = task.facts
+        files = {"items.jsonl": item_lines}
+    task_record: TaskRecord = {
+        "name": task.name,
+        "kind": kind,
+        "metrics": list(summary["scores"]),
+        "headline": summary["headline"]["metric"],
+        "stand_in": False,
+    }
+    data = _data_record(parent, _reading(parent, task, literal_end), facts)
+    return Result({"task": task.name, **summary}, {"task": task_record, "data": data}, files)
 
 
-def _score_requests(task: RequestTask, scorer: Scorer) -> Result:
+def _score_requests(task: RequestTask, scorer: Scorer) -> tuple[Summary, str]:
+    """Returns the run's summary, and a line of JSON for each item."""
     requests = [scorer.encode(request.context, request.continuation) for request in task.requests]
     all_scores = iter(scorer.score(requests))
     scores = [list(islice(all_scores, len(item.requests))) for item in task.items]  # by item
@@ -152,15 +166,15 @@ def _score_requests(task: RequestTask, scorer: Scorer) -> Result:
     summary["items"] = len(task.items)
     summary["cut_contexts"] = len(too_long) - n_split
     summary["split_continuations"] = n_split
-    summary["headline"] = {"metric": task.headline, "value": summary["scores"][task.headline]}
+    summary["headline"] = {"metric": task.headline, "value": cast(float, summary["scores"][task.headline])}
     lines = []
     for item, item_scores in zip(task.items, scores, strict=True):
         row = {"id": item.id, "gold": item.gold, "log_likelihoods": [nats for nats, _ in item_scores]}
         lines.append(json.dumps(row) + "\n")
-    return Result(summary, {"data": task.facts}, {"items.jsonl": "".join(lines)})
+    return summary, "".join(lines)
 
 
-def summarize(task: RequestTask, scores: Sequence[Sequence[Score]]) -> dict[str, Any]:
+def summarize(task: RequestTask, scores: Sequence[Sequence[Score]]) -> Summary:
     """Returns `scores` by metric as fractions, and their `standard_errors` (None for a single item), as JSON data.
 
     acc: the likeliest continuation is correct; for a last word, greedy decoding produces it. acc_norm divides
@@ -170,11 +184,12 @@ def summarize(task: RequestTask, scores: Sequence[Sequence[Score]]) -> dict[str,
     lengths: dict[str, Callable[[str], int]] = {"acc": lambda _: 1}
     if task.kind == "choice":
         lengths |= {"acc_norm": len, "acc_bytes": lambda text: len(text.encode())}
-    summary: dict[str, Any] = {"scores": {}, "standard_errors": {}}
+    accuracies: dict[str, float] = {}
+    summary: Summary = {"scores": accuracies, "standard_errors": {}}
     for metric, length in lengths.items():
         groups = _correct_by_group(task, scores, length)
         errors = {name: standard_error(values) for name, values in groups.items()}
-        summary["scores"][metric] = fmean(fmean(values) for values in groups.values())
+        accuracies[metric] = fmean(fmean(values) for values in groups.values())
         summary["standard_errors"][metric] = _error_of_mean(list(errors.values()))
         if task.kind == "pairs":
             summary["paradigms"] = {

@@ -22,13 +22,13 @@ from lm_eval.utils import get_rolling_token_windows, make_disjoint_window
 from actbench.data.corpus.end_marks import has_mark
 from actbench.data.tokens.tokenizer import END_OF_TEXT
 from actbench.errors import BadInput, Problem, RunFailed, did_you_mean, first_line
-from actbench.evaluation.evaluate import Result
 from actbench.evaluation.generation import complete
 from actbench.evaluation.load import load_on_device
 from actbench.evaluation.zero_shot.scoring import Request, Scorer
 from actbench.evaluation.zero_shot.task_names import LOCAL, HarnessTask
 from actbench.files import user_path
 from actbench.store import Run, identity_hash
+from actbench.store.schema import Summary
 
 HEADLINES = ("acc", "acc_norm", "exact_match", "f1", "mcc", "acc_bytes")  # the first that a task reports is taken
 RESAMPLES = 100  # bootstrap iterations for metrics that are not a mean over items
@@ -115,8 +115,8 @@ def check_name(name: str) -> None:
         raise BadInput(Problem(f"unknown task '{name}', also in lm-evaluation-harness", "--tasks", hint=hint))
 
 
-def score_task(task: HarnessTask, scorer: Scorer) -> Result:
-    """Scores a task zero-shot.
+def score_task(task: HarnessTask, scorer: Scorer) -> tuple[Summary, dict[str, Any]]:
+    """Scores a task zero-shot. Returns the run's summary, and facts on the items.
 
     Raises BadInput as `_load` does, and for tasks that the harness rejects as multimodal or unsafe; RunFailed for a
     task that reports none of the metrics in HEADLINES.
@@ -142,10 +142,10 @@ def score_task(task: HarnessTask, scorer: Scorer) -> Result:
         "subset": items < all_items,
         "items_sha256": _items_hash(samples, scorer.end_marks),
     }
-    return Result(summary, {"data": data})
+    return summary, data
 
 
-def _summary(name: str, results: dict[str, Any], items: int) -> dict[str, Any]:
+def _summary(name: str, results: dict[str, Any], items: int) -> Summary:
     """Turns the harness' results for a task into a run's summary. Raises RunFailed if they have no accuracy."""
     # Keys are "acc,none" and "acc_stderr,none"; a filter's name may replace "none".
     values = {key.removesuffix(",none"): value for key, value in results.items()}
@@ -165,7 +165,7 @@ def _summary(name: str, results: dict[str, Any], items: int) -> dict[str, Any]:
         errors[key] = error if isinstance(error, float) else None
     headline = min(scores, key=lambda key: HEADLINES.index(_metric(key)))
 
-    summary: dict[str, Any] = {"scores": scores}
+    summary: Summary = {"scores": scores}
     if "perplexity" in numbers:
         summary["perplexity"] = numbers["perplexity"]
     summary["standard_errors"] = errors

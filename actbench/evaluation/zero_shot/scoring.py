@@ -45,7 +45,8 @@ class Scorer:
         self.device = next(model.parameters()).device
         self.tokenizer = load(run.file(TOKENIZER))
         self.tokenizer.encode_special_tokens = True  # as in training: all but the end marks is text
-        self.start, special = start_tokens(run), special_tokens(self.tokenizer)
+        self.start = start_tokens(run)
+        special = special_tokens(self.tokenizer)
         self._run_id = run.id
         self._end = special.end
         self.end_marks = () if special.end is None else end_marks_of(run, literal_end)

@@ -69,7 +69,7 @@ class FinetunePlan(PlannedRun):
     def parent_weights_hash(self) -> str:
         """The sha256 of the weights that the run starts from."""
         assert self.parent.manifest is not None
-        return str(self.parent.manifest["files"][WEIGHTS])
+        return self.parent.manifest["files"][WEIGHTS]
 
     @property
     def data_hash(self) -> str:

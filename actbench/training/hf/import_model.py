@@ -32,16 +32,16 @@ from actbench.files import read_json
 from actbench.nn.bert import Bert
 from actbench.nn.build import build
 from actbench.nn.gpt import Gpt
-from actbench.nn.size import size
 from actbench.store import Run, RunWriter, identity_hash
 from actbench.store.atomic import replacing
+from actbench.store.schema import ModelSize, Origin
 from actbench.store.writer import PlannedRun
 from actbench.training.activation_record import coefficients, save_activations
 from actbench.training.compat import names_by_identity, run_folder
 from actbench.training.hf.conversion import Weights
 from actbench.training.hf.pretrained import Checkpoint, open_checkpoint
 from actbench.training.identity import Identity, import_identity
-from actbench.training.plan import write_description
+from actbench.training.plan import model_size, write_description
 from actbench.training.runtime.hardware import Hardware, choose
 
 PREFIX = "hf:"  # marks a folder or hub ID in arguments that also accept a run
@@ -80,10 +80,10 @@ class ImportPlan(PlannedRun):
     recipe: Recipe
     original: Recipe
     checkpoint: Checkpoint
-    origin: dict[str, Any]
+    origin: Origin
     identity: Identity
     runs: Path
-    model: dict[str, Any]
+    model: ModelSize
     hardware: Hardware  # for follow-up runs
 
     @cached_property
@@ -173,7 +173,7 @@ def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
     normalizer = json.loads(tokenizer.to_str())["normalizer"]
     unusual = {} if normalizer == _usual_normalizer(checkpoint.vocabulary) else {"normalizer": normalizer}
     identity = import_identity(recipe, origin["sha256"], unusual_tokens(tokenizer), unusual)
-    model = size(recipe.model, checkpoint.architecture.vocab_size, recipe.batch.length)
+    model = model_size(recipe, checkpoint.architecture.vocab_size)
     hardware = choose(recipe.hardware, recipe.model.d_model)
     return ImportPlan(recipe, original, checkpoint, origin, identity, runs, model, hardware)
 

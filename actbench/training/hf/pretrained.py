@@ -27,6 +27,7 @@ from actbench.data.tokens.tokenizer import (
 from actbench.errors import BadInput, Problem, Say, first_line
 from actbench.files import no_folder, read_object, read_text, reject_lfs_pointer, user_path
 from actbench.store.atomic import sha256
+from actbench.store.schema import Origin
 from actbench.training.hf.conversion import (
     ENCODERS,
     Architecture,
@@ -129,7 +130,7 @@ class Checkpoint:
             raise BadInput(Problem("a vocabulary without its merges", str(path), hint="put merges.txt beside it"))
         return path
 
-    def facts(self) -> dict[str, Any]:
+    def facts(self) -> Origin:
         """JSON data: the source, the licence in README.md, and the sha256 of every file that is used."""
         readme = self.folder / "README.md"
         licence = LICENCE.match(readme.read_text("utf-8-sig", errors="replace")) if readme.is_file() else None
@@ -140,7 +141,7 @@ class Checkpoint:
         return {
             "from": f"hf:{self.reference}",
             "commit": self.commit,
-            "licence": licence and licence[1],
+            "licence": licence[1] if licence else None,
             "sha256": {path.name: sha256(path) for path in used if path.is_file()},
         }
 

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from importlib.util import find_spec
-from typing import Any
+from typing import Any, cast
 
 import torch
 from torch import nn
@@ -20,6 +20,7 @@ from actbench.nn.bert import Bert, Finetuned
 from actbench.nn.block import Block
 from actbench.nn.gpt import Gpt
 from actbench.nn.loss import CrossEntropyChunk
+from actbench.store.schema import HardwareRecord
 
 # Reduction order must not depend on kernel autotuning: another process could pick a different kernel, and a resumed
 # run would not be bit-identical.
@@ -53,9 +54,9 @@ class Hardware:
     def processes(self) -> int:
         return self.devices * self.nodes
 
-    def facts(self) -> dict[str, Any]:
+    def facts(self) -> HardwareRecord:
         """JSON data for the run's record, without the values in LEFT_OUT."""
-        return {key: value for key, value in asdict(self).items() if LEFT_OUT.get(key) != value}
+        return cast(HardwareRecord, {key: value for key, value in asdict(self).items() if LEFT_OUT.get(key) != value})
 
     def autocast(self) -> torch.autocast:
         """Matrix products in this precision."""
