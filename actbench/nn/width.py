@@ -5,6 +5,7 @@ D is the model's width, F a block's: D -> F -> D in two matrices, and a third D 
 
 import functools
 import math
+from contextlib import suppress
 from dataclasses import replace
 
 import torch
@@ -27,7 +28,10 @@ def widths(config: BertSection | GptSection) -> dict[str, int]:
 
     Raises BadInput, naming the slot, when its activation cannot have that width.
     """
-    return dict(_widths(config, activation_classes(config)))
+    classes: tuple[type, ...] = ()
+    with suppress(BadInput):  # `_widths` raises it again, with the slot's name
+        classes = activation_classes(config)
+    return dict(_widths(config, classes))
 
 
 def activation_classes(config: BertSection | GptSection) -> tuple[type, ...]:
