@@ -24,7 +24,7 @@ $(TOOLS): $(INSTALLED)
 	$(INSTALL) -e '.[dev]'
 	@touch $@
 
-reproduce: $(INSTALLED)  ## Train, fine-tune and compare four activations in very small models; report in runs/reproduce/
+reproduce: $(INSTALLED)  ## Compare GELU, RAF, PolyReLU, PolyNorm and SwiGLU in very small models; report in runs/reproduce/
 	$(BIN)/actbench study run recipes/studies/reproduce.yaml --jobs 2
 
 BENCH := $(BIN)/actbench bench

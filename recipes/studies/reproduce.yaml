@@ -1,34 +1,44 @@
-# The main job of `make reproduce`: the smallest models that really learn, every activation paired with GELU, on built-in text.
+# The main job of `make reproduce`: the functions of the RAFT and PolyCom papers, each paired with GELU, on built-in text.
 name: reproduce
 title: Activation functions in small Transformers, paired
 about: >-
-  Runs with the same seed start from the same weights and see the same batches: they differ in the activation alone. A small
-  decoder is trained with six seeds, the fewest that can show a difference. One pair of small BERTs shows what a learnable
-  activation (RAF) learns, and is fine-tuned to tell whether the words of a passage are in their order.
+  Runs with the same seed start from the same weights and see the same batches: they differ in the activation alone. A very
+  small decoder is trained with GELU, RAF, PolyReLU and PolyNorm, and with SwiGLU for reference. A very small BERT is trained
+  with GELU and RAF, and is fine-tuned to tell whether the words of a passage are in their order. Each has six seeds, the fewest
+  that can show a difference, and none of them was used to choose the recipes. The papers' models are about a thousand times as
+  large or more, so a verdict here neither confirms nor refutes their results.
 baseline: gelu
 comparisons:                   # PolyCom's own
   - {activation: poly_norm, against: swiglu}
+  - {activation: poly_relu, against: swiglu}
 
-claim:                         # stated before the runs
-  text: A small decoder reaches a lower validation loss with PolyNorm than with GELU.
-  activation: poly_norm
-  model: gpt-pico
+claims:                        # stated before the runs
+  - text: "RAFT: a small BERT reaches a lower validation loss with RAF than with GELU."
+    activation: raf
+    model: bert-femto
+  - text: "PolyCom: a small decoder reaches a lower validation loss with PolyReLU than with GELU."
+    activation: poly_relu
+    model: gpt-femto
+  - text: "PolyCom: a small decoder reaches a lower validation loss with PolyNorm than with GELU."
+    activation: poly_norm
+    model: gpt-femto
 
 experiments:
-  - recipe: ../pico/bert.yaml  # one pair shows no difference; raft.yaml has six
+  - recipe: ../femto/bert.yaml
     axes:
+      seed: &seeds [10, 11, 12, 13, 14, 15]
       model.activation.name: [gelu, raf]
     follow_ups:
       - finetune: probes
         tasks: [probe_shuffle] # a stand-in task; models so small are at chance on the others
-        seeds: [0, 1]
+        seeds: [0]
         settings:
           epochs: 3
-          lr: 8e-3             # a model so small learns little at the paper's 5e-5
+          lr: 2e-3             # a model so small learns little at the paper's 5e-5
           warmup_fraction: 0.1
           activation_lr: 5e-3
 
-  - recipe: ../pico/gpt.yaml
+  - recipe: ../femto/gpt.yaml
     axes:
-      seed: [0, 1, 2, 3, 4, 5]
-      model.activation.name: [gelu, poly_norm, swiglu]
+      seed: *seeds
+      model.activation.name: [gelu, raf, poly_relu, poly_norm, swiglu]
