@@ -22,7 +22,7 @@ from actbench.cli.options import (
     launcher_options,
     shared_options,
 )
-from actbench.cli.output import print_json, print_rows, readable
+from actbench.cli.output import print_json, print_rows, readable, terminal_width
 from actbench.errors import BadInput, Problem, RunFailed, plain, say
 from actbench.files import user_path
 from actbench.report.numbers import duration, plural
@@ -96,7 +96,7 @@ def run(
     *,
     only: OnlyOption = None,
 ) -> None:
-    """Train all runs of a study, run their follow-ups, and write the report. Finished runs are skipped.
+    """Train a study's runs and their follow-ups, write the report, and print the verdicts. Finished runs are skipped.
 
     Example: actbench study run reproduce --jobs 2
     """
@@ -113,6 +113,8 @@ def run(
     else:
         done = plural(outcome.finished, "finished run")
         say(f"{done}, {len(outcome.failed)} failed; report: {outcome.report or 'none'}")
+        if outcome.verdicts is not None and outcome.verdicts.rows:
+            print(f"\n{outcome.verdicts.to_text(terminal_width())}", end="")
     if outcome.failed:
         diverged = all(map(is_divergence, outcome.failed.values()))  # and would again
         again = "" if retry or diverged else "\n--retry tries failed runs again"

@@ -27,6 +27,7 @@ from actbench.report.numbers import plural
 from actbench.report.sections import Contents, Picture, Section
 from actbench.report.tables.scores import unigram_notes
 from actbench.report.tables.table import Table, markdown
+from actbench.report.tables.verdicts import verdicts_table
 from actbench.store import Run
 from actbench.store.atomic import write_json, write_text
 
@@ -89,12 +90,12 @@ def write_report(
     chosen: Sequence[str] = (),
     fitted: StoredFits | None = None,
     tried: Sequence[Sequence[Run]] = (),
-) -> None:
+) -> Table:
     """Writes report.html, report.md with figures/*.svg, tables/*.csv and *.tex, and tables.json into `folder`.
 
     `chosen` are the keys of grid searches: fine-tuning settings (see analysis/grids.py), and recipe keys, whose tuning
     runs are `tried`. `fitted` are fits of smooth functions. The same runs and fits give the same bytes. Raises BadInput
-    when none of the runs is finished.
+    when none of the runs is finished. Returns the table of verdicts, for a terminal.
     """
     runs = sorted(runs, key=_order)
     finished = [run for run in runs if run.status == "finished"]
@@ -140,6 +141,7 @@ def write_report(
         "tables": [table.to_json() for table in tables],
     }
     write_json(folder / "tables.json", data)
+    return verdicts_table(family, report.claims, text.not_begun)
 
 
 def _paragraphs(text: str) -> list[str]:

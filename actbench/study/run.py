@@ -13,6 +13,7 @@ from actbench.config.section import Section
 from actbench.errors import ActbenchError, BadInput, Problem, Say
 from actbench.report.numbers import plural
 from actbench.report.page import StudyText, write_report
+from actbench.report.tables.table import Table
 from actbench.store import Run, claim
 from actbench.store.atomic import write_json
 from actbench.study.graph import Graph, Node, select
@@ -25,11 +26,12 @@ STOPPED = "study stopped; the same command resumes from here"
 
 @dataclass
 class Outcome:
-    """The outcome of a study's runs. `report` is None while no run is finished."""
+    """The outcome of a study's runs. `report` and `verdicts` are None while no run is finished."""
 
     report: Path | None
     finished: int = 0
     failed: dict[str, str] = field(default_factory=dict)  # run: reason
+    verdicts: Table | None = field(default=None, compare=False)
 
     def facts(self) -> dict[str, object]:
         """JSON data."""
@@ -65,8 +67,7 @@ def run_study(
         say(f"not started: {plural(waiting, 'run')}, since tuning runs of the grid have failed")
     with interruptible(STOPPED):
         failed = scheduler.unrecorded | _approximate(part, say)
-    report, finished = report_study(graph, say)
-    return Outcome(report, finished, {**failed, **part.failed()})
+    return replace(_report(graph, say), failed={**failed, **part.failed()})
 
 
 def report_study(graph: Graph, say: Say) -> tuple[Path | None, int]:
@@ -75,6 +76,11 @@ def report_study(graph: Graph, say: Say) -> tuple[Path | None, int]:
     The report names runs that were begun and are not finished. Raises BadInput where the record of the claim is
     damaged.
     """
+    outcome = _report(graph, say)
+    return outcome.report, outcome.finished
+
+
+def _report(graph: Graph, say: Say) -> Outcome:
     study, known = graph.study, graph.known()
     begun = [run for run in known if (run.folder / "run.json").is_file()]
     finished = sum(run.manifest is not None for run in begun)
@@ -82,7 +88,7 @@ def report_study(graph: Graph, say: Say) -> tuple[Path | None, int]:
     grids = dict.fromkeys(node.tuning_runs for node in graph.nodes if node.tuning_runs and node.best is not None)
     tried = [[Run(folder) for folder in grid] for grid in grids]
     if all(run.manifest is None for run in compared):
-        return None, finished
+        return Outcome(None, finished)
     report = graph.folder / "report.html"
     say(f"writing {report}")
     missing = sum(node.best is None for node in graph.nodes) + len(known) - len(begun)
@@ -93,8 +99,8 @@ def report_study(graph: Graph, say: Say) -> tuple[Path | None, int]:
         from actbench.analysis.approximation import stored_fits
 
         fits = stored_fits(study.approximation, graph.runs)
-    write_report(graph.folder, text, compared, study.baseline, study.chosen, fits, tried)
-    return report, finished
+    verdicts = write_report(graph.folder, text, compared, study.baseline, study.chosen, fits, tried)
+    return Outcome(report, finished, verdicts=verdicts)
 
 
 def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[Statement, ...]:

@@ -1,0 +1,65 @@
+"""The table that `study run` prints at its end: each difference with its verdict, and the verdict on each claim."""
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.statistics import Difference
+from actbench.report.claims import PROVISIONAL, ClaimText
+from actbench.report.numbers import p_value, scale_of, with_interval
+from actbench.report.tables.scores import ACTIVATION, MODEL, row_of, task_name
+from actbench.report.tables.table import Table, number, text
+
+TITLE = "Paired differences: below zero is better for a loss (nats), above zero for a score (points)"
+CORRECTED = "Intervals and p-values are corrected for a model's comparisons. A claim stated in advance is tested alone."
+UNTESTED = "not tested"  # a pretrained checkpoint has no pre-training seeds
+
+
+def verdicts_table(family: Family, claims: Iterable[ClaimText], not_begun: int) -> Table:
+    """A row for each paired difference, and a note for each claim. `not_begun` runs of the study are missing."""
+    rows = []
+    for comparison in family.all:
+        estimate = family.checkpoint_estimates.get(comparison)
+        difference = (estimate or comparison).difference
+        if difference is None or comparison.partner is None:
+            continue
+        scale = scale_of(comparison.cohort.task)
+        interval = difference.interval or difference.interval_95
+        row = {
+            "result": _result(comparison),
+            "against": comparison.partner.label,
+            "pairs": difference.pairs,
+            "difference": with_interval(difference.mean, interval, scale.digits, "+"),
+            "p": difference.holm_p,
+            "verdict": UNTESTED if estimate else _verdict(difference, is_score=comparison.cohort.task is not None),
+        }
+        rows.append(row_of(comparison) | row)
+    columns = [
+        MODEL,
+        text("result"),
+        ACTIVATION,
+        text("against"),
+        number("pairs"),
+        number("Δ [95 %]", "difference"),
+        number("p", show=p_value),
+        text("verdict"),
+    ]
+    notes = [f"{CORRECTED} {PROVISIONAL}" if not_begun or family.unfinished else CORRECTED]
+    notes += [f"Claim: {claim.text} {claim.verdict.capitalize()}. {claim.meaning}" for claim in claims]
+    return Table.of("verdicts", TITLE, columns, rows, notes)
+
+
+def _result(comparison: Comparison) -> str:
+    """What was measured: a task's score, or the loss on the held-out text or another."""
+    cohort = comparison.cohort
+    if cohort.task is None:
+        return "validation loss" if cohort.text is None else f"loss on {cohort.text}"
+    task = task_name(comparison)
+    return task if cohort.measure == "finetune" else f"{cohort.measure} {task}"
+
+
+def _verdict(difference: Difference, *, is_score: bool) -> str:
+    """A score is better if it is higher, so it gets the verdict of a loss with the opposite sign."""
+    if is_score and difference.mean is not None:
+        return replace(difference, mean=-difference.mean).loss_verdict
+    return difference.loss_verdict
