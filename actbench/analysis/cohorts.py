@@ -16,13 +16,13 @@ from actbench.analysis.grids import Choice, choose
 from actbench.analysis.labels import MAX_VALUE_LENGTH, label, labels
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, UNCLIPPED
-from actbench.config.placement import activation_in_label, recorded_code, short_name
-from actbench.config.schema import DATA_PATH_KEYS
+from actbench.config.identity import DATA_PATH_KEYS
+from actbench.config.placement import activation_in_label, short_name
 from actbench.errors import nearest
 from actbench.store import Run, identity_hash
 from actbench.store.index import flat
-from actbench.store.outdated import corrected_faults
 from actbench.store.schema import AnalysisRecord, Measure, Settings, Summary
+from actbench.training.compat import corrected_faults, recorded_code
 
 Item = TypeVar("Item")
 Key = TypeVar("Key", bound=Hashable)

@@ -19,8 +19,8 @@ from actbench.errors import BadInput, Problem
 from actbench.nn.attention import Attention, pick
 from actbench.nn.bert import Bert
 from actbench.nn.dropout import Dropout
-from actbench.nn.experts import MixtureOfExperts
 from actbench.nn.loss import CrossEntropy, CrossEntropyChunk
+from actbench.nn.moe.experts import MixtureOfExperts
 from actbench.training.runtime.memory import keep_freed_memory
 
 LEGEND = (

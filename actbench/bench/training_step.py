@@ -22,8 +22,8 @@ from actbench.errors import BadInput, Problem, say
 from actbench.nn.attention import use_fused_dropout
 from actbench.nn.build import build
 from actbench.nn.dropout import set_keys
-from actbench.nn.router import with_router_losses
-from actbench.training.optimizer import make_optimizer, unfreeze
+from actbench.nn.moe.router import with_router_losses
+from actbench.training.optimization.optimizer import make_optimizer, unfreeze
 from actbench.training.plan import plan
 from actbench.training.runtime.hardware import Hardware, choose, compile_blocks, now
 from actbench.training.runtime.memory import peak_memory_bytes

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from actbench.activations import canonical, code_hash, source_file
+from actbench.activations import canonical, source_file
 from actbench.activations.custom.execution import COPY
-from actbench.activations.custom.source_hash import definition_hash
-from actbench.activations.custom.sources import TAG, sources
+from actbench.activations.custom.sources import sources
 from actbench.activations.registry import is_import_path
 from actbench.config.model import (
     ActivationOverride,
@@ -127,32 +126,6 @@ def user_files(recipe: Recipe) -> dict[str, Path | bytes]:
     return files
 
 
-def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
-    """The `code_hash` of every slot whose activation does not ship with actbench."""
-    hashes = {slot: code_hash(spec.name, whole_file, spec.options) for slot, spec in placement(recipe.model).items()}
-    return {slot: digest for slot, digest in hashes.items() if digest is not None}
-
-
-def rehashed(code: str, file: Path, name: str) -> str:
-    """Returns a code hash with the same tags, but for an activation that is this single file."""
-    _, *tags = code.split(TAG)
-    return TAG.join([definition_hash(file.read_bytes(), short_name(name)), *tags])
-
-
-def recorded_code(recipe: Recipe, code: Mapping[str, str], folder: Path) -> dict[str, str]:
-    """A run's recorded code hashes, recomputed from the copy of the code in its folder if that is a single file.
-
-    Earlier versions hashed more of the file, or less. The code is not executed.
-    """
-    hashes = dict(code)
-    for slot, spec in placement(recipe.model).items():
-        file = source_file(spec.name)
-        is_single_file = file is not None and _in_run(file) == file.name
-        if file and is_single_file and (folder / file.name).is_file():
-            hashes[slot] = rehashed(code.get(slot, ""), folder / file.name, spec.name)
-    return hashes
-
-
 def as_recorded(recipe: Recipe) -> Recipe:
     """Normalises a recipe for recording, so that runs with the same identity record it the same way.
 
@@ -187,7 +160,7 @@ def find_copy(name: str, copy: Callable[[str], Path]) -> str:
     if is_import_path(name):
         raise BadInput(Problem(f"the run's activation '{name}' is neither installed as a plug-in nor kept in the run"))
     file = source_file(name)
-    return name if file is None else f"{copy(_in_run(file))}:{short_name(name)}"
+    return name if file is None else f"{copy(path_in_run(file))}:{short_name(name)}"
 
 
 def _with_specs(recipe: Recipe, change: Callable[[Any], Any]) -> Recipe:
@@ -196,7 +169,7 @@ def _with_specs(recipe: Recipe, change: Callable[[Any], Any]) -> Recipe:
     return recipe.model_copy(update={"model": recipe.model.model_copy(update=changes)})
 
 
-def _in_run(file: Path) -> str:
+def path_in_run(file: Path) -> str:
     """A recorded file's path in the run's folder, which it cannot lead out of."""
     is_in_folder = len(file.parts) > 1 and COPY.fullmatch(file.parts[0]) and ".." not in file.parts
     return file.as_posix() if is_in_folder else file.name

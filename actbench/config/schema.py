@@ -20,7 +20,6 @@ from pydantic import (
 )
 
 from actbench.config.corpus import CheckpointCorpus, Corpus, PlainCorpus
-from actbench.config.identity import DATA_PATH_KEYS as DATA_PATH_KEYS
 from actbench.config.identity import recipe_identity
 from actbench.config.model import ActivationSpec, BertSection, GptSection, Model, Selector
 from actbench.config.section import Fraction, Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several

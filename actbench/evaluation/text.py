@@ -10,8 +10,9 @@ import numpy as np
 
 from actbench.config.corpus import Corpus, FilesCorpus, HubCorpus, MixtureCorpus, reads_end_literally
 from actbench.data import cache
-from actbench.data.corpus.documents import Source, files_source, unix_lines, unless_blank
+from actbench.data.corpus.documents import files_source, unix_lines
 from actbench.data.corpus.overlap import trained_file
+from actbench.data.corpus.source import Source, unless_blank
 from actbench.data.tokens.batches import Sequences, cut
 from actbench.data.tokens.document_encoder import Encoder
 from actbench.data.tokens.packing import TOLERATED_UNKNOWN, prepare, unknown_share

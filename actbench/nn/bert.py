@@ -29,7 +29,8 @@ class Bert(nn.Module):
         self.norm = make_norm(config) if config.embedding_norm else nn.Identity()
         self.dropout = Dropout(config.dropout)
         rotary = Rotary(D // config.n_heads, length, theta=10_000.0) if config.rotary else None
-        specs, width = placement(config), widths(config)
+        specs = placement(config)
+        width = widths(config)
         self.layers = nn.ModuleList(Block(config, specs[slot], width[slot], rotary) for slot in specs if slot != POOLER)
         self.final_norm = make_norm(config) if config.norm_placement == "pre" else None
         self.pooler = Pooler(D, specs[POOLER])
@@ -45,11 +46,15 @@ class Bert(nn.Module):
         The last block leaves out positions that are not in `at`: no later block attends to them.
         """
         T = tokens.shape[1]
-        padding, position = None, torch.arange(T, device=tokens.device)
+        padding = None
+        position = torch.arange(T, device=tokens.device)
         if real is not None:
             padding = Padding(real, self.length)
-            rows, position = (padding.sequences, padding.positions), padding.positions
-            tokens, segments = tokens[rows], None if segments is None else segments[rows]
+            rows = (padding.sequences, padding.positions)
+            position = padding.positions
+            tokens = tokens[rows]
+            if segments is not None:
+                segments = segments[rows]
         segment = self.segments.weight[0] if segments is None else self.segments(segments)
         x = self.embedded(self.tokens(tokens), None if self.positions is None else self.positions(position), segment)
         for layer in self.layers:
@@ -84,7 +89,8 @@ class BertClassifier(nn.Module):
 
     def __init__(self, encoder: Bert, classifier: Classifier):
         super().__init__()
-        self.encoder, self.classifier = encoder, classifier
+        self.encoder = encoder
+        self.classifier = classifier
 
     def forward(self, tokens: Tensor, segments: Tensor | None = None, attention: Tensor | None = None) -> Tensor:
         """Token ids, segment ids and the mask of real tokens (see Bert.encode), each (B, T) -> outputs (B, K)."""
@@ -97,7 +103,8 @@ class BertSpans(nn.Module):
 
     def __init__(self, encoder: Bert, spans: Spans):
         super().__init__()
-        self.encoder, self.spans = encoder, spans
+        self.encoder = encoder
+        self.spans = spans
 
     def forward(self, tokens: Tensor, segments: Tensor | None = None, attention: Tensor | None = None) -> Tensor:
         """Token ids, segment ids and the mask of real tokens (see Bert.encode), each (B, T) -> logits (B, T, 2).

@@ -14,7 +14,7 @@ from actbench.config.scale import create_scaled
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.nn.attention import Attention, Padding, Rotary, pick
 from actbench.nn.dropout import Dropout
-from actbench.nn.experts import MixtureOfExperts
+from actbench.nn.moe.experts import MixtureOfExperts
 
 
 class FeedForward(nn.Module):
@@ -46,8 +46,10 @@ class Block(nn.Module):
         super().__init__()
         self.attention = Attention(config, rotary, bias=not _is_llama(config))
         self.feed_forward = make_feed_forward(config, spec, width)
-        self.attention_norm, self.feed_forward_norm = make_norm(config), make_norm(config)
-        self.attention_dropout, self.feed_forward_dropout = Dropout(config.dropout), Dropout(config.dropout)
+        self.attention_norm = make_norm(config)
+        self.feed_forward_norm = make_norm(config)
+        self.attention_dropout = Dropout(config.dropout)
+        self.feed_forward_dropout = Dropout(config.dropout)
         placement = config.norm_placement if config.family == "bert" else "pre"
         self.pre = placement == "pre"
         self.residual_scale = (2 * config.n_layers) ** 0.25 if placement == "deepnet" else 1.0

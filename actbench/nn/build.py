@@ -9,10 +9,10 @@ from actbench.config.placement import expert_slot
 from actbench.config.schema import BertSection, GptSection
 from actbench.nn.bert import Bert
 from actbench.nn.block import FeedForward
-from actbench.nn.experts import ExpertActivations, MixtureOfExperts
 from actbench.nn.gpt import Gpt
 from actbench.nn.heads import Pooler
 from actbench.nn.init import initialize
+from actbench.nn.moe.experts import ExpertActivations, MixtureOfExperts
 
 
 def build(config: BertSection | GptSection, vocab_size: int, length: int, seed: int) -> Bert | Gpt:

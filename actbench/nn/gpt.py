@@ -28,7 +28,8 @@ class Gpt(nn.Module):
         self.positions = None if config.rotary else nn.Embedding(length, D)
         self.dropout = Dropout(config.dropout)
         rotary = Rotary(D // config.n_heads, length, config.rope_theta) if config.rotary else None
-        specs, width = placement(config), widths(config)
+        specs = placement(config)
+        width = widths(config)
         self.layers = nn.ModuleList(Block(config, specs[slot], width[slot], rotary) for slot in specs)
         self.final_norm = make_norm(config)
         self.head = LanguageModelHead(D, vocab_size, bias=False)

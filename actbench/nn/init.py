@@ -12,7 +12,7 @@ from torch import Tensor, nn
 from actbench.activations import Activation
 from actbench.config.placement import placement
 from actbench.config.schema import BertSection, GptSection
-from actbench.nn.experts import ExpertLinear
+from actbench.nn.moe.experts import ExpertLinear
 
 FFN_IN = (".feed_forward.up", ".feed_forward.gate")
 FUSED = (*FFN_IN, "pooler.dense", "head.transform")  # layers that RAFT's code fuses with their activation

@@ -13,7 +13,7 @@ from torch import nn
 from actbench.config.placement import placement
 from actbench.config.schema import BertSection, GptSection
 from actbench.nn.build import activation_parameters, skeleton
-from actbench.nn.experts import ExpertActivations, ExpertLinear
+from actbench.nn.moe.experts import ExpertActivations, ExpertLinear
 from actbench.nn.width import GELU, activation_classes, flops, matrices
 
 GROWING = ("tokens.", "positions.", "head.decoder.")  # parameters that grow with the vocabulary or the length

@@ -17,7 +17,7 @@ from actbench.config.placement import POOLER, placement
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.errors import BadInput, Problem
 from actbench.nn.block import make_feed_forward
-from actbench.nn.experts import ExpertLinear
+from actbench.nn.moe.experts import ExpertLinear
 
 GELU = ActivationSpec(name="gelu")
 WIDE = 3200  # from this width up, rounding to a multiple of 64 is off by at most 1 %

@@ -9,7 +9,7 @@ from actbench.analysis.labels import activation_label, without_scale
 from actbench.config import Recipe
 from actbench.report.numbers import fixed, join, plural, value_range
 from actbench.store import Run
-from actbench.store.outdated import corrected_faults
+from actbench.training.compat import corrected_faults
 
 # The papers' smallest models and shortest training runs exceed these.
 PAPER_PARAMETERS, PAPER_TOKENS = 100e6, 1e9

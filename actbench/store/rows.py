@@ -40,7 +40,7 @@ class TrainRow(AtStep, Clock, RouterLosses):
 
 
 class RouterStatistics(RouterLosses, total=False):
-    """Only a mixture of experts has them; see `nn.router.model_statistics`."""
+    """Only a mixture of experts has them; see `nn.moe.router.model_statistics`."""
 
     router_entropy: float
     busiest_expert: float

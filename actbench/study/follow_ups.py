@@ -28,6 +28,7 @@ from actbench.evaluation.transfer import QUESTIONS, TABLE, TestName, plan_transf
 from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
 from actbench.store import Run
 from actbench.store.schema import Kind
+from actbench.training.compat import turns_clipping_off
 from actbench.training.finetuning.plan import (
     NOT_CLIPPED,
     FinetunePlan,
@@ -35,7 +36,6 @@ from actbench.training.finetuning.plan import (
     has_coefficients_for,
     plan_finetuning,
     trains_coefficients,
-    turns_clipping_off,
 )
 
 KNOWN_TASKS = {"probes": list(probes.TASKS), "glue": list(glue.TASKS)} | {name: [name] for name in squad.TASKS}

@@ -19,8 +19,9 @@ from actbench.study.follow_ups import FollowUp, announce, check_data, expected_r
 from actbench.study.labels import follow_up_titles
 from actbench.study.schema import Study
 from actbench.study.tasks import Task, plan_run
+from actbench.training.compat import folder_of
 from actbench.training.hf.import_model import ImportPlan
-from actbench.training.plan import Plan, folder_of
+from actbench.training.plan import Plan
 
 MAX_EXTENSIONS = 6  # rates that are added to a grid: one that doubles them then reaches 64 times as far
 

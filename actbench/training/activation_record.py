@@ -25,18 +25,20 @@ Gradients = dict[str, dict[str, Tensor | None]]  # by slot and parameter
 
 def coefficients(model: nn.Module) -> dict[str, Coefficients]:
     """Every slot's learnable parameters as nested lists: {slot: {parameter: values}}."""
-    return {
-        slot: {name: parameter.detach().tolist() for name, parameter in activation.named_parameters()}
-        for slot, activation in activation_slots(model).items()
-    }
+    by_slot = {}
+    for slot, activation in activation_slots(model).items():
+        by_slot[slot] = {name: parameter.detach().tolist() for name, parameter in activation.named_parameters()}
+    return by_slot
 
 
 def gradients(model: nn.Module) -> Gradients:
     """Copies of the gradients of every slot's learnable parameters; None where there is none."""
-    return {
-        slot: {name: None if p.grad is None else p.grad.detach().clone() for name, p in activation.named_parameters()}
-        for slot, activation in activation_slots(model).items()
-    }
+    by_slot: Gradients = {}
+    for slot, activation in activation_slots(model).items():
+        by_slot[slot] = {}
+        for name, parameter in activation.named_parameters():
+            by_slot[slot][name] = None if parameter.grad is None else parameter.grad.detach().clone()
+    return by_slot
 
 
 def coefficients_row(model: nn.Module, grads: Gradients) -> CoefficientValues | None:
@@ -44,14 +46,13 @@ def coefficients_row(model: nn.Module, grads: Gradients) -> CoefficientValues | 
 
     Parameters of more than MAX_VALUES numbers are given by their mean, standard deviation, minimum and maximum.
     """
-    slots = {slot: dict(activation.named_parameters()) for slot, activation in activation_slots(model).items()}
-    slots = {slot: parameters for slot, parameters in slots.items() if parameters}
-    if not slots:
-        return None
-    return {
-        "values": {slot: {name: _summary(p.detach()) for name, p in ps.items()} for slot, ps in slots.items()},
-        "gradients": {slot: {name: _summary(grads[slot][name]) for name in ps} for slot, ps in slots.items()},
-    }
+    row: CoefficientValues = {"values": {}, "gradients": {}}
+    for slot, activation in activation_slots(model).items():
+        parameters = dict(activation.named_parameters())
+        if parameters:
+            row["values"][slot] = {name: _summary(parameter.detach()) for name, parameter in parameters.items()}
+            row["gradients"][slot] = {name: _summary(grads[slot][name]) for name in parameters}
+    return row if row["values"] else None
 
 
 def _summary(numbers: Tensor | None) -> Any:
@@ -84,7 +85,8 @@ def write_activations(
     inputs: dict[str, Tensor],
 ) -> None:
     """Writes each slot's activation, width, and `initial` and final coefficients, and the sample of its `inputs`."""
-    final, specs = coefficients(model), placement(config)
+    final = coefficients(model)
+    specs = placement(config)
     slots: list[Slot] = [
         {
             "name": slot,
@@ -114,7 +116,8 @@ def sample_inputs(model: nn.Module, batch: Batch, autocast: AbstractContextManag
         rows = inputs[0].detach().float().flatten(0, -2)
         if len(rows):  # an expert may get no token of the batch
             n_rows = min(len(rows), max(1, SAMPLE // rows.shape[-1]))
-            samples[slot] = rows[torch.linspace(0, len(rows) - 1, n_rows, device=rows.device).long()].cpu().contiguous()
+            evenly_spaced = torch.linspace(0, len(rows) - 1, n_rows, device=rows.device).long()
+            samples[slot] = rows[evenly_spaced].cpu().contiguous()
 
     model.eval()
     with ExitStack() as hooks, torch.compiler.set_stance("force_eager"), autocast:

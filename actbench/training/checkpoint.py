@@ -35,13 +35,21 @@ def save(
 
     The files named in `unsealed` may change afterwards. Raises Diverged rather than save weights that are not finite.
     """
-    broken = next((name for name, weight in model.named_parameters() if not local(weight).isfinite().all()), None)
-    if names := [name for name in world.all_gather(broken) if name]:
-        raise Diverged(f"the weights are no longer finite at step {progress['step']}, first {names[0]}")
+    for name in world.all_gather(_first_not_finite(model)):
+        if name:
+            raise Diverged(f"the weights are no longer finite at step {progress['step']}, first {name}")
     state: State = {"model": model.state_dict(), "optimizer": optimizer.state_dict()}
     if any(isinstance(weight, DTensor) for weight in model.parameters()):
         state = gather(state, keep=world.is_rank_zero)
     world.on_rank_zero(lambda: write(state | progress, writer, unsealed))
+
+
+def _first_not_finite(model: nn.Module) -> str | None:
+    """Returns the name of the first parameter with a value that is not finite in this process's shard."""
+    for name, weight in model.named_parameters():
+        if not local(weight).isfinite().all():
+            return name
+    return None
 
 
 def write(state: State, writer: RunWriter, unsealed: Collection[str] = ()) -> None:
@@ -79,30 +87,37 @@ def restore(state: State, model: nn.Module, optimizer: torch.optim.Optimizer) ->
     """Loads the saved weights and optimiser; each process takes its shards."""
     weights = model.state_dict()
     model.load_state_dict({name: shard_like(saved, weights[name]) for name, saved in state["model"].items()})
-    parameters = [parameter for group in optimizer.param_groups for parameter in group["params"]]
-    moments = {
-        number: {key: shard_like(value, parameters[number]) for key, value in values.items()}
-        for number, values in state["optimizer"]["state"].items()
-    }
+    parameters = []  # in the order in which the optimiser's state numbers them
+    for group in optimizer.param_groups:
+        parameters += group["params"]
+    moments = {}
+    for number, saved_moments in state["optimizer"]["state"].items():
+        moments[number] = {key: shard_like(value, parameters[number]) for key, value in saved_moments.items()}
     optimizer.load_state_dict({**state["optimizer"], "state": moments})
 
 
 def _from_trainer(state: State) -> State:
     """Converts a checkpoint that the first release wrote with Lightning's Trainer."""
-    losses, router_losses = state["unlogged_losses"], state.get("unlogged_router_losses", [])
+    losses = state["unlogged_losses"]
+    router_losses = state.get("unlogged_router_losses", [])
     processes = losses[0].numel() if losses else 1
     rows = [loss.reshape(processes, 1) for loss in losses]
     if router_losses:
         pairs = zip(rows, router_losses, strict=True)
         rows = [torch.cat([row, router_loss.reshape(processes, -1)], 1) for row, router_loss in pairs]
-    return {
+    losses_by_process = []
+    for rank in range(processes):
+        losses_by_process.append([row[rank] for row in rows])
+    converted = {
         "model": {name.removeprefix("model."): weight for name, weight in state["state_dict"].items()},
         "optimizer": state["optimizer_states"][0],
         "step": state["global_step"],
         "seconds": state["callbacks"]["Recorder"]["seconds"],
-        "losses": [[row[rank] for row in rows] for rank in range(processes)],
-        **({"seal": state["seal"]} if "seal" in state else {}),
+        "losses": losses_by_process,
     }
+    if "seal" in state:
+        converted["seal"] = state["seal"]
+    return converted
 
 
 def hardware_as_started(writer: RunWriter, hardware: Hardware) -> Hardware:
@@ -132,10 +147,12 @@ def check(writer: RunWriter, hardware: Hardware) -> None:
         damage = str(error)
     if damage is not None:
         raise BadInput(Problem(f"damaged checkpoint: {damage}", str(path), hint=START_OVER))
-    state, run = read(writer), Run(writer.folder)
+    state = read(writer)
+    run = Run(writer.folder)
     if state is not None and "seal" in state:
         writer.check_seal(state["seal"])
-    before, now = SINGLE | run.info["hardware"], SINGLE | hardware.facts()
+    before = SINGLE | run.info["hardware"]
+    now = SINGLE | hardware.facts()
     for key in ("device", "precision", "compiled", *SINGLE):
         if before[key] != now[key]:
             message = f"{run.id} was started with {key} {before[key]}, this is {now[key]}"

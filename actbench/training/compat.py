@@ -8,10 +8,13 @@ identity.py says what a new run is called. A stored run may have another name, f
 
 A stored run may also have the name, and yet be another run: it has kept other code, or it was trained with the mixture
 weights of another recipe. It is passed over, and the planned run gets a spare name.
+
+Analyses and reports ask here which stored runs a corrected fault affects, so this file must not import torch.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -20,13 +23,21 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from actbench.activations import source_file
+from actbench.activations.custom.source_hash import definition_hash
+from actbench.activations.custom.sources import TAG
 from actbench.config import FinetuneSettings, Recipe
-from actbench.config.placement import code_hashes, placement, recorded_code, rehashed, user_files
+from actbench.config.placement import path_in_run, placement, short_name, user_files
 from actbench.errors import BadInput
 from actbench.store import Run
-from actbench.store.outdated import has_wrong_mixture_weights
 from actbench.store.run import subfolders
-from actbench.training.identity import CodeHashes, Identity, finetuning_name, pretraining_identity, run_name
+from actbench.training.identity import (
+    CodeHashes,
+    Identity,
+    code_hashes,
+    finetuning_name,
+    pretraining_identity,
+    run_name,
+)
 
 if TYPE_CHECKING:
     from actbench.data.tokens.packing import TokenData
@@ -125,8 +136,30 @@ def single_file_hashes(recipe: Recipe) -> dict[str, str]:
     hashes = code_hashes(recipe)
     for slot, spec in placement(recipe.model).items():
         if file := source_file(spec.name):
-            hashes[slot] = rehashed(hashes[slot], file, spec.name)
+            hashes[slot] = _rehashed(hashes[slot], file, spec.name)
     return hashes
+
+
+def recorded_code(recipe: Recipe, code: Mapping[str, str], folder: Path) -> dict[str, str]:
+    """Returns a run's code hashes, recomputed from the copy of the code in its folder if that is a single file.
+
+    Earlier versions hashed more of the file, or less. The code is not executed.
+    """
+    hashes = dict(code)
+    for slot, spec in placement(recipe.model).items():
+        file = source_file(spec.name)
+        if file is None:
+            continue
+        is_single_file = path_in_run(file) == file.name
+        if is_single_file and (folder / file.name).is_file():
+            hashes[slot] = _rehashed(code.get(slot, ""), folder / file.name, spec.name)
+    return hashes
+
+
+def _rehashed(code: str, file: Path, name: str) -> str:
+    """Returns a code hash with the same tags, but for an activation that is this single file."""
+    _, *tags = code.split(TAG)
+    return TAG.join([definition_hash(file.read_bytes(), short_name(name)), *tags])
 
 
 def with_wrong_mixture_weights(runs: Path, names: Sequence[str], tokens: TokenData) -> set[str]:
@@ -192,3 +225,28 @@ def predates_clipping(runs: Path) -> bool:
             if "accumulate" not in Run(record.parent).info["finetune"]:  # a setting that came with the new default
                 return True
     return False
+
+
+def corrected_faults(run: Run) -> list[str]:
+    """Describes the since-fixed bugs that affected this run's pre-training."""
+    recipe = run.info["recipe"]
+    faults = []
+    if "start" not in recipe:  # these two are fixed in every version that records this key
+        experts = recipe["model"].get("moe")
+        if experts and experts.get("top_k", 1) > 1 and experts.get("router_z"):
+            faults.append("a z-loss not divided by top_k")
+        if recipe["model"].get("ffn_in_std") == "as_released":
+            faults.append("only some weights drawn as released")
+    if has_wrong_mixture_weights(run.pretraining):
+        faults.append("the mixture weights of another recipe")
+    return faults
+
+
+def has_wrong_mixture_weights(run: Run) -> bool:
+    """Whether a mixture was trained with the weights of the recipe that had filled the cache, and not with its own."""
+    if not run.info["data"].get("parts"):
+        return False
+    used_shares = [part["weight"] for part in run.info["data"]["parts"]]
+    weights = [part.weight for part in getattr(run.recipe.corpus, "parts", ())]
+    stated_shares = [weight / sum(weights) for weight in weights]
+    return not all(map(math.isclose, stated_shares, used_shares))

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
+from actbench.activations import code_hash
 from actbench.config import Recipe
 from actbench.config.placement import POOLER, placement, short_name
 from actbench.config.schema import BertSection, GptSection
@@ -48,6 +49,12 @@ def activation_tag(model: BertSection | GptSection) -> str:
     if len(names) > MAX_NAMED_ACTIVATIONS:
         return "mixed"
     return "+".join(names).lower().replace("/", "-")  # a run is one folder
+
+
+def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
+    """Returns the `code_hash` of every slot whose activation does not ship with actbench."""
+    hashes = {slot: code_hash(spec.name, whole_file, spec.options) for slot, spec in placement(recipe.model).items()}
+    return {slot: digest for slot, digest in hashes.items() if digest is not None}
 
 
 def pretraining_identity(recipe: Recipe, data_hash: str, set_facts: Mapping[str, Any]) -> Identity:

@@ -8,9 +8,8 @@ from actbench.config.schema import BudgetSection, CheckpointSection
 from actbench.errors import BadInput, Say
 from actbench.store import Run, RunWriter, claim
 from actbench.store.atomic import write_text
-from actbench.store.outdated import has_wrong_mixture_weights
 from actbench.training import checkpoint
-from actbench.training.compat import run_names, sibling_runs
+from actbench.training.compat import has_wrong_mixture_weights, run_names, sibling_runs
 from actbench.training.loop import budget_used
 from actbench.training.plan import Plan
 from actbench.training.results import describe_run

@@ -20,16 +20,15 @@ from actbench.data.tokens.batches import Batch
 from actbench.errors import ActbenchError, BadInput, Diverged, Interrupted, Problem, RunFailed, say
 from actbench.nn.attention import use_fused_dropout
 from actbench.nn.dropout import set_keys
-from actbench.nn.router import take_decisions, with_router_losses
+from actbench.nn.moe.router import take_decisions, with_router_losses
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import write_json
 from actbench.store.rows import Row
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, gradients
-from actbench.training.coefficients import clipped_together, measure_whitening
 from actbench.training.divergence import watch_finite
-from actbench.training.loggers import Logger, enabled_loggers, log_row, open_loggers
-from actbench.training.optimizer import make_optimizer, set_eps, set_learning_rates, unfreeze
+from actbench.training.optimization.coefficients import clipped_together, measure_whitening
+from actbench.training.optimization.optimizer import make_optimizer, set_eps, set_learning_rates, unfreeze
 from actbench.training.runtime.distributed import (
     World,
     abandon_sharded_passes,
@@ -37,6 +36,7 @@ from actbench.training.runtime.distributed import (
     clip_gradients,
 )
 from actbench.training.runtime.hardware import Hardware, compiler_error
+from actbench.training.runtime.loggers import Logger, enabled_loggers, log_row, open_loggers
 from actbench.training.runtime.signals import Stop, stoppable
 
 
@@ -54,7 +54,10 @@ class TrainingModule(pl.LightningModule):
         world: World = World(),  # noqa: B008  # it is frozen
     ):
         super().__init__()
-        self.model, self.recipe, self.compute_loss, self.world = model, recipe, loss, world
+        self.model = model
+        self.recipe = recipe
+        self.compute_loss = loss
+        self.world = world
         self.losses: list[Tensor] = []
         self.expert_loads: list[Tensor] | None = None  # by router, of the whole step
 
@@ -103,8 +106,11 @@ class Loop(ABC):
     loggers: Sequence[Logger] = ()
 
     def __init__(self, module: TrainingModule, fabric: Fabric, writer: RunWriter, hardware: Hardware):
-        self.recipe, self.world, self.fabric = module.recipe, module.world, fabric
-        self.writer, self.module = writer, module
+        self.recipe = module.recipe
+        self.world = module.world
+        self.fabric = fabric
+        self.writer = writer
+        self.module = module
         self.hardware = self.recorded_hardware = hardware  # they differ for a moment if compiling fails
         self.model: Any = module.model
         use_fused_dropout(self.model, hardware.fused_dropout)
@@ -181,7 +187,9 @@ class Loop(ABC):
 
     def run(self, stop: Stop) -> None:
         """Trains until the budget is used up. Raises Interrupted after a signal, with the state saved."""
-        recipe, optimizer, total_steps = self.recipe, self.optimizer, self.recipe.total_steps
+        recipe = self.recipe
+        optimizer = self.optimizer
+        total_steps = self.recipe.total_steps
         self._validate_if_pending(stop)
         first_step = self.step + 1
         while self.progress < 1:
@@ -374,7 +382,9 @@ class Loop(ABC):
 
     def restore(self, state: checkpoint.State) -> None:
         """Restores a saved state."""
-        self.step, self.seconds, self.pending_validation = state["step"], state["seconds"], state.get("unvalidated")
+        self.step = state["step"]
+        self.seconds = state["seconds"]
+        self.pending_validation = state.get("unvalidated")
         self.start_up = state.get("start_up", 0.0)
         self.module.losses = [loss.to(self.fabric.device) for loss in state["losses"][self.world.rank]]
         checkpoint.restore(state, self.model, self.optimizer)

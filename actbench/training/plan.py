@@ -10,7 +10,6 @@ from actbench.config import Recipe
 from actbench.config.placement import (
     POOLER,
     as_recorded,
-    code_hashes,
     user_files,
 )
 from actbench.data.corpus.overlap import overlaps
@@ -20,13 +19,12 @@ from actbench.errors import BadInput, Problem, Say
 from actbench.nn.size import size, with_gelu
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import write_bytes, write_text
-from actbench.store.schema import Description, HardwareRecord, Hashed, ModelSize
+from actbench.store.schema import DataRecord, HardwareRecord, Hashed, ModelSize, Origin, RecipeRecord
 from actbench.training import compat
 from actbench.training.activation_checks import check_activations, check_copies
-from actbench.training.compat import folder_of
-from actbench.training.identity import name_prefix
-from actbench.training.loggers import check_installed, enabled_loggers
+from actbench.training.identity import code_hashes, name_prefix
 from actbench.training.runtime.hardware import Hardware, choose
+from actbench.training.runtime.loggers import check_installed, enabled_loggers
 
 COMPILING_S = 90.0  # runs shorter than this in eager mode are not worth compiling, which takes about a minute
 STEP_S = 0.01  # the rough overhead of a step
@@ -52,6 +50,15 @@ class PlanFacts(ModelSize):
     hardware: HardwareRecord
     mixture: NotRequired[dict[str, PartUse] | None]
     validation_sets: NotRequired[dict[str, Hashed]]
+
+
+class RunFacts(TypedDict):
+    """The sections of run.json that do not follow from the recipe or the machine."""
+
+    origin: NotRequired[Origin]
+    data: DataRecord
+    model: ModelSize
+    hardware: HardwareRecord
 
 
 @dataclass(frozen=True)
@@ -160,7 +167,7 @@ def _find_folder(
 ) -> Path:
     """Returns the run's folder, and says why if it is not the expected one. Raises `refusal` unless the run exists."""
     kept_code = compat.single_file_hashes(recipe) if refusal else None
-    folder = folder_of(recipe, runs, tokens, set_facts, kept_code)
+    folder = compat.folder_of(recipe, runs, tokens, set_facts, kept_code)
     if refusal:
         if not (folder / "run.json").exists():
             raise refusal
@@ -192,18 +199,17 @@ def _refusal_of_copies(recipe: Recipe, runs: Path) -> BadInput | None:
     return None
 
 
-def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: Mapping[str, object]) -> None:
+def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: RunFacts) -> None:
     """Writes the tokenizer's JSON, the code of the user's activations, and run.json with the recipe and `facts`."""
     check_copies(recipe)  # an imported checkpoint has no plan that has done so
     for name, source in user_files(recipe).items():
         (writer.folder / name).parent.mkdir(parents=True, exist_ok=True)
         write_bytes(writer.folder / name, contents(source))
     write_text(writer.folder / "tokenizer.json", tokenizer)
-    recorded = as_recorded(recipe).model_dump(mode="json")
+    recorded = cast(RecipeRecord, as_recorded(recipe).model_dump(mode="json"))
     code = code_hashes(recipe)
     machine = environment()
-    description = {"kind": "pretrain", "recipe": recorded, "code": code, **facts, "environment": machine}
-    writer.describe(cast(Description, description))
+    writer.describe({"kind": "pretrain", "recipe": recorded, "code": code, **facts, "environment": machine})
 
 
 def _is_worth_compiling(recipe: Recipe, device: str, folder: Path) -> bool:

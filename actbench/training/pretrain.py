@@ -17,18 +17,18 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 from torch import Tensor
 
 from actbench.config import Recipe
-from actbench.config.placement import code_hashes
 from actbench.data.tokens.batches import Batch
 from actbench.errors import BadInput, Diverged, Problem, Say, redraws, say, silent
 from actbench.evaluation.inspection.weight_rank import model_ranks
 from actbench.evaluation.perplexity import likelihood
 from actbench.nn.build import build
-from actbench.nn.router import ROUTER_LOSSES, layer_statistics, model_statistics, watch_routers
+from actbench.nn.moe.router import ROUTER_LOSSES, layer_statistics, model_statistics, watch_routers
 from actbench.store import Run, RunWriter, claim
 from actbench.store.rows import Clock, RouterLosses, RouterStatistics, Row
 from actbench.store.schema import SetLoss
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row
+from actbench.training.identity import code_hashes
 from actbench.training.loop import Loop, TrainingModule
 from actbench.training.plan import Plan, plan
 from actbench.training.results import activation_inputs, describe_run, save_results, summary
@@ -49,7 +49,8 @@ def pretrain(planned: Plan, *, resume: bool, say: Say) -> Run:
     Raises BadInput if it was begun and `resume` is not set, Diverged if the loss stops being finite, Interrupted after
     a signal, with the state saved.
     """
-    folder, hardware = planned.folder, planned.hardware
+    folder = planned.folder
+    hardware = planned.hardware
     is_worker = hardware.processes > 1 and bool(launch_variables(hardware))
     if Run(folder).manifest is not None and not is_worker:
         return _finished(folder, say)
@@ -105,7 +106,8 @@ class Pretraining(Loop):
     display: Display  # while it runs
 
     def __init__(self, planned: Plan, writer: RunWriter, fabric: Fabric, world: World):
-        recipe, self.planned = planned.recipe, planned
+        recipe = planned.recipe
+        self.planned = planned
         planned.stream.take_part(world.rank, world.size)
         model = build(recipe.model, planned.vocab_size, recipe.batch.length, recipe.seed)
         load_initial_weights(model, recipe)
@@ -183,7 +185,8 @@ class Pretraining(Loop):
         layers = {name: layer_statistics(sums) for name, sums in totals.items()}
         experts = cast(RouterStatistics, model_statistics(list(layers.values())) if layers else {})
         set_losses = {name: self._validation_loss(name) for name in self.recipe.validation.sets}
-        step, clock = self.step, self._clock()
+        step = self.step
+        clock = self._clock()
         perplexity = _perplexity(loss)
         self._record({"step": step, "kind": "validation", **clock, "loss": loss, "perplexity": perplexity, **experts})
         for name, set_loss in set_losses.items():
@@ -199,11 +202,13 @@ class Pretraining(Loop):
         """The speed since the first logged step, or since the start before that."""
         first_step, first_seconds = self._first_log or (0, 0.0)
         if self.step == first_step:
-            first_step, first_seconds = 0, 0.0
+            first_step = 0
+            first_seconds = 0.0
         return (self.step - first_step) * self.recipe.tokens_per_step / max(1e-9, self.seconds - first_seconds)
 
     def _validation_loss(self, name: str | None = None, before_repeat: Callable[[], object] = lambda: None) -> float:
-        batches, autocast = self.planned.validation_batches(name=name), self.fabric.autocast()
+        batches = self.planned.validation_batches(name=name)
+        autocast = self.fabric.autocast()
         part = likelihood(self.model, batches, autocast, self.world.rank, self.world.size, before_repeat)
         nats, tokens = zip(*self.world.all_gather((part.nats, part.tokens)), strict=True)
         return sum(nats) / sum(tokens)
@@ -254,7 +259,8 @@ class Display:
         self.bar = Progress(*columns, console=Console(stderr=True), transient=True, disable=not redraws())
         self._task = self.bar.add_task("", total=1.0)
         self.bar.update(self._task, completed=progress)
-        self._next, self._validation = progress, ""
+        self._next = progress
+        self._validation = ""
 
     def show(self, row: Row, progress: float) -> None:
         step = f"step {row['step']:>6}"

@@ -19,11 +19,12 @@ from actbench.store.atomic import replacing, write_text
 from actbench.store.schema import Coefficients, SetLoss, Summary, data_record
 from actbench.training import checkpoint
 from actbench.training.activation_record import sample_inputs, write_activations
-from actbench.training.plan import Plan, write_description
+from actbench.training.plan import Plan, RunFacts, write_description
 from actbench.training.runtime.peak import Peak, measured_peak
 
 COUNTED_AT_ONCE = 1 << 22  # tokens: counting takes 8 bytes for each
-SAMPLE_BLOCKS, SAMPLE_BLOCK = 1000, 100_000  # of token files, at most so many blocks of so many tokens are counted
+SAMPLE_BLOCKS = 1000  # of large token files, only so many blocks are counted
+SAMPLE_BLOCK = 100_000  # tokens in each
 EXPERT_KEYS: Final = ("router_entropy", "busiest_expert", "idle_experts", "dropped_tokens", "load_balance", "router_z")
 
 
@@ -33,7 +34,7 @@ def describe_run(planned: Plan, writer: RunWriter) -> None:
     data = data_record(planned.tokens.hash, planned.tokens.facts)
     if planned.set_facts:
         data["validation_sets"] = planned.set_facts
-    facts = {"data": data, "model": planned.model, "hardware": planned.hardware.facts()}
+    facts: RunFacts = {"data": data, "model": planned.model, "hardware": planned.hardware.facts()}
     write_description(writer, planned.recipe, planned.tokens.tokenizer_file.read_text(encoding="utf-8"), facts)
 
 
@@ -103,7 +104,8 @@ def unigram_loss(planned: Plan) -> float:
 
     A model above it has not learnt anything from context. The parts of a mixture count by their weights.
     """
-    tokens, frequencies = planned.tokens, np.zeros(planned.vocab_size)
+    tokens = planned.tokens
+    frequencies = np.zeros(planned.vocab_size)
     for span, weight in zip(tokens.spans("train"), tokens.weights, strict=True):
         counts = np.ones(planned.vocab_size)  # add-one smoothing keeps every probability above 0
         for block in _counted_blocks(tokens.train[span]):
@@ -117,6 +119,7 @@ def _counted_blocks(text: Packed) -> Iterator[Packed]:
     """Yields all tokens in blocks; of large token files, an evenly spaced sample."""
     size = stride = COUNTED_AT_ONCE
     if isinstance(text, FileTokens) and len(text) > SAMPLE_BLOCKS * SAMPLE_BLOCK:
-        size, stride = SAMPLE_BLOCK, math.ceil(len(text) / SAMPLE_BLOCKS)
+        size = SAMPLE_BLOCK
+        stride = math.ceil(len(text) / SAMPLE_BLOCKS)
     for start in range(0, len(text), stride):
         yield text[start : start + size]

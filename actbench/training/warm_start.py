@@ -47,8 +47,12 @@ def find_start(reference: str, runs: Path, say: Say) -> Run:
 
 def find_parent(reference: str, runs: Path) -> Run:
     """The run that `reference` names. Raises BadInput, which also says how to name a pretrained checkpoint."""
-    checkpoint = f"a pretrained checkpoint is {PREFIX}{reference}"
-    with rewriting_problems(lambda problem: replace(problem, hint="; ".join(filter(None, (problem.hint, checkpoint))))):
+
+    def with_hint(problem: Problem) -> Problem:
+        hint = f"a pretrained checkpoint is {PREFIX}{reference}"
+        return replace(problem, hint=f"{problem.hint}; {hint}" if problem.hint else hint)
+
+    with rewriting_problems(with_hint):
         return find_run(reference, runs)
 
 
@@ -60,7 +64,8 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say)
     """
     if parent.kind != "pretrain" or parent.manifest is None:
         raise BadInput(Problem(f"{parent.id} is not a finished pre-training", "--from", hint="finish it with --resume"))
-    before, file = recipe_of(parent), read_chain(path)
+    before = recipe_of(parent)
+    file = read_chain(path)
     inherited: dict[str, dict[str, Any]] = {
         "model": before.model.model_dump(mode="json"),
         "tokenizer": {"kind": before.tokenizer.kind, "file": str(parent.file(TOKENIZER))},
@@ -70,49 +75,63 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say)
             say(f"{path}: using the {name} of {parent.id}: {', '.join(differences)}")
     start = {"run": str(parent.folder), "weights": parent.manifest["files"][WEIGHTS]}
     source = apply_overrides(Source({**file.data, **inherited, "start": start}, file.places), changes)
-    model, requested = inherited["model"], source.data["model"]
+    requested = source.data["model"]
     if not isinstance(requested, dict):
         raise BadInput(Problem(f"cannot be changed: it comes from {parent.id}", source.place("model"), "model"))
-    width = {size for slot, size in widths(before.model).items() if slot != POOLER}
-    same_size: dict[str, Iterable[Any]] = {"d_ff": width, "ffn_width": ["fixed"]}  # other ways to state the parent's
-    problems = [
-        Problem(f"{parent.id} has {model[key]}, not {value}", source.place(f"model.{key}"), f"model.{key}")
-        for key, value in requested.items()
-        if key in model and key not in CHANGEABLE and value not in (model[key], *same_size.get(key, ()))
-    ]
-    if source.data["tokenizer"] != inherited["tokenizer"]:
-        message = f"cannot be changed: it comes from {parent.id}"
-        problems.append(Problem(message, source.place("tokenizer"), "tokenizer"))
-    # A new RAF is fitted to the activation that it replaces. An existing one would lose what it has learned.
-    fits_raf = before.model.activation.name in ("gelu", "swiglu") and not _has_raf(before)
-    if requested != model:
-        changed = with_raf_init(requested) if fits_raf else requested
-        if len(width) == 1 and model.get("moe") is None:  # the matrices keep their size with any activation
-            changed = {**changed, "d_ff": width.pop(), "ffn_width": "fixed"}
-        source = Source({**source.data, "model": changed}, source.places)
+    block_widths = {width for slot, width in widths(before.model).items() if slot != POOLER}
+    problems = list(_contradictions(source, inherited, block_widths, parent))
+
+    if requested != inherited["model"]:
+        model = with_raf_init(requested) if _fits_new_rafs(before) else requested
+        if len(block_widths) == 1 and inherited["model"].get("moe") is None:
+            (d_ff,) = block_widths
+            model = {**model, "d_ff": d_ff, "ffn_width": "fixed"}  # the matrices keep their size with any activation
+        source = Source({**source.data, "model": model}, source.places)
     recipe = recipe_from(source)
     if is_scaled(before.model):
         recipe = recipe.model_copy(update={"model": with_inherited_scales(recipe.model, before.model)})
+
     problems += gate_problems(recipe, before)
     if not recipe.model.rotary and recipe.batch.length > before.batch.length:
         message = f"{parent.id} has positions for {before.batch.length} tokens, not {recipe.batch.length}"
         problems.append(Problem(message, source.place("batch.length"), "batch.length"))
     if problems:
         raise BadInput(problems)
+    _warn(recipe, before, parent, say)
+    swapped = placement(recipe.model) if has_swapped_activation(parent) else _swapped(recipe, before)
+    return _with_swap_defaults(recipe, swapped)
+
+
+def _contradictions(
+    source: Source, inherited: dict[str, dict[str, Any]], block_widths: set[int], parent: Run
+) -> Iterator[Problem]:
+    """Yields a problem for each change to the model or the tokenizer that the parent's weights do not allow."""
+    model = inherited["model"]
+    same_size: dict[str, Iterable[Any]] = {"d_ff": block_widths, "ffn_width": ["fixed"]}  # other ways to state it
+    for key, value in source.data["model"].items():
+        if key in model and key not in CHANGEABLE and value not in (model[key], *same_size.get(key, ())):
+            yield Problem(f"{parent.id} has {model[key]}, not {value}", source.place(f"model.{key}"), f"model.{key}")
+    if source.data["tokenizer"] != inherited["tokenizer"]:
+        yield Problem(f"cannot be changed: it comes from {parent.id}", source.place("tokenizer"), "tokenizer")
+
+
+def _warn(recipe: Recipe, before: Recipe, parent: Run, say: Say) -> None:
+    """Warns of what is allowed, but probably not meant. `before` is the parent's recipe."""
     if parent.imported:
         if recipe.optimizer.lr > HIGHEST_LR:
             say(f"{MAY_FORGET} at a learning rate of {recipe.optimizer.lr:g} (--set optimizer.lr=5e-5)")
-        if recipe.batch.length > (length := parent.info["origin"].get("length", recipe.batch.length)):
-            say(f"warning: {parent.id} was trained to attend to {length} tokens, and now attends to more")
+        trained_length = parent.info["origin"].get("length", recipe.batch.length)
+        if recipe.batch.length > trained_length:
+            say(f"warning: {parent.id} was trained to attend to {trained_length} tokens, and now attends to more")
     if recipe.corpus == before.corpus and recipe.seed == before.seed:
         say(f"warning: with the seed of {parent.id}, its batches are read again in the same order (--seed N)")
     if recipe.corpus == before.corpus and recipe.validation.fraction > before.validation.fraction:
         hint = f"--set validation.fraction={before.validation.fraction:g}"
         say(f"warning: {parent.id} was trained on a part of the text that is now held out ({hint})")
-    if slots := [slot for slot, spec in _swapped(recipe, before).items() if not (fits_raf and _fits(slot, spec))]:
+    is_fitted = _fits_new_rafs(before)
+    slots = [slot for slot, spec in _swapped(recipe, before).items() if not (is_fitted and _fits(slot, spec))]
+    if slots:
         say(f"warning: {parent.id} was trained with another activation in {format_slots(slots)}: it must recover first")
-    swapped = placement(recipe.model) if has_swapped_activation(parent) else _swapped(recipe, before)
-    return _with_swap_defaults(recipe, swapped)
 
 
 def has_swapped_activation(run: Run) -> bool:
@@ -127,7 +146,8 @@ def has_swapped_activation(run: Run) -> bool:
 
 def _with_swap_defaults(recipe: Recipe, swapped: Iterable[str]) -> Recipe:
     """Whitens and clips apart if coefficients learn in one of the `swapped` slots, unless the recipe says otherwise."""
-    optimizer, placed = recipe.optimizer, placement(recipe.model)
+    optimizer = recipe.optimizer
+    placed = placement(recipe.model)
     settings = coefficient_settings(optimizer, list(placed))
     trained = [placed[slot] for slot in swapped if slot != POOLER and not settings[slot].frozen]
     if not any(has_coefficients(spec.name, spec.options) for spec in trained):
@@ -138,8 +158,10 @@ def _with_swap_defaults(recipe: Recipe, swapped: Iterable[str]) -> Recipe:
     return recipe.model_copy(update={"optimizer": optimizer})
 
 
-def _has_raf(recipe: Recipe) -> bool:
-    return any(map(_is_raf, placement(recipe.model).values()))
+def _fits_new_rafs(before: Recipe) -> bool:
+    """Whether a new RAF is fitted to the activation that it replaces. An existing one would lose what it learned."""
+    has_raf = any(map(_is_raf, placement(before.model).values()))
+    return before.model.activation.name in ("gelu", "swiglu") and not has_raf
 
 
 def _is_raf(spec: ActivationSpec) -> bool:
@@ -148,13 +170,19 @@ def _is_raf(spec: ActivationSpec) -> bool:
 
 def _fits(slot: str, spec: ActivationSpec) -> bool:
     """Whether it is a RAF that starts as the GELU, the gate's SiLU or the pooler's tanh that it replaces."""
-    replaced = "tanh" if slot == POOLER else "silu" if "inner" in spec.options else "gelu"
-    return _is_raf(spec) and spec.options.get("inner_options", spec.options).get("init", "gelu") == replaced
+    if not _is_raf(spec):
+        return False
+    init = spec.options.get("inner_options", spec.options).get("init", "gelu")
+    if slot == POOLER:
+        return bool(init == "tanh")
+    is_in_gate = "inner" in spec.options
+    return bool(init == ("silu" if is_in_gate else "gelu"))
 
 
 def _swapped(recipe: Recipe, before: Recipe) -> dict[str, ActivationSpec]:
     """The slots whose activation changes, ignoring differences in file paths and explicitly written defaults."""
-    new, old = (placement(as_recorded(each).model) for each in (recipe, before))
+    new = placement(as_recorded(recipe).model)
+    old = placement(as_recorded(before).model)
     return {slot: spec for slot, spec in new.items() if spec != old.get(slot)}
 
 
@@ -170,13 +198,12 @@ def load_initial_weights(model: Bert | Gpt, recipe: Recipe) -> None:
     parent = Run(Path(recipe.start.run))
     if parent.manifest is None or parent.manifest["files"].get(WEIGHTS) != recipe.start.weights:
         raise BadInput(Problem("the run to start from is missing or has changed", str(parent.folder), "start.run"))
-    weights, swapped = load(parent).state_dict(), _swapped(recipe, recipe_of(parent))
-    new = {
-        id(tensor)
-        for slot, activation in activation_slots(model).items()
-        if recipe_slot(slot) in swapped
-        for tensor in activation.state_dict(keep_vars=True).values()
-    }
+    weights = load(parent).state_dict()
+    swapped = _swapped(recipe, recipe_of(parent))
+    new: set[int] = set()  # the ids of the tensors of replacement activations
+    for slot, activation in activation_slots(model).items():
+        if recipe_slot(slot) in swapped:
+            new.update(map(id, activation.state_dict(keep_vars=True).values()))
     for name, tensor in model.state_dict(keep_vars=True).items():
         if id(tensor) in new:
             continue
@@ -191,7 +218,9 @@ def load_initial_weights(model: Bert | Gpt, recipe: Recipe) -> None:
 
 def _differences(section: Any, parent: dict[str, Any]) -> Iterator[str]:
     """Yields the differences between a recipe's section and the parent's, as "key value, not other value"."""
-    for key, value in section.items() if isinstance(section, dict) else ():
+    if not isinstance(section, dict):
+        return
+    for key, value in section.items():
         actual = parent.get(key)
         if key in ("vocab_size", "lowercase") or value == actual:
             continue

@@ -11,8 +11,8 @@ from actbench.config.model import MoeSection
 from actbench.nn.attention import use_fused_dropout
 from actbench.nn.build import build
 from actbench.nn.dropout import Dropout, set_keys
-from actbench.nn.experts import MixtureOfExperts, _has_kernel
-from actbench.nn.router import with_router_losses
+from actbench.nn.moe.experts import MixtureOfExperts, _has_kernel
+from actbench.nn.moe.router import with_router_losses
 from actbench.training.runtime.hardware import compile_blocks
 from support import request_files
 from support.activation_values import inputs_of
@@ -75,7 +75,7 @@ def test_all_experts_at_once_are_the_loop_over_them(monkeypatch, experts):
     x = torch.randn(40, 64, generator=torch.Generator().manual_seed(0)).cuda().requires_grad_()
     results = []
     for has_kernel in (_has_kernel, lambda *_: False):
-        monkeypatch.setattr("actbench.nn.experts._has_kernel", has_kernel)
+        monkeypatch.setattr("actbench.nn.moe.experts._has_kernel", has_kernel)
         with torch.autocast("cuda", torch.bfloat16):
             y = layer(x)
         results.append([y, *torch.autograd.grad(y.float().square().mean(), [x, *layer.parameters()])])

@@ -25,6 +25,7 @@ FORBIDDEN = {
     "analysis": {"training", "nn", "data", "evaluation"},
     "report": {"training", "nn", "data", "evaluation"},
 }
+EXCEPTION = ["training", "compat"]  # which says what is outdated about a stored run, and imports no torch
 HEAVY = {"lightning": {"training"}, "matplotlib": {"report"}, "typer": {"cli"}, "datasets": {"data", "bench"}}
 
 
@@ -51,7 +52,9 @@ def imports():
 def test_a_package_imports_only_from_those_below_it():
     assert {layer for layer, _, _ in imports()} == set(LAYERS)
     for layer, place, (top, *below) in imports():
-        allowed = {*LAYERS[: LAYERS.index(layer) + 1], "__version__"} - FORBIDDEN.get(layer, set())
+        allowed = {*LAYERS[: LAYERS.index(layer) + 1], "__version__"}
+        if below[:2] != EXCEPTION:
+            allowed -= FORBIDDEN.get(layer, set())
         assert top != "actbench" or not below or below[0] in allowed, place
 
 
@@ -150,6 +153,7 @@ def test_activations_and_tables_can_be_imported_without_torch():
         ("activations.poly_norm", "activations.functions.poly_norm"),
         ("activations.loading", "activations.custom.loading"),
         ("data.glue", "data.tasks.glue"),
+        ("training.optimizer", "training.optimization.optimizer"),
     ],
 )
 def test_a_module_that_moved_into_a_folder_keeps_its_import_path(old, new):

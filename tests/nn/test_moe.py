@@ -12,10 +12,10 @@ from actbench.config.model import MoeSection
 from actbench.config.schema import OptimizerSection
 from actbench.nn import experts
 from actbench.nn.build import build
-from actbench.nn.experts import ExpertActivations, MixtureOfExperts
-from actbench.nn.router import with_router_losses
+from actbench.nn.moe.experts import ExpertActivations, MixtureOfExperts
+from actbench.nn.moe.router import with_router_losses
 from actbench.training.activation_record import sample_inputs
-from actbench.training.optimizer import make_optimizer
+from actbench.training.optimization.optimizer import make_optimizer
 from support.model_sections import CLOSE, LENGTH, VOCABULARY, act, gpt_section, ids, randomized
 from support.recipe_text import changed, the_problem
 

@@ -15,7 +15,7 @@ from types import SimpleNamespace
 import pytest
 
 from actbench.store.writer import JOURNALS
-from actbench.training.loggers import LOGGERS, SCALARS, Trackio
+from actbench.training.runtime.loggers import LOGGERS, SCALARS, Trackio
 from support.faults import full_disk, refusal
 from support.pretraining import plan_run
 from support.toy_finetuning import finetuned

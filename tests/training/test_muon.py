@@ -7,8 +7,8 @@ import torch
 
 from actbench.config import load_recipe
 from actbench.nn.build import build
-from actbench.training.muon import MUON, orthogonalized
-from actbench.training.optimizer import make_optimizer
+from actbench.training.optimization.muon import MUON, orthogonalized
+from actbench.training.optimization.optimizer import make_optimizer
 from support.faults import refusal
 from support.pretraining import killed_after, results, train
 

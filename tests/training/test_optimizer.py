@@ -10,7 +10,7 @@ from actbench.config.schema import ActivationOptimizer, OptimizerSection, Schedu
 from actbench.nn.bert import BertClassifier
 from actbench.nn.build import activation_slots, build
 from actbench.nn.heads import Classifier
-from actbench.training.optimizer import make_optimizer, set_eps, set_learning_rates, unfreeze
+from actbench.training.optimization.optimizer import make_optimizer, set_eps, set_learning_rates, unfreeze
 from support.faults import refusal
 from support.model_sections import LENGTH, VOCABULARY, act, bert_section, ids
 from support.pretraining import plan_run

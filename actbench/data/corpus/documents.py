@@ -14,7 +14,6 @@ from actbench.data.corpus import builtin
 from actbench.data.corpus.end_marks import split_blocks, split_text
 from actbench.data.corpus.listing import TOKEN_IDS, expand, file_kind, file_sha256, without_copies
 from actbench.data.corpus.source import Document, Source, numbered, row_text
-from actbench.data.corpus.source import unless_blank as unless_blank
 from actbench.data.corpus.split_names import joined_files, validation_files
 from actbench.data.file_formats import JSON, TEXT, Row, begins_as_json, begins_as_strings, read_rows
 from actbench.data.hub import hub_source

@@ -29,18 +29,19 @@ from actbench.store.atomic import replacing, write_bytes, write_json
 from actbench.store.schema import Summary, data_record
 from actbench.store.writer import files_in
 from actbench.training import checkpoint
+from actbench.training.activation_checks import check_activations
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row, save_activations
 from actbench.training.finetuning.plan import HOW_TO_RESUME, FinetunePlan
 from actbench.training.finetuning.trainable import set_trainable
 from actbench.training.loop import Loop, TrainingModule
-from actbench.training.plan import check_activations
 from actbench.training.runtime.distributed import fabric_on
 from actbench.training.runtime.hardware import Hardware, choose, compile_for_any_shape, reset_compiler, warm_up_compiler
 from actbench.training.runtime.memory import return_freed_memory
 from actbench.training.runtime.signals import Stop
 
 # The minimum steps and model width at which compiling pays off.
-COMPILED_STEPS, COMPILED_WIDTH = 500, 256
+COMPILED_STEPS = 500
+COMPILED_WIDTH = 256
 MICRO_BATCH = 2_000_000  # tokens x layers x width on a CPU, of which the backward pass keeps some 200 MB
 
 
@@ -50,7 +51,8 @@ def finetune(plans: Iterable[FinetunePlan], say: Say) -> Iterator[Run]:
     A run whose loss becomes non-finite is yielded unfinished, with the reason recorded. Neither that nor a run locked
     by another process stops the rest. Raises Interrupted after a signal, with the current run's state saved.
     """
-    parent, warn = None, lru_cache(say)  # each warning once
+    parent = None  # of the last run that was compiled
+    warn = lru_cache(say)  # each warning once
     for plan in plans:
         if plan.run.manifest is None:
             hardware = _hardware(plan)
@@ -64,14 +66,18 @@ def finetune(plans: Iterable[FinetunePlan], say: Say) -> Iterator[Run]:
 
 
 def _warn(plan: FinetunePlan, say: Say) -> None:
-    settings, length = plan.settings, plan.parent.recipe.batch.length
+    settings = plan.settings
+    length = plan.parent.recipe.batch.length
     check_activations(recipe_of(plan.parent), say)
     if "length" in settings.model_fields_set and settings.length > length:
         say(f"warning: length is {length}, not {settings.length}: {plan.parent.id} was pre-trained with no more")
     examples = next(iter(plan.data.evaluation.values()))  # the same for every seed
-    if plan.data.task.name == "squad" and (unanswerable := sum(not question.answers for question in examples)):
-        say(f"warning: {unanswerable:,} development questions have no answer and score 0 (SQuAD 2.0 is --version 2.0)")
-    warn_of_unknown(encode_examples(plan.parent, settings, examples).tokens, plan.data.task.name, plan.parent, say)
+    if plan.data.task.name == "squad":
+        count = sum(not question.answers for question in examples)
+        if count:
+            say(f"warning: {count:,} development questions have no answer and score 0 (SQuAD 2.0 is --version 2.0)")
+    tokens = encode_examples(plan.parent, settings, examples).tokens
+    warn_of_unknown(tokens, plan.data.task.name, plan.parent, say)
 
 
 def _finetune(plan: FinetunePlan, hardware: Hardware, say: Say) -> str:
@@ -81,7 +87,8 @@ def _finetune(plan: FinetunePlan, hardware: Hardware, say: Say) -> str:
         as_started = checkpoint.hardware_as_started(writer, hardware)
         with hardware.algorithms():
             loop = Finetuning(plan, writer, as_started, say)
-            loop.train(checkpoint.read_if_usable(writer, as_started, say) if writer.checkpoint.exists() else None)
+            has_checkpoint = writer.checkpoint.exists()
+            loop.train(checkpoint.read_if_usable(writer, as_started, say) if has_checkpoint else None)
 
     try:
         headline = plan.write_once(train).summary["headline"]
@@ -103,7 +110,8 @@ class Finetuning(Loop):
     best_file: IO[bytes]  # while it trains
 
     def __init__(self, plan: FinetunePlan, writer: RunWriter, hardware: Hardware, say: Say):
-        self.plan, self.say = plan, say
+        self.plan = plan
+        self.say = say
         self.began = time.perf_counter()
         self.saves_on_failure = plan.settings.keep_weights
         self.encode = partial(encode_examples, plan.parent, plan.settings)
@@ -134,7 +142,9 @@ class Finetuning(Loop):
 
     def describe(self) -> None:
         (self.writer.folder / WEIGHTS).unlink(missing_ok=True)
-        plan, parent, encoder = self.plan, self.plan.parent, self.model.encoder
+        plan = self.plan
+        parent = self.plan.parent
+        encoder = self.model.encoder
         unrecorded = {"logger", "checkpoint_activations", *plan.settings.switched_off}
         self.writer.describe(
             {
@@ -160,10 +170,13 @@ class Finetuning(Loop):
         epoch, place = divmod(step, self.recipe.validation.every_steps)
         examples = longest_first(self.examples, size, self.order(epoch)[place * size : (place + 1) * size])
         count = math.ceil(self.recipe.batch.accumulate * len(examples) / size)
-        return [
-            {**next(batches(self.examples, size, part)), "weight": torch.tensor(count * len(part) / len(examples))}
-            for part in (examples[first::count] for first in range(count))
-        ]
+        micro_batches = []
+        for first in range(count):
+            part = examples[first::count]  # they are sorted by length, so each part gets long and short ones
+            batch = next(batches(self.examples, size, part))
+            batch["weight"] = torch.tensor(count * len(part) / len(examples))
+            micro_batches.append(batch)
+        return micro_batches
 
     def log(self, grad_norm: Tensor) -> None:
         """Does nothing: `validate` records the losses of an epoch."""
@@ -189,10 +202,13 @@ class Finetuning(Loop):
             values = coefficients_row(self.model, coefficient_gradients)
             assert values is not None
             self.write({"step": self.step, "kind": "coefficients", **values})
-        metric, epochs = self.plan.data.task.headline, self.plan.settings.epochs
+        metric = self.plan.data.task.headline
+        epochs = self.plan.settings.epochs
         score = float(scores[metric])
         if score > self.best_score:
-            self.best_score, self.best_epoch, self.null_threshold = score, self.epochs, null_threshold
+            self.best_score = score
+            self.best_epoch = self.epochs
+            self.null_threshold = null_threshold
             # Skips the unused language-model head, which shares its largest tensor with the embeddings.
             weights = self.model.state_dict().items()
             self.best_weights = {name: x for name, x in weights if not name.startswith("encoder.head.")}
@@ -205,12 +221,15 @@ class Finetuning(Loop):
     def best_weights(self) -> dict[str, Tensor]:
         """The best epoch's weights. They are kept on disk: in memory they would add a quarter to the state."""
         self.best_file.seek(0)
-        return {name: torch.from_numpy(x) for name, x in np.load(self.best_file).items()} if self.best_epoch else {}
+        if not self.best_epoch:
+            return {}
+        return {name: torch.from_numpy(x) for name, x in np.load(self.best_file).items()}
 
     @best_weights.setter
     def best_weights(self, weights: dict[str, Tensor]) -> None:
         arrays: dict[str, Any] = {name: x.numpy(force=True) for name, x in weights.items()}
-        self.best_file.truncate(self.best_file.seek(0))
+        self.best_file.seek(0)
+        self.best_file.truncate()
         np.savez(self.best_file, **arrays)
 
     def train(self, state: checkpoint.State | None) -> None:
@@ -266,12 +285,14 @@ class Finetuning(Loop):
         def compute() -> list[np.ndarray]:
             return predict(self.model, examples, self.hardware.autocast(), batch_size)
 
-        if not are_finite(outputs := compute()):
+        outputs = compute()
+        if not are_finite(outputs):
             self.fail(f"the outputs are no longer finite after step {self.step}", compute)
         return score_outputs(self.plan.data.task, self.plan.settings, examples, outputs, null_threshold)
 
     def _save_results(self) -> None:
-        parent, folder = self.plan.parent, self.writer.folder
+        parent = self.plan.parent
+        folder = self.writer.folder
         if self.plan.settings.keep_weights:
             with replacing(folder / WEIGHTS) as temporary:
                 save_model(self.model, str(temporary))
@@ -280,7 +301,8 @@ class Finetuning(Loop):
             if name.startswith("activation-"):  # the code of a user's activation, and the files that it needs
                 (folder / name).parent.mkdir(parents=True, exist_ok=True)
                 write_bytes(folder / name, parent.file(name).read_bytes())
-        config, initial = parent.recipe.model, self.initial_coefficients
+        config = parent.recipe.model
+        initial = self.initial_coefficients
         batch = next(batches(self.examples, 16, np.arange(len(self.examples))))
         del batch["labels"]
         save_activations(folder, self.model, config, initial, batch, self.hardware.autocast())
@@ -331,7 +353,8 @@ def _recipe(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -
 
 def _accumulate(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardware) -> int:
     """The number of micro-batches per step. It does not depend on the activation, so paired runs match."""
-    settings, model = plan.settings, plan.parent.recipe.model
+    settings = plan.settings
+    model = plan.parent.recipe.model
     size = settings.batch_size * examples.lengths.mean() * model.n_layers * model.d_model
     needed = max(1, int(size / MICRO_BATCH)) if hardware.device == "cpu" else 1
     return min(settings.accumulate or needed, settings.batch_size)
@@ -339,8 +362,10 @@ def _accumulate(plan: FinetunePlan, examples: EncodedExamples, hardware: Hardwar
 
 def _hardware(plan: FinetunePlan) -> Hardware:
     """Chooses the hardware settings, independently of the seed, the learning rate and the other planned runs."""
-    settings, recipe = plan.settings, plan.parent.recipe
-    compile_, width = settings.compile, recipe.model.d_model
+    settings = plan.settings
+    recipe = plan.parent.recipe
+    compile_ = settings.compile
+    width = recipe.model.d_model
     steps = settings.epochs * plan.train_examples / settings.batch_size
     if compile_ == "auto" and (steps < COMPILED_STEPS or width < COMPILED_WIDTH):
         compile_ = "never"

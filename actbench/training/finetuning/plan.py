@@ -25,7 +25,7 @@ from actbench.store.writer import PlannedRun
 from actbench.training.compat import finetuning_folder, turns_clipping_off
 from actbench.training.finetuning.trainable import tunable
 from actbench.training.identity import activation_tag, example_hashes, finetuning_name
-from actbench.training.loggers import check_installed
+from actbench.training.runtime.loggers import check_installed
 from actbench.training.warm_start import has_swapped_activation
 
 SPLIT_SEED = 96  # as in RAFT's code

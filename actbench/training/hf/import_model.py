@@ -41,7 +41,7 @@ from actbench.training.compat import names_by_identity, run_folder
 from actbench.training.hf.conversion import Weights
 from actbench.training.hf.pretrained import Checkpoint, open_checkpoint
 from actbench.training.identity import Identity, import_identity
-from actbench.training.plan import model_size, write_description
+from actbench.training.plan import RunFacts, model_size, write_description
 from actbench.training.runtime.hardware import Hardware, choose
 
 PREFIX = "hf:"  # marks a folder or hub ID in arguments that also accept a run
@@ -232,7 +232,7 @@ def import_model(plan: ImportPlan, say: Say) -> Run:
     model, new = _model(recipe, vocab_size, weights)
 
     def write(writer: RunWriter) -> None:
-        facts = {
+        facts: RunFacts = {
             "origin": {**plan.origin, "new": new, "length": plan.checkpoint.architecture.length},
             "data": {"hash": identity_hash(plan.identity["data"]), "vocabulary_size": vocab_size},
             "model": plan.model,

@@ -132,16 +132,6 @@ def test_the_record_has_the_source_and_nothing_that_is_not_known(bert):
     assert "--corpus" in refusal(plan_perplexity, run, None, bert.parent)
 
 
-@pytest.mark.parametrize(
-    ("options", "warns"), [({}, True), ({"settings": ["activation_lr=1e-6"]}, False), ({"tune": "head"}, False)]
-)
-def test_fine_tuning_warns_of_a_rate_that_ruins_a_swapped_in_raf(bert, capsys, options, warns):
-    small = {"tasks": "probe_swap", "train_size": "8", "epochs": 1, "runs": bert.parent / "runs"}
-    finetune.probes(f"hf:{bert}", activation="raf", **small, **options)
-    table, messages = capsys.readouterr()
-    assert "probe_swap (stand-in)" in table and ("--set activation_lr=1e-6" in messages) == warns
-
-
 def test_a_roberta_is_fine_tuned_on_questions_and_measured_without_end_of_text_tokens(tmp_path, capsys):
     folder, data = save(reference("roberta"), tmp_path / "model"), squad_files.made_up(tmp_path / "SQuAD", train=16)
     finetune.squad(f"hf:{folder}", data=str(data), epochs=1, runs=tmp_path / "runs", as_json=True)

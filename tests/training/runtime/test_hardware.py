@@ -20,7 +20,7 @@ from actbench.nn.dropout import set_keys
 from actbench.report.caveats import caveats
 from actbench.study.tasks import Task, perform
 from actbench.training.loop import Loop
-from actbench.training.optimizer import make_optimizer, unfreeze
+from actbench.training.optimization.optimizer import make_optimizer, unfreeze
 from actbench.training.pretrain import Pretraining, pretrain
 from actbench.training.runtime import hardware, memory, peak
 from support.faults import refusal

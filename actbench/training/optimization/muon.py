@@ -16,7 +16,7 @@ from torch import Tensor, nn
 
 from actbench.nn.attention import Attention
 from actbench.nn.block import FeedForward
-from actbench.nn.experts import MixtureOfExperts
+from actbench.nn.moe.experts import MixtureOfExperts
 
 MUON = "muon"  # the name of the group of parameters that Muon trains
 MOMENTUM = 0.95

@@ -20,7 +20,7 @@ from actbench.config.model import MoeSection
 from actbench.config.scale import create_scaled
 from actbench.config.schema import ActivationSpec
 from actbench.nn.attention import ROWS
-from actbench.nn.router import Router
+from actbench.nn.moe.router import Router
 
 ALIGNMENT = 16  # torch's grouped matmul needs each row's size in bytes to be a multiple of this
 

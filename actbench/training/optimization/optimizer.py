@@ -11,7 +11,7 @@ from actbench.activations.whitening import WHITENING
 from actbench.config.placement import coefficient_settings, format_slots, recipe_slot
 from actbench.config.schema import ActivationOptimizer, OptimizerSection, ScheduleSection
 from actbench.nn.build import activation_parameters, activation_slots
-from actbench.training.muon import MUON, AdamWWithMuon, block_matrices
+from actbench.training.optimization.muon import MUON, AdamWWithMuon, block_matrices
 
 
 def make_optimizer(model: nn.Module, section: OptimizerSection) -> torch.optim.AdamW:
