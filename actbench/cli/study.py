@@ -100,7 +100,7 @@ def run(
 
     Example: actbench study run reproduce --jobs 2
     """
-    from actbench.store.run import is_divergence
+    from actbench.store import Run
     from actbench.study import load_study, plan_graph, run_study
     from actbench.study.launchers import open_launcher
 
@@ -116,7 +116,7 @@ def run(
         if outcome.verdicts is not None and outcome.verdicts.rows:
             print(f"\n{outcome.verdicts.to_text(terminal_width())}", end="")
     if outcome.failed:
-        diverged = all(map(is_divergence, outcome.failed.values()))  # and would again
+        diverged = all(Run(study.runs / name).diverged for name in outcome.failed)  # and would again
         again = "" if retry or diverged else "\n--retry tries failed runs again"
         raise RunFailed("\n".join(f"{name}: {reason}" for name, reason in outcome.failed.items()) + again)
 
@@ -132,7 +132,7 @@ def report(study: Options) -> None:
 
     path, finished = report_study(study.open(), say)
     if path is None:
-        message = "trials of its grids are unfinished or were removed" if finished else "none of its runs is finished"
+        message = "its tuning runs are unfinished or were removed" if finished else "none of its runs is finished"
         raise BadInput(Problem(message, where=str(study.file), hint="start them with: actbench study run"))
     if study.as_json:
         print_json({"report": str(path), "finished": finished})

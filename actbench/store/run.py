@@ -236,7 +236,7 @@ class Run:
         failure = self.read("failure.json", schema.Failure)
         if "diverged" in failure:
             return failure["diverged"]
-        return is_divergence(failure["reason"])  # released versions recorded only their message
+        return "no longer finite" in failure["reason"]  # released versions recorded only their message
 
     def metrics(self) -> list[Row]:
         """The rows of metrics.jsonl in order. A torn last line, left by a kill in mid-write, is left out."""
@@ -319,11 +319,6 @@ def lock_of(folder: Path) -> FileLock:
     from filelock import FileLock  # slow to import, and most listings need no lock
 
     return FileLock(folder / ".lock")
-
-
-def is_divergence(reason: str) -> bool:
-    """Whether a failure's reason is non-finite values."""
-    return "no longer finite" in reason
 
 
 def is_locked(folder: Path) -> bool:
