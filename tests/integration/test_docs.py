@@ -66,7 +66,8 @@ def commands(page):
     return [line for line in lines if line and not line.startswith(("#", "make", "source", "pip"))]
 
 
-RUN = [str(page.relative_to(ROOT)) for page in PAGES if commands(page) and page.stem not in ("studies", "install")]
+TESTED_APART = ("studies", "install", "tutorial")
+RUN = [str(page.relative_to(ROOT)) for page in PAGES if commands(page) and page.stem not in TESTED_APART]
 
 
 def cheaply(command, folder):
@@ -99,20 +100,23 @@ def write_readers_files(folder):
 
 
 def copy_small_studies(folder):
-    """The recipes, in which studies have one seed, one point of a grid and two short steps."""
-    short = {"budget.steps": [2], "batch.length": [32], "validation.sequences": [8], "seed": [0]}
     for path in shutil.copytree(ROOT / "recipes", folder / "recipes").glob("studies/*.yaml"):
-        study = {**read_chain(path).data, "claim": None}  # which one seed cannot show
-        for experiment in study["experiments"]:
-            experiment["axes"] |= short
-            experiment["grid"] = {key: values[:1] for key, values in experiment.get("grid", {}).items()}
-            experiment["follow_ups"] = [
-                {**each, "settings": {"train_size": 8, "epochs": 1}}
-                if "finetune" in each
-                else {**each, "corpus": "papers"}
-                for each in experiment.get("follow_ups", ())
-            ]
-        path.write_text(yaml.safe_dump(study))
+        shrink_study(path)
+
+
+def shrink_study(path, seed=0):
+    """Rewrites a study to have one seed, one point of a grid and two short steps."""
+    short = {"budget.steps": [2], "batch.length": [32], "validation.sequences": [8], "seed": [seed]}
+    study = {**read_chain(path).data, "claim": None, "claims": []}  # one seed cannot show a claim
+    for experiment in study["experiments"]:
+        experiment["axes"] |= short
+        experiment["grid"] = {key: values[:1] for key, values in experiment.get("grid", {}).items()}
+        experiment["extend_grid"] = False
+        experiment["follow_ups"] = [
+            {**each, "settings": {"train_size": 8, "epochs": 1}} if "finetune" in each else {**each, "corpus": "papers"}
+            for each in experiment.get("follow_ups", ())
+        ]
+    path.write_text(yaml.safe_dump(study))
 
 
 @pytest.fixture(scope="module")
@@ -141,6 +145,21 @@ def test_commands_work_as_they_stand(actbench, trained, tmp_path, page):
     write_readers_files(tmp_path)
     for command in commands(page):
         actbench(*cheaply(command, tmp_path), timeout=900, check=0)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_the_tutorial_leads_to_the_files_that_it_names(actbench, tmp_path):
+    page = "docs/tutorial.md"
+    (tmp_path / "mine.py").write_text(*blocks(page, "python"))
+    (tmp_path / "paper.yaml").write_text(*blocks(page, "yaml"))
+    write_readers_files(tmp_path)
+    actbench("study", "plan", "paper.yaml", check=0)
+    shrink_study(tmp_path / "paper.yaml", seed=20)
+    for command in commands(page):
+        actbench(*cheaply(command, tmp_path), check=0)
+    named = re.findall(r"^\| `(.*)` \|", (ROOT / page).read_text(), re.MULTILINE)
+    assert len(named) == 4 and all((tmp_path / "runs" / "paper" / name).exists() for name in named)
 
 
 def expanded(word, folder):
