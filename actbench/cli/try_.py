@@ -75,7 +75,10 @@ def try_(
     if launcher == "local":
         given = launcher_options(launcher_set, jobs).get("jobs", "")
         jobs = int(given) if given.isdecimal() else default_jobs()
-    make_launcher = partial(open_launcher, launcher, options=launcher_options(launcher_set, jobs))
+    options = launcher_options(launcher_set, jobs)
+    if launcher == "local":
+        options = {"quiet": "true", **options}  # the steps of thirty runs would bury the table
+    make_launcher = partial(open_launcher, launcher, options=options)
     trial = Trial(
         activations=tuple(activations),
         against=split_activations(against),

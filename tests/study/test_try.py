@@ -247,3 +247,11 @@ def test_the_machine_is_timed_once_and_more_seeds_keep_the_runs(tiny_recipe, mon
     monkeypatch.delattr(trial_plan, "_train_briefly")
     assert plan(request) == (fitted, study)
     assert [job for job in plan(replace(fitted, seeds=7))[1].jobs if job.recipe.seed < 6] == study.jobs
+
+
+def test_one_job_prints_no_more_than_two(actbench, tiny_recipe):
+    recipe = tiny_recipe("gpt", budget={"steps": 2})
+    words = ["try", "gelu", "--against", "relu", "--recipe", recipe, "--seeds", 2]
+    two, one = (actbench(*words, "--jobs", jobs, "--runs", f"runs-{jobs}", check=0) for jobs in (2, 1))
+    assert one.stderr.count("\n") <= two.stderr.count("\n")
+    assert "validation loss" in next(recipe.parent.glob("runs-1/try-*/logs/*.log")).read_text()

@@ -36,11 +36,12 @@ class Options(Section):
     """The options of --launcher-set."""
 
     jobs: Positive = 1  # how many tasks at once
+    quiet: bool = False  # whether a single job also writes its messages to a log, as several jobs do
 
 
 def open_launcher(runs: Path, folder: Path, options: Options) -> LocalLauncher:
     """Opens the local launcher, which has no requirements."""
-    return LocalLauncher(runs, folder, options.jobs)
+    return LocalLauncher(runs, folder, options.jobs, options.quiet)
 
 
 @dataclass(eq=False)
@@ -57,9 +58,9 @@ class Job:
 class LocalLauncher:
     """Forks a process for each task. Where several run at once, each writes its messages to a file in `folder`/logs."""
 
-    def __init__(self, runs: Path, folder: Path | None, jobs: int = 1):
+    def __init__(self, runs: Path, folder: Path | None, jobs: int = 1, quiet: bool = False):
         self.runs, self.jobs = runs, jobs
-        self.logs = folder / "logs" if folder and jobs > 1 else None
+        self.logs = folder / "logs" if folder and (quiet or jobs > 1) else None
         self.running: list[Job] = []
 
     @cached_property
