@@ -27,10 +27,10 @@ def compare(
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Speed-ups over a baseline: the loss at equal tokens, seconds and FLOPs, and the cost of reaching its loss.
+    """Compare loss curves: how much sooner an activation reaches its baseline's loss, in tokens, seconds and FLOPs.
 
-    Runs of one recipe are paired by seed, with intervals over seeds. For the differences between two runs' recipes and
-    results, see actbench runs compare; for tests of final results, actbench runs test.
+    Runs of one recipe are paired by seed. To test final losses and scores, see actbench runs test. For two single runs
+    side by side, see actbench runs compare.
 
     Example: actbench compare runs/gpt-nano-* --baseline gelu -o speedups.svg
     """

@@ -290,9 +290,10 @@ def compare(
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Compare two runs: recipes, data, machines, results, and whether they are a pair.
+    """Show two runs side by side: their recipes, data, machines and results, and whether they are a pair.
 
-    actbench compare says how much sooner an activation reaches its baseline's loss, over seeds.
+    Two runs cannot show that a difference is real. Over several seeds, actbench runs test tests the final results, and
+    actbench compare says how much sooner an activation reaches its baseline's loss.
 
     Example: actbench runs compare bert-nano-gelu-s0 bert-nano-raf-s0
     """
@@ -350,7 +351,9 @@ def test(
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Compare finished runs with a baseline, paired by seed: intervals, tests, and the number of seeds needed.
+    """Test whether final losses and scores differ from a baseline's, paired by seed, and say how many seeds it takes.
+
+    For whole loss curves and speed-ups, see actbench compare. For two single runs, see actbench runs compare.
 
     Example: actbench runs test runs/gpt-nano-* --baseline gelu --difference 0.01
     """
