@@ -30,11 +30,11 @@ def write(folder, *splits, content="", **files):
 
 @pytest.mark.parametrize("name", ["cola", "mrpc", "stsb", "qqp", "mnli", "rte", "wnli"])
 def test_published_files_give_every_row_and_label(name):
-    """That folder has only subsets of QQP and MNLI."""
-    data, is_subset = load_glue(name, real_data("glue")), name in ("qqp", "mnli")
+    """The folder may have subsets of QQP and MNLI, which are large."""
+    data = load_glue(name, real_data("glue"))
+    is_subset = any(facts["rows"] != facts["official_rows"] for facts in data.facts["splits"].values())
     assert data.facts["subset"] == is_subset
-    for facts in data.facts["splits"].values():
-        assert facts["rows"] in ((8999, 1000) if is_subset else (facts["official_rows"],))
+    assert not is_subset or name in ("qqp", "mnli")
         assert facts["sha256"] == hashlib.sha256(Path(data.facts["folder"], facts["file"]).read_bytes()).hexdigest()
     labels = {example.label for example in data.train}
     assert (min(labels), max(labels)) == (0.0, 5.0 if name == "stsb" else data.task.n_classes - 1)

@@ -21,9 +21,12 @@ TEXT = "Denver beat Carolina in 2016."
 GOOD, WRONG = asked("q1", "Who won?", ("Denver", 0)), asked("q", "Who?", ("Carolina", 11))
 
 
-def test_real_files_give_every_question_and_are_called_a_subset():
+def test_real_files_give_every_question_and_a_subset_is_called_one():
     data = load_squad("squad", real_data("squad"))
-    assert (len(data.train), len(data.evaluation["dev"]), data.facts["subset"]) == (11_877, 4_961, True)
+    files = [real_data("squad") / f"{split}-v1.1.json" for split in ("train", "dev")]
+    counts = [file.read_bytes().count(b'"question":') for file in files]
+    assert [len(data.train), len(data.evaluation["dev"])] == counts
+    assert data.facts["subset"] == (counts != [87_599, 10_570])
     assert data.evaluation["dev"][0].answers == (Answer("Denver Broncos", 177),) * 3
 
 

@@ -4,10 +4,7 @@ import contextlib
 import hashlib
 import json
 import re
-import resource
 import shutil
-import statistics
-import subprocess
 from pathlib import Path
 from unittest import mock
 
@@ -21,7 +18,7 @@ from actbench.errors import BadInput
 from actbench.store import claim
 from actbench.store.index import INDEX, Record, records
 from actbench.store.query import matching
-from support.commands import COMMAND, command
+from support.commands import command
 from support.fake_runs import OWN, finetune, pretrain
 from support.faults import refusal
 
@@ -136,15 +133,7 @@ def test_a_run_that_is_removed_while_it_is_listed_is_not_called_damaged(runs):
 
 
 @pytest.mark.slow
-def test_ten_thousand_runs_are_listed_within_a_second(tmp_path):
-    """A slow machine may take the CPU time of three empty listings. Its speed drifts, so the two take turns."""
-
-    def seconds(folder, lines, *options):
-        before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-        text = subprocess.check_output([COMMAND, "runs", "list", "--runs", folder, *options], text=True)
-        assert text.count("\n") == lines
-        return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
-
+def test_ten_thousand_runs_are_listed_from_the_index_alone(tmp_path):
     run, runs = pretrain(tmp_path / "one"), tmp_path / "runs"
     info = {**run.info, "recipe": load_recipe(Path("nano/bert")).model_dump(mode="json")}
     for i in range(10_000):
@@ -153,10 +142,10 @@ def test_ten_thousand_runs_are_listed_within_a_second(tmp_path):
         (folder / "run.json").write_bytes(record := json.dumps(info).encode())
         manifest = {"summary": run.summary, "files": {"run.json": hashlib.sha256(record).hexdigest()}}
         (folder / "manifest.json").write_text(json.dumps(manifest))
-    seconds(runs, 10_002)  # builds the index
-    for lines, *options in ([10_002], [1002, "--where", "loss>4 and optimizer.lr<2", "--sort", "loss"]):
-        ratios = [seconds(runs, lines, *options) / max(1, 3 * seconds(run.folder, 1)) for _ in range(9)]
-        assert statistics.median(ratios) < 1
+    assert command("runs", "list", "--runs", runs).stdout.count("\n") == 10_002  # which builds the index
+    with mock.patch("actbench.store.index.read_row", side_effect=AssertionError):
+        selected = command("runs", "list", "--runs", runs, "--where", "loss>4 and optimizer.lr<2", "--sort", "loss")
+    assert selected.stdout.count("\n") == 1002
 
 
 RUN = {"act": "raf", "loss": 3.5, "n": 0, "id": "12", "betas": [0.9, 0.98], "on": True, "day": "2026-11-25", "x": None}

@@ -7,10 +7,11 @@ import os
 import re
 import shutil
 import signal
-import time
 from dataclasses import replace
 from functools import partial
+from itertools import chain, repeat
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -228,17 +229,23 @@ def test_lightnings_trainer_runs_the_module_as_it_is(planned, train):
     assert [loss.item() for loss in module.losses] == pytest.approx(expected, rel=1e-2)
 
 
-def test_a_budget_in_tokens_or_minutes_ends_where_it_says(train):
+def let_steps_take(monkeypatch, first, later):
+    """Replaces the loop's clock, which it reads before and after each step."""
+    readings = (reading for seconds in chain([first], repeat(later)) for reading in (0.0, seconds))
+    monkeypatch.setattr("actbench.training.loop.time", SimpleNamespace(perf_counter=lambda: next(readings)))
+
+
+def test_a_budget_in_tokens_or_minutes_ends_where_it_says(train, monkeypatch):
     assert train(budget={"steps": None, "tokens": 8 * 32 * 2 + 5}).summary["steps"] == 2
-    rarely = {"every_steps": 10_000}
-    run = train(budget={"steps": None, "minutes": 0.005}, validation=rarely, logging=rarely)
-    assert 0.3 <= run.summary["seconds"] < 5
+    let_steps_take(monkeypatch, first=0.0, later=7.0)
+    summary = train(budget={"steps": None, "minutes": 1}).summary
+    assert (summary["steps"], summary["seconds"]) == (10, 63.0)
 
 
 def test_a_slow_first_step_takes_nothing_from_a_budget_in_minutes(train, monkeypatch):
     """It compiles. Otherwise the warm-up would be over before the second step."""
-    monkeypatch.setattr("actbench.training.loop.unfreeze", lambda optimizer, step: time.sleep(0.0 if step else 0.2))
-    assert train(budget={"steps": None, "minutes": 0.002}).summary["steps"] > 1
+    let_steps_take(monkeypatch, first=100.0, later=7.0)
+    assert train(budget={"steps": None, "minutes": 1}).summary["steps"] == 10
 
 
 def test_a_run_is_compiled_where_that_saves_time_alike_for_both_of_a_pair(planned, monkeypatch):
