@@ -158,7 +158,9 @@ class ElementwiseActivation(Activation):
     def coefficient(self, start: float | Sequence[float]) -> nn.Parameter:
         """A new parameter with every set initialised to `start`: () or (k,) per layer, (G,) or (G, k) for G sets."""
         value = torch.tensor(start, dtype=torch.float32)
-        return nn.Parameter(value if self.sets is None else value.repeat(self.sets, *(1 for _ in value.shape)))
+        if self.sets is None:
+            return nn.Parameter(value)
+        return nn.Parameter(value.expand(self.sets, *value.shape).clone(memory_format=torch.contiguous_format))
 
     def spread(self, parameter: Tensor) -> Tensor:
         """Expands a parameter to broadcast with (..., F): unchanged if it is per layer, else (F,) or (F, k)."""

@@ -44,7 +44,10 @@ def slot_widths(model: nn.Module) -> dict[str, int]:
 
 def activation_parameters(model: nn.Module) -> set[nn.Parameter]:
     """The learnable coefficients of all activations."""
-    return {parameter for activation in activation_slots(model).values() for parameter in activation.parameters()}
+    parameters: set[nn.Parameter] = set()
+    for activation in activation_slots(model).values():
+        parameters.update(activation.parameters())
+    return parameters
 
 
 def _slots(model: nn.Module) -> dict[str, tuple[Activation, int]]:

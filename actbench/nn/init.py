@@ -29,7 +29,10 @@ def initialize(model: nn.Module, config: BertSection | GptSection, seed: int) ->
     with DeepNet's gain (8N)^(-1/4) on values, outputs and feed-forward. A BERT's `ffn_in_std` overrides the weights
     into its feed-forward blocks, or as `as_released` those of all linear layers (see `_released_std`).
     """
-    authored = {part for module in model.modules() if isinstance(module, Activation) for part in module.modules()}
+    authored: set[nn.Module] = set()  # the parts of activations, which initialise themselves
+    for module in model.modules():
+        if isinstance(module, Activation):
+            authored.update(module.modules())
     embeddings = {module.weight for module in model.modules() if isinstance(module, nn.Embedding)}
     is_deepnet = config.family == "bert" and config.norm_placement == "deepnet" and config.ffn_in_std != "as_released"
     for name, module in model.named_modules():

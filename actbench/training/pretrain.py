@@ -181,8 +181,10 @@ class Pretraining(Loop):
         if not math.isfinite(loss):
             self.fail(f"the validation loss is no longer finite at step {self.step}", self._validation_loss)
         first, *others = self.world.all_gather(routed)  # a process without a batch has no sums
-        totals = {name: sums + sum(part.get(name, 0) for part in others) for name, sums in first.items()}
-        layers = {name: layer_statistics(sums) for name, sums in totals.items()}
+        layers = {}
+        for name, sums in first.items():
+            of_others = sum(part.get(name, 0) for part in others)
+            layers[name] = layer_statistics(sums + of_others)
         experts = cast(RouterStatistics, model_statistics(list(layers.values())) if layers else {})
         set_losses = {name: self._validation_loss(name) for name in self.recipe.validation.sets}
         step = self.step

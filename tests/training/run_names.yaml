@@ -1,5 +1,6 @@
 # What test_run_names.py pins. Add a line for a new recipe. A changed line means that stored runs are no longer found.
 pretraining:
+  femto/bert: bert-femto-gelu-s0-d09ba2c2
   femto/gpt: gpt-femto-gelu-s0-c460270d
   nano/bert: bert-nano-gelu-s0-68ab7f2f
   nano/gpt: gpt-nano-gelu-s0-dbcd0199
@@ -17,6 +18,11 @@ pretraining:
   polycom/moe-nano: polycom-moe-nano-poly_norm-s0-5b45212a
   polycom/moe-paper: polycom-moe-poly_norm-s0-2d7ad106
   polycom/moe-small: polycom-moe-small-poly_norm-s0-70020612
+  raft/mini/pretrain-bert-gelu: raft-bert-mini-gelu-s0-c390deef
+  raft/nano/pretrain-bert-gelu: raft-bert-nano-gelu-s0-c67c4322
+  raft/nano/pretrain-bert-raf: raft-bert-nano-raf-s0-28bd055c
+  raft/paper/pretrain-bert-gelu: raft-bert-base-gelu-s0-404dbad7
+  raft/paper/pretrain-bert-raf: raft-bert-base-raf-s0-0cff4b1e
   small/bert: bert-small-gelu-s0-790a0f68
   small/gpt: gpt-small-gelu-s0-3382c28a
   nano/bert seed=3: bert-nano-gelu-s3-eedce44b
@@ -43,6 +49,17 @@ finetuning:
   sst2 gelu protocol=official epochs=2 lr=0.001: gelu-sst2-all-s1-fe316ee8
   squad gelu: gelu-squad-all-s1-77b0d2e9
   squad raf doc_stride=32: raf-squad-all-s1-6e48c09d
+protocols:
+  raft/nano/glue-full: c7dc1732 d8e5e0c3
+  raft/nano/glue-low: 06041969 b60a8e30 20047a61 a4cb41ec
+  raft/nano/parameter-efficient: 75b34d86 068adb1f c3801b1d 80e2cba3
+  raft/nano/squad: 4f9c64d9 d006c5b0 98e30e30 fde69248 208379fe 0337c02b
+  raft/nano/transfer: fa858fdd 98e30e30
+  raft/paper/glue-full: 4e318ca3 1650a8d3
+  raft/paper/glue-low: a943daed cb360f63 b2e75238 3c27d75e
+  raft/paper/parameter-efficient: 75b34d86 068adb1f c3801b1d 5e4719d1
+  raft/paper/squad: f9f9965f 07ff225c 203400b6 448e50ed 195df9ae 7de0f3b7
+  raft/paper/transfer: 395989bd 203400b6
 defaults:
   bert: {name: r, seed: 0, model.n_layers: 2, model.d_model: 64, model.n_heads: 2, model.d_ff: 256, model.dropout: 0.1,
     model.activation.name: gelu, model.activation_overrides: [], model.ffn_width: matched, model.activation_scale: as_written,
@@ -51,9 +68,10 @@ defaults:
     corpus.source: builtin, tokenizer.kind: wordpiece, tokenizer.vocab_size: 8192, tokenizer.lowercase: true,
     tokenizer.file: null, batch.sequences: 64, batch.length: 128, batch.accumulate: 1, batch.separate_documents: false,
     budget.steps: 1, budget.tokens: null, budget.minutes: null, optimizer.kind: adamw, optimizer.lr: 0.001,
-    optimizer.muon_lr: null, optimizer.betas: [0.9, 0.98], optimizer.eps: 1.0e-08, optimizer.weight_decay: 0.01,
-    optimizer.clip_norm: 1.0, optimizer.activation.lr: null, optimizer.activation.lr_multiplier: null, optimizer.activation.weight_decay: null,
-    optimizer.activation.schedule: same, optimizer.activation.frozen: false, optimizer.activation.unfreeze_after: null,
+    optimizer.muon_lr: null, optimizer.betas: [0.9, 0.98], optimizer.eps: 1.0e-08, optimizer.eps_before_bias_correction: false,
+    optimizer.weight_decay: 0.01, optimizer.clip_norm: 1.0, optimizer.activation.lr: null, optimizer.activation.lr_multiplier: null,
+    optimizer.activation.weight_decay: null, optimizer.activation.schedule: same, optimizer.activation.frozen: false,
+    optimizer.activation.unfreeze_after: null, optimizer.activation.whiten: false, optimizer.activation.clip_apart: false,
     optimizer.activation_overrides: [], schedule.kind: linear, schedule.warmup_fraction: 0.01, schedule.final_fraction: 0.0,
     validation.fraction: 0.05, validation.sequences: 512, validation.every_steps: 100, validation.sets: {},
     checkpoint.every_steps: 500, hardware.device: auto, hardware.precision: auto, hardware.compile: auto,
@@ -67,11 +85,13 @@ defaults:
     model.moe.router_z: 0.001, model.moe.normalize_top_k: false, model.moe.activation_sharing: layer, model.norm_eps: 1.0e-05,
     model.rope_theta: 10000.0, model.tie_embeddings: true, model.init_outputs: scaled}
   sst2: {train_size: null, tune: full, protocol: raft, keep_weights: false, epochs: 20, batch_size: 32, accumulate: null,
-    length: 128, lr: 5.0e-05, activation_lr: null, weight_decay: 0.1, activation_weight_decay: null, warmup_fraction: 0.0,
-    clip_norm: 1.0, patience: 10, precision: auto, compile: auto, logger: null, checkpoint_activations: false}
+    length: 128, lr: 5.0e-05, activation_lr: null, activation_whiten: null, activation_clip_apart: null,
+    weight_decay: 0.1, activation_weight_decay: null, warmup_fraction: 0.0, clip_norm: 1.0, eps: 1.0e-08,
+    eps_before_bias_correction: false, patience: 10, precision: auto, compile: auto, logger: null, checkpoint_activations: false}
   squad: {train_size: null, tune: full, protocol: raft, keep_weights: false, epochs: 10, batch_size: 32, accumulate: null,
-    length: 384, lr: 0.0001, activation_lr: 0.0005, weight_decay: 0.1, activation_weight_decay: null, warmup_fraction: 0.0,
-    clip_norm: 1.0, patience: 10, precision: auto, compile: auto, logger: null, checkpoint_activations: false,
+    length: 384, lr: 0.0001, activation_lr: 0.0005, activation_whiten: null, activation_clip_apart: null,
+    weight_decay: 0.1, activation_weight_decay: null, warmup_fraction: 0.0, clip_norm: 1.0, eps: 1.0e-08,
+    eps_before_bias_correction: false, patience: 10, precision: auto, compile: auto, logger: null, checkpoint_activations: false,
     max_query_length: 64, doc_stride: 128, n_best_size: 20, max_answer_length: 30}
   apl: {hinges: 5, sharing: layer}
   clamped_swiglu: {alpha: 1.702, limit: 7.0}

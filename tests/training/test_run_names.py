@@ -14,7 +14,10 @@ import yaml
 from actbench.activations import get
 from actbench.activations.constructor import options_model
 from actbench.config import FinetuneSettings, SquadSettings, load_recipe
+from actbench.config.resolve import read_chain, validate
+from actbench.config.shipped import shipped
 from actbench.store.index import flat
+from actbench.study import Study
 from actbench.training.compat import folder_of
 from actbench.training.finetuning.plan import FinetunePlan
 
@@ -40,10 +43,25 @@ def finetuning_name(arguments, runs):
     for override in overrides:
         key, value = override.split("=")
         settings[key] = yaml.safe_load(value)
+    return name_with(SETTINGS[task](**settings), task, activation, runs)
+
+
+def protocol_hashes(protocol, runs):
+    """The hashes in the names of a shipped protocol's fine-tunings of RAF: one for each distinct set of settings."""
+    hashes = []
+    for experiment in validate(read_chain(Path(protocol)), Study).experiments:
+        for follow_up in experiment.follow_ups:
+            if hasattr(follow_up, "settings"):
+                hashes.append(name_with(follow_up.settings, "task", "raf", runs).rpartition("-")[2])
+    return " ".join(dict.fromkeys(hashes))
+
+
+def name_with(settings, task, activation, runs):
+    """The parent's weights and the task's examples are only fixed hashes."""
     parent = SimpleNamespace(id=activation, manifest={"files": {"model.safetensors": "weights"}})
     splits = {"train": {"examples_sha256": "train"}, "dev": {"examples_sha256": "dev"}}
     data = SimpleNamespace(task=SimpleNamespace(name=task), facts={"splits": splits})
-    plan = FinetunePlan(parent, data, SETTINGS[task](**settings), 1, runs, coefficients_learn=activation == "raf")
+    plan = FinetunePlan(parent, data, settings, 1, runs, coefficients_learn=activation == "raf")
     return plan.folder.name
 
 
@@ -64,6 +82,11 @@ def defaults(subject, write):
     return json.loads(json.dumps(values))
 
 
+def test_every_shipped_recipe_and_protocol_is_pinned():
+    files = {name for name, path in shipped().items() if path.parent.name != "studies"}
+    assert files <= {*PINNED["pretraining"], *PINNED["protocols"]}
+
+
 @pytest.mark.parametrize("arguments", PINNED["pretraining"])
 def test_a_pretraining_run_keeps_its_name(arguments, tmp_path, write):
     write(OWN_FILE, "own.py")
@@ -73,6 +96,11 @@ def test_a_pretraining_run_keeps_its_name(arguments, tmp_path, write):
 @pytest.mark.parametrize("arguments", PINNED["finetuning"])
 def test_a_finetuning_run_keeps_its_name(arguments, tmp_path):
     assert finetuning_name(arguments, tmp_path) == PINNED["finetuning"][arguments]
+
+
+@pytest.mark.parametrize("protocol", PINNED["protocols"])
+def test_the_finetunings_of_a_shipped_protocol_keep_their_names(protocol, tmp_path):
+    assert protocol_hashes(protocol, tmp_path) == PINNED["protocols"][protocol]
 
 
 @pytest.mark.parametrize("subject", PINNED["defaults"])

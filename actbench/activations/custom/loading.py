@@ -38,7 +38,9 @@ def split_import_path(name: str) -> tuple[str, str] | None:
     module, _, attribute = name.rpartition(":" if ":" in name else ".")
     words = [*module.split("."), attribute]
     is_file = name.endswith(".py") or module.endswith(".py")
-    return (module, attribute) if all(word.isidentifier() for word in words) and not is_file else None
+    if is_file or not all(word.isidentifier() for word in words):
+        return None
+    return module, attribute
 
 
 def module_file(module: str) -> Path | None:

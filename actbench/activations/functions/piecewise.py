@@ -72,7 +72,10 @@ Networks, ICLR workshop, arXiv 1412.6830"
     ):
         super().__init__(sharing, width)
         self.slopes = self.coefficient([0.0] * hinges)
-        self.hinges = self.coefficient([0.0] if hinges == 1 else [2 * s / (hinges - 1) - 1 for s in range(hinges)])
+        positions = [0.0]
+        if hinges > 1:  # evenly spaced from -1 to 1
+            positions = [2 * s / (hinges - 1) - 1 for s in range(hinges)]
+        self.hinges = self.coefficient(positions)
 
     def compute(self, x: Tensor) -> Tensor:
         total = x.relu()

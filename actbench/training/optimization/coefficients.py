@@ -67,4 +67,8 @@ def _first_sequences(batch: Batch, world: World) -> Batch:
     count = max(1, SAMPLE_TOKENS // batch["tokens"].shape[1])
     by_sequence = {key: value[:count].cpu() for key, value in batch.items() if value.ndim}
     parts = world.all_gather(by_sequence)
-    return batch | {key: torch.cat([part[key] for part in parts])[:count].to(device) for key in by_sequence}
+    sample = dict(batch)
+    for key in by_sequence:
+        of_all_processes = torch.cat([part[key] for part in parts])
+        sample[key] = of_all_processes[:count].to(device)
+    return sample
