@@ -35,6 +35,7 @@ def test_published_files_give_every_row_and_label(name):
     is_subset = any(facts["rows"] != facts["official_rows"] for facts in data.facts["splits"].values())
     assert data.facts["subset"] == is_subset
     assert not is_subset or name in ("qqp", "mnli")
+    for facts in data.facts["splits"].values():
         assert facts["sha256"] == hashlib.sha256(Path(data.facts["folder"], facts["file"]).read_bytes()).hexdigest()
     labels = {example.label for example in data.train}
     assert (min(labels), max(labels)) == (0.0, 5.0 if name == "stsb" else data.task.n_classes - 1)
