@@ -54,7 +54,7 @@ def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
     leagues = {"decoder": "league", "wider decoder": "league-wider", "BERT": "league-bert"}
     others = {"at GELU's rate": _at_gelus_rate(), "100 examples, GELU": _tasks(), "RAF's rate": _rates()}
-    others |= {"gradients": _clipping(), **{name: _raft(model) for model, name in PUBLISHED.items()}}
+    others |= {"DistilBERT, whitened": _whitened(), **{name: _raft(model) for model, name in PUBLISHED.items()}}
     return {heading: _league(name) for heading, name in leagues.items()} | others
 
 
@@ -154,15 +154,17 @@ def _rates() -> str:
     return text + f"| seeds | {' | '.join(map(fixed(0), seeds))} |\n"
 
 
-def _clipping() -> str:
-    """DistilBERT's scores on STS-B with and without clipping of the gradients."""
-    runs = _read("raft-clipping-runs").fillna(0)
-    scores = 100 * runs.pivot(index="seed", columns=["clip_norm", "activation_lr"], values="score")
-    text = "| RAF's rate | GELU | RAF | Δ [95 %] |\n|---|---:|---:|---:|---:|\n"
-    for norm, rate in sorted((key for key in scores if key[1]), reverse=True):
-        gelu, raf = scores[norm, 0], scores[norm, rate]
-        cells = [f"clipped to {norm:g}" if norm else "not clipped", f"{rate:g}", *map(_mean_and_sd, (gelu, raf))]
-        text += f"| {' | '.join(cells)} | {_gain(raf, gelu)} |\n"
+def _whitened() -> str:
+    """DistilBERT's scores with whitened RAFs at each rate, and how far the functions moved."""
+    runs = _read("raft-whitened-runs").fillna({"activation_lr": 0})
+    scores = 100 * runs.pivot(index="seed", columns=["task", "activation_lr"], values="score")
+    text = "| SST-2 | Δ [95 %] | STS-B (a subset) | Δ [95 %] | moved by |\n|---|---:|---:|---:|---:|---:|\n"
+    text += f"| GELU | {_mean_and_sd(scores['sst2', 0])} |  | {_mean_and_sd(scores['stsb', 0])} |  |  |\n"
+    for rate, at_rate in runs.query("activation == 'raf'").groupby("activation_lr"):
+        cells = [f"RAF, learning at {rate:g}"]
+        for task in ("sst2", "stsb"):
+            cells += [_mean_and_sd(scores[task, rate]), _gain(scores[task, rate], scores[task, 0])]
+        text += f"| {' | '.join(cells)} | {at_rate['moved'].median():.3f} |\n"
     return text
 
 
