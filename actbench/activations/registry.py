@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 C = TypeVar("C", bound="type[Activation]")
 
 PACKAGE = "actbench.activations"  # also the group of entry points that plug-ins use: name = "module:Class"
-# Stored runs may have a user's own activation under one of these names, so a user's or a plug-in's comes first.
+# Built-in activations that give way to a user's or a plug-in's of the same name, which stored runs may have used.
 YIELDING = {"bilinear", "clamped_swiglu", "elu", "selu", "softplus"}
 TORCH_ALIASES = {"nn", "F", "nn.functional"}  # as code names these modules
 
@@ -41,7 +41,8 @@ def register(name: str) -> Callable[[C], C]:
         cls.name = name
         if name in YIELDING and cls.__module__.startswith(f"{PACKAGE}."):
             _registered.setdefault(name, cls)
-        elif not is_users_module(cls.__module__):  # looked up by file: a process may load two versions
+        elif not is_users_module(cls.__module__):
+            # A class in a user's file is not listed: `get` finds it by its file, as two versions may be loaded.
             _registered[name] = cls
         return cls
 

@@ -108,7 +108,10 @@ class Family:
 
     @cached_property
     def checkpoint_estimates(self) -> dict[Comparison, Comparison]:
-        """Maps each comparison of a fine-tuned checkpoint to the same over fine-tuning seeds, without a p-value."""
+        """Repeats each comparison of a fine-tuned checkpoint with one pair per fine-tuning seed, and no p-value.
+
+        The keys are the original comparisons.
+        """
         estimates = {}
         for comparison in self.all:
             if comparison.cohort.from_checkpoint and "finetune" in comparison.variant.first.info:
@@ -261,6 +264,7 @@ def _usual_partner(cohort: Cohort, variant: Variant, baseline: Variant | None) -
     if _is_scaled(variant):
         for other in cohort.variants:
             if other is not baseline and without_scale(other.label) == baseline.label:
+                # `other` is the baseline at matched scale, whose own partner is the baseline as written.
                 return baseline if other is variant else other
     return baseline
 
@@ -270,7 +274,7 @@ def _is_scaled(variant: Variant) -> bool:
 
 
 def _stated(cohort: Cohort, pair: PlannedComparison, baseline_name: str) -> Comparison | None:
-    """Compares the two, if the cohort has both and they are not compared anyway, as all are with the baseline."""
+    """Compares a stated pair. Returns None if the cohort lacks either side, or if `_to_baseline` covers the pair."""
     variant = _find_stated(cohort, pair.activation)
     partner = _find_stated(cohort, pair.against)
     if variant is None or partner is None or variant is partner:

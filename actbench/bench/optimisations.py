@@ -172,7 +172,8 @@ def run(names: Sequence[str], *, families: Sequence[str], rounds: int, sizes: Ma
     problems += unknown("model", families, FAMILIES, "--models")
     if (width := sizes["width"]) % 8:
         problems.append(Problem(f"{width} is not a multiple of 8", "--width", hint=f"{width // 8 * 8}"))
-    if not problems and not any(family in each.families for each in chosen for family in families):
+    applicable = [each for each in chosen if set(each.families) & set(families)]
+    if not problems and not applicable:
         problems.append(Problem(f"{chosen[0].name} is for {chosen[0].families[0]} alone", "--models"))
     if problems:
         raise BadInput(problems)

@@ -68,7 +68,8 @@ def _keep_released_names(model: dict[str, Any], recipe: Recipe) -> None:
         model["moe"].pop("load_balance_over", None)  # "micro_batch" was the default once
         if recipe.batch.accumulate > 1 and moe.load_balance_over == "step":
             model["moe"]["load_balance_over"] = "step"
-        if moe.top_k > 1 and moe.router_z > 0:  # runs that did not divide it by top_k have no such key
+        # Earlier releases did not divide the router's z-loss by top_k. This key gives today's runs another name.
+        if moe.top_k > 1 and moe.router_z > 0:
             model["moe"]["router_z_over"] = "top_k"
         specs = placement(recipe.model).values()
         if not any(has_coefficients(spec.name, spec.options) for spec in specs):

@@ -104,6 +104,7 @@ def one_pretraining_table(family: Family) -> Table:
     baselines = {mean.model: mean.label for mean in means if mean.baseline is None}
 
     def untested(against: str | None, value: Spread, difference: Difference | None) -> dict[str, object]:
+        """The cells of a row without p-values. Keys that begin with "_" hold formatted text for a column."""
         keys = ("mean", "sd", "interval_95", "pairs", "dropped")
         return {
             "against": against if difference else None,

@@ -97,7 +97,7 @@ def trend_of(by_setting: Mapping[str, Difference]) -> tuple[Trend, list[str]]:
 
 
 def _is_nearer_to_zero(first: Difference, second: Difference, sign: int) -> bool:
-    """Whether the first interval ends before the second begins, going in the direction of `sign`."""
+    """Whether the first interval lies wholly below the second (`sign` +1), or wholly above it (`sign` -1)."""
     if first.interval is None or second.interval is None:
         return False
     return max(sign * end for end in first.interval) < min(sign * end for end in second.interval)

@@ -19,7 +19,8 @@ from actbench.store import identity_hash
 from actbench.study.trial.scales import Scaled, at_both_scales
 
 RECIPE = Path("femto/gpt")
-RECIPE_WITH_STEPS = Path("nano/gpt")  # released versions print commands that have a length and mean this recipe
+# The default recipe of earlier releases. The commands that they printed give --steps but no --recipe, and mean it.
+RECIPE_WITH_STEPS = Path("nano/gpt")
 VALIDATIONS, MIN_STEPS_BETWEEN = 12, 20  # of a run whose length is not its recipe's
 LONGER = 4  # times the tokens, in a thorough trial
 AT_OWN_RATE = "at its best rate"  # the first setting of a thorough trial
@@ -99,7 +100,7 @@ class Trial:
     def name(self) -> str:
         """The study's name, which is deterministic so that the same request resumes it."""
         names = "-".join(short_name(activation_spec(text)["name"]) for text in self.activations)
-        # The margin changes no run, so it must not make `minutes` be measured again.
+        # The margin affects no run, so it is left out. A new name would measure again how many steps fit in `minutes`.
         digest = identity_hash({**asdict(self), "recipe": dump(self.recipes[0]), "margin": None})
         return f"try-{re.sub(r'[^a-z0-9_-]', '_', names.lower())[:46]}-{digest}"
 
@@ -133,7 +134,8 @@ class Trial:
         # These runs get a name of their own, or "gpt-nano-gelu-s0" would no longer name the recipe's own run.
         changes = [*self.changes, *_length(self.steps)]
         changes.append(f"name={load_recipe(self.recipe, changes).name}-try")
-        if self.recipe == RECIPE:  # it scores so much text that a dozen validations would take a fifth of the time
+        # The default recipe keeps its own validation interval: a dozen validations would take a fifth of its time.
+        if self.recipe == RECIPE:
             return changes
         every_steps = max(MIN_STEPS_BETWEEN, self.steps // VALIDATIONS)
         return [f"validation.every_steps={every_steps}", *changes]  # first, so that the user's changes prevail
