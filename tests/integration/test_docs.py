@@ -144,7 +144,9 @@ def test_commands_work_as_they_stand(actbench, trained, tmp_path, page):
         actbench(*cheaply("actbench finetune probes --from bert-nano-raf-s0 --train-size 20", tmp_path), check=0)
     write_readers_files(tmp_path)
     for command in commands(page):
-        actbench(*cheaply(command, tmp_path), timeout=900, check=0)
+        # Compiling its eight models takes many minutes. test_activations.py tests the compiled kernels.
+        uncompiled = {"TORCHDYNAMO_DISABLE": "1"} if "--in-model" in command else {}
+        actbench(*cheaply(command, tmp_path), timeout=900, check=0, **uncompiled)
 
 
 @pytest.mark.slow
