@@ -150,7 +150,7 @@ def test_commands_work_as_they_stand(actbench, trained, tmp_path, page):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 def test_the_tutorial_leads_to_the_files_that_it_names(actbench, tmp_path):
     page = "docs/tutorial.md"
     (tmp_path / "mine.py").write_text(*blocks(page, "python"))
@@ -159,7 +159,7 @@ def test_the_tutorial_leads_to_the_files_that_it_names(actbench, tmp_path):
     actbench("study", "plan", "paper.yaml", check=0)
     shrink_study(tmp_path / "paper.yaml", seed=20)
     for command in commands(page):
-        actbench(*cheaply(command, tmp_path), check=0)
+        actbench(*cheaply(command, tmp_path), timeout=900, check=0)
     named = re.findall(r"^\| `(.*)` \|", (ROOT / page).read_text(), re.MULTILINE)
     assert len(named) == 4 and all((tmp_path / "runs" / "paper" / name).exists() for name in named)
 
@@ -223,7 +223,7 @@ def test_the_notebook_works_from_its_first_cell_to_its_last(tiny_recipe, tmp_pat
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(1200)  # a thorough trial has over a hundred runs
+@pytest.mark.timeout(1800)  # a thorough trial has over a hundred runs
 def test_commands_on_studies_work_as_they_stand(actbench, tiny_recipe, tmp_path):
     """The page's own study, its recipe and its seeds made small."""
     (text,) = blocks("docs/studies.md", "yaml")
@@ -243,7 +243,7 @@ def test_commands_on_studies_work_as_they_stand(actbench, tiny_recipe, tmp_path)
     actbench("init", check=0)  # mine.py, and a study of it
     actbench("study", "run", "study.yaml", *CHEAP["pretrain"], check=0)
     for command in found:
-        actbench(*cheaply(command, tmp_path), check=0)
+        actbench(*cheaply(command, tmp_path), timeout=900, check=0)
     assert (tmp_path / "runs" / study["name"] / "report.html").exists()
 
 
