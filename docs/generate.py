@@ -18,7 +18,7 @@ from actbench.analysis.claims import Claim
 from actbench.cli.main import app
 from actbench.config import corpus, finetuning, load_recipe, model, schema
 from actbench.config.approximation import ApproximationSection
-from actbench.config.resolve import read_chain
+from actbench.config.reading.resolve import read_chain
 from actbench.config.shipped import FOLDER
 from actbench.nn.size import size
 from actbench.report.numbers import count, duration

@@ -12,7 +12,7 @@ from matplotlib.lines import Line2D
 
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import Difference, corrected, paired_difference
-from actbench.config.resolve import read_chain
+from actbench.config.reading.resolve import read_chain
 from actbench.config.shipped import FOLDER
 from actbench.report.figures.drawing import save, style
 from actbench.report.numbers import fixed, mean_and_sd, mean_sd, p_value

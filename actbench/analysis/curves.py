@@ -18,7 +18,7 @@ from actbench.analysis.grids import tuning_mode
 from actbench.config.finetuning import trained_kinds
 from actbench.config.model import ActivationSpec
 from actbench.config.placement import find_copy
-from actbench.config.resolve import read_recorded_settings
+from actbench.config.reading.resolve import read_recorded_settings
 from actbench.config.scale import create_scaled
 from actbench.errors import BadInput, Problem
 from actbench.store import Run

@@ -278,8 +278,8 @@ def _pair(option: str, text: str, kind: Callable[[str], N], example: str) -> tup
 
 
 def _options(overrides: list[str] | None) -> dict[str, Any]:
-    from actbench.config.resolve import apply_overrides
-    from actbench.config.yaml_source import Source
+    from actbench.config.reading.resolve import apply_overrides
+    from actbench.config.reading.yaml_source import Source
 
     return apply_overrides(Source({}), overrides or []).data
 

@@ -234,8 +234,8 @@ def _follow_up(options: Options, task_keys: dict[str, Any]) -> AnyFinetuning:
     """Converts the options to a study's follow-up. --set overrides the dedicated options."""
     from actbench.config import FinetuneSettings, SquadSettings
     from actbench.config.finetuning import FinetuneGrid, SquadGrid, read_grid
-    from actbench.config.resolve import apply_overrides, validate
-    from actbench.config.yaml_source import Source
+    from actbench.config.reading.resolve import apply_overrides, validate
+    from actbench.config.reading.yaml_source import Source
     from actbench.study.follow_ups import LabelsFollowUp, SquadFollowUp, TableFollowUp
 
     size = options.train_size

@@ -128,7 +128,7 @@ def _expanded(word: str, previous: str) -> str:
 def _translation(name: str, command: list[str]) -> str:
     """The equivalent of another tool's option, as in "--set optimizer.lr={}" for lr; "" if there is none."""
     from actbench.config import FinetuneSettings, Recipe
-    from actbench.config.problems import find_key
+    from actbench.config.reading.problems import find_key
 
     if "activations" in command:  # its --set has the activation's options
         return ""

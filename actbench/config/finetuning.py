@@ -7,9 +7,9 @@ from typing import Annotated, Any, Literal, TypeVar
 
 from pydantic import AfterValidator, Field, model_validator
 
-from actbench.config.resolve import validate
+from actbench.config.reading.resolve import validate
+from actbench.config.reading.yaml_source import Source, parse_value
 from actbench.config.section import Fraction, Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several
-from actbench.config.yaml_source import Source, parse_value
 from actbench.errors import BadInput, Problem, nearest
 
 S = TypeVar("S", bound="FinetuneSettings")

@@ -12,7 +12,7 @@ from torch import nn
 from actbench.activations.custom.sources import is_updated
 from actbench.config import FinetuneSettings, Recipe, SquadSettings
 from actbench.config.placement import placement, short_name, with_copied_files
-from actbench.config.resolve import read_recorded_settings
+from actbench.config.reading.resolve import read_recorded_settings
 from actbench.data.tasks.base import Task
 from actbench.data.tasks.encoding import encoder_tokenizer
 from actbench.data.tokens.special_tokens import record

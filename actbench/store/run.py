@@ -169,7 +169,7 @@ class Run:
 
         Raises BadInput for one that another version of actbench recorded.
         """
-        from actbench.config.resolve import read_recorded
+        from actbench.config.reading.resolve import read_recorded
 
         return read_recorded(dict(self.info["recipe"]), str(self.folder / "run.json"))
 

@@ -83,7 +83,7 @@ class DataRecord(Hashed, total=False):
     # Of pre-training.
     vocabulary_size: int
     parts: list[MixturePart]
-    validation_sets: dict[str, Hashed]
+    validation_sets: Mapping[str, Hashed]
     # Of a measurement on a text: its name.
     text: str
     # Of a task.

@@ -8,8 +8,16 @@ from pathlib import Path
 from typing import Any
 
 from actbench.config import FinetuneSettings, Recipe
-from actbench.config.problems import find_key
-from actbench.config.resolve import Source, apply_overrides, merge, override_source, read_chain, recipe_from, validate
+from actbench.config.reading.problems import find_key
+from actbench.config.reading.resolve import (
+    Source,
+    apply_overrides,
+    merge,
+    override_source,
+    read_chain,
+    recipe_from,
+    validate,
+)
 from actbench.config.shipped import find_file
 from actbench.errors import BadInput, Problem, nearest, rewriting_problems
 from actbench.store.index import flat

@@ -20,7 +20,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from actbench.activations import source_file
 from actbench.activations.custom.source_hash import definition_hash
@@ -40,12 +40,13 @@ from actbench.training.identity import (
 )
 
 if TYPE_CHECKING:
+    from actbench.data.facts import SetFacts
     from actbench.data.tokens.packing import TokenData
     from actbench.training.finetuning.plan import FinetunePlan
 
 
 def folder_of(
-    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any], code: CodeHashes | None = None
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None = None
 ) -> Path:
     """Returns the folder of the recipe's run on these tokens. `code` takes the place of its `code_hashes`.
 
@@ -87,7 +88,7 @@ def names_by_identity(recipe: Recipe, identity: Identity, code: CodeHashes | Non
 
 
 def run_names(
-    recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, Any], code: CodeHashes | None = None
+    recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None = None
 ) -> list[str]:
     """Returns the names that the recipe's run on these tokens may have, that of a new run first.
 
@@ -101,7 +102,7 @@ def run_names(
 
 
 def candidate_names(
-    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any], code: CodeHashes | None
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None
 ) -> list[str]:
     """Returns the recipe's `run_names`, corrected by the code that the stored runs have kept.
 

@@ -6,6 +6,9 @@
 So the same command finds its finished run again, and a change that alters the result makes a new one. A setting at its
 default is left out, and a new setting therefore changes no name. tests/training/run_names.yaml pins names and defaults.
 The other names under which a stored run may be found are in compat.py.
+
+The packages below this one cannot import it. So config/identity.py lists the keys of a recipe that count, and
+`Evaluation.folder` names a measurement after the run that it measures.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from actbench.config.schema import BertSection, GptSection
 from actbench.store import identity_hash
 
 if TYPE_CHECKING:
+    from actbench.data.facts import SetFacts
     from actbench.data.tasks.base import TaskData
     from actbench.data.tokens.special_tokens import SpecialTokens
     from actbench.training.finetuning.plan import FinetunePlan
@@ -57,7 +61,7 @@ def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
     return {slot: digest for slot, digest in hashes.items() if digest is not None}
 
 
-def pretraining_identity(recipe: Recipe, data_hash: str, set_facts: Mapping[str, Any]) -> Identity:
+def pretraining_identity(recipe: Recipe, data_hash: str, set_facts: Mapping[str, SetFacts]) -> Identity:
     """`data_hash` covers the text, its split and the tokenizer. `set_facts` are those of the validation sets."""
     identity: Identity = {"kind": "pretrain", "recipe": recipe.identity(), "data": data_hash}
     if set_facts:  # what is recorded depends on them, though training does not

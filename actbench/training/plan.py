@@ -13,13 +13,14 @@ from actbench.config.placement import (
     user_files,
 )
 from actbench.data.corpus.overlap import overlaps
+from actbench.data.facts import SetFacts
 from actbench.data.tokens.batches import Batch, Mixed, Sequences, TrainingStream, cut, fixed_batches, sequences_for
 from actbench.data.tokens.packing import TokenData, ValidationSet, prepare_recipe
 from actbench.errors import BadInput, Problem, Say
 from actbench.nn.size import size, with_gelu
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import write_bytes, write_text
-from actbench.store.schema import DataRecord, HardwareRecord, Hashed, ModelSize, Origin, RecipeRecord
+from actbench.store.schema import DataRecord, HardwareRecord, ModelSize, Origin, RecipeRecord
 from actbench.training import compat
 from actbench.training.activation_checks import check_activations, check_copies
 from actbench.training.identity import code_hashes, name_prefix
@@ -49,7 +50,7 @@ class PlanFacts(ModelSize):
     vocabulary: int
     hardware: HardwareRecord
     mixture: NotRequired[dict[str, PartUse] | None]
-    validation_sets: NotRequired[dict[str, Hashed]]
+    validation_sets: NotRequired[dict[str, SetFacts]]
 
 
 class RunFacts(TypedDict):
@@ -73,7 +74,7 @@ class Plan:
     stream: TrainingStream
     validation: Sequences
     sets: dict[str, Sequences] = field(default_factory=dict)  # other texts to validate on, by name
-    set_facts: dict[str, Any] = field(default_factory=dict)
+    set_facts: dict[str, SetFacts] = field(default_factory=dict)
     code: dict[str, str] | None = None  # the hashes of the user's activations that `folder` was named by
 
     def validation_batches(self, name: str | None = None) -> Iterator[Batch]:
@@ -114,7 +115,7 @@ class Plan:
 
     @property
     def vocab_size(self) -> int:
-        return int(self.tokens.facts["vocabulary_size"])
+        return self.tokens.facts["vocabulary_size"]
 
 
 def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
@@ -135,7 +136,7 @@ def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
     auto_compiled = hardware.compiled and recipe.hardware.compile == "auto"
     if auto_compiled and not _is_worth_compiling(recipe, hardware.device, folder):
         hardware = choose(recipe.hardware.model_copy(update={"compile": "never"}), recipe.model.d_model)
-    model = model_size(recipe, int(tokens.facts["vocabulary_size"]))
+    model = model_size(recipe, tokens.facts["vocabulary_size"])
 
     sequences = sequences_for(recipe, tokens)
     if sequences.order:
@@ -151,7 +152,7 @@ def model_size(recipe: Recipe, vocab_size: int) -> ModelSize:
     return cast(ModelSize, size(recipe.model, vocab_size, recipe.batch.length))
 
 
-def _warn_of_overlaps(recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, Any], say: Say) -> None:
+def _warn_of_overlaps(recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, SetFacts], say: Say) -> None:
     """Warns of held-out text that this run, or the one that it starts from, is trained on."""
     parent_data: Mapping[str, Any] = {}
     if recipe.start:
@@ -163,7 +164,7 @@ def _warn_of_overlaps(recipe: Recipe, tokens: TokenData, set_facts: Mapping[str,
 
 
 def _find_folder(
-    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, Any], refusal: BadInput | None, say: Say
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], refusal: BadInput | None, say: Say
 ) -> Path:
     """Returns the run's folder, and says why if it is not the expected one. Raises `refusal` unless the run exists."""
     kept_code = compat.single_file_hashes(recipe) if refusal else None

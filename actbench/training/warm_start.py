@@ -19,9 +19,9 @@ from actbench.config.placement import (
     placement,
     recipe_slot,
 )
-from actbench.config.resolve import apply_overrides, read_chain, recipe_from
+from actbench.config.reading.resolve import apply_overrides, read_chain, recipe_from
+from actbench.config.reading.yaml_source import Source
 from actbench.config.scale import with_inherited_scales
-from actbench.config.yaml_source import Source
 from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of
 from actbench.nn.bert import Bert

@@ -7,7 +7,7 @@ from scipy import stats
 
 from actbench.analysis.two_runs import compare
 from actbench.cli.options import find_runs
-from actbench.config.resolve import read_recorded
+from actbench.config.reading.resolve import read_recorded
 from actbench.report.caveats import caveats
 from support import fake_runs
 from support.commands import command

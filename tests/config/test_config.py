@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from actbench.config import FinetuneSettings, load, load_recipe
 from actbench.config.placement import as_recorded
-from actbench.config.yaml_source import parse, parse_value
+from actbench.config.reading.yaml_source import parse, parse_value
 from actbench.errors import BadInput
 from support.faults import refusal
 from support.recipe_text import GOOD, changed, problems, the_problem
@@ -168,7 +168,7 @@ def test_endless_nesting_is_refused(write):
 
 
 def test_a_long_file_gets_hints_only_for_the_problems_that_are_shown(write, monkeypatch):
-    monkeypatch.setattr("actbench.config.yaml_source.MAX_REPEATS", 100)  # which limits aliases, not entries
+    monkeypatch.setattr("actbench.config.reading.yaml_source.MAX_REPEATS", 100)  # which limits aliases, not entries
     with pytest.raises(BadInput, match=r"and 3,900 more problems$") as caught:
         load(write("".join(f"key{number}: 1\n" for number in range(4000))), FinetuneSettings)
     assert sum(bool(problem.hint) for problem in caught.value.problems) == 100, "hints are slow to find"

@@ -7,7 +7,7 @@ import pytest
 
 from actbench.activations import canonical
 from actbench.config import dump, load_recipe
-from actbench.config.resolve import read_chain, validate
+from actbench.config.reading.resolve import read_chain, validate
 from actbench.store.index import flat
 from actbench.study import Changes, load_study
 from actbench.study.schema import Study

@@ -20,7 +20,7 @@ from typer.main import get_command
 
 from actbench.cli.main import COMMANDS, app
 from actbench.config import Recipe
-from actbench.config.resolve import read_chain
+from actbench.config.reading.resolve import read_chain
 from actbench.study import load_study
 from support import nli_files, request_files, squad_files
 from support.commands import COMMAND

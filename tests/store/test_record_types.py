@@ -18,8 +18,9 @@ IMPORTS = """
 from actbench.report.trial.result import ResultFacts
 from actbench.store import Run, RunWriter
 from actbench.study.estimate import Estimate
+from actbench.training.plan import Plan
 
-def use(run: Run, writer: RunWriter, plan: Estimate, row_of_try: ResultFacts) -> None:
+def use(run: Run, writer: RunWriter, plan: Estimate, planned: Plan, row_of_try: ResultFacts) -> None:
 """
 # Each line has its key in the place of KEY.
 USES = {
@@ -31,6 +32,8 @@ USES = {
     'writer.commit({"KEY": 3.5})': "validation_loss",
     'writer.log({"step": 1, "kind": "epoch", "KEY": 3.5})': "loss",
     'plan["parts"][0]["KEY"]': "seconds",
+    'planned.tokens.facts["splits"]["train"]["KEY"]': "tokens",
+    'planned.set_facts["books"]["KEY"]': "hash",
     'row_of_try["matched"]["KEY"]': "difference",
 }
 

@@ -50,9 +50,10 @@ def plan(request):
 
 
 def test_options_are_typed_as_in_a_call():
-    assert activation_spec("raf(degrees=[3, 2])") == {"name": "raf", "degrees": [3, 2]}
+    assert activation_spec("raf(degrees=[3, 2])").model_dump() == {"name": "raf", "degrees": [3, 2]}
     assert split_activations("gelu, raf(degrees=(3, 2), init='relu')") == ("gelu", "raf(degrees=(3, 2), init='relu')")
     assert "options are given as in" in refusal(activation_spec, "raf([3, 2])")
+    assert "'name' is not an option" in refusal(activation_spec, "raf(name=3)")
 
 
 def test_pairs_are_trained_as_a_study_does_and_the_printed_command_repeats_them(tiny_recipe, study_file, monkeypatch):

@@ -14,7 +14,7 @@ import yaml
 from actbench.activations import get
 from actbench.activations.constructor import options_model
 from actbench.config import FinetuneSettings, SquadSettings, load_recipe
-from actbench.config.resolve import read_chain, validate
+from actbench.config.reading.resolve import read_chain, validate
 from actbench.config.shipped import shipped
 from actbench.store.index import flat
 from actbench.study import Study

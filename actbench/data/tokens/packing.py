@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from itertools import accumulate, pairwise
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import numpy as np
 import tokenizers
@@ -28,6 +28,7 @@ from actbench.data.corpus import shards
 from actbench.data.corpus.documents import BLOCK, open_source, under_key
 from actbench.data.corpus.shards import ShardedCorpus
 from actbench.data.corpus.source import Source
+from actbench.data.facts import SetFacts, TokenFacts
 from actbench.data.hub import tokenizer_path
 from actbench.data.tokens import token_corpus
 from actbench.data.tokens import tokenizer as tokenizing
@@ -49,11 +50,10 @@ class TokenData:
 
     train, validation: 1-D memory-mapped uint16 or uint32 token ids of the split's documents, in order.
         Byte-level BPE puts the end-of-text token after each document; WordPiece puts nothing between them.
-        Of token files, these are FileTokens, and `splits` counts only their tokens.
+        Of token files, these are FileTokens.
     tokenizer_file: the tokenizer.json in the cache.
     hash: sha256 over everything that decides the tokens.
-    facts: JSON data for the manifest; `splits` holds each split's documents, characters, UTF-8 bytes, tokens. Of a
-        mixture, `parts` holds the weight of each part (all together 1) and its splits, which follow one another.
+    facts: what a run records about them.
     built: it was packed just now, not read from the cache.
     """
 
@@ -61,7 +61,7 @@ class TokenData:
     validation: Packed
     tokenizer_file: Path
     hash: str
-    facts: dict[str, Any]
+    facts: TokenFacts
     built: bool
 
     @property
@@ -73,16 +73,17 @@ class TokenData:
 
     def spans(self, split: str) -> list[slice]:
         """Returns where the tokens of each part are in a split."""
-        parts = self.facts.get("parts", [self.facts])
-        bounds = accumulate((part["splits"][split]["tokens"] for part in parts), initial=0)
+        if "parts" not in self.facts:
+            return [slice(0, self.facts["splits"][split]["tokens"])]
+        bounds = accumulate((part["splits"][split]["tokens"] for part in self.facts["parts"]), initial=0)
         return [slice(start, end) for start, end in pairwise(bounds)]
 
 
 class ValidationSet(NamedTuple):
-    """A text's tokens, 1-D and on disk, and JSON data for the manifest with their `hash`."""
+    """A text's tokens, 1-D and on disk, and what a run records about them."""
 
     tokens: Packed
-    facts: dict[str, Any]
+    facts: SetFacts
 
 
 def prepare_recipe(recipe: Recipe, say: Say, jobs: int = 1) -> tuple[TokenData, dict[str, ValidationSet]]:
@@ -144,7 +145,8 @@ def prepare(
     entry = _fetch("tokens", parts, key, build, say, weighted=loaded is None and len(parts) > 1)
     train = np.memmap(entry.folder / "train.bin", entry.facts["dtype"], "r")
     validation = np.memmap(entry.folder / "validation.bin", entry.facts["dtype"], "r")
-    return TokenData(train, validation, entry.folder / TOKENIZER_FILE, entry.facts["hash"], entry.facts, entry.built)
+    facts = cast(TokenFacts, entry.facts)
+    return TokenData(train, validation, entry.folder / TOKENIZER_FILE, facts["hash"], facts, entry.built)
 
 
 def _open_token_files(corpus: FilesCorpus, settings: TokenizerSection, fraction: float, say: Say) -> TokenData:
@@ -178,7 +180,8 @@ def _open_token_files(corpus: FilesCorpus, settings: TokenizerSection, fraction:
         "vocabulary_size": tokenizing.vocabulary_size(tokenizer),
         "splits": {"train": {"tokens": len(train)}, "validation": {"tokens": len(validation)}},
     }
-    return TokenData(train, validation, _cached_tokenizer(tokenizer, source), str(facts["hash"]), facts, built=False)
+    tokenizer_file = _cached_tokenizer(tokenizer, source)
+    return TokenData(train, validation, tokenizer_file, str(facts["hash"]), cast(TokenFacts, facts), built=False)
 
 
 def _cached_tokenizer(tokenizer: Tokenizer, source: Source) -> Path:
@@ -202,7 +205,7 @@ def _prepare_set(corpus: Corpus, tokenizer: Tokenizer, say: Say) -> ValidationSe
         tokens = FileTokens.of(files)
         identity = {"text_sha256": _sha256(source.key["files"]), **key}
         facts = {"hash": _sha256(identity), **identity, "tokens": len(tokens), "corpus": source.facts}
-        return ValidationSet(tokens, facts)
+        return ValidationSet(tokens, cast(SetFacts, facts))
 
     def build(folder: Path, _: Path) -> dict[str, Any]:
         for part in parts:
@@ -212,7 +215,7 @@ def _prepare_set(corpus: Corpus, tokenizer: Tokenizer, say: Say) -> ValidationSe
         return {"hash": _sha256(identity), **identity, **_total(sizes), **_token_facts(tokenizer, folder / "text.bin")}
 
     entry = _fetch("texts", parts, key, build, say)
-    return ValidationSet(np.memmap(entry.folder / "text.bin", entry.facts["dtype"], "r"), entry.facts)
+    return ValidationSet(np.memmap(entry.folder / "text.bin", entry.facts["dtype"], "r"), cast(SetFacts, entry.facts))
 
 
 def pack_texts(tokenizer_file: Path, texts: Iterable[str], *, ends: bool = True) -> np.ndarray:

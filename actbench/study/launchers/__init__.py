@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from actbench.config.resolve import apply_overrides, validate
-from actbench.config.yaml_source import Source
+from actbench.config.reading.resolve import apply_overrides, validate
+from actbench.config.reading.yaml_source import Source
 from actbench.errors import BadInput, Problem, nearest
 from actbench.study.tasks import Task
 from actbench.training.runtime.signals import Signalled, interruptible

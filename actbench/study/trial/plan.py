@@ -79,12 +79,11 @@ def _check_options(trial: Trial) -> None:
 
 def _check_activations(trial: Trial) -> None:
     for text, spec in trial.specs.items():
-        options = {key: value for key, value in spec.items() if key != "name"}
-        failed = [verdict for verdict in check(spec["name"], options, CHECKS) if verdict.status == "fail"]
+        failed = [verdict for verdict in check(spec.name, spec.options, CHECKS) if verdict.status == "fail"]
         if failed:
             hint = f"for details: actbench activations check {text.partition('(')[0]}"
             raise BadInput(Problem(f"{failed[0].check}: {failed[0].words}", text, hint=hint))
-    baseline, *others = dict.fromkeys(spec["name"] for spec in trial.specs.values())
+    baseline, *others = dict.fromkeys(spec.name for spec in trial.specs.values())
     for name in others:
         if short_name(name) == short_name(baseline):
             raise BadInput(Problem("it has the baseline's name", name, hint="rename it in its file"))
@@ -102,9 +101,9 @@ def _write_study(trial: Trial, folder: Path, *, tuned: bool = True) -> Path:
         if trial.thorough and tuned:
             rates = [factor * recipe.optimizer.lr for factor in RATE_FACTORS]
             experiment |= {"grid": {RATE: rates}, "extend_grid": True}
-        axes = {"seed": seeds, "model.activation": list(trial.specs.values())}
+        axes = {"seed": seeds, "model.activation": [spec.model_dump() for spec in trial.specs.values()]}
         experiments.append({**experiment, "axes": axes})
-        matched = [trial.specs[each.activation] for each in scaled if each.needs_runs]
+        matched = [trial.specs[each.activation].model_dump() for each in scaled if each.needs_runs]
         if matched:
             axes = {"seed": seeds, "model.activation": matched, "model.activation_scale": ["matched"]}
             experiments.append({**experiment, "axes": axes})

@@ -12,7 +12,7 @@ from typing import Any
 
 from actbench.activations import canonical, source_file
 from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
-from actbench.config import Recipe, dump, load_recipe
+from actbench.config import ActivationSpec, Recipe, dump, load_recipe
 from actbench.config.placement import short_name
 from actbench.errors import BadInput, Problem
 from actbench.store import identity_hash
@@ -56,9 +56,9 @@ class Trial:
     margin: float = MARGIN
 
     @cached_property
-    def specs(self) -> dict[str, dict[str, Any]]:
+    def specs(self) -> dict[str, ActivationSpec]:
         """The spec of each distinct activation, baseline first, keyed by its command-line text."""
-        specs: dict[str, dict[str, Any]] = {}
+        specs: dict[str, ActivationSpec] = {}
         for text in (*self.against[:1], *self.activations, *self.against[1:]):
             spec = activation_spec(text)
             if _canonical(spec) not in map(_canonical, specs.values()):
@@ -99,7 +99,7 @@ class Trial:
     @property
     def name(self) -> str:
         """The study's name, which is deterministic so that the same request resumes it."""
-        names = "-".join(short_name(activation_spec(text)["name"]) for text in self.activations)
+        names = "-".join(short_name(activation_spec(text).name) for text in self.activations)
         # The margin affects no run, so it is left out. A new name would measure again how many steps fit in `minutes`.
         digest = identity_hash({**asdict(self), "recipe": dump(self.recipes[0]), "margin": None})
         return f"try-{re.sub(r'[^a-z0-9_-]', '_', names.lower())[:46]}-{digest}"
@@ -122,7 +122,7 @@ class Trial:
         return shlex.join([*words, "--seeds", str(self.seeds)])
 
     def _recipe_with(self, setting: Setting, activation: str, *changes: str) -> Recipe:
-        spec = json.dumps(self.specs[activation])
+        spec = json.dumps(self.specs[activation].model_dump())
         return load_recipe(self.recipe, [*setting.changes, f"model.activation={spec}", *changes])
 
     def _setting(self, title: str, changes: list[str]) -> Setting:
@@ -161,10 +161,9 @@ class Trial:
         ]
 
 
-def _canonical(spec: dict[str, Any]) -> tuple[str, dict[str, Any]]:
+def _canonical(spec: ActivationSpec) -> tuple[str, dict[str, Any]]:
     """An activation's name and the options that differ from its defaults."""
-    options = {key: value for key, value in spec.items() if key != "name"}
-    return spec["name"], canonical(spec["name"], options)
+    return spec.name, canonical(spec.name, spec.options)
 
 
 def _length(steps: int) -> list[str]:
@@ -182,7 +181,7 @@ def split_activations(text: str) -> tuple[str, ...]:
     return tuple(name.strip() for name in names)
 
 
-def activation_spec(text: str) -> dict[str, Any]:
+def activation_spec(text: str) -> ActivationSpec:
     """Parses "raf(degrees=[3, 2])" or "mine.py:MyAct" into a recipe's `model.activation`. Raises BadInput."""
     name, bracket, _ = text.partition("(")
     options: dict[str, Any] = {}
@@ -196,4 +195,7 @@ def activation_spec(text: str) -> dict[str, Any]:
     file = source_file(name)
     if file is not None:
         name = f"{file.resolve()}:{name.rpartition(':')[2]}"
-    return {"name": name, **options}
+    reserved = sorted(options.keys() & ActivationSpec.model_fields.keys())
+    if reserved:
+        raise BadInput(Problem(f"'{reserved[0]}' is not an option of an activation", text))
+    return ActivationSpec(name=name, **options)

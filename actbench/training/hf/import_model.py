@@ -20,8 +20,8 @@ from actbench.activations import get
 from actbench.config import Recipe
 from actbench.config.corpus import CheckpointCorpus
 from actbench.config.placement import POOLER, as_recorded, placement
-from actbench.config.resolve import apply_overrides, recipe_from
-from actbench.config.yaml_source import Source
+from actbench.config.reading.resolve import apply_overrides, recipe_from
+from actbench.config.reading.yaml_source import Source
 from actbench.data.corpus.builtin import documents
 from actbench.data.tokens.batches import Batch, cut, fixed_batches
 from actbench.data.tokens.packing import pack_texts

@@ -10,7 +10,7 @@ from pydantic import BaseModel, ValidationError
 from actbench.activations import get, option_problems
 from actbench.config.model import MAX_LAYERS, ActivationOverride, ActivationSpec, Selector
 from actbench.config.placement import POOLER, selected_slots, slot_names
-from actbench.config.yaml_source import Source, children
+from actbench.config.reading.yaml_source import Source, children
 from actbench.errors import MAX_PROBLEMS, BadInput, Problem, closest
 
 TAGS = ("family", "source", "finetune", "eval", "analyze")  # the discriminator keys of unions

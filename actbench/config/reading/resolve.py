@@ -9,15 +9,15 @@ import yaml
 from pydantic import BaseModel, ValidationError
 
 from actbench.activations import expand
-from actbench.config import yaml_source
 from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection
 from actbench.config.placement import POOLER, is_scaled, selected_slots, slot_names
-from actbench.config.problems import activation_problems, explain
+from actbench.config.reading import yaml_source
+from actbench.config.reading.problems import activation_problems, explain
+from actbench.config.reading.yaml_source import Source, children
 from actbench.config.scale import with_matched_scales
 from actbench.config.schema import Recipe
 from actbench.config.section import Section
 from actbench.config.shipped import find_file
-from actbench.config.yaml_source import Source, children
 from actbench.errors import BadInput, Problem
 
 S = TypeVar("S", bound=BaseModel)
