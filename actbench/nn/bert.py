@@ -8,7 +8,7 @@ from torch import Tensor, nn
 
 from actbench.config.placement import POOLER, placement
 from actbench.config.schema import BertSection
-from actbench.nn.attention import Padding, Rotary, seed_fused_dropout
+from actbench.nn.attention import WIDTH, Padding, Rotary, seed_fused_dropout
 from actbench.nn.block import Block, make_norm, run
 from actbench.nn.dropout import Dropout
 from actbench.nn.heads import Classifier, MaskedLanguageModelHead, Pooler, Spans
@@ -28,7 +28,8 @@ class Bert(nn.Module):
         self.segments = nn.Embedding(2, D)
         self.norm = make_norm(config) if config.embedding_norm else nn.Identity()
         self.dropout = Dropout(config.dropout)
-        rotary = Rotary(D // config.n_heads, length, theta=10_000.0) if config.rotary else None
+        padded_length = length + -length % WIDTH  # Padding rounds a batch's length up
+        rotary = Rotary(D // config.n_heads, padded_length, theta=10_000.0) if config.rotary else None
         specs = placement(config)
         width = widths(config)
         self.layers = nn.ModuleList(Block(config, specs[slot], width[slot], rotary) for slot in specs if slot != POOLER)
