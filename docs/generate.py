@@ -38,6 +38,7 @@ KEYS: dict[str, type[BaseModel]] = {  # by the heading of a table's first column
     "key of a recipe": schema.Recipe,
     "key of an override": model.Selector,
     "with `source: mixture`": corpus.MixtureCorpus,
+    "with `source: recall`": corpus.RecallCorpus,
     "key of `approximation`": ApproximationSection,
     "key of `model`": model.ModelSection,
     "with `family: bert`": model.BertSection,

@@ -2,7 +2,8 @@
 
 The runs of a cohort differ only in activation and seeds. Grouping depends on the recipes' content, not their
 names. The activation's treatment may differ too, and is part of a variant's label: its options, per-layer
-overrides, the optimiser settings of its coefficients, and which parameters are fine-tuned.
+overrides, the optimiser settings of its coefficients, and which parameters are fine-tuned. The function in attention
+counts as an activation.
 """
 
 from collections import Counter
@@ -202,7 +203,7 @@ def _shared_recipe(run: Run, chosen: Sequence[str]) -> Mapping[str, object]:
     model = recipe["model"]
     for section in (model, recipe["optimizer"]):
         del section["activation"], section["activation_overrides"]
-    del model["activation_scale"]  # it is part of labels
+    del model["activation_scale"], model["attention"]  # they are part of labels
     del recipe["validation"]["every_steps"]
     if run.recipe.start is not None:  # the checkpoint fixes the width, but swapping the activation changes these keys
         del model["d_ff"], model["ffn_width"]

@@ -28,15 +28,24 @@ def label(run: Run, chosen: Collection[str] = (), *, optimizer: bool = True) -> 
 
 def activation_label(model: BertSection | GptSection, extra: Sequence[str] = ()) -> str:
     """Returns the model's activation, followed in brackets by its `treatment` and the `extra` settings."""
-    name = short_name(model.activation.name)
+    name = short_name(model.activation_name)
     parts = [*treatment(model), *extra]
     return f"{name} ({', '.join(parts)})" if parts else name
 
 
 def without_scale(label: str) -> str:
     """Returns the label of the same activation as it is written."""
-    for with_scale, without in ((f" ({MATCHED})", ""), (f", {MATCHED}", ""), (f"({MATCHED}, ", "(")):
-        label = label.replace(with_scale, without)
+    return _without(MATCHED, label)
+
+
+def without_attention(label: str) -> str:
+    """Returns the label of the same activation with softmax in attention."""
+    return _without("based attention", _without("rebased attention", label))
+
+
+def _without(part: str, label: str) -> str:
+    for with_part, without in ((f" ({part})", ""), (f", {part}", ""), (f"({part}, ", "(")):
+        label = label.replace(with_part, without)
     return label
 
 
@@ -48,7 +57,7 @@ def labels(runs: Sequence[Run], chosen: Collection[str] = ()) -> list[str]:
 
 
 def treatment(model: BertSection | GptSection) -> list[str]:
-    """Returns the activation's options, its per-layer overrides, a matched scale, and a hash of all long options."""
+    """Returns the activation's options, per-layer overrides, attention, a matched scale and a hash of long options."""
     placed = placement(model)
     slots_of: dict[str, list[str]] = {}
     for slot, spec in placed.items():
@@ -58,6 +67,8 @@ def treatment(model: BertSection | GptSection) -> list[str]:
     parts += [f"{format_slots(slots)} {name}" for name, slots in slots_of.items()]
     if placed.get(POOLER, POOLER_DEFAULT) != POOLER_DEFAULT:
         parts.append(f"{POOLER} {_describe(placed[POOLER])}")
+    if model.has_feed_forward and model.attention != "softmax":
+        parts.append(f"{model.attention} attention")
     if is_scaled(model):
         parts.append(MATCHED)
     if isinstance(model, GptSection) and model.moe and model.moe.activation_sharing == "expert":

@@ -98,8 +98,20 @@ class CheckpointCorpus(Section):
     """a folder, ID or ID@COMMIT of the Hugging Face hub"""
 
 
+class RecallCorpus(Section):
+    """Generated examples of multi-query associative recall, in the place of a text."""
+
+    source: Literal["recall"]
+    """generated examples of [associative recall](attention.md#associative-recall), for a decoder"""
+    pairs: Positive
+    """keys with their values in each example; at most a quarter of `batch.length`"""
+    examples: Positive = 100_000
+    """to train on; `validation.sequences` more are held out"""
+
+
 Corpus = Annotated[
-    BuiltinCorpus | FilesCorpus | HubCorpus | MixtureCorpus | CheckpointCorpus, Field(discriminator="source")
+    BuiltinCorpus | FilesCorpus | HubCorpus | MixtureCorpus | RecallCorpus | CheckpointCorpus,
+    Field(discriminator="source"),
 ]
 
 

@@ -22,6 +22,8 @@ from pydantic import (
 from actbench.config.section import Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several, numbers_in
 
 MAX_LAYERS = 10_000
+NO_FEED_FORWARD = "layout hybrid has no feed-forward blocks"
+UNUSED_WIDTH = 1  # the `d_ff` of a model without them
 
 
 def layers_text(numbers: Iterable[int]) -> str:
@@ -157,6 +159,8 @@ class ModelSection(Section):
     """see [Matched size](#matched-size)"""
     activation_scale: Literal["as_written", "matched"] = "as_written"
     """`matched`: each block's activation f becomes c f(k x), [at GELU's scale](#matched-scale)"""
+    attention: Literal["softmax", "based", "rebased"] = "softmax"
+    """the function that turns scores into [attention weights](attention.md)"""
     init_std: PositiveFloat | Literal["small"] = 0.02
     """standard deviation of the initial weights; `small`: sqrt(2 / (5 `d_model`)), as in PolyCom's code"""
 
@@ -167,6 +171,16 @@ class ModelSection(Section):
         if self.rotary and self.d_model // self.n_heads % 2:
             raise ValueError(f"rotary positions need an even head width, not {self.d_model // self.n_heads}")
         return self
+
+    @property
+    def has_feed_forward(self) -> bool:
+        """Whether the model has feed-forward blocks, and so slots for activations."""
+        return True
+
+    @property
+    def activation_name(self) -> str:
+        """What studies and reports call the model: its activation or, without feed-forward blocks, its attention."""
+        return self.activation.name if self.has_feed_forward else self.attention
 
     @property
     def weight_std(self) -> float:
@@ -216,8 +230,9 @@ class GptSection(ModelSection):
 
     family: Literal["gpt"]
     """a decoder"""
-    layout: Literal["gpt2", "llama"] = "llama"
-    """`llama`: rotary positions, RMSNorm, no biases; `gpt2`: learned positions, LayerNorm, biases"""
+    layout: Literal["gpt2", "llama", "hybrid"] = "llama"
+    """`llama`: rotary positions, RMSNorm, no biases; `gpt2`: learned positions, LayerNorm, biases; `hybrid`:
+    [convolution and attention in turn](attention.md#associative-recall), without feed-forward blocks"""
     n_kv_heads: Positive | None = None
     """`llama` only. Key/value heads for grouped-query attention; null: `n_heads`"""
     qk_norm: bool = False
@@ -238,6 +253,19 @@ class GptSection(ModelSection):
     def rotary(self) -> bool:
         return self.layout == "llama"
 
+    @property
+    def has_feed_forward(self) -> bool:
+        return self.layout != "hybrid"
+
+    @model_validator(mode="before")
+    @classmethod
+    def _no_d_ff_in_hybrid(cls, data: Any) -> Any:
+        if not isinstance(data, dict) or data.get("layout") != "hybrid":
+            return data
+        if data.get("d_ff") not in (None, UNUSED_WIDTH):
+            raise ValueError(f"d_ff: {NO_FEED_FORWARD} (null unsets an inherited key)")
+        return {**data, "d_ff": UNUSED_WIDTH}
+
     @model_validator(mode="before")
     @classmethod
     def _d_ff_from_experts(cls, data: Any) -> Any:
@@ -253,11 +281,21 @@ class GptSection(ModelSection):
     def _keys_fit_layout(self) -> GptSection:
         if self.n_heads % (self.n_kv_heads or 1):
             raise ValueError(f"n_heads ({self.n_heads}) must be a multiple of n_kv_heads ({self.n_kv_heads})")
-        llama_only = ("n_kv_heads", "qk_norm", "moe", "rope_theta")
-        changed = [key for key in llama_only if getattr(self, key) != type(self).model_fields[key].default]
-        if self.layout == "gpt2" and changed:
-            raise ValueError(f"{' and '.join(changed)}: only with layout llama")
+        llama_only = self._changed("n_kv_heads", "qk_norm", "moe", "rope_theta")
+        if self.layout != "llama" and llama_only:
+            raise ValueError(f"{llama_only}: only with layout llama")
+        if self.qk_norm and self.attention == "rebased":
+            raise ValueError("qk_norm: rebased attention has its own norm of queries and keys")
+        if self.layout == "hybrid":
+            if unused := self._changed("activation", "activation_overrides", "activation_scale", "ffn_width"):
+                raise ValueError(f"{unused}: {NO_FEED_FORWARD}")
+            if self.n_layers % 2:
+                raise ValueError(f"n_layers ({self.n_layers}) must be even: attention follows each convolution")
         return self
+
+    def _changed(self, *keys: str) -> str:
+        """Names those of the keys that are not at their defaults."""
+        return " and ".join(key for key in keys if getattr(self, key) != type(self).model_fields[key].default)
 
 
 Model = Annotated[BertSection | GptSection, Field(discriminator="family")]

@@ -43,6 +43,8 @@ def slot_names(family: str, n_layers: int) -> list[str]:
 
 def placement(model: BertSection | GptSection) -> dict[str, ActivationSpec]:
     """The activation of every slot, in the model's order. Raises BadInput when an override names no slot."""
+    if not model.has_feed_forward:
+        return {}
     slots = slot_names(model.family, model.n_layers)
     placed = dict.fromkeys(slots, model.activation)
     if POOLER in placed:

@@ -21,7 +21,7 @@ from pydantic import (
 
 from actbench.config.corpus import CheckpointCorpus, Corpus, PlainCorpus
 from actbench.config.identity import recipe_identity
-from actbench.config.model import ActivationSpec, BertSection, GptSection, Model, Selector
+from actbench.config.model import NO_FEED_FORWARD, ActivationSpec, BertSection, GptSection, Model, Selector
 from actbench.config.section import Fraction, Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several
 
 __all__ = ["ActivationSpec", "BertSection", "GptSection", "Model", "Recipe"]
@@ -325,6 +325,39 @@ class Recipe(Section):
             raise ValueError("optimizer.kind muon needs whole matrices, which fsdp splits: use hardware.strategy ddp")
         if self.batch.separate_documents and self.model.family != "gpt":
             raise ValueError("batch.separate_documents needs a GPT: no token separates a BERT's documents")
+        return self
+
+    @model_validator(mode="after")
+    def _fits_hybrid(self) -> Recipe:
+        if self.model.has_feed_forward:
+            return self
+        if self.batch.separate_documents:
+            raise ValueError("batch.separate_documents: the convolution of layout hybrid reads across documents")
+        if self.optimizer.activation != ActivationOptimizer() or self.optimizer.activation_overrides:
+            raise ValueError(f"optimizer.activation: {NO_FEED_FORWARD}")
+        if self.logging.ranks:
+            raise ValueError(f"logging.ranks: {NO_FEED_FORWARD}")
+        return self
+
+    @model_validator(mode="after")
+    def _fits_recall(self) -> Recipe:
+        if self.corpus.source != "recall":
+            return self
+        if self.model.family != "gpt":
+            raise ValueError("corpus.source recall needs a decoder, a model of family gpt")
+        pairs = self.corpus.pairs
+        if self.batch.length < 4 * pairs:
+            raise ValueError(f"corpus.pairs: {pairs} pairs need a batch.length of at least {4 * pairs}")
+        if self.tokenizer.vocab_size < 2 * pairs + 2:
+            raise ValueError(f"corpus.pairs: {pairs} pairs need a tokenizer.vocab_size of at least {2 * pairs + 2}")
+        for_text = {
+            "tokenizer.file": self.tokenizer.file,
+            "validation.sets": self.validation.sets,
+            "batch.separate_documents": self.batch.separate_documents,
+        }
+        for key, value in for_text.items():
+            if value:
+                raise ValueError(f"{key} is for a text, and corpus.source is recall")
         return self
 
     @property

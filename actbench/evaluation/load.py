@@ -152,6 +152,13 @@ def check_pretrained(run: Run) -> None:
         raise BadInput(Problem(f"run {run.id} is not finished ({run.status})", hint="finish it with --resume"))
 
 
+def check_reads_text(run: Run) -> None:
+    """Raises BadInput for a run whose tokens stand for no text."""
+    if run.recipe.corpus.source == "recall":
+        message = f"{run.id} was trained on associative recall, and cannot read a text"
+        raise BadInput(Problem(message, hint="actbench runs show gives its validation_accuracy"))
+
+
 def check_keeps_weights(run: Run) -> None:
     """Raises BadInput unless the run is a finished fine-tuning that keeps its weights."""
     if run.kind != "finetune":

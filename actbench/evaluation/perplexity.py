@@ -60,6 +60,20 @@ def likelihood(
     return Likelihood(nats, tokens)
 
 
+@torch.no_grad()
+def accuracy(model: Gpt, batches: Iterable[Batch], autocast: AbstractContextManager[None]) -> float:
+    """Returns the share of the targets that are the model's likeliest token, dropout off."""
+    device, was_training = next(model.parameters()).device, model.training
+    model.eval()
+    correct = []
+    with torch.compiler.set_stance("force_eager"), autocast:
+        for batch in batches:
+            logits = model(**{key: value.to(device) for key, value in batch.items() if key != "targets"})
+            correct.append(logits.argmax(-1).cpu() == batch["targets"])
+    model.train(was_training)
+    return torch.cat(correct).double().mean().item()
+
+
 def _batches_of_rank(batches: Iterable[Batch], rank: int, world_size: int) -> Iterator[tuple[Batch, bool]]:
     """Yields every `world_size`-th batch, and whether it counts.
 

@@ -20,7 +20,7 @@ from actbench.data.tokens.token_corpus import checked_files, text_bytes
 from actbench.data.tokens.token_files import FileTokens, Packed
 from actbench.data.tokens.tokenizer import DROPS, drops_characters, end_marks, load
 from actbench.errors import BadInput, Problem, Say, silent
-from actbench.evaluation.load import TOKENIZER, recipe_of
+from actbench.evaluation.load import TOKENIZER, check_reads_text, recipe_of
 from actbench.store import Run, identity_hash
 from actbench.store.schema import DataRecord
 
@@ -60,6 +60,7 @@ class Text:
     @cached_property
     def identity(self) -> TextIdentity:
         """A hash of the text. Raises BadInput for files that cannot be read, and where there is no text."""
+        check_reads_text(self.parent)
         if self.files:
             return {"text": self._hash_of_files(), "held_out": False}
         if self.literal_end is not None:

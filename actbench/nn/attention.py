@@ -6,14 +6,13 @@ N rows of a batch without its padding (its real tokens, then some unused rows).
 
 from __future__ import annotations
 
-from typing import cast
-
 import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
 from actbench.config.schema import BertSection, GptSection
 from actbench.nn.dropout import Dropout
+from actbench.nn.kernels import Kernel, bidirectional_attention, causal_attention, chunk_length
 
 # On a CPU, a bf16 matmul is compiled for each new shape, which takes longer than a small matmul itself, and token
 # counts vary between batches. So the number of rows is rounded up to a multiple of ROWS, and T to a multiple of WIDTH.
@@ -25,36 +24,37 @@ class Attention(nn.Module):
 
     With fewer `n_kv_heads`, it is grouped-query attention (Ainslie et al. 2023, arXiv 2305.13245). With `qk_norm`,
     queries and keys are normalised, each over its whole width, before they are split into heads, as in OLMoE
-    (Muennighoff et al. 2024, arXiv 2409.02060).
+    (Muennighoff et al. 2024, arXiv 2409.02060). With a `kernel`, a polynomial takes the place of softmax.
     """
 
     def __init__(self, config: BertSection | GptSection, rotary: Rotary | None, *, bias: bool):
         super().__init__()
-        n_kv_heads, qk_norm = (config.n_kv_heads, config.qk_norm) if config.family == "gpt" else (None, False)
+        n_kv_heads = config.n_kv_heads if config.family == "gpt" else None
+        self.kernel: Kernel | None = None if config.attention == "softmax" else config.attention
         self.causal = config.family == "gpt"
         self.n_heads, self.d_head = config.n_heads, config.d_model // config.n_heads
         self.queries_per_key = config.n_heads // (n_kv_heads or config.n_heads)
         D, K = config.d_model, config.d_model // self.queries_per_key
         self.widths = (D, K, K)
         self.qkv = nn.Linear(D, D + 2 * K, bias=bias)
-        self.query_norm = nn.RMSNorm(D, eps=config.norm_eps) if qk_norm else None
-        self.key_norm = nn.RMSNorm(K, eps=config.norm_eps) if qk_norm else None
+        self.query_norm = _query_or_key_norm(config, D)
+        self.key_norm = _query_or_key_norm(config, K)
         self.output = nn.Linear(D, D, bias=bias)
         self.dropout = Dropout(config.dropout)
         self.fused_dropout = False  # see `use_fused_dropout`
         self.rotary = rotary
 
     def forward(
-        self, x: Tensor, padding: Padding | None = None, at: Tensor | None = None, allowed: Tensor | None = None
+        self, x: Tensor, padding: Padding | None = None, at: Tensor | None = None, documents: Tensor | None = None
     ) -> Tensor:
         """(B, T, D) -> (B, T, D), or (B, M, D) when only the positions `at` (B, M) attend, not causally.
 
-        With `padding`, x is unpadded, (N, D), and so is the result unless `at` is given. With `allowed` (B, T, T),
-        token i attends to j where allowed[:, i, j].
+        With `padding`, x is unpadded, (N, D), and so is the result unless `at` is given. With `documents` (B, T),
+        a decoder's token attends only within its document.
         """
         qkv = self.qkv(x)
         if padding is None:
-            return self.output(self.attend(qkv, at, allowed))
+            return self.output(self.attend(qkv, at, documents))
         qkv = padding.restore(qkv)
         last, first = padding.attention_rows(self.n_heads, qkv.shape[1] if at is None else at.shape[1])
         y = self.attend(qkv, at, None, last, first)
@@ -64,7 +64,7 @@ class Attention(nn.Module):
         self,
         qkv: Tensor,
         at: Tensor | None = None,
-        allowed: Tensor | None = None,
+        documents: Tensor | None = None,
         last: Tensor | None = None,
         first: Tensor | None = None,
     ) -> Tensor:
@@ -83,6 +83,9 @@ class Attention(nn.Module):
             q, k = self.rotary(q, at), self.rotary(k)
         if self.queries_per_key > 1:
             k, v = (y.repeat_interleave(self.queries_per_key, dim=1) for y in (k, v))
+        if self.kernel is not None:
+            return self._with_kernel(self.kernel, q, k, v, documents, last).transpose(1, 2).flatten(2)
+        allowed = None if documents is None else (documents[:, :, None] == documents[:, None, :]).tril()
         causal = self.causal and allowed is None
         if self.dropout.active:
             is_fused = self.fused_dropout
@@ -99,6 +102,22 @@ class Attention(nn.Module):
             y = self.dropout(weights.to(v.dtype), first).view(*q.shape[:3], -1) @ v
         return y.transpose(1, 2).flatten(2)
 
+    def _with_kernel(
+        self, kernel: Kernel, q: Tensor, k: Tensor, v: Tensor, documents: Tensor | None, last: Tensor | None
+    ) -> Tensor:
+        """Attends in fp32, since a state sums up many tokens. There is no dropout: most weights are never computed."""
+        chunk = chunk_length(self.d_head)
+        real = None
+        if last is not None:
+            last_of_sequence = last.view(q.shape[0], -1)[:, :1]
+            real = torch.arange(k.shape[2], device=k.device) <= last_of_sequence
+        with torch.autocast(q.device.type, enabled=False):
+            if self.causal:
+                y = causal_attention(kernel, q.float(), k.float(), v.float(), documents, chunk)
+            else:
+                y = bidirectional_attention(kernel, q.float(), k.float(), v.float(), real, chunk)
+        return y.to(v.dtype)
+
     def _weights(self, product: Tensor, causal: bool, allowed: Tensor | None, last: Tensor | None) -> Tensor:
         """q k' (B, H, M, T) -> attention weights flattened to (B H M, T), which is twice as fast when compiled."""
         if allowed is not None:
@@ -110,6 +129,14 @@ class Attention(nn.Module):
             keys = torch.arange(scores.shape[-1], device=scores.device)
             scores = scores.masked_fill(keys > last[:, None], -torch.inf)
         return scores.softmax(-1)
+
+
+def _query_or_key_norm(config: BertSection | GptSection, width: int) -> nn.Module | None:
+    if config.attention == "rebased":
+        return nn.LayerNorm(width)  # its scale and shift are what the kernel learns
+    if config.family == "gpt" and config.qk_norm:
+        return nn.RMSNorm(width, eps=config.norm_eps)
+    return None
 
 
 def use_fused_dropout(model: nn.Module, enabled: bool) -> None:
@@ -127,8 +154,8 @@ def seed_fused_dropout(block: nn.Module, device: torch.device) -> None:
 
     Call it before the block: compiled code cannot seed.
     """
-    attention = cast(Attention, block.attention)
-    if attention.fused_dropout and attention.dropout.active:
+    attention = getattr(block, "attention", None)  # a hybrid's convolution has none
+    if attention is not None and attention.fused_dropout and attention.dropout.active:
         manual_seed = torch.cuda.manual_seed if device.type == "cuda" else torch.default_generator.manual_seed
         manual_seed(attention.dropout.seed)
 

@@ -55,14 +55,14 @@ class Block(nn.Module):
         self.residual_scale = (2 * config.n_layers) ** 0.25 if placement == "deepnet" else 1.0
 
     def forward(
-        self, x: Tensor, padding: Padding | None = None, at: Tensor | None = None, allowed: Tensor | None = None
+        self, x: Tensor, padding: Padding | None = None, at: Tensor | None = None, documents: Tensor | None = None
     ) -> Tensor:
         """(B, T, D) -> (B, T, D), or (B, M, D) of the positions `at` (B, M) alone.
 
-        With `padding`, x is unpadded, (N, D), and so is the result unless `at` is given. With `allowed` (B, T, T),
-        token i attends to j where allowed[:, i, j].
+        With `padding`, x is unpadded, (N, D), and so is the result unless `at` is given. With `documents` (B, T),
+        a decoder's token attends only within its document.
         """
-        attended = self.attention(self.attention_norm(x) if self.pre else x, padding, at, allowed)
+        attended = self.attention(self.attention_norm(x) if self.pre else x, padding, at, documents)
         if at is not None:
             x = pick(x, at) if padding is None else x[padding.starts[:, None] + at]
         return self.after_attention(x, attended)

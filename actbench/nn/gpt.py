@@ -1,8 +1,8 @@
 """GPT-style decoders: GPT-2's layout (Radford et al. 2019) and LLaMA's (Touvron et al. 2023, arXiv 2302.13971).
 
-LLaMA's may be a mixture of experts, as OLMoE.
+LLaMA's may be a mixture of experts, as OLMoE. The third layout is in hybrid.py.
 
-Shapes: B batch, T time, D model width, V vocabulary.
+Shapes: B batch, T time, M scored positions, D model width, V vocabulary.
 """
 
 import torch
@@ -10,10 +10,11 @@ from torch import Tensor, nn
 
 from actbench.config.placement import placement
 from actbench.config.schema import GptSection
-from actbench.nn.attention import Rotary, seed_fused_dropout
+from actbench.nn.attention import Rotary, pick, seed_fused_dropout
 from actbench.nn.block import Block, make_norm, run
 from actbench.nn.dropout import Dropout
 from actbench.nn.heads import LanguageModelHead
+from actbench.nn.hybrid import hybrid_layers
 from actbench.nn.width import widths
 
 
@@ -27,10 +28,13 @@ class Gpt(nn.Module):
         self.tokens = nn.Embedding(vocab_size, D)
         self.positions = None if config.rotary else nn.Embedding(length, D)
         self.dropout = Dropout(config.dropout)
-        rotary = Rotary(D // config.n_heads, length, config.rope_theta) if config.rotary else None
-        specs = placement(config)
-        width = widths(config)
-        self.layers = nn.ModuleList(Block(config, specs[slot], width[slot], rotary) for slot in specs)
+        if config.layout == "hybrid":
+            self.layers = hybrid_layers(config)
+        else:
+            rotary = Rotary(D // config.n_heads, length, config.rope_theta) if config.rotary else None
+            specs = placement(config)
+            width = widths(config)
+            self.layers = nn.ModuleList(Block(config, specs[slot], width[slot], rotary) for slot in specs)
         self.final_norm = make_norm(config)
         self.head = LanguageModelHead(D, vocab_size, bias=False)
         if config.tie_embeddings:
@@ -46,10 +50,9 @@ class Gpt(nn.Module):
         if self.positions is not None:
             positions = self.positions(torch.arange(tokens.shape[1], device=tokens.device))
         x = self.embedded(self.tokens(tokens), positions)
-        allowed = None if documents is None else (documents[:, :, None] == documents[:, None, :]).tril()
         for layer in self.layers:
             seed_fused_dropout(layer, x.device)
-            x = run(layer, x, None, None, allowed, recompute=self.recompute)
+            x = run(layer, x, None, None, documents, recompute=self.recompute)
         return self.final_norm(x)
 
     def embedded(self, tokens: Tensor, positions: Tensor | None) -> Tensor:
@@ -60,11 +63,17 @@ class Gpt(nn.Module):
         """Token ids (B, T) -> logits of each next token (B, T, V). With `documents` as in `encode`."""
         return self.head.logits(self.encode(tokens, documents))
 
-    def forward(self, tokens: Tensor, targets: Tensor | None = None, documents: Tensor | None = None) -> Tensor:
+    def forward(
+        self, tokens: Tensor, targets: Tensor | None = None, documents: Tensor | None = None, at: Tensor | None = None
+    ) -> Tensor:
         """Mean negative log-likelihood of the next tokens, in nats. `tokens` and `targets` are (B, T).
 
-        With `documents` as in `encode`. Without `targets`, the logits (B, T, V).
+        With `documents` as in `encode`. Without `targets`, the logits (B, T, V). With `at` (B, M), only those
+        positions are scored, and M takes the place of T in `targets` and the logits.
         """
+        hidden = self.encode(tokens, documents)
+        if at is not None:
+            hidden = pick(hidden, at)
         if targets is None:
-            return self.logits(tokens, documents)
-        return self.head(self.encode(tokens, documents).flatten(0, 1), targets.flatten())
+            return self.head.logits(hidden)
+        return self.head(hidden.flatten(0, 1), targets.flatten())

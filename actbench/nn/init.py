@@ -43,6 +43,9 @@ def initialize(model: nn.Module, config: BertSection | GptSection, seed: int) ->
         elif isinstance(module, ExpertLinear):
             for expert, weight in enumerate(module.weight):
                 _normal(weight, _linear_std(name, weight, config), f"{name}.weight.{expert}", seed)
+        elif isinstance(module, nn.Conv1d):
+            for part, parameter in module.named_parameters():  # of the size that PyTorch gives them, the bias too
+                _normal(parameter, math.sqrt(1 / (3 * module.kernel_size[0])), f"{name}.{part}", seed)
         elif isinstance(module, nn.Linear):
             if is_deepnet and name.endswith(".qkv"):
                 for part, weight in zip("qkv", module.weight.chunk(3), strict=True):

@@ -12,7 +12,9 @@ from torch import nn
 
 from actbench.config.placement import placement
 from actbench.config.schema import BertSection, GptSection
+from actbench.nn.attention import Attention
 from actbench.nn.build import activation_parameters, skeleton
+from actbench.nn.kernels import chunk_length
 from actbench.nn.moe.experts import ExpertActivations, ExpertLinear
 from actbench.nn.width import GELU, activation_classes, flops, matrices
 
@@ -31,8 +33,8 @@ def size(config: BertSection | GptSection, vocab_size: int, length: int) -> dict
 
 
 def with_gelu(config: BertSection | GptSection) -> BertSection | GptSection:
-    """The same model with GELU in the place of every activation."""
-    return config.model_copy(update={"activation": GELU, "activation_overrides": ()})
+    """The same model with GELU in the place of every activation, and with softmax in attention."""
+    return config.model_copy(update={"activation": GELU, "activation_overrides": (), "attention": "softmax"})
 
 
 @functools.lru_cache  # a study calls this for every run
@@ -48,16 +50,18 @@ def _counted(config: BertSection | GptSection, vocab_size: int, length: int, cla
         per_expert = experts // moe.experts  # in all layers together
         counts["active_parameters"] = parameters - per_expert * (moe.experts - moe.top_k)
     growing = sum(p.numel() for name, p in model.named_parameters() if name.startswith(GROWING))
-    ffn_widths = _widths(model)
-    return {
+    facts: dict[str, Any] = {
         **counts,
         "non_embedding_parameters": parameters - growing,
         "activation_parameters": sum(p.numel() for p in activation_parameters(model)),
-        "d_ff": ffn_widths[0] if len(set(ffn_widths)) == 1 else ffn_widths,
         "parameters_ratio_to_gelu": parameters / _count(gelu_model),
         "flops_per_token": _flops_per_token(config, model, length),
-        "ffn_flops_ratio_to_gelu": _ffn_flops(config, model) / _ffn_flops(gelu, gelu_model),
     }
+    if config.has_feed_forward:
+        ffn_widths = _widths(model)
+        facts["d_ff"] = ffn_widths[0] if len(set(ffn_widths)) == 1 else ffn_widths
+        facts["ffn_flops_ratio_to_gelu"] = _ffn_flops(config, model) / _ffn_flops(gelu, gelu_model)
+    return facts
 
 
 def _count(model: nn.Module) -> int:
@@ -75,16 +79,26 @@ def _flops_per_token(config: BertSection | GptSection, model: nn.Module, length:
     Only matrices count, and only a token's active experts. BERT's head, and its last block except for the qkv
     projection, run at masked positions only; its pooler is unused in pre-training.
     """
-    attention = 12.0 * length * config.d_model
+    attention = 12.0 * _attended(config, length) * config.d_model
     weights = matrices(model, config)
     if not isinstance(config, BertSection):
-        return config.n_layers * attention + 6.0 * sum(weights.values())
+        n_attentions = sum(isinstance(module, Attention) for module in model.modules())
+        return n_attentions * attention + 6.0 * sum(weights.values())
     last = f"layers.{config.n_layers - 1}."
     masked = sum(n for name, n in weights.items() if name.startswith((last, "head.")) and not name.endswith(".qkv"))
     everywhere = sum(weights.values()) - masked - weights["pooler.dense"]
     layers_per_token = config.n_layers - 1 + config.mask_fraction
     weights_per_token = everywhere + config.mask_fraction * masked
     return layers_per_token * attention + 6.0 * weights_per_token
+
+
+def _attended(config: BertSection | GptSection, length: int) -> int:
+    """The keys that a query is multiplied with. A kernel's state costs as much as one key for each of its features."""
+    d_head = config.d_model // config.n_heads
+    chunk = chunk_length(d_head)
+    if config.attention == "softmax" or length <= chunk:
+        return length
+    return d_head**2 + (chunk if config.family == "gpt" else 0)
 
 
 def _ffn_flops(config: BertSection | GptSection, model: nn.Module) -> float:

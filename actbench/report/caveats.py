@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from actbench.analysis.cohorts import Cohort, Variant
 from actbench.analysis.comparisons import cohorts_by_result, result_of
-from actbench.analysis.labels import activation_label, without_scale
+from actbench.analysis.labels import activation_label, without_attention, without_scale
 from actbench.config import Recipe
 from actbench.report.numbers import fixed, join, plural, value_range
 from actbench.store import Run
@@ -48,6 +48,10 @@ def _two_baselines(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
     for label in sorted(labels - {baseline}):
         if baseline in labels and without_scale(label) == baseline:
             yield f"The difference of any other activation at matched scale is to {label}. Costs are beside {baseline}."
+    has_other_activations = len(set(map(without_attention, labels))) > 1
+    for label in sorted(labels - {baseline}):
+        if has_other_activations and baseline in labels and without_attention(label) == without_attention(baseline):
+            yield f"Any other activation with the attention of {label} is compared with that, and not with {baseline}."
 
 
 def _unfinished(runs: Sequence[Run]) -> Iterator[str]:
@@ -215,6 +219,10 @@ def _unequal_dropout(compared: Sequence[Cohort]) -> Iterator[str]:
         return hardware.get("devices", 1) * hardware.get("nodes", 1) if hardware.get("fused_dropout") else 0
 
     with_dropout = [cohort for cohort in compared if cohort.runs[0].recipe.model.dropout]
+    for cohort in with_dropout:
+        attentions = {run.recipe.model.attention for run in cohort.runs}
+        if attentions > {"softmax"} and cohort.runs[0].recipe.model.has_feed_forward:
+            yield f"{' '.join(cohort.title)}: only softmax has dropout on its attention weights; the kernels have none."
     names = [" ".join(cohort.title) for cohort in with_dropout if len(set(map(drawn_by, cohort.runs))) > 1]
     if names:
         yield (

@@ -169,6 +169,8 @@ def _corpus(corpus: Corpus) -> str:
         return "the built-in corpus, English prose from the documentation of Python and its libraries"
     if corpus.source == "hub":
         return f"the data set {corpus.dataset}"
+    if corpus.source == "recall":
+        return f"generated for associative recall, with {corpus.pairs} pairs in each example"
     if corpus.source == "mixture":
         total = sum(part.weight for part in corpus.parts)
         parts = [f"{100 * part.weight / total:.3g} % {_corpus(part)}" for part in corpus.parts]

@@ -54,6 +54,7 @@ class ValidationRow(AtStep, Clock, RouterStatistics):
     kind: Literal["validation"]
     loss: Number
     perplexity: NotRequired[float]
+    accuracy: NotRequired[float]  # of associative recall
 
 
 class ValidationSetRow(AtStep, Clock, SetLoss):

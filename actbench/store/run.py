@@ -175,8 +175,9 @@ class Run:
 
     @property
     def activation(self) -> str:
-        """The registered name of the model's activation."""
-        return self.info["recipe"]["model"]["activation"]["name"]
+        """The registered name of the model's activation; of a model without feed-forward blocks, its attention."""
+        model = self.info["recipe"]["model"]
+        return model["attention"] if model.get("layout") == "hybrid" else model["activation"]["name"]
 
     @property
     def imported(self) -> bool:

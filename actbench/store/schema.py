@@ -44,6 +44,8 @@ class ExpertsRecord(TypedDict, total=False):
 class ModelRecord(TypedDict):
     family: Literal["bert", "gpt"]
     activation: Named
+    layout: NotRequired[str]
+    attention: NotRequired[str]
     ffn_in_std: NotRequired[object]
     moe: NotRequired[ExpertsRecord | None]
 
@@ -240,6 +242,7 @@ class Summary(TypedDict, total=False):
     train_loss: Number
     validation_loss: Number
     validation_perplexity: Number
+    validation_accuracy: Number  # of associative recall
     validation_sets: dict[str, SetLoss]
     unigram_loss: Number
     tokens_per_second: Number  # of all devices together

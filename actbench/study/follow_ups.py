@@ -12,6 +12,7 @@ from pydantic import Discriminator, Field, Tag, model_validator
 from actbench.config import FinetuneSettings, Recipe, SquadSettings
 from actbench.config.corpus import FilesCorpus
 from actbench.config.finetuning import FinetuneGrid, SquadGrid
+from actbench.config.model import NO_FEED_FORWARD
 from actbench.config.schema import BertSection
 from actbench.config.section import PathText, Positive, Section, Seed, Several
 from actbench.config.table import TableSection
@@ -284,6 +285,13 @@ def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[ExpectedRun]:
 
 def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
     """Raises BadInput when data are missing that the follow-up needs for a model pre-trained by `recipe`."""
+    analysis = follow_up.analyze if isinstance(follow_up, AnalyzeFollowUp) else None
+    if analysis in ("rank", "activity") and not recipe.model.has_feed_forward:
+        raise BadInput(Problem(NO_FEED_FORWARD, hint="leave the follow-up out"))
+    if analysis == "rank":
+        return  # it reads no text
+    if recipe.corpus.source == "recall":
+        raise BadInput(Problem("a model of associative recall cannot read a text", hint="leave the follow-up out"))
     if isinstance(follow_up, FinetuneFollowUp):
         assert isinstance(recipe.model, BertSection)
         tasks = _load_tasks(follow_up, recipe)
@@ -297,8 +305,6 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
         _requests(follow_up)
     elif follow_up.files:
         open_source(FilesCorpus(source="files", files=follow_up.files), silent)
-    elif isinstance(follow_up, AnalyzeFollowUp) and follow_up.analyze == "rank":
-        pass  # it reads no text
     elif recipe.corpus.source == "checkpoint":
         message = f"the text that {recipe.name} was trained on is not known here"
         raise BadInput(Problem(message, hint="give it a corpus"))

@@ -84,7 +84,7 @@ class Node:
 
     @property
     def activation(self) -> str:
-        return short_name(self.plans[0].recipe.model.activation.name)
+        return short_name(self.plans[0].recipe.model.activation_name)
 
     @property
     def model(self) -> str:

@@ -97,7 +97,7 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
     """Yields all problems except errors within the recipes. `recipes` holds one sequence per experiment."""
     models: dict[str, dict[str, set[int]]] = defaultdict(lambda: defaultdict(set))
     for recipe in itertools.chain(*recipes):
-        models[recipe.name][short_name(recipe.model.activation.name)].add(recipe.seed)
+        models[recipe.name][short_name(recipe.model.activation_name)].add(recipe.seed)
     for i, experiment in enumerate(study.experiments):
         key = f"experiments.{i}"
         yield from _keys_set_twice(experiment, key)
@@ -141,6 +141,8 @@ def _grid_problems(experiment: Experiment, key: str) -> Problems:
             yield f"{key}.grid.seed", "seeds are not tuned", "axes.seed trains several"
         elif name.startswith(("corpus", "tokenizer", "validation", "model.family", "model.mask", "batch.length")):
             yield f"{key}.grid.{name}", "it changes what the loss measures, so none is best", "put it under axes"
+        elif name == "model.attention":
+            yield f"{key}.grid.{name}", "it is compared, not tuned", "put it under axes"
         elif "." not in name:
             yield f"{key}.grid.{name}", "a grid tries single keys of a section", "as optimizer.lr"
     rates = set(map(str, experiment.grid.get(RATE, ())))

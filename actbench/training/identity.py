@@ -43,7 +43,14 @@ def run_name(recipe: Recipe, identity: Identity, code: CodeHashes) -> str:
 
 def name_prefix(recipe: Recipe) -> str:
     """Returns a run's name without its hash."""
-    return f"{recipe.name}-{activation_tag(recipe.model)}-s{recipe.seed}"
+    model = recipe.model
+    if not model.has_feed_forward:
+        tag: str = model.attention
+    elif model.attention == "softmax":
+        tag = activation_tag(model)
+    else:
+        tag = f"{activation_tag(model)}-{model.attention}"
+    return f"{recipe.name}-{tag}-s{recipe.seed}"
 
 
 def activation_tag(model: BertSection | GptSection) -> str:

@@ -20,11 +20,11 @@ from actbench.config import Recipe
 from actbench.data.tokens.batches import Batch
 from actbench.errors import BadInput, Diverged, Problem, Say, redraws, say, silent
 from actbench.evaluation.inspection.weight_rank import model_ranks
-from actbench.evaluation.perplexity import likelihood
+from actbench.evaluation.perplexity import accuracy, likelihood
 from actbench.nn.build import build
 from actbench.nn.moe.router import ROUTER_LOSSES, layer_statistics, model_statistics, watch_routers
 from actbench.store import Run, RunWriter, claim
-from actbench.store.rows import Clock, RouterLosses, RouterStatistics, Row
+from actbench.store.rows import Clock, RouterLosses, RouterStatistics, Row, ValidationRow
 from actbench.store.schema import SetLoss
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row
@@ -190,7 +190,10 @@ class Pretraining(Loop):
         step = self.step
         clock = self._clock()
         perplexity = _perplexity(loss)
-        self._record({"step": step, "kind": "validation", **clock, "loss": loss, "perplexity": perplexity, **experts})
+        row: ValidationRow = {"step": step, "kind": "validation", **clock, "loss": loss, "perplexity": perplexity}
+        if self.recipe.corpus.source == "recall":
+            row["accuracy"] = accuracy(self.model, self.planned.validation_batches(), self.fabric.autocast())
+        self._record({**row, **experts})
         for name, set_loss in set_losses.items():
             self._record({"step": step, "kind": "validation_set", **clock, "set": name, **_set_loss(set_loss)})
         if layers:
@@ -276,7 +279,8 @@ class Display:
                 self._line(f"{step}  loss {row['loss']:.4f}  {speed}  about {remaining:.0f} s left")
         elif row["kind"] == "validation":
             self._validation = f" (validation {row['loss']:.3f})"
-            self._line(f"{step}  validation loss {row['loss']:.4f}  perplexity {row['perplexity']:.2f}")
+            recalled = f"  accuracy {row['accuracy']:.1%}" if "accuracy" in row else ""
+            self._line(f"{step}  validation loss {row['loss']:.4f}  perplexity {row['perplexity']:.2f}{recalled}")
         elif row["kind"] == "validation_set":
             loss = "not finite" if row["loss"] is None else format(row["loss"], ".4f")
             self._line(f"{step}  {row['set']} loss {loss}")

@@ -77,6 +77,8 @@ def summary(planned: Plan, writer: RunWriter, tokens_per_second: float, peak_mem
         "peak_memory_bytes": peak_memory,
         "parameters": planned.model["parameters"],
     }
+    if "accuracy" in validation:
+        results["validation_accuracy"] = validation["accuracy"]
     if "active_parameters" in planned.model:
         results["active_parameters"] = planned.model["active_parameters"]
     if "router_entropy" in validation:

@@ -23,7 +23,7 @@ from actbench.config.reading.resolve import apply_overrides, read_chain, recipe_
 from actbench.config.reading.yaml_source import Source
 from actbench.config.scale import with_inherited_scales
 from actbench.errors import BadInput, Problem, Say, rewriting_problems
-from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of
+from actbench.evaluation.load import TOKENIZER, WEIGHTS, check_reads_text, load, recipe_of
 from actbench.nn.bert import Bert
 from actbench.nn.build import activation_slots
 from actbench.nn.gpt import Gpt
@@ -64,6 +64,7 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say)
     """
     if parent.kind != "pretrain" or parent.manifest is None:
         raise BadInput(Problem(f"{parent.id} is not a finished pre-training", "--from", hint="finish it with --resume"))
+    check_reads_text(parent)
     before = recipe_of(parent)
     file = read_chain(path)
     inherited: dict[str, dict[str, Any]] = {

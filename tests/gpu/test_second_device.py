@@ -18,10 +18,12 @@ SHORT = {"budget": {"steps": 2}, "logging": {"ranks": True}, "hardware": {"devic
 EXPERTS = {"d_ff": None, "moe": {"experts": 4, "top_k": 2, "d_expert": 16}, "activation": {"name": "poly_norm"}}
 PER_UNIT = {"d_ff": 256, "activation": {"name": "raf", "sharing": "channel"}}  # too many coefficients to log each
 TUNING = "--from bert-raf-s0 --seeds 0 --set train_size=8 --set epochs=1 --set batch_size=4 --set precision=fp32"
+RECALL = "--set budget.steps=1 --set batch.length=136 --set corpus.examples=64 --set validation.sequences=4"
 COMMANDS = {
     "pre-training a BERT": "pretrain -r bert/bert.yaml",
     "pre-training a mixture of experts": "pretrain -r experts/gpt.yaml",
     "pre-training with every activation": "pretrain -r all/gpt.yaml",
+    "pre-training on recall, in two chunks": f"pretrain -r rebased/recall-nano {RECALL}",
     "fine-tuning": f"finetune glue --tasks sst2 --data glue {TUNING} --set accumulate=2 --keep-weights",
     "fine-tuning for questions": f"finetune squad --data squad {TUNING}",
     "perplexity": "eval perplexity bert-raf-s0 experts-poly_norm-s0",

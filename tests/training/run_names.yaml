@@ -23,6 +23,9 @@ pretraining:
   raft/nano/pretrain-bert-raf: raft-bert-nano-raf-s0-28bd055c
   raft/paper/pretrain-bert-gelu: raft-bert-base-gelu-s0-404dbad7
   raft/paper/pretrain-bert-raf: raft-bert-base-raf-s0-0cff4b1e
+  rebased/language-pico: language-pico-gelu-rebased-s0-67069590
+  rebased/recall-nano: recall-nano-rebased-s0-74c49129
+  rebased/recall-paper: recall-paper-rebased-s0-8ec7d5a9
   small/bert: bert-small-gelu-s0-790a0f68
   small/gpt: gpt-small-gelu-s0-3382c28a
   nano/bert seed=3: bert-nano-gelu-s3-eedce44b

@@ -2,7 +2,7 @@
 
 So a resumed run seeks its next batch and never replays those before it.
 
-Shapes: B batch, T sequence length, M masked positions per sequence.
+Shapes: B batch, T sequence length, M scored positions per sequence.
 """
 
 import math
@@ -128,7 +128,29 @@ class CausalSequences:
         return batch
 
 
-Sequences = MaskedSequences | CausalSequences
+@dataclass(frozen=True)
+class RecallSequences:
+    """The examples of recall.py: {"tokens" (B, T), "at" (B, M) where each key recurs, "targets" (B, M) its value}."""
+
+    tokens: Packed
+    length: int
+    pairs: int
+
+    def __len__(self) -> int:
+        return len(self.tokens) // self.length
+
+    def batch(self, samples: np.ndarray, keys: Sequence[Key]) -> Batch:
+        """Returns the batch of those samples, in which nothing is random."""
+        tokens = np.asarray(self.tokens).reshape(-1, self.length)[samples].astype(np.int64)
+        listed, rest = np.split(tokens, [2 * self.pairs], axis=1)
+        # Both are sorted by key, which lines them up. The fillers come first, and are cut off.
+        at = 2 * self.pairs + rest.argsort(axis=1)[:, -self.pairs :]
+        targets = np.take_along_axis(listed[:, 1::2], listed[:, 0::2].argsort(axis=1), axis=1)
+        return {"tokens": torch.from_numpy(tokens), "at": torch.from_numpy(at), "targets": torch.from_numpy(targets)}
+
+
+TextSequences = MaskedSequences | CausalSequences
+Sequences = TextSequences | RecallSequences
 
 
 def _windows(tokens: Packed, starts: np.ndarray | range, samples: np.ndarray, size: int) -> np.ndarray:
@@ -289,6 +311,9 @@ def sequences_for(recipe: Recipe, data: TokenData) -> Split:
 
     Raises BadInput when the tokenizer does not suit the model, or a split is shorter than one sequence.
     """
+    if recipe.corpus.source == "recall":
+        length, pairs = recipe.batch.length, recipe.corpus.pairs
+        return Split(RecallSequences(data.train, length, pairs), RecallSequences(data.validation, length, pairs))
     train = cut(recipe, data.tokenizer_file, data.train)
     validation = cut(recipe, data.tokenizer_file, data.validation)
     if "parts" not in data.facts:
@@ -321,7 +346,7 @@ def _how_to_hold_out_more(recipe: Recipe, data: TokenData) -> str:
     return f"all the text has {n_tokens:,} tokens: {more}, or lower batch.length"
 
 
-def _starts_by_part(sequences: Sequences, spans: Sequence[slice]) -> list[np.ndarray]:
+def _starts_by_part(sequences: TextSequences, spans: Sequence[slice]) -> list[np.ndarray]:
     """Returns the sequence start offsets of each part of a mixture. No sequence spans two parts."""
     starts = []
     for span in spans:
@@ -330,7 +355,7 @@ def _starts_by_part(sequences: Sequences, spans: Sequence[slice]) -> list[np.nda
     return starts
 
 
-def cut(recipe: Recipe, tokenizer_file: Path, tokens: Packed) -> Sequences:
+def cut(recipe: Recipe, tokenizer_file: Path, tokens: Packed) -> TextSequences:
     """Returns packed tokens (1-D) as sequences: masked for BERT, causal for GPT."""
     length = recipe.batch.length
     if recipe.model.family == "gpt" and not recipe.batch.separate_documents:

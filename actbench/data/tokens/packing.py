@@ -21,7 +21,15 @@ import numpy as np
 import tokenizers
 from tokenizers import Tokenizer
 
-from actbench.config.corpus import CheckpointCorpus, Corpus, FilesCorpus, HubCorpus, MixtureCorpus, PlainCorpus
+from actbench.config.corpus import (
+    CheckpointCorpus,
+    Corpus,
+    FilesCorpus,
+    HubCorpus,
+    MixtureCorpus,
+    PlainCorpus,
+    RecallCorpus,
+)
 from actbench.config.schema import Recipe, TokenizerSection
 from actbench.data import cache
 from actbench.data.corpus import shards
@@ -33,6 +41,7 @@ from actbench.data.hub import tokenizer_path
 from actbench.data.tokens import token_corpus
 from actbench.data.tokens import tokenizer as tokenizing
 from actbench.data.tokens.document_encoder import Encoder
+from actbench.data.tokens.recall import pack_examples
 from actbench.data.tokens.token_files import FileTokens, Packed
 from actbench.data.tokens.tokenizer_training import train_and_tokenise
 from actbench.errors import BadInput, Problem, Say, rewriting_problems, silent
@@ -88,6 +97,8 @@ class ValidationSet(NamedTuple):
 
 def prepare_recipe(recipe: Recipe, say: Say, jobs: int = 1) -> tuple[TokenData, dict[str, ValidationSet]]:
     """Packs a recipe's corpus, and its validation sets by name. Raises as `prepare`."""
+    if isinstance(recipe.corpus, RecallCorpus):
+        return _token_data(pack_examples(recipe, recipe.corpus, say)), {}
     parts = recipe.corpus.parts if isinstance(recipe.corpus, MixtureCorpus) else [recipe.corpus]
     for part in parts:
         if isinstance(part, HubCorpus) and part.streaming and not (part.max_documents or part.max_tokens):
@@ -142,7 +153,10 @@ def prepare(
         trained, learnt_from = train_and_tokenise(settings, parts, work / TOKENIZER_FILE)
         return _write_splits(parts, trained, folder, say) | {"tokenizer_learnt_from": learnt_from}
 
-    entry = _fetch("tokens", parts, key, build, say, weighted=loaded is None and len(parts) > 1)
+    return _token_data(_fetch("tokens", parts, key, build, say, weighted=loaded is None and len(parts) > 1))
+
+
+def _token_data(entry: cache.Entry) -> TokenData:
     train = np.memmap(entry.folder / "train.bin", entry.facts["dtype"], "r")
     validation = np.memmap(entry.folder / "validation.bin", entry.facts["dtype"], "r")
     facts = cast(TokenFacts, entry.facts)
@@ -243,6 +257,8 @@ def _open(
     if isinstance(corpus, CheckpointCorpus):
         message = f"the text that {corpus.checkpoint} was trained on is not known"
         raise BadInput(Problem(message, key="corpus.source", hint="actbench runs import-hf imports such a model"))
+    if isinstance(corpus, RecallCorpus):
+        raise BadInput(Problem("the examples of associative recall are not a text", key="corpus.source"))
     if isinstance(corpus, MixtureCorpus):
         total = sum(part.weight for part in corpus.parts)
         return [open_part(part, f"corpus.parts.{i}", part.weight / total) for i, part in enumerate(corpus.parts)]

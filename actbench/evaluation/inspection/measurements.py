@@ -16,6 +16,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from actbench.activations import Activation
+from actbench.config.model import NO_FEED_FORWARD
 from actbench.config.placement import recipe_slot
 from actbench.data.tokens.batches import Batch, fixed_batches
 from actbench.errors import BadInput, Problem, RunFailed, Say
@@ -53,6 +54,8 @@ def plan_analysis(
     Raises BadInput for a run or a file that cannot be used.
     """
     check_pretrained(parent)
+    if analysis != "similarity" and not parent.recipe.model.has_feed_forward:
+        raise BadInput(Problem(f"{NO_FEED_FORWARD}, whose {analysis} this measures", parent.id))
     record: Record
     if analysis == "rank":
         if files:

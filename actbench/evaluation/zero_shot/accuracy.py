@@ -18,7 +18,7 @@ from actbench.data.corpus.end_marks import has_mark
 from actbench.data.tasks.requests import BLIMP, Item, RequestTask, load_blimp, load_requests, task_folder
 from actbench.errors import BadInput, Problem, Say, nearest
 from actbench.evaluation.evaluate import Evaluation, Record, Result
-from actbench.evaluation.load import start_tokens
+from actbench.evaluation.load import check_reads_text, start_tokens
 from actbench.evaluation.perplexity import perplexity_of
 from actbench.evaluation.text import end_marks_of
 from actbench.evaluation.zero_shot.scoring import Scorer, check_decoder
@@ -80,6 +80,7 @@ def plan_zero_shot(
 ) -> list[Evaluation]:
     """Plans an evaluation for each task; `literal_end` is as in Text. Raises BadInput as `check_decoder` does."""
     check_decoder(parent)
+    check_reads_text(parent)
     plans = []
     for task in tasks:
         identity: dict[str, Any] = {"measure": "zero-shot", "task": task.name}

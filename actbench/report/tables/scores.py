@@ -7,7 +7,7 @@ from statistics import fmean
 from actbench.analysis.cohorts import Cohort, Variant
 from actbench.analysis.comparisons import Comparison, Family, results
 from actbench.analysis.grids import tuning_mode
-from actbench.analysis.statistics import spread
+from actbench.analysis.statistics import Spread, spread
 from actbench.config.finetuning import FULL
 from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural
 from actbench.report.tables.table import Column, Table, number, text
@@ -57,6 +57,13 @@ def unigram_notes(compared: Iterable[Cohort]) -> list[str]:
     return notes
 
 
+def recall_accuracy(variant: Variant) -> Spread | None:
+    """The percentage of held-out values that its runs recall; None for runs that were trained on a text."""
+    if "validation_accuracy" not in variant.first.summary:
+        return None
+    return spread([100 * summary["validation_accuracy"] for summary in variant.summaries])
+
+
 def pretraining_table(family: Family) -> Table:
     """A row for each activation and model: its size, and its validation loss over seeds."""
     rows = []
@@ -73,6 +80,8 @@ def pretraining_table(family: Family) -> Table:
                 "validation_perplexity": fmean(perplexities),
             }
         )
+        if accuracy := recall_accuracy(comparison.variant):
+            rows[-1]["accuracy_percent"] = asdict(accuracy)
     sparse = any(row["active_parameters"] != row["parameters"] for row in rows)
     columns = [
         MODEL,
@@ -84,6 +93,8 @@ def pretraining_table(family: Family) -> Table:
         number("validation loss", "validation_loss", MEAN_LOSS.show),
         number("perplexity", "validation_perplexity", PERPLEXITY.show),
     ]
+    if any("accuracy_percent" in row for row in rows):
+        columns.append(number("recalled, %", "accuracy_percent", MEAN_SCORE.show))
     notes = unigram_notes(family.cohorts)
     if sparse:
         notes.append("Active: the parameters that take part in the prediction of a token.")

@@ -7,7 +7,7 @@ from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.statistics import Difference
 from actbench.report.claims import PROVISIONAL, ClaimText
 from actbench.report.numbers import p_value, scale_of, with_interval
-from actbench.report.tables.scores import ACTIVATION, MODEL, row_of, task_name
+from actbench.report.tables.scores import ACTIVATION, MODEL, recall_accuracy, row_of, task_name
 from actbench.report.tables.table import Table, number, text
 
 TITLE = "Paired differences: below zero is better for a loss (nats), above zero for a score (points)"
@@ -45,6 +45,10 @@ def verdicts_table(family: Family, claims: Iterable[ClaimText], not_begun: int) 
         text("verdict"),
     ]
     notes = [f"{CORRECTED} {PROVISIONAL}" if not_begun or family.unfinished else CORRECTED]
+    for comparison in family.pretraining:
+        if accuracy := recall_accuracy(comparison.variant):
+            model = f"{comparison.cohort.name} with {comparison.variant.label}"
+            notes.append(f"{model} recalls {accuracy.mean:.1f} % of the held-out values.")
     notes += [f"Claim: {claim.text} {claim.verdict.capitalize()}. {claim.meaning}" for claim in claims]
     return Table.of("verdicts", TITLE, columns, rows, notes)
 

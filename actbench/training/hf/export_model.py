@@ -52,6 +52,8 @@ from actbench.training.hf.model_card import model_card, origin_of
 SUPPORTED: dict[str, tuple[Any, ...]] = {
     "norm_placement": ("post", "deepnet"),
     "embedding_norm": (True,),
+    "layout": ("gpt2", "llama"),
+    "attention": ("softmax",),
     "qk_norm": (False,),
     "moe": (None,),
 }

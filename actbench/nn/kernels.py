@@ -1,0 +1,101 @@
+"""Attention without softmax. A query weighs the values by a polynomial w of the scores s = q k / sqrt(C):
+
+    y_i = sum_j w(s_ij) v_j / sum_j w(s_ij)
+
+    based     w(s) = 1 + s + s^2 / 2, the start of the exponential's series (Arora et al. 2024, arXiv 2402.18668)
+    rebased   w(s) = s^2, of queries and keys that have passed a LayerNorm (Aksenov et al. 2024, arXiv 2402.10644)
+
+Such a weight is a dot product of features, w(s_ij) = features(q_i) . features(k_j). So any number of keys and values
+can be summed into one state, sum_j features(k_j) v_j', and time and memory grow only linearly with the length.
+
+Shapes: B batch, H heads, T time, M queries, L length of a chunk, C width of a head, F features (about C^2).
+"""
+
+import math
+from typing import Literal
+
+import torch
+from torch import Tensor
+from torch.nn import functional as F
+
+Kernel = Literal["based", "rebased"]
+
+EPS = 1e-12  # added to the sum of a query's weights, as in ReBased's code
+MIN_CHUNK = 64  # tokens; with shorter chunks, Python's loop takes longer than the arithmetic
+
+
+def weights(kernel: Kernel, q: Tensor, k: Tensor) -> Tensor:
+    """Queries (..., M, C) and keys (..., T, C) -> w(s), (..., M, T)."""
+    s = (q / math.sqrt(q.shape[-1])) @ k.mT
+    if kernel == "rebased":
+        return s.square()
+    return 1 + s + s.square() / 2
+
+
+def features(kernel: Kernel, x: Tensor) -> Tensor:
+    """Queries or keys (..., C) -> (..., F), whose dot products are the `weights`."""
+    x = x / x.shape[-1] ** 0.25  # a query and a key each bring half of the scores' divisor
+    products = (x[..., :, None] * x[..., None, :]).flatten(-2)
+    if kernel == "rebased":
+        return products
+    return torch.cat((torch.ones_like(x[..., :1]), x, products / math.sqrt(2)), dim=-1)
+
+
+def chunk_length(d_head: int) -> int:
+    """The number of tokens up to which their weights are written out, which is cheaper than their C^2 features."""
+    return max(MIN_CHUNK, d_head**2 // 2)
+
+
+def causal_attention(kernel: Kernel, q: Tensor, k: Tensor, v: Tensor, documents: Tensor | None, chunk: int) -> Tensor:
+    """Queries, keys and values (B, H, T, C) -> (B, H, T, C). A token attends to itself and to those before it.
+
+    With `documents` (B, T), which never decrease along a sequence, it attends only to tokens of its own document.
+    Within a chunk, the weights are written out. Earlier chunks are read from the state.
+    """
+    if documents is None:
+        documents = q.new_zeros(1, q.shape[2], dtype=torch.int64)
+    documents = documents[:, None, :, None]  # (B, 1, T, 1)
+    chunks = list(zip(*(x.split(chunk, dim=2) for x in (q, k, _with_ones(v), documents)), strict=True))
+
+    state = None  # (B, H, F, C + 1), of those tokens in earlier chunks that belong to `open_document`
+    open_document = documents[:, :, :1]
+    outputs = []
+    for number, (queries, keys, values, document) in enumerate(chunks, start=1):
+        allowed = (document == document.mT).tril()  # (B, 1, L, L)
+        sums = (weights(kernel, queries, keys) * allowed) @ values
+        if state is not None:
+            sums = sums + (features(kernel, queries) @ state) * (document == open_document)
+        outputs.append(_normalised(sums))
+        if number == len(chunks):
+            break  # nothing would read the state
+
+        # Only the chunk's last document can go on in the next one.
+        last_document = document[:, :, -1:]
+        added = features(kernel, keys).mT @ (values * (document == last_document))
+        state = added if state is None else added + state * (open_document == last_document)
+        open_document = last_document
+    return torch.cat(outputs, dim=2)
+
+
+def bidirectional_attention(kernel: Kernel, q: Tensor, k: Tensor, v: Tensor, real: Tensor | None, chunk: int) -> Tensor:
+    """Queries (B, H, M, C), keys and values (B, H, T, C) -> (B, H, M, C). Every query attends to all tokens.
+
+    With `real` (B, T), which is False at padding, it attends only to the real ones.
+    """
+    values = _with_ones(v)
+    if real is not None:
+        values = values * real[:, None, :, None]
+    if q.shape[2] <= chunk:
+        return _normalised(weights(kernel, q, k) @ values)
+    state = features(kernel, k).mT @ values
+    return _normalised(features(kernel, q) @ state)
+
+
+def _with_ones(v: Tensor) -> Tensor:
+    """(..., C) -> (..., C + 1). The weighted sum of the added ones is the sum of the weights."""
+    return F.pad(v, (0, 1), value=1.0)
+
+
+def _normalised(sums: Tensor) -> Tensor:
+    """Weighted sums of values with ones (..., C + 1) -> weighted means (..., C)."""
+    return sums[..., :-1] / (sums[..., -1:] + EPS)

@@ -1,0 +1,13 @@
+# Associative recall at a size that a CPU core trains in a minute. It was chosen with softmax alone, which must pass 95 %.
+extends: recall-paper.yaml
+name: recall-nano
+
+model: {d_model: 64, n_heads: 4, init_std: small}
+corpus: {pairs: 16}
+tokenizer: {vocab_size: 512}
+batch: {sequences: 32, length: 64, accumulate: 1}
+budget: {steps: 1500}
+schedule: {warmup_fraction: 0.1}  # with the paper's initial weights and no warm-up, softmax is still near chance at the end
+validation: {sequences: 1000, every_steps: 250}
+checkpoint: {every_steps: 1500}
+hardware: {precision: fp32, compile: never}
