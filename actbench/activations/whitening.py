@@ -57,7 +57,7 @@ def recorded_inputs(activations: Mapping[str, nn.Module]) -> Iterator[dict[str, 
 def whitening_matrix(activation: nn.Module, coefficients: Sequence[Tensor], inputs: Sequence[Tensor]) -> Tensor | None:
     """W (K, K) for the activation's trainable `coefficients`, in their order, on a sample (R, F) of each of its inputs.
 
-    None if a set has more than MAX_COEFFICIENTS, or a gradient is not finite. J'J is estimated as the mean of
+    None if a set has more than MAX_COEFFICIENTS, or no finite gradient. J'J is estimated as the mean of
     (J'v)(J'v)' over random signs v. That takes only ordinary backward passes, so any module that trains will do.
     """
     n_rows, width = inputs[0].shape
@@ -69,6 +69,8 @@ def whitening_matrix(activation: nn.Module, coefficients: Sequence[Tensor], inpu
     gram, n_values = torch.zeros(size, size, dtype=torch.float64), 0
     for probe in range(PROBES):
         output = activation(*(x[probe % n_rows :: PROBES].clone() for x in inputs))
+        if not output.requires_grad:  # the coefficients act only in training
+            return None
         signs = 2 * torch.randint(2, output.shape, generator=generator) - 1
         gradients = torch.autograd.grad(output, coefficients, signs.to(output), materialize_grads=True)
         by_set = _joined(gradients, n_sets).cpu().double()

@@ -111,5 +111,5 @@ def _optimizer_settings(run: Run, chosen: Collection[str]) -> list[str]:
         for key in COEFFICIENT_SETTINGS:
             value = run.info.get("finetune", {}).get(key)
             if key not in chosen and value is not None:
-                parts.append(f"{key}={value:g}")
+                parts.append(f"{key}={value}" if isinstance(value, bool) else f"{key}={value:g}")
     return parts

@@ -189,6 +189,7 @@ class Description(TypedDict):
     hardware: HardwareRecord
     environment: Environment
     origin: NotRequired[Origin]
+    swapped: NotRequired[bool]  # of further training: whether it, or a run before it, changed an activation
     parent: NotRequired[str]  # the ID of the run that it fine-tuned or measured
     measure: NotRequired[Literal["transfer", "zero-shot"]]
     task: NotRequired[TaskRecord]

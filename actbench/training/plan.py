@@ -57,6 +57,7 @@ class RunFacts(TypedDict):
     """The sections of run.json that do not follow from the recipe or the machine."""
 
     origin: NotRequired[Origin]
+    swapped: NotRequired[bool]
     data: DataRecord
     model: ModelSize
     hardware: HardwareRecord

@@ -21,6 +21,7 @@ from actbench.training import checkpoint
 from actbench.training.activation_record import sample_inputs, write_activations
 from actbench.training.plan import Plan, RunFacts, write_description
 from actbench.training.runtime.peak import Peak, measured_peak
+from actbench.training.warm_start import follows_a_swap
 
 COUNTED_AT_ONCE = 1 << 22  # tokens: counting takes 8 bytes for each
 SAMPLE_BLOCKS = 1000  # of large token files, only so many blocks are counted
@@ -35,6 +36,8 @@ def describe_run(planned: Plan, writer: RunWriter) -> None:
     if planned.set_facts:
         data["validation_sets"] = planned.set_facts
     facts: RunFacts = {"data": data, "model": planned.model, "hardware": planned.hardware.facts()}
+    if planned.recipe.start:
+        facts["swapped"] = follows_a_swap(planned.recipe)
     write_description(writer, planned.recipe, planned.tokens.tokenizer_file.read_text(encoding="utf-8"), facts)
 
 

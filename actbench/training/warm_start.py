@@ -9,6 +9,7 @@ import torch
 
 from actbench.activations import has_coefficients
 from actbench.config import Recipe
+from actbench.config.finetuning import WHITENED_LR
 from actbench.config.model import ActivationSpec
 from actbench.config.placement import (
     POOLER,
@@ -22,6 +23,7 @@ from actbench.config.placement import (
 from actbench.config.reading.resolve import apply_overrides, read_chain, recipe_from
 from actbench.config.reading.yaml_source import Source
 from actbench.config.scale import with_inherited_scales
+from actbench.config.schema import ActivationOptimizer
 from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, check_reads_text, load, recipe_of
 from actbench.nn.bert import Bert
@@ -100,7 +102,9 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say)
         raise BadInput(problems)
     _warn(recipe, before, parent, say)
     swapped = placement(recipe.model) if has_swapped_activation(parent) else _swapped(recipe, before)
-    return _with_swap_defaults(recipe, swapped)
+    recipe = _with_swap_defaults(recipe, swapped)
+    _warn_of_large_steps(recipe, swapped, say)
+    return recipe
 
 
 def _contradictions(
@@ -135,24 +139,51 @@ def _warn(recipe: Recipe, before: Recipe, parent: Run, say: Say) -> None:
         say(f"warning: {parent.id} was trained with another activation in {format_slots(slots)}: it must recover first")
 
 
-def has_swapped_activation(run: Run) -> bool:
-    """Whether an activation was swapped into a pre-trained run's model: on import, or in training it further.
+def _warn_of_large_steps(recipe: Recipe, swapped: Iterable[str], say: Say) -> None:
+    """Warns where the recipe's settings, made for training from scratch, may ruin a model with a new activation."""
+    learning = _learning(recipe, swapped)
+    if not all(settings.whiten for settings in learning):
+        say("warning: the swapped-in coefficients are not whitened (--set optimizer.activation.whiten=true)")
+    rate = max((settings.lr or 0.0 for settings in learning), default=0.0)
+    if rate > WHITENED_LR:
+        hint = f"--set optimizer.activation.lr={WHITENED_LR:g}"
+        say(f"warning: the swapped-in coefficients learn at {rate:g}, which may ruin a trained model ({hint})")
 
-    The second shows in the run's whitened coefficients. Its ancestors are not asked, because they may be gone.
-    """
+
+def has_swapped_activation(run: Run) -> bool:
+    """Whether an activation was swapped into a pre-trained run's model: on import, or in training it further."""
     if run.imported:
         return run.summary.get("swap") is not None
-    return run.recipe.start is not None and run.recipe.optimizer.activation.whiten
+    if run.recipe.start is None:
+        return False
+    if "swapped" in run.info:
+        return run.info["swapped"]
+    try:
+        return follows_a_swap(recipe_of(run))
+    except BadInput:  # the run does not say, and its parent is gone
+        return run.recipe.optimizer.activation.whiten
+
+
+def follows_a_swap(recipe: Recipe) -> bool:
+    """Whether the recipe swaps an activation of the run that it starts from, or that run has a swapped one."""
+    assert recipe.start is not None
+    parent = Run(Path(recipe.start.run))
+    return bool(_swapped(recipe, recipe_of(parent))) or has_swapped_activation(parent)
+
+
+def _learning(recipe: Recipe, slots: Iterable[str]) -> list[ActivationOptimizer]:
+    """The settings of those of the slots whose coefficients learn in pre-training."""
+    placed = placement(recipe.model)
+    settings = coefficient_settings(recipe.optimizer, list(placed))
+    trained = [slot for slot in slots if slot != POOLER and not settings[slot].frozen]
+    return [settings[slot] for slot in trained if has_coefficients(placed[slot].name, placed[slot].options)]
 
 
 def _with_swap_defaults(recipe: Recipe, swapped: Iterable[str]) -> Recipe:
     """Whitens and clips apart if coefficients learn in one of the `swapped` slots, unless the recipe says otherwise."""
-    optimizer = recipe.optimizer
-    placed = placement(recipe.model)
-    settings = coefficient_settings(optimizer, list(placed))
-    trained = [placed[slot] for slot in swapped if slot != POOLER and not settings[slot].frozen]
-    if not any(has_coefficients(spec.name, spec.options) for spec in trained):
+    if not _learning(recipe, swapped):
         return recipe
+    optimizer = recipe.optimizer
     defaults = {"whiten": True, "clip_apart": optimizer.clip_norm is not None}
     changes = {key: value for key, value in defaults.items() if key not in optimizer.activation.model_fields_set}
     optimizer = optimizer.model_copy(update={"activation": optimizer.activation.model_copy(update=changes)})

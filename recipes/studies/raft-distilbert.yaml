@@ -16,7 +16,12 @@ experiments:
       - finetune: glue
         tasks: &tasks [sst2, mrpc, rte, qnli, stsb]
         seeds: &seeds [0, 1, 2, 3, 4, 5]
-        settings: {train_size: 100, epochs: 10, lr: 5e-5}
+        settings:
+          train_size: 100
+          epochs: 10
+          lr: 5e-5
+          activation_whiten: false  # as in RAFT's code, for which the paper's rates are meant
+          activation_clip_apart: false
         grid:
           activation_lr: [1e-6, 1e-4, 5e-3]  # the paper's lowest is 1e-4, and its choice for SST-2, QNLI and STS-B 5e-3
       - finetune: glue

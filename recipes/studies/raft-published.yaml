@@ -17,7 +17,11 @@ experiments:
       - finetune: glue
         tasks: &tasks [sst2, mrpc, rte, qnli, stsb]
         seeds: &seeds [0, 1, 2, 3, 4, 5]
-        settings: {train_size: 100, lr: 5e-5}  # the paper's rate for the weights with 100 examples
+        settings:
+          train_size: 100
+          lr: 5e-5             # the paper's rate for the weights with 100 examples
+          activation_whiten: false  # as in RAFT's code, for which the paper's rates are meant
+          activation_clip_apart: false
         grid:
           activation_lr: [1e-6, 1e-4, 2e-4, 5e-4, 1e-3, 5e-3, 1e-2]  # the paper's six, and a far lower one
       - finetune: glue

@@ -1,6 +1,7 @@
 """Whitened coefficients, clipping apart, and their being the default where an activation is swapped in."""
 
 import copy
+import shutil
 import signal
 
 import pytest
@@ -12,10 +13,10 @@ from actbench.activations.whitening import WHITENING, whiten_gradients, whitened
 from actbench.analysis.cohorts import cohorts
 from actbench.errors import Interrupted, silent
 from actbench.evaluation.load import load, load_any
-from actbench.store import identity_hash
+from actbench.store import Run, identity_hash
 from actbench.training.plan import plan
 from actbench.training.pretrain import Pretraining, pretrain
-from actbench.training.warm_start import warm_start_recipe
+from actbench.training.warm_start import has_swapped_activation, warm_start_recipe
 from support.checkpoints import RAF, imported, reference, save
 from support.pretraining import results, train
 from support.toy_finetuning import SETTINGS, finetuned, plans
@@ -211,3 +212,23 @@ def test_further_training_has_both_by_default_only_where_swapped_coefficients_le
     assert settings(gelu, RAF, "optimizer.activation.frozen=true") == {"frozen": True}
     further = pretrain(plan(recipe(gelu, RAF), tmp_path / "runs", silent), resume=False, say=silent)
     assert settings(further) == BOTH and plans(further, tmp_path)[0].settings.activation_whiten
+
+
+def test_a_run_remembers_a_swap_whose_coefficients_were_frozen(tiny_recipe, tmp_path):
+    path = tiny_recipe(budget={"steps": 1})
+    parent = train(path)
+    recipe = warm_start_recipe(path, [RAF, "optimizer.activation.frozen=true"], parent, silent)
+    frozen = pretrain(plan(recipe, tmp_path / "runs", silent), resume=False, say=silent)
+    as_released = Run(frozen.folder)
+    del as_released.info["swapped"]
+    assert has_swapped_activation(as_released)
+    shutil.rmtree(parent.folder)
+    assert plans(frozen, tmp_path)[0].settings.activation_whiten and not has_swapped_activation(as_released)
+
+
+@pytest.mark.parametrize(("setting", "warning"), [("lr=5e-3", "learn at 0.005"), ("whiten=false", "are not whitened")])
+def test_a_recipe_that_may_ruin_a_swap_gets_a_warning(checkpoint, tiny_recipe, setting, warning):
+    for swap in ([], [RAF]):
+        said = []
+        warm_start_recipe(tiny_recipe(), [*swap, f"optimizer.activation.{setting}"], imported(checkpoint), said.append)
+        assert (warning in " ".join(said)) == bool(swap)

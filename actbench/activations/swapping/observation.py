@@ -94,7 +94,7 @@ class _Recorder(nn.Module):
 def _some_rows(rows: Tensor) -> Tensor:
     """A copy of evenly spaced rows, and of those with the lowest and the highest value."""
     count = max(MIN_ROWS, SAMPLE // rows.shape[1])
-    spaced = torch.linspace(0, len(rows) - 1, min(count, len(rows)), device="cpu").long().tolist()
+    spaced = torch.linspace(0, len(rows) - 1, min(count, len(rows)), dtype=torch.float32, device="cpu").long().tolist()
     extremes = int(rows.amin(1).argmin()), int(rows.amax(1).argmax())
     return rows[sorted({*spaced, *extremes})]
 

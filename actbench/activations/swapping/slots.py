@@ -99,8 +99,10 @@ def choose(slots: Sequence[Slot], where: str | Sequence[str] | None) -> list[Slo
     if not slots:
         hint = "a call such as F.gelu(x) cannot be replaced: write self.act = nn.GELU() and call self.act(x)"
         raise BadInput(Problem("nothing to replace: no attribute of the model is an activation function", hint=hint))
-    if where:
+    if where is not None:
         patterns = [where] if isinstance(where, str) else where
+        if not patterns:
+            raise BadInput(Problem("has no pattern", key="where", hint="leave it out for all feed-forward blocks"))
         for pattern in patterns:
             if not any(fnmatchcase(name, pattern) for name in names):
                 hint = did_you_mean(pattern, names) or f"the model has {some(names)}"

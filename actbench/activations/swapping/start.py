@@ -112,7 +112,7 @@ def _fit(
 def fit_coefficients(activation: Activation, inputs: Tensor, outputs: Tensor) -> None:
     """Moves the coefficients to where the activation maps `inputs` nearest to `outputs`, both (R, F)."""
     coefficients = [parameter for parameter in activation.parameters() if parameter.requires_grad]
-    if not coefficients:
+    if not activation(inputs.clone()).requires_grad:  # it has no coefficients, or they act only in training
         return
     before = [coefficient.detach().clone() for coefficient in coefficients]
     error_before = relative_error(activation(inputs.clone()), outputs)

@@ -6,7 +6,9 @@ resume, and a record from which another process builds it again.
 """
 
 import json
-from collections.abc import Mapping
+import warnings
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import torch
@@ -14,12 +16,15 @@ from pydantic import BaseModel, ValidationError
 from torch import Tensor, nn
 from torch.nn.utils import parametrize
 
-from actbench.activations.base import Activation
+from actbench.activations.base import LOW_PRECISION, Activation
 from actbench.activations.options import create
+from actbench.activations.registry import is_built_in
 from actbench.errors import BadInput, Problem
 
 # A model without the activation has no use for this key, so torch and transformers show it to whoever loads one.
 RECORD = "swapped_activation_needs_actbench_restore"
+CAST_TOO_LATE = "cast the model before actbench.swap: in 16 bits, small steps of the coefficients are rounded away"
+BEYOND_LIMITS = 1e4  # a value of a coefficient that a function which clamps it would change
 
 
 class Record(BaseModel):
@@ -33,7 +38,19 @@ class Record(BaseModel):
 
     def build(self) -> Activation:
         """A new activation on the CPU. Raises BadInput as `create` does."""
-        return create(self.name, width=self.width, **{**self.options, **self.fitted})
+        with fp32_by_default():
+            return create(self.name, width=self.width, **{**self.options, **self.fitted})
+
+
+@contextmanager
+def fp32_by_default() -> Iterator[None]:
+    """Makes new tensors fp32, also where the user's program has another default."""
+    default = torch.get_default_dtype()
+    torch.set_default_dtype(torch.float32)
+    try:
+        yield
+    finally:
+        torch.set_default_dtype(default)
 
 
 class Coordinates(nn.Module):
@@ -53,14 +70,18 @@ class Coordinates(nn.Module):
 
     def forward(self) -> Tensor:
         """The coefficients, in the order of `origin` and in at least fp32."""
-        self.origin = self.origin.to(self.offset.device)
-        if self.basis is None:
-            return self.origin + self.offset
-        self.basis = self.basis.to(self.offset.device)
-        by_set = self.offset.view(-1, 1, len(self.basis))  # (G, 1, K)
-        change = (self.basis * by_set).sum(-1)  # (G, K); autocast would compute `@` in bf16
+        origin = self.origin.to(self.offset.device)
+        basis = None if self.basis is None else self.basis.to(self.offset.device)
+        if not torch.compiler.is_compiling():  # either side effect would break up the compiler's graph
+            self.origin, self.basis = origin, basis  # so that they are copied to a new device only once
+            if self.offset.dtype in LOW_PRECISION and self.training:
+                warnings.warn(CAST_TOO_LATE, stacklevel=1)
+        if basis is None:
+            return origin + self.offset
+        by_set = self.offset.view(-1, 1, len(basis))  # (G, 1, K)
+        change = (basis * by_set).sum(-1)  # (G, K); autocast would compute `@` in bf16
         by_parameter = change.split([size // len(change) for size in self.sizes], dim=1)
-        return self.origin + torch.cat([part.flatten() for part in by_parameter])
+        return origin + torch.cat([part.flatten() for part in by_parameter])
 
 
 class _Coefficient(nn.Module):
@@ -83,7 +104,7 @@ def trainable(activation: Activation) -> dict[str, nn.Parameter]:
 
 
 def coordinates_of(activation: nn.Module) -> Coordinates | None:
-    """The coordinates of a swapped activation; None if it has nothing to learn, or was not swapped in."""
+    """The coordinates of a swapped activation; None if it was not swapped in, or keeps its own parameters."""
     return getattr(activation, "swap_coordinates", None)
 
 
@@ -98,7 +119,7 @@ def prepare(activation: Activation, record: Record, basis: Tensor | None) -> Non
     activation.register_state_dict_post_hook(_after_saving)
     activation.register_load_state_dict_pre_hook(_before_loading)
     parameters = trainable(activation)
-    if not parameters:
+    if not parameters or _clamps_in_place(record):
         return
     coordinates = Coordinates(parameters, basis)
     for index, (name, parameter) in enumerate(parameters.items()):
@@ -108,6 +129,24 @@ def prepare(activation: Activation, record: Record, basis: Tensor | None) -> Non
         owner.register_buffer(attribute, parameter.detach())  # it only gives the shape now, and no optimiser sees it
         parametrize.register_parametrization(owner, attribute, _Coefficient(coordinates, index), unsafe=True)
     activation.swap_coordinates = coordinates
+
+
+@torch.no_grad()
+def _clamps_in_place(record: Record) -> bool:
+    """Whether a call writes to the coefficients. They must then stay parameters: a computed value would forget it."""
+    if is_built_in(record.name):
+        return False
+    with torch.device("cpu"), torch.random.fork_rng(devices=[]):
+        activation = record.build()
+        parameters = trainable(activation).values()
+        for value in (-BEYOND_LIMITS, BEYOND_LIMITS):
+            for parameter in parameters:
+                parameter.fill_(value)
+            with suppress(Exception):  # the user's code may refuse such values
+                activation(torch.ones(2, record.width))
+            if any((parameter != value).any() for parameter in parameters):
+                return True
+    return False
 
 
 def _original_key(name: str) -> str:

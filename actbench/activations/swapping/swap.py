@@ -14,7 +14,7 @@ from actbench.activations.registry import get
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
 from actbench.activations.swapping.slots import PROBE_WIDTH, Slot, all_slots, choose, install, on_cpu_in_fp64, some
 from actbench.activations.swapping.start import fit_coefficients, rational_like, relative_error
-from actbench.activations.swapping.state import Record, coordinates_of, prepare, trainable
+from actbench.activations.swapping.state import Record, coordinates_of, fp32_by_default, prepare, trainable
 from actbench.activations.whitening import whitening_matrix
 from actbench.errors import BadInput, Problem
 
@@ -92,7 +92,7 @@ def swap(
             raise BadInput(f"nothing to replace: the model has {unused}, but computes its blocks without them")
 
         # All are built before the first is installed, so that an error leaves the model as it was.
-        with torch.device("cpu"):
+        with torch.device("cpu"), fp32_by_default():
             built = [_build(slot, name, options, before.inputs.get(slot), fit) for slot in chosen]
         for slot, (activation, _) in zip(chosen, built, strict=True):
             install(model, slot, activation)

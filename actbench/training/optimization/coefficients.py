@@ -57,7 +57,7 @@ def measure_whitening(
         groups[slot][WHITENING] = matrix
     refused = [slot for slot, matrix in matrices.items() if matrix is None]
     if refused and world.is_rank_zero:
-        reason = f"that needs at most {MAX_COEFFICIENTS} per layer or per channel, with finite gradients"
+        reason = f"that needs at most {MAX_COEFFICIENTS} per layer or per channel, and finite gradients in eval mode"
         say(f"warning: the coefficients of {format_slots(refused)} are not whitened: {reason}")
 
 

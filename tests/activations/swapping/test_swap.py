@@ -13,6 +13,7 @@ from transformers import BatchEncoding
 import actbench
 from actbench.activations import Activation
 from actbench.errors import BadInput
+from support.faults import refusal
 from support.foreign_models import INNER, TRANSFORMERS, WIDTH, Gpt, build, logits, token_ids, train
 
 
@@ -172,6 +173,59 @@ def test_coefficients_stay_in_fp32_in_a_model_in_bf16(cast_first):
     with torch.autocast("cpu"):
         assert raf.numerator.dtype == torch.float32 and torch.equal(raf.numerator, start)
     assert logits(model, batch).dtype == torch.bfloat16
+    if not cast_first:
+        with pytest.warns(UserWarning, match="cast the model before"):
+            model.train()(**batch)
+
+
+def test_a_program_may_have_bf16_as_its_default_type():
+    model, batch = build("t5")
+    torch.set_default_dtype(torch.bfloat16)
+    try:
+        assert actbench.swap(model, "raf", sample=batch).moved < 0.05
+        assert torch.get_default_dtype() == torch.bfloat16
+    finally:
+        torch.set_default_dtype(torch.float32)
+    assert activations(model)[0].numerator.dtype == torch.float32
+
+
+def test_a_swapped_block_compiles_as_one_graph():
+    block, x = nn.Sequential(nn.Linear(4, 16), nn.GELU(), nn.Linear(16, 4)), torch.ones(3, 4)
+    actbench.swap(block, "raf")
+    torch.testing.assert_close(torch.compile(block, backend="eager", fullgraph=True)(x), block(x))
+
+
+UNUSUAL = """
+import torch
+
+class Clamped(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.a = torch.nn.Parameter(torch.tensor(0.5))
+
+    def forward(self, x):
+        self.a.data.clamp_(0, 1)
+        return self.a * x.relu()
+
+class OnlyInTraining(Clamped):
+    def forward(self, x):
+        return self.a * x.relu() if self.training else x.relu()
+"""
+
+
+@pytest.mark.parametrize(("name", "slope"), [("Clamped", 1.0), ("OnlyInTraining", 5.5)])
+def test_coefficients_that_cannot_be_whitened_learn_as_they_are_written(write, name, slope):
+    model = Gpt().train()
+    actbench.swap(model, f"{write(UNUSUAL, 'unusual.py')}:{name}")
+    activation, x = activations(model)[0], torch.ones(1, 1)
+    activation(x).sum().backward()
+    torch.optim.SGD(activation.parameters(), lr=5, maximize=True).step()
+    assert activation(x).item() == slope
+    assert activations(actbench.restore(Gpt().train(), model.state_dict(), trust_code=True))[0](x).item() == slope
+
+
+def test_an_empty_choice_of_blocks_is_refused():
+    assert "has no pattern" in refusal(actbench.swap, Gpt(), "raf", where=[])
 
 
 def test_the_activation_goes_to_its_blocks_device():

@@ -118,11 +118,14 @@ def test_a_copy_learns_apart_from_its_original():
     assert torch.equal(logits(model, batch), before) and not torch.equal(logits(copied, batch), before)
 
 
-@pytest.mark.parametrize("own_optimizer", [True, False])
-def test_the_trainer_trains_the_functions_and_resumes_exactly(own_optimizer, tmp_path):
+@pytest.mark.parametrize(("kind", "own_optimizer"), [("llama", True), ("llama", False), ("gpt_neox", True)])
+def test_the_trainer_trains_the_functions_and_resumes_exactly(kind, own_optimizer, tmp_path):
     def fit(folder, sample, checkpoint=None):
-        model, _ = build("llama")
-        actbench.swap(model, "raf", sample=sample)
+        model, _ = build(kind)
+        if checkpoint and kind == "gpt_neox":  # the Trainer alone does not find all of its weights
+            model = actbench.restore(type(model).from_pretrained(checkpoint), checkpoint)
+        else:
+            actbench.swap(model, "raf", sample=sample)
         optimizer = torch.optim.AdamW(actbench.parameter_groups(model, lr=1e-3)) if own_optimizer else None
         settings = {"max_steps": 4, "save_steps": 2, "per_device_train_batch_size": 2}
         arguments = TrainingArguments(folder, use_cpu=True, disable_tqdm=True, **settings)
@@ -134,7 +137,7 @@ def test_the_trainer_trains_the_functions_and_resumes_exactly(own_optimizer, tmp
     whole = fit(tmp_path / "whole", token_ids())
     resumed = fit(tmp_path / "resumed", token_ids(seed=5), str(halfway))
     torch.testing.assert_close(resumed, whole, rtol=0, atol=0)
-    key = "model.layers.0.mlp.act_fn.numerator"
+    key = next(key for key in whole if key.endswith(".numerator"))
     assert not torch.equal(whole[key], load_file(halfway / "model.safetensors")[key])
 
 
