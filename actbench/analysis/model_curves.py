@@ -49,6 +49,8 @@ def curves_of_runs(runs: Sequence[Run]) -> list[ModelCurves]:
     models = []
     for run, kind, label in zip(runs, kinds, _unique_labels(runs, kinds, by_task=by_task), strict=True):
         slots = {curve.slot: curve for curve in slot_curves(run)}
+        if not slots:
+            raise BadInput(Problem("has no feed-forward blocks, and so no activations to draw", run.id))
         activation = "" if by_task else run.activation
         start = PRETRAINED if run.kind == "finetune" else BEFORE
         models.append(ModelCurves(slots, label, kind, activation, start, run.id))

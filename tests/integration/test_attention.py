@@ -55,6 +55,8 @@ def test_a_study_of_recall_ends_with_verdicts_and_accuracies(actbench, study_fil
     run = "recall-nano-rebased-s0"
     assert "cannot read a text" in actbench("eval", "perplexity", run, check=2).stderr
     assert "no feed-forward blocks" in actbench("analyze", "rank", run, check=2).stderr
+    assert "no activations to draw" in actbench("plot", "activations", run, check=2).stderr
+    actbench("plot", "activations", run, "--form", "training", check=2)
 
 
 def test_a_follow_up_that_needs_a_text_is_refused_before_training(study_file, recall_recipe, tmp_path):
