@@ -6,6 +6,7 @@ pretraining:
   nano/gpt: gpt-nano-gelu-s0-dbcd0199
   pico/bert-short: bert-short-gelu-s0-96797127
   pico/bert: bert-pico-gelu-s0-a1fb8d34
+  pico/gpt-long: gpt-long-gelu-s0-852079ea
   pico/gpt: gpt-pico-gelu-s0-720a6a99
   polycom/dense-mini: polycom-dense-mini-poly_norm-s0-413bce34
   polycom/dense-nano-short: polycom-dense-nano-poly_norm-s0-be635464
