@@ -50,6 +50,7 @@ class StudyText:
     statements: tuple[Statement, ...] = ()
     not_begun: int = 0  # the number of runs that have not started
     margin: float = MARGIN  # nats within which losses are level
+    note: str = ""  # shown above the findings
 
     def claim_of(self, comparison: Comparison) -> Claim | None:
         """Returns the claim about the comparison, if one was stated before any run was finished."""
@@ -64,6 +65,7 @@ class Report:
     """The contents of a report, in the order in which it shows them."""
 
     title: str
+    note: str
     claims: list[ClaimText]
     findings: dict[str, list[str]]  # by model
     overview: Picture | None
@@ -106,6 +108,7 @@ def write_report(
     with_results = [run for run in runs if run.kind != ANALYSIS]
     report = Report(
         title=text.title,
+        note=text.note,
         claims=[claim_text(claim, family, text.statements, text.not_begun) for claim in text.claims],
         findings=findings(family),
         overview=contents.overview(),
@@ -224,6 +227,8 @@ def _markdown(report: Report) -> str:
         main += [f"**Claim: {markdown(claim.text)}**", f"**{claim.verdict.capitalize()}.** {markdown(claim.meaning)}"]
         heading = "## Claim" if len(report.claims) == 1 else f"## Claim: {markdown(claim.text)}"
         appendix += [heading, _bullets([claim.tested, *claim.reasons])]
+    if report.note:
+        main.append(f"**{markdown(report.note)}**")
     main += [f"**{markdown(model)}**\n\n{_bullets(sentences)}" for model, sentences in report.findings.items()]
     if report.overview:
         main.append(_item(report.overview))

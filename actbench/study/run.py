@@ -93,7 +93,9 @@ def _report(graph: Graph, say: Say) -> Outcome:
     say(f"writing {report}")
     missing = sum(node.best is None for node in graph.nodes) + len(known) - len(begun)
     statements = _statements(graph, finished)
-    text = StudyText(study.title, study.about, study.all_claims, study.comparisons, statements, missing, study.margin)
+    text = StudyText(
+        study.title, study.about, study.all_claims, study.comparisons, statements, missing, study.margin, study.note
+    )
     fits = None
     if study.approximation is not None:
         from actbench.analysis.approximation import stored_fits

@@ -62,6 +62,8 @@ class Study(Section):
     """the report's heading"""
     about: str = ""
     """its introduction"""
+    note: str = ""
+    """what a reader must know before the findings; shown above them"""
     claim: Claim | None = None
     """the hypothesis, stated before the runs; needs six seeds per side"""
     claims: Several[Claim] = ()

@@ -12,6 +12,7 @@ import pytest
 from actbench.analysis.comparisons import compare
 from actbench.analysis.speedups import speedups
 from actbench.config import load_recipe
+from actbench.report.page import write_report
 from actbench.store import Run
 from actbench.study import load_study, open_study
 from actbench.study.tasks import perform
@@ -84,7 +85,7 @@ def test_activations_of_one_name_are_told_with_their_files(tiny_recipe, write):
     assert len(set(labels)) == 2 and all(label in done.stdout for label in labels)
 
 
-def test_a_disguise_is_named_and_runs_that_would_be_equal_are_trained_once(tiny_recipe, write):
+def test_a_disguise_is_named_and_runs_that_would_be_equal_are_trained_once(tiny_recipe, write, monkeypatch):
     write(DISGUISES, "placebo.py")
     words = ["try", "placebo.py:quiet_gelu", "placebo.py:loud_silu", "--against", "gelu,silu", "--seeds", 2]
     words += ["--recipe", tiny_recipe("gpt", budget={"steps": 1})]
@@ -96,7 +97,11 @@ def test_a_disguise_is_named_and_runs_that_would_be_equal_are_trained_once(tiny_
     assert loud["matched"]["input_scale"] == pytest.approx(silu["matched"]["input_scale"] / 2, rel=1e-3)
     text = command(*words, "--markdown").stdout
     assert "| the same function | gelu at another scale: multiply it by 4 |" in text
+    monkeypatch.setattr("actbench.study.run.write_report", write_report)
     assert "quiet_gelu is gelu at another scale, so there is nothing new to test" in command(*words).stdout
+    (folder,) = Path("runs").glob("try-*")
+    for name in ("report.html", "report.md"):
+        assert "silu is silu at another scale" in (folder / name).read_text(encoding="utf-8")
 
 
 def test_a_baseline_other_than_gelu_is_matched_too(tiny_recipe, write):

@@ -112,6 +112,7 @@ def _write_study(trial: Trial, folder: Path, *, tuned: bool = True) -> Path:
     study = {
         "name": folder.name,
         "title": f"Is {' or '.join(others)} better than {baseline}?",
+        "note": _disguises(trial.scaled[0]),
         "baseline": _label(trial.scaled[0][0].written),
         "margin": trial.margin,
         "comparisons": comparisons,
@@ -120,6 +121,16 @@ def _write_study(trial: Trial, folder: Path, *, tuned: bool = True) -> Path:
     without_aliases = json.loads(json.dumps(study))  # YAML would write a list that occurs twice as a reference
     write_text(folder / "study.yaml", yaml.safe_dump(without_aliases, sort_keys=False))
     return folder / "study.yaml"
+
+
+def _disguises(scaled: Sequence[Scaled]) -> str:
+    """Says which activations are another one rescaled. They have no matched runs, so no table of the report does."""
+    sentences = []
+    for each in scaled:
+        if each.same_as is not None:
+            disguise, original = _label(each.written), _label(each.same_as.written)
+            sentences.append(f"{disguise} is {original} at another scale: only that sets their results apart.")
+    return " ".join(sentences)
 
 
 def _matched_pairs(scaled: Sequence[Scaled]) -> list[dict[str, str]]:
