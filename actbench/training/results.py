@@ -109,6 +109,8 @@ def unigram_loss(planned: Plan) -> float:
 
     A model above it has not learnt anything from context. The parts of a mixture count by their weights.
     """
+    if planned.recipe.corpus.source == "recall":  # only values are scored, and all are equally likely
+        return math.log(planned.vocab_size / 2)
     tokens = planned.tokens
     frequencies = np.zeros(planned.vocab_size)
     for span, weight in zip(tokens.spans("train"), tokens.weights, strict=True):

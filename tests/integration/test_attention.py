@@ -1,6 +1,7 @@
 """The function in attention is trained, compared and reported as an activation is."""
 
 import csv
+import math
 from pathlib import Path
 
 import pytest
@@ -40,6 +41,7 @@ def test_the_hybrid_learns_from_the_listed_pairs_and_records_its_accuracy(recall
         predictions = model(batch["tokens"]).argmax(-1).gather(1, batch["at"])
         correct += (predictions == batch["targets"]).sum().item()
     assert run.summary["validation_accuracy"] == correct / 200 > 0.3  # without the pairs, it is 1 in 150
+    assert run.summary["unigram_loss"] == pytest.approx(math.log(150))
 
 
 def test_a_study_of_recall_ends_with_verdicts_and_accuracies(actbench, study_file, recall_recipe, tmp_path):
