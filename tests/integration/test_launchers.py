@@ -186,9 +186,7 @@ def test_a_ray_task_has_its_gpus_and_survives_a_lost_node_and_ctrl_c(ray_cluster
         return worker.work(Task("look", ()), site)
 
     open_launcher("ray", runs, tmp_path, {"address": ray_cluster.address, "num_gpus": "2"})
-    ray.shutdown()
     open_launcher("ray", runs, tmp_path, {"address": ray_cluster.address, "memory": "1e15", "accelerator_type": "T4"})
-    ray.shutdown()
     launcher = open_launcher("ray", runs, tmp_path, {"address": ray_cluster.address})
     unmet = re.findall("no node of the cluster has (.*): the runs wait", capsys.readouterr().err)
     assert unmet == ["1 CPU and 2 GPU", "1 CPU and 1e+15 memory and 1 accelerator_type:T4"]

@@ -54,7 +54,8 @@ def open_launcher(runs: Path, folder: Path, options: Options) -> RayLauncher:
         remote = ray.remote(**needs, max_calls=1)(work)
         if colon and port.isdecimal() and "://" not in address:  # Ray itself takes a minute to time out
             socket.create_connection((host, int(port)), timeout=10).close()
-        ray.init(address, log_to_driver=False, logging_level=logging.ERROR)
+        # `try` opens one launcher to time a few steps, and a second one to train.
+        ray.init(address, ignore_reinit_error=True, log_to_driver=False, logging_level=logging.ERROR)
     except (OSError, RuntimeError, TypeError, ValueError) as error:
         hint = "`ray start --head` starts one, --launcher-set address=HOST:PORT names one"
         raise BadInput(Problem(f"no Ray cluster at {address}: {error}", "--launcher ray", hint=hint)) from None
