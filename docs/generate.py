@@ -11,6 +11,7 @@ from typing import Any
 
 import control_tables
 import result_tables
+import study_tables
 import typer
 from pydantic import BaseModel
 
@@ -72,7 +73,7 @@ PEAK_TFLOPS, UTILISATION = {"A100": 312, "H100": 989}, 0.4  # as scaling-out.md 
 def pages() -> dict[Path, str]:
     """The text that each page should have."""
     tables = {heading: _keys(section) for heading, section in KEYS.items()} | result_tables.tables()
-    tables |= control_tables.tables() | {"study": _studies(), "pre-training": _costs()}
+    tables |= control_tables.tables() | study_tables.tables() | {"study": _studies(), "pre-training": _costs()}
     texts = {}
     for path in DOCS.glob("*.md"):
         text = path.read_text(encoding="utf-8")

@@ -54,7 +54,8 @@ def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
     leagues = {"decoder": "league", "wider decoder": "league-wider", "BERT": "league-bert"}
     others = {"at GELU's rate": _at_gelus_rate(), "100 examples, GELU": _tasks(), "RAF's rate": _rates()}
-    others |= {"DistilBERT, whitened": _whitened(), **{name: _raft(model) for model, name in PUBLISHED.items()}}
+    for model, name in PUBLISHED.items():
+        others |= {name: _raft(model), f"{name}, whitened": _whitened(model)}
     return {heading: _league(name) for heading, name in leagues.items()} | others
 
 
@@ -154,9 +155,9 @@ def _rates() -> str:
     return text + f"| seeds | {' | '.join(map(fixed(0), seeds))} |\n"
 
 
-def _whitened() -> str:
-    """DistilBERT's scores with whitened RAFs at each rate, and how far the functions moved."""
-    runs = _read("raft-whitened-runs").fillna({"activation_lr": 0})
+def _whitened(model: str) -> str:
+    """A published model's scores with whitened RAFs at each rate, and how far the functions moved."""
+    runs = _read("raft-whitened-runs").query(f"model == '{model}'").fillna({"activation_lr": 0})
     scores = 100 * runs.pivot(index="seed", columns=["task", "activation_lr"], values="score")
     text = "| SST-2 | Δ [95 %] | STS-B (a subset) | Δ [95 %] | moved by |\n|---|---:|---:|---:|---:|---:|\n"
     text += f"| GELU | {_mean_and_sd(scores['sst2', 0])} |  | {_mean_and_sd(scores['stsb', 0])} |  |  |\n"

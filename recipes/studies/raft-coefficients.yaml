@@ -4,8 +4,8 @@ name: raft-coefficients
 title: How should a small BERT train its rational functions?
 about: >-
   The recipe trains RAF's coefficients at a constant rate, and clips their gradient together with that of the weights. One variant
-  lets the rate decay, and one clips the two apart. In the last the coefficients are frozen: that RAF is all but GELU, so its
-  difference to GELU shows the noise.
+  lets the rate decay, one clips the two apart, and one starts to train the coefficients only after the loss has left its plateau.
+  In one they stay frozen, and the last starts as GELU on a wider range of inputs.
 baseline: gelu
 
 experiments:
@@ -20,5 +20,12 @@ experiments:
       optimizer.activation:
         - {schedule: same}
         - {clip_apart: true}
+        - {unfreeze_after: 300}
         - {frozen: true}
+      seed: *seeds
+
+  - recipe: ../nano/bert.yaml
+    axes:
+      model.activation:        # the paper's RAF is GELU only on [-3, 3]
+        - {name: raf, range: [-8, 8], outside: linear}
       seed: *seeds

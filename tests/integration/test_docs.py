@@ -110,6 +110,8 @@ def shrink_study(path, seed=0):
     study = {**read_chain(path).data, "claim": None, "claims": []}  # one seed cannot show a claim
     for experiment in study["experiments"]:
         experiment["axes"] |= short
+        if "recall" in experiment["recipe"]:
+            experiment["axes"] |= {"corpus.pairs": [8], "corpus.examples": [64]}
         experiment["grid"] = {key: values[:1] for key, values in experiment.get("grid", {}).items()}
         experiment["extend_grid"] = False
         experiment["follow_ups"] = [
