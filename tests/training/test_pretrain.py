@@ -122,7 +122,7 @@ def test_the_unigram_loss_is_that_of_word_frequencies(decoder):
     text = np.array([0, 0, 0, 1], dtype=np.uint16)
     tokens = TokenData(text, text, decoder.folder, "", {"splits": {"train": {"tokens": 4}}}, built=False)
     batches = [{"targets": torch.tensor([[0, 1]])}]
-    planned = SimpleNamespace(tokens=tokens, vocab_size=2, validation_batches=lambda: batches)
+    planned = SimpleNamespace(recipe=decoder.recipe, tokens=tokens, vocab_size=2, validation_batches=lambda: batches)
     assert unigram_loss(planned) == pytest.approx(-math.log(4 / 6 * 2 / 6) / 2)
     tokens.facts["parts"] = [{"weight": 0.5, "splits": {"train": {"tokens": n}}} for n in (3, 1)]
     assert unigram_loss(planned) == pytest.approx(-math.log((4 / 5 + 1 / 3) / 2 * (1 / 5 + 2 / 3) / 2) / 2)
