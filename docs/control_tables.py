@@ -4,6 +4,7 @@ from itertools import combinations
 from pathlib import Path
 
 import pandas as pd
+from study_tables import loss_cell
 
 from actbench.analysis.statistics import Difference, corrected, paired_difference
 from actbench.report.numbers import with_interval
@@ -32,10 +33,6 @@ def _difference(losses: pd.Series, baseline: pd.Series) -> Difference:
     return paired_difference(dict(losses), dict(baseline))
 
 
-def _cell(difference: Difference) -> str:
-    return with_interval(difference.mean, difference.interval, 3, "+")
-
-
 def _disguises(runs: pd.DataFrame, losses: pd.DataFrame) -> str:
     """Each disguise against its original. The intervals are not corrected for their number."""
     text = "| to its original, both matched [95 %] |\n|---|---:|\n"
@@ -43,7 +40,7 @@ def _disguises(runs: pd.DataFrame, losses: pd.DataFrame) -> str:
         original = losses["matched", of_disguise["activation"].iloc[0]]
         difference = _difference(of_disguise.set_index("seed")["validation_loss"], original)
         is_rounding = all(abs(end) < ROUNDING for end in difference.interval or ())
-        text += f"| {disguise} | {f'within ±{ROUNDING}' if is_rounding else _cell(difference)} |\n"
+        text += f"| {disguise} | {f'within ±{ROUNDING}' if is_rounding else loss_cell(difference)} |\n"
     return text
 
 
@@ -55,7 +52,7 @@ def _functions(losses: pd.DataFrame) -> str:
     text = "| published | as written [95 %] | at GELU's scale [95 %] |\n|---|---:|---:|---:|\n"
     for name, *differences in zip(names, *by_scale, strict=True):
         published = PUBLISHED[name] - PUBLISHED["gelu"] if name in PUBLISHED else None
-        text += f"| {name} | {with_interval(published, None, 3, '+')} | {' | '.join(map(_cell, differences))} |\n"
+        text += f"| {name} | {with_interval(published, None, 3, '+')} | {' | '.join(map(loss_cell, differences))} |\n"
     return text
 
 

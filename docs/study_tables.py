@@ -42,7 +42,8 @@ def _family(losses: pd.DataFrame, pairs: list[tuple[str, str]]) -> list[Differen
     return corrected([paired_difference(dict(losses[name]), dict(losses[partner])) for name, partner in pairs])
 
 
-def _cell(difference: Difference) -> str:
+def loss_cell(difference: Difference) -> str:
+    """A difference in nats, with its interval."""
     return with_interval(difference.mean, difference.interval, 3, "+")
 
 
@@ -56,7 +57,14 @@ def _raft_claims() -> str:
     for title, study, losses, raf in studies:
         (difference,) = _family(losses, [(raf, "gelu")])
         seeds = f"{losses.index.min()} to {losses.index.max()}"
-        cells = [title, f"`{study}`", seeds, f"{losses['gelu'].mean():.3f}", _cell(difference), difference.loss_verdict]
+        cells = [
+            title,
+            f"`{study}`",
+            seeds,
+            f"{losses['gelu'].mean():.3f}",
+            loss_cell(difference),
+            difference.loss_verdict,
+        ]
         text += f"| {' | '.join(cells)} |\n"
     return text
 
@@ -66,7 +74,7 @@ def _raf_variants() -> str:
     text = "| Δ loss to GELU [95 %, uncorrected] |\n|---|---:|\n"
     for label, title in RAF_VARIANTS.items():
         (difference,) = _family(losses, [(label, "gelu")])
-        text += f"| {title} | {_cell(difference)} |\n"
+        text += f"| {title} | {loss_cell(difference)} |\n"
     return text
 
 
@@ -86,5 +94,5 @@ def _language() -> str:
     pairs = [("based", "softmax"), ("rebased", "softmax"), ("rebased", "based")]
     text = "| Δ loss [95 %] | verdict |\n|---|---:|---|\n"
     for (name, partner), difference in zip(pairs, _family(losses, pairs), strict=True):
-        text += f"| {name} minus {partner} | {_cell(difference)} | {difference.loss_verdict} |\n"
+        text += f"| {name} minus {partner} | {loss_cell(difference)} | {difference.loss_verdict} |\n"
     return text
