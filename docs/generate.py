@@ -74,16 +74,18 @@ def pages() -> dict[Path, str]:
     """The text that each page should have."""
     tables = {heading: _keys(section) for heading, section in KEYS.items()} | result_tables.tables()
     tables |= control_tables.tables() | study_tables.tables() | {"study": _studies(), "pre-training": _costs()}
-    texts = {}
+    texts, written = {}, []
     for path in DOCS.glob("*.md"):
         text = path.read_text(encoding="utf-8")
         for match in re.finditer(r"(?<=\n\n)\| (.*?) \|.*\n(\|.*\n)+", text):
             if match[1] in tables:
-                text = text.replace(match[0], f"| {match[1]} {tables.pop(match[1])}")
+                text = text.replace(match[0], f"| {match[1]} {tables[match[1]]}")
+                written.append(match[1])
         if path.stem in COMMANDS:
             text = text.partition("\n## Commands\n")[0] + "\n".join(_commands(COMMANDS[path.stem]))
         texts[path] = text
-    assert not tables, f"no page has a table with the heading {list(tables)}"
+    for heading in tables:
+        assert written.count(heading) == 1, f"exactly one table of the manual must begin with '{heading}'"
     return texts
 
 
