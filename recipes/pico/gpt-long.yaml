@@ -4,6 +4,6 @@ name: gpt-long
 
 budget: {steps: 2450}
 optimizer: {lr: 6e-3}
-validation: {fraction: 0.15, sequences: 4096, every_steps: 490}  # of twenty books, several are held out
+validation: {fraction: 0.15, sequences: 4096, every_steps: 490}  # of twenty books, two are held out
 checkpoint: {every_steps: 2450}
 hardware: {precision: fp32, compile: never}
