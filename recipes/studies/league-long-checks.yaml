@@ -18,25 +18,25 @@ comparisons:
   - {activation: relu2, against: swiglu}
 
 experiments:
-  - recipe: ../pico/gpt-long.yaml
+  - recipe: ../femto/gpt-long.yaml
     axes:
       model.activation.name: &functions [gelu, swiglu, relu2, raf, poly_relu, poly_norm]
-      seed: &seeds [30, 31, 32, 33, 34, 35]
+      seed: &seeds [50, 51, 52, 53, 54, 55]
       name: [gpt-long-128]
       model.d_model: [128]
-      model.n_heads: [4]
+      model.n_heads: [8]
       model.d_ff: [512]
       hardware.compile: [auto]
     grid:
-      optimizer.lr: [2e-3, 4e-3, 8e-3]
+      optimizer.lr: [3e-3, 6e-3, 1.2e-2]
     extend_grid: true
 
-  - recipe: ../pico/gpt-long.yaml
+  - recipe: ../femto/gpt-long.yaml
     axes:
       model.activation.name: *functions
       seed: *seeds
       name: [gpt-long-muon]
       optimizer.kind: [muon]
     grid:
-      optimizer.lr: [4e-3, 8e-3, 1.6e-2]
+      optimizer.lr: [5e-3, 1e-2, 2e-2]
     extend_grid: true

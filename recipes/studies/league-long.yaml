@@ -1,4 +1,4 @@
-# Every built-in activation, as written and at GELU's scale, for 15 tokens a parameter: about 600 runs.
+# Every built-in activation, as written and at GELU's scale, for 15 tokens a parameter: about 550 runs.
 #   actbench study run league-long --jobs 2 --set 'corpus={source: files, files: [books]}'
 # --only NAME trains one function and GELU. docs/results.md says how to get the books; without --set the text is the built-in one.
 name: league-long
@@ -9,26 +9,29 @@ about: >-
 baseline: gelu
 
 # Stated before the runs. A difference needs p below 0.05 after Holm's correction, with one family of tests for each scale.
+# Each claim is about the function as written, and is tested alone.
 margin: 0.01
 claims:
   - {text: "RAFT: RAF reaches a lower validation loss than GELU.", activation: raf}
   - {text: "PolyCom: PolyReLU reaches a lower validation loss than GELU.", activation: poly_relu}
   - {text: "PolyCom: PolyNorm reaches a lower validation loss than GELU.", activation: poly_norm}
+  - {text: "Shazeer 2020: SwiGLU reaches a lower validation loss than GELU.", activation: swiglu}
+  - {text: "Primer: ReLU² reaches a lower validation loss than GELU.", activation: relu2}
 comparisons:                   # PolyCom has the first two below SwiGLU, Primer (So et al. 2021) the third level with it or better
   - {activation: poly_norm, against: swiglu}
   - {activation: poly_relu, against: swiglu}
   - {activation: relu2, against: swiglu}
 
 experiments:
-  - recipe: ../pico/gpt-long.yaml
+  - recipe: ../femto/gpt-long.yaml
     axes:
       model.activation.name: [gelu, raf, rbf]  # they start at GELU's scale
-      seed: &seeds [20, 21, 22, 23, 24, 25]
+      seed: &seeds [40, 41, 42, 43, 44, 45]
     grid: &rates
-      optimizer.lr: [3e-3, 6e-3, 1.2e-2]
+      optimizer.lr: [5e-3, 1e-2, 2e-2]
     extend_grid: true
 
-  - recipe: ../pico/gpt-long.yaml
+  - recipe: ../femto/gpt-long.yaml
     axes:
       model.activation.name: [
         swiglu, relu2, poly_relu, poly_norm, relu, silu, geglu, reglu, bilinear, glu, clamped_swiglu, xielu, swish_beta,
