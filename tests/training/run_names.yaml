@@ -1,12 +1,12 @@
 # What test_run_names.py pins. Add a line for a new recipe. A changed line means that stored runs are no longer found.
 pretraining:
   femto/bert: bert-femto-gelu-s0-d09ba2c2
+  femto/gpt-long: gpt-long-gelu-s0-bbef66ff
   femto/gpt: gpt-femto-gelu-s0-c460270d
   nano/bert: bert-nano-gelu-s0-68ab7f2f
   nano/gpt: gpt-nano-gelu-s0-dbcd0199
   pico/bert-short: bert-short-gelu-s0-96797127
   pico/bert: bert-pico-gelu-s0-a1fb8d34
-  pico/gpt-long: gpt-long-gelu-s0-852079ea
   pico/gpt: gpt-pico-gelu-s0-720a6a99
   polycom/dense-mini: polycom-dense-mini-poly_norm-s0-413bce34
   polycom/dense-nano-short: polycom-dense-nano-poly_norm-s0-be635464
