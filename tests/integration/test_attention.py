@@ -54,6 +54,7 @@ def test_a_study_of_recall_ends_with_verdicts_and_accuracies(actbench, study_fil
     (table,) = (tmp_path / "runs" / "small").rglob("pretraining.csv")
     rows = list(csv.DictReader(table.read_text(encoding="utf-8").splitlines()))
     assert [(row["activation"], row["accuracy_percent.seeds"]) for row in rows] == [("softmax", "6"), ("rebased", "6")]
+    assert "| × softmax |" in (tmp_path / "runs" / "small" / "report.md").read_text(encoding="utf-8")
     run = "recall-nano-rebased-s0"
     assert "cannot read a text" in actbench("eval", "perplexity", run, check=2).stderr
     assert "no feed-forward blocks" in actbench("analyze", "rank", run, check=2).stderr

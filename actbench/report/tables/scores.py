@@ -83,12 +83,14 @@ def pretraining_table(family: Family) -> Table:
         if accuracy := recall_accuracy(comparison.variant):
             rows[-1]["accuracy_percent"] = asdict(accuracy)
     sparse = any(row["active_parameters"] != row["parameters"] for row in rows)
+    models = [comparison.variant.first.recipe.model for comparison in family.pretraining]
+    only_attention = bool(models) and not any(model.has_feed_forward for model in models)
     columns = [
         MODEL,
         ACTIVATION,
         number("parameters", show=count),
         *([number("active", "active_parameters", count)] if sparse else []),
-        number("× gelu", "parameters_ratio_to_gelu", fixed(4)),
+        number("× softmax" if only_attention else "× gelu", "parameters_ratio_to_gelu", fixed(4)),
         number("seeds", "validation_loss.seeds"),
         number("validation loss", "validation_loss", MEAN_LOSS.show),
         number("perplexity", "validation_perplexity", PERPLEXITY.show),
