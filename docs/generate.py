@@ -10,7 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import control_tables
-import result_tables
+import finetuning_tables
+import league_figure
+import league_tables
 import study_tables
 import typer
 from pydantic import BaseModel
@@ -72,8 +74,10 @@ PEAK_TFLOPS, UTILISATION = {"A100": 312, "H100": 989}, 0.4  # as scaling-out.md 
 
 def pages() -> dict[Path, str]:
     """The text that each page should have."""
-    tables = {heading: _keys(section) for heading, section in KEYS.items()} | result_tables.tables()
-    tables |= control_tables.tables() | study_tables.tables() | {"study": _studies(), "pre-training": _costs()}
+    tables = {heading: _keys(section) for heading, section in KEYS.items()}
+    tables |= {"study": _studies(), "pre-training": _costs()}
+    for results in (control_tables, finetuning_tables, league_tables, study_tables):
+        tables |= results.tables()
     texts, written = {}, []
     for path in DOCS.glob("*.md"):
         text = path.read_text(encoding="utf-8")
@@ -176,6 +180,6 @@ def _types(schema: dict[str, Any]) -> list[str]:
 
 
 if __name__ == "__main__":
-    result_tables.draw_league()
+    league_figure.draw()
     for page, content in pages().items():
         page.write_text(content, encoding="utf-8")

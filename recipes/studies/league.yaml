@@ -1,7 +1,8 @@
 # Which activation should I use? 27 of the built-in activations, each at its own best learning rate, on real text:
 #   actbench study run recipes/studies/league.yaml --jobs 2 --set corpus.source=files --set 'corpus.files=[texts/*.txt]'
 # or --set 'corpus={source: hub, dataset: Salesforce/wikitext, subset: wikitext-103-raw-v1, max_tokens: 20_000_000}'
-# Without --set the text is the built-in one.
+# Without --set the text is the built-in one. The runs are short and the functions are as written, so much of a difference here is
+# scale. league-long.yaml accounts for that.
 name: league
 title: Which activation should I use?
 about: >-

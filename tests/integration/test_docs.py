@@ -83,7 +83,7 @@ def write_readers_files(folder):
     sentences = [f"The wind carries {i} over the river, and {i % 7} birds see it." for i in range(600)]
     rte = [f"{text}\tBirds see it.\t{'not_' * (i % 2)}entailment" for i, text in enumerate(sentences)]
     cola = [f"own\t{i % 2}\t\t{text}" for i, text in enumerate(sentences)]
-    files = {"papers/one.txt": [f"{text}\n" for text in sentences]}
+    files = {f"{texts}/one.txt": [f"{text}\n" for text in sentences] for texts in ("papers", "books")}
     reviews = ["review,sentiment", *(f'"{text}",{("bad", "good")[i % 2]}' for i, text in enumerate(sentences))]
     files |= {"reviews.csv": reviews, "more-reviews.csv": reviews[:8]}
     for task, rows in (("RTE", ["sentence1\tsentence2\tlabel", *rte]), ("CoLA", cola)):

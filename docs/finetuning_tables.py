@@ -1,0 +1,67 @@
+"""The tables of RAF in published models in results.md, from the fine-tunings in results/."""
+
+import pandas as pd
+from study_tables import RESULTS
+
+from actbench.analysis.statistics import paired_difference
+from actbench.report.numbers import fixed, mean_and_sd, mean_sd
+
+BERT_BASE = "bert-base-uncased"
+MODELS = {"distilbert-base-uncased": "DistilBERT", BERT_BASE: "BERT-base"}
+
+
+def tables() -> dict[str, str]:
+    """Each table without its first heading, by that heading."""
+    return {"whitened": _whitened(), "BERT-base, not whitened": _not_whitened()}
+
+
+def _runs(table: str, model: str) -> pd.DataFrame:
+    """A model's fine-tunings. The rate of a function that does not learn is 0."""
+    return pd.read_csv(RESULTS / f"{table}-runs.csv").query("model == @model").fillna({"activation_lr": 0})
+
+
+def _scores(runs: pd.DataFrame) -> pd.DataFrame:
+    """Scores in percent: a row for each seed, and a column for each task."""
+    return 100 * runs.pivot(index="seed", columns="task", values="score")
+
+
+def _cells(tasks: list[str], scores: pd.DataFrame, gelu: pd.DataFrame | None = None) -> str:
+    """Two cells for each task: the score, and its difference to GELU's."""
+    cells = []
+    for task in tasks:
+        cells += [mean_and_sd(1)(mean_sd(scores[task])), "" if gelu is None else _gain(scores[task], gelu[task])]
+    return " | ".join(cells)
+
+
+def _gain(scores: pd.Series, gelu: pd.Series) -> str:
+    difference = paired_difference(dict(scores), dict(gelu))
+    mean, low, high = map(fixed(1, "+"), (difference.mean, *difference.interval_95))
+    return f"{mean} [{low}, {high}]"
+
+
+def _whitened() -> str:
+    """Each model's scores at each rate of its RAFs, and how far the functions moved."""
+    tasks = ["sst2", "stsb"]
+    text = "| SST-2 | Δ [95 %] | STS-B (a subset) | Δ [95 %] | moved by |\n|---|---:|---:|---:|---:|---:|\n"
+    for model, title in MODELS.items():
+        runs = _runs("raft-whitened", model)
+        gelu = _scores(runs.query("activation == 'gelu'"))
+        text += f"| **{title}** with GELU | {_cells(tasks, gelu)} |  |\n"
+        for rate, at_rate in runs.query("activation == 'raf'").groupby("activation_lr"):
+            cells = _cells(tasks, _scores(at_rate), gelu)
+            text += f"| RAF, learning at {rate:g} | {cells} | {at_rate['moved'].median():.3f} |\n"
+    return text
+
+
+def _not_whitened() -> str:
+    """BERT-base's scores at each rate of its RAFs that has all seeds."""
+    tasks = ["sst2", "stsb", "qnli"]
+    runs = _runs("raft", BERT_BASE)
+    gelu = _scores(runs.query("activation == 'gelu'"))
+    text = f"| SST-2 | Δ [95 %] | STS-B | Δ [95 %] | QNLI (a subset) | Δ [95 %] |\n|---|{'---:|' * 6}\n"
+    text += f"| GELU | {_cells(tasks, gelu)} |\n"
+    for rate, at_rate in runs.query("activation == 'raf'").groupby("activation_lr"):
+        if len(at_rate) == len(tasks) * len(gelu):
+            title = f"RAF, learning at {rate:g}" if rate else "RAF, fixed"
+            text += f"| {title} | {_cells(tasks, _scores(at_rate), gelu)} |\n"
+    return text

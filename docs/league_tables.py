@@ -1,0 +1,123 @@
+"""The league's tables in results.md, from results/league-long-runs.csv and the tests that its two studies state."""
+
+from dataclasses import replace
+from functools import cache
+
+import pandas as pd
+from study_tables import RESULTS, loss_cell
+
+from actbench.analysis.grids import GRID_SEED
+from actbench.analysis.labels import MATCHED
+from actbench.analysis.statistics import ENOUGH_PAIRS, Difference, corrected, paired_difference
+from actbench.config.reading.resolve import read_chain
+from actbench.config.shipped import FOLDER
+
+Pair = tuple[str, str]  # the labels of an activation and of the one that it is compared with
+
+LEAGUE = "gpt-long"
+MODELS = {LEAGUE: "in the league", "gpt-long-128": "at twice the width", "gpt-long-muon": "with Muon"}
+NAMES = "model.activation.name"
+# A stated test without runs still counts in its family, so that a significant difference stays so once it has them.
+NOT_MEASURED = Difference(mean=0.0, sd=1.0, p_value=1.0, pairs=ENOUGH_PAIRS, dropped=0, caution="")
+BEST_OTHER = "the best other function"  # the checks state its test, and the complete league will name it
+
+
+def tables() -> dict[str, str]:
+    """Each table without its first heading, by that heading."""
+    return {
+        "in the league": _league(),
+        "minus GELU": _by_model([(name, "gelu") for name in checked_functions()]),
+        "minus SwiGLU": _by_model(_stated_pairs(_study("league-long-checks"))),
+    }
+
+
+def matched(name: str) -> str:
+    """The label of a function at GELU's scale."""
+    return f"{name} ({MATCHED})"
+
+
+def checked_functions() -> list[str]:
+    """The functions that are also compared with GELU at twice the width and with Muon."""
+    return _functions(_study("league-long-checks")["experiments"][0])
+
+
+@cache
+def differences(model: str) -> dict[Pair, Difference]:
+    """The stated differences that have all their seeds in this model, each corrected within its family of tests."""
+    study = _study("league-long" if model == LEAGUE else "league-long-checks")
+    losses = _at_best_rates(model).pivot(index="seed", columns="activation", values="validation_loss")
+    losses = losses.dropna(axis="columns")
+    results = {}
+    for family in _league_families(study) if model == LEAGUE else [_family_of_check(study)]:
+        pairs = [(name, partner) for name, partner in family if name in losses and partner in losses]
+        measured = [paired_difference(dict(losses[name]), dict(losses[partner])) for name, partner in pairs]
+        missing = [NOT_MEASURED] * (len(family) - len(pairs))
+        for pair, difference in zip(pairs, corrected(measured + missing), strict=False):
+            results[pair] = replace(difference, margin=study["margin"])
+    return results
+
+
+def _study(name: str) -> dict:
+    return read_chain(FOLDER / "studies" / f"{name}.yaml").data
+
+
+def _functions(experiment: dict) -> list[str]:
+    return [name for name in experiment["axes"][NAMES] if name != "gelu"]
+
+
+def _stated_pairs(study: dict) -> list[Pair]:
+    return [(pair["activation"], pair["against"]) for pair in study["comparisons"]]
+
+
+def _league_families(study: dict) -> list[list[Pair]]:
+    """As in the study's report: each claim alone, the other tests as written, and those at GELU's scale."""
+    at_one_scale, at_both_scales = map(_functions, study["experiments"])
+    claimed = [claim["activation"] for claim in study["claims"]]
+    families = [[(name, "gelu")] for name in claimed]
+    as_written = [(name, "gelu") for name in at_one_scale + at_both_scales if name not in claimed]
+    families.append(as_written + _stated_pairs(study))
+    families.append([(matched(name), "gelu") for name in at_both_scales])
+    return families
+
+
+def _family_of_check(study: dict) -> list[Pair]:
+    return [(name, "gelu") for name in [*checked_functions(), BEST_OTHER]] + _stated_pairs(study)
+
+
+@cache
+def _at_best_rates(model: str) -> pd.DataFrame:
+    """The model's paired runs, each at the rate that the tuning runs of its activation choose."""
+    runs = pd.read_csv(RESULTS / "league-long-runs.csv").query("model == @model")
+    tuning, paired = runs[runs["seed"] == GRID_SEED], runs[runs["seed"] != GRID_SEED]
+    best = {}
+    for label in paired["activation"].unique():
+        by_rate = tuning[tuning["activation"] == label].set_index("lr")["validation_loss"]
+        best[label] = by_rate.idxmin()
+        assert by_rate.index.min() < best[label] < by_rate.index.max(), f"{label}'s rate is at the end of its grid"
+    return paired[paired["lr"] == paired["activation"].map(best)]
+
+
+def _cell(model: str, pair: Pair) -> str:
+    difference = differences(model).get(pair)
+    return "not measured" if difference is None else f"{loss_cell(difference)} {difference.loss_verdict}"
+
+
+def _league() -> str:
+    """The functions by their mean loss as written."""
+    runs = _at_best_rates(LEAGUE).groupby("activation")
+    losses, rates = runs["validation_loss"].mean(), runs["lr"].first().map("{:g}".format)
+    at_one_scale, at_both_scales = map(_functions, _study("league-long")["experiments"])
+    measured = [name for name in at_one_scale + at_both_scales if (name, "gelu") in differences(LEAGUE)]
+    text = "| as written [95 %] | lr | at GELU's scale [95 %] | lr |\n|---|---|---:|---|---:|\n"
+    for name in sorted(["gelu", *measured], key=losses.get):
+        as_written = f"a loss of {losses[name]:.3f}" if name == "gelu" else _cell(LEAGUE, (name, "gelu"))
+        at_scale = _cell(LEAGUE, (matched(name), "gelu")) if name in at_both_scales else "the same runs"
+        text += f"| {name} | {as_written} | {rates[name]} | {at_scale} | {rates.get(matched(name), '')} |\n"
+    return text
+
+
+def _by_model(pairs: list[Pair]) -> str:
+    text = f"| {' | '.join(MODELS.values())} |\n|---|---|---|---|\n"
+    for name, partner in pairs:
+        text += f"| {name} | {' | '.join(_cell(model, (name, partner)) for model in MODELS)} |\n"
+    return text
