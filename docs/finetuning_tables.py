@@ -35,6 +35,7 @@ def _cells(tasks: list[str], scores: pd.DataFrame, gelu: pd.DataFrame | None = N
 
 def _gain(scores: pd.Series, gelu: pd.Series) -> str:
     difference = paired_difference(dict(scores), dict(gelu))
+    assert difference.mean is not None and difference.interval_95 is not None
     mean, low, high = map(fixed(1, "+"), (difference.mean, *difference.interval_95))
     return f"{mean} [{low}, {high}]"
 

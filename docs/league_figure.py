@@ -29,7 +29,7 @@ def draw() -> None:
     """A row for each measured function that a paper or the league's checks have too."""
     league = differences(LEAGUE)
     names = [name for name in {*checked_functions(), *NARANG, *POLYCOM} if (name, "gelu") in league]
-    names.sort(key=lambda name: league[name, "gelu"].mean)
+    names.sort(key=lambda name: league[name, "gelu"].mean or 0.0)
     with style():
         figure = Figure(figsize=(8, 1.6 + 0.65 * len(names)), layout="constrained")
         axes = figure.subplots()
@@ -50,6 +50,9 @@ def draw() -> None:
 
 
 def _draw_ours(axes: Axes, by_height: dict[float, Difference], words: str, colour: str) -> None:
+    means = []
     for height, difference in by_height.items():
+        assert difference.mean is not None and difference.interval is not None
         axes.plot(difference.interval, [height, height], color=colour, linewidth=1.6)
-    axes.plot([each.mean for each in by_height.values()], [*by_height], "o", color=colour, ms=5, label=words)
+        means.append(difference.mean)
+    axes.plot(means, [*by_height], "o", color=colour, ms=5, label=words)
