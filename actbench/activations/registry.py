@@ -82,6 +82,8 @@ def get(name: str) -> type[Activation]:
     hint = did_you_mean(name, [*library.names(), *available()]) or nearest(name, available())
     if ":" in name or name.endswith(".py"):
         hint = loading.NAME_HINT
+    elif name in ("based", "rebased"):
+        hint = f"it replaces softmax in attention: set model.attention to {name}"
     raise BadInput(Problem(f"unknown activation '{name}'", hint=hint))
 
 

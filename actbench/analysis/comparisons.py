@@ -32,7 +32,7 @@ class PlannedComparison(Section):
 
 @dataclass(eq=False)
 class Comparison:
-    """A variant compared with `partner`, which is the cohort's baseline unless a study `stated` the pair.
+    """A variant compared with `partner`: the baseline with its scale and attention, unless a study `stated` the pair.
 
     Results are losses in nats, or a task's headline scores in percent. `difference` is None without a partner.
     """
@@ -44,6 +44,7 @@ class Comparison:
     difference: Difference | None
     is_baseline: bool = False
     stated: bool = False
+    against: str | None = None  # the partner's label, unless that is the baseline as usual
 
     @property
     def scale(self) -> Literal["as written", "matched", "itself"]:
@@ -254,7 +255,8 @@ def _to_baseline(cohort: Cohort, name: str) -> Iterator[Comparison]:
     for variant in sorted(cohort.variants, key=lambda variant: (variant is not baseline, variant.label)):
         partner = _usual_partner(cohort, variant, baseline)
         value, difference = _value_and_difference(variant, partner)
-        yield Comparison(cohort, variant, partner, value, difference, is_baseline=variant is baseline)
+        against = None if partner is None or partner is baseline else partner.label
+        yield Comparison(cohort, variant, partner, value, difference, is_baseline=variant is baseline, against=against)
 
 
 def _usual_partner(cohort: Cohort, variant: Variant, baseline: Variant | None) -> Variant | None:
@@ -291,10 +293,10 @@ def _stated(cohort: Cohort, pair: PlannedComparison, baseline_name: str) -> Comp
     if variant is None or partner is None or variant is partner:
         return None
     baseline = cohort.find_variant(baseline_name)
-    if baseline in (variant, partner) or partner is _usual_partner(cohort, variant, baseline):
+    if partner is _usual_partner(cohort, variant, baseline) or variant is _usual_partner(cohort, partner, baseline):
         return None
     value, difference = _value_and_difference(variant, partner)
-    return Comparison(cohort, variant, partner, value, difference, stated=True)
+    return Comparison(cohort, variant, partner, value, difference, stated=True, against=partner.label)
 
 
 def _find_stated(cohort: Cohort, name: str) -> Variant | None:

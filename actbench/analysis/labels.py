@@ -1,6 +1,7 @@
 """Run labels: the activation's name and its non-default settings."""
 
 import json
+import re
 from collections import Counter
 from collections.abc import Collection, Sequence
 
@@ -41,6 +42,12 @@ def without_scale(label: str) -> str:
 def without_attention(label: str) -> str:
     """Returns the label of the same activation with softmax in attention."""
     return _without("based attention", _without("rebased attention", label))
+
+
+def attention_in_label(label: str) -> str:
+    """Returns "based" for "relu (based attention)", and "softmax" for a label that names no attention."""
+    named = re.search(r"(\w+) attention[,)]", label)
+    return named[1] if named else "softmax"
 
 
 def _without(part: str, label: str) -> str:

@@ -5,6 +5,7 @@ from typing import TypedDict
 
 from actbench.analysis.cohorts import cohorts, finetune_settings, seed_key, setup
 from actbench.analysis.grids import tuning_mode
+from actbench.analysis.labels import label, without_attention
 from actbench.config.placement import placement
 from actbench.errors import BadInput, Problem
 from actbench.store import Run
@@ -108,9 +109,18 @@ def _pair(a: Run, b: Run) -> tuple[bool, str]:
         return True, f"a pair: they differ in {what}"
     if same_model:
         return True, "a pair: they differ in how the activation's coefficients are fine-tuned"
+    what = _activation_or_attention(a, b)
     if a.recipe.budget.minutes is not None:
-        return True, "a pair by time: they differ in the activation, and so in the steps that fit their minutes"
-    return True, "a pair: they differ in the activation alone"
+        return True, f"a pair by time: they differ in {what}, and so in the steps that fit their minutes"
+    return True, f"a pair: they differ in {what} alone"
+
+
+def _activation_or_attention(a: Run, b: Run) -> str:
+    if a.recipe.model.attention == b.recipe.model.attention:
+        return "the activation"
+    if a.recipe.model.has_feed_forward and without_attention(label(a)) != without_attention(label(b)):
+        return "the activation and the attention"
+    return "the attention"
 
 
 def _why_no_pair(a: Run, b: Run) -> str:

@@ -33,6 +33,9 @@ def generate(
         raise BadInput(Problem("is not UTF-8", "PROMPT", hint="set the terminal's encoding to UTF-8"))
     decoder = check_decoder(find_run(run, runs))
     scorer = Scorer(decoder, load_on_device(decoder), 1, literal_end_of_text)
+    if decoder.recipe.corpus.source == "recall" and not set(prompt.split()) <= scorer.tokenizer.get_vocab().keys():
+        numbers = f"numbers below {scorer.tokenizer.get_vocab_size()}"
+        raise BadInput(Problem(f"{decoder.id} reads only {numbers}", "PROMPT", hint="separate them by spaces"))
     if drops_characters(scorer.tokenizer) and (unknown := [char for char in prompt if not scorer.tokens(char)]):
         say(f"warning: the tokenizer of {decoder.id} has no token for {unknown[0]!r}: the model does not see it")
     text = complete(scorer, prompt, (), max_tokens, temperature, seed)

@@ -350,6 +350,8 @@ class Recipe(Section):
             raise ValueError(f"corpus.pairs: {pairs} pairs need a batch.length of at least {4 * pairs}")
         if self.tokenizer.vocab_size < 2 * pairs + 2:
             raise ValueError(f"corpus.pairs: {pairs} pairs need a tokenizer.vocab_size of at least {2 * pairs + 2}")
+        if self.corpus.examples < self.batch.sequences // self.batch.accumulate:
+            raise ValueError(f"corpus.examples: {self.corpus.examples} are too few for a batch")
         for_text = {
             "tokenizer.file": self.tokenizer.file,
             "validation.sets": self.validation.sets,

@@ -77,7 +77,8 @@ def _pretraining(runs: Sequence[Run]) -> Iterator[str]:
     recipes = [run.recipe for run in runs]
     parameters = max(run.info["model"]["parameters"] for run in runs)
     tokens = max(run.summary["tokens"] for run in runs)
-    if parameters < PAPER_PARAMETERS or tokens < PAPER_TOKENS:
+    on_text = any(recipe.corpus.source != "recall" for recipe in recipes)  # ReBased's models of recall are small too
+    if on_text and (parameters < PAPER_PARAMETERS or tokens < PAPER_TOKENS):
         yield (
             "At this scale the numbers are not the papers' results, whose models have a hundred million parameters and "
             "more and saw billions of tokens."

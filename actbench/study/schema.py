@@ -10,6 +10,7 @@ from pydantic import Field
 
 from actbench.analysis.claims import Claim
 from actbench.analysis.comparisons import PlannedComparison
+from actbench.analysis.labels import activation_label, attention_in_label
 from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
 from actbench.config import Recipe
 from actbench.config.approximation import ApproximationSection
@@ -30,7 +31,7 @@ from actbench.study.follow_ups import (
 from actbench.training.hf.import_model import PREFIX
 
 Problems = Iterator[tuple[str, str, str]]  # the key, what is wrong there, and a hint
-Seeds = Mapping[str, set[int]]  # of one model's runs, by activation
+Seeds = Mapping[str, set[int]]  # of one model's runs, by activation and attention: see `_with_attention`
 RATE = "optimizer.lr"
 
 
@@ -99,7 +100,8 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
     """Yields all problems except errors within the recipes. `recipes` holds one sequence per experiment."""
     models: dict[str, dict[str, set[int]]] = defaultdict(lambda: defaultdict(set))
     for recipe in itertools.chain(*recipes):
-        models[recipe.name][short_name(recipe.model.activation_name)].add(recipe.seed)
+        variant = _with_attention(short_name(recipe.model.activation_name), activation_label(recipe.model))
+        models[recipe.name][variant].add(recipe.seed)
     for i, experiment in enumerate(study.experiments):
         key = f"experiments.{i}"
         yield from _keys_set_twice(experiment, key)
@@ -155,9 +157,22 @@ def _grid_problems(experiment: Experiment, key: str) -> Problems:
         yield f"{key}.grid", "a published model is not trained, so nothing can be chosen", "leave it out"
 
 
+def _with_attention(activation: str, label: str) -> str:
+    """The activation's name with the attention of `label`, as in "gelu" or "gelu (based attention)"."""
+    attention = attention_in_label(label)
+    return activation if attention == "softmax" else f"{activation} ({attention} attention)"
+
+
 def _seeds_of(label: str, model: Seeds) -> set[int]:
-    """The seeds of the model's runs with an activation, given by name or by label."""
-    return model.get(short_name(label), set()) | model.get(activation_in_label(label), set())
+    """The seeds of the model's runs with an activation, given by name or by label.
+
+    A name alone stands for the runs with softmax, or else for those with the activation's only attention.
+    """
+    for variant in (short_name(label), _with_attention(activation_in_label(label), label)):
+        if variant in model:
+            return model[variant]
+    with_name = [seeds for variant, seeds in model.items() if activation_in_label(variant) == short_name(label)]
+    return with_name[0] if len(with_name) == 1 else set()
 
 
 def _models_with(label: str, models: Mapping[str, Seeds]) -> set[str]:
@@ -166,7 +181,7 @@ def _models_with(label: str, models: Mapping[str, Seeds]) -> set[str]:
 
 
 def _nearest_activation(label: str, models: Mapping[str, Seeds]) -> str:
-    return nearest(activation_in_label(label), sorted(set().union(*models.values())))
+    return nearest(_with_attention(activation_in_label(label), label), sorted(set().union(*models.values())))
 
 
 def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]) -> Problems:
@@ -205,7 +220,8 @@ def _comparison_problems(study: Study, models: Mapping[str, Seeds]) -> Problems:
             if name in missing:
                 message = f"no run has the activation to compare, '{name}'"
                 yield f"{key}.{side}", message, _nearest_activation(name, models)
-        if study.baseline in pair:
+        differ_in_both = len(set(map(activation_in_label, pair))) == len(set(map(attention_in_label, pair))) == 2
+        if study.baseline in pair and not differ_in_both:
             message = f"'{study.baseline}' is the baseline, which every activation is compared with anyway"
             yield key, message, "leave the comparison out"
         elif pair[0] == pair[1]:

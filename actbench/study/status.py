@@ -42,10 +42,11 @@ def status_by_node(graph: Graph) -> list[list[Progress]]:
     groups = []
     labels = run_labels({node.run.id: node.plan.recipe for node in graph.nodes})
     for node in graph.nodes:
+        label = labels[node.run.id]
         if node.best is None:
-            line = Progress(node.run.id.rpartition("-")[0], "waiting", 0, node.plan.recipe.total_steps)
+            line = Progress(node.run.id.rpartition("-")[0], "waiting", 0, node.plan.recipe.total_steps, label=label)
         else:
-            line = _pretraining(node.run, node.plan.recipe, labels[node.run.id])
+            line = _pretraining(node.run, node.plan.recipe, label)
         finished = line.state == "finished"
         groups.append([line, *(_follow_up(graph, node, follow_up, finished) for follow_up in node.follow_ups)])
     if graph.study.approximation is not None:

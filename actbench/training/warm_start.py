@@ -25,7 +25,7 @@ from actbench.config.reading.yaml_source import Source
 from actbench.config.scale import with_inherited_scales
 from actbench.config.schema import ActivationOptimizer
 from actbench.errors import BadInput, Problem, Say, rewriting_problems
-from actbench.evaluation.load import TOKENIZER, WEIGHTS, check_reads_text, load, recipe_of
+from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of
 from actbench.nn.bert import Bert
 from actbench.nn.build import activation_slots
 from actbench.nn.gpt import Gpt
@@ -66,7 +66,9 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say)
     """
     if parent.kind != "pretrain" or parent.manifest is None:
         raise BadInput(Problem(f"{parent.id} is not a finished pre-training", "--from", hint="finish it with --resume"))
-    check_reads_text(parent)
+    if parent.recipe.corpus.source == "recall":
+        message = f"{parent.id} was trained on associative recall; only a model of text can be trained further"
+        raise BadInput(Problem(message, "--from", hint="train it anew with a larger budget.steps"))
     before = recipe_of(parent)
     file = read_chain(path)
     inherited: dict[str, dict[str, Any]] = {

@@ -1,4 +1,4 @@
-# The decoder in which the study `rebased` measures the loss on text: pico/gpt with longer sequences, for twice the steps.
+# The decoder in which the study `rebased-language` measures the loss: pico/gpt with longer sequences, for twice the steps.
 extends: ../pico/gpt.yaml
 name: language-pico
 

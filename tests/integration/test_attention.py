@@ -6,10 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from actbench.analysis.comparisons import compare
+from actbench.analysis import two_runs
+from actbench.analysis.claims import Claim
+from actbench.analysis.comparisons import PlannedComparison, compare
 from actbench.config import load_recipe
 from actbench.evaluation.load import load
 from actbench.report.caveats import caveats
+from actbench.report.claims import claim_text
+from actbench.report.tables.differences import result_tables
+from actbench.report.tables.league import league_table
 from actbench.study import open_study
 from actbench.training.hf.export_model import export_model
 from support.faults import refusal
@@ -22,6 +27,7 @@ corpus: {pairs: 2, examples: 4000}
 tokenizer: {vocab_size: 300}
 batch: {sequences: 64, length: 8}
 budget: {steps: 150}
+optimizer: {lr: 3e-3}
 validation: {sequences: 100}
 """
 
@@ -54,10 +60,14 @@ def test_a_study_of_recall_ends_with_verdicts_and_accuracies(actbench, study_fil
     (table,) = (tmp_path / "runs" / "small").rglob("pretraining.csv")
     rows = list(csv.DictReader(table.read_text(encoding="utf-8").splitlines()))
     assert [(row["activation"], row["accuracy_percent.seeds"]) for row in rows] == [("softmax", "6"), ("rebased", "6")]
-    assert "| × softmax |" in (tmp_path / "runs" / "small" / "report.md").read_text(encoding="utf-8")
+    report = (tmp_path / "runs" / "small" / "report.md").read_text(encoding="utf-8")
+    assert "| × softmax |" in report and "hundred million" not in report
     run = "recall-nano-rebased-s0"
     assert "cannot read a text" in actbench("eval", "perplexity", run, check=2).stderr
     assert "no feed-forward blocks" in actbench("analyze", "rank", run, check=2).stderr
+    assert "reads only numbers below 300" in actbench("generate", run, "2 300", check=2).stderr
+    assert "only a model of text" in actbench("pretrain", "--recipe", recall_recipe, "--from", run, check=2).stderr
+    assert "the axis model.attention" in actbench("try", "relu", "--recipe", recall_recipe, check=2).stderr
     assert "no activations to draw" in actbench("plot", "activations", run, check=2).stderr
     actbench("plot", "activations", run, "--form", "training", check=2)
 
@@ -82,6 +92,39 @@ def test_each_pair_differs_in_the_activation_or_in_the_attention_but_not_in_both
     }
     said = " ".join(caveats(runs, "gelu"))
     assert "only softmax has dropout" in said and "the attention of gelu (based attention) is compared with" in said
+    assert two_runs.compare(runs[0], runs[1])["why"].endswith("differ in the attention alone")
+    assert "the activation and the attention" in two_runs.compare(runs[0], runs[3])["why"]
+
+    both = "relu (based attention)"
+    family = compare(runs, "gelu", stated=[PlannedComparison(activation=both, against="gelu")])
+    assert "than gelu (based attention)," in claim_text(Claim(text="It is better.", activation=both), family).tested
+    tables = {table.name: table.to_text(300) for table in [league_table(family, ()), *result_tables(family)]}
+    for name in ("league", "pretraining-differences"):
+        assert f"{both} − gelu (based attention)" in tables[name]
+    assert family.all[-1].stated and family.all[-1].partner.label == "gelu"
+
+
+@pytest.mark.parametrize(
+    ("attentions", "compared", "message"),
+    [
+        (["softmax", "rebased"], "relu (rebased attention)", None),
+        (["softmax", "rebased"], "gelu (rebased attention)", "'gelu' is the baseline"),
+        (["softmax", "rebased"], "relu (rebase attention)", "did you mean 'relu (rebased attention)'"),
+        (["softmax", "rebased"], "relu (based attention)", "no run has"),
+        (["based", "rebased"], None, "gelu (based attention)"),
+        (["based"], None, None),
+    ],
+)
+def test_a_studys_labels_must_name_an_attention_that_it_trains(
+    study_file, tiny_recipe, tmp_path, attentions, compared, message
+):
+    axes = {"model.attention": attentions, "model.activation.name": ["gelu", "relu"]}
+    comparisons = [{"activation": compared, "against": "gelu"}] if compared else []
+    study = study_file(comparisons=comparisons, experiments=[{"recipe": str(tiny_recipe("gpt")), "axes": axes}])
+    if message is None:
+        assert len(open_study(study, tmp_path / "runs", print).nodes) == 2 * len(attentions)
+    else:
+        assert message in refusal(open_study, study, tmp_path / "runs", print)
 
 
 def test_a_bert_with_a_kernel_is_fine_tuned_but_not_exported(tiny_recipe, tmp_path):
@@ -100,6 +143,8 @@ def test_a_bert_with_a_kernel_is_fine_tuned_but_not_exported(tiny_recipe, tmp_pa
     [
         ("nano/gpt model.attention=rebase", "'rebased'"),
         ("nano/gpt model.attention=rebased model.qk_norm=true", "has its own norm"),
+        ("nano/gpt model.activation.name=rebased", "set model.attention to rebased"),
+        ("rebased/recall-nano corpus.examples=3", "corpus.examples: 3 are too few"),
         ("nano/bert corpus.source=recall corpus.pairs=4", "needs a decoder"),
         ("rebased/recall-nano model.activation.name=raf", "activation: layout hybrid has no feed-forward"),
         ("rebased/recall-nano model.d_ff=64", "d_ff: layout hybrid has no feed-forward"),

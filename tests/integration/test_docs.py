@@ -75,6 +75,8 @@ def cheaply(command, folder):
     program, *words = shlex.split(re.sub(r" --minutes \d+", "", command))
     assert program == "actbench", command
     less = [*CHEAP.get(words[0], []), *CHEAP.get(" ".join(words[:2]), [])]
+    if "recall" in command:
+        less += ["--set", "corpus.pairs=8", "--set", "corpus.examples=64"]
     return [word for each in words for word in expanded(each, folder)] + less
 
 

@@ -96,6 +96,26 @@ def test_twice_the_length_takes_twice_the_arithmetic(section):
     assert recorded[0] == recorded[1]
 
 
+def test_a_decoders_kernel_is_counted_as_a_chunk_of_keys_and_a_key_for_each_feature():
+    features = 8**2
+    with_kernel = size(gpt_section(attention="based"), VOCABULARY, 1024)
+    assert with_kernel["flops_per_token"] == size(gpt_section(), VOCABULARY, MIN_CHUNK + features)["flops_per_token"]
+
+
+@both_kernels
+def test_a_kernel_computes_in_single_precision_under_autocast(kernel, monkeypatch):
+    seen = []
+
+    def watched(kernel, q, *others):
+        seen.append((q @ q.mT).dtype)
+        return causal_attention(kernel, q, *others)
+
+    monkeypatch.setattr("actbench.nn.attention.causal_attention", watched)
+    with torch.autocast("cpu", torch.bfloat16):
+        build(gpt_section(attention=kernel), VOCABULARY, 24, seed=0)(ids(time=24))
+    assert set(seen) == {torch.float32}
+
+
 @both_kernels
 @pytest.mark.parametrize("section", [gpt_section(), bert_section(), gpt_section(layout="hybrid", d_ff=None)])
 def test_a_pair_shares_all_other_weights_and_records_the_difference_in_size(kernel, section):
@@ -107,6 +127,12 @@ def test_a_pair_shares_all_other_weights_and_records_the_difference_in_size(kern
     assert bool(added) == (kernel == "rebased")
     share = sum(weight.numel() for weight in added.values()) / size(section, VOCABULARY, 24)["parameters"]
     assert size(with_kernel, VOCABULARY, 24)["parameters_ratio_to_gelu"] == pytest.approx(1 + share)
+
+
+def test_the_hybrids_attention_has_neither_dropout_nor_biases():
+    attention = build(gpt_section(layout="hybrid", d_ff=None, dropout=0.5), VOCABULARY, 24, seed=0).layers[1].attention
+    assert attention.dropout.p == 0
+    assert [name for name, _ in attention.named_parameters()] == ["qkv.weight", "output.weight"]
 
 
 def test_the_hybrids_convolution_reads_a_token_and_the_two_before_it():

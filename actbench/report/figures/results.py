@@ -58,7 +58,7 @@ def plot_differences(comparisons: Sequence[Comparison], colour_of: Mapping[str, 
         raise BadInput("no differences to draw")
     with style():
         rows = [len(group) for group in panels]
-        longest = max(len(comparison.variant.label) for comparison in comparisons)
+        longest = max(len(comparison.variant.label) + len(comparison.against or "") for comparison in comparisons)
         size = (4.4 + 0.07 * max(0, longest - 12), 0.5 + 0.45 * len(panels) + 0.25 * sum(rows))
         figure = Figure(figsize=size, layout="constrained")
         axes = figure.subplots(len(panels), 1, squeeze=False, gridspec_kw={"height_ratios": [n + 0.4 for n in rows]})
@@ -79,6 +79,8 @@ def _dots(comparisons: Sequence[Comparison]) -> list[Dot]:
         elif difference is not None and difference.mean is not None:
             mean = difference.mean
             text = significant(mean, scale.digits - 1, "+")
+            if comparison.against:
+                text += f" to {comparison.against}"
             dots.append(Dot(label, mean, difference.interval or (mean, mean), difference.is_significant, text))
     return sorted(dots, key=lambda dot: -scale.better * dot.mean)
 

@@ -19,7 +19,7 @@ from actbench.report.numbers import (
 )
 from actbench.report.tables import scores as score_tables
 from actbench.report.tables.grids import grid_table
-from actbench.report.tables.scores import ACTIVATION, MEAN_SCORE, MODEL, TASK, row_of, task_name
+from actbench.report.tables.scores import ACTIVATION, MEAN_SCORE, MODEL, PAIR, TASK, pair_of, row_of, task_name
 from actbench.report.tables.table import Column, Table, estimate, number, text
 
 MIN_PAIRS_TO_PLAN = 3  # with two pairs, the true standard deviation may be 32 times the measured one
@@ -202,7 +202,7 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
         if pairs >= MIN_PAIRS_TO_PLAN:
             seeds, fewest, most = seeds_needed(target, sd, pairs, power)
             row["seeds_needed"] = {"difference": target, "seeds": seeds, "low": fewest, "high": most}
-        rows.append(row)
+        rows.append(row | pair_of(comparison))
     scale = scale_of(comparisons[0].cohort.task if comparisons else None)
 
     def detectable_range(detectable: Mapping[str, float]) -> str:
@@ -248,7 +248,7 @@ def _name_columns(comparisons: Sequence[Comparison]) -> list[Column]:
         columns.append(TASK)
     if any(comparison.cohort.text is not None for comparison in comparisons):
         columns.append(text("text"))
-    return [*columns, ACTIVATION]
+    return [*columns, PAIR]
 
 
 def _format_pairs(difference: Difference, caution: str) -> str:
@@ -261,12 +261,10 @@ def _format_pairs(difference: Difference, caution: str) -> str:
 
 def _difference_row(comparison: Comparison) -> dict[str, object]:
     """The row of a comparison that has a partner."""
-    difference, partner, cohort = comparison.difference, comparison.partner, comparison.cohort
-    assert difference is not None and partner is not None
-    digits = scale_of(cohort.task).digits
-    row = {**row_of(comparison), "difference": asdict(difference)}
-    if comparison.stated:
-        row["against"] = partner.label
+    difference = comparison.difference
+    assert difference is not None
+    digits = scale_of(comparison.cohort.task).digits
+    row = {**row_of(comparison), "difference": asdict(difference), **pair_of(comparison)}
     row["_of"] = _subject(comparison) or "pre-training"
     row["_change"] = with_interval(difference.mean, difference.interval, digits, "+")
     row["_pairs"] = _format_pairs(difference, difference.caution)

@@ -8,7 +8,7 @@ from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.speedups import token_speedups
 from actbench.errors import BadInput
 from actbench.report.numbers import fixed, join, p_value
-from actbench.report.tables.scores import ACTIVATION, MODEL, row_of
+from actbench.report.tables.scores import MODEL, PAIR, pair_of, row_of
 from actbench.report.tables.table import Table, estimate, number, text, value_at
 
 MIN_ACTIVATIONS = 4  # per model; with fewer, the table would only repeat the findings
@@ -41,7 +41,7 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
     columns = [
         MODEL,
         text("group"),
-        ACTIVATION,
+        PAIR,
         estimate("Δ loss [95 %]", "difference", "mean", 3, "+", interval="interval"),
         number("p, Holm", "difference.holm_p", p_value),
         *(number(key, f"_recipe.{key}") for key in keys),
@@ -82,6 +82,7 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
             else None,
             "seconds_percent": percent / speed if percent else None,
             "_recipe": variant.first.info["recipe"],
+            **pair_of(comparison),
         }
 
 

@@ -14,6 +14,7 @@ from actbench.report.tables.table import Column, Table, number, text
 from actbench.store.schema import Measure, SetLoss
 
 MODEL, TASK, ACTIVATION = text("model"), text("task", "_task"), text("activation")
+PAIR = text("activation", "_pair")
 MEAN_LOSS, PERPLEXITY = number("loss", show=mean_and_sd(LOSS.digits)), number("perplexity", show=fixed(2))
 MEAN_SCORE = number("score", "score_percent", mean_and_sd(SCORE.digits))
 ZERO_SHOT = (
@@ -33,6 +34,12 @@ def row_of(comparison: Comparison) -> dict[str, object]:
         row["text"] = cohort.text
     partner_ids = comparison.partner.ids if comparison.stated and comparison.partner else ()
     return {**row, "activation": variant.label, "runs": (*variant.ids, *partner_ids)}
+
+
+def pair_of(comparison: Comparison) -> dict[str, object]:
+    """What a row needs for the column PAIR, which names the partner too unless that is the baseline as usual."""
+    label, against = comparison.variant.label, comparison.against
+    return {"_pair": label} if against is None else {"_pair": f"{label} − {against}", "against": against}
 
 
 def task_name(comparison: Comparison) -> str:

@@ -14,6 +14,7 @@ import yaml
 from actbench.activations.custom.check import check
 from actbench.analysis.labels import activation_label
 from actbench.config import Recipe, dump, load_recipe
+from actbench.config.model import NO_FEED_FORWARD
 from actbench.config.placement import as_recorded, is_scaled, short_name
 from actbench.errors import BadInput, Problem, RunFailed, Say
 from actbench.files import read_object
@@ -72,6 +73,8 @@ def _check_options(trial: Trial) -> None:
         raise BadInput(Problem("--thorough takes as long as it needs", "--minutes", hint="--steps sets the length"))
     if trial.thorough and trial.sizes > 1:
         raise BadInput(Problem("--thorough has two sizes already", "--sizes", hint="leave it out"))
+    if not trial.recipes[0].model.has_feed_forward:
+        raise BadInput(Problem(NO_FEED_FORWARD, "--recipe", hint="a study with the axis model.attention compares it"))
     if trial.recipes[0].model.activation_scale == "matched":
         key, message = "model.activation_scale", "try trains each activation both as written and matched"
         raise BadInput(Problem(message, key=key, hint=f"--set {key}=as_written"))
