@@ -70,12 +70,15 @@ class Run:
         self.file(path.name)
         return info
 
-    @cached_property
+    @property
     def manifest(self) -> schema.Manifest | None:
-        """manifest.json, or None while the run is not finished."""
+        """manifest.json, or None while the run is not finished. None is not cached: another process may finish it."""
+        is_finished = "_manifest" in vars(self) or (self.folder / "manifest.json").exists()
+        return self._manifest if is_finished else None
+
+    @cached_property
+    def _manifest(self) -> schema.Manifest:
         path = self.folder / "manifest.json"
-        if not path.exists():
-            return None
         manifest = schema.check(self._json(path), schema.Manifest, str(path))
         digest = manifest.pop("sha256", None)  # older ones have none
         if digest is not None and digest != data_sha256(manifest):

@@ -66,6 +66,13 @@ def test_a_link_or_folder_in_place_of_the_lock_stops_no_run(tmp_path):
     assert [make(tmp_path, name).status for name in "ab"] == ["finished"] * 2
 
 
+def test_a_run_that_finishes_while_it_is_read_has_its_manifest(tmp_path):
+    run = make(tmp_path, "a", finished=False)
+    assert run.manifest is None
+    make(tmp_path, "a")
+    assert run.status == "finished" and run.manifest["summary"] == {"validation_loss": 2.0}
+
+
 def test_status_follows_the_folder_also_on_a_read_only_disk(tmp_path, monkeypatch):
     run, real_open = make(tmp_path, "a", finished=False), os.open
 

@@ -126,7 +126,7 @@ def reseal(run):
     summary = json.loads((run.folder / "manifest.json").read_text())["summary"]
     with claim(run.folder) as writer:
         writer.commit(summary)
-    for read in ("info", "manifest", "summary"):
+    for read in ("info", "_manifest", "summary"):
         vars(run).pop(read, None)
 
 
