@@ -8,7 +8,7 @@ from study_tables import RESULTS, loss_cell
 
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.labels import MATCHED
-from actbench.analysis.statistics import ENOUGH_PAIRS, Difference, corrected, paired_difference
+from actbench.analysis.statistics import Difference, corrected, paired_difference
 from actbench.config.reading.resolve import read_chain
 from actbench.config.shipped import FOLDER
 
@@ -17,9 +17,6 @@ Pair = tuple[str, str]  # the labels of an activation and of the one that it is 
 LEAGUE = "gpt-long"
 MODELS = {LEAGUE: "in the league", "gpt-long-128": "at twice the width", "gpt-long-muon": "with Muon"}
 NAMES = "model.activation.name"
-# A stated test without runs still counts in its family, so that a significant difference stays so once it has them.
-NOT_MEASURED = Difference(mean=0.0, sd=1.0, p_value=1.0, pairs=ENOUGH_PAIRS, dropped=0, caution="")
-BEST_OTHER = "the best other function"  # the checks state its test, and the complete league will name it
 
 
 def tables() -> dict[str, str]:
@@ -43,16 +40,14 @@ def checked_functions() -> list[str]:
 
 @cache
 def differences(model: str) -> dict[Pair, Difference]:
-    """The stated differences that have all their seeds in this model, each corrected within its family of tests."""
+    """The stated differences in this model, each corrected within its family of tests."""
     study = _study("league-long" if model == LEAGUE else "league-long-checks")
     losses = _at_best_rates(model).pivot(index="seed", columns="activation", values="validation_loss")
-    losses = losses.dropna(axis="columns")
+    assert losses.notna().all(axis=None), f"a function lacks a seed in {model}"
     results = {}
     for family in _league_families(study) if model == LEAGUE else [_family_of_check(study)]:
-        pairs = [(name, partner) for name, partner in family if name in losses and partner in losses]
-        measured = [paired_difference(dict(losses[name]), dict(losses[partner])) for name, partner in pairs]
-        missing = [NOT_MEASURED] * (len(family) - len(pairs))
-        for pair, difference in zip(pairs, corrected(measured + missing), strict=False):
+        measured = [paired_difference(dict(losses[name]), dict(losses[partner])) for name, partner in family]
+        for pair, difference in zip(family, corrected(measured), strict=True):
             results[pair] = replace(difference, margin=study["margin"])
     return results
 
@@ -81,7 +76,7 @@ def _league_families(study: dict) -> list[list[Pair]]:
 
 
 def _family_of_check(study: dict) -> list[Pair]:
-    return [(name, "gelu") for name in [*checked_functions(), BEST_OTHER]] + _stated_pairs(study)
+    return [(name, "gelu") for name in checked_functions()] + _stated_pairs(study)
 
 
 @cache
@@ -98,8 +93,8 @@ def _at_best_rates(model: str) -> pd.DataFrame:
 
 
 def _cell(model: str, pair: Pair) -> str:
-    difference = differences(model).get(pair)
-    return "not measured" if difference is None else f"{loss_cell(difference)} {difference.loss_verdict}"
+    difference = differences(model)[pair]
+    return f"{loss_cell(difference)} {difference.loss_verdict}"
 
 
 def _league() -> str:
@@ -107,9 +102,8 @@ def _league() -> str:
     runs = _at_best_rates(LEAGUE).groupby("activation")
     losses, rates = runs["validation_loss"].mean(), runs["lr"].first().map("{:g}".format)
     at_one_scale, at_both_scales = map(_functions, _study("league-long")["experiments"])
-    measured = [name for name in at_one_scale + at_both_scales if (name, "gelu") in differences(LEAGUE)]
     text = "| as written [95 %] | lr | at GELU's scale [95 %] | lr |\n|---|---|---:|---|---:|\n"
-    for name in sorted(["gelu", *measured], key=losses.get):
+    for name in sorted(["gelu", *at_one_scale, *at_both_scales], key=losses.get):
         as_written = f"a loss of {losses[name]:.3f}" if name == "gelu" else _cell(LEAGUE, (name, "gelu"))
         at_scale = _cell(LEAGUE, (matched(name), "gelu")) if name in at_both_scales else "the same runs"
         text += f"| {name} | {as_written} | {rates[name]} | {at_scale} | {rates.get(matched(name), '')} |\n"

@@ -4,13 +4,14 @@
 name: league-long-checks
 title: Do the league's differences hold at twice the width, and with Muon?
 about: >-
-  The league's decoder is trained at twice the width, and with Muon, with the activations that papers recommend. They are compared
-  as written. Each has its own best learning rate, which a separate seed chooses, and six paired seeds that the league does not use.
+  The league's decoder is trained at twice the width, and with Muon, with the activations that papers recommend and the best
+  other one. They are compared as written.
+  Each has its own best learning rate, which a separate seed chooses, and six paired seeds that the league does not use.
 baseline: gelu
 
 # Stated before the runs. A difference needs p below 0.05 after Holm's correction, with one family of nine tests for each model:
 # the three below, and six functions against GELU. The sixth is whichever other function has the lowest mean loss as written in
-# league-long, and is added once that study is complete.
+# league-long: polycom.
 margin: 0.01
 comparisons:
   - {activation: poly_norm, against: swiglu}
@@ -20,7 +21,7 @@ comparisons:
 experiments:
   - recipe: ../femto/gpt-long.yaml
     axes:
-      model.activation.name: &functions [gelu, swiglu, relu2, raf, poly_relu, poly_norm]
+      model.activation.name: &functions [gelu, swiglu, relu2, raf, poly_relu, poly_norm, polycom]
       seed: &seeds [50, 51, 52, 53, 54, 55]
       name: [gpt-long-128]
       model.d_model: [128]

@@ -25,7 +25,7 @@ pretraining:
   raft/paper/pretrain-bert-gelu: raft-bert-base-gelu-s0-404dbad7
   raft/paper/pretrain-bert-raf: raft-bert-base-raf-s0-0cff4b1e
   rebased/language-pico: language-pico-gelu-rebased-s0-67069590
-  rebased/recall-nano: recall-nano-rebased-s0-f6ef871e
+  rebased/recall-nano: recall-nano-rebased-s0-46b14c9e
   rebased/recall-paper: recall-paper-rebased-s0-8ec7d5a9
   small/bert: bert-small-gelu-s0-790a0f68
   small/gpt: gpt-small-gelu-s0-3382c28a
