@@ -12,6 +12,7 @@ Shapes: B batch, H heads, T time, M queries, L length of a chunk, C width of a h
 """
 
 import math
+from itertools import pairwise
 from typing import Literal
 
 import torch
@@ -22,6 +23,10 @@ Kernel = Literal["based", "rebased"]
 
 EPS = 1e-12  # added to the sum of a query's weights, as in ReBased's code
 MIN_CHUNK = 64  # tokens; with shorter chunks, Python's loop takes longer than the arithmetic
+
+# A dot product of features sums large terms of both signs, so rounding swamps a weight near zero. That matters if all
+# of a query's weights are near zero, as happens when it has few keys. So at least this many are always written out.
+EXACT_KEYS = 16
 
 
 def weights(kernel: Kernel, q: Tensor, k: Tensor) -> Tensor:
@@ -50,18 +55,21 @@ def causal_attention(kernel: Kernel, q: Tensor, k: Tensor, v: Tensor, documents:
     """Queries, keys and values (B, H, T, C) -> (B, H, T, C). A token attends to itself and to those before it.
 
     With `documents` (B, T), which never decrease along a sequence, it attends only to tokens of its own document.
-    Within a chunk, the weights are written out. Earlier chunks are read from the state.
+    The weights of a chunk and of the EXACT_KEYS before it are written out. Earlier tokens are read from the state.
     """
     if documents is None:
         documents = q.new_zeros(1, q.shape[2], dtype=torch.int64)
     documents = documents[:, None, :, None]  # (B, 1, T, 1)
-    chunks = list(zip(*(x.split(chunk, dim=2) for x in (q, k, _with_ones(v), documents)), strict=True))
+    of_queries = [x.split(chunk, dim=2) for x in (q, documents)]
+    of_keys = [_overlapping_chunks(x, chunk) for x in (k, _with_ones(v), documents)]
+    chunks = list(zip(*of_queries, *of_keys, strict=True))
 
-    state = None  # (B, H, F, C + 1), of those tokens in earlier chunks that belong to `open_document`
+    state = None  # (B, H, F, C + 1), of those earlier tokens that belong to `open_document`
     open_document = documents[:, :, :1]
     outputs = []
-    for number, (queries, keys, values, document) in enumerate(chunks, start=1):
-        allowed = (document == document.mT).tril()  # (B, 1, L, L)
+    for number, (queries, document, keys, values, key_document) in enumerate(chunks, start=1):
+        overlap = keys.shape[2] - queries.shape[2]
+        allowed = (document == key_document.mT).tril(overlap)  # (B, 1, L, overlap + L)
         sums = (weights(kernel, queries, keys) * allowed) @ values
         if state is not None:
             sums = sums + (features(kernel, queries) @ state) * (document == open_document)
@@ -71,7 +79,8 @@ def causal_attention(kernel: Kernel, q: Tensor, k: Tensor, v: Tensor, documents:
 
         # Only the chunk's last document can go on in the next one.
         last_document = document[:, :, -1:]
-        added = features(kernel, keys).mT @ (values * (document == last_document))
+        kept = values * (key_document == last_document)
+        added = features(kernel, keys[:, :, :-EXACT_KEYS]).mT @ kept[:, :, :-EXACT_KEYS]
         state = added if state is None else added + state * (open_document == last_document)
         open_document = last_document
     return torch.cat(outputs, dim=2)
@@ -87,8 +96,17 @@ def bidirectional_attention(kernel: Kernel, q: Tensor, k: Tensor, v: Tensor, rea
         values = values * real[:, None, :, None]
     if q.shape[2] <= chunk:
         return _normalised(weights(kernel, q, k) @ values)
-    state = features(kernel, k).mT @ values
-    return _normalised(features(kernel, q) @ state)
+    sums = weights(kernel, q, k[:, :, :EXACT_KEYS]) @ values[:, :, :EXACT_KEYS]  # the first, as padding comes last
+    state = features(kernel, k[:, :, EXACT_KEYS:]).mT @ values[:, :, EXACT_KEYS:]
+    return _normalised(sums + features(kernel, q) @ state)
+
+
+def _overlapping_chunks(x: Tensor, chunk: int) -> list[Tensor]:
+    """Splits (B, H, T, C) along the time, and puts the last EXACT_KEYS tokens of each chunk in front of the next."""
+    assert chunk >= EXACT_KEYS
+    chunks = x.split(chunk, dim=2)
+    later = [torch.cat((previous[:, :, -EXACT_KEYS:], own), dim=2) for previous, own in pairwise(chunks)]
+    return [chunks[0], *later]
 
 
 def _with_ones(v: Tensor) -> Tensor:

@@ -14,7 +14,7 @@ from actbench.config.placement import placement
 from actbench.config.schema import BertSection, GptSection
 from actbench.nn.attention import Attention
 from actbench.nn.build import activation_parameters, skeleton
-from actbench.nn.kernels import chunk_length
+from actbench.nn.kernels import EXACT_KEYS, chunk_length
 from actbench.nn.moe.experts import ExpertActivations, ExpertLinear
 from actbench.nn.width import GELU, activation_classes, flops, matrices
 
@@ -98,7 +98,7 @@ def _attended(config: BertSection | GptSection, length: int) -> int:
     chunk = chunk_length(d_head)
     if config.attention == "softmax" or length <= chunk:
         return length
-    return d_head**2 + (chunk if config.family == "gpt" else 0)
+    return d_head**2 + EXACT_KEYS + (chunk if config.family == "gpt" else 0)
 
 
 def _ffn_flops(config: BertSection | GptSection, model: nn.Module) -> float:

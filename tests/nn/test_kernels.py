@@ -6,7 +6,7 @@ from torch.nn import functional as F
 from torch.utils.flop_counter import FlopCounterMode
 
 from actbench.nn.build import build
-from actbench.nn.kernels import MIN_CHUNK, bidirectional_attention, causal_attention
+from actbench.nn.kernels import EXACT_KEYS, MIN_CHUNK, bidirectional_attention, causal_attention
 from actbench.nn.size import size
 from support.model_sections import CLOSE, VOCABULARY, bert_section, gpt_section, ids, randomized
 
@@ -26,10 +26,10 @@ def inputs(length, dtype=torch.float32):
 
 
 @both_kernels
-@pytest.mark.parametrize("chunk", [1, 4, 5, 23])
+@pytest.mark.parametrize("chunk", [17, 20, 25, 115])
 def test_chunks_give_the_formula_and_its_gradients_wherever_documents_end(kernel, chunk):
-    qkv = inputs(23, torch.float64).requires_grad_()
-    lengths = torch.tensor([[4, 1, 1, 14, 3], [1, 9, 2, 10, 1]])
+    qkv = inputs(115, torch.float64).requires_grad_()
+    lengths = torch.tensor([[20, 1, 3, 76, 15], [1, 49, 9, 55, 1]])
     documents = torch.stack([torch.repeat_interleave(of_row) for of_row in lengths])
     allowed = (documents[:, None, :, None] == documents[:, None, None, :]).tril()
     outputs = [causal_attention(kernel, *qkv, documents, chunk), written_out(kernel, *qkv, allowed)]
@@ -46,6 +46,18 @@ def test_long_sequences_equal_the_formula_in_single_precision(kernel):
     expected = written_out(kernel, *qkv.double(), real[:, None, None])
     for chunk in (128, 512):
         torch.testing.assert_close(bidirectional_attention(kernel, *qkv, real, chunk), expected.float(), **CLOSE)
+
+
+def test_rebased_stays_exact_for_a_query_whose_few_weights_are_all_near_zero():
+    q, k, v = inputs(LONG)
+    k = k[:, :, :1].expand_as(k)
+    q = q - 0.99 * k * (q * k).sum(-1, keepdim=True) / k.square().sum(-1, keepdim=True)  # nearly orthogonal
+    documents = ((torch.arange(LONG) + 1) // 4)[None]  # one begins with the last token of each chunk
+    expected = written_out("rebased", q, k, v, (documents == documents.T).tril())
+    torch.testing.assert_close(causal_attention("rebased", q, k, v, documents, MIN_CHUNK), expected, **CLOSE)
+    real = torch.arange(LONG) < torch.tensor([[1], [3]])
+    expected = written_out("rebased", q, k, v, real[:, None, None])
+    torch.testing.assert_close(bidirectional_attention("rebased", q, k, v, real, MIN_CHUNK), expected, **CLOSE)
 
 
 def test_rebased_normalises_all_heads_together_and_learns_a_scale_and_a_shift():
@@ -97,9 +109,9 @@ def test_twice_the_length_takes_twice_the_arithmetic(section):
 
 
 def test_a_decoders_kernel_is_counted_as_a_chunk_of_keys_and_a_key_for_each_feature():
-    features = 8**2
+    keys = MIN_CHUNK + EXACT_KEYS + 8**2
     with_kernel = size(gpt_section(attention="based"), VOCABULARY, 1024)
-    assert with_kernel["flops_per_token"] == size(gpt_section(), VOCABULARY, MIN_CHUNK + features)["flops_per_token"]
+    assert with_kernel["flops_per_token"] == size(gpt_section(), VOCABULARY, keys)["flops_per_token"]
 
 
 @both_kernels
