@@ -6,7 +6,7 @@ from functools import cached_property
 from typing import Literal
 
 from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped, seed_key
-from actbench.analysis.labels import without_attention, without_scale
+from actbench.analysis.labels import usual_partner, without_scale
 from actbench.analysis.statistics import (
     MARGIN,
     Aggregate,
@@ -260,26 +260,10 @@ def _to_baseline(cohort: Cohort, name: str) -> Iterator[Comparison]:
 
 
 def _usual_partner(cohort: Cohort, variant: Variant, baseline: Variant | None) -> Variant | None:
-    """The baseline with the variant's attention and at its scale, as far as the cohort has that too."""
     if baseline is None or variant is baseline:
         return None
-    baseline = _with_attention_of(variant, baseline, cohort)
-    if _is_scaled(variant):
-        for other in cohort.variants:
-            if other is not baseline and without_scale(other.label) == baseline.label:
-                # `other` is the baseline at matched scale, whose own partner is the baseline as written.
-                return baseline if other is variant else other
-    return baseline
-
-
-def _with_attention_of(variant: Variant, baseline: Variant, cohort: Cohort) -> Variant:
-    """The baseline's activation with the variant's attention, so that the pair differs in one thing."""
-    for other in cohort.variants:
-        has_its_attention = other.first.recipe.model.attention == variant.first.recipe.model.attention
-        has_baselines_activation = without_attention(other.label) == without_attention(baseline.label)
-        if has_its_attention and has_baselines_activation and other is not variant:
-            return other
-    return baseline
+    by_label = {other.label: other for other in cohort.variants}
+    return by_label[usual_partner(variant.label, baseline.label, by_label)]
 
 
 def _is_scaled(variant: Variant) -> bool:

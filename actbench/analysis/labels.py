@@ -13,6 +13,7 @@ from actbench.store import Run, identity_hash
 
 MAX_VALUE_LENGTH = 16  # a value whose JSON has more characters than this is replaced by a hash
 MATCHED = "matched scale"
+ATTENTION = "{} attention"
 
 
 def label(run: Run, chosen: Collection[str] = (), *, optimizer: bool = True) -> str:
@@ -41,13 +42,37 @@ def without_scale(label: str) -> str:
 
 def without_attention(label: str) -> str:
     """Returns the label of the same activation with softmax in attention."""
-    return _without("based attention", _without("rebased attention", label))
+    return _without(ATTENTION.format(attention_in_label(label)), label)
 
 
 def attention_in_label(label: str) -> str:
     """Returns "based" for "relu (based attention)", and "softmax" for a label that names no attention."""
     named = re.search(r"(\w+) attention[,)]", label)
     return named[1] if named else "softmax"
+
+
+def with_attention(activation: str, label: str) -> str:
+    """Returns the activation's name with the attention of `label`, as in "gelu" or "gelu (based attention)"."""
+    attention = attention_in_label(label)
+    return activation if attention == "softmax" else f"{activation} ({ATTENTION.format(attention)})"
+
+
+def usual_partner(label: str, baseline: str, available: Collection[str]) -> str:
+    """Returns the baseline with the attention and at the scale of `label`, as far as `available` has that too.
+
+    So the pair differs in one thing. These forms of the baseline are in turn compared with the baseline itself.
+    """
+    others = [other for other in available if other not in (label, baseline)]
+    partner = baseline
+    for other in others:
+        has_its_attention = attention_in_label(other) == attention_in_label(label)
+        if has_its_attention and without_attention(other) == without_attention(baseline):
+            partner = other
+    if MATCHED in label:
+        for other in others:
+            if MATCHED in other and without_scale(other) == partner:
+                return other
+    return partner
 
 
 def _without(part: str, label: str) -> str:
@@ -75,7 +100,7 @@ def treatment(model: BertSection | GptSection) -> list[str]:
     if placed.get(POOLER, POOLER_DEFAULT) != POOLER_DEFAULT:
         parts.append(f"{POOLER} {_describe(placed[POOLER])}")
     if model.has_feed_forward and model.attention != "softmax":
-        parts.append(f"{model.attention} attention")
+        parts.append(ATTENTION.format(model.attention))
     if is_scaled(model):
         parts.append(MATCHED)
     if isinstance(model, GptSection) and model.moe and model.moe.activation_sharing == "expert":

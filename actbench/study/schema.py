@@ -10,7 +10,7 @@ from pydantic import Field
 
 from actbench.analysis.claims import Claim
 from actbench.analysis.comparisons import PlannedComparison
-from actbench.analysis.labels import activation_label, attention_in_label
+from actbench.analysis.labels import activation_label, usual_partner, with_attention
 from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
 from actbench.config import Recipe
 from actbench.config.approximation import ApproximationSection
@@ -31,7 +31,7 @@ from actbench.study.follow_ups import (
 from actbench.training.hf.import_model import PREFIX
 
 Problems = Iterator[tuple[str, str, str]]  # the key, what is wrong there, and a hint
-Seeds = Mapping[str, set[int]]  # of one model's runs, by activation and attention: see `_with_attention`
+Seeds = Mapping[str, set[int]]  # of one model's runs, by activation and attention: see `with_attention`
 RATE = "optimizer.lr"
 
 
@@ -100,7 +100,7 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
     """Yields all problems except errors within the recipes. `recipes` holds one sequence per experiment."""
     models: dict[str, dict[str, set[int]]] = defaultdict(lambda: defaultdict(set))
     for recipe in itertools.chain(*recipes):
-        variant = _with_attention(short_name(recipe.model.activation_name), activation_label(recipe.model))
+        variant = with_attention(short_name(recipe.model.activation_name), activation_label(recipe.model))
         models[recipe.name][variant].add(recipe.seed)
     for i, experiment in enumerate(study.experiments):
         key = f"experiments.{i}"
@@ -121,7 +121,8 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
             for problem in error.problems:
                 yield f"approximation.{problem.where.removeprefix('--')}", problem.message, problem.hint
     if models:
-        yield from _comparison_problems(study, models)
+        labels = {activation_label(recipe.model) for recipe in itertools.chain(*recipes)}
+        yield from _comparison_problems(study, models, labels)
         yield from _conflicting_claims(study)
         if study.claim is not None:
             yield from _claim_problems(study.claim, "claim", study, models, recipes)
@@ -157,18 +158,12 @@ def _grid_problems(experiment: Experiment, key: str) -> Problems:
         yield f"{key}.grid", "a published model is not trained, so nothing can be chosen", "leave it out"
 
 
-def _with_attention(activation: str, label: str) -> str:
-    """The activation's name with the attention of `label`, as in "gelu" or "gelu (based attention)"."""
-    attention = attention_in_label(label)
-    return activation if attention == "softmax" else f"{activation} ({attention} attention)"
-
-
 def _seeds_of(label: str, model: Seeds) -> set[int]:
     """The seeds of the model's runs with an activation, given by name or by label.
 
     A name alone stands for the runs with softmax, or else for those with the activation's only attention.
     """
-    for variant in (short_name(label), _with_attention(activation_in_label(label), label)):
+    for variant in (short_name(label), with_attention(activation_in_label(label), label)):
         if variant in model:
             return model[variant]
     with_name = [seeds for variant, seeds in model.items() if activation_in_label(variant) == short_name(label)]
@@ -181,7 +176,7 @@ def _models_with(label: str, models: Mapping[str, Seeds]) -> set[str]:
 
 
 def _nearest_activation(label: str, models: Mapping[str, Seeds]) -> str:
-    return nearest(_with_attention(activation_in_label(label), label), sorted(set().union(*models.values())))
+    return nearest(with_attention(activation_in_label(label), label), sorted(set().union(*models.values())))
 
 
 def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]) -> Problems:
@@ -210,7 +205,7 @@ def _follow_up_problems(follow_up: FollowUp, key: str, recipes: Sequence[Recipe]
         yield f"{key}.data", f"{why_no_folder(follow_up.data)}: {follow_up.data}", ""
 
 
-def _comparison_problems(study: Study, models: Mapping[str, Seeds]) -> Problems:
+def _comparison_problems(study: Study, models: Mapping[str, Seeds], labels: set[str]) -> Problems:
     """Finds comparisons that are redundant, or name an activation that no run has."""
     pairs = [(stated.activation, stated.against) for stated in study.comparisons]
     for i, pair in enumerate(pairs):
@@ -220,8 +215,8 @@ def _comparison_problems(study: Study, models: Mapping[str, Seeds]) -> Problems:
             if name in missing:
                 message = f"no run has the activation to compare, '{name}'"
                 yield f"{key}.{side}", message, _nearest_activation(name, models)
-        differ_in_both = len(set(map(activation_in_label, pair))) == len(set(map(attention_in_label, pair))) == 2
-        if study.baseline in pair and not differ_in_both:
+        other = pair[1] if pair[0] == study.baseline else pair[0]
+        if not missing and study.baseline in pair and usual_partner(other, study.baseline, labels) == study.baseline:
             message = f"'{study.baseline}' is the baseline, which every activation is compared with anyway"
             yield key, message, "leave the comparison out"
         elif pair[0] == pair[1]:

@@ -5,8 +5,8 @@ name: league-long-checks
 title: Do the league's differences hold at twice the width, and with Muon?
 about: >-
   The league's decoder is trained at twice the width, and with Muon, with the activations that papers recommend and the best
-  other one. They are compared as written.
-  Each has its own best learning rate, which a separate seed chooses, and six paired seeds that the league does not use.
+  other one. They are compared as written. Each has its own best learning rate, which a separate seed chooses, and six paired
+  seeds that the league does not use.
 baseline: gelu
 
 # Stated before the runs. A difference needs p below 0.05 after Holm's correction, with one family of nine tests for each model:

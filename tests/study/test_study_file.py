@@ -109,6 +109,16 @@ def test_a_comparison_without_runs_or_purpose_is_refused(problems):
         assert expected in problems(experiment(), experiment("gpt.yaml", ["gelu", "silu"]), comparisons=stated)
 
 
+def test_a_matched_function_may_be_compared_with_the_baseline_as_written_unless_that_is_done_anyway(
+    problems, study_file
+):
+    axes = {"model.activation.name": ["gelu", "silu", "tanh"], "model.activation_scale": ["as_written", "matched"]}
+    both_scales = {"recipe": "gpt.yaml", "axes": axes}
+    stated = {"activation": "tanh (matched scale)", "against": "silu"}
+    load_study(study_file(baseline="silu", comparisons=[stated], experiments=[both_scales]))
+    assert "'gelu' is the baseline" in problems(both_scales, comparisons=[{**stated, "against": "gelu"}])
+
+
 def test_the_baseline_may_be_a_label_and_in_another_experiment(problems, study_file):
     load_study(study_file(baseline="gelu (tune=bitfit)", experiments=[experiment(), experiment(activations=["relu"])]))
     assert "has the baseline's activation, 'gel' (did you mean 'gelu'?)" in problems(experiment(), baseline="gel")

@@ -19,7 +19,17 @@ from actbench.report.numbers import (
 )
 from actbench.report.tables import scores as score_tables
 from actbench.report.tables.grids import grid_table
-from actbench.report.tables.scores import ACTIVATION, MEAN_SCORE, MODEL, PAIR, TASK, pair_of, row_of, task_name
+from actbench.report.tables.scores import (
+    ACTIVATION,
+    MEAN_SCORE,
+    MODEL,
+    PAIR,
+    TASK,
+    pair_name,
+    pair_of,
+    row_of,
+    task_name,
+)
 from actbench.report.tables.table import Column, Table, estimate, number, text
 
 MIN_PAIRS_TO_PLAN = 3  # with two pairs, the true standard deviation may be 32 times the measured one
@@ -31,7 +41,7 @@ HOLM = (
     "Holm: corrected for the number of comparisons in brackets. The interval of Δ is corrected too, so it excludes "
     "zero exactly if that p is at most 0.05. The other intervals are not corrected."
 )
-NOT_FOUND = "no model has finished runs of both, or one of them is the baseline"
+NOT_FOUND = "no model has finished runs of both, or the tables above compare them"
 BOOTSTRAP = "Δ has a t-interval. With 6 pairs or more, a studentised bootstrap interval is given too."
 ONE_PRETRAINING = (
     "These differences hold only for these pre-trained models and are not tested: another pre-training seed may "
@@ -86,13 +96,10 @@ def stated_differences(family: Family) -> Table:
         compared += comparisons
         rows += map(_difference_row, comparisons)
         if not comparisons:
-            rows.append({**stated.model_dump(), "difference": None, "_pairs": NOT_FOUND})
+            pair = pair_name(stated.activation, stated.against)
+            rows.append({**stated.model_dump(), "difference": None, "_pair": pair, "_pairs": NOT_FOUND})
     title = "Stated comparisons: paired differences; below zero is better for a loss (nats), above for a score (points)"
-    columns = [
-        text("model"),
-        text("of", "_of"),
-        text("difference", lambda row: f"{row['activation']} − {row['against']}"),
-    ]
+    columns = [text("model"), text("of", "_of"), text("difference", "_pair")]
     return _differences("stated-differences", title, columns, rows, compared)
 
 
