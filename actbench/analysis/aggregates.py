@@ -64,6 +64,7 @@ class TaskScores:
     runs: tuple[str, ...]
     scores: Array  # (S, T)
     baseline: Array | None  # the baseline's scores; None for the baseline itself, or if there is none
+    against: str | None = None  # the label of `baseline`, if that has another attention or scale than usual
 
     @property
     def mean(self) -> Spread:
@@ -97,7 +98,8 @@ def over_tasks(comparisons: Sequence[Comparison], aggregate: Aggregate = mean_by
             if not table.empty:
                 seeds = tuple(table.index.tolist())
                 runs = tuple(run for variant in variants.values() for run in variant.ids)
-                results.append(TaskScores(model, label, tasks, seeds, runs, table.to_numpy(), baseline_scores))
+                against = of_label[0].against
+                results.append(TaskScores(model, label, tasks, seeds, runs, table.to_numpy(), baseline_scores, against))
     return results
 
 

@@ -146,7 +146,8 @@ class Contents:
         for model, of_model in grouped(variants, lambda variant: variant.model).items():
             title = f"{model}: performance profiles{', zero-shot' if 'zero' in name else ''}"
             plot = partial(plot_profiles, of_model, baseline, self.colour_of)
-            yield self._draw(f"{slug(model)}-{name}", title, caption, plot, detail=True)
+            partners = [f"{each.label} is compared with {each.against}." for each in of_model if each.against]
+            yield self._draw(f"{slug(model)}-{name}", title, " ".join([caption, *partners]), plot, detail=True)
 
     def _activations(self, cohort: Cohort) -> Iterator[Picture]:
         """The learned activations of a model, by its runs of the lowest seed: all in one figure, then each by layer."""

@@ -92,6 +92,20 @@ def test_finetunings_are_averaged_and_only_seeds_with_all_tasks_count(tmp_path):
     assert all(result.baseline is None for result in over_tasks(compare(runs, "silu").finetuning))
 
 
+def test_the_mean_over_tasks_names_a_partner_with_another_attention(tmp_path):
+    runs = []
+    for activation, attention, score in (("gelu", "softmax", 0.8), ("gelu", "based", 0.6), ("raf", "based", 0.7)):
+        model = fake_runs.pretrain(tmp_path / attention, activation).info["recipe"]["model"]
+        parent = fake_runs.pretrain(tmp_path, activation, recipe={"model": {**model, "attention": attention}})
+        for task in ("cola", "rte"):
+            runs += [fake_runs.finetune(tmp_path, parent, task, seed, score=score) for seed in (0, 1)]
+    family = compare(runs, "gelu")
+    cells = tasks_table(family).rows[-1].cells
+    assert (cells[1], cells[-1]) == ("raf (based attention) − gelu (based attention)", "+10.00")
+    cells = one_pretraining_table(family).rows[-1].cells
+    assert cells[1:4] == ("mean of 2", "raf (based attention)", "gelu (based attention)")
+
+
 def test_the_mean_over_tasks_leaves_out_finetunings_without_a_partner(tmp_path):
     runs = tuned(tmp_path, "gelu", 0, "cola", 50) + tuned(tmp_path, "gelu", 0, "rte", 70, 50)
     runs += tuned(tmp_path, "raf", 0, "cola", 49, 99) + tuned(tmp_path, "raf", 0, "rte", 69)

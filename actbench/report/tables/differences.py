@@ -19,17 +19,7 @@ from actbench.report.numbers import (
 )
 from actbench.report.tables import scores as score_tables
 from actbench.report.tables.grids import grid_table
-from actbench.report.tables.scores import (
-    ACTIVATION,
-    MEAN_SCORE,
-    MODEL,
-    PAIR,
-    TASK,
-    pair_name,
-    pair_of,
-    row_of,
-    task_name,
-)
+from actbench.report.tables.scores import ACTIVATION, MEAN_SCORE, MODEL, PAIR, TASK, pair_of, row_of, task_name
 from actbench.report.tables.table import Column, Table, estimate, number, text
 
 MIN_PAIRS_TO_PLAN = 3  # with two pairs, the true standard deviation may be 32 times the measured one
@@ -96,8 +86,8 @@ def stated_differences(family: Family) -> Table:
         compared += comparisons
         rows += map(_difference_row, comparisons)
         if not comparisons:
-            pair = pair_name(stated.activation, stated.against)
-            rows.append({**stated.model_dump(), "difference": None, "_pair": pair, "_pairs": NOT_FOUND})
+            pair = pair_of(stated.activation, stated.against)
+            rows.append({**stated.model_dump(), "difference": None, **pair, "_pairs": NOT_FOUND})
     title = "Stated comparisons: paired differences; below zero is better for a loss (nats), above for a score (points)"
     columns = [text("model"), text("of", "_of"), text("difference", "_pair")]
     return _differences("stated-differences", title, columns, rows, compared)
@@ -126,7 +116,7 @@ def one_pretraining_table(family: Family) -> Table:
         rows.append(row_of(comparison) | untested(against, comparison.value, comparison.difference))
     for mean in means:
         row: dict[str, object] = {"model": mean.model, "tasks": mean.tasks, "activation": mean.label, "runs": mean.runs}
-        row |= untested(baselines.get(mean.model), mean.mean, mean.mean_difference)
+        row |= untested(mean.against or baselines.get(mean.model), mean.mean, mean.mean_difference)
         rows.append({**row, "_task": f"mean of {len(mean.tasks)}"})
     columns = [
         MODEL,
@@ -166,11 +156,12 @@ def tasks_table(family: Family, *, zero_shot: bool = False) -> Table:
                 "probability_of_improvement": improvement,
                 "mean_difference": mean and {"value": mean.mean, "interval_95": mean.interval_95},
                 "runs": variant.runs,
+                **pair_of(variant.label, variant.against),
             }
         )
     columns = [
         MODEL,
-        ACTIVATION,
+        PAIR,
         number("tasks", lambda row: len(row["tasks"])),
         number("seeds", "mean.seeds"),
         number("mean", show=MEAN_SCORE.show),
@@ -209,7 +200,7 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
         if pairs >= MIN_PAIRS_TO_PLAN:
             seeds, fewest, most = seeds_needed(target, sd, pairs, power)
             row["seeds_needed"] = {"difference": target, "seeds": seeds, "low": fewest, "high": most}
-        rows.append(row | pair_of(comparison))
+        rows.append(row | pair_of(comparison.variant.label, comparison.against))
     scale = scale_of(comparisons[0].cohort.task if comparisons else None)
 
     def detectable_range(detectable: Mapping[str, float]) -> str:
@@ -271,7 +262,8 @@ def _difference_row(comparison: Comparison) -> dict[str, object]:
     difference = comparison.difference
     assert difference is not None
     digits = scale_of(comparison.cohort.task).digits
-    row = {**row_of(comparison), "difference": asdict(difference), **pair_of(comparison)}
+    row = {**row_of(comparison), "difference": asdict(difference)}
+    row |= pair_of(comparison.variant.label, comparison.against)
     row["_of"] = _subject(comparison) or "pre-training"
     row["_change"] = with_interval(difference.mean, difference.interval, digits, "+")
     row["_pairs"] = _format_pairs(difference, difference.caution)

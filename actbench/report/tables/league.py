@@ -82,7 +82,7 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
             else None,
             "seconds_percent": percent / speed if percent else None,
             "_recipe": variant.first.info["recipe"],
-            **pair_of(comparison),
+            **pair_of(comparison.variant.label, comparison.against),
         }
 
 

@@ -36,15 +36,9 @@ def row_of(comparison: Comparison) -> dict[str, object]:
     return {**row, "activation": variant.label, "runs": (*variant.ids, *partner_ids)}
 
 
-def pair_of(comparison: Comparison) -> dict[str, object]:
+def pair_of(label: str, against: str | None) -> dict[str, object]:
     """What a row needs for the column PAIR, which names the partner too unless that is the baseline as usual."""
-    label, against = comparison.variant.label, comparison.against
-    return {"_pair": label} if against is None else {"_pair": pair_name(label, against), "against": against}
-
-
-def pair_name(label: str, against: str) -> str:
-    """Returns the name of a difference, as in "raf − relu"."""
-    return f"{label} − {against}"
+    return {"_pair": label} if against is None else {"_pair": f"{label} − {against}", "against": against}
 
 
 def task_name(comparison: Comparison) -> str:
