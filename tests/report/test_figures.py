@@ -7,6 +7,7 @@ from xml.etree import ElementTree
 import matplotlib
 import numpy as np
 import pytest
+from matplotlib.text import Text
 from PIL import Image
 
 from actbench.analysis.speedups import Curve
@@ -147,3 +148,11 @@ def test_options_that_do_not_fit_together_are_refused(run, tmp_path):
     ):
         assert message in refusal(activations, **usual | options)
     assert not list(tmp_path.glob("f.*"))
+
+
+def test_long_titles_neither_overlap_nor_leave_the_figure():
+    figure = line_figure([LinePanel("poly_norm_glu (matched scale), seed 40", "", "", [])] * 4)
+    figure.draw_without_rendering()
+    titles = [text.get_window_extent() for text in figure.findobj(Text) if "seed" in text.get_text()]
+    edges = [edge for title in titles for edge in title.intervalx] + [figure.bbox.x1]
+    assert len(titles) == 4 and edges == sorted(edges)

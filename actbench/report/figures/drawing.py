@@ -58,6 +58,7 @@ STYLE = Path(__file__).with_name("figures.mplstyle")
 
 PANEL, LEGEND_ROW = (2.6, 2.1), 0.2  # inches
 PANEL_SCALE = {1: 1.8, 2: 1.45}  # scale factors for figures with few panels
+TITLE_LETTERS = 30  # that fit in a line above a panel
 MAX_MARKED = 12  # a line with more points has no markers
 HISTOGRAM_HEIGHT = 0.22  # as a fraction of the panel's height
 CELL, LETTER = 0.3, 0.075  # widths of a heat map's cell and of a character, in inches
@@ -191,6 +192,7 @@ def line_figure(panels: Sequence[LinePanel], per_row: int | None = None) -> Figu
     height = scale * PANEL[1] * rows + LEGEND_ROW * math.ceil(len(entries) / columns) + 0.1
     figure, axes = _axes(len(panels), per_row, width, height)
     for ax, panel in zip(axes, panels, strict=True):
+        ax.set_title(textwrap.fill(panel.title, int(scale * TITLE_LETTERS), break_on_hyphens=False))
         _draw_lines(ax, panel)
     handles = []
     for label, line in entries.items():
@@ -255,7 +257,7 @@ def _draw_lines(axes: Axes, panel: LinePanel) -> None:
         heights = low - strip + strip * bins.y / (bins.y.max() or 1.0)
         axes.stairs(heights, bins.x, baseline=low - strip, fill=fill, color=bins.colour, alpha=0.4 if fill else 1)
         axes.set_ylim(low - 1.05 * strip, high)
-    axes.set(title=panel.title, xlabel=panel.x_label, ylabel=panel.y_label)
+    axes.set(xlabel=panel.x_label, ylabel=panel.y_label)
 
 
 def _draw_heat(axes: Axes, heat: HeatMap, vmax: float) -> None:
