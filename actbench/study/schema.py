@@ -99,8 +99,11 @@ class Study(Section):
 def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problems:
     """Yields all problems except errors within the recipes. `recipes` holds one sequence per experiment."""
     models: dict[str, dict[str, set[int]]] = defaultdict(lambda: defaultdict(set))
+    labels = set()
     for recipe in itertools.chain(*recipes):
-        variant = with_attention(short_name(recipe.model.activation_name), activation_label(recipe.model))
+        label = activation_label(recipe.model)
+        labels.add(label)
+        variant = with_attention(short_name(recipe.model.activation_name), label)
         models[recipe.name][variant].add(recipe.seed)
     for i, experiment in enumerate(study.experiments):
         key = f"experiments.{i}"
@@ -121,7 +124,6 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
             for problem in error.problems:
                 yield f"approximation.{problem.where.removeprefix('--')}", problem.message, problem.hint
     if models:
-        labels = {activation_label(recipe.model) for recipe in itertools.chain(*recipes)}
         yield from _comparison_problems(study, models, labels)
         yield from _conflicting_claims(study)
         if study.claim is not None:
