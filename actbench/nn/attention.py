@@ -122,9 +122,9 @@ class Attention(nn.Module):
         """q k' (B, H, M, T) -> attention weights flattened to (B H M, T), which is twice as fast when compiled."""
         if allowed is not None:
             product = product.masked_fill(~allowed[:, None], float("-inf"))
+        if causal:  # adding a mask is faster than filling by one, and needs no backward pass
+            product = product + product.new_full(product.shape[-2:], -torch.inf).triu(1)
         scores = product.flatten(0, 2).float() * self.d_head**-0.5
-        if causal:
-            last = torch.arange(len(scores), device=scores.device) % scores.shape[-1]
         if last is not None:
             keys = torch.arange(scores.shape[-1], device=scores.device)
             scores = scores.masked_fill(keys > last[:, None], -torch.inf)
@@ -173,10 +173,11 @@ class Rotary(nn.Module):
 
     def __init__(self, d_head: int, length: int, theta: float):
         super().__init__()
-        frequency = theta ** (-torch.arange(0, d_head, 2, dtype=torch.float64) / d_head)
-        angle = torch.outer(torch.arange(length, dtype=torch.float64), frequency)  # (T, C/2)
-        self.register_buffer("cos", angle.cos().float(), persistent=False)
-        self.register_buffer("sin", angle.sin().float(), persistent=False)
+        self.frequency = theta ** (-torch.arange(0, d_head, 2, dtype=torch.float64) / d_head)  # (C/2,), fastest first
+        angle = torch.outer(torch.arange(length, dtype=torch.float64), self.frequency)  # (T, C/2)
+        cos, sin = angle.cos().float(), angle.sin().float()
+        self.register_buffer("cos", torch.cat((cos, cos), dim=-1), persistent=False)  # (T, C)
+        self.register_buffer("sin", torch.cat((-sin, sin), dim=-1), persistent=False)
 
     def forward(self, x: Tensor, at: Tensor | None = None) -> Tensor:
         """(B, H, T, C) -> (B, H, T, C), rotated by position: 0 to T - 1, or `at` (B, T)."""
@@ -184,8 +185,14 @@ class Rotary(nn.Module):
             cos, sin = self.cos[: x.shape[-2]], self.sin[: x.shape[-2]]
         else:
             cos, sin = self.cos[at][:, None], self.sin[at][:, None]
-        first, second = x.float().chunk(2, dim=-1)
-        return torch.cat((first * cos - second * sin, second * cos + first * sin), dim=-1).to(x.dtype)
+        half = x.shape[-1] // 2
+        if torch.compiler.is_compiling():
+            first, second = x.float().chunk(2, dim=-1)
+            cos, sin = cos[..., half:], sin[..., half:]
+            return torch.cat((first * cos - second * sin, second * cos + first * sin), dim=-1).to(x.dtype)
+        # The same numbers, bit for bit. Uncompiled, arithmetic on half a head at a time is too short to be vectorised.
+        whole = x.float().contiguous()
+        return (whole * cos + whole.roll(half, dims=-1) * sin).to(x.dtype)
 
 
 class Padding:

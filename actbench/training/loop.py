@@ -35,7 +35,7 @@ from actbench.training.runtime.distributed import (
     average_unsharded_gradients,
     clip_gradients,
 )
-from actbench.training.runtime.hardware import Hardware, compiler_error
+from actbench.training.runtime.hardware import Hardware, compiler_error, seed_generators
 from actbench.training.runtime.loggers import Logger, enabled_loggers, log_row, open_loggers
 from actbench.training.runtime.signals import Stop, stoppable
 
@@ -75,7 +75,7 @@ class TrainingModule(pl.LightningModule):
     def seed_forward(self, number: int) -> None:
         """Seeds dropout and torch's generator from the run's seed and the index of the forward pass."""
         set_keys(self.model, self.recipe.seed, number, self.world.rank)
-        torch.manual_seed(self.recipe.seed * 1_000_003 + number)
+        seed_generators(self.recipe.seed * 1_000_003 + number, next(self.parameters()).device)
 
     def measure_expert_loads(self, batches: Sequence[Batch], first: int) -> None:
         """Measures the experts' load over a step, given as micro-batches from number `first` on.

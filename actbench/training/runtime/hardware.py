@@ -197,6 +197,15 @@ def _compile_method(module: nn.Module, method: str, *, dynamic: bool) -> None:
     setattr(module, method, torch.compile(getattr(module, method), dynamic=dynamic, options=COMPILER))
 
 
+def seed_generators(seed: int, device: torch.device) -> None:
+    """Seeds the generators of torch that a model on this device may draw from."""
+    if device.type == "cpu":
+        # torch.manual_seed would format a stack trace for each kind of GPU that is not in use: 2 ms in every step.
+        torch.default_generator.manual_seed(seed)
+    else:
+        torch.manual_seed(seed)
+
+
 def now(device: str) -> float:
     """time.perf_counter() after synchronising the device."""
     if device == "cuda":
