@@ -22,6 +22,7 @@ from pydantic import (
 from actbench.config.section import Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several, numbers_in
 
 MAX_LAYERS = 10_000
+MIN_LOCAL_HEAD = 8  # a narrower head has one fast rotary frequency, whose period cannot single out a position
 NO_FEED_FORWARD = "layout hybrid has no feed-forward blocks"
 UNUSED_WIDTH = 1  # the `d_ff` of a model without them
 
@@ -161,6 +162,9 @@ class ModelSection(Section):
     """`matched`: each block's activation f becomes c f(k x), [at GELU's scale](#matched-scale)"""
     attention: Literal["softmax", "based", "rebased"] = "softmax"
     """the function that turns scores into [attention weights](attention.md)"""
+    attention_start: Literal["random", "local"] = "random"
+    """`local`: each head [starts by looking at a neighbour](#attention-that-starts-local); for a BERT with rotary
+    positions"""
     init_std: PositiveFloat | Literal["small"] = 0.02
     """standard deviation of the initial weights; `small`: sqrt(2 / (5 `d_model`)), as in PolyCom's code"""
 
@@ -171,6 +175,23 @@ class ModelSection(Section):
         if self.rotary and self.d_model // self.n_heads % 2:
             raise ValueError(f"rotary positions need an even head width, not {self.d_model // self.n_heads}")
         return self
+
+    @model_validator(mode="after")
+    def _can_start_local(self) -> ModelSection:
+        if self.attention_start != "local":
+            return self
+        d_head = self.d_model // self.n_heads
+        if not isinstance(self, BertSection):
+            need = "a BERT: no decoder has both rotary positions and biases"
+        elif not self.rotary:
+            need = "positions: rotary"
+        elif self.attention != "softmax":
+            need = f"attention: softmax, not {self.attention}"
+        elif d_head < MIN_LOCAL_HEAD:
+            need = f"heads of width {MIN_LOCAL_HEAD} or more, and d_model / n_heads is {d_head}"
+        else:
+            return self
+        raise ValueError(f"attention_start local needs {need} (attention_start: random switches it off)")
 
     @property
     def has_feed_forward(self) -> bool:
