@@ -43,8 +43,10 @@
     const [steps] = data[kind];
     if (!steps) return null; // none was logged
     const means = data.lines.filter((line, place) => line.of === place).length;
+    const dots = kind === "validation" && data.few_validations; // a line through them would be no curve
     const series = data.lines.map(({ label, colour }, place) => ({
-      label, stroke: colour, width: place < means ? 2.2 : 0.6, class: place < means ? null : "seed", spanGaps: true, points: { show: false }, value: (_, loss) => loss?.toFixed(4) ?? "–",
+      label, stroke: colour, width: place < means ? 2.2 : 0.6, class: place < means ? null : "seed", spanGaps: true, value: (_, loss) => loss?.toFixed(4) ?? "–",
+      points: { show: dots, fill: colour, size: place < means ? 9 : 3 }, ...(dots && { paths: () => null }),
     }));
     const chart = new uPlot({
       width: box.clientWidth, height: 380,

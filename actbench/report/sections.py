@@ -18,7 +18,13 @@ from actbench.errors import BadInput
 from actbench.report.approximation import approximation_tables, plot_approximation
 from actbench.report.figures.activations import plot_by_layer, plot_by_model
 from actbench.report.figures.drawing import variant_colours
-from actbench.report.figures.results import loss_chart, plot_curves, plot_differences, plot_profiles
+from actbench.report.figures.results import (
+    loss_chart,
+    plot_curves,
+    plot_differences,
+    plot_differences_over_training,
+    plot_profiles,
+)
 from actbench.report.findings import ONE_CHECKPOINT
 from actbench.report.inspection import ANALYSES, BAND, analysis_table
 from actbench.report.provenance import provenance_tables
@@ -86,12 +92,15 @@ class Contents:
             tasks_and_texts += self._results(comparisons, tables)
         # A checkpoint's activations learn only in fine-tuning.
         checkpoints = [cohort for cohort in family.cohorts if cohort.measure == "finetune" and cohort.from_checkpoint]
+        losses: list[Picture] = []
+        for cohort in models:
+            losses += [self._losses(cohort), *self._differences_over_training(cohort)]
         activations: list[Picture] = []
         for cohort in models + checkpoints:
             activations += self._activations(cohort)
         sections = [
             Section("league", "League", [league_table(family, recipe_keys)]),
-            Section("loss", "Losses", [*map(self._losses, models), *loss_tables]),
+            Section("loss", "Losses", [*losses, *loss_tables]),
             Section("tasks", "Tasks and texts", tasks_and_texts),
             Section("activations", "Learned activations", activations),
             Section("cost", "Speed and memory", [cost_table(family), speedups_of_report(models, family.baseline)]),
@@ -120,10 +129,29 @@ class Contents:
         return self._draw(name, title, " ".join(sorted(captions)), plot, detail)
 
     def _losses(self, cohort: Cohort) -> Picture:
-        caption = f"Thick: validation loss; thin: training loss. {BAND} The initial drop is not shown."
+        chart = loss_chart(cohort, self.colour_of)
+        if chart["few_validations"]:
+            kinds = "Lines: training loss; dots: validation loss."
+        else:
+            kinds = "Thick: validation loss; thin: training loss."
+        caption = f"{kinds} {BAND} The initial drop is not shown."
         plot = partial(plot_curves, cohort.runs)
         picture = self._draw(f"{slug(cohort.name)}-loss", f"{cohort.name}: loss", caption, plot)
-        return picture if picture.problem else replace(picture, chart=loss_chart(cohort, self.colour_of))
+        return picture if picture.problem else replace(picture, chart=chart)
+
+    def _differences_over_training(self, cohort: Cohort) -> Iterator[Picture]:
+        """The figure that tells a model's loss curves apart, if it has a pair of runs."""
+        of_model = [comparison for comparison in self.family.pretraining if comparison.cohort is cohort]
+        paired = [comparison for comparison in of_model if comparison.difference and comparison.difference.pairs]
+        if not paired:
+            return
+        title = f"{cohort.name}: difference to {self.family.baseline} over training"
+        caption = (
+            "Lines: training loss on the same batches, smoothed; dots: validation loss. Both are means over the pairs, "
+            "and a band goes from the lowest pair to the highest. Below zero is better."
+        )
+        plot = partial(plot_differences_over_training, paired, self.colour_of)
+        yield self._draw(f"{slug(cohort.name)}-loss-difference", title, caption, plot)
 
     def _results(self, comparisons: Sequence[Comparison], tables: Sequence[Table]) -> Iterator[Table | Picture]:
         """The tables of one kind of result, with the figure of its differences and its performance profiles."""

@@ -139,7 +139,7 @@ class Line:
     x: Array
     y: Array
     band: tuple[Array, Array] | None = None
-    style: Literal["-", ":", "--"] = "-"
+    style: Literal["-", ":", "--", "none"] = "-"  # "none": a dot at each point, and no line
     width: float = 1.5
 
 
@@ -197,7 +197,8 @@ def line_figure(panels: Sequence[LinePanel], per_row: int | None = None) -> Figu
     handles = []
     for label, line in entries.items():
         colour = MUTED if label in mixed else line.colour
-        handles.append(Line2D([], [], color=colour, lw=line.width, ls=line.style, label=label))
+        marker = "o" if line.style == "none" else None
+        handles.append(Line2D([], [], color=colour, lw=line.width, ls=line.style, marker=marker, label=label))
     if handles:
         figure.legend(handles=handles, loc="outside upper left", ncols=columns)
     return figure
@@ -240,7 +241,7 @@ def _draw_lines(axes: Axes, panel: LinePanel) -> None:
         if line.band is not None:
             axes.fill_between(line.x, *line.band, color=line.colour, alpha=0.16, linewidth=0)
         max_marked = MAX_MARKED if panel.integer_x else 1  # a single point is invisible without a marker
-        marker = "o" if len(line.x) <= max_marked else None
+        marker = "o" if len(line.x) <= max_marked or line.style == "none" else None
         axes.plot(line.x, line.y, color=line.colour, linewidth=line.width, linestyle=line.style, marker=marker)
     if panel.integer_x:
         axes.xaxis.set_major_locator(MaxNLocator(nbins=6, integer=True))

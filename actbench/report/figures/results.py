@@ -2,10 +2,10 @@
 
 import json
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from statistics import median
+from statistics import fmean, median
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -27,7 +27,9 @@ MAX_AXIS_RATIO = 3.0  # an axis reaches at most this many times as far as the me
 SHORTEST_AXIS = {"nats": 0.002, "points": 0.2}  # so that tiny differences look tiny
 SKIPPED_FRACTION = 0.2  # the start of training is not drawn: the initial drop would dwarf all differences
 MAX_POINTS = 300  # per line of the interactive chart
-SMOOTHED, RAW = TRAINING = ("training, smoothed", "training, as logged")
+MIN_CURVE_POINTS = 6  # a line through fewer validations would show a course that nobody has measured
+MAX_BANDS = 6  # more would hide each other, and the lines
+SMOOTHED, RAW, VALIDATED = KINDS = ("training, smoothed", "training, as logged", "validation")
 UNITS = {
     "tokens": ((1e9, "tokens (billions)"), (1e6, "tokens (millions)"), (1e3, "tokens (thousands)"), (1, "tokens")),
     "seconds": ((3600, "training time (hours)"), (60, "training time (minutes)"), (1, "training time (seconds)")),
@@ -121,9 +123,15 @@ def plot_profiles(variants: Sequence[TaskScores], baseline: str, colour_of: Mapp
     save(line_figure([LinePanel("", x_label, "share of gains above τ", lines)]), path)
 
 
+def _validate_often(logs: Iterable[Rows]) -> bool:
+    """Whether any of the runs, each given by its logged rows, has enough validations for a curve."""
+    return any(len(logged_losses(rows, "validation", "step").loss) >= MIN_CURVE_POINTS for rows in logs)
+
+
 def plot_curves(runs: Sequence[Run], path: Path) -> None:
     """Draws the runs' validation losses, thick, and training losses, thin, against tokens and against time.
 
+    If the runs validate only a few times, the training losses are the thick lines, and the validations are dots.
     Seeds of one activation share a colour; where there are several, their mean is drawn in a band from the lowest to
     the highest. A single run's training losses are drawn as logged, too. Raises BadInput for runs that are not
     pre-trainings or have logged nothing.
@@ -134,6 +142,7 @@ def plot_curves(runs: Sequence[Run], path: Path) -> None:
         raise BadInput(filter(None, problems))
     variants = named_variants(cohorts(runs))
     colour_of = variant_colours(variants.items())
+    as_dots = not _validate_often(logs.values())
     panels = []
     for spent in ("tokens", "seconds"):
         lines = []
@@ -143,12 +152,53 @@ def plot_curves(runs: Sequence[Run], path: Path) -> None:
             finished = [logs[run.id] for run in of_variant if run.manifest]
             unfinished = [run for run in of_variant if not run.manifest]
             if finished:
-                lines += _lines(name, colour_of[name], finished, spent)
+                lines += _lines(name, colour_of[name], finished, spent, as_dots)
             for run in unfinished:
                 label = f"{name} (seed {run.seed}, {run.status})"
-                lines += [replace(line, style="--") for line in _lines(label, colour_of[name], [logs[run.id]], spent)]
-        panels.append(_panel("", spent, sorted(lines, key=lambda line: line.label in TRAINING)))
+                for line in _lines(label, colour_of[name], [logs[run.id]], spent, as_dots):
+                    lines.append(line if line.label == VALIDATED else replace(line, style="--"))
+        panels.append(_panel("", spent, sorted(lines, key=lambda line: line.label in KINDS)))
     save(line_figure(panels), path)
+
+
+def plot_differences_over_training(comparisons: Sequence[Comparison], colour_of: Mapping[str, str], path: Path) -> None:
+    """Draws each variant's loss minus its partner's against tokens: training losses as a line, validations as dots.
+
+    The runs of a pair get the same batches, so their difference is free of most of the noise in a training loss.
+    """
+    lines, dots = [], []
+    for comparison in comparisons:
+        label, colour = comparison.variant.label, colour_of[comparison.variant.label]
+        if comparison.against:
+            label += f" minus {comparison.against}"
+        line = mean_curve(label, colour, _paired_curves(comparison, "train"), skipped=0.0)
+        lines.append(line if len(comparisons) <= MAX_BANDS else replace(line, band=None))
+        dots.append(_validation_dots(colour, _paired_curves(comparison, "validation")))
+    end = max(line.x.max(initial=0.0) for line in lines)
+    zero = Line("", MUTED, np.array([0.0, end]), np.zeros(2), width=0.9)
+    panel = _panel("", "tokens", [zero, *lines, *dots])
+    save(line_figure([replace(panel, y_label="difference in loss (nats per token)")]), path)
+
+
+def _paired_curves(comparison: Comparison, kind: LossKind) -> list[Curve]:
+    """For each seed that both sides have, the variant's loss minus its partner's, for as long as both trained."""
+    assert comparison.partner is not None
+    differences = []
+    for seed in sorted(comparison.variant.runs.keys() & comparison.partner.runs.keys()):
+        curve = curves_of(comparison.variant.runs[seed], kind)["tokens"]
+        partner = curves_of(comparison.partner.runs[seed], kind)["tokens"]
+        tokens, at, partner_at = np.intersect1d(curve.spent, partner.spent, return_indices=True)
+        if len(tokens):
+            differences.append(Curve(tokens, curve.loss[at] - partner.loss[partner_at]))
+    return differences
+
+
+def _validation_dots(colour: str, curves: Sequence[Curve]) -> Line:
+    """A dot for the mean of the seeds' first validations, one for that of their second, and so on."""
+    count = min((len(curve.loss) for curve in curves), default=0)
+    x = np.array([fmean(curve.spent[number] for curve in curves) for number in range(count)])
+    y = np.array([fmean(curve.loss[number] for curve in curves) for number in range(count)])
+    return Line(VALIDATED, colour, x, y, style="none")
 
 
 def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: LossKind = "validation") -> None:
@@ -179,7 +229,7 @@ def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, object
 
     `lines` are the activations' means over seeds, then the seeds of each; `of` is the index of the activation. For
     either kind of loss there are the steps, then one column per line. Training losses are averaged over nearby steps
-    where there are many; validation losses are subsampled.
+    where there are many; validation losses are subsampled. With `few_validations`, the chart opens on training losses.
     """
     means, seeds = [], []
     for number, variant in enumerate(cohort.variants):
@@ -188,7 +238,8 @@ def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, object
         if len(variant.runs) > 1:
             seeds += [{"label": f"{variant.label}, seed {run.seed}", **shared} for run in variant.runs.values()]
     columns = {"validation": _columns(cohort, "validation", "last"), "train": _columns(cohort, "train", "mean")}
-    return {"lines": [*means, *seeds], **columns}
+    few_validations = not _validate_often(run.metrics() for run in cohort.runs)
+    return {"lines": [*means, *seeds], "few_validations": few_validations, **columns}
 
 
 def _columns(cohort: Cohort, kind: LossKind, reduction: str) -> list[Any]:
@@ -212,27 +263,32 @@ def _why_not_drawable(run: Run, rows: Rows) -> Problem | None:
     return None
 
 
-def _lines(name: str, colour: str, runs: Sequence[Rows], spent: Axis) -> list[Line]:
-    """The losses of a variant's runs, each given by its logged rows."""
+def _lines(name: str, colour: str, runs: Sequence[Rows], spent: Axis, as_dots: bool) -> list[Line]:
+    """The losses of a variant's runs, each given by its logged rows. The validations may be drawn `as_dots`."""
     training = [logged_losses(rows, "train", spent) for rows in runs]
     validation = [logged_losses(rows, "validation", spent) for rows in runs]
     averaged = [Curve(curve.spent, smoothed(curve.loss)) for curve in training]
     validated = [curve for curve in validation if len(curve.spent)]
     label = name if len(runs) == 1 else f"{name} ({len(runs)} runs)"
-    lines = [mean_curve(SMOOTHED, colour, averaged, 0.8), mean_curve(label, colour, validated, 1.7)]
+    if as_dots:
+        lines = [mean_curve(label, colour, averaged), _validation_dots(colour, validated)]
+    else:
+        lines = [mean_curve(SMOOTHED, colour, averaged, 0.8), mean_curve(label, colour, validated, 1.7)]
     if len(runs) == 1:
         lines.insert(0, mean_curve(RAW, f"{colour}60", training, 0.6))  # translucent
     return lines
 
 
-def mean_curve(label: str, colour: str, curves: Sequence[Curve], width: float = 1.5) -> Line:
-    """The mean of a variant's seeds, over the range that all of them cover, without the initial drop."""
+def mean_curve(
+    label: str, colour: str, curves: Sequence[Curve], width: float = 1.5, skipped: float = SKIPPED_FRACTION
+) -> Line:
+    """The mean of a variant's seeds, over the range that all of them cover, without its `skipped` first part."""
     if not curves:
         return Line(label, colour, np.empty(0), np.empty(0))
     start, end = max(curve.spent[0] for curve in curves), min(curve.spent[-1] for curve in curves)
     grid = np.unique(np.concatenate([curve.spent for curve in curves]))
     if start <= end:
-        grid = grid[(grid >= max(start, SKIPPED_FRACTION * end)) & (grid <= end)]
+        grid = grid[(grid >= max(start, skipped * end)) & (grid <= end)]
     else:  # runs that logged one loss each may have no time in common: their mean is then a point
         grid = grid.mean(keepdims=True)
     losses = np.stack([np.interp(grid, curve.spent, curve.loss) for curve in curves])
