@@ -1,5 +1,8 @@
-# The project's chores. `make reproduce` and `make test` need nothing but Python 3.11 or newer.
-PYTHON ?= python3
+# The project's chores. `make reproduce` and `make test` need nothing but Python 3.11 to 3.14.
+# The pinned torch has no wheels for a newer Python. If python3 is too new or too old, another one on PATH is taken.
+IS_SUPPORTED := -c 'import sys; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14))'
+PYTHONS := python3 python3.14 python3.13 python3.12 python3.11
+PYTHON ?= $(firstword $(foreach name,$(PYTHONS),$(shell $(name) $(IS_SUPPORTED) 2>/dev/null && echo $(name))) python3)
 VENV := .venv
 BIN := $(VENV)/bin
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt
@@ -15,7 +18,8 @@ help:  ## Show this list
 install: $(TOOLS)  ## Create .venv with the pinned versions of actbench's libraries and the tools of development
 
 $(INSTALLED): pyproject.toml constraints.txt
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "actbench needs Python 3.11 or newer: make PYTHON=python3.12 ...")'
+	@$(PYTHON) $(IS_SUPPORTED) || { echo "actbench's pinned libraries need Python 3.11 to 3.14: install one, or name it with PYTHON=path/to/python" >&2; exit 2; }
+	@$(BIN)/python $(IS_SUPPORTED) 2>/dev/null || rm -rf $(VENV) # venv would keep the links to another Python
 	$(PYTHON) -m venv $(VENV)
 	$(INSTALL) -e .
 	@touch $@
