@@ -1,5 +1,7 @@
 """Runs a study: launches unfinished runs, then their follow-ups as each one finishes, and writes the report."""
 
+import math
+import time
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
@@ -11,13 +13,14 @@ from pydantic import Field, ValidationError
 from actbench.analysis.claims import Statement
 from actbench.config.section import Section
 from actbench.errors import ActbenchError, BadInput, Problem, Say
-from actbench.report.numbers import plural
+from actbench.report.numbers import duration, plural
 from actbench.report.page import StudyText, write_report
 from actbench.report.tables.table import Table
 from actbench.store import Run, claim
 from actbench.store.atomic import write_json
 from actbench.study.graph import Graph, Node, select
 from actbench.study.launchers import Launcher, run_tasks
+from actbench.study.launchers.local import LocalLauncher
 from actbench.study.tasks import Task
 from actbench.training.runtime.signals import interruptible
 
@@ -57,7 +60,8 @@ def run_study(
     """
     part, finished = select(graph, only), len(graph.finished())
     _statements(graph, finished, record=True)
-    scheduler = _Scheduler(part, say, retry)
+    jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None
+    scheduler = _Scheduler(part, say, retry, jobs)
     tasks = scheduler.first_tasks()
     say(f"finished runs: {finished}; tasks to do: {scheduler.total}")
     run_tasks(launcher, tasks, scheduler.ended, STOPPED)
@@ -161,8 +165,10 @@ class _Scheduler:
     Runs with a grid wait for the tuning runs of all grids, so that they start in the study's order.
     """
 
-    def __init__(self, graph: Graph, say: Say, retry: bool):
+    def __init__(self, graph: Graph, say: Say, retry: bool, jobs: int | None):
         self.graph, self.say, self.retry = graph, say, retry
+        self.jobs = jobs  # tasks at a time; None on a cluster, whose queue decides
+        self.began = time.monotonic()
         self.submitted: dict[str, int | None] = {}  # by run id: its `_failed_at` when it was submitted
         self.tuning: set[str] = set()  # the tuning runs that were submitted and have not yet ended
         self.unrecorded: dict[str, str] = {}  # failure reasons not stored in a run's folder, by run id
@@ -186,7 +192,7 @@ class _Scheduler:
     def ended(self, task: Task, reason: str) -> list[Task]:
         """Reports a task's result (`reason` is "" on success) and returns the newly runnable tasks."""
         self.done += 1
-        self.say(f"[{self.done}/{self.total}] {task.title}: {self._result(task, reason)}")
+        self.say(f"[{self.done}/{self.total}] {task.title}: {self._result(task, reason)}{self._time_left()}")
         run_id = task.parent or task.run_ids[0]
         if run_id in self.tuning:
             self.tuning.remove(run_id)
@@ -197,6 +203,14 @@ class _Scheduler:
         if task.follow_up is not None:  # these are transfer tests, which were not counted
             self.total += len(tasks)
         return tasks
+
+    def _time_left(self) -> str:
+        """The end of a progress line. It assumes that the remaining tasks take as long as those that have ended."""
+        if self.jobs is None or self.done >= self.total:
+            return ""
+        # With four jobs, the first four tasks all end after one task's time.
+        seconds_per_task = (time.monotonic() - self.began) / math.ceil(self.done / self.jobs)
+        return f"; about {duration(seconds_per_task * (self.total - self.done) / self.jobs)} left"
 
     def _after_tuning(self) -> list[Task]:
         """Once all tuning runs have ended: those of rates that extend a grid or, without any, the runs that waited."""
