@@ -51,7 +51,7 @@ def try_(
     ] = None,
     changes: SetOption = None,
     jobs: Annotated[
-        int | None, typer.Option(min=1, help="Runs in parallel. Default: one per GPU, or per core up to four.")
+        int | None, typer.Option(min=1, help="Runs in parallel. Default: one per GPU in use, or per core up to four.")
     ] = None,
     launcher: LauncherOption = "local",
     launcher_set: LauncherSetOption = None,
@@ -72,13 +72,6 @@ def try_(
     from actbench.study.trial.results import trial_results
 
     site = _site_options(launcher, launcher_set or [], jobs, runs)
-    if launcher == "local":
-        given = launcher_options(launcher_set, jobs).get("jobs", "")
-        jobs = int(given) if given.isdecimal() else default_jobs()
-    options = launcher_options(launcher_set, jobs)
-    if launcher == "local":
-        options = {"quiet": "true", **options}  # the steps of thirty runs would bury the table
-    make_launcher = partial(open_launcher, launcher, options=options)
     trial = Trial(
         activations=tuple(activations),
         against=split_activations(against),
@@ -96,6 +89,13 @@ def try_(
             trial = replace(trial, recipe=RECIPE_WITH_STEPS)
         elif minutes is None:
             trial = replace(trial, minutes=MINUTES)
+    if launcher == "local":
+        given = launcher_options(launcher_set, jobs).get("jobs", "")
+        jobs = int(given) if given.isdecimal() else default_jobs(trial.recipes)
+    options = launcher_options(launcher_set, jobs)
+    if launcher == "local":
+        options = {"quiet": "true", **options}  # the steps of thirty runs would bury the table
+    make_launcher = partial(open_launcher, launcher, options=options)
     trial, file = plan_trial(trial, runs, make_launcher, jobs or 1, say)
     graph = open_study(file, runs, say)
     if thorough:

@@ -121,11 +121,16 @@ def _from_trainer(state: State) -> State:
 
 
 def hardware_as_started(writer: RunWriter, hardware: Hardware) -> Hardware:
-    """The hardware for a run that may have been started: it keeps its kind of dropout, and does not compile in vain."""
+    """The hardware for a run that may have been started: it keeps its kind of dropout, and does not compile in vain.
+
+    A small model that was started on Apple's GPU stays there, although a new run of it would take the CPU.
+    """
     try:
         recorded = Run(writer.folder).info["hardware"]
     except BadInput:  # not started, or damaged, which `check` reports
         return hardware
+    if writer.checkpoint.exists() and recorded["device"] == "mps" and torch.backends.mps.is_available():
+        hardware = replace(hardware, device="mps", precision=recorded["precision"], compiled=False)
     if recorded.get("compile_failed"):
         hardware = replace(hardware, compiled=False, compile_failed=True)
     if writer.checkpoint.exists() and not recorded.get("fused_dropout"):

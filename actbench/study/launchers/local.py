@@ -18,11 +18,12 @@ from typing import Any
 
 import torch
 
+from actbench.config import Recipe
 from actbench.config.section import Positive, Section
 from actbench.errors import Interrupted
 from actbench.store import identity_hash
 from actbench.study.tasks import Task, perform
-from actbench.training.runtime.hardware import use_threads
+from actbench.training.runtime.hardware import choose, use_threads
 from actbench.training.runtime.processes import fork_server
 from actbench.training.runtime.signals import leave_signals_to_parent
 
@@ -120,9 +121,17 @@ def log_name(task: Task) -> str:
     return f"{name}.log" if name == words else f"{name}-{identity_hash({'title': task.title})}.log"
 
 
-def default_jobs() -> int:
-    """How many runs to train at once: one on each GPU, or else on each core, up to four."""
-    return len(visible_gpus()) or min(torch.get_num_threads(), 4)
+def default_jobs(recipes: Sequence[Recipe]) -> int:
+    """How many runs of these recipes to train at once: one on each GPU if they use one, else on each core, up to four.
+
+    Raises BadInput if a recipe asks for a device that is missing.
+    """
+    devices = {choose(recipe.hardware, recipe.model.d_model).device for recipe in recipes}
+    if "cuda" in devices:
+        return len(visible_gpus())
+    if "mps" in devices:
+        return 1
+    return min(torch.get_num_threads(), 4)
 
 
 def visible_gpus() -> list[str]:

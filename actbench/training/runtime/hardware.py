@@ -33,6 +33,7 @@ LEFT_OUT = SINGLE | {"deterministic": False, "fused_dropout": False, "compile_fa
 GRAPHS_PER_LAYER = 4  # training and validating, before and after its coefficients are unfrozen
 FIRST_BATCH = (64, 32)  # sequences and tokens of the warm-up batch that triggers compilation
 BF16_WIDTH = 128  # d_model from which bf16 is mostly faster than fp32 on a CPU without a compiler
+MPS_WIDTH = 256  # d_model from which `auto` takes Apple's GPU: narrower models give each kernel next to nothing to do
 
 
 @dataclass(frozen=True)
@@ -82,6 +83,8 @@ def choose(section: HardwareSection, width: int | None = None, *, compile_key: s
     Raises BadInput for a device or compiler that is required and missing; `compile_key` names the compiler's setting.
     """
     device = _device(section.device)
+    if device == "mps" and section.device == "auto" and width is not None and width < MPS_WIDTH:
+        device = "cpu"
     if device == "mps" and section.deterministic:
         if section.device == "mps":
             raise BadInput(Problem("mps has no deterministic mode", key="hardware.deterministic", hint="device: cpu"))
