@@ -8,8 +8,9 @@ The rule needs no training. On normal inputs of the size that the layer starts w
 - k makes the function as nonlinear as GELU: a straight line leaves the same share of its variance unexplained;
 - c gives its outputs GELU's root mean square.
 
-Both steps undo any constants that were there before, so all of c f(k x) are matched to one function. In a gated
-function k scales the gate. A learnable function is matched as it starts.
+Both steps undo any constants that were there before, so all of c f(k x) are matched to one function. Where no k
+is found, f(x) and f(4 x) may remain two, and a caveat says so. In a gated function k scales the gate. A learnable
+function is matched as it starts.
 
 Shapes: R rows of F inputs.
 """
@@ -29,6 +30,7 @@ SAMPLE = 1 << 14  # inputs on which functions are measured
 DIGITS = 4  # of k and c, so that every machine finds the same
 NEGLIGIBLE = 0.02  # a function whose k and c are both this near to 1 stays as it is written
 INPUT_SCALES = [2 ** (half / 2) for half in range(-16, 17)]  # k is looked for between 1/256 and 256
+LARGE_INPUT_SCALE = 20  # a cap that takes a larger k to reach was hardly meant as part of the shape
 BISECTIONS = 24
 # On larger inputs GELU is less like a line than ReLU is, and most functions never get that far.
 MAX_STD = 0.8
@@ -36,6 +38,8 @@ PROPORTIONAL = 1e-6  # outputs are proportional if a line through them leaves le
 EQUAL = 2e-3  # the relative difference up to which two functions are the same
 
 NO_INPUT_SCALE = "no input scale makes it as nonlinear as GELU, so only the size of its outputs is matched"
+DISTANT_BEND = "an input scale would only bring a distant clamp or bend into reach, so only its outputs are matched"
+LARGE_INPUTS = "matching makes its inputs far larger, so a clamp that is meant as a guard may now shape the function"
 NO_OUTPUT_SCALE = "its first outputs are zero or not finite, so its scale is not matched"
 OWN_FORWARD = "it has its own `forward`, so its scale is not matched (write `compute` alone)"
 
@@ -60,6 +64,10 @@ def match(activation: Activation, width: int, std: float) -> Match:
     k = None if ignores_k and activation.whole_row else _input_scale(function, x)
     caveat = NO_INPUT_SCALE if k is None and not ignores_k else ""
     k = k or 1.0
+    if k > 1 and _is_bent_without_a_scale(function, x):
+        k, caveat = 1.0, DISTANT_BEND
+    elif k > LARGE_INPUT_SCALE and _is_capped(function(k * x)):
+        caveat = LARGE_INPUTS
 
     inputs = [k * std * gate, std * value] if activation.gated else [k * std * gate]
     size = _root_mean_square(activation.compute(*inputs))
@@ -101,6 +109,19 @@ def _input_scale(function: Callable[[Tensor], Tensor], x: Tensor) -> float | Non
         if excesses[low] * excesses[high] <= 0:  # false for NaN, as of a function that overflows
             return _bisect(excess, low, high)
     return None
+
+
+def _is_bent_without_a_scale(function: Callable[[Tensor], Tensor], x: Tensor) -> bool:
+    """Whether the function is nonlinear on these inputs, and has the same shape on smaller ones, as ReLU6 has.
+
+    A function that is a line there, as a hard tanh may be, has no other shape than its distant bends.
+    """
+    is_bent = _unexplained(x, function(x)) > 100 * PROPORTIONAL
+    return is_bent and _unexplained(function(x / 4), function(x)) < PROPORTIONAL
+
+
+def _is_capped(outputs: Tensor) -> bool:
+    return int((outputs == outputs.max()).sum()) > 1
 
 
 def _bisect(function: Callable[[float], float], low: float, high: float) -> float:

@@ -12,7 +12,15 @@ from torch.nn import functional as F
 import actbench
 from actbench.activations import Activation, create
 from actbench.activations.base import UNSCALED, Scale
-from actbench.activations.scale import NO_INPUT_SCALE, NO_OUTPUT_SCALE, OWN_FORWARD, are_same_function, match
+from actbench.activations.scale import (
+    DISTANT_BEND,
+    LARGE_INPUTS,
+    NO_INPUT_SCALE,
+    NO_OUTPUT_SCALE,
+    OWN_FORWARD,
+    are_same_function,
+    match,
+)
 from actbench.analysis.comparisons import compare
 from actbench.analysis.curves import X, slot_curves
 from actbench.config import dump, load_recipe
@@ -70,6 +78,18 @@ def test_where_the_rule_does_not_apply_it_says_so(tiny_recipe):
     planned = plan_run(tiny_recipe("gpt"), "model.activation.name=poly_relu", MATCHED, say=messages.append)
     assert f"warning: poly_relu: {NO_INPUT_SCALE}" in messages
     assert planned.recipe.model.activation.matched_scale.input == 1
+
+
+def test_a_clamp_that_no_input_reaches_does_not_choose_the_scale():
+    def match_of(function):
+        return match(type("Own", (Activation,), {"compute": staticmethod(function)})(), WIDTH, 0.63)
+
+    plain = match_of(lambda x: F.leaky_relu(x, 0.4))
+    assert match_of(lambda x: F.leaky_relu(x, 0.4).clamp(-12, 12)) == (plain.scale, DISTANT_BEND)
+    assert match_of(lambda x: F.silu(x).clamp(-12, 12)) == match_of(F.silu)
+    assert match_of(lambda x: x.clamp(-3, 3)).scale.input > 1, "this clamp is the function"
+    assert match_of(lambda x: (x + 0.3 * F.gelu(x)).clamp(-12, 12)).caveat == LARGE_INPUTS
+    assert match_of(lambda x: F.gelu(x / 30)).caveat == ""
 
 
 def test_functions_are_the_same_only_with_equal_tails_and_gradients_and_nothing_to_learn():
