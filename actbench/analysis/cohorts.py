@@ -71,6 +71,11 @@ class Variant:
         return [run.summary for run in self.runs.values()]
 
     @property
+    def parameters(self) -> int:
+        """The size of its model."""
+        return self.first.info["model"]["parameters"]
+
+    @property
     def tokens_per_second(self) -> float:
         """Its speed in pre-training. That is the median over its runs, since other load may have slowed some."""
         return median(summary["tokens_per_second"] for summary in self.summaries)

@@ -22,6 +22,13 @@ from actbench.config.section import Section
 from actbench.store import Run
 from actbench.store.schema import Measure
 
+SIZE_TOLERANCE = 0.01  # parameter counts within this fraction count as matched
+
+
+def sizes_differ(parameters_ratio: float | None) -> bool:
+    """Whether two models differ so much in size that their results may differ for that reason."""
+    return parameters_ratio is not None and abs(parameters_ratio - 1) > SIZE_TOLERANCE
+
 
 class PlannedComparison(Section):
     """An additional pair of activations that a study compares, each given by its label or name."""
@@ -45,6 +52,11 @@ class Comparison:
     is_baseline: bool = False
     stated: bool = False
     against: str | None = None  # the partner's label, unless that is the baseline as usual
+
+    @property
+    def parameters_ratio(self) -> float | None:
+        """The parameters of the variant's model over those of its partner's."""
+        return self.variant.parameters / self.partner.parameters if self.partner else None
 
     @property
     def scale(self) -> Literal["as written", "matched", "itself"]:

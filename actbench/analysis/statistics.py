@@ -120,30 +120,45 @@ def paired_difference(
     """
     pairs = {seed: treatment[seed] - baseline[seed] for seed in sorted(treatment.keys() & baseline.keys())}
     values, dropped = _finite(aggregate(pairs).values()), len(treatment.keys() ^ baseline.keys())
+    difference = replace(t_test(values), dropped=dropped)
+    if difference.mean is None or difference.sd is None:
+        return difference
+    d_z, d_z_interval = effect_size(difference.mean, difference.sd, len(values))
+    return replace(
+        difference,
+        bootstrap_interval_95=studentised_interval(values) if len(values) >= ENOUGH_PAIRS else None,
+        permutation_p=permutation_p(values),
+        d_z=d_z,
+        d_z_interval_95=d_z_interval,
+    )
+
+
+def t_test(differences: Iterable[float]) -> Difference:
+    """Tests the mean of independent differences against zero. That is all that a verdict needs."""
+    values = _finite(differences)
     n = len(values)
     if n == 0:
-        return Difference(pairs=0, dropped=dropped, caution="no seed in common")
+        return Difference(pairs=0, dropped=0, caution="no seed in common")
     mean, least = fmean(values), max(2 / 2**n, 2 / (RESAMPLES + 1))
-    difference = partial(Difference, mean=mean, least_permutation_p=least, pairs=n, dropped=dropped)
+    difference = partial(Difference, mean=mean, least_permutation_p=least, pairs=n, dropped=0)
     if n == 1:
         return difference(caution="one seed: no interval")
     sd = stdev(values)
     if sd <= 1e-12 * abs(mean):  # equal up to rounding: a t-test would claim certainty
         return difference(caution="equal differences: no interval")
-    test = stats.ttest_1samp(values, 0.0)
-    low, high = test.confidence_interval(CONFIDENCE)
-    d_z, d_z_interval = effect_size(mean, sd, n)
+    half = half_width(sd, n)
     return difference(
         sd=sd,
-        interval_95=(float(low), float(high)),
-        interval=(float(low), float(high)),
-        bootstrap_interval_95=studentised_interval(values) if n >= ENOUGH_PAIRS else None,
-        p_value=float(test.pvalue),
-        permutation_p=permutation_p(values),
-        d_z=d_z,
-        d_z_interval_95=d_z_interval,
+        interval_95=(mean - half, mean + half),
+        interval=(mean - half, mean + half),
+        p_value=2 * float(special.stdtr(n - 1, -abs(mean) / sd * math.sqrt(n))),
         caution="too few seeds" if n < ENOUGH_PAIRS else "",
     )
+
+
+def half_width(sd: float, n: int, tests: int = 1) -> float:
+    """Returns half the width of the t-interval of a mean of n values, at a level of 5 % / `tests`."""
+    return -float(special.stdtrit(n - 1, TAIL / tests)) * sd / math.sqrt(n)
 
 
 def _finite(values: Iterable[float]) -> list[float]:
@@ -223,7 +238,8 @@ def corrected(family: Sequence[Difference]) -> list[Difference]:
 
     The method tests the smallest of m p-values at 5 % / m, the next at 5 % / (m - 1), and so on, until one is too
     large. Each interval has the level at which its difference was tested; after that one, all share its level. So an
-    interval excludes zero exactly if the adjusted p is at most 5 %.
+    interval excludes zero exactly if the adjusted p is at most 5 %. These are not simultaneous intervals: where many
+    differences are real, all of them together cover the truth less often than 95 % of the time.
     """
     adjusted = holm([difference.p_value for difference in family])
     p_values = [difference.p_value for difference in family if difference.p_value is not None]
@@ -241,18 +257,17 @@ def corrected(family: Sequence[Difference]) -> list[Difference]:
 def _t_interval(difference: Difference, tests: int) -> Interval:
     """The t-interval at a level of 5 % / `tests`."""
     assert difference.mean is not None and difference.sd is not None
-    error = difference.sd / math.sqrt(difference.pairs)
-    half_width = float(stats.t.isf(TAIL / tests, difference.pairs - 1)) * error
-    return difference.mean - half_width, difference.mean + half_width
+    half = half_width(difference.sd, difference.pairs, tests)
+    return difference.mean - half, difference.mean + half
 
 
-def power(difference: float, sd: float, n: int, tests: int = 1) -> float:
-    """Returns the probability that the paired t-test over n seeds detects a true `difference` at 5 % / `tests`.
+def power(difference: float, sd: float, n: int) -> float:
+    """Returns the probability that the paired t-test over n seeds detects a true `difference` at 5 %.
 
     `sd` is the standard deviation of paired differences (Cohen 1988, *Statistical Power Analysis for the Behavioral
     Sciences*, ch. 2). It must be positive, and n at least 2.
     """
-    critical = float(stats.t.isf(TAIL / tests, n - 1))
+    critical = float(stats.t.isf(TAIL, n - 1))
     center = abs(difference) / sd * math.sqrt(n)
     other_tail = np.nan_to_num(stats.nct.cdf(-critical, n - 1, center))  # scipy can return NaN near 0
     return float(stats.nct.sf(critical, n - 1, center) + other_tail)
@@ -264,16 +279,15 @@ def sd_interval(sd: float, n: int) -> Interval:
     return low, high
 
 
-def seeds_needed(difference: float, sd: float, n: int, target: float = 0.8, tests: int = 1) -> tuple[int | None, ...]:
+def seeds_needed(difference: float, sd: float, n: int, target: float = 0.8) -> tuple[int | None, ...]:
     """Returns how many seeds detect `difference` with the power `target`, when `sd` was measured over `n` pairs.
 
     Three numbers: for `sd` and for the ends of its interval. Each is at least ENOUGH_PAIRS; None stands for more than
-    MAX_SEEDS. `tests` is the number of tests whose p-values are corrected together.
+    MAX_SEEDS.
     """
     numbers = range(ENOUGH_PAIRS, MAX_SEEDS + 1)
     indices = (
-        bisect_left(numbers, target, key=partial(power, difference, value, tests=tests))
-        for value in (sd, *sd_interval(sd, n))
+        bisect_left(numbers, target, key=partial(power, difference, value)) for value in (sd, *sd_interval(sd, n))
     )
     return tuple(numbers[index] if index < len(numbers) else None for index in indices)
 

@@ -6,18 +6,18 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any
 
 from rich.console import Console
 from rich.live import Live
 from rich.text import Text
 
 from actbench.analysis.cohorts import grouped
+from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.cli.output import terminal_width
 from actbench.errors import Say, plain, say
 from actbench.report.numbers import count, join, plural
 from actbench.report.tables.table import Table, markdown
-from actbench.report.trial.advice import Conclusion, conclusion, next_step
+from actbench.report.trial.advice import Commands, Conclusion, conclusion, next_step
 from actbench.report.trial.figure import plot_thorough
 from actbench.report.trial.result import Result
 from actbench.report.trial.table import tables, thorough_table
@@ -91,13 +91,14 @@ class Summary:
 
     def to_markdown(self) -> str:
         """The tables, the conclusions of a thorough trial, and the command."""
-        conclusions = [f"{markdown(each.sentence)}\n" for each in self._conclusions.values()]
+        for_others = replace(self, site="")
+        conclusions = [f"{markdown(each.sentence)}\n" for each in for_others._conclusions.values()]
         return "\n".join([*(table.to_markdown() for table in self._tables()), *conclusions, f"`{self.trial.command}`"])
 
     def to_text(self, figure: Path | None) -> str:
         """The last screen, which ends with the advice."""
         lines = [table.to_text(terminal_width()) for table in self._tables()]
-        lines.append(f"To repeat it, or to add seeds: {self.trial.command}")
+        lines.append(f"To repeat it: {self.trial.command}")
         if self.site:
             lines.append(f"To run it as it ran here, append: {self.site}")
         lines.append(f"Report: {self.outcome.report}")
@@ -127,19 +128,34 @@ class Summary:
         if not self.trial.thorough:
             return {}
         n_settings = len(self.trial.settings)
-        return {results[0].label: conclusion(results, self.baseline, n_settings) for results in self._asked_about}
+        conclusions = {}
+        for results in self._asked_about:
+            conclusions[results[0].label] = conclusion(results, self.baseline, n_settings, self._commands(results[0]))
+        return conclusions
 
     def _advice(self) -> list[str]:
         if self.trial.thorough:
             return [each.sentence for each in self._conclusions.values()]
         sentences = []
         for *_, widest in self._asked_about:
-            thorough = self._command(activations=(widest.text,), against=self.trial.against[:1], sizes=1, thorough=True)
-            sentences.append(next_step(widest, self.baseline, thorough, lambda seeds: self._command(seeds=seeds)))
+            where = f"In {widest.model}, " if self.trial.sizes > 1 else ""
+            sentences.append(where + next_step(widest, self.baseline, self._commands(widest)))
         return sentences
 
-    def _command(self, **changes: Any) -> str:
-        return f"{replace(self.trial, **changes).command} {self.site}".strip()
+    def _commands(self, result: Result) -> Commands:
+        trial = self.trial
+        # Seeds that have led to a verdict are not tested again: their luck would count twice.
+        kept = [change for change in trial.changes if change.partition("=")[0].strip() != "seed"]
+        changes = (*kept, f"seed={trial.recipes[0].seed + trial.seeds}")
+        anew = replace(trial, against=trial.against[:1], changes=changes)
+        return Commands(
+            complete=self._command(replace(trial, seeds=max(ENOUGH_PAIRS, trial.seeds))),
+            thorough=self._command(replace(anew, activations=(result.text,), sizes=1, thorough=True)),
+            with_new_seeds=lambda seeds: self._command(replace(anew, seeds=seeds)),
+        )
+
+    def _command(self, trial: Trial) -> str:
+        return f"{trial.command} {self.site}".strip()
 
 
 def _tables(trial: Trial, baseline: str, results: list[Result], failed: Sequence[str] = ()) -> list[Table]:

@@ -98,6 +98,12 @@ def count(value: float) -> str:
     return f"{value:,.0f}"
 
 
+def other_size(parameters_ratio: float | None) -> str:
+    """Formats the ratio of two models' sizes, as in "68.0 % more parameters"."""
+    excess = (parameters_ratio or 1) - 1
+    return f"{100 * abs(excess):.1f} % {'more' if excess > 0 else 'fewer'} parameters"
+
+
 def value_range(values: Sequence[float], show: Callable[[float], str] = count) -> str:
     """Formats the minimum and the maximum, as in "100 to 300"; only one if they look the same."""
     return " to ".join(dict.fromkeys((show(min(values)), show(max(values)))))

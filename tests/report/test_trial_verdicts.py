@@ -1,19 +1,24 @@
 """What `actbench try` says of a function: its verdicts, the next step, and whether a difference holds."""
 
 from dataclasses import replace
+from unittest.mock import Mock
 
+import numpy as np
 import pytest
 
 from actbench.activations.base import UNSCALED, Scale
 from actbench.analysis.comparisons import compare
 from actbench.analysis.statistics import corrected, paired_difference
-from actbench.report.trial.advice import conclusion, next_step
+from actbench.cli.try_output import Summary
+from actbench.report.trial.advice import Commands, conclusion, next_step
 from actbench.report.trial.result import Result
 from actbench.report.trial.table import tables, thorough_table
+from actbench.study.trial.request import Trial
 from support import fake_runs
 
 NOISE = (1.0, -1.2, 0.8, -0.9, 1.1, -0.8)
 SETTINGS = ("at its best rate", "at 4 times the tokens", "at twice the width", "with Muon")
+COMMANDS = Commands("6 SEEDS", "THOROUGH", "{} NEW SEEDS".format)
 
 
 def difference(mean, noise=0.002, pairs=6):
@@ -28,11 +33,14 @@ def result(tmp_path_factory):
     runs = fake_runs.over_seeds(tmp_path_factory.mktemp("runs"), {"gelu": [4.0], "silu": [4.1]})
     _, silu = compare(runs, "gelu").pretraining
     facts = {"model": "m", "text": "silu", "variant": silu.variant, "matched": silu.variant, "loss": silu.value}
-    facts |= {"is_baseline": False, "is_baseline_in_disguise": False, "caveat": "", "times_fewer_tokens": None}
+    facts |= {"caveat": "", "baseline_caveat": "", "times_fewer_tokens": None}
 
-    def make(written, matched, setting=""):
+    def make(written, matched, setting=SETTINGS[0]):
         scale = {"scale": Scale(1.722, 0.5789), "baseline_scale": UNSCALED}
-        return Result(**facts, **scale, setting=setting, as_written=written, at_matched_scale=matched)
+        noise = np.roll(NOISE, SETTINGS.index(setting)) / np.std(NOISE, ddof=1)  # not the same luck in every setting
+        by_seed = dict(enumerate(matched.mean + matched.sd * noise))
+        differences = {"as_written": written, "at_matched_scale": matched, "to_written_baseline": matched}
+        return Result(**facts, **scale, **differences, setting=setting, matched_by_seed=by_seed)
 
     return make
 
@@ -47,19 +55,19 @@ def result(tmp_path_factory):
         ((0.03,), (0.03,), "worse either way", "so by its shape"),
         ((0.066,), (0.012,), "worse either way", "by its scale: use 0.579 f(1.72x). Its shape still costs 0.012"),
         ((0.0,), (0.03,), "level as written, worse once scaled", "Change the function"),
-        ((0.03,), (-0.015, 0.02), "worse as written, not shown once scaled", "About 19 seeds would tell: 19 SEEDS"),
+        ((0.03,), (-0.007, 0.01), "worse as written, not shown once scaled", "43 new seeds would tell: 43 NEW SEEDS"),
         ((0.03, 0.002, 3), (0.03, 0.002, 3), "too few seeds", "6 SEEDS"),
     ],
 )
 def test_the_verdict_tells_scale_from_shape_and_the_next_step_follows(result, written, matched, verdict, advice):
     row = result(difference(*written), difference(*matched))
-    assert row.verdict("gelu") == verdict and advice in next_step(row, "gelu", "THOROUGH", "{} SEEDS".format)
+    assert row.verdict("gelu") == verdict and advice in next_step(row, "gelu", COMMANDS)
     assert row.facts()["matched"]["verdict"] in ("better", "worse", "level", "not shown")
 
 
 def test_a_function_whose_scale_could_not_be_matched_is_not_blamed_for_its_shape(result):
     unmatched = replace(result(difference(0.03), difference(0.03)), caveat="no input scale")
-    assert "could not be matched in full" in next_step(unmatched, "gelu", "THOROUGH", str)
+    assert "could not be matched in full" in next_step(unmatched, "gelu", COMMANDS)
 
 
 def test_at_80_columns_an_interval_stays_on_its_line(result):
@@ -76,28 +84,64 @@ def test_the_table_has_both_intervals_and_names_what_failed(result):
 
 
 def test_a_script_learns_how_many_seeds_would_decide(result):
-    row = result(difference(-0.015, 0.02), difference(0.004)).facts()
-    assert row["verdict"] == "not shown; needs about 19 seeds" and row["p"] > 0.05
+    row = result(difference(-0.007, 0.01), difference(0.004)).facts()
+    assert row["verdict"] == "not shown; needs about 43 seeds, all new" and row["p"] > 0.05
 
 
 @pytest.mark.parametrize(
     ("differences", "trend", "words"),
     [
-        ([(-0.03,), (-0.031,), (-0.029,), (-0.03,)], "holds", "at twice the width and with Muon. It is worth testing"),
+        ([(-0.03,), (-0.031,), (-0.03,), (-0.03,)], "holds", "at twice the width and with Muon. It is worth testing"),
         ([(-0.03,), (-0.004,), (-0.03,), (-0.03,)], "fades", "fades at 4 times the tokens: better"),
-        ([(0.06,), (0.06,), (0.02,), (0.09,)], "fades", "It may catch up"),
+        ([(0.06,), (0.06,), (0.02,), (0.09,)], "fades", "No setting shows a gain"),
         ([(-0.03,), (-0.03,), (-0.06,), (-0.03,)], "grows", "grows at twice the width"),
-        ([(0.0,), (0.0,), (0.0,), (-0.03,)], "grows", "better with Muon"),
-        ([(-0.03,), (0.0,), (-0.03,), (0.03,)], "reverses", "worse with Muon. So it depends"),
-        ([(0.0,), (0.0,), (0.0,), (0.0,)], "holds", "No setting shows a gain"),
-        ([(-0.03,), (-0.03,), (-0.03,), (-0.05, 0.06)], "holds", "not shown with Muon"),  # noise is no fading
-        ([(-0.04, 0.045), (-0.013,), (-0.013,), (0.0,)], "holds", "not shown at its best rate"),  # nor is it growth
-        ([(0.0, 0.05)] * 4, None, "undecided in every setting"),
+        ([(0.0,), (0.0,), (0.0,), (-0.03,)], "varies", "changes with Muon"),
+        ([(-0.03,), (0.0,), (-0.03,), (0.03,)], "reverses", "worse with Muon. Compare them"),
+        ([(0.0,), (0.0,), (0.0,), (0.0,)], "level", "No setting shows a gain"),
+        ([(-0.03,), (-0.03,), (-0.03,), (-0.05, 0.06)], None, "undecided with Muon. About"),  # noise shows nothing
+        ([(-0.04, 0.045), (-0.013,), (-0.013,), (0.0,)], None, "undecided at its best rate"),
+        ([(-0.009,), (-0.009,), (-0.021,), (0.004, 0.02)], "varies", "undecided with Muon"),
+        ([(-0.06,), (-0.06,), (-0.06,), (-0.03,)], "fades", "A gain remains"),
+        ([(0.0, 0.05)] * 4, None, "NEW SEEDS"),
     ],
 )
 def test_a_thorough_trial_says_whether_the_difference_holds(result, differences, trend, words):
     by_setting = zip(differences, SETTINGS, strict=True)
     results = [result(difference(0.05), difference(*numbers), title) for numbers, title in by_setting]
-    concluded = conclusion(results, "gelu", 4)
+    concluded = conclusion(results, "gelu", 4, COMMANDS)
     assert concluded.trend == trend and words in concluded.sentence
-    assert conclusion(results[:3], "gelu", 4).trend is None
+    assert conclusion(results[:3], "gelu", 4, COMMANDS).trend is None
+
+
+@pytest.mark.parametrize("matched", [-0.03, 0.0])
+def test_a_baseline_that_rescaling_weakened_is_neither_beaten_nor_equalled(result, matched):
+    weakened = {"to_written_baseline": difference(0.02), "baseline_scale": Scale(1, 0.6)}
+    rows = [replace(result(difference(0.04), difference(matched), setting), **weakened) for setting in SETTINGS]
+    assert "does not beat relu2 as it is written" in next_step(rows[0], "relu2", COMMANDS)
+    assert rows[0].verdict("relu2").startswith("worse as written")
+    trend, sentence = conclusion(rows, "relu2", 4, COMMANDS)
+    assert trend != "holds" and "No setting shows a gain" in sentence
+
+
+@pytest.mark.parametrize(("ratio", "words"), [(1.4, "40.0 % more parameters"), (0.9, "10.0 % fewer parameters")])
+def test_a_model_of_another_size_gets_its_ratio_instead_of_advice(result, ratio, words):
+    rows = [replace(result(difference(-0.03), difference(-0.03), each), parameters_ratio=ratio) for each in SETTINGS]
+    trend, sentence = conclusion(rows, "gelu", 4, COMMANDS)
+    assert trend is None and words in sentence and sentence == next_step(rows[0], "gelu", COMMANDS)
+    assert words in tables(rows, "gelu", 0.01)[0].to_markdown() and rows[0].facts()["parameters_ratio"] == ratio
+
+
+@pytest.mark.parametrize("side", ["caveat", "baseline_caveat"])
+def test_a_win_is_qualified_if_either_scale_was_not_matched_in_full(result, side):
+    rows = [replace(result(difference(-0.03), difference(-0.03), each), **{side: "no k"}) for each in SETTINGS]
+    for sentence in (next_step(rows[0], "gelu", COMMANDS), conclusion(rows, "gelu", 4, COMMANDS).sentence):
+        assert "could not be matched in full" in sentence
+
+
+@pytest.mark.parametrize(("mean", "ending"), [(-0.007, "--seeds 43"), (-0.05, "--thorough --seeds 6")])
+def test_the_next_command_begins_after_the_last_seed(result, mean, ending):
+    row = result(difference(mean, 0.01), difference(mean, 0.01))
+    trial = Trial(("silu",), ("gelu", "swiglu"), changes=("seed=10",))
+    screen = Summary(trial, "gelu", [row, row], Mock(failed={}), "").to_text(None)
+    assert screen.endswith(f"actbench try silu --against gelu --recipe femto/gpt --set seed=16 {ending}")
+    assert "add seeds" not in screen and "tokens/s" not in screen

@@ -61,7 +61,7 @@ def test_pairs_are_trained_as_a_study_does_and_the_printed_command_repeats_them(
     monkeypatch.setattr("actbench.cli.try_.redraws", lambda: True)
     monkeypatch.setenv("FORCE_COLOR", "1")  # rich then draws the live table
     monkeypatch.setenv("TERM", "xterm")
-    monkeypatch.setenv("COLUMNS", "200")  # or a verdict may wrap, depending on the width of the measured speed
+    monkeypatch.setenv("COLUMNS", "200")  # or a verdict may wrap
     recipe = tiny_recipe("gpt", budget={"steps": 3})
     first = command("try", "mine.py:squared", "--against", "gelu", "--recipe", recipe, "--seeds", 2, "--json")
     assert "6 of 6 runs finished" in first.stderr and "too few seeds" in first.stderr
@@ -127,6 +127,19 @@ def test_a_baseline_other_than_gelu_is_matched_too(tiny_recipe, write):
     assert relu["matched"]["difference"] == pytest.approx(matched_relu - matched_silu, abs=1e-9)
     text = command(*shlex.split(report["command"])[1:], "--markdown").stdout
     assert "silu at another scale: use 0.25 f(0.5x)" in text
+
+
+def test_a_rescaled_function_meets_the_baseline_as_written_too_and_knows_its_size(tiny_recipe):
+    recipe = tiny_recipe("gpt", budget={"steps": 1}, model={"ffn_width": "fixed"})
+    request = Trial(("swiglu",), ("silu",), recipe=recipe, seeds=2)
+    graph = open_study(plan_trial(request, Path("runs"), None, 1, print)[1], Path("runs"), print)
+    for node in graph.nodes:
+        perform(*graph.next_tasks(node, retry=False), graph.runs)
+    silu, swiglu = trial_results(request, graph)
+    matched_loss = fmean(summary["validation_loss"] for summary in swiglu.matched.summaries)
+    assert swiglu.to_written_baseline.mean == pytest.approx(matched_loss - silu.loss.mean, abs=1e-12)
+    assert fmean(swiglu.matched_by_seed.values()) == swiglu.at_matched_scale.mean != swiglu.to_written_baseline.mean
+    assert swiglu.parameters_ratio > 1.01 and swiglu.standing == "other size"
 
 
 def test_a_function_that_trains_only_once_it_is_scaled_keeps_its_row(tiny_recipe):

@@ -1,14 +1,23 @@
-"""The last lines of `actbench try`: what to do next with a function, and whether a difference holds."""
+"""The last lines of `actbench try` in words: what to do next with a function, and whether a difference holds."""
 
-from collections.abc import Callable, Mapping, Sequence
-from typing import Literal, NamedTuple
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
+from actbench.analysis.advice import WINS, Trend, course, wins_everywhere
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.statistics import ENOUGH_PAIRS, Difference
-from actbench.report.numbers import join
-from actbench.report.trial.result import VERDICTS, Result, seeds_to_decide
+from actbench.analysis.statistics import ENOUGH_PAIRS
+from actbench.report.numbers import join, other_size
+from actbench.report.trial.result import Result
 
-Trend = Literal["holds", "fades", "grows", "reverses"]
+MANY_SEEDS = 60  # ten times the usual trial
+
+
+class Commands(NamedTuple):
+    """The commands that the advice on an activation may name."""
+
+    complete: str  # this trial, with enough seeds for a first verdict
+    thorough: str
+    with_new_seeds: Callable[[int], str]
 
 
 class Conclusion(NamedTuple):
@@ -18,98 +27,114 @@ class Conclusion(NamedTuple):
     sentence: str
 
 
-def next_step(result: Result, baseline: str, thorough: str, with_seeds: Callable[[int], str]) -> str:
-    """What to do with the activation. `thorough` is the command of a thorough trial; `with_seeds` gives this one's."""
-    name, written, matched = result.label, result.written_verdict, result.matched_verdict
-    if result.is_baseline_in_disguise:
-        action = "Its scale works better here: keep that" if written == "better" else f"Use {baseline}"
-        return f"{name} is {baseline} at another scale, so there is nothing new to test. {action}."
-    if matched not in VERDICTS:
-        seeds = max(ENOUGH_PAIRS, result.loss.seeds)
-        return f"{name} needs {ENOUGH_PAIRS} finished pairs for a verdict: {with_seeds(seeds)}"
-    if matched == "better":
-        keep = "Keep it" if written == "better" or not result.scaling else f"Keep it, but {result.scaling}"
-        return f"{name} beats {baseline}. {keep}, and see whether that holds: {thorough}"
-    if written == "better":
-        return f"{name}'s lead may be due to its scale alone. See whether it holds at each one's best rate: {thorough}"
-    if matched == "level":
-        how = f"; if you do, {result.scaling}" if result.scaling and written != "level" else ""
-        return f"{name} gains nothing over {baseline} here. Use it only if it is cheaper or simpler{how}."
-    if matched == "worse":
-        return f"{_why_worse(result)} Or give it a second chance: {thorough}"
-    seeds_needed = seeds_to_decide(result.at_matched_scale)
-    if seeds_needed is None:
-        return f"{name} is undecided, and more seeds would hardly change that. Train longer: {thorough}"
-    return f"{name} is undecided. About {seeds_needed} seeds would tell: {with_seeds(seeds_needed)}"
+def next_step(result: Result, baseline: str, commands: Commands) -> str:
+    """What to do with the activation."""
+    name, written, thorough = result.label, result.written_verdict, commands.thorough
+    match result.standing:
+        case "other size":
+            return _sizes_differ(result, baseline)
+        case "disguise":
+            action = "Its scale works better here: keep that" if written == "better" else f"Use {baseline}"
+            return f"{name} is {baseline} at another scale, so there is nothing new to test. {action}."
+        case "too few pairs":
+            return f"{name} needs {ENOUGH_PAIRS} finished pairs for a verdict: {commands.complete}"
+        case "beats" | "beats once scaled":
+            keep = "Keep it" if written == "better" or not result.scaling else f"Keep it, but {result.scaling}"
+            return f"{name} beats {baseline}.{_partly_matched([result])} {keep}, and see whether that holds: {thorough}"
+        case "leads as written":
+            return f"{name}'s lead may be due to its scale alone. Compare at each one's best rate: {thorough}"
+        case "weakened baseline":
+            how = "ahead of" if result.matched_verdict == "better" else "level with"
+            return (
+                f"{name} is only {how} a rescaled {baseline}, and does not beat {baseline} as it is written. "
+                f"Stay with {baseline}, or compare at each one's best rate: {thorough}"
+            )
+        case "level":
+            how = f"; if you do, {result.scaling}" if result.scaling and written != "level" else ""
+            use = f"Use it only if it is cheaper or simpler{how}."
+            return f"{name} gains nothing beyond the margin over {baseline}.{_partly_matched([result])} {use}"
+        case "loses":
+            return f"{_why_worse(result)} Or give it a second chance: {thorough}"
+        case "undecided":
+            return f"{name} is undecided. {_how_to_decide([result], commands)}"
+
+
+def _sizes_differ(result: Result, baseline: str) -> str:
+    return (
+        f"{result.label}'s model has {other_size(result.parameters_ratio)} than {baseline}'s, so a difference may be "
+        "due to size. Give the activation without a block's matrices, or change model.ffn_width or model.d_ff."
+    )
+
+
+def _partly_matched(results: Sequence[Result]) -> str:
+    """A sentence to append if a verdict at GELU's scale is not one on shape alone."""
+    if all(result.is_matched_in_full for result in results):
+        return ""
+    return " Scale could not be matched in full, so other constants, as in f(4x), may change that."
+
+
+def _how_to_decide(results: Sequence[Result], commands: Commands) -> str:
+    seeds = max(result.new_seeds or 0 for result in results)
+    if not seeds:
+        return "No feasible number of seeds is sure to tell at this --margin."
+    fewer = " (twice the --margin needs about a quarter of them)" if seeds > MANY_SEEDS else ""
+    return f"About {seeds} new seeds would tell{fewer}: {commands.with_new_seeds(seeds)}"
 
 
 def _why_worse(result: Result) -> str:
     name, written, matched = result.label, result.as_written, result.at_matched_scale
-    if result.caveat:
-        return f"{name} loses, but its scale could not be matched in full. Try it with other constants, as c f(kx)."
-    if written and matched and _is_nearer_to_zero(matched, written, sign=+1):
+    if not result.is_matched_in_full:
+        return f"{name} loses, but scale could not be matched in full. Try it with other constants, as c f(kx)."
+    if written and matched and result.loses_by_scale:
         rest = f"{matched.mean:.3f} of its {written.mean:.3f} nats"
         return f"{name} loses partly by its scale: {result.scaling or 'match it'}. Its shape still costs {rest}."
     return f"{name} loses at GELU's scale, so by its shape. Change the function."
 
 
-def conclusion(results: Sequence[Result], baseline: str, n_settings: int) -> Conclusion:
-    """Concludes from one activation's results in all settings of a thorough trial, the plain setting first.
-
-    The trend is that at GELU's scale, which is the function's own.
-    """
+def conclusion(results: Sequence[Result], baseline: str, n_settings: int, commands: Commands) -> Conclusion:
+    """Concludes from one activation's results in all settings of a thorough trial, the plain setting first."""
     name = results[0].label
-    if len(results) < n_settings or any(result.matched_verdict not in VERDICTS for result in results):
+    by_standing = grouped(results, lambda result: result.standing)
+    if "other size" in by_standing:
+        return Conclusion(None, _sizes_differ(by_standing["other size"][0], baseline))
+    if len(results) < n_settings or "too few pairs" in by_standing:
         return Conclusion(None, f"{name}: it takes {ENOUGH_PAIRS} finished pairs in every setting to conclude.")
-    if any(result.is_baseline_in_disguise for result in results):
-        return Conclusion("holds", f"{name} is {baseline} at another scale, which holds in every setting.")
-    by_setting = {result.setting: result.at_matched_scale for result in results if result.at_matched_scale}
-    by_verdict = grouped(by_setting, lambda setting: by_setting[setting].loss_verdict)
-    if set(by_verdict) == {"not shown"}:
-        return Conclusion(None, f"{name} is undecided in every setting. Repeat the command with more --seeds.")
-    trend, where = trend_of(by_setting)
-    verdicts = "; ".join(f"{verdict} {join(settings)}" for verdict, settings in by_verdict.items())
+    if "disguise" in by_standing:
+        return Conclusion("level", f"{name} is {baseline} at another scale, so there is nothing new to test.")
+
+    trend, where = course(results)
+    outcome = {None: "is not shown to hold or to change", "level": "stays within the margin"}.get(trend, trend)
+    if where:
+        outcome = f"{'changes' if trend == 'varies' else trend} {join(where)}"
+    by_verdict = grouped(results, lambda result: _verdict_in_setting(result, baseline))
+    verdicts = "; ".join(f"{verdict} {_settings(group)}" for verdict, group in by_verdict.items())
     scale = "" if results[0].is_unchanged_by_matching else " at GELU's scale"
-    sentence = f"The difference between {name}{scale} and {baseline} {' '.join([trend, *where])}: {verdicts}."
-    return Conclusion(trend, f"{sentence} {_what_follows(trend, set(map(str, by_verdict)), baseline)}")
+    sentence = f"The difference between {name}{scale} and {baseline} {outcome}: {verdicts}.{_partly_matched(results)}"
+    return Conclusion(trend, f"{sentence} {_what_follows(trend, results, baseline, commands)}")
 
 
-def trend_of(by_setting: Mapping[str, Difference]) -> tuple[Trend, list[str]]:
-    """What the other settings do to the difference in the first one, and where, if it fades or grows.
-
-    It reverses if it is better in one setting and worse in another. It fades or grows only where a setting's interval
-    lies wholly beside the first one's: a setting that is merely too noisy to show a difference changes nothing.
-    """
-    verdicts = {difference.loss_verdict for difference in by_setting.values()}
-    if {"better", "worse"} <= verdicts:
-        return "reverses", []
-    if not {"better", "worse"} & verdicts:
-        return "holds", []
-    (_, first), *others = by_setting.items()
-    sign = -1 if "better" in verdicts else +1
-    smaller = [setting for setting, difference in others if _is_nearer_to_zero(difference, first, sign)]
-    if smaller and first.is_significant:
-        return "fades", [join(smaller)]
-    larger = [setting for setting, difference in others if _is_nearer_to_zero(first, difference, sign)]
-    if larger:
-        return "grows", [join(larger)]
-    return "holds", []
+def _verdict_in_setting(result: Result, baseline: str) -> str:
+    if result.matched_verdict == "better" and result.standing not in WINS:
+        return f"only shown to be ahead of a rescaled {baseline}"
+    return "undecided" if result.matched_verdict == "not shown" else result.matched_verdict
 
 
-def _is_nearer_to_zero(first: Difference, second: Difference, sign: int) -> bool:
-    """Whether the first interval lies wholly below the second (`sign` +1), or wholly above it (`sign` -1)."""
-    if first.interval is None or second.interval is None:
-        return False
-    return max(sign * end for end in first.interval) < min(sign * end for end in second.interval)
+def _settings(results: Sequence[Result]) -> str:
+    return join(result.setting for result in results)
 
 
-def _what_follows(trend: Trend, verdicts: set[str], baseline: str) -> str:
-    if trend == "reverses":
-        return "So it depends on the set-up: compare them in the one that you will use, with --recipe."
-    if "better" in verdicts and trend == "fades":
-        return "Do not count on the gain in a larger training."
-    if "better" in verdicts:
+def _what_follows(trend: Trend | None, results: Sequence[Result], baseline: str, commands: Commands) -> str:
+    if wins_everywhere(results):
+        if trend == "fades":
+            return "A gain remains in every setting, but do not count on its size in a larger training."
         return "It is worth testing in a larger model: --recipe names one."
-    if "worse" in verdicts and trend == "fades":
-        return f"It may catch up with {baseline} in a larger training, but no setting shows a gain."
-    return f"No setting shows a gain: use {baseline}, unless the other is cheaper."
+    if trend is None and any(each.standing == "undecided" or each.matched_verdict == "not shown" for each in results):
+        return _how_to_decide(results, commands)
+    if trend == "fades" and results[0].standing in WINS:
+        return "Do not count on the gain in a larger training."
+    if any(result.standing in WINS for result in results):
+        return "Compare them in the set-up that you will use, with --recipe."
+    leads = [result for result in results if result.standing == "leads as written"]
+    if leads:
+        return f"As written it is better {_settings(leads)}, which may be due to its scale alone."
+    return f"No setting shows a gain beyond the margin: use {baseline}, unless the other is cheaper."

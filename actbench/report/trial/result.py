@@ -3,12 +3,11 @@
 from dataclasses import dataclass
 from typing import TypedDict
 
-from actbench.activations.base import Scale
+from actbench.activations.base import UNSCALED, Scale
+from actbench.analysis.advice import VERDICTS, Evidence, seeds_to_decide
 from actbench.analysis.cohorts import Variant
-from actbench.analysis.statistics import Difference, Interval, Spread, seeds_needed
-
-NO_PAIR = "no pair"
-VERDICTS = ("better", "level", "not shown", "worse")
+from actbench.analysis.statistics import Interval, Spread
+from actbench.report.numbers import other_size
 
 
 class MatchedFacts(TypedDict):
@@ -42,6 +41,7 @@ class ResultFacts(DifferenceFacts):
     tokens: int
     unigram_loss: float | None
     parameters: int
+    parameters_ratio: float | None
     tokens_per_second: float
     runs: tuple[str, ...]
     lr: float
@@ -51,23 +51,19 @@ class ResultFacts(DifferenceFacts):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Result:
+class Result(Evidence):
     """An activation in one model. A difference is None for the baseline, and where no pair of runs is finished."""
 
     model: str
-    setting: str  # what sets this model apart in a thorough trial, as in "with Muon"
     text: str  # the activation as it was typed
     variant: Variant  # its runs as written or, if none of those is finished, at GELU's scale
     matched: Variant | None  # the runs that show it at GELU's scale, which may be the same or another activation's
     loss: Spread
-    is_baseline: bool
-    is_baseline_in_disguise: bool  # at GELU's scale, it and the baseline are the same function
-    as_written: Difference | None
-    at_matched_scale: Difference | None
     scale: Scale  # brings it to GELU's
     baseline_scale: Scale
     caveat: str  # where the rule of matching does not apply
-    times_fewer_tokens: float | None
+    baseline_caveat: str
+    times_fewer_tokens: float | None  # by the crossing of curves
 
     @property
     def label(self) -> str:
@@ -80,14 +76,9 @@ class Result:
         return self.as_written is not None and self.at_matched_scale is self.as_written
 
     @property
-    def written_verdict(self) -> str:
-        """The verdict on the activation as it is written."""
-        return "baseline" if self.is_baseline else _verdict(self.as_written)
-
-    @property
-    def matched_verdict(self) -> str:
-        """The verdict at GELU's scale."""
-        return "level" if self.is_baseline or self.is_baseline_in_disguise else _verdict(self.at_matched_scale)
+    def is_matched_in_full(self) -> bool:
+        """Whether the difference at GELU's scale is free of the constants that either side was written with."""
+        return not self.caveat and not self.baseline_caveat
 
     @property
     def scaling(self) -> str:
@@ -105,17 +96,20 @@ class Result:
         """Both verdicts in a few words, with the scale to use where that helps."""
         written, matched = self.written_verdict, self.matched_verdict
         advice = f": {self.scaling}" if self.scaling else ""
+        if self.standing == "other size":
+            return f"{written} as written, with {other_size(self.parameters_ratio)}"
         if self.is_baseline_in_disguise:
             return f"{baseline} at another scale{advice}"
         if self.is_unchanged_by_matching:
             return written
         if written == matched:
             return f"{written} either way" if written in ("better", "level", "worse") else written
-        if matched == "better":
+        if self.standing == "beats once scaled":
             return f"better than {baseline} once scaled{advice}"
-        if matched == "level" and written != "better":
+        if self.standing == "level":
             return f"level with {baseline} once scaled{advice}"
-        return f"{written} as written, {matched} once scaled"
+        scaled = "scaled" if self.baseline_scale == UNSCALED else "both are scaled"
+        return f"{written} as written, {matched} once {scaled}"
 
     def facts(self) -> ResultFacts:
         """Returns the row as JSON data."""
@@ -128,12 +122,13 @@ class Result:
             "seeds": self.loss.seeds,
             "tokens": first.summary["tokens"],
             "unigram_loss": first.summary.get("unigram_loss"),
-            "parameters": first.info["model"]["parameters"],
+            "parameters": self.variant.parameters,
+            "parameters_ratio": self.parameters_ratio,
             "tokens_per_second": self.variant.tokens_per_second,
             "runs": self.variant.ids,
             "lr": first.recipe.optimizer.lr,
             **self._difference_facts(),
-            "verdict": f"{self.written_verdict}; needs about {seeds} seeds" if seeds else self.written_verdict,
+            "verdict": f"not shown; needs about {seeds} seeds, all new" if seeds else self.written_verdict,
             "p": difference.holm_p if difference else None,
             "matched": self._matched_facts(),
         }
@@ -163,20 +158,3 @@ class Result:
             "p": measured.holm_p if measured else None,
             "runs": self.matched.ids if self.matched else (),
         }
-
-
-def seeds_to_decide(difference: Difference | None) -> int | None:
-    """How many seeds would probably give a verdict on a difference that is not shown; None if there is no estimate.
-
-    That is the fewest that tell it either from zero or, if it is within the margin, from the margin.
-    """
-    if difference is None or difference.loss_verdict != "not shown" or difference.mean is None or not difference.sd:
-        return None
-    size = abs(difference.mean)
-    distance = max(size, (difference.margin or 0.0) - size)
-    seeds, _, _ = seeds_needed(distance, difference.sd, difference.pairs, tests=difference.tests)
-    return None if seeds is None else max(seeds, difference.pairs + 1)
-
-
-def _verdict(difference: Difference | None) -> str:
-    return NO_PAIR if difference is None or difference.mean is None else difference.loss_verdict

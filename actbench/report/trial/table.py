@@ -19,7 +19,7 @@ def tables(results: Sequence[Result], baseline: str, margin: float, failed: Sequ
     columns = (text("activation"), number(WRITTEN), number(MATCHED), text("verdict"))
     made = []
     for model, of_model in by_model.items():
-        notes = _speeds(of_model)
+        notes = []
         if model == results[-1].model:
             notes += [*_notes(results, baseline, margin, failed), "All activations had the same learning rate."]
         rows = [_row(result, baseline) for result in of_model if not result.is_baseline]
@@ -68,23 +68,15 @@ def _cell(difference: Difference | None) -> str:
     return mean if ends is None else f"{mean} {interval(ends, DIGITS)}"
 
 
-def _speeds(of_model: Sequence[Result]) -> list[str]:
-    first, *others = of_model
-    if not others:
-        return []
-    speed = first.variant.tokens_per_second
-    ratios = [f"{other.label} {other.variant.tokens_per_second / speed:.2f}x" for other in others]
-    return [f"Speed: {first.label} {speed:,.0f} tokens/s, {', '.join(ratios)}."]
-
-
 def _notes(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str]) -> list[str]:
     unigram = results[0].variant.first.summary.get("unigram_loss")
     notes = [
         f"Each number is the held-out loss minus {baseline}'s with the same seed, in nats per token, with a 95 % "
-        "interval that is corrected for the number of comparisons. Below 0 is better."
+        "interval that is widened to agree with Holm's test of all rows. Below 0 is better."
         + (f" Word frequencies alone give a loss of {unigram:.2f}." if unigram else ""),
         f"At GELU's scale: f became c f(kx), as nonlinear and as large as GELU at the start{_constants(results)}.",
         f"Level: the interval is within ±{margin:g}. Not shown: it includes 0, and is too wide for that.",
+        "This compares losses, not time: actbench bench step measures what a step costs.",
     ]
     caveats = {result.label: result.caveat for result in results if result.caveat}
     notes += [f"{label}: {caveat}." for label, caveat in caveats.items()]

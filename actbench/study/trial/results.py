@@ -1,11 +1,12 @@
 """The results of a trial: each activation against the baseline, as it is written and at GELU's scale."""
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from actbench.analysis.cohorts import Cohort, Variant
-from actbench.analysis.comparisons import Family, PlannedComparison, compare
+from actbench.analysis.comparisons import Family, PlannedComparison, compare, result_of
 from actbench.analysis.speedups import token_speedups
-from actbench.analysis.statistics import Difference
+from actbench.analysis.statistics import Difference, corrected, t_test
 from actbench.config import ActivationSpec, Recipe
 from actbench.config.placement import as_recorded, placement
 from actbench.report.trial.result import Result
@@ -29,7 +30,7 @@ def trial_results(trial: Trial, graph: Graph) -> list[Result]:
         baseline = variants.of(scaled[0].written)
         pairs = list(dict.fromkeys(_matched_pairs(scaled, variants)))
         family = compare(of_setting, baseline.label if baseline else "", study.chosen, pairs, trial.margin)
-        results += _results(setting, scaled, family, _Variants(graph, family.cohorts))
+        results += _results(setting, scaled, family, _Variants(graph, family.cohorts), trial.margin)
     return results
 
 
@@ -61,11 +62,27 @@ def _matched_pairs(scaled: Sequence[Scaled], variants: _Variants) -> Iterator[Pl
             yield PlannedComparison(activation=other.label, against=baseline.label)
 
 
-def _results(setting: Setting, scaled: Sequence[Scaled], family: Family, variants: _Variants) -> Iterator[Result]:
+def _by_seed(variant: Variant | None, partner: Variant | None) -> dict[int, float]:
+    """The difference of losses in each pair of runs."""
+    if variant is None or partner is None:
+        return {}
+    shared = variant.runs.keys() & partner.runs.keys()
+    return {seeds[0]: result_of(variant.runs[seeds]) - result_of(partner.runs[seeds]) for seeds in shared}
+
+
+def _results(
+    setting: Setting, scaled: Sequence[Scaled], family: Family, variants: _Variants, margin: float
+) -> Iterator[Result]:
     differences: dict[tuple[Variant | None, Variant | None], Difference | None]
     differences = {(comparison.variant, comparison.partner): comparison.difference for comparison in family.all}
     losses = {comparison.variant: comparison.value for comparison in family.pretraining}
     baseline, matched_baseline = variants.of(scaled[0].written), variants.of(scaled[0].trained)
+    # Where the baseline is rescaled too, the study does not compare the rescaled activations with it as it is written.
+    rescaled = [variants.of(each.trained) for each in scaled[1:]]
+    tests = corrected([t_test(_by_seed(variant, baseline).values()) for variant in rescaled])
+    for variant, test in zip(rescaled, tests, strict=True):
+        if test.pairs and variant is not baseline:
+            differences.setdefault((variant, baseline), replace(test, margin=margin))
     speedups = token_speedups(variants.cohort_of[baseline], baseline.label) if baseline else {}
     for each in scaled:
         written, matched = variants.of(each.written), variants.of(each.trained)
@@ -84,8 +101,12 @@ def _results(setting: Setting, scaled: Sequence[Scaled], family: Family, variant
             is_baseline_in_disguise=each.same_as is scaled[0],
             as_written=differences.get((written, baseline)),
             at_matched_scale=differences.get((matched, matched_baseline)),
+            to_written_baseline=differences.get((matched, baseline)),
+            matched_by_seed=_by_seed(matched, matched_baseline),
+            parameters_ratio=shown.parameters / baseline.parameters if baseline else None,
             scale=each.scale,
             baseline_scale=scaled[0].scale,
             caveat=each.caveat,
+            baseline_caveat=scaled[0].caveat,
             times_fewer_tokens=speedup.ratio if speedup else None,
         )

@@ -1,0 +1,171 @@
+"""The tests behind the advice of `actbench try`: whether a function beats its baseline, and whether that holds.
+
+tests/analysis/test_advice.py simulates how often each is wrong; docs/statistics.md shows the numbers.
+"""
+
+from bisect import bisect_left
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
+
+from actbench.analysis.comparisons import sizes_differ
+from actbench.analysis.statistics import CONFIDENCE, MAX_SEEDS, Difference, corrected, half_width, holm, t_test
+
+Standing = Literal[
+    "beats",
+    "beats once scaled",
+    "leads as written",  # but not at GELU's scale
+    "weakened baseline",  # it does better against the rescaled baseline than against the one that is in use
+    "level",
+    "loses",
+    "undecided",
+    "disguise",
+    "other size",
+    "too few pairs",
+]
+Trend = Literal["holds", "fades", "grows", "reverses", "varies", "level"]
+
+NO_PAIR = "no pair"
+VERDICTS = ("better", "level", "not shown", "worse")
+WINS: tuple[Standing, ...] = ("beats", "beats once scaled")
+PLANNED_HALF_WIDTH = 1 / 3  # of the margin; see `seeds_to_decide`
+
+
+@dataclass(frozen=True, kw_only=True)
+class Evidence:
+    """An activation's differences to the baseline in one model. Each is None where no pair of runs is finished."""
+
+    setting: str  # what sets this model apart in a thorough trial, as in "with Muon"
+    as_written: Difference | None
+    at_matched_scale: Difference | None
+    to_written_baseline: Difference | None  # the activation at GELU's scale, minus the baseline as it is written
+    matched_by_seed: Mapping[int, float]  # the pairs of `at_matched_scale`
+    parameters_ratio: float | None = None  # its model's parameters over the baseline's
+    is_baseline: bool = False
+    is_baseline_in_disguise: bool = False  # at GELU's scale, it and the baseline are the same function
+
+    @property
+    def written_verdict(self) -> str:
+        """The verdict on the activation as it is written."""
+        return "baseline" if self.is_baseline else _verdict(self.as_written)
+
+    @property
+    def matched_verdict(self) -> str:
+        """The verdict at GELU's scale."""
+        return "level" if self.is_baseline or self.is_baseline_in_disguise else _verdict(self.at_matched_scale)
+
+    @property
+    def standing(self) -> Standing:
+        """What the differences show together.
+
+        Rescaling can weaken a baseline, so to beat it takes two wins: at GELU's scale, and over it as it is written.
+        """
+        matched, to_written = self.matched_verdict, _verdict(self.to_written_baseline)
+        if sizes_differ(self.parameters_ratio):
+            return "other size"
+        if self.is_baseline_in_disguise:
+            return "disguise"
+        if matched not in VERDICTS or to_written not in VERDICTS:
+            return "too few pairs"
+        if self.written_verdict == "better":
+            return "beats" if matched == "better" else "leads as written"
+        if matched == to_written == "better":
+            return "beats once scaled"
+        if matched == "worse":
+            return "loses"
+        if "not shown" in (matched, to_written):
+            return "undecided"
+        return "weakened baseline" if matched == "better" or to_written == "worse" else "level"
+
+    @property
+    def new_seeds(self) -> int | None:
+        """How many new seeds would decide what is not shown; None if all is shown, or if no number would."""
+        numbers = map(seeds_to_decide, (self.at_matched_scale, self.to_written_baseline))
+        return max(filter(None, numbers), default=None)
+
+    @property
+    def loses_by_scale(self) -> bool:
+        """Whether its interval at GELU's scale lies wholly below the one as written."""
+        written, matched = self.as_written, self.at_matched_scale
+        if not (written and written.interval and matched and matched.interval):
+            return False
+        return matched.interval[1] < written.interval[0]
+
+
+def _verdict(difference: Difference | None) -> str:
+    return NO_PAIR if difference is None or difference.mean is None else difference.loss_verdict
+
+
+def seeds_to_decide(difference: Difference | None) -> int | None:
+    """How many new seeds would decide a difference that is not shown, whatever its true size; None if no number would.
+
+    A second trial is a second chance of a false verdict, even on new seeds. So it is planned for an interval well
+    within the margin: a difference that is significant by luck is then nearly always level.
+    """
+    if difference is None or difference.loss_verdict != "not shown" or not difference.sd or not difference.margin:
+        return None
+    sd, tests, planned = difference.sd, difference.tests, PLANNED_HALF_WIDTH * difference.margin
+    numbers = range(difference.pairs, MAX_SEEDS + 1)
+    index = bisect_left(numbers, True, key=lambda seeds: half_width(sd, seeds, tests) <= planned)
+    return numbers[index] if index < len(numbers) else None
+
+
+class Course(NamedTuple):
+    """What becomes of a difference over settings, and in which of them it changes. No trend if that is undecided."""
+
+    trend: Trend | None
+    where: Sequence[str] = ()
+
+
+def course(settings: Sequence[Evidence]) -> Course:
+    """What the other settings do to the difference at GELU's scale in the first one. Each needs a verdict.
+
+    Every trend must be shown by a test: none is what remains when the runs are too noisy for the others.
+    """
+    first = settings[0]
+    verdicts = {each.matched_verdict for each in settings}
+    if verdicts == {"level"}:
+        return Course("level")
+    if {"better", "worse"} <= _verdicts_anywhere(settings):
+        return Course("reverses")
+    changes = _changes(settings)
+    sign = {"better": -1, "worse": +1}.get(first.matched_verdict, 0)
+    smaller = [setting for setting, change in changes.items() if sign * change < 0]
+    if smaller:
+        return Course("fades", smaller)
+    # A claim about every setting needs no correction: to be wrong, it must pass the test where it is untrue.
+    if verdicts == {"worse"} or wins_everywhere(settings):
+        return Course("grows", list(changes)) if changes else Course("holds")
+    return Course("varies", list(changes)) if changes else Course(None)
+
+
+def wins_everywhere(settings: Sequence[Evidence]) -> bool:
+    """Whether the activation beats the baseline in every setting."""
+    return all(each.standing in WINS for each in settings)
+
+
+def _verdicts_anywhere(settings: Sequence[Evidence]) -> set[str]:
+    """The verdicts that stand once they are corrected for the number of settings, each of which may be lucky."""
+    p_values = holm([each.at_matched_scale.holm_p if each.at_matched_scale else None for each in settings])
+    verdicts = set()
+    for each, p in zip(settings, p_values, strict=True):
+        if p is not None and p <= 1 - CONFIDENCE:
+            verdicts.add(each.matched_verdict)
+    return verdicts
+
+
+def _changes(settings: Sequence[Evidence]) -> dict[str, float]:
+    """By how much each setting changes the first one's difference, where that is significant.
+
+    The settings share their seeds, so a change is paired by seed too. The changes are one family of tests.
+    """
+    first, *others = settings
+    tests = []
+    for other in others:
+        seeds = first.matched_by_seed.keys() & other.matched_by_seed.keys()
+        tests.append(t_test(other.matched_by_seed[seed] - first.matched_by_seed[seed] for seed in seeds))
+    changes = {}
+    for other, change in zip(others, corrected(tests), strict=True):
+        if change.is_significant and change.mean is not None:
+            changes[other.setting] = change.mean
+    return changes

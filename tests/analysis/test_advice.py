@@ -1,0 +1,111 @@
+"""How often the advice is wrong in simulated trials with a known truth, for a user who follows every hint.
+
+`pytest -n 0 -s` prints the rates. Those in docs/statistics.md are for ACTBENCH_TEST_TRIALS=4000.
+"""
+
+import math
+import os
+from collections import Counter
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from actbench.analysis.advice import WINS, Evidence, course, seeds_to_decide
+from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN, corrected, t_test
+
+TRIALS = int(os.environ.get("ACTBENCH_TEST_TRIALS", "300"))
+ABOUT_5_PERCENT = 0.055 + 2 * math.sqrt(0.05 * 0.95 / TRIALS)  # with the simulation's own error
+
+
+def difference(values):
+    """A test that is alone in its family, where a false verdict is likeliest."""
+    return replace(corrected([t_test(values)])[0], margin=MARGIN)
+
+
+def trial(rng, seeds, truth, sd, weakened_by=0.0, setting=""):
+    """A function that is `truth` from the baseline, rescaled or not. Rescaling costs the baseline `weakened_by`."""
+    written, matched, baseline, rescaled = rng.normal(0, sd / math.sqrt(2), (4, seeds))
+    pairs = truth + matched - (rescaled + weakened_by if weakened_by else baseline)
+    at_matched_scale = difference(pairs)
+    return Evidence(
+        setting=setting,
+        as_written=difference(truth + written - baseline),
+        at_matched_scale=at_matched_scale,
+        to_written_baseline=difference(truth + matched - baseline) if weakened_by else at_matched_scale,
+        matched_by_seed=dict(enumerate(pairs)),
+    )
+
+
+def last_standing(rng, *truth):
+    evidence = trial(rng, ENOUGH_PAIRS, *truth)
+    while evidence.standing == "undecided" and evidence.new_seeds:
+        evidence = trial(rng, evidence.new_seeds, *truth)
+    return "beats" if evidence.standing in WINS else evidence.standing
+
+
+def last_trend(rng, truths, sd):
+    seeds, trend = ENOUGH_PAIRS, None
+    while seeds and trend is None:
+        settings = [trial(rng, seeds, truth, sd, setting=str(number)) for number, truth in enumerate(truths)]
+        trend = course(settings).trend
+        seeds = max(each.new_seeds or 0 for each in settings)
+    return trend
+
+
+def rates(simulate, *truth):
+    rng = np.random.default_rng(0)
+    counts = Counter(simulate(rng, *truth) for _ in range(TRIALS))
+    shares = Counter({outcome: count / TRIALS for outcome, count in counts.items()})
+    print(truth, dict(shares))
+    return shares
+
+
+@pytest.mark.parametrize("sd", [0.005, 0.01, 0.02])
+def test_an_equal_function_seldom_beats_or_loses(sd):
+    shares = rates(last_standing, 0.0, sd)
+    assert shares["beats"] < 0.05 and shares["beats"] + shares["loses"] < ABOUT_5_PERCENT
+
+
+def test_a_weakened_baseline_is_seldom_beaten_by_an_equal_function():
+    assert rates(last_standing, 0.0, 0.01, 0.05)["beats"] < ABOUT_5_PERCENT
+
+
+def test_a_real_gain_is_found_and_holds():
+    assert rates(last_standing, -0.02, 0.01)["beats"] > 0.9
+    shares = rates(last_trend, [-0.02] * 4, 0.01)
+    assert shares["holds"] > 0.9 and shares["fades"] + shares["grows"] + shares["varies"] < ABOUT_5_PERCENT
+
+
+@pytest.mark.parametrize(
+    ("truths", "sd", "wrong"),
+    [
+        ((-0.01, -0.01, -0.01, 0), 0.005, ("holds", "grows", "reverses")),
+        ((-0.02, -0.02, -0.02, 0), 0.01, ("holds", "grows", "reverses")),
+        ((-0.01, -0.01, -0.03, 0), 0.005, ("holds", "grows", "reverses")),
+        ((-0.05, 0, 0, 0), 0.01, ("holds", "grows", "reverses")),
+        ((0, 0, 0, 0), 0.01, ("holds", "grows", "reverses", "fades", "varies")),
+    ],
+)
+def test_a_gain_that_is_missing_in_a_setting_seldom_gets_a_wrong_trend(truths, sd, wrong):
+    shares = rates(last_trend, truths, sd)
+    assert sum(shares[trend] for trend in wrong) < ABOUT_5_PERCENT
+
+
+def test_the_new_seeds_mostly_decide_even_the_hardest_difference():
+    def second_verdict(rng, truth, sd):
+        seeds = None
+        while seeds is None:
+            seeds = seeds_to_decide(difference(rng.normal(truth, sd, ENOUGH_PAIRS)))
+        return difference(rng.normal(truth, sd, seeds)).loss_verdict
+
+    assert rates(second_verdict, MARGIN / 2, 0.01)["not shown"] < 0.1
+
+
+def test_widened_intervals_are_not_simultaneous():
+    def all_cover(rng, comparisons):
+        truths = -0.02 * np.arange(1, comparisons + 1)
+        family = corrected([t_test(rng.normal(truth, 0.01, ENOUGH_PAIRS)) for truth in truths])
+        return all(each.interval[0] < truth < each.interval[1] for each, truth in zip(family, truths, strict=True))
+
+    assert 0.8 < rates(all_cover, 13)[True] < 0.95
