@@ -27,7 +27,7 @@ def compare(
     runs: LookInOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Compare loss curves: how much sooner an activation reaches its baseline's loss, in tokens, seconds and FLOPs.
+    """Compare loss curves: where each crosses the baseline's final loss, as PolyCom measures its speed-up.
 
     Runs of one recipe are paired by seed. To test final losses and scores, see actbench runs test. For two single runs
     side by side, see actbench runs compare.

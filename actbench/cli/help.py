@@ -26,7 +26,7 @@ OVERVIEW = {
     },
     "Work with results": {
         "runs": "List, share and remove runs; test their final results.",
-        "compare": "See how much sooner an activation reaches GELU's loss.",
+        "compare": "See where a loss curve crosses GELU's final loss.",
         "plot": "Draw loss curves and learned activations.",
         "bench": "Measure time and memory on this machine.",
     },

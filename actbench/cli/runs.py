@@ -293,7 +293,7 @@ def compare(
     """Show two runs side by side: their recipes, data, machines and results, and whether they are a pair.
 
     Two runs cannot show that a difference is real. Over several seeds, actbench runs test tests the final results, and
-    actbench compare says how much sooner an activation reaches its baseline's loss.
+    actbench compare says where a loss curve crosses the baseline's final loss.
 
     Example: actbench runs compare bert-nano-gelu-s0 bert-nano-raf-s0
     """
@@ -353,7 +353,7 @@ def test(
 ) -> None:
     """Test whether final losses and scores differ from a baseline's, paired by seed, and say how many seeds it takes.
 
-    For whole loss curves and speed-ups, see actbench compare. For two single runs, see actbench runs compare.
+    For whole loss curves and their crossing, see actbench compare. For two single runs, see actbench runs compare.
 
     Example: actbench runs test runs/gpt-nano-* --baseline gelu --difference 0.01
     """

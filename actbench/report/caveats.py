@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
 from actbench.analysis.cohorts import Cohort, Variant
-from actbench.analysis.comparisons import cohorts_by_result, result_of
+from actbench.analysis.comparisons import cohorts_by_result, result_of, sizes_differ
 from actbench.analysis.labels import activation_label, without_attention, without_scale
 from actbench.config import Recipe
 from actbench.report.numbers import fixed, join, plural, value_range
@@ -13,7 +13,6 @@ from actbench.training.compat import corrected_faults
 
 # The papers' smallest models and shortest training runs exceed these.
 PAPER_PARAMETERS, PAPER_TOKENS = 100e6, 1e9
-SIZE_TOLERANCE = 0.01  # parameter counts within this fraction count as matched
 INCOMPARABLE = "cannot be compared with published ones"
 
 
@@ -34,6 +33,7 @@ def caveats(
         *_task_data(finished),
         *_same_scores(compared),
         *_unmatched_sizes(compared, baseline),
+        *_outputs_alone_matched(compared),
         *_two_baselines(compared, baseline),
         *machine_caveats(compared),
         *_unequal_dropout(compared),
@@ -169,14 +169,29 @@ def _unmatched_sizes(compared: Sequence[Cohort], baseline: str) -> Iterator[str]
             continue
         uneven = []
         for variant in cohort.variants:
-            excess = variant.first.info["model"]["parameters"] / partner.first.info["model"]["parameters"] - 1
-            if abs(excess) > SIZE_TOLERANCE:
-                uneven.append(f"{variant.label} {fixed(1, '+')(100 * excess)} %")
+            ratio = variant.parameters / partner.parameters
+            if sizes_differ(ratio):
+                uneven.append(f"{variant.label} {fixed(1, '+')(100 * (ratio - 1))} %")
         if uneven:
             yield (
                 f"{cohort.name}: sizes are not matched. Parameters relative to {baseline}: {join(uneven)}. "
                 "Differences may be due to size."
             )
+
+
+def _outputs_alone_matched(compared: Sequence[Cohort]) -> Iterator[str]:
+    """A run records its constants, but not why k is 1, and a report does not run a user's code to find out."""
+    labels = set()
+    for cohort in compared:
+        for variant in cohort.variants:
+            scale = variant.first.recipe.model.activation.matched_scale
+            if scale is not None and scale.input == 1:
+                labels.add(without_scale(variant.label))
+    if labels:
+        yield (
+            f"Matching rescaled only the outputs of {join(sorted(labels))}. Unless f(kx) is a multiple of f(x), as for "
+            "ReLU, a result at matched scale may still depend on how the function's input was scaled."
+        )
 
 
 def machine_caveats(compared: Iterable[Cohort]) -> Iterator[str]:

@@ -8,6 +8,7 @@ from typing import TypedDict
 from actbench.analysis.claims import Change, Claim, Finding, Statement, Verdict, changes, judge, preregistered_at
 from actbench.analysis.comparisons import Family
 from actbench.analysis.statistics import ENOUGH_PAIRS
+from actbench.report.findings import size_notes
 from actbench.report.numbers import join, p_value, plural, scale_of, with_interval
 
 PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
@@ -50,7 +51,8 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
     what = "validation loss after pre-training" if claim.task is None else f"score on {claim.task}"
     margin = f" by more than {claim.margin:g} {scale_of(claim.task).unit}" if claim.margin else ""
     models = "every model" if claim.model is None else claim.model
-    partners = {comparison.against or family.baseline for comparison in family.all if claim.is_about(comparison)}
+    claimed = [comparison for comparison in family.all if claim.is_about(comparison)]
+    partners = {comparison.against or family.baseline for comparison in claimed}
     than = f"than {' or '.join(sorted(partners)) or family.baseline}{margin}"
     tested = f"Tested: {claim.activation} has a {claim.expected_direction} {what} {than}, in {models}."
     data = {
@@ -61,7 +63,7 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
     }
     reasons = tuple(f"{result.model}: {result.verdict}, {_reason(result, claim)}." for result in results)
     tested = f"{tested} {preregistration(claim, statements)}".rstrip()
-    meaning = MEANING[verdict]
+    meaning = " ".join([MEANING[verdict], *size_notes(claimed)])
     if not statements:
         meaning += " No record says that the claim was stated before the runs."
     elif len(statements[-1].all_claims) > 1 and preregistered_at(claim, statements) is None:

@@ -3,11 +3,11 @@
 from collections.abc import Iterator, Sequence
 
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, Family, sizes_differ
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config.corpus import Corpus
 from actbench.config.placement import short_name
-from actbench.report.numbers import join, plural, scale_of, significant, value_range, with_interval
+from actbench.report.numbers import join, other_size, plural, scale_of, significant, value_range, with_interval
 from actbench.report.tables.scores import task_name
 from actbench.store import Run
 
@@ -27,9 +27,20 @@ def findings(family: Family) -> dict[str, list[str]]:
         estimates = [_estimate(untested[comparison]) for comparison in comparisons if comparison in untested]
         if estimates:
             sentences += [*estimates, ONE_CHECKPOINT]
-        sentences += _without_result(comparisons)
+        sentences += [*size_notes(comparisons), *_without_result(comparisons)]
         by_model[model] = sentences or [f"Only {family.baseline} was run: there is nothing to compare."]
     return by_model
+
+
+def size_notes(comparisons: Sequence[Comparison]) -> list[str]:
+    """A sentence for each pair of activations whose models differ in size."""
+    notes = []
+    for comparison in comparisons:
+        if comparison.partner and sizes_differ(comparison.parameters_ratio):
+            model = f"{comparison.cohort.name} has {other_size(comparison.parameters_ratio)}"
+            pair = f"with {comparison.variant.label} than with {comparison.partner.label}"
+            notes.append(f"{model} {pair}, so a difference may be due to size.")
+    return list(dict.fromkeys(notes))
 
 
 def _estimate(comparison: Comparison) -> str:

@@ -37,7 +37,7 @@ from actbench.store import Run, identity_hash
 
 MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes
 DIFFERENCES_CAPTION = (
-    "Bars are 95 % intervals, corrected for the number of comparisons. A filled dot is a significant difference: "
+    "Bars are 95 % intervals, widened to agree with Holm's test. A filled dot is a significant difference: "
     f"{ENOUGH_PAIRS} seeds or more, and a bar that excludes zero. A hollow dot may be chance."
 )
 

@@ -75,7 +75,7 @@ def test_runs_that_reach_the_loss_never_or_before_their_first_log_give_bounds(tm
 
 def test_a_pair_without_a_loss_at_equal_cost_is_left_out_of_that_difference(tmp_path, gelu):
     runs = [run_with(tmp_path, "raf", seed, pace=2.0, first=first) for seed, first in enumerate((20, STEPS))]
-    seconds = speedup_table(speedups(gelu + runs, "gelu")).rows[1]
+    seconds = speedup_table(speedups(gelu + runs, "gelu")).exported[1]
     assert "(no loss logged yet in 1 of 2 pairs" in seconds.cells[4] and seconds.values["loss_difference"]["pairs"] == 1
 
 
@@ -108,3 +108,10 @@ def test_the_command_needs_a_pair_and_writes_figure_table_and_json(tmp_path, gel
     assert table["rows"][0]["speedup"]["ratio"] == pytest.approx(1.5, rel=1e-3)
     assert all(words in " ".join(table["notes"]) for words in ("interrupted: bert-nano raf (1)", "bert-nano gelu (5)"))
     assert (tmp_path / "s.png").read_bytes()[:4] == b"\x89PNG" and "speedup.ratio" in (tmp_path / "s.csv").read_text()
+
+
+def test_a_crossing_is_named_as_such_and_only_scripts_get_it_in_seconds(tmp_path, gelu):
+    table = speedup_table(speedups([*gelu, run_with(tmp_path, "raf", 0, 1.5)], "gelu"))
+    assert table.title.startswith("Crossing of curves") and "seconds" not in table.to_markdown()
+    assert [row["spent"] for row in table.to_json()["rows"]] == ["tokens", "seconds", "flops"]
+    assert ",seconds," in table.to_csv()

@@ -81,6 +81,9 @@ def test_the_league_groups_activations_by_verdict_and_does_not_rank_within_a_gro
     assert rows[0]["chosen.optimizer.lr"] == "0.001"
     costs = {row.values["activation"]: row.values for row in cost_table(compare(runs, "gelu")).rows}
     assert costs["silu"]["speed_ratio"] == float(rows[0]["speed_ratio"]) == 0.5, "both tables take the median"
+    family = compare(runs, "gelu")
+    titles = " ".join(column.title for column in (*league_table(family, []).columns, *cost_table(family).columns))
+    assert "speed ×" not in titles and "seconds" not in titles, "the runs may have shared the cores"
 
 
 def test_each_name_has_a_file_of_its_own():

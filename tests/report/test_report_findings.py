@@ -4,12 +4,15 @@ import numpy as np
 import pytest
 from scipy import stats
 
+from actbench.analysis.claims import Claim
 from actbench.analysis.comparisons import PlannedComparison, compare
 from actbench.report.caveats import caveats
+from actbench.report.claims import claim_text
 from actbench.report.findings import ONE_CHECKPOINT, describe_runs, findings
 from actbench.report.provenance import facts_table, hashes_table, runs_table
 from actbench.report.tables.differences import result_tables
 from actbench.report.tables.league import league_table
+from actbench.report.tables.verdicts import verdicts_table
 from support import fake_runs
 from support.fake_runs import pairs
 
@@ -178,3 +181,21 @@ def test_a_checkpoint_has_estimates_over_finetuning_seeds_and_no_test(tmp_path):
     estimate = "On sst2, raf at activation_lr=1e-06 minus gelu is −12.5 [−14.5, −10.5] points (6 fine-tuning seeds)."
     assert findings(family) == {"bert-nano": [estimate, ONE_CHECKPOINT]}
     assert [c.difference.is_significant for c in family.checkpoint_estimates.values()] == [False]
+
+
+def test_a_verdict_on_a_larger_model_comes_with_its_size(tmp_path):
+    runs = pairs(tmp_path, layers=1)
+    for run in runs[6:]:
+        run.info["model"]["parameters"] = 434_816 * 5 // 4
+    family = compare(runs, "gelu")
+    note = "bert-nano has 25.0 % more parameters with raf than with gelu, so a difference may be due to size."
+    assert note in findings(family)["bert-nano"] and note in verdicts_table(family, [], 0).notes
+    assert note in claim_text(Claim(text="RAF wins.", activation="raf"), family).meaning
+
+
+def test_a_caveat_names_the_functions_whose_outputs_alone_were_matched(tmp_path):
+    runs = [fake_runs.pretrain(tmp_path, name, layers=1) for name in ("poly_relu", "silu")]
+    for run, k in zip(runs, (1.0, 1.7), strict=True):
+        run.info["recipe"]["model"]["activation_scale"] = "matched"
+        run.info["recipe"]["model"]["activation"]["matched_scale"] = {"input": k, "output": 0.5}
+    assert "rescaled only the outputs of poly_relu. " in " ".join(caveats(runs, "gelu"))

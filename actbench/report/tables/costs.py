@@ -1,4 +1,4 @@
-"""What each activation cost in the runs, and how much sooner it reaches the baseline's loss."""
+"""What each activation cost in the runs, and where its curve crosses the baseline's final loss."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -28,9 +28,9 @@ from actbench.store import Run
 UNITS = {"tokens": "tokens", "seconds": "seconds", "flops": "FLOPs"}
 COST = (
     "Speed is the median over runs; memory and time are means. "
-    "They were measured during the runs, so other load on the machine affects them; actbench bench measures "
-    "activations side by side. Memory is the process's peak on a CPU, and torch's peak on a GPU. FLOPs count matrix "
-    "products alone."
+    "They were measured during the runs, which may have shared the machine, so they do not show which activation is "
+    "faster; actbench bench measures that. Memory is the process's peak on a CPU, and torch's peak on a GPU. FLOPs "
+    "count matrix products alone."
 )
 BOUNDS = {  # a table gets the note if one of its cells contains the key
     "no loss logged yet": "No loss logged yet: one run of the pair had none at equal cost, so the pair is "
@@ -53,7 +53,6 @@ def cost_table(family: Family) -> Table:
         ACTIVATION,
         number("runs", "run_count"),
         number("tokens/s", "tokens_per_second.median", fixed(0)),
-        number(f"speed × {family.baseline}", "speed_ratio", fixed(3)),
         number("peak memory (MB)", "peak_memory_bytes.mean", lambda value: fixed(0)(value / 1e6)),
         number(f"memory × {family.baseline}", "memory_ratio", fixed(3)),
         number("FLOPs per token", "flops_per_token", count),
@@ -110,17 +109,22 @@ def speedup_table(
         number("pairs", "_pairs"),
         difference,
         number("reach its final loss", lambda row: f"{row['reached']} of {row['pairs']}"),
-        number(f"speed-up over {baseline} [95 %]", "_ratio"),
+        number("crossing ratio [95 %]", "_ratio"),
     ]
     notes = [
-        f"By {loss}, paired by seed. Equal cost: the most that both runs of a pair spent. Speed-up: what {baseline} "
-        "took to reach its final loss and stay there, divided by what the other took; above 1 is "
-        "sooner; geometric mean over seeds. Intervals here are not corrected for the number of comparisons.",
-        "FLOPs count matrix products alone; seconds are affected by other load on the machine.",
+        f"By {loss}, paired by seed. Equal cost: the most that both runs of a pair spent. Crossing ratio (PolyCom's "
+        f"speed-up): what {baseline} took to reach its final loss and stay there, divided by what the other took; "
+        "above 1 is earlier; geometric mean over seeds. Intervals are not corrected for the number of comparisons.",
+        "A crossing is interpolated between logged losses, before the learning rate's schedule has ended. It does not "
+        "tell how much shorter a training could be, or what saves time. FLOPs count matrix products alone.",
         *machine_caveats(dict.fromkeys(speedup.cohort for speedup in speedups)),
         *_left_out(runs, speedups),
     ]
-    table = Table.of("speedups", f"Speed-ups beside {baseline}", columns, map(_speedup_row, speedups), notes)
+    title = f"Crossing of curves: where each reaches {baseline}'s final loss"
+    table = Table.of("speedups", title, columns, map(_speedup_row, speedups), notes)
+    # Seconds depend on what else ran at the time, so only scripts get them.
+    shown = tuple(row for row in table.rows if row.values["spent"] != "seconds")
+    table = replace(table, rows=shown, exported=table.rows)
     first_result = columns.index(difference)  # the cells before it hold the user's names
     cells = " ".join(cell for row in table.rows for cell in row.cells[first_result:])
     notes += [note for words, note in BOUNDS.items() if words in cells]

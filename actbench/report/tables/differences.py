@@ -28,8 +28,9 @@ D_Z = (
     "p: paired t-test; permutation p: sign-flip test of the mean, in brackets the smallest p that these pairs allow."
 )
 HOLM = (
-    "Holm: corrected for the number of comparisons in brackets. The interval of Δ is corrected too, so it excludes "
-    "zero exactly if that p is at most 0.05. The other intervals are not corrected."
+    "Holm: corrected for the number of comparisons in brackets. The 95 % interval of Δ is widened so that it excludes "
+    "zero exactly if that p is at most 0.05; all of them together may cover less than 95 %. The other intervals are "
+    "not widened."
 )
 NOT_FOUND = "no model has finished runs of both, or the tables above compare them"
 BOOTSTRAP = "Δ has a t-interval. With 6 pairs or more, a studentised bootstrap interval is given too."
@@ -219,7 +220,9 @@ def seeds_table(comparisons: Sequence[Comparison], difference: float | None, pow
         f"Minimum detectable: the true difference that these seeds detect in {100 * power:g} % of studies. It and the "
         "number of seeds are for the paired t-test at 5 %, before correction for many comparisons. Brackets follow "
         f"from the 95 % interval of the sd. A conclusion needs at least {ENOUGH_PAIRS} seeds, and an estimate of the "
-        f"seeds needed at least {MIN_PAIRS_TO_PLAN} pairs."
+        f"seeds needed at least {MIN_PAIRS_TO_PLAN} pairs.",
+        "These numbers plan a new study on new seeds. Adding seeds to these and testing again gives false verdicts "
+        "more often than 5 % of the time, and so does repeating a study until it has a verdict.",
     ]
     if difference is None:
         notes.append("The measured difference is itself uncertain: it is better to name one that would matter.")

@@ -7,7 +7,8 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.speedups import token_speedups
 from actbench.errors import BadInput
-from actbench.report.numbers import fixed, join, p_value
+from actbench.report.findings import size_notes
+from actbench.report.numbers import join, p_value
 from actbench.report.tables.scores import MODEL, PAIR, pair_of, row_of
 from actbench.report.tables.table import Table, estimate, number, text, value_at
 
@@ -15,11 +16,9 @@ MIN_ACTIVATIONS = 4  # per model; with fewer, the table would only repeat the fi
 GROUPS = ("better", "baseline", "level", "not shown", "worse", "too few seeds")
 EXPORTED = ("mean", "interval_95", "holm_p", "interval", "margin")  # of a difference
 NOTES = (
-    "Intervals are corrected for the number of comparisons. Level: the whole interval is within the study's margin.",
+    "Intervals are widened to agree with Holm's test. Level: the whole interval is within the study's margin.",
     "Within a group the names are in alphabetical order: each is tested against the baseline, not against the others.",
-    "Tokens, seconds: the cost of reaching the baseline's final loss, in percent of the baseline's cost. If that "
-    "is not known for every seed, the cell shows how many seeds reached it.",
-    "Speed is the median over an activation's runs. Seconds are estimated from it and the tokens.",
+    "This compares losses, not time: actbench bench step measures what a step costs.",
 )
 
 
@@ -45,24 +44,21 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
         estimate("Δ loss [95 %]", "difference", "mean", 3, "+", interval="interval"),
         number("p, Holm", "difference.holm_p", p_value),
         *(number(key, f"_recipe.{key}") for key in keys),
-        number(f"speed × {family.baseline}", "speed_ratio", fixed(2)),
-        number("tokens", show=_cost),
-        number("seconds, estimated", "seconds_percent", "{:.0f} %".format),
     ]
     cohorts = (comparisons[0].cohort for comparisons in models)
     missing = []
     for cohort in cohorts:
         if cohort.unfinished:
             missing.append(f"{cohort.name}: no finished run of {join(sorted(cohort.unfinished))}.")
-    title = f"League: validation loss and cost beside {family.baseline}"
-    return Table.of("league", title, columns, rows, [*NOTES, *missing])
+    title = f"League: validation loss beside {family.baseline}"
+    return Table.of("league", title, columns, rows, [*NOTES, *size_notes(family.pretraining), *missing])
 
 
 def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str]) -> Iterator[dict[str, object]]:
     """The rows of one model, by group. Its first comparison is the baseline's."""
     try:
         speedups = token_speedups(comparisons[0].cohort, baseline)
-    except BadInput:  # a damaged log, which the table of speed-ups names
+    except BadInput:  # a damaged log, which the table of crossings names
         speedups = {}
     baseline_speed = comparisons[0].variant.tokens_per_second
     for comparison in sorted(comparisons, key=lambda comparison: GROUPS.index(_group(comparison))):
@@ -76,6 +72,7 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
             "validation_loss": comparison.value.mean,
             "difference": difference and {key: getattr(difference, key) for key in EXPORTED},
             "chosen": {key: value_at(variant.first.info["recipe"], key) for key in keys},
+            # Scripts read the next three. No column shows them, because they cannot tell what saves time.
             "speed_ratio": speed,
             "tokens": Tokens(percent=percent, reached=speedup.reached, pairs=len(speedup.crossings))
             if speedup
@@ -88,7 +85,3 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
 
 def _group(comparison: Comparison) -> str:
     return comparison.difference.loss_verdict if comparison.difference else "baseline"
-
-
-def _cost(tokens: Tokens) -> str:
-    return f"{tokens['percent']:.0f} %" if tokens["percent"] else f"{tokens['reached']} of {tokens['pairs']} seeds"

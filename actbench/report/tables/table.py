@@ -117,6 +117,7 @@ class Table:
     notes: tuple[str, ...]
     name: str
     detail: bool
+    exported: tuple[Row, ...] = ()  # the rows of CSV and JSON, where those have more than are shown
 
     @classmethod
     def of(
@@ -145,7 +146,7 @@ class Table:
 
     def to_json(self) -> TableData:
         """JSON data: each row's unrounded values, with the runs they come from."""
-        rows = [{**row.values, "runs": list(row.runs)} for row in self.rows]
+        rows = [{**row.values, "runs": list(row.runs)} for row in self.exported or self.rows]
         return {"title": self.title, "rows": rows, "notes": list(self.notes)}
 
     def to_markdown(self) -> str:
@@ -179,7 +180,7 @@ class Table:
 
     def to_csv(self) -> str:
         """The rows, unrounded. Nested values have dotted names, and a row's runs are in the last column."""
-        rows = [{**dict(_flat(row.values)), "runs": " ".join(row.runs)} for row in self.rows]
+        rows = [{**dict(_flat(row.values)), "runs": " ".join(row.runs)} for row in self.exported or self.rows]
         keys = dict.fromkeys(key for row in rows for key in row if key != "runs")
         # A key is None in some rows where others have nested values: those have columns of their own.
         headers = [key for key in keys if not any(other.startswith(f"{key}.") for other in keys)]

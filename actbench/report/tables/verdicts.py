@@ -6,12 +6,16 @@ from dataclasses import replace
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.statistics import Difference
 from actbench.report.claims import PROVISIONAL, ClaimText
+from actbench.report.findings import size_notes
 from actbench.report.numbers import p_value, scale_of, with_interval
 from actbench.report.tables.scores import ACTIVATION, MODEL, recall_accuracy, row_of, task_name
 from actbench.report.tables.table import Table, number, text
 
 TITLE = "Paired differences: below zero is better for a loss (nats), above zero for a score (points)"
-CORRECTED = "Intervals and p-values are corrected for a model's comparisons. A claim stated in advance is tested alone."
+CORRECTED = (
+    "Each p is corrected for a model's comparisons, and its interval is widened to agree with it. A claim stated in "
+    "advance is tested alone."
+)
 UNTESTED = "not tested"  # a pretrained checkpoint has no pre-training seeds
 
 
@@ -45,6 +49,7 @@ def verdicts_table(family: Family, claims: Iterable[ClaimText], not_begun: int) 
         text("verdict"),
     ]
     notes = [f"{CORRECTED} {PROVISIONAL}" if not_begun or family.unfinished else CORRECTED]
+    notes += size_notes(family.all)
     for comparison in family.pretraining:
         if accuracy := recall_accuracy(comparison.variant):
             model = f"{comparison.cohort.name} with {comparison.variant.label}"
