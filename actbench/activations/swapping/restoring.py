@@ -12,9 +12,11 @@ from torch import Tensor, nn
 
 from actbench.activations.custom.loading import source_file
 from actbench.activations.registry import is_import_path
+from actbench.activations.swapping.coordinates import gathered
 from actbench.activations.swapping.observation import evaluating
+from actbench.activations.swapping.record import RECORD, Record, read_record
 from actbench.activations.swapping.slots import Slot, all_slots, install
-from actbench.activations.swapping.state import RECORD, Record, prepare, read_record
+from actbench.activations.swapping.state import prepare
 from actbench.errors import BadInput, Problem
 from actbench.files import user_path
 
@@ -35,8 +37,9 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
             if not trust_code:
                 _refuse_code(record)
             activation = record.build()
-            prepare(activation, record, None)
-            own = {key.removeprefix(prefix): state[key] for key in state if key.startswith(prefix)}
+            own = {key.removeprefix(prefix): gathered(state[key]) for key in state if key.startswith(prefix)}
+            basis = own.get("swap_coordinates.basis")
+            prepare(activation, record, None if basis is None else torch.eye(len(basis), dtype=torch.float32))
             activation.load_state_dict(own)
             activations[_find_slot(slots, record, prefix.removesuffix("."))] = activation
     for slot, activation in activations.items():

@@ -11,10 +11,12 @@ from actbench.activations.base import Activation
 from actbench.activations.functions.rational import RAF
 from actbench.activations.options import expand_single
 from actbench.activations.registry import get
+from actbench.activations.swapping.coordinates import coordinates_of, trainable
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
+from actbench.activations.swapping.record import Record, fp32_by_default
 from actbench.activations.swapping.slots import PROBE_WIDTH, Slot, all_slots, choose, install, on_cpu_in_fp64, some
 from actbench.activations.swapping.start import fit_coefficients, rational_like, relative_error
-from actbench.activations.swapping.state import Record, coordinates_of, fp32_by_default, prepare, trainable
+from actbench.activations.swapping.state import prepare
 from actbench.activations.whitening import whitening_matrix
 from actbench.errors import BadInput, Problem
 

@@ -10,9 +10,10 @@ from torch import Tensor, nn
 
 from actbench.activations import Activation, curve
 from actbench.activations.describe import normal_inputs
+from actbench.activations.swapping.coordinates import coordinates_of
 from actbench.activations.swapping.observation import evaluating, observe
+from actbench.activations.swapping.record import record_of
 from actbench.activations.swapping.slots import all_slots
-from actbench.activations.swapping.state import coordinates_of, record_of
 from actbench.analysis.curves import EDGES, SlotCurve, X
 from actbench.analysis.model_curves import BEFORE, ModelCurves
 from actbench.errors import BadInput, Problem

@@ -1,0 +1,104 @@
+"""What a swapped activation trains: one vector, `offset`. Its coefficients are origin + basis @ offset.
+
+With a whitening basis, any optimiser takes whitened steps.
+"""
+
+import warnings
+from collections.abc import Mapping
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from actbench.activations.base import LOW_PRECISION
+
+CAST_TOO_LATE = "cast the model before actbench.swap: in 16 bits, small steps of the coefficients are rounded away"
+
+
+class Coordinates(nn.Module):
+    """An activation's coefficients as origin + basis @ offset. A `basis` of None stands for the identity.
+
+    `origin` and `offset` have all parameters, flattened and joined. Each of G sets of K coefficients uses the `basis`
+    (K, K).
+    """
+
+    origin: Tensor
+    basis: Tensor | None
+
+    def __init__(self, parameters: Mapping[str, Tensor], basis: Tensor | None):
+        super().__init__()
+        self.shapes = {name: tuple(parameter.shape) for name, parameter in parameters.items()}
+        self.sizes = [parameter.numel() for parameter in parameters.values()]
+        self.register_buffer("origin", torch.cat([parameter.detach().flatten() for parameter in parameters.values()]))
+        self.register_buffer("basis", basis)
+        self.offset = nn.Parameter(torch.zeros_like(self.origin))
+        self.before_cast = dict(self.named_buffers())
+
+    def forward(self) -> dict[str, Tensor]:
+        """The coefficients by name, in at least fp32."""
+        was_cast = self.origin.dtype in LOW_PRECISION and self.offset.dtype in LOW_PRECISION
+        if was_cast and self.training and not torch.compiler.is_compiling():
+            warnings.warn(CAST_TOO_LATE, stacklevel=1)
+        parts = self.joined(gathered(self.offset), **self.constants()).split(self.sizes)
+        return {name: part.view(self.shapes[name]) for name, part in zip(self.shapes, parts, strict=True)}
+
+    def constants(self) -> dict[str, Tensor]:
+        """The buffers by name, without the rounding of `model.to(torch.bfloat16)`, which would change the function."""
+        if self.origin.dtype not in LOW_PRECISION:
+            return {name: getattr(self, name) for name in self.before_cast}
+        constants = {name: tensor.to(self.origin.device) for name, tensor in self.before_cast.items()}
+        if not torch.compiler.is_compiling():  # a side effect would break up the compiler's graph
+            self.before_cast = constants  # so that they are copied to a new device only once
+        return constants
+
+    def joined(self, offset: Tensor, origin: Tensor, basis: Tensor | None = None) -> Tensor:
+        """The coefficients that these tensors give, in the order of `origin`."""
+        offset = offset.to(origin.device)
+        if basis is None:
+            return origin + offset
+        basis = basis.clone()  # DDP writes to buffers at each call, when an earlier call's backward may still need them
+        by_set = offset.view(-1, 1, len(basis))  # (G, 1, K)
+        change = (basis * by_set).sum(-1)  # (G, K); autocast would compute `@` in bf16
+        by_parameter = change.split([size // len(change) for size in self.sizes], dim=1)
+        return origin + torch.cat([part.flatten() for part in by_parameter])
+
+
+def add_coordinates(activation: nn.Module, basis: Tensor | None) -> None:
+    """Replaces the parameters that learn with values that are computed from coordinates in `basis`."""
+    parameters = trainable(activation)
+    coordinates = Coordinates(parameters, basis)
+    for name, parameter in parameters.items():
+        path, _, attribute = name.rpartition(".")
+        owner = activation.get_submodule(path)
+        # The buffer keeps the coefficient's key and shape, and a property in front of it gives the value.
+        # torch's `parametrize` works by such a subclass too, but renames the key.
+        delattr(owner, attribute)
+        owner.register_buffer(attribute, parameter.detach())
+        owner.__class__ = type(type(owner).__name__, (type(owner),), {attribute: _coefficient(name)})
+        vars(owner)["swap_source"] = coordinates  # not as a submodule: the activation has them
+    activation.swap_coordinates = coordinates
+
+
+def _coefficient(name: str) -> property:
+    return property(lambda owner: owner.swap_source()[name])
+
+
+def coordinates_of(activation: nn.Module) -> Coordinates | None:
+    """The coordinates of a swapped activation; None if it was not swapped in, or keeps its own parameters."""
+    return getattr(activation, "swap_coordinates", None)
+
+
+def trainable(activation: nn.Module) -> dict[str, nn.Parameter]:
+    """The parameters that learn, by name."""
+    return {name: parameter for name, parameter in activation.named_parameters() if parameter.requires_grad}
+
+
+def gathered(tensor: Tensor) -> Tensor:
+    """The whole tensor. If FSDP has sharded it, every process must call this."""
+    if not hasattr(tensor, "full_tensor"):
+        return tensor
+    sharded: Any = tensor
+    if sharded.is_cpu:  # it may have been offloaded, and NCCL gathers only on GPUs
+        sharded = sharded.to(sharded.device_mesh.device_type)
+    whole: Tensor = sharded.full_tensor()
+    return whole
