@@ -18,6 +18,7 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from actbench.activations.base import Activation
+from actbench.activations.swapping.inline import lines_to_change
 from actbench.errors import BadInput, Problem, did_you_mean
 
 Function = Callable[[Tensor], Tensor]
@@ -50,13 +51,17 @@ class Slot:
         if not isinstance(function, nn.Module):
             delattr(self.parent, self.attribute)  # torch lets only a module take a module's place
         setattr(self.parent, self.attribute, function)
+        if isinstance(self.parent, nn.TransformerDecoderLayer):
+            vars(self.parent)[self.attribute] = function  # a copy of the layer gets ReLU unless it finds one here
+
+    def is_inside(self, others: Iterable["Slot"]) -> bool:
+        """Whether it is a part of one of these, as the nn.ReLU of a module that squares it is."""
+        return any(self.name.startswith(f"{other.name}.") for other in others)
 
 
 def install(model: nn.Module, slot: Slot, activation: Activation) -> None:
     """Puts the activation into the slot, and sees to it that torch's own Transformer layers call it."""
     slot.set(activation.train(slot.parent.training).to(_device(slot.parent, model)))
-    if isinstance(slot.parent, nn.TransformerDecoderLayer):
-        vars(slot.parent)[slot.attribute] = activation  # a copy of the layer gets ReLU unless it finds one here
     if isinstance(slot.parent, nn.TransformerEncoderLayer):
         slot.parent.activation_relu_or_gelu = 0  # turns off the fused kernel, which has ReLU or GELU built in
         for encoder in model.modules():
@@ -93,12 +98,11 @@ def all_slots(model: nn.Module) -> list[Slot]:
     return list(slots.values())
 
 
-def choose(slots: Sequence[Slot], where: str | Sequence[str] | None) -> list[Slot]:
+def choose(model: nn.Module, slots: Sequence[Slot], where: str | Sequence[str] | None) -> list[Slot]:
     """The slots whose names match a pattern of `where`, or else those of the feed-forward blocks. Raises BadInput."""
     names = [slot.name for slot in slots]
     if not slots:
-        hint = "a call such as F.gelu(x) cannot be replaced: write self.act = nn.GELU() and call self.act(x)"
-        raise BadInput(Problem("nothing to replace: no attribute of the model is an activation function", hint=hint))
+        raise nothing_to_replace(model, "no attribute of the model is an activation function")
     if where is not None:
         patterns = [where] if isinstance(where, str) else where
         if not patterns:
@@ -107,15 +111,22 @@ def choose(slots: Sequence[Slot], where: str | Sequence[str] | None) -> list[Slo
             if not any(fnmatchcase(name, pattern) for name in names):
                 hint = did_you_mean(pattern, names) or f"the model has {some(names)}"
                 raise BadInput(Problem(f"no activation's name matches '{pattern}'", key="where", hint=hint))
-        return [slot for slot in slots if any(fnmatchcase(slot.name, pattern) for pattern in patterns)]
+        matches = [slot for slot in slots if any(fnmatchcase(slot.name, pattern) for pattern in patterns)]
+        return [slot for slot in matches if not slot.is_inside(matches)]
 
     blocks = [slot for slot in slots if slot.width]
     if not blocks:
-        message = "nothing to replace: no feed-forward block has its activation as an attribute"
-        raise BadInput(Problem(message, hint=f"where='PATTERN' chooses among the others: {some(names)}"))
+        hint = f"where='PATTERN' chooses among the others: {some(names)}"
+        raise nothing_to_replace(model, f"no feed-forward block has its activation as an attribute ({hint})")
     # Beside numbered layers, something that looks like a block is a head or a projector.
     in_layers = [slot for slot in blocks if any(part.isdigit() for part in slot.name.split(".")[:-1])]
     return in_layers or blocks
+
+
+def nothing_to_replace(model: nn.Module, reason: str) -> BadInput:
+    """The error for a model that has no activation to replace, which most often calls its function inline."""
+    blocks = [part for part in model.modules() if _block_width(_matrices(part.children())) or _experts_width(part)]
+    return BadInput(f"nothing to replace: {reason}. {lines_to_change(blocks)}")
 
 
 def some(names: Sequence[str]) -> str:
@@ -166,7 +177,7 @@ def _is_activation(function: Any, width: int | None) -> bool:
         return not function.gated
     if isinstance(function, nn.Module):
         tensors = [*function.parameters(), *function.buffers()]
-        if any(is_lazy(tensor) or tensor.ndim > 1 for tensor in tensors) or any(function.children()):
+        if any(is_lazy(tensor) or tensor.ndim > 1 for tensor in tensors) or _matrices(function.modules()):
             return False
     x = torch.linspace(-9, 9, 2 * (width or PROBE_WIDTH), dtype=torch.float64, device="cpu").view(2, -1)
     changed = x.clone()
@@ -177,6 +188,9 @@ def _is_activation(function: Any, width: int | None) -> bool:
         is_elementwise = y.shape == x.shape and torch.equal(call(changed).flatten()[1:], y.flatten()[1:])
         line = y[0, 0] + (y[-1, -1] - y[0, 0]) * (x - x[0, 0]) / (x[-1, -1] - x[0, 0])
         is_linear = torch.allclose(y, line, atol=1e-4)
+        if is_elementwise and isinstance(function, nn.Module) and list(function.children()):
+            # A dropout or a batch norm inside it shows only in training, and would be lost with it.
+            is_elementwise = torch.equal(on_cpu_in_fp64(copy.deepcopy(function).train())(x), y)
         return is_elementwise and not is_linear
     return False
 

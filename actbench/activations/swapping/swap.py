@@ -14,7 +14,16 @@ from actbench.activations.registry import get
 from actbench.activations.swapping.coordinates import coordinates_of, trainable
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
 from actbench.activations.swapping.record import Record, fp32_by_default
-from actbench.activations.swapping.slots import PROBE_WIDTH, Slot, all_slots, choose, install, on_cpu_in_fp64, some
+from actbench.activations.swapping.slots import (
+    PROBE_WIDTH,
+    Slot,
+    all_slots,
+    choose,
+    install,
+    nothing_to_replace,
+    on_cpu_in_fp64,
+    some,
+)
 from actbench.activations.swapping.start import fit_coefficients, rational_like, relative_error
 from actbench.activations.swapping.state import prepare
 from actbench.activations.whitening import whitening_matrix
@@ -86,12 +95,12 @@ def swap(
     _check(model, name, options)
     with torch.inference_mode(False), torch.no_grad(), evaluating(model):
         slots = all_slots(model)
-        chosen = choose(slots, where)
+        chosen = choose(model, slots, where)
         before = Observation(None, {}, []) if sample is None else observe(model, sample, chosen)
         chosen = [slot for slot in chosen if slot not in before.bypassed]
         if not chosen:
             unused = some([slot.name for slot in before.bypassed])
-            raise BadInput(f"nothing to replace: the model has {unused}, but computes its blocks without them")
+            raise nothing_to_replace(model, f"the model has {unused}, but computes its blocks without them")
 
         # All are built before the first is installed, so that an error leaves the model as it was.
         with torch.device("cpu"), fp32_by_default():
@@ -103,7 +112,7 @@ def swap(
         slot.get().train(slot.parent.training)
 
     moved = None if after is None or before.output is None else relative_error(after, before.output)
-    kept = [slot.name for slot in slots if slot not in chosen]
+    kept = [slot.name for slot in slots if slot not in chosen and not slot.is_inside(slots)]
     return Swap(name, [replacement for _, replacement in built], kept, moved)
 
 

@@ -1,0 +1,73 @@
+"""Shows the two lines that turn a function which `forward` calls inline into an attribute that can be replaced."""
+
+import ast
+import contextlib
+import inspect
+import textwrap
+from collections.abc import Iterable
+
+from torch import nn
+
+FUNCTIONS = {"relu", "relu6", "leaky_relu", "gelu", "silu", "mish", "elu", "selu", "celu", "hardswish"}
+LIBRARIES = {"F", "torch", "functional", "nn.functional", "torch.nn.functional"}
+POWERS = {"square", "pow"}
+EXAMPLE = """A call such as F.gelu(x) cannot be replaced. Change two lines, so that self.act is the whole function:
+  in __init__, add:  self.act = nn.GELU()
+  in forward, write: x = self.act(x)"""
+
+
+def lines_to_change(blocks: Iterable[nn.Module]) -> str:
+    """The advice for the first block whose source has a known function; an example if none has."""
+    for cls in dict.fromkeys(type(block) for block in blocks):
+        with contextlib.suppress(OSError, TypeError, SyntaxError):  # it has no source
+            if advice := _advice(cls):
+                return advice
+    return EXAMPLE
+
+
+def _advice(cls: type[nn.Module]) -> str | None:
+    lines, first = inspect.getsourcelines(cls.forward)
+    for statement in ast.walk(ast.parse(textwrap.dedent("".join(lines)))):
+        if not isinstance(statement, ast.Assign | ast.Return):
+            continue
+        for node in ast.walk(statement):  # outer expressions come first, so a square is found with its ReLU
+            argument = _input_of(node)
+            if argument is None:
+                continue
+            call, x = ast.unparse(node), ast.unparse(argument)
+            changed = ast.unparse(statement).replace(call, f"self.act({x})")
+            function = ast.unparse(_NameInput(argument).visit(node))
+            place = f"{inspect.getfile(inspect.unwrap(cls.forward))}:{first + statement.lineno - 1}"
+            return (
+                f"{place} calls {function} inline. Change two lines, so that self.act is the whole function:\n"
+                f"  in {cls.__name__}.__init__, add:  self.act = lambda x: {function}\n"
+                f"  in {cls.__name__}.forward, write: {changed}"
+            )
+    return None
+
+
+def _input_of(node: ast.AST) -> ast.expr | None:
+    """The h of an expression such as F.gelu(h), h.relu() ** 2 or F.relu(h).square(); None for any other."""
+    if isinstance(node, ast.BinOp) and isinstance(node.op, ast.Pow):
+        return _input_of(node.left)
+    if not isinstance(node, ast.Call) or not isinstance(node.func, ast.Attribute):
+        return None
+    if node.args and ast.unparse(node.func.value) in LIBRARIES:
+        operand = node.args[0]
+    elif node.func.attr in POWERS or not node.args:  # a tensor's method
+        operand = node.func.value
+    else:
+        return None
+    if node.func.attr in POWERS:
+        return _input_of(operand)
+    return operand if node.func.attr in FUNCTIONS else None
+
+
+class _NameInput(ast.NodeTransformer):
+    """Writes x in the place of one part of an expression."""
+
+    def __init__(self, part: ast.expr):
+        self.part = part
+
+    def visit(self, node: ast.AST) -> ast.AST:
+        return ast.Name("x") if node is self.part else self.generic_visit(node)
