@@ -3,7 +3,7 @@
 import copy
 import functools
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 import numpy as np
@@ -14,9 +14,13 @@ from actbench.activations.base import Activation
 from actbench.activations.functions import fitting
 from actbench.activations.functions.rational import RAF
 from actbench.activations.options import create, curve
+from actbench.activations.registry import is_built_in
+from actbench.activations.swapping.coordinates import trainable
+from actbench.activations.swapping.record import Record
 from actbench.activations.swapping.slots import Function, on_cpu_in_fp64
 from actbench.errors import BadInput, Problem
 
+STARTS = {"init", "numerator", "denominator"}  # options that say how a function starts
 RADII = [4.0 * 2**power for power in range(11)]  # a RAF is fitted on [-r, r] for one of these
 HEADROOM = 2  # other batches, and training, give larger inputs than the sample does
 ITERATIONS = 40  # of a least-squares fit
@@ -108,11 +112,52 @@ def _fit(
     return fitting.fit(lambda x: np.interp(x, points, table), version, degrees, interval)
 
 
+def started_by_options(record: Record, activation: Activation) -> set[str]:
+    """The names of the coefficients whose starting values the options set. `activation` is newly built from `record`.
+
+    A user's option may have any name, so it is known by its effect: with another value, a coefficient starts elsewhere.
+    """
+    starts = trainable(activation)
+    if is_built_in(record.name):
+        has_inner_start = STARTS.intersection(record.options.get("inner_options") or {})
+        return {name for name in starts if has_inner_start and name.startswith("inner.")}
+
+    names: set[str] = set()
+    for key, value in record.options.items():
+        without = dict(record.options)
+        del without[key]
+        for options in (without, {**without, key: _another(value)}):  # the value may be the default, or required
+            try:
+                others = trainable(record.model_copy(update={"options": options}).build())
+            except BadInput:
+                continue
+            if _shapes(others) == _shapes(starts):  # or the option is a size
+                names.update(name for name in starts if not torch.equal(starts[name], others[name]))
+    return names
+
+
+def _shapes(parameters: Mapping[str, Tensor]) -> dict[str, torch.Size]:
+    return {name: parameter.shape for name, parameter in parameters.items()}
+
+
+def _another(value: Any) -> Any:
+    """A value near this one, of the same type. Text stays as it is."""
+    if isinstance(value, list | tuple):
+        return [_another(part) for part in value]
+    if isinstance(value, bool):
+        return not value
+    if isinstance(value, int):
+        return value + 1
+    if isinstance(value, float):
+        return 0.9 * value or 0.1
+    return value
+
+
 @torch.enable_grad()
-def fit_coefficients(activation: Activation, inputs: Tensor, outputs: Tensor) -> None:
-    """Moves the coefficients to where the activation maps `inputs` nearest to `outputs`, both (R, F)."""
-    coefficients = [parameter for parameter in activation.parameters() if parameter.requires_grad]
-    if not activation(inputs.clone()).requires_grad:  # it has no coefficients, or they act only in training
+def fit_coefficients(activation: Activation, inputs: Tensor, outputs: Tensor, kept: Collection[str]) -> None:
+    """Moves all coefficients but the `kept` to where the activation maps `inputs` nearest to `outputs`, both (R, F)."""
+    coefficients = [parameter for name, parameter in trainable(activation).items() if name not in kept]
+    if not coefficients or not activation(inputs.clone()).requires_grad:  # they may act only in training
         return
     before = [coefficient.detach().clone() for coefficient in coefficients]
     error_before = relative_error(activation(inputs.clone()), outputs)
@@ -122,7 +167,7 @@ def fit_coefficients(activation: Activation, inputs: Tensor, outputs: Tensor) ->
     def loss() -> Tensor:
         optimizer.zero_grad()
         squared_error = (activation(inputs.clone()) - outputs).square().mean() / size
-        squared_error.backward()
+        squared_error.backward(inputs=coefficients)
         return squared_error
 
     if error_before > 0:

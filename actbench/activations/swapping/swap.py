@@ -24,13 +24,18 @@ from actbench.activations.swapping.slots import (
     on_cpu_in_fp64,
     some,
 )
-from actbench.activations.swapping.start import fit_coefficients, rational_like, relative_error
+from actbench.activations.swapping.start import (
+    STARTS,
+    fit_coefficients,
+    rational_like,
+    relative_error,
+    started_by_options,
+)
 from actbench.activations.swapping.state import prepare
 from actbench.activations.whitening import whitening_matrix
 from actbench.errors import BadInput, Problem
 
 GATES = {"swiglu": "silu", "geglu": "gelu", "reglu": "relu", "poly_norm_glu": "poly_norm"}  # the functions in them
-STARTS = {"init", "numerator", "denominator"}  # options that say how a function starts
 WHITENED_LR = 1e-3  # as in `finetune`
 
 
@@ -150,7 +155,7 @@ def _build(
             record.fitted = rational_like(old, inputs, activation, options)
             activation = record.build().eval()
         else:
-            fit_coefficients(activation, inputs, outputs)
+            fit_coefficients(activation, inputs, outputs, started_by_options(record, activation))
     error = relative_error(activation(inputs.clone()), outputs)
     coefficients = list(trainable(activation).values())
     prepare(activation, record, whitening_matrix(activation, coefficients, [inputs]) if coefficients else None)
