@@ -95,10 +95,12 @@ def swap(
 
     `sample` is what the model is called with: a tensor, a tuple of arguments, or a dict of them by name. On the inputs
     that it gives each block, the coefficients are whitened and, with `fit`, start as near to the old function as they
-    can. `where` chooses activations by name instead, as "*.mlp.act" does. `options` are the activation's.
+    can. `where` chooses activations by name instead, as "*.mlp.act" does. `options` are the activation's, and a
+    starting value among them is kept.
 
     Returns what was replaced and how far the outputs moved. Raises BadInput, and leaves the model as it was, if there
-    is nothing to replace, the model fails on the sample, or the activation is unknown or gated.
+    is nothing to replace, the model fails on the sample, the activation is unknown or gated, or its coefficients would
+    be on the meta device. Warns if an adapter of peft would be saved without the activations.
     """
     from actbench.activations.swapping import swap as swapping
 
@@ -111,7 +113,8 @@ def parameter_groups(
     """Returns an optimiser's groups of the parameters that learn, named "matrices", "vectors" and "activation".
 
     Only the matrices have `weight_decay`, which is the optimiser's by default. `activation_lr` is the coefficients'
-    rate: by default 1e-3 where `swap` has whitened them, and `lr` elsewhere.
+    rate: by default 1e-3 where `swap` has whitened them, and `lr` elsewhere. Warns if the swapped activations are
+    frozen, or an adapter of peft would be saved without them.
     """
     from actbench.activations.swapping import swap as swapping
 

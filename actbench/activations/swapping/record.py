@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import torch
 from pydantic import BaseModel
-from torch import Tensor, nn
+from torch import Tensor
 
 from actbench.activations.base import Activation
 from actbench.activations.options import create
@@ -68,9 +68,9 @@ def read_record(tensor: Tensor, where: str) -> Record:
     raise BadInput(Problem("damaged: it does not describe an activation", key=where, hint=hint))
 
 
-def record_of(module: nn.Module) -> Record | None:
-    """The record of a swapped activation; None for any other module."""
-    return vars(module).get("swap_record")
+def record_of(module: object) -> Record | None:
+    """The record of a swapped activation; None for any other module or function."""
+    return getattr(module, "__dict__", {}).get("swap_record")  # a wrapper would pass `getattr` on to what it holds
 
 
 @contextmanager

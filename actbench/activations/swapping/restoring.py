@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import warnings
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -12,11 +13,12 @@ from torch import Tensor, nn
 
 from actbench.activations.custom.loading import source_file
 from actbench.activations.registry import is_import_path
+from actbench.activations.swapping.checks import watch
 from actbench.activations.swapping.coordinates import gathered
 from actbench.activations.swapping.observation import evaluating
 from actbench.activations.swapping.record import RECORD, Record, read_record
-from actbench.activations.swapping.slots import Slot, all_slots, install
-from actbench.activations.swapping.state import prepare
+from actbench.activations.swapping.slots import PEFT_COPY, Slot, all_slots, device_of, install
+from actbench.activations.swapping.state import has_weights, prepare
 from actbench.errors import BadInput, Problem
 from actbench.files import user_path
 
@@ -27,7 +29,8 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
     prefixes = [key.removesuffix(RECORD) for key in state if key.endswith(RECORD)]
     if not prefixes:
         where = "" if isinstance(saved, Mapping) else str(saved)
-        raise BadInput(Problem("it holds no swapped activation", where, hint="save the model after actbench.swap"))
+        hint = "save the model after actbench.swap; an adapter of peft holds only those in its modules_to_save"
+        raise BadInput(Problem("it holds no swapped activation", where, hint=hint))
 
     activations = {}
     with evaluating(model), torch.device("cpu"), torch.inference_mode(False):
@@ -43,7 +46,10 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
             activation.load_state_dict(own)
             activations[_find_slot(slots, record, prefix.removesuffix("."))] = activation
     for slot, activation in activations.items():
+        if has_weights(activation) and device_of(model, slot).type == "meta":
+            warnings.warn("the meta device keeps no coefficients: load the whole state dict afterwards", stacklevel=3)
         install(model, slot, activation)
+    watch(model, next(iter(activations)))
 
 
 def _refuse_code(record: Record) -> None:
@@ -59,6 +65,7 @@ def _find_slot(slots: list[Slot], record: Record, key: str) -> Slot:
         for matches in (
             [slot for slot in slots if slot.name == name],
             [slot for slot in slots if slot.name.endswith(f".{name}") or name.endswith(f".{slot.name}")],
+            [slot for slot in slots if PEFT_COPY.sub("", slot.name) == name and not slot.is_set_aside],
         ):
             if len(matches) == 1:
                 return matches[0]

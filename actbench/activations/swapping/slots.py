@@ -7,6 +7,7 @@ matrices: one goes from the model's width d to a width F, and the next goes back
 import contextlib
 import copy
 import inspect
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
@@ -24,6 +25,8 @@ from actbench.errors import BadInput, Problem, did_you_mean
 Function = Callable[[Tensor], Tensor]
 PROBE_WIDTH = 8  # of the inputs that a function is tried on, where the block's width is unknown
 NAMES_SHOWN = 3
+# peft wraps each of its `modules_to_save`. The wrapper holds the original, and a copy for each adapter.
+PEFT_COPY = re.compile(r"(^|\.)(original_module|modules_to_save\.[^.]+)")
 
 
 class Matrix(NamedTuple):
@@ -54,6 +57,11 @@ class Slot:
         if isinstance(self.parent, nn.TransformerDecoderLayer):
             vars(self.parent)[self.attribute] = function  # a copy of the layer gets ReLU unless it finds one here
 
+    @property
+    def is_set_aside(self) -> bool:
+        """Whether peft calls a copy of it instead."""
+        return "original_module" in self.name.split(".")
+
     def is_inside(self, others: Iterable["Slot"]) -> bool:
         """Whether it is a part of one of these, as the nn.ReLU of a module that squares it is."""
         return any(self.name.startswith(f"{other.name}.") for other in others)
@@ -61,7 +69,7 @@ class Slot:
 
 def install(model: nn.Module, slot: Slot, activation: Activation) -> None:
     """Puts the activation into the slot, and sees to it that torch's own Transformer layers call it."""
-    slot.set(activation.train(slot.parent.training).to(_device(slot.parent, model)))
+    slot.set(activation.train(slot.parent.training).to(device_of(model, slot)))
     if isinstance(slot.parent, nn.TransformerEncoderLayer):
         slot.parent.activation_relu_or_gelu = 0  # turns off the fused kernel, which has ReLU or GELU built in
         for encoder in model.modules():
@@ -69,9 +77,15 @@ def install(model: nn.Module, slot: Slot, activation: Activation) -> None:
                 encoder.use_nested_tensor = False
 
 
-def _device(*modules: nn.Module) -> torch.device:
-    """The device of the first parameter of these modules."""
-    parameters = (parameter for module in modules for parameter in module.parameters())
+def ancestors(model: nn.Module, slot: Slot) -> list[nn.Module]:
+    """The modules that hold the slot, from the model itself to the slot's parent."""
+    path = slot.name.split(".")
+    return [model.get_submodule(".".join(path[:depth])) for depth in range(len(path))]
+
+
+def device_of(model: nn.Module, slot: Slot) -> torch.device:
+    """The device of the parameters that are nearest to the slot."""
+    parameters = (parameter for module in reversed(ancestors(model, slot)) for parameter in module.parameters())
     return next(parameters, torch.empty(0)).device
 
 
@@ -92,9 +106,10 @@ def all_slots(model: nn.Module) -> list[Slot]:
             continue
         siblings = list(children[name.rpartition(".")[0]].values()) if name else [parent]
         following = siblings[siblings.index(parent) + 1 :]
-        for attribute, width in _activations(model, parent, children[name], following):
-            slot = Slot(f"{name}.{attribute}".removeprefix("."), parent, attribute, width)
-            slots.setdefault((id(parent), attribute), slot)
+        for path, width in _activations(model, parent, children[name], following):
+            holder, _, attribute = path.rpartition(".")
+            slot = Slot(f"{name}.{path}".removeprefix("."), parent.get_submodule(holder), attribute, width)
+            slots.setdefault((id(slot.parent), attribute), slot)
     return list(slots.values())
 
 
@@ -135,17 +150,24 @@ def some(names: Sequence[str]) -> str:
     return ", ".join(names[:NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
 
 
+def copy_on_cpu(module: nn.Module, dtype: torch.dtype) -> Any:
+    """A frozen copy of the module."""
+    copied = copy.deepcopy(module).to("cpu", dtype).requires_grad_(False)
+    copied.load_state_dict(module.state_dict())  # which has swapped coefficients unrounded, even in a model in 16 bits
+    return copied
+
+
 def on_cpu_in_fp64(function: Any) -> Function:
     """A module or function of the model, for fp64 inputs on the CPU. It leaves the model and its inputs unchanged."""
     if isinstance(function, nn.Module) and function.state_dict():
-        function = copy.deepcopy(function).cpu().double().requires_grad_(False)
+        function = copy_on_cpu(function, torch.float64)
     return lambda x: function(x.clone()).cpu()
 
 
 def _activations(
     model: nn.Module, parent: nn.Module, children: dict[str, nn.Module], following: Sequence[nn.Module]
 ) -> Iterator[tuple[str, int | None]]:
-    """Yields each attribute of `parent` that is an activation, and the width of its block if it is in one."""
+    """Yields the path to each activation that `parent` calls, and the width of its block if it is in one."""
     matrices = _matrices(children.values())
     if len(matrices) == 1 and following:  # in BERT, the way back is in the next module
         matrices += _matrices(following[0].children())
@@ -162,7 +184,12 @@ def _activations(
             width = _block_width(matrices)
         if is_plain_mlp and len(matrices) > 1:
             width = matrices[0].outputs
-        if _is_activation(function, width):
+        copies = getattr(function, "modules_to_save", None)
+        if isinstance(copies, nn.ModuleDict):  # peft's wrapper must stay, since it saves what is inside
+            for adapter in function.active_adapters:
+                if adapter in copies and _is_activation(copies[adapter], width):
+                    yield f"{attribute}.modules_to_save.{adapter}", width
+        elif _is_activation(function, width):
             yield attribute, width
 
 

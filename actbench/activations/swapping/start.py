@@ -1,6 +1,5 @@
 """Makes a new activation start as the function that it replaces, as nearly as its coefficients allow."""
 
-import copy
 import functools
 import math
 from collections.abc import Collection, Mapping
@@ -17,7 +16,7 @@ from actbench.activations.options import create, curve
 from actbench.activations.registry import is_built_in
 from actbench.activations.swapping.coordinates import trainable
 from actbench.activations.swapping.record import Record
-from actbench.activations.swapping.slots import Function, on_cpu_in_fp64
+from actbench.activations.swapping.slots import Function, copy_on_cpu, on_cpu_in_fp64
 from actbench.errors import BadInput, Problem
 
 STARTS = {"init", "numerator", "denominator"}  # options that say how a function starts
@@ -92,7 +91,7 @@ def _refined(raf: Any, x: Tensor, target: Function) -> dict[str, list[float]]:
 def _of_one_number(old: Any, inputs: Tensor) -> Function:
     """`old` as a function (N,) -> (N,) in fp64. One that differs between channels is averaged over them."""
     if isinstance(old, Activation):
-        copied = copy.deepcopy(old).cpu().double()
+        copied = copy_on_cpu(old, torch.float64)
         return lambda x: curve(copied, x, inputs.double()).detach()
     function = on_cpu_in_fp64(old)
     if isinstance(old, torch.nn.Module) and any(parameter.numel() > 1 for parameter in old.parameters()):

@@ -11,14 +11,17 @@ from actbench.activations.base import Activation
 from actbench.activations.functions.rational import RAF
 from actbench.activations.options import expand_single
 from actbench.activations.registry import get
+from actbench.activations.swapping.checks import check_adapter, check_training, watch
 from actbench.activations.swapping.coordinates import coordinates_of, trainable
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
+from actbench.activations.swapping.ranks import share_start
 from actbench.activations.swapping.record import Record, fp32_by_default
 from actbench.activations.swapping.slots import (
     PROBE_WIDTH,
     Slot,
     all_slots,
     choose,
+    device_of,
     install,
     nothing_to_replace,
     on_cpu_in_fp64,
@@ -31,7 +34,7 @@ from actbench.activations.swapping.start import (
     relative_error,
     started_by_options,
 )
-from actbench.activations.swapping.state import prepare
+from actbench.activations.swapping.state import has_weights, prepare
 from actbench.activations.whitening import whitening_matrix
 from actbench.errors import BadInput, Problem
 
@@ -109,15 +112,21 @@ def swap(
 
         # All are built before the first is installed, so that an error leaves the model as it was.
         with torch.device("cpu"), fp32_by_default():
-            built = [_build(slot, name, options, before.inputs.get(slot), fit) for slot in chosen]
+            built = [_build(slot, name, options, before.inputs.get(slot), fit, sample is not None) for slot in chosen]
+        for slot, (activation, _) in zip(chosen, built, strict=True):
+            if has_weights(activation) and device_of(model, slot).type == "meta":
+                hint = "swap once the model has its weights, after to_empty, and before fully_shard or DDP"
+                raise BadInput(Problem(f"{slot.name} is on the meta device, where coefficients are lost", hint=hint))
         for slot, (activation, _) in zip(chosen, built, strict=True):
             install(model, slot, activation)
         after = None if before.output is None else observe(model, sample, []).output
     for slot in chosen:
         slot.get().train(slot.parent.training)
+    check_adapter(model)
+    watch(model, chosen[0])
 
     moved = None if after is None or before.output is None else relative_error(after, before.output)
-    kept = [slot.name for slot in slots if slot not in chosen and not slot.is_inside(slots)]
+    kept = [slot.name for slot in slots if slot not in chosen and not (slot.is_inside(slots) or slot.is_set_aside)]
     return Swap(name, [replacement for _, replacement in built], kept, moved)
 
 
@@ -136,7 +145,7 @@ def _check(model: Any, name: Any, options: Mapping[str, Any]) -> None:
 
 
 def _build(
-    slot: Slot, name: str, options: Mapping[str, Any], seen: Tensor | None, fit: bool
+    slot: Slot, name: str, options: Mapping[str, Any], seen: Tensor | None, fit: bool, has_sample: bool
 ) -> tuple[Activation, Replacement]:
     """The slot's new activation, on the CPU. `seen` are the slot's inputs on the sample, (R, F)."""
     old = slot.get()
@@ -156,9 +165,11 @@ def _build(
             activation = record.build().eval()
         else:
             fit_coefficients(activation, inputs, outputs, started_by_options(record, activation))
-    error = relative_error(activation(inputs.clone()), outputs)
     coefficients = list(trainable(activation).values())
     prepare(activation, record, whitening_matrix(activation, coefficients, [inputs]) if coefficients else None)
+    if coefficients and has_sample:  # even if it did not reach this slot: another rank's may have
+        share_start(activation, record)
+    error = relative_error(activation(inputs.clone()), outputs)
     extremes = None if seen is None else (seen.min().item(), seen.max().item())
     return activation, Replacement(slot.name, _name_of(old), width, extremes, error)
 
@@ -173,6 +184,7 @@ def parameter_groups(
     model: nn.Module, lr: float, weight_decay: float | None, activation_lr: float | None
 ) -> list[dict[str, Any]]:
     """See `actbench.parameter_groups`."""
+    check_training(model)
     settings: dict[nn.Parameter, tuple[str, float, float | None]] = {}  # name of the group, rate and weight decay
     for module in model.modules():
         if isinstance(module, Activation):

@@ -1,6 +1,5 @@
 """Draws the activations that `actbench.swap` has put into somebody's model."""
 
-import copy
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +12,7 @@ from actbench.activations.describe import normal_inputs
 from actbench.activations.swapping.coordinates import coordinates_of
 from actbench.activations.swapping.observation import evaluating, observe
 from actbench.activations.swapping.record import record_of
-from actbench.activations.swapping.slots import all_slots
+from actbench.activations.swapping.slots import all_slots, copy_on_cpu
 from actbench.analysis.curves import EDGES, SlotCurve, X
 from actbench.analysis.model_curves import BEFORE, ModelCurves
 from actbench.errors import BadInput, Problem
@@ -23,7 +22,7 @@ from actbench.report.figures.activations import plot_by_layer
 def plot_swapped(model: nn.Module, path: Path, sample: Any) -> None:
     """See `actbench.plot_activations`."""
     with evaluating(model):
-        slots = [slot for slot in all_slots(model) if record_of(slot.get())]
+        slots = [slot for slot in all_slots(model) if record_of(slot.get()) and not slot.is_set_aside]
     if not slots:
         raise BadInput(Problem("the model has no swapped activation", hint="call actbench.swap or actbench.restore"))
     inputs = {} if sample is None else observe(model, sample, slots).inputs
@@ -52,7 +51,7 @@ def _titles(names: list[str]) -> list[str]:
 
 @torch.no_grad()
 def _slot_curve(title: str, activation: Activation, inputs: Tensor | None) -> SlotCurve:
-    activation = copy.deepcopy(activation).cpu().float().eval()
+    activation = copy_on_cpu(activation, torch.float32).eval()
     points = torch.from_numpy(X).float()
     rows = normal_inputs() if inputs is None else inputs
     final = curve(activation, points, rows).double().numpy()

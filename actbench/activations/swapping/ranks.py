@@ -1,0 +1,57 @@
+"""Gives an activation the same start in all processes of a distributed job, whose samples may differ."""
+
+import os
+import warnings
+from collections import Counter
+
+import safetensors.torch
+from torch import distributed, nn
+
+from actbench.activations.base import Activation
+from actbench.activations.swapping.record import RECORD, Record, read_record, record_of
+from actbench.activations.swapping.state import set_record
+
+DIFFERENT_STARTS = (
+    "the ranks gave actbench.swap different samples or weights, so all take the start of the rank that was first: "
+    "give each the same sample for a run that can be repeated"
+)
+NO_GROUP_YET = (
+    "actbench.swap cannot see whether the ranks have the same sample, and their activations differ if not: "
+    "call it after torch.distributed.init_process_group, or after making the TrainingArguments"
+)
+
+_SWAPS: Counter[str] = Counter()  # how often this process has put each function into each slot
+
+
+def is_distributed() -> bool:
+    """Whether this process is in a group with others."""
+    return distributed.is_available() and distributed.is_initialized() and distributed.get_world_size() > 1
+
+
+def share_start(activation: Activation, record: Record) -> None:
+    """Loads into a new activation the state of the first rank that has built it.
+
+    That goes through the group's store, where nobody waits. A broadcast would hang a program in which one rank alone
+    swaps, or each has other layers.
+    """
+    if not is_distributed():
+        if os.environ.get("WORLD_SIZE", "1") != "1":
+            warnings.warn(NO_GROUP_YET, stacklevel=1)
+        return
+    assert distributed.group.WORLD is not None
+    store = distributed.group.WORLD.get_group_store()
+    key = f"actbench.swap/{record.slot}/{record.function()}/{record.width}"
+    _SWAPS[key] += 1
+    ours = safetensors.torch.save({name: value.contiguous().clone() for name, value in activation.state_dict().items()})
+    first = bytes.fromhex(store.compare_set(f"{key}/{_SWAPS[key]}", "", ours.hex()).decode())
+    if first != ours:
+        warnings.warn(DIFFERENT_STARTS, stacklevel=1)
+        activation.load_state_dict(safetensors.torch.load(first))
+
+
+def follow_buffers(model: nn.Module) -> None:
+    """Gives each RAF the range that belongs to its buffers, which DDP overwrites with those of rank 0."""
+    for name, module in model.named_modules():
+        record = record_of(module)
+        if record and record.fitted:
+            set_record(module, read_record(module.get_buffer(RECORD), f"{name}.{RECORD}"))
