@@ -12,6 +12,9 @@ from torch import Tensor, nn
 
 from actbench.activations.base import LOW_PRECISION
 
+# Fills the buffer of a coefficient's name, so that a dict made from `named_buffers` is not mistaken for an edit.
+# NaN would fail a program's checks of its buffers. 16 bits hold this number exactly.
+NO_VALUE = -24576.0
 CAST_TOO_LATE = "cast the model before actbench.swap: in 16 bits, small steps of the coefficients are rounded away"
 
 
@@ -73,7 +76,7 @@ def add_coordinates(activation: nn.Module, basis: Tensor | None) -> None:
         # The buffer keeps the coefficient's key and shape, and a property in front of it gives the value.
         # torch's `parametrize` works by such a subclass too, but renames the key.
         delattr(owner, attribute)
-        owner.register_buffer(attribute, parameter.detach())
+        owner.register_buffer(attribute, torch.full_like(parameter, NO_VALUE))
         owner.__class__ = type(type(owner).__name__, (type(owner),), {attribute: _coefficient(name)})
         vars(owner)["swap_source"] = coordinates  # not as a submodule: the activation has them
     activation.swap_coordinates = coordinates

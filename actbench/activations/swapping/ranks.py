@@ -1,5 +1,6 @@
 """Gives an activation the same start in all processes of a distributed job, whose samples may differ."""
 
+import hashlib
 import os
 import warnings
 from collections import Counter
@@ -11,6 +12,7 @@ from actbench.activations.base import Activation
 from actbench.activations.swapping.record import RECORD, Record, read_record, record_of
 from actbench.activations.swapping.state import set_record
 
+CHUNK = 1 << 22  # characters; torch's store takes at most 8 MB at once
 DIFFERENT_STARTS = (
     "the ranks gave actbench.swap different samples or weights, so all take the start of the rank that was first: "
     "give each the same sample for a run that can be repeated"
@@ -31,22 +33,37 @@ def is_distributed() -> bool:
 def share_start(activation: Activation, record: Record) -> None:
     """Loads into a new activation the state of the first rank that has built it.
 
-    That goes through the group's store, where nobody waits. A broadcast would hang a program in which one rank alone
-    swaps, or each has other layers.
+    That goes through the group's store, so that no rank waits for another to swap. A broadcast would hang a program in
+    which one rank alone swaps, or each has other layers.
     """
     if not is_distributed():
         if os.environ.get("WORLD_SIZE", "1") != "1":
             warnings.warn(NO_GROUP_YET, stacklevel=1)
         return
-    assert distributed.group.WORLD is not None
-    store = distributed.group.WORLD.get_group_store()
     key = f"actbench.swap/{record.slot}/{record.function()}/{record.width}"
     _SWAPS[key] += 1
     ours = safetensors.torch.save({name: value.contiguous().clone() for name, value in activation.state_dict().items()})
-    first = bytes.fromhex(store.compare_set(f"{key}/{_SWAPS[key]}", "", ours.hex()).decode())
+    first = _first_offer(f"{key}/{_SWAPS[key]}", ours)
     if first != ours:
         warnings.warn(DIFFERENT_STARTS, stacklevel=1)
         activation.load_state_dict(safetensors.torch.load(first))
+
+
+def _first_offer(key: str, ours: bytes) -> bytes:
+    """Offers our bytes under the key, and returns those of the rank that did so first."""
+    assert distributed.group.WORLD is not None
+    store = distributed.group.WORLD.get_group_store()
+    text = ours.hex()
+    label = f"{distributed.get_rank()} {len(text)} {hashlib.sha256(ours).hexdigest()}"
+    first = store.compare_set(key, "", label).decode()
+    _, length, digest = first.split()
+    positions = range(0, int(length), CHUNK)
+    if first == label:
+        for position in positions:
+            store.set(f"{key}/{position}", text[position : position + CHUNK])
+    if label.endswith(digest):
+        return ours
+    return b"".join(bytes.fromhex(store.get(f"{key}/{position}").decode()) for position in positions)
 
 
 def follow_buffers(model: nn.Module) -> None:

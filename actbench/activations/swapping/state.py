@@ -15,7 +15,14 @@ from torch import Tensor, nn
 
 from actbench.activations.base import Activation
 from actbench.activations.registry import is_built_in
-from actbench.activations.swapping.coordinates import Coordinates, add_coordinates, coordinates_of, gathered, trainable
+from actbench.activations.swapping.coordinates import (
+    NO_VALUE,
+    Coordinates,
+    add_coordinates,
+    coordinates_of,
+    gathered,
+    trainable,
+)
 from actbench.activations.swapping.record import RECORD, Record, read_record
 
 BEYOND_LIMITS = 1e4  # a value of a coefficient that a function which clamps it would change
@@ -85,8 +92,9 @@ def _before_loading(activation: Any, state: dict[str, Any], prefix: str, *lists:
         if saved.function() != ours.function():
             hint = "actbench.restore(model, state) builds what was saved"
             errors.append(f"{saved.slot} was saved as {saved.function()}, but is {ours.function()} ({hint})")
-        else:
-            set_record(activation, saved.model_copy(update={"slot": ours.slot, "name": ours.name}))
+            del state[key]  # or torch would report its shape too
+            return
+        set_record(activation, saved.model_copy(update={"slot": ours.slot, "name": ours.name}))
         state[key] = activation.swap_record.as_tensor().to(state[key].device)
 
     coordinates = coordinates_of(activation)
@@ -96,22 +104,25 @@ def _before_loading(activation: Any, state: dict[str, Any], prefix: str, *lists:
 
 def _follow_coefficients(coordinates: Coordinates, state: dict[str, Any], prefix: str) -> None:
     """Makes the coordinates in `state` give its coefficients, which somebody may have edited or averaged."""
-    values = []
-    for name in coordinates.shapes:
-        value = state[prefix + name] if prefix + name in state else coordinates()[name]
-        values.append(value.flatten())
-    coefficients = torch.cat([value.to(values[0].device) for value in values])
-    if coefficients.shape != coordinates.origin.shape or coefficients.is_meta:
-        return  # torch reports the shapes
-    if coefficients.dtype != torch.float64:
-        coefficients = coefficients.float()
-
     key = f"{prefix}swap_coordinates"
-    offset = state.setdefault(f"{key}.offset", torch.zeros_like(coordinates.offset))
+    offset = state.setdefault(f"{key}.offset", coordinates.offset.detach())
+    if offset.shape != coordinates.origin.shape or offset.is_meta:
+        return  # torch reports it
+    if coordinates.basis is None:  # whitening may have failed on this model's sample alone
+        state.pop(f"{key}.basis", None)
     constants = {}
-    for name, constant in coordinates.constants().items():
-        constants[name] = state.get(f"{key}.{name}", constant).to(coefficients, copy=True)
+    for name, ours in coordinates.constants().items():
+        constant = state.get(f"{key}.{name}", ours)
+        constants[name] = constant.to(offset.device, torch.promote_types(constant.dtype, torch.float32), copy=True)
+
     computed = coordinates.joined(gathered(offset), **constants)
+    coefficients = computed.clone()
+    for name, part in zip(coordinates.shapes, coefficients.split(coordinates.sizes), strict=True):
+        saved = state.get(prefix + name)
+        if saved is not None and saved.numel() == len(part):
+            state[prefix + name] = no_value = torch.full_like(saved, NO_VALUE, dtype=part.dtype)
+            if not torch.allclose(saved.to(part.dtype), no_value, rtol=ROUNDING):
+                part.copy_(saved.flatten())
     if not (coefficients - computed).norm() <= ROUNDING * coefficients.norm():  # they were edited: a new start
         constants["origin"] = coefficients
         state[f"{key}.offset"] = torch.zeros_like(offset)
