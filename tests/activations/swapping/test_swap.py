@@ -192,7 +192,11 @@ def test_a_program_may_have_bf16_as_its_default_type():
 def test_a_swapped_block_compiles_as_one_graph():
     block, x = nn.Sequential(nn.Linear(4, 16), nn.GELU(), nn.Linear(16, 4)), torch.ones(3, 4)
     actbench.swap(block, "raf")
-    torch.testing.assert_close(torch.compile(block, backend="eager", fullgraph=True)(x), block(x))
+    compiled = torch.compile(block, backend="eager", fullgraph=True)
+    compiled(x).sum().backward()
+    torch.optim.SGD(block[1].parameters(), lr=0.1).step()
+    assert block[1].swap_coordinates.offset.any()
+    torch.testing.assert_close(compiled(x), block(x))
 
 
 UNUSUAL = """
@@ -228,10 +232,50 @@ def test_an_empty_choice_of_blocks_is_refused():
     assert "has no pattern" in refusal(actbench.swap, Gpt(), "raf", where=[])
 
 
-def test_the_activation_goes_to_its_blocks_device():
+def test_the_meta_device_takes_only_an_activation_that_has_nothing_to_lose():
     model = Gpt().to("meta")
-    actbench.swap(model, "poly_norm")
-    assert model.blocks[0].mlp[1].weight.is_meta and all(parameter.is_meta for parameter in model.parameters())
+    assert "meta device" in refusal(actbench.swap, model, "poly_norm") and not activations(model)
+    actbench.swap(model, "relu2")
+    assert len(activations(actbench.restore(Gpt(), model.to_empty(device="cpu").state_dict()))) == 2
+
+
+class Cubed(nn.Sequential):
+    def forward(self, x):
+        return super().forward(x) ** 3
+
+
+@pytest.mark.parametrize("where", [None, "blocks.*"])
+def test_an_activation_that_holds_a_module_is_replaced_as_a_whole(where):
+    result = actbench.swap(Gpt(Cubed(nn.ReLU())), "silu", where=where)
+    assert names(result) == ["blocks.0.mlp.1", "blocks.1.mlp.1"] and result.kept == ["head.1"]
+
+
+@pytest.mark.parametrize("other", [nn.Dropout(0.01), nn.BatchNorm1d(INNER)])
+def test_a_dropout_or_a_norm_is_not_replaced_with_the_function_beside_it(other):
+    assert "blocks.0.mlp.1.0" in refusal(actbench.swap, Gpt(nn.Sequential(nn.ReLU(), other)), "silu")
+
+
+WITH_A_START = """
+import torch
+
+class Act(torch.nn.Module):
+    def __init__(self, sharpness: float = 3.0, shift: float = 0.0):
+        super().__init__()
+        self.log_k = torch.nn.Parameter(torch.tensor(sharpness).log())
+        self.gain = torch.nn.Parameter(torch.tensor(2.0))
+        self.shift = shift
+
+    def forward(self, x):
+        return self.gain * x * torch.sigmoid(self.log_k.exp() * x + self.shift)
+"""
+
+
+@pytest.mark.parametrize(("options", "k"), [({"sharpness": 2}, 2), ({"sharpness": 3.0}, 3), ({"shift": 1e-3}, 1)])
+def test_a_start_that_an_option_sets_is_kept_and_the_rest_is_fitted(write, options, k):
+    model = Gpt(nn.SiLU())
+    actbench.swap(model, f"{write(WITH_A_START, 'start.py')}:Act", **options)
+    assert activations(model)[0].log_k.exp().item() == pytest.approx(k, rel=0.01)
+    assert activations(model)[0].gain.item() == pytest.approx(1, abs=0.1)
 
 
 def test_a_step_of_an_unmodified_optimiser_is_whitened():
@@ -264,6 +308,21 @@ class Functional(nn.Module):
 
     def forward(self, x):
         return self.down(F.gelu(self.up(x)))
+
+
+class Squaring(Functional):
+    def forward(self, x):
+        hidden = F.leaky_relu(self.up(x), 0.5).square()
+        return self.down(hidden)
+
+
+@pytest.mark.parametrize("head", [nn.Identity(), nn.Tanh()])
+def test_the_error_for_an_inline_function_shows_the_two_lines_to_change(head):
+    first, added, changed = refusal(actbench.swap, nn.Sequential(Squaring(None), head), "silu").splitlines()
+    assert f"test_swap.py:{Squaring.forward.__code__.co_firstlineno + 1} " in first
+    assert added == "  in Squaring.__init__, add:  self.act = lambda x: F.leaky_relu(x, 0.5).square()"
+    assert changed == "  in Squaring.forward, write: hidden = self.act(self.up(x))"
+    assert names(actbench.swap(Squaring(lambda x: F.leaky_relu(x, 0.5).square()), "silu")) == ["act"]
 
 
 @pytest.mark.parametrize(

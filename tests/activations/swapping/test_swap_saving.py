@@ -1,6 +1,7 @@
 """A model with swapped activations is saved, loaded again, resumed by Hugging Face's Trainer, and drawn."""
 
 import copy
+import json
 import os
 import re
 import subprocess
@@ -14,6 +15,7 @@ from transformers import AutoModel, PreTrainedTokenizerFast, Trainer, TrainingAr
 
 import actbench
 from actbench.activations import create
+from actbench.activations.swapping.record import RECORD
 from actbench.errors import BadInput
 from support.foreign_models import TRANSFORMERS, Gpt, build, logits, token_ids, train
 from support.paths import ROOT
@@ -109,6 +111,72 @@ def test_a_state_dict_fits_no_model_with_another_activation():
         model.load_state_dict(state, strict=False)
     with pytest.raises(BadInput, match="holds no swapped activation"):
         actbench.restore(model, Gpt().state_dict())
+
+
+def test_the_state_dict_has_the_parameters_and_buffers_in_shapes_that_no_sample_changes():
+    model, other = trained("by_hand")[0], Gpt(torch.nn.SiLU())
+    other.tokens.weight.data *= 10
+    actbench.swap(other, "raf", sample=token_ids())
+    assert other.blocks[0].mlp[1].range != model.blocks[0].mlp[1].range
+    shapes = {name: tensor.shape for name, tensor in [*model.named_parameters(), *model.named_buffers()]}
+    assert {name: tensor.shape for name, tensor in other.state_dict().items()} == shapes
+
+
+@pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16])
+def test_an_average_of_state_dicts_loads(dtype):
+    model, batch = trained("by_hand")
+    early = copy.deepcopy(model.state_dict())
+    train(model, batch, torch.optim.AdamW(actbench.parameter_groups(model, lr=1e-3)))
+    late = model.state_dict()
+    average = {key: (0.3 * early[key] + 0.699 * late[key]).to(dtype).to(late[key].dtype) for key in late}
+    model.load_state_dict(average)
+    for raf in (model.blocks[0].mlp[1], actbench.restore(Gpt(), average).blocks[0].mlp[1]):
+        torch.testing.assert_close(raf.numerator, average["blocks.0.mlp.1.numerator"])
+        assert raf.swap_coordinates.offset.any()  # a figure still shows where it started
+
+
+def test_the_parameters_and_buffers_load_as_a_state_dict():
+    model, batch = trained("by_hand", "prelu")
+    model.load_state_dict(model.state_dict())
+    train(model, batch, torch.optim.AdamW(actbench.parameter_groups(model, lr=0)))
+    before = logits(model, batch)
+    model.load_state_dict(dict([*model.named_parameters(), *model.named_buffers()]))
+    assert torch.equal(logits(model, batch), before)
+
+
+def test_an_average_of_different_activations_is_refused():
+    first, second = (trained("by_hand", name)[0].state_dict() for name in ("gelu", "relu"))
+    with pytest.raises(BadInput, match="swapped with the same activation"):
+        actbench.restore(Gpt(), {key: (first[key] + second[key]) / 2 for key in first})
+
+
+def test_the_record_of_an_earlier_release_is_read():
+    model, batch = trained("by_hand", "prelu", where="blocks.0.*")
+    record = {"slot": "blocks.0.mlp.1", "name": "prelu", "options": {}, "fitted": {}, "width": 24}
+    state = model.state_dict()
+    state[f"blocks.0.mlp.1.{RECORD}"] = torch.tensor(list(json.dumps(record).encode()), dtype=torch.uint8)
+    loaded = actbench.restore(Gpt().eval(), state)
+    loaded.load_state_dict(state)
+    assert torch.equal(logits(loaded, batch), logits(model, batch))
+
+
+@pytest.mark.parametrize("assign", [True, False])
+def test_a_checkpoint_loads_into_a_model_on_the_meta_device(assign):
+    model, batch = trained("by_hand")
+    with pytest.warns(UserWarning, match="load the whole state dict"):
+        loaded = actbench.restore(Gpt().eval().to("meta"), model.state_dict())
+    assert all(parameter.is_meta for parameter in loaded.parameters())
+    if not assign:
+        loaded.to_empty(device="cpu")
+    loaded.load_state_dict(model.state_dict(), assign=assign)
+    assert torch.equal(logits(loaded, batch), logits(model, batch))
+
+
+def test_a_copy_of_torchs_decoder_layer_keeps_its_function_after_a_figure(tmp_path):
+    layer, x = torch.nn.TransformerDecoderLayer(4, 1, 12).eval(), torch.randn(3, 4)
+    actbench.swap(layer, "mish")
+    actbench.plot_activations(layer, tmp_path / "figure.svg", sample=(x, x))
+    assert torch.equal(copy.deepcopy(layer)(x, x), layer(x, x))
 
 
 def test_a_copy_learns_apart_from_its_original():
