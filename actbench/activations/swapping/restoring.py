@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import warnings
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -13,12 +12,12 @@ from torch import Tensor, nn
 
 from actbench.activations.custom.loading import source_file
 from actbench.activations.registry import is_import_path
-from actbench.activations.swapping.checks import watch
+from actbench.activations.swapping.checks import check_device, watch
 from actbench.activations.swapping.coordinates import gathered
 from actbench.activations.swapping.observation import evaluating
 from actbench.activations.swapping.record import RECORD, Record, read_record
-from actbench.activations.swapping.slots import PEFT_COPY, Slot, all_slots, device_of, install
-from actbench.activations.swapping.state import has_weights, prepare
+from actbench.activations.swapping.slots import PEFT_COPY, Slot, all_slots, install
+from actbench.activations.swapping.state import prepare
 from actbench.errors import BadInput, Problem
 from actbench.files import user_path
 
@@ -46,8 +45,7 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
             activation.load_state_dict(own)
             activations[_find_slot(slots, record, prefix.removesuffix("."))] = activation
     for slot, activation in activations.items():
-        if has_weights(activation) and device_of(model, slot).type == "meta":
-            warnings.warn("the meta device keeps no coefficients: load the whole state dict afterwards", stacklevel=3)
+        check_device(model, slot, activation)
         install(model, slot, activation)
     watch(model, next(iter(activations)))
 

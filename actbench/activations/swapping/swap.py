@@ -11,7 +11,7 @@ from actbench.activations.base import Activation
 from actbench.activations.functions.rational import RAF
 from actbench.activations.options import expand_single
 from actbench.activations.registry import get
-from actbench.activations.swapping.checks import check_adapter, check_training, watch
+from actbench.activations.swapping.checks import check_adapter, check_device, check_training, watch
 from actbench.activations.swapping.coordinates import coordinates_of, trainable
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
 from actbench.activations.swapping.ranks import share_start
@@ -21,7 +21,6 @@ from actbench.activations.swapping.slots import (
     Slot,
     all_slots,
     choose,
-    device_of,
     install,
     nothing_to_replace,
     on_cpu_in_fp64,
@@ -34,7 +33,7 @@ from actbench.activations.swapping.start import (
     relative_error,
     started_by_options,
 )
-from actbench.activations.swapping.state import has_weights, prepare
+from actbench.activations.swapping.state import prepare
 from actbench.activations.whitening import whitening_matrix
 from actbench.errors import BadInput, Problem
 
@@ -114,10 +113,7 @@ def swap(
         with torch.device("cpu"), fp32_by_default():
             built = [_build(slot, name, options, before.inputs.get(slot), fit, sample is not None) for slot in chosen]
         for slot, (activation, _) in zip(chosen, built, strict=True):
-            if has_weights(activation) and device_of(model, slot).type == "meta":
-                hint = "swap once the model has its weights, after to_empty, and before fully_shard or DDP"
-                raise BadInput(Problem(f"{slot.name} is on the meta device, where coefficients are lost", hint=hint))
-        for slot, (activation, _) in zip(chosen, built, strict=True):
+            check_device(model, slot, activation)
             install(model, slot, activation)
         after = None if before.output is None else observe(model, sample, []).output
     for slot in chosen:

@@ -232,9 +232,19 @@ def test_an_empty_choice_of_blocks_is_refused():
     assert "has no pattern" in refusal(actbench.swap, Gpt(), "raf", where=[])
 
 
-def test_the_meta_device_takes_only_an_activation_that_has_nothing_to_lose():
+def test_a_swap_on_the_meta_device_warns_and_takes_a_checkpoint():
     model = Gpt().to("meta")
-    assert "meta device" in refusal(actbench.swap, model, "poly_norm") and not activations(model)
+    with pytest.warns(UserWarning, match="meta device keeps no coefficients"):
+        actbench.swap(model, "poly_norm")
+    assert all(parameter.is_meta for parameter in model.parameters())
+    saved = Gpt()
+    actbench.swap(saved, "poly_norm")
+    model.to_empty(device="cpu").load_state_dict(saved.state_dict())
+    assert torch.equal(model.blocks[0].mlp[1].weight, saved.blocks[0].mlp[1].weight)
+
+
+def test_an_activation_without_coefficients_loses_nothing_on_the_meta_device():
+    model = Gpt().to("meta")
     actbench.swap(model, "relu2")
     assert len(activations(actbench.restore(Gpt(), model.to_empty(device="cpu").state_dict()))) == 2
 
