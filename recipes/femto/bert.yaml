@@ -1,5 +1,5 @@
-# The BERT of `make reproduce`, which a CPU core trains in 20 seconds. It was chosen by its time: six pairs must fit.
-# Luck decides when it learns to attend to a token's neighbours, so its differences are noisier than the decoder's.
+# A BERT that a CPU core trains in 20 seconds.
+# Luck decides when it learns to attend to a token's neighbours, so compare activations in bert-local.yaml instead.
 extends: ../pico/bert-short.yaml
 name: bert-femto
 

@@ -4,9 +4,10 @@ title: Activation functions in small Transformers, paired
 about: >-
   Runs with the same seed start from the same weights and see the same batches: they differ in the activation alone. A very
   small decoder is trained with GELU, RAF, PolyReLU and PolyNorm, and with SwiGLU for reference. A very small BERT is trained
-  with GELU and RAF, and is fine-tuned to tell whether the words of a passage are in their order. Each has six seeds, the fewest
-  that can show a difference, and none of them was used to choose the recipes. The papers' models are about a thousand times as
-  large or more, so a verdict here neither confirms nor refutes their results.
+  with GELU and RAF, and is fine-tuned to tell whether the words of a passage are in their order. Its attention starts local;
+  that start is actbench's, and not RAFT's. Each model has six seeds, the fewest that can show a difference, and none of them was
+  used to choose its recipe. The papers' models are about a thousand times as large or more,
+  so a verdict here neither confirms nor refutes their results.
 baseline: gelu
 comparisons:                   # PolyCom's own
   - {activation: poly_norm, against: swiglu}
@@ -15,7 +16,7 @@ comparisons:                   # PolyCom's own
 claims:                        # stated before the runs
   - text: "RAFT: a small BERT reaches a lower validation loss with RAF than with GELU."
     activation: raf
-    model: bert-femto
+    model: bert-femto-local
   - text: "PolyCom: a small decoder reaches a lower validation loss with PolyReLU than with GELU."
     activation: poly_relu
     model: gpt-femto
@@ -24,9 +25,9 @@ claims:                        # stated before the runs
     model: gpt-femto
 
 experiments:
-  - recipe: ../femto/bert.yaml
+  - recipe: ../femto/bert-local.yaml
     axes:
-      seed: &seeds [10, 11, 12, 13, 14, 15]
+      seed: [50, 51, 52, 53, 54, 55]
       model.activation.name: [gelu, raf]
     follow_ups:
       - finetune: probes
@@ -40,5 +41,5 @@ experiments:
 
   - recipe: ../femto/gpt.yaml
     axes:
-      seed: *seeds
+      seed: [10, 11, 12, 13, 14, 15]
       model.activation.name: [gelu, raf, poly_relu, poly_norm, swiglu]

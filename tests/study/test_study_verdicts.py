@@ -42,5 +42,6 @@ def test_reproduce_has_six_fresh_pairs_for_each_claim():
     for job in loaded.jobs:
         seeds.setdefault((job.recipe.name, job.recipe.model.activation.name), []).append(job.recipe.seed)
     assert {claim.activation for claim in loaded.study.claims} == {"raf", "poly_relu", "poly_norm"}
+    fresh = {"gpt-femto": [10, 11, 12, 13, 14, 15], "bert-femto-local": [50, 51, 52, 53, 54, 55]}
     for claim in loaded.study.claims:
-        assert seeds[claim.model, claim.activation] == seeds[claim.model, "gelu"] == [10, 11, 12, 13, 14, 15]
+        assert seeds[claim.model, claim.activation] == seeds[claim.model, "gelu"] == fresh[claim.model]
