@@ -266,6 +266,7 @@ class Display:
         self.bar.update(self._task, completed=progress)
         self._next = progress
         self._validation = ""
+        self._first: tuple[float, float] | None = None  # (progress, seconds) of the first row that is shown
 
     def show(self, row: Row, progress: float) -> None:
         step = f"step {row['step']:>6}"
@@ -275,8 +276,7 @@ class Display:
             self.bar.update(self._task, completed=progress, description=text)
             if progress > self._next:
                 self._next = progress + 0.1
-                remaining = row["seconds"] / progress * (1 - progress)
-                self._line(f"{step}  loss {row['loss']:.4f}  {speed}  about {remaining:.0f} s left")
+                self._line(f"{step}  loss {row['loss']:.4f}  {speed}{self._time_left(progress, row['seconds'])}")
         elif row["kind"] == "validation":
             self._validation = f" (validation {row['loss']:.3f})"
             recalled = f"  accuracy {row['accuracy']:.1%}" if "accuracy" in row else ""
@@ -284,6 +284,15 @@ class Display:
         elif row["kind"] == "validation_set":
             loss = "not finite" if row["loss"] is None else format(row["loss"], ".4f")
             self._line(f"{step}  {row['set']} loss {loss}")
+
+    def _time_left(self, progress: float, seconds: float) -> str:
+        """Extrapolates the time since the first row. The steps before that may have spent minutes on compiling."""
+        if self._first is None:
+            self._first = (progress, seconds)
+            return ""
+        first_progress, first_seconds = self._first
+        remaining = (seconds - first_seconds) / (progress - first_progress) * (1 - progress)
+        return f"  about {remaining:.0f} s left"
 
     def _line(self, text: str) -> None:
         if self.bar.disable:

@@ -116,6 +116,20 @@ def test_a_stopped_run_resumes_to_the_same_bits(planned, stop, resumes_exactly, 
     assert resumes_exactly(family, **sections)
 
 
+def test_attention_that_starts_local_resumes_to_the_same_bits(stop, resumes_exactly):
+    model = {"positions": "rotary", "attention_start": "local"}
+    stop(2, "bert", model=model)
+    assert resumes_exactly("bert", model=model)
+
+
+def test_the_time_left_leaves_out_the_compiling_in_the_first_steps(capsys):
+    display = pretrain.Display(0.0)
+    for step, seconds in ((10, 110.0), (30, 130.0)):
+        row = {"kind": "train", "step": step, "seconds": seconds, "loss": 5.0, "tokens_per_second": 1.0}
+        display.show(row, step / 100)
+    assert capsys.readouterr().err.endswith("about 70 s left\n")
+
+
 def as_trainer_saved(state):
     """A checkpoint of the first release: without a seal, and with losses apart from the routers'."""
     (losses,) = state["losses"]
