@@ -212,7 +212,7 @@ class HardwareSection(Section):
     """Device, precision, compilation and parallelism. `auto` chooses by the machine."""
 
     device: Literal["auto", "cpu", "cuda", "mps"] = "auto"
-    """`auto`: a GPU if there is one"""
+    """`auto`: a GPU if there is one; Apple's only from a width of 256"""
     precision: Literal["auto", "fp32", "bf16"] = "auto"
     """`auto`: bf16 where it is faster"""
     compile: Literal["auto", "always", "never"] = "auto"

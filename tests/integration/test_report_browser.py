@@ -152,6 +152,16 @@ def test_zoom_training_losses_and_a_logarithmic_scale_change_the_chart(page):
     assert len(set(seen)) == 5
 
 
+def test_with_few_validations_the_chart_opens_on_the_training_loss(browser, tmp_path):
+    write_report(tmp_path / "report", StudyText("Short", ""), fake_runs.pairs(tmp_path, seeds=2, steps=40), "gelu")
+    page = opened(browser, tmp_path / "report" / "report.html")
+    one(page, ".losses .plot").send_keys(Keys.ARROW_RIGHT)
+    assert int(legend(page)["step"]) < 20, "the first validation"
+    one(page, ".losses [name=train]").click()
+    assert page.get_log("browser") == []
+    assert one(page, "[aria-label='bert-nano: difference to gelu over training'] svg").is_displayed()
+
+
 def contrast(page, selector):
     """The contrast of an element's text to its background (WCAG 2.2)."""
     script = """

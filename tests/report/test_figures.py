@@ -10,10 +10,12 @@ import pytest
 from matplotlib.text import Text
 from PIL import Image
 
+from actbench.analysis.cohorts import cohorts
+from actbench.analysis.comparisons import compare
 from actbench.analysis.speedups import Curve
 from actbench.cli.plot import activations
 from actbench.report.figures.drawing import KNOWN_COLOURS, LinePanel, colours, line_figure
-from actbench.report.figures.results import mean_curve, plot_curves
+from actbench.report.figures.results import loss_chart, mean_curve, plot_curves, plot_differences_over_training
 from support import fake_runs
 from support.faults import full_disk, refusal
 
@@ -49,6 +51,33 @@ def test_seeds_are_averaged_over_the_range_that_all_cover():
     once = mean_curve("swiglu", "black", [Curve(*np.array([[seconds], [loss]])) for seconds, loss in ((1, 5), (3, 6))])
     (drawn,) = line_figure([LinePanel("", "", "", [once])]).axes[0].lines
     assert (drawn.get_xydata().tolist(), drawn.get_marker()) == ([[2, 5.5]], "o")
+
+
+@pytest.fixture
+def drawn(monkeypatch):
+    """Collects the panels of the figures of results, which are not saved."""
+    panels = []
+    monkeypatch.setattr("actbench.report.figures.results.save", lambda figure, _: panels.extend(figure.axes))
+    return panels
+
+
+@pytest.mark.parametrize(("steps", "dots"), [(60, [3]), (200, [])])
+def test_a_few_validations_are_dots_beside_the_curve_of_the_training_loss(drawn, tmp_path, steps, dots):
+    runs = [fake_runs.pretrain(tmp_path, "gelu", seed, steps=steps) for seed in range(2)]
+    plot_curves(runs, tmp_path / "c.svg")
+    for panel in drawn:  # against time, the seeds validate at different points
+        assert [len(line.get_xdata()) for line in panel.lines if line.get_marker() == "o"] == dots
+        assert min(len(line.get_xdata()) for line in panel.lines if line.get_linestyle() == "-") >= 9
+    assert loss_chart(*cohorts(runs), {"gelu": "black"})["few_validations"] == bool(dots)
+
+
+def test_the_difference_over_training_is_paired_by_seed(drawn, tmp_path):
+    runs = fake_runs.over_seeds(tmp_path, {"gelu": [5.0, 6.0, 9.0], "raf": [4.9, 5.7]})
+    paired = [comparison for comparison in compare(runs, "gelu").pretraining if comparison.difference]
+    plot_differences_over_training(paired, {"raf": "red"}, tmp_path / "d.svg")
+    _, training, validation = drawn[0].lines
+    assert training.get_ydata() == pytest.approx([-0.2] * 40)
+    assert validation.get_ydata() == pytest.approx([-0.2] * 10)
 
 
 def test_runs_without_losses_are_refused_and_the_old_file_stays(run, tmp_path):

@@ -14,6 +14,7 @@ from actbench.store import Run, claim, list_runs
 from actbench.study import tasks
 from actbench.study.estimate import estimate
 from actbench.study.graph import select
+from actbench.study.launchers.local import LocalLauncher
 from actbench.study.run import _summary
 from support import fake_runs
 from support.commands import command
@@ -216,3 +217,15 @@ def test_a_grid_of_rates_is_extended_until_its_best_is_inside(tiny_recipe, study
         tried = sorted(plan.recipe.optimizer.lr for plan in node.plans)
         assert len(tried) > 2 and node.run.status == "finished"
         assert tried[0] < node.plan.recipe.optimizer.lr < tried[-1] or not node.extensions
+
+
+def test_progress_lines_say_how_long_is_left(study, no_report, tmp_path):
+    """Four tasks of a minute each, two at a time."""
+    path, messages = study(experiment("gpt.yaml", ["gelu"], seeds=range(4))), []
+    launcher = LocalLauncher(tmp_path / "runs", None, jobs=2)
+    launcher.outcome = lambda job: tasks.perform(job.task, launcher.runs)
+    with mock.patch("actbench.study.run.time") as clock:
+        clock.monotonic.side_effect = [0, 60, 60, 120]
+        carry_out(path, launcher, messages)
+    endings = [message.partition("; ")[2] for message in messages if message.startswith("[")]
+    assert endings == ["about 1.5 min left", "about 60 s left", "about 30 s left", ""]

@@ -1,8 +1,10 @@
 # What test_run_names.py pins. Add a line for a new recipe. A changed line means that stored runs are no longer found.
 pretraining:
+  femto/bert-local: bert-femto-local-gelu-s0-0e8534b2
   femto/bert: bert-femto-gelu-s0-d09ba2c2
   femto/gpt-long: gpt-long-gelu-s0-bbef66ff
   femto/gpt: gpt-femto-gelu-s0-c460270d
+  nano/bert-local: bert-nano-local-gelu-s0-3d370a8f
   nano/bert: bert-nano-gelu-s0-68ab7f2f
   nano/gpt: gpt-nano-gelu-s0-dbcd0199
   pico/bert-short: bert-short-gelu-s0-96797127
@@ -69,6 +71,7 @@ defaults:
     model.activation.name: gelu, model.activation_overrides: [], model.ffn_width: matched, model.activation_scale: as_written,
     model.init_std: 0.02, model.family: bert, model.positions: learned, model.norm_placement: post, model.norm_eps: 1.0e-12,
     model.mask_fraction: 0.15, model.ffn_in_std: matched, model.embedding_norm: true, model.head_gelu: erf,
+    model.attention_start: random,
     corpus.source: builtin, tokenizer.kind: wordpiece, tokenizer.vocab_size: 8192, tokenizer.lowercase: true,
     tokenizer.file: null, batch.sequences: 64, batch.length: 128, batch.accumulate: 1, batch.separate_documents: false,
     budget.steps: 1, budget.tokens: null, budget.minutes: null, optimizer.kind: adamw, optimizer.lr: 0.001,

@@ -197,6 +197,13 @@ def test_a_trained_deepnet_needs_no_code(tiny_recipe, tmp_path, positions, becom
     torch.testing.assert_close(copy(IDS[:, :9]).logits, model(IDS[:, :9]), **CLOSE)
 
 
+def test_attention_that_started_local_is_exported_with_its_biases(tiny_recipe, tmp_path):
+    section = {"positions": "rotary", "attention_start": "local", "init_std": 0.1}
+    run = train(tiny_recipe(model=section, budget={"steps": 1}))
+    (model, _), copy = actbench.load(run.folder), exported(run, tmp_path / "copy")
+    torch.testing.assert_close(copy(IDS[:, :9]).logits, model(IDS[:, :9]), **CLOSE)
+
+
 def test_a_roformer_with_its_own_activation_classifies_and_is_saved_again(tiny_recipe, tmp_path):
     run = train(tiny_recipe(model={"activation": {"name": "mish"}, "positions": "rotary"}, budget={"steps": 1}))
     export_model(run, tmp_path / "copy")

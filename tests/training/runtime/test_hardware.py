@@ -7,21 +7,27 @@ import subprocess
 import sys
 import threading
 from dataclasses import replace
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 import torch
 
+from actbench.config import load_recipe
 from actbench.config.schema import HardwareSection, OptimizerSection
 from actbench.data.keys import keyed_generator, keyed_generators
 from actbench.errors import silent
 from actbench.nn.build import build
 from actbench.nn.dropout import set_keys
 from actbench.report.caveats import caveats
+from actbench.store import RunWriter
+from actbench.study.launchers.local import default_jobs
 from actbench.study.tasks import Task, perform
+from actbench.training.checkpoint import hardware_as_started
 from actbench.training.loop import Loop
 from actbench.training.optimization.optimizer import make_optimizer, unfreeze
 from actbench.training.pretrain import Pretraining, pretrain
+from actbench.training.results import describe_run
 from actbench.training.runtime import hardware, memory, peak
 from support.faults import refusal
 from support.model_sections import LENGTH, VOCABULARY, act, gpt_section, ids
@@ -79,6 +85,38 @@ def test_a_deterministic_run_avoids_apples_gpu(monkeypatch):
     monkeypatch.setattr(torch.backends.mps, "is_available", lambda: True)
     assert hardware.choose(HardwareSection(deterministic=True)).device == "cpu"
     assert "hardware.deterministic" in refusal(hardware.choose, HardwareSection(device="mps", deterministic=True))
+
+
+@pytest.mark.parametrize(
+    ("gpu", "changes", "device", "jobs"),
+    [
+        ("mps", [], "cpu", 4),
+        ("mps", ["model.d_model=256"], "mps", 1),
+        ("mps", ["hardware.device=mps"], "mps", 1),
+        ("cuda", [], "cuda", 1),
+        ("cuda", ["hardware.device=cpu"], "cpu", 4),
+    ],
+)
+def test_a_small_model_avoids_apples_gpu_and_jobs_follow_the_device(monkeypatch, gpu, changes, device, jobs):
+    recipe = load_recipe(Path("femto/gpt"), changes)
+    monkeypatch.setattr(torch.backends.mps, "is_available", lambda: gpu == "mps")
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: gpu == "cuda")
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: int(gpu == "cuda"))
+    monkeypatch.setattr(torch, "get_num_threads", lambda: 8)
+    monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
+    assert hardware.choose(recipe.hardware, recipe.model.d_model).device == device
+    assert default_jobs([recipe]) == jobs
+
+
+def test_a_small_run_that_was_started_on_apples_gpu_resumes_there(tiny_recipe, monkeypatch):
+    planned = plan_run(tiny_recipe())
+    writer = RunWriter(planned.folder)
+    writer.checkpoint.parent.mkdir(parents=True)
+    writer.checkpoint.touch()
+    describe_run(replace(planned, hardware=replace(planned.hardware, device="mps")), writer)
+    assert hardware_as_started(writer, planned.hardware).device == "cpu"
+    monkeypatch.setattr(torch.backends.mps, "is_available", lambda: True)
+    assert hardware_as_started(writer, planned.hardware).device == "mps"
 
 
 def test_a_deterministic_run_and_its_fine_tuning_use_deterministic_algorithms(tiny_recipe, tmp_path, monkeypatch):

@@ -1,0 +1,35 @@
+"""Where actbench cannot run, one line says what to do."""
+
+import shutil
+import subprocess
+import sys
+
+from support.paths import ROOT
+
+
+def test_on_windows_the_command_names_wsl():
+    as_windows = "import sys, actbench; sys.platform = 'win32'; sys.modules.update(resource=None, fcntl=None)"
+    script = f"{as_windows}; from actbench.cli.main import main; main()"
+    done = subprocess.run([sys.executable, "-c", script, "--version"], capture_output=True, text=True)
+    (line,) = done.stderr.splitlines()
+    assert done.returncode == 2 and "WSL" in line
+
+
+def test_make_passes_over_a_python_that_the_pinned_torch_lacks(tmp_path):
+    def install_python(name, minor):
+        """It runs `-c` as if it were of that version."""
+        script = f'#!/bin/sh\nexec "{sys.executable}" -c "import sys; sys.version_info = (3, {minor}); $2"\n'
+        (tmp_path / name).write_text(script)
+        (tmp_path / name).chmod(0o755)
+
+    def make(*words):
+        command = [shutil.which("make"), *words]
+        return subprocess.run(command, cwd=tmp_path, env={"PATH": str(tmp_path)}, capture_output=True, text=True)
+
+    for name in ("Makefile", "pyproject.toml", "constraints.txt"):
+        shutil.copy(ROOT / name, tmp_path)
+    install_python("python3", 15)
+    refused = make("reproduce")
+    assert refused.returncode == 2 and "Python 3.11 to 3.14" in refused.stderr.splitlines()[0]
+    install_python("python3.13", 13)
+    assert "python3.13 -m venv" in make("--dry-run", "reproduce").stdout
