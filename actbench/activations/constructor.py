@@ -88,6 +88,13 @@ def is_plain(cls: type[Activation]) -> TypeGuard[type[Plain]]:
     return getattr(cls, "_wraps_plain_code", False)
 
 
+def is_gated(cls: type[Activation], options: Mapping[str, Any]) -> bool:
+    """Whether it takes a gate and a value. f(x, v) does not if the options give v."""
+    if is_plain(cls) and cls.nonlinear_gate:
+        return cls.for_options(options).gated
+    return cls.gated
+
+
 def suitable_width(cls: type[Activation], options: Mapping[str, Any], near: int) -> int:
     """A width at which the activation works: preferably `near`, rounded up to a multiple of its groups."""
     n_groups = groups(options)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from actbench.activations.constructor import construct_as_written, is_plain
+from actbench.activations.constructor import construct_as_written, is_gated, is_plain
 from actbench.activations.custom.execution import widen
 from actbench.activations.custom.isolation import DEVICE, isolated, seeded
 
@@ -38,7 +38,7 @@ def smoke_test(cls: type[Activation], options: Mapping[str, Any], width: int) ->
     if not hasattr(cls, "compute"):
         raise ValueError(f"{name} has no compute(self, x)")
     x = torch.linspace(-1, 1, 2 * width).view(2, width).requires_grad_()
-    inputs = [x, x] if cls.gated else [x]  # cloned for each call: in a model they are not leaves
+    inputs = [x, x] if is_gated(cls, options) else [x]  # cloned for each call: in a model they are not leaves
 
     activation, settings = construct_as_written(cls, options, width)
     if DEVICE in settings:  # torch cannot undo that where models are built on the meta device

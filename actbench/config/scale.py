@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from actbench.activations import code_hash, create, get
-from actbench.activations.constructor import suitable_width
+from actbench.activations.constructor import is_gated, suitable_width
 from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection, MatchedScale
 from actbench.config.placement import POOLER, placement
 
@@ -88,7 +88,7 @@ def input_std(model: BertSection | GptSection) -> float:
 
 def _match(model: BertSection | GptSection, name: str, options: dict[str, Any]) -> Match:
     width = model.d_ff
-    if get(name).whole_row and get(name).gated and model.ffn_width != "fixed":
+    if get(name).whole_row and is_gated(get(name), options) and model.ffn_width != "fixed":
         width = 2 * width // 3  # about that of its narrower block, on which a row-wise function may depend
     return _cached_match(name, code_hash(name, options=options), json.dumps(options), width, input_std(model))
 

@@ -12,6 +12,7 @@ import torch
 from torch import nn
 
 from actbench import activations
+from actbench.activations.constructor import is_gated
 from actbench.activations.cost import flops_per_element
 from actbench.config.placement import POOLER, placement
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
@@ -72,11 +73,12 @@ def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
     cost = parameters if config.ffn_width == "matched" else flops
     target = cost(config, GELU, config.d_ff)
     cls = activations.get(spec.name)
+    gated = is_gated(cls, spec.options)
     fixed = cls.fixed_width(spec.options)
     if fixed is not None:
         if abs(cost(config, spec, fixed) / target - 1) <= max(0.01, 4 / fixed):  # as near as a multiple of 8
             return fixed
-        d_ff = 3 * fixed // 2 if cls.gated else fixed
+        d_ff = 3 * fixed // 2 if gated else fixed
         message = f"works only at a width of {fixed}, and the block needs another"
         hint = f"set model.d_ff={d_ff}, or take `width` in __init__"
         raise BadInput(Problem(message, key=spec.name, hint=hint))
@@ -90,7 +92,7 @@ def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
 
     step = math.lcm(64 if ideal >= WIDE else 8, groups)
     choices = [max(step, round(ideal / step) * step)]
-    if not cls.gated and config.d_ff % groups == 0:
+    if not gated and config.d_ff % groups == 0:
         choices.insert(0, config.d_ff)
     return min(choices, key=lambda width: abs(width - ideal))
 

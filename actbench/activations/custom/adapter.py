@@ -39,6 +39,8 @@ GATE_AND_VALUE: tuple[Layout, ...] = (  # from gate and value, each (N, F): sepa
 WIDTH = 12  # of the example inputs
 WIDE = 448  # is tried next: it suits functions that take the top 100, say, or use 32 groups
 NUMBER_TYPES = (float, int, "float", "int")  # as annotations
+GATE_NAMES = {"g", "gate", "gates", "glu"}  # words in the names of arguments, as in x_glu
+VALUE_NAMES = {"linear", "u", "up", "v", "val", "value", "x2", "y"}
 COPIED_ATTRIBUTES = ("formula", "source", "symbols", "surrogate_gradient", "draws", "weight_decay", "lr_multiplier")
 
 # Originals and their classes, by id and name: a dataclass instance cannot be hashed.
@@ -53,6 +55,7 @@ class Plain(Activation):
     arguments: ClassVar[Layout] = staticmethod(ONE_INPUT[0])
     noisy: ClassVar[bool] = False  # draws random numbers in training
     in_place: ClassVar[bool] = False  # overwrites its input
+    nonlinear_gate: ClassVar[bool] = False  # gated, and linear in neither input; options may take such a gate away
     by_options: ClassVar[dict[str, type["Plain"]] | None] = None  # the subclasses of `for_options`; None in these
 
     def compute(self, *inputs: Tensor) -> Tensor:
@@ -72,7 +75,7 @@ class Plain(Activation):
         if key not in cls.by_options:
             body = {"by_options": None, "__module__": cls.__module__, "__doc__": cls.__doc__}
             cls.by_options[key] = _detect_layout(type(cls.__name__, (cls,), body), options)
-        if cls.by_options[key].gated != cls.gated:
+        if cls.by_options[key].gated != cls.gated and not cls.nonlinear_gate:
             gated = "not gated" if cls.gated else "gated"
             hint = "make them its defaults, or write a subclass that sets them"
             raise ValueError(f"{cls.__name__} is {gated} only with these options: {hint}")
@@ -145,7 +148,16 @@ def _wrap_module_class(original: type[Any], name: str, body: dict[str, Any]) -> 
         clash = re.search(r"self\.(compute|curve)\(", code)
         if clash and hasattr(original, clash[1]):
             raise ValueError(f"rename {name}.{clash[1]}: actbench gives every activation such a method")
-    return _detect_layout(type(name, (Plain, original), body))
+    inputs = [argument for argument in parameters_of(getattr(original, method)) if argument.name != "self"]
+    return _with_named_gate(_detect_layout(type(name, (Plain, original), body)), inputs)
+
+
+def _with_named_gate(cls: type[Any], inputs: list[inspect.Parameter]) -> type[Plain]:
+    """Where linearity does not tell, the gate is the first input, unless the second is called so."""
+    is_separate = cls.nonlinear_gate and cls.arguments is GATE_AND_VALUE[0]
+    if is_separate and len(inputs) > 1 and _is_named(inputs[1], GATE_NAMES):
+        cls.arguments = staticmethod(GATE_AND_VALUE[1])
+    return cls
 
 
 def _wrap_function(function: Callable[..., Any], name: str, body: dict[str, Any]) -> type[Plain]:
@@ -157,15 +169,38 @@ def _wrap_function(function: Callable[..., Any], name: str, body: dict[str, Any]
 
     def class_with(options: list[inspect.Parameter]) -> type[Plain]:
         methods = {"call": call, "__init__": _constructor(function, options)}
-        return _detect_layout(type(name, (Plain,), body | methods))
+        return _with_named_gate(_detect_layout(type(name, (Plain,), body | methods)), parameters_of(function))
 
     arguments = parameters_of(function)[1:]
     # A second argument without a default is a gate's other input, or an option.
     if arguments and arguments[0].default is inspect.Parameter.empty and arguments[0].annotation not in NUMBER_TYPES:
         cls = class_with(arguments[1:])
-        if cls.gated:
+        if cls.gated and not cls.nonlinear_gate:
             return cls
+        if cls.gated and _takes_two_tensors(function, cls):
+            return class_with([arguments[0].replace(default=None), *arguments[1:]])  # a recipe may still set it
     return class_with(arguments)
+
+
+def _takes_two_tensors(function: Callable[..., Any], gated: type[Plain]) -> bool:
+    """Tells f(g, v) from f(x, beta), which accepts two tensors too and must not become a gate if beta is forgotten."""
+    first, second, *_ = parameters_of(function)
+    if "Tensor" in str(second.annotation) or (first.name, second.name) == ("a", "b"):
+        return True
+    if _is_named(first, GATE_NAMES) or _is_named(second, GATE_NAMES | VALUE_NAMES):
+        return True
+    with on_cpu(), isolated(), contextlib.suppress(Exception):
+        function(_example(3, WIDTH)[0], 2, **_example_options(gated))
+        return False
+    return second.annotation is second.empty
+
+
+def _is_named(argument: inspect.Parameter, words: set[str]) -> bool:
+    return not words.isdisjoint(argument.name.lower().split("_"))
+
+
+def _example_options(cls: type[Plain]) -> dict[str, Any]:
+    return {key: 2 for key, field in options_model(cls).model_fields.items() if field.is_required()}
 
 
 def _constructor(function: Callable[..., Any], options: list[inspect.Parameter]) -> Callable[..., None]:
@@ -194,10 +229,11 @@ def _detect_layout(cls: type[Any], options: Mapping[str, Any] | None = None) -> 
     layouts = (cls.arguments, *ONE_INPUT, *GATE_AND_VALUE)
     with on_cpu(), torch.no_grad(), isolated(), contextlib.suppress(Exception):  # `create` reports the error
         if options is None:
-            options = {key: 2 for key, field in options_model(cls).model_fields.items() if field.is_required()}
+            options = _example_options(cls)
         module, width, layout = _first_fit(cls, options, layouts)
         cls.arguments = staticmethod(layout)
         cls.gated = layout in GATE_AND_VALUE
+        cls.nonlinear_gate = cls.gated and not _fits(module.call, layout, width)
         _detect_behaviour(cls, module, width)
     return cls
 
@@ -226,12 +262,13 @@ def _detect_behaviour(cls: type[Any], module: Activation, width: int) -> None:
 
 def _first_fit(
     cls: type[Plain], options: Mapping[str, Any], layouts: Sequence[Layout], preferred: int = WIDTH
-) -> tuple[Activation, int, Layout]:
+) -> tuple[Plain, int, Layout]:
     """Returns a module, a width at which it works, and its input layout. Raises ValueError if nothing fits.
 
     The sizes of the module's parameters and buffers are tried too, to find the width of a fixed-width module.
     """
-    for width in (preferred, WIDE):
+    # Linearity comes first, because it shows which input is the value.
+    for fits, width in itertools.product((_fits, _fits_as_any_gate), (preferred, WIDE)):
         with contextlib.suppress(Exception):
             module: Any = construct(cls, options, width).eval()
             sizes: set[int] = set()
@@ -241,7 +278,7 @@ def _first_fit(
             if width == WIDE:
                 candidates += sorted(sizes - {1})
             for size, layout in itertools.product(candidates, layouts):
-                if _fits(module.call, layout, size):
+                if fits(module.call, layout, size):
                     return module, size, layout
     raise ValueError("no known input layout fits")
 
@@ -262,4 +299,20 @@ def _fits(function: Callable[..., Tensor], layout: Layout, width: int) -> bool:
         at_0, at_1, at_2 = (function(*layout(x.clone(), times * value)) for times in range(3))
         is_linear = torch.allclose(at_0 + at_2, 2 * at_1, atol=1e-5) and not torch.allclose(at_0, at_1)
         return at_1.shape == x.shape and is_linear
+    return False
+
+
+def _fits_as_any_gate(function: Callable[..., Tensor], layout: Layout, width: int) -> bool:
+    """Whether a feature of either input moves the same feature of the output most. A norm moves the others too."""
+    if layout in ONE_INPUT:
+        return False
+    inputs = torch.stack(_example(3, width)).abs()  # positive, so that the gate is open
+    with contextlib.suppress(Exception):
+        for moved in range(2):
+            step = torch.zeros_like(inputs)
+            step[moved, :, 1] = 3
+            change = function(*layout(*(inputs + step))) - function(*layout(*(inputs - step)))
+            if change.shape != inputs[0].shape or change.abs().sum(0).argmax() != 1:
+                return False
+        return True
     return False

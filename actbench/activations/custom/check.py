@@ -17,7 +17,7 @@ from torch.autograd import gradcheck
 
 from actbench.activations import registry
 from actbench.activations.base import Activation
-from actbench.activations.constructor import validate_options
+from actbench.activations.constructor import is_gated, validate_options
 from actbench.activations.custom.check_subject import Finding, Status, Subject, gradients_of, leaves_of, within
 from actbench.activations.custom.loading import error_text
 from actbench.activations.faults import UNREGISTERED, has_unregistered_parameters
@@ -105,7 +105,7 @@ def _shape(subject: Subject) -> str:
                     change = f"{tuple(sizes)} {dtype} into {tuple(output.shape)} {output.dtype}".replace("torch.", "")
                     raise Finding(f"{prefix}turns {change}")
     message = "keeps (F,), (B, F) and (B, T, F)"
-    return f"takes a gate and a value, {message}" if subject.cls.gated else message
+    return f"takes a gate and a value, {message}" if is_gated(subject.cls, subject.options) else message
 
 
 def _rows(subject: Subject) -> str:

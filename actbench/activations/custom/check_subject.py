@@ -9,7 +9,7 @@ import torch
 from torch import Tensor, nn
 
 from actbench.activations.base import Activation, ElementwiseActivation
-from actbench.activations.constructor import construct, options_model, suitable_width
+from actbench.activations.constructor import construct, is_gated, options_model, suitable_width
 
 Status = Literal["pass", "fail", "note"]
 
@@ -52,7 +52,7 @@ class Subject:
     def inputs(self, *shape: int, amplitude: float = 2.0, dtype: torch.dtype = torch.float32) -> list[Tensor]:
         """One tensor per input, in [-amplitude, amplitude]. Avoids round numbers, so it rarely hits a kink."""
         positions = torch.arange(torch.Size(shape).numel(), dtype=torch.float64)
-        phases = (0.3, 1.1) if self.cls.gated else (0.3,)
+        phases = (0.3, 1.1) if is_gated(self.cls, self.options) else (0.3,)
         waves = [amplitude * torch.sin(1.7 * positions + phase) for phase in phases]
         return [wave.view(shape).to(dtype) for wave in waves]
 

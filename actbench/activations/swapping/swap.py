@@ -8,6 +8,7 @@ import torch
 from torch import Tensor, nn
 
 from actbench.activations.base import Activation
+from actbench.activations.constructor import is_gated
 from actbench.activations.functions.rational import RAF
 from actbench.activations.options import expand_single
 from actbench.activations.registry import get
@@ -134,7 +135,7 @@ def _check(model: Any, name: Any, options: Mapping[str, Any]) -> None:
         raise BadInput(Problem(f"give the activation's name, not {name!r}", hint=hint))
     if "width" in options:
         raise BadInput(Problem("each block's own width is used", key="width", hint="leave it out"))
-    if get(name).gated:
+    if is_gated(get(name), options):
         gate = GATES.get(name) or options.get("inner") or "raf"
         hint = f"a gated block keeps its own product, so name the function of the gate alone, such as '{gate}'"
         raise BadInput(Problem(f"'{name}' is gated, and a swap cannot give a block a second input", hint=hint))

@@ -11,6 +11,7 @@ from safetensors.torch import save_file
 from torch import Tensor
 
 from actbench.activations import Activation, canonical, get
+from actbench.activations.constructor import is_gated
 from actbench.config.placement import POOLER, POOLER_DEFAULT, placement
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.data.tasks.table import labels_of
@@ -251,10 +252,11 @@ def model_type(model: BertSection | GptSection) -> str:
         if hasattr(model, key) and getattr(model, key) not in values:
             problems.append(Problem(f"transformers has no such model with {getattr(model, key)}", key=f"model.{key}"))
     width_of = widths(model)
-    blocks = {(get(spec.name).gated, width_of[slot]) for slot, spec in placement(model).items() if slot != POOLER}
+    specs = {slot: spec for slot, spec in placement(model).items() if slot != POOLER}
+    blocks = {(is_gated(get(spec.name), spec.options), width_of[slot]) for slot, spec in specs.items()}
     if len(blocks) > 1:
         problems.append(Problem("transformers has no model with different blocks", key="model.activation_overrides"))
-    gated = any(is_gated for is_gated, _ in blocks)
+    gated = any(has_gate for has_gate, _ in blocks)
     if gated and layout_of(vars(model)) != "llama":
         problems.append(Problem("transformers has no such model with a gated activation", key="model.activation"))
     if problems:

@@ -17,6 +17,7 @@ from safetensors.torch import save_model
 from torch import Tensor
 
 from actbench.activations import get
+from actbench.activations.constructor import is_gated
 from actbench.config import Recipe
 from actbench.config.corpus import CheckpointCorpus
 from actbench.config.placement import POOLER, as_recorded, placement
@@ -189,10 +190,10 @@ def gate_problems(recipe: Recipe, original: Recipe) -> Iterator[Problem]:
     """Yields a problem for each slot that is gated in only one of `recipe` and `original`."""
     before = placement(original.model)
     for slot, spec in placement(recipe.model).items():
-        is_gated = get(spec.name).gated
-        if is_gated == get(before[slot].name).gated:
+        gated = is_gated(get(spec.name), spec.options)
+        if gated == is_gated(get(before[slot].name), before[slot].options):
             continue
-        if is_gated:
+        if gated:
             message = f"'{spec.name}' is gated, and the model has no weights for a gate"
         else:
             message = f"'{spec.name}' is not gated, and the model has weights for a gate"

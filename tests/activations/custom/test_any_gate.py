@@ -1,0 +1,42 @@
+"""Any function of two inputs is gated, whether or not it is linear in one of them."""
+
+import pytest
+import torch
+from torch.nn import functional as F
+
+from actbench.activations import create, option_problems
+from actbench.activations.custom.check import check
+from actbench.nn.width import widths
+from support.model_sections import act, gpt_section
+
+HEAD = "from torch import nn\nfrom torch.nn.functional import *\n"
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "def f(p, q): return silu(p) * q.tanh()",
+        "def f(x, gate): return silu(gate) * x.tanh()",
+        "def f(x): return silu(x.chunk(2, -1)[0]) * x.chunk(2, -1)[1].tanh()",
+        "def f(x): return silu(x[..., ::2]) * x[..., 1::2].tanh()",
+        "class f(nn.Module):\n    def forward(self, p, q): return silu(p) * q.tanh()",
+    ],
+)
+def test_gate_and_value_reach_their_places(write, code):
+    gate, value = torch.linspace(-2, 3, 48).view(2, 3, 8)
+    activation = create(f"{write(HEAD + code, 'gate.py')}:f")
+    torch.testing.assert_close(activation(gate, value), F.silu(gate) * value.tanh())
+
+
+@pytest.mark.parametrize("formula", ["(gelu(g) * v) ** 3", "relu(g) * softplus(v)", "normalize(silu(g) * v, dim=-1)"])
+def test_it_passes_the_checks_at_matched_size(write, formula):
+    name = f"{write(f'{HEAD}def f(g, v): return {formula}', 'gate.py')}:f"
+    assert {verdict.status for verdict in check(name, only=("shape", "rows", "gradient", "nan"))} == {"pass"}
+    assert widths(gpt_section(activation=act(name))) == widths(gpt_section(activation=act("swiglu")))
+
+
+def test_a_second_argument_can_still_be_an_option(write):
+    file = write("def f(x, v): return (v * x).tanh()\ndef swish(x, beta): return x * (beta * x).sigmoid()", "gate.py")
+    assert create(f"{file}:f").gated and not create(f"{file}:f", v=2).gated
+    assert widths(gpt_section(activation=act(f"{file}:f", v=2))) == widths(gpt_section())
+    assert option_problems(f"{file}:swish", {})[0][:2] == ("beta", "missing")
