@@ -30,6 +30,8 @@ WIDTH_ALIASES = {  # arguments of these names receive F too, where they have no 
     "c1", "channels", "d_ff", "d_mlp", "d_model", "dim", "features", "hidden_dim", "hidden_size", "in_channels",
     "in_features", "intermediate_size", "n_channels", "normalized_shape", "num_channels", "num_features", "size",
 }  # fmt: skip
+LAYER_INDICES = {"block_id", "block_idx", "block_index", "layer_i", "layer_id", "layer_idx", "layer_index"}
+PER_LAYER = "per_layer"  # as the value of such an option: each layer receives its own index
 
 
 def construct(cls: type[Activation], options: Mapping[str, Any], width: int | None) -> Activation:
@@ -67,7 +69,7 @@ def construct_as_written(
 
 def _with_width(cls: type[Activation], options: Mapping[str, Any], width: int | None) -> dict[str, Any]:
     """Returns the constructor's arguments: the options, and the width for each argument that takes it."""
-    arguments = dict(options)
+    arguments = in_layer(options, 0)
     for parameter in parameters_of(cls):
         if arguments.get(parameter.name) is None and _takes_width(cls, parameter):
             if width is None and parameter.default is parameter.empty:
@@ -81,6 +83,27 @@ def _takes_width(cls: type[Activation], parameter: inspect.Parameter) -> bool:
     if parameter.name == WIDTH and not isinstance(parameter.default, float):
         return parameter.default in (None, parameter.empty) or not is_plain(cls)
     return parameter.name in WIDTH_ALIASES and parameter.default is parameter.empty
+
+
+def open_indices(cls: type[Activation], options: Mapping[str, Any]) -> list[inspect.Parameter]:
+    """The arguments that ask for the layer's index, and that the options do not give."""
+    return [parameter for parameter in parameters_of(cls) if parameter.name in LAYER_INDICES - options.keys()]
+
+
+def with_required_index(cls: type[Activation], options: Mapping[str, Any]) -> dict[str, Any]:
+    """The options, with PER_LAYER for an index that has no default."""
+    required = [index.name for index in open_indices(cls, options) if index.default is index.empty]
+    return {**options, **dict.fromkeys(required, PER_LAYER)}
+
+
+def per_layer(options: Mapping[str, Any]) -> list[str]:
+    """The options that receive each layer's own index."""
+    return [key for key, value in options.items() if key in LAYER_INDICES and value == PER_LAYER]
+
+
+def in_layer(options: Mapping[str, Any], index: int) -> dict[str, Any]:
+    """The options as that layer receives them. Outside a model, an activation is that of layer 0."""
+    return {**options, **dict.fromkeys(per_layer(options), index)}
 
 
 def is_plain(cls: type[Activation]) -> TypeGuard[type[Plain]]:
@@ -121,7 +144,7 @@ def validate_options(cls: type[Activation], options: Mapping[str, Any]) -> dict[
     """
     model = options_model(cls)
     try:
-        checked = model.model_validate_json(json.dumps(dict(options)))
+        checked = model.model_validate_json(json.dumps(in_layer(options, 0)))
     except ValidationError as error:
         errors_by_key = defaultdict(list)
         for details in error.errors():

@@ -6,7 +6,14 @@ import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from actbench.activations.constructor import construct, options_model, suitable_width, validate_options
+from actbench.activations.constructor import (
+    PER_LAYER,
+    construct,
+    options_model,
+    per_layer,
+    suitable_width,
+    validate_options,
+)
 from actbench.activations.custom.isolation import isolated, on_cpu
 from actbench.activations.custom.loading import IMPORT_HINT, error_text
 from actbench.activations.faults import smoke_test
@@ -118,6 +125,7 @@ def canonical(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
         checked = validate_options(cls, options)
     except BadInput:
         return dict(options)
+    checked |= dict.fromkeys(per_layer(options), PER_LAYER)
     fields = options_model(cls).model_fields
     return {key: value for key, value in checked.items() if value != fields[key].default}
 

@@ -7,7 +7,14 @@ from collections.abc import Collection, Sequence
 
 from actbench.analysis.grids import coefficients_learn, tuning_mode
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, FULL
-from actbench.config.placement import POOLER, POOLER_DEFAULT, format_slots, is_scaled, placement, short_name
+from actbench.config.placement import (
+    POOLER,
+    POOLER_DEFAULT,
+    format_slots,
+    is_scaled,
+    short_name,
+    written_placement,
+)
 from actbench.config.schema import ActivationOptimizer, ActivationSpec, BertSection, GptSection, Selector
 from actbench.store import Run, identity_hash
 
@@ -90,7 +97,7 @@ def labels(runs: Sequence[Run], chosen: Collection[str] = ()) -> list[str]:
 
 def treatment(model: BertSection | GptSection) -> list[str]:
     """Returns the activation's options, per-layer overrides, attention, a matched scale and a hash of long options."""
-    placed = placement(model)
+    placed = written_placement(model)
     slots_of: dict[str, list[str]] = {}
     for slot, spec in placed.items():
         if slot != POOLER and _describe(spec) != _describe(model.activation):

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from actbench.activations import canonical, source_file
+from actbench.activations.constructor import per_layer
 from actbench.activations.custom.execution import COPY
 from actbench.activations.custom.sources import sources
 from actbench.activations.registry import is_import_path
@@ -43,6 +44,15 @@ def slot_names(family: str, n_layers: int) -> list[str]:
 
 def placement(model: BertSection | GptSection) -> dict[str, ActivationSpec]:
     """The activation of every slot, in the model's order. Raises BadInput when an override names no slot."""
+    placed = written_placement(model)
+    for index, (slot, spec) in enumerate(placed.items()):
+        if keys := per_layer(spec.options):
+            placed[slot] = spec.model_copy(update=dict.fromkeys(keys, index))
+    return placed
+
+
+def written_placement(model: BertSection | GptSection) -> dict[str, ActivationSpec]:
+    """Like `placement`, but `per_layer` is not yet replaced by each layer's index."""
     if not model.has_feed_forward:
         return {}
     slots = slot_names(model.family, model.n_layers)
@@ -163,6 +173,14 @@ def find_copy(name: str, copy: Callable[[str], Path]) -> str:
         raise BadInput(Problem(f"the run's activation '{name}' is neither installed as a plug-in nor kept in the run"))
     file = source_file(name)
     return name if file is None else f"{copy(path_in_run(file))}:{short_name(name)}"
+
+
+def with_layer_specs(model: BertSection | GptSection, change: Callable[[Any], Any]) -> BertSection | GptSection:
+    """Applies `change` to the model's activation and to its overrides, except the pooler's."""
+    overrides = []
+    for override in model.activation_overrides:
+        overrides.append(override if override.slot == POOLER else change(override))
+    return model.model_copy(update={"activation": change(model.activation), "activation_overrides": tuple(overrides)})
 
 
 def _with_specs(recipe: Recipe, change: Callable[[Any], Any]) -> Recipe:

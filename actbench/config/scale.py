@@ -8,13 +8,12 @@ from __future__ import annotations
 import functools
 import json
 import math
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from actbench.activations import code_hash, create, get
-from actbench.activations.constructor import is_gated, suitable_width
+from actbench.activations.constructor import is_gated, per_layer, suitable_width
 from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection, MatchedScale
-from actbench.config.placement import POOLER, placement
+from actbench.config.placement import POOLER, with_layer_specs, written_placement
 
 if TYPE_CHECKING:
     from actbench.activations import Activation
@@ -31,14 +30,14 @@ def with_matched_scales(model: BertSection | GptSection) -> BertSection | GptSec
         scale = None if (k, c) == (1, 1) else MatchedScale(input=k, output=c)
         return spec.model_copy(update={"matched_scale": scale})
 
-    return _with_block_specs(model, matched)
+    return with_layer_specs(model, matched)
 
 
 def with_inherited_scales(
     model: BertSection | GptSection, parent: BertSection | GptSection
 ) -> BertSection | GptSection:
     """The model with the parent's constants for every activation that it takes over: the weights were trained so."""
-    parents = [spec for slot, spec in placement(parent).items() if slot != POOLER]
+    parents = [spec for slot, spec in written_placement(parent).items() if slot != POOLER]
 
     def inherited(spec: Spec) -> Spec:
         for other in parents:
@@ -46,22 +45,14 @@ def with_inherited_scales(
                 return spec.model_copy(update={"matched_scale": other.matched_scale})
         return spec
 
-    return _with_block_specs(model, inherited)
-
-
-def _with_block_specs(model: BertSection | GptSection, change: Callable[[Any], Any]) -> BertSection | GptSection:
-    """Applies `change` to the model's activation and to its overrides, except the pooler's."""
-    overrides = []
-    for override in model.activation_overrides:
-        overrides.append(override if override.slot == POOLER else change(override))
-    return model.model_copy(update={"activation": change(model.activation), "activation_overrides": tuple(overrides)})
+    return with_layer_specs(model, inherited)
 
 
 def scale_caveats(model: BertSection | GptSection) -> dict[str, str]:
     """Returns the activations of a matched model that cannot be matched in full: the reason for each, by its name."""
     if model.activation_scale != "matched":
         return {}
-    specs = [spec for slot, spec in placement(model).items() if slot != POOLER]
+    specs = [spec for slot, spec in written_placement(model).items() if slot != POOLER]
     caveats = {spec.name: _match(model, spec.name, spec.options).caveat for spec in specs}
     return {name: caveat for name, caveat in caveats.items() if caveat}
 
@@ -90,7 +81,10 @@ def _match(model: BertSection | GptSection, name: str, options: dict[str, Any]) 
     width = model.d_ff
     if get(name).whole_row and is_gated(get(name), options) and model.ffn_width != "fixed":
         width = 2 * width // 3  # about that of its narrower block, on which a row-wise function may depend
-    return _cached_match(name, code_hash(name, options=options), json.dumps(options), width, input_std(model))
+    match = _cached_match(name, code_hash(name, options=options), json.dumps(options), width, input_std(model))
+    if per_layer(options) and not match.caveat:
+        return match._replace(caveat="it differs by layer, and all layers get the constants that match layer 0")
+    return match
 
 
 @functools.cache  # a study asks for every seed and rate; `code` is in the key because a user may edit the file

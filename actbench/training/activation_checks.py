@@ -3,10 +3,13 @@
 from functools import partial
 
 from actbench.activations import code_hash, create, faults
+from actbench.activations.constructor import PER_LAYER
 from actbench.activations.custom.rehearsal import rehearse
+from actbench.activations.custom.sources import sources
 from actbench.activations.registry import is_built_in
 from actbench.config import ActivationSpec, Recipe
 from actbench.config.placement import POOLER, placement, user_files
+from actbench.config.reading.layer_index import unset_indices
 from actbench.config.scale import scale_caveats
 from actbench.errors import BadInput, Problem, Say
 from actbench.nn.width import excess_parameters, widths
@@ -27,6 +30,8 @@ def check_activations(recipe: Recipe, say: Say) -> None:
         _check_behaviour(spec, width_of[slot], say)
         if slot != POOLER and (excess := excess_parameters(recipe.model, spec, width_of[slot])):
             say(f"warning: the sizes are not matched: a block with {name} has {excess:.0%} more parameters than GELU's")
+        for key in unset_indices(recipe.model, name):
+            say(f"warning: {name} keeps its default {key} in every layer ({key}: {PER_LAYER} gives each its index)")
         if code_hash(name, options=spec.options) is None:
             say(f"warning: {name} has no source file, so an edit to it makes no new run (put it in a file)")
     for name, caveat in scale_caveats(recipe.model).items():
@@ -49,7 +54,11 @@ def _check_behaviour(spec: ActivationSpec, width: int, say: Say) -> None:
 
 def check_copies(recipe: Recipe) -> None:
     """Raises BadInput for a user's activation that would compute something else from the files that its run keeps."""
-    if user_files(recipe):
+    if files := user_files(recipe):
         width_of = widths(recipe.model)
         for slot, spec in placement(recipe.model).items():
+            needed = sources(spec.name, spec.options)
+            if needed and needed.main not in files:
+                message = "a run cannot keep this activation: it reads other files in each layer"
+                raise BadInput(Problem(message, key=spec.name, hint="read them all at the top of the file"))
             rehearse(spec.name, spec.options, width_of[slot])

@@ -19,7 +19,9 @@ from actbench.config.placement import (
     is_scaled,
     placement,
     recipe_slot,
+    short_name,
 )
+from actbench.config.reading.layer_index import with_layer_indices
 from actbench.config.reading.resolve import apply_overrides, read_chain, recipe_from
 from actbench.config.reading.yaml_source import Source
 from actbench.config.scale import with_inherited_scales
@@ -93,6 +95,9 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say)
             model = {**model, "d_ff": d_ff, "ffn_width": "fixed"}  # the matrices keep their size with any activation
         source = Source({**source.data, "model": model}, source.places)
     recipe = recipe_from(source)
+    swapped_in = {short_name(spec.name) for spec in _swapped(recipe, before).values()}
+    trained = [spec.name for spec in placement(recipe.model).values() if short_name(spec.name) not in swapped_in]
+    recipe = recipe.model_copy(update={"model": with_layer_indices(recipe.model, trained)})
     if is_scaled(before.model):
         recipe = recipe.model_copy(update={"model": with_inherited_scales(recipe.model, before.model)})
 

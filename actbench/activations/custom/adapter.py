@@ -18,7 +18,7 @@ from torch import Tensor, nn
 from torch.autograd import Function
 
 from actbench.activations.base import Activation, ElementwiseActivation
-from actbench.activations.constructor import construct, options_model, parameters_of
+from actbench.activations.constructor import LAYER_INDICES, construct, open_indices, options_model, parameters_of
 from actbench.activations.custom.isolation import isolated, on_cpu
 
 Layout = Callable[..., tuple[Tensor, ...]]
@@ -173,7 +173,8 @@ def _wrap_function(function: Callable[..., Any], name: str, body: dict[str, Any]
 
     arguments = parameters_of(function)[1:]
     # A second argument without a default is a gate's other input, or an option.
-    if arguments and arguments[0].default is inspect.Parameter.empty and arguments[0].annotation not in NUMBER_TYPES:
+    is_required = bool(arguments) and arguments[0].default is inspect.Parameter.empty
+    if is_required and arguments[0].annotation not in NUMBER_TYPES and arguments[0].name not in LAYER_INDICES:
         cls = class_with(arguments[1:])
         if cls.gated and not cls.nonlinear_gate:
             return cls
@@ -228,9 +229,13 @@ def _detect_layout(cls: type[Any], options: Mapping[str, Any] | None = None) -> 
     """
     layouts = (cls.arguments, *ONE_INPUT, *GATE_AND_VALUE)
     with on_cpu(), torch.no_grad(), isolated(), contextlib.suppress(Exception):  # `create` reports the error
-        if options is None:
-            options = _example_options(cls)
-        module, width, layout = _first_fit(cls, options, layouts)
+        try:
+            module, width, layout = _first_fit(cls, options or _example_options(cls), layouts)
+        except ValueError:
+            if options or not open_indices(cls, {}):
+                raise
+            first_layer = {index.name: 0 for index in open_indices(cls, {})}
+            module, width, layout = _first_fit(cls, _example_options(cls) | first_layer, layouts)
         cls.arguments = staticmethod(layout)
         cls.gated = layout in GATE_AND_VALUE
         cls.nonlinear_gate = cls.gated and not _fits(module.call, layout, width)

@@ -17,7 +17,7 @@ from torch.autograd import gradcheck
 
 from actbench.activations import registry
 from actbench.activations.base import Activation
-from actbench.activations.constructor import is_gated, validate_options
+from actbench.activations.constructor import is_gated, validate_options, with_required_index
 from actbench.activations.custom.check_subject import Finding, Status, Subject, gradients_of, leaves_of, within
 from actbench.activations.custom.loading import error_text
 from actbench.activations.faults import UNREGISTERED, has_unregistered_parameters
@@ -50,7 +50,7 @@ def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[
     """
     cls = registry.get(name)
     with rewriting_problems(lambda problem: replace(problem, key=f"{name}.{problem.key}")):
-        subject = Subject(cls, validate_options(cls, expand_single(name, options or {})))
+        subject = Subject(cls, validate_options(cls, expand_single(name, with_required_index(cls, options or {}))))
     start = _verdict("made", subject)
     if start.status == "fail":
         if options:

@@ -56,6 +56,16 @@ def rehearse(name: str, options: Mapping[str, Any], width: int) -> None:
     _rehearsed.add(attempt)
 
 
+def behave_alike(cls: type[Activation], option_sets: list[dict[str, Any]], width: int) -> bool:
+    """Whether the activation computes the same with each set of options."""
+    with silenced():  # the shift reveals what a coefficient of zero would hide
+        first, *others = (_behaviour(cls, options, width, shift=0.1) for options in option_sets)
+    for other in others:
+        if first.keys() != other.keys() or not all(_equal(first[key], other[key]) for key in first):
+            return False
+    return True
+
+
 def _behaviour_of_copy(name: str, kept: Sources, options: Mapping[str, Any], width: int) -> dict[str, Tensor]:
     """Raises BadInput if the copy fails, or uses a file that is not a part of it."""
     with tempfile.TemporaryDirectory() as temporary:
@@ -80,12 +90,15 @@ def _behaviour_of_copy(name: str, kept: Sources, options: Mapping[str, Any], wid
     return behaviour
 
 
-def _behaviour(cls: type[Activation], options: Mapping[str, Any], width: int) -> dict[str, Tensor]:
+def _behaviour(cls: type[Activation], options: Mapping[str, Any], width: int, shift: float = 0) -> dict[str, Tensor]:
     """Returns the activation's initial state, its outputs and their gradients. The keys are words for a message."""
     with on_cpu():
         activation = construct(cls, validate_options(cls, options), width)
         results = {f"the initial value of {key}": value.clone() for key, value in activation.state_dict().items()}
         results["its optimiser settings"] = torch.tensor([activation.lr_multiplier, activation.weight_decay])
+        if shift:
+            for parameter in activation.parameters():
+                parameter.data = parameter.data + shift
         waves = torch.sin(1.7 * torch.arange(len(SCALES) * width)).view(len(SCALES), width)
         x = (torch.tensor(SCALES)[:, None] * waves).requires_grad_()
         for mode in ("evaluation", "training"):

@@ -8,7 +8,7 @@ from typing import Annotated, Any, Union, get_args, get_origin
 from pydantic import BaseModel, ValidationError
 
 from actbench.activations import get, option_problems
-from actbench.activations.constructor import is_gated
+from actbench.activations.constructor import LAYER_INDICES, is_gated, with_required_index
 from actbench.config.model import MAX_LAYERS, ActivationOverride, ActivationSpec, Selector
 from actbench.config.placement import POOLER, selected_slots, slot_names
 from actbench.config.reading.yaml_source import Source, children
@@ -211,7 +211,10 @@ def _option_problems(spec: Any, section: type[BaseModel], slots: list[str]) -> l
     if not isinstance(name, str):
         return []  # schema validation reports it
     options = {key: value for key, value in spec.items() if key not in section.model_fields}
-    problems = [Problem(message, key=key, hint=hint) for key, message, hint in option_problems(name, options)]
+    faults = option_problems(name, options)
+    if POOLER not in slots and any(key in LAYER_INDICES for key, _, _ in faults):
+        faults = option_problems(name, with_required_index(get(name), options))
+    problems = [Problem(message, key=key, hint=hint) for key, message, hint in faults]
     if not problems and POOLER in slots and is_gated(get(name), options):
         return [Problem(f"'{name}' is gated, the pooler has no gate", key="name")]
     return problems

@@ -10,8 +10,9 @@ from pydantic import BaseModel, ValidationError
 
 from actbench.activations import expand
 from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection
-from actbench.config.placement import POOLER, is_scaled, selected_slots, slot_names
+from actbench.config.placement import POOLER, is_scaled, placement, selected_slots, slot_names
 from actbench.config.reading import yaml_source
+from actbench.config.reading.layer_index import with_layer_indices
 from actbench.config.reading.problems import activation_problems, explain
 from actbench.config.reading.yaml_source import Source, children
 from actbench.config.scale import with_matched_scales
@@ -51,6 +52,9 @@ def recipe_from(source: Source) -> Recipe:
     if problems:
         raise BadInput(problems)
     model = _with_file_contents(recipe.model, source)
+    # Which activations a parent run has trained is known only to `warm_start_recipe`, which numbers the others.
+    trained = [spec.name for spec in placement(model).values()] if recipe.start else []
+    model = with_layer_indices(model, trained)
     if model.activation_scale == "matched":
         model = with_matched_scales(model)
     elif is_scaled(recipe.model):

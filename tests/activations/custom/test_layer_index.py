@@ -1,0 +1,62 @@
+"""A constructor that asks for its layer's index receives it, and stored runs load as they were trained."""
+
+import pytest
+
+from actbench.config import load_recipe
+from actbench.errors import silent
+from actbench.evaluation.load import load
+from actbench.nn.build import activation_slots, skeleton
+from actbench.training.activation_checks import check_activations
+from actbench.training.warm_start import warm_start_recipe
+from support.pretraining import train
+
+CODE = """from torch import nn
+
+class Deeper(nn.Module):
+    def __init__(self, layer_idx: int = 0):
+        super().__init__()
+        self.gain = [1, 3][layer_idx]
+
+    def forward(self, x):
+        return self.gain * x.relu()
+
+class Gated(Deeper):
+    def __init__(self, layer_id):
+        super().__init__(layer_id)
+
+    def forward(self, g, v):
+        return self.gain * g.relu() * v
+
+def ignores(x, layer_idx=0):
+    return x.relu()
+"""
+
+
+@pytest.fixture
+def named(write):
+    return f"model.activation.name={write(CODE, 'deep.py')}"
+
+
+def gains(model):
+    return [activation.gain for activation in activation_slots(model).values()]
+
+
+def test_a_run_is_loaded_and_continued_with_the_indices_that_it_was_trained_with(named, tiny_recipe):
+    file = tiny_recipe("gpt", budget={"steps": 1})
+    numbered = train(file, f"{named}:Deeper")
+    at_default = train(file, f"{named}:Deeper", "model.activation.layer_idx=0")
+    assert not at_default.recipe.model.activation.options, "as earlier releases recorded it"
+    for run, expected in ((numbered, [1, 3]), (at_default, [1, 1])):
+        assert gains(load(run)) == expected
+        assert gains(skeleton(warm_start_recipe(file, [], run, silent).model, 9, 9)) == expected
+
+
+def test_the_index_needs_no_default(named, tiny_recipe):
+    recipe = load_recipe(tiny_recipe("gpt"), [f"{named}:Gated", "model.activation_scale=matched"])
+    assert gains(skeleton(recipe.model, 9, 9)) == [1, 3]
+
+
+def test_an_index_without_effect_renames_no_run(named, tiny_recipe):
+    recipe, messages = load_recipe(tiny_recipe("gpt"), [f"{named}:ignores"]), []
+    check_activations(recipe, messages.append)
+    assert "layer_idx" not in str(recipe.identity()) and "default layer_idx" in messages[0]
