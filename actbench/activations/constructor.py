@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeGuard, Union, get
 from pydantic import BaseModel, BeforeValidator, ConfigDict, ValidationError, create_model
 from pydantic.errors import PydanticUserError
 
+from actbench.activations.custom.blocks import BLOCK, Surroundings, block_arguments, is_block, is_config
 from actbench.activations.custom.execution import constants_to_fp32, file_sets_dtype, widen, working_folder
 from actbench.activations.custom.isolation import DTYPE, isolated, seeded
 from actbench.errors import BadInput, Problem, nearest
@@ -34,30 +35,40 @@ LAYER_INDICES = {"block_id", "block_idx", "block_index", "layer_i", "layer_id", 
 PER_LAYER = "per_layer"  # as the value of such an option: each layer receives its own index
 
 
-def construct(cls: type[Activation], options: Mapping[str, Any], width: int | None) -> Activation:
+def construct(
+    cls: type[Activation], options: Mapping[str, Any], width: int | None, model: Surroundings | None = None
+) -> Activation:
     """Builds the activation, passing the width if it takes one. Raises ValueError if a required width is unknown.
 
     Its coefficients and buffers are at least fp32: in bf16, small updates would be lost.
     Random initialisation is the same in every run, and the constructor changes no setting of the process.
+    Only a whole block has a `model`, whose seed it then starts from.
     """
-    activation, _ = construct_as_written(cls, options, width)
+    activation, _ = construct_as_written(cls, options, width, model)
     widen(activation)
     return activation
 
 
 def construct_as_written(
-    cls: type[Activation], options: Mapping[str, Any], width: int | None
+    cls: type[Activation], options: Mapping[str, Any], width: int | None, model: Surroundings | None = None
 ) -> tuple[Activation, set[str]]:
     """Builds the activation in the dtypes that its code names. Also returns the torch settings that it changed."""
     if is_plain(cls):
         cls = cls.for_options(options)
-    arguments = _with_width(cls, options, width)
+    model = model or Surroundings()
+    if not is_block(options):
+        arguments = _with_width(cls, options, width)
+    elif width is None:
+        raise ValueError("a block needs to know the model's width")
+    else:
+        arguments = block_arguments(_block_parameters(cls), in_layer(options, 0), width, model)
+    arguments.pop(BLOCK, None)
     changed_settings: set[str] = set()
     if cls.__module__.startswith("actbench."):
         with seeded():
             activation = cls(**arguments)
     else:
-        with isolated(working_folder(cls)) as changed_settings:
+        with isolated(working_folder(cls)) as changed_settings, seeded(model.seed):
             activation = cls(**arguments)
     if DTYPE in changed_settings or file_sets_dtype(cls):
         for module in activation.float().modules():  # `float` casts only parameters and buffers
@@ -65,6 +76,10 @@ def construct_as_written(
     if activation.block_width is None:
         activation.block_width = width
     return activation, changed_settings
+
+
+def _block_parameters(cls: type[Activation]) -> list[inspect.Parameter]:
+    return [parameter for parameter in parameters_of(cls) if parameter.name not in LAYER_INDICES]
 
 
 def _with_width(cls: type[Activation], options: Mapping[str, Any], width: int | None) -> dict[str, Any]:
@@ -113,6 +128,8 @@ def is_plain(cls: type[Activation]) -> TypeGuard[type[Plain]]:
 
 def is_gated(cls: type[Activation], options: Mapping[str, Any]) -> bool:
     """Whether it takes a gate and a value. f(x, v) does not if the options give v."""
+    if is_block(options):
+        return False
     if is_plain(cls) and cls.nonlinear_gate:
         return cls.for_options(options).gated
     return cls.gated
@@ -142,7 +159,7 @@ def validate_options(cls: type[Activation], options: Mapping[str, Any]) -> dict[
 
     It is as strict as a recipe: "3" is no integer and `true` is no number, but 3 is a float and a list is a tuple.
     """
-    model = options_model(cls)
+    model = options_model(cls, options)
     try:
         checked = model.model_validate_json(json.dumps(in_layer(options, 0)))
     except ValidationError as error:
@@ -172,12 +189,14 @@ def _problem(key: str, errors: list[Any], model: type[BaseModel]) -> Problem:
     return Problem(f"{expected}, not {first['input']!r}", key=key)
 
 
-def options_model(cls: type[Activation]) -> type[BaseModel]:
+def options_model(cls: type[Activation], options: Mapping[str, Any] | None = None) -> type[BaseModel]:
     """Returns a pydantic model of the constructor's arguments, with their types and defaults, but without `width`.
 
-    Raises BadInput for annotations that cannot be resolved.
+    `options` say whether it is a whole block. Raises BadInput for annotations that cannot be resolved.
     """
     try:
+        if options and BLOCK in options:
+            return _block_options_model(cls, is_block(options))
         return _options_model(cls)  # type: ignore[arg-type]  # mypy takes the instances' __hash__ for the class's
     except (NameError, TypeError, PydanticUserError) as error:
         first_sentence = str(error).partition(". ")[0]
@@ -203,6 +222,19 @@ def _options_model(cls: type[Activation]) -> type[BaseModel]:
             fields[parameter.name] = (annotation, parameter.default)
     config = ConfigDict(extra="forbid", strict=True, arbitrary_types_allowed=True)  # arbitrary types keep the default
     return create_model(f"{cls.__name__}Options", __config__=config, **fields)
+
+
+@functools.cache
+def _block_options_model(cls: type, replaces_block: bool) -> type[BaseModel]:
+    """Adds the option that makes it a block. What the model provides to a block is then not required."""
+    fields: dict[str, Any] = {BLOCK: (bool, False)}
+    if replaces_block:
+        if getattr(cls, "module_class", None) is None:
+            raise BadInput(Problem("a block must be a plain nn.Module class, with its own matrices", key=BLOCK))
+        parameters = _block_parameters(cls)
+        fields |= dict.fromkeys(block_arguments(parameters, {}, 1, Surroundings()), (Any, None))
+        fields |= {parameter.name: (dict[str, Any], {}) for parameter in parameters if is_config(parameter)}
+    return create_model(f"{cls.__name__}Options", __base__=_options_model(cls), **fields)
 
 
 def _is_integer_type(annotation: Any) -> bool:

@@ -16,7 +16,9 @@ from actbench.activations import registry
 from actbench.activations.base import Activation
 from actbench.activations.constructor import options_model
 from actbench.activations.cost import WIDTH, flops_per_element
+from actbench.activations.custom.blocks import is_block
 from actbench.activations.options import curve, example
+from actbench.errors import BadInput, Problem
 
 LIMIT = 4.0  # a graph spans [-4, 4]
 POINTS = 401  # of a graph
@@ -75,6 +77,8 @@ class Description:
 
 def describe(name: str, options: Mapping[str, Any] | None = None) -> Description:
     """Describes the activation `name` with these options. Raises BadInput as `create` does."""
+    if is_block(options or {}):
+        raise BadInput(Problem("a whole block has no formula or curve to show", key=name))
     module = example(name, options or {}, WIDTH)
     cls = type(module)
     about, _, details = (cls.__doc__ or "").partition("\n\n")

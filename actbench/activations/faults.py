@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from actbench.activations.constructor import construct_as_written, is_gated, is_plain
+from actbench.activations.constructor import construct, construct_as_written, is_gated, is_plain
+from actbench.activations.custom.blocks import BLOCK, is_block, matrices_of
 from actbench.activations.custom.execution import widen
 from actbench.activations.custom.isolation import DEVICE, isolated, seeded
 
@@ -54,7 +55,9 @@ def smoke_test(cls: type[Activation], options: Mapping[str, Any], width: int) ->
         raise ValueError(f"{name} turns shape {tuple(x.shape)} into {tuple(shape)}; {rule}")
     if y.dtype != x.dtype:
         raise ValueError(f"{name} turns dtype {x.dtype} into {y.dtype}; {rule}")
-    if is_plain(cls) and mixes_tokens(lambda: activation, width):
+    if is_block(options):
+        _check_block(construct(cls, options, width).eval(), width)
+    elif is_plain(cls) and mixes_tokens(lambda: activation, width):
         raise ValueError(f"{name} {MIXES_TOKENS}")
 
     if y.requires_grad:
@@ -65,6 +68,23 @@ def smoke_test(cls: type[Activation], options: Mapping[str, Any], width: int) ->
     changed_keys = [key for key, _ in _state_of(activation).items() ^ state_before.items()]
     if changed_keys:
         raise ValueError(f"{name} makes {min(changed_keys)} when it is called, {TOO_LATE}")
+
+
+def _check_block(block: Activation, width: int) -> None:
+    """Raises ValueError unless it has a matrix and works token by token. Overwrites its parameters."""
+    import torch
+
+    name = type(block).__name__
+    if not matrices_of(block):
+        raise ValueError(f"{name} has no matrix, so it is no whole block: leave out --block or {BLOCK}")
+    with torch.no_grad(), seeded():
+        for parameter in block.parameters():
+            if parameter.is_floating_point():
+                parameter.normal_(std=width**-0.5)  # a matrix of zeros would hide everything
+        x = torch.randn(3, width)
+        with_other_neighbours = x * x.new_tensor([[-2], [1], [3]])
+        if not torch.allclose(block(x)[1], block(with_other_neighbours)[1], atol=1e-5, equal_nan=True):
+            raise ValueError(f"{name} mixes tokens, but a block receives those of all sequences together")
 
 
 def _state_of(activation: Activation) -> dict[str, Any]:

@@ -7,13 +7,16 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from actbench.activations.constructor import (
+    LAYER_INDICES,
     PER_LAYER,
     construct,
     options_model,
     per_layer,
     suitable_width,
     validate_options,
+    with_required_index,
 )
+from actbench.activations.custom.blocks import BLOCK, BLOCK_HINT, is_block, matrices_of
 from actbench.activations.custom.isolation import isolated, on_cpu
 from actbench.activations.custom.loading import IMPORT_HINT, error_text
 from actbench.activations.faults import smoke_test
@@ -59,6 +62,20 @@ def _create(name: str, options: Mapping[str, Any], width: int | None) -> Activat
 
 def option_problems(name: str, options: Mapping[str, Any], width: int | None = None) -> list[tuple[str, str, str]]:
     """What is wrong with an activation's name and options, as (key, message, hint); empty when all is well."""
+    problems = _option_problems(name, options, width)
+    lacks_option = any(message == "missing" and key not in LAYER_INDICES for key, message, _ in problems)
+    if lacks_option and not is_block(options) and looks_like_block(name, options):
+        return [(key, message, BLOCK_HINT) for key, message, _ in problems]
+    return problems
+
+
+def looks_like_block(name: str, options: Mapping[str, Any]) -> bool:
+    """Whether it works as a whole feed-forward block, and has two or more matrices. Raises BadInput as `get` does."""
+    as_block = with_required_index(get(name), {**options, BLOCK: True})
+    return not _option_problems(name, as_block, None) and len(matrices_of(example(name, as_block, SMALL_WIDTH))) > 1
+
+
+def _option_problems(name: str, options: Mapping[str, Any], width: int | None) -> list[tuple[str, str, str]]:
     checked: dict[str, Any] = {}
     try:
         cls = get(name)
@@ -75,7 +92,8 @@ def option_problems(name: str, options: Mapping[str, Any], width: int | None = N
     except (Exception, SystemExit) as error:  # a user's own code may raise anything
         hint = ""
         if fixed := cls.fixed_width(checked):
-            hint = f"it works at a width of {fixed} only: set model.d_ff={fixed}, or take `width` in __init__"
+            key = "d_model" if is_block(options) else "d_ff"
+            hint = f"it works at a width of {fixed} only: set model.{key}={fixed}, or take `width` in __init__"
         return [("name", f"{cls.__name__} does not work: {error_text(error)}", hint)]
     return []
 
@@ -126,12 +144,14 @@ def canonical(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
     except BadInput:
         return dict(options)
     checked |= dict.fromkeys(per_layer(options), PER_LAYER)
-    fields = options_model(cls).model_fields
+    fields = options_model(cls, options).model_fields
     return {key: value for key, value in checked.items() if value != fields[key].default}
 
 
 def has_coefficients(name: str, options: Mapping[str, Any]) -> bool:
     """Whether the activation has anything to learn. Raises BadInput as `create` does."""
+    if is_block(options):  # its parameters count as weights
+        return False
     parameters = list(example(name, options, SMALL_WIDTH).parameters())
     return len(parameters) > 0
 

@@ -51,6 +51,9 @@ class Match(NamedTuple):
     caveat: str = ""
 
 
+OF_BLOCK = Match(UNSCALED, "a whole block has no scale to match, so it is trained as written")
+
+
 @torch.no_grad()
 def match(activation: Activation, width: int, std: float) -> Match:
     """Matches an activation of that `width` to GELU, for normal inputs with the standard deviation `std`."""

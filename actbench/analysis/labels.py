@@ -5,6 +5,7 @@ import re
 from collections import Counter
 from collections.abc import Collection, Sequence
 
+from actbench.activations.custom.blocks import BLOCK
 from actbench.analysis.grids import coefficients_learn, tuning_mode
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, FULL
 from actbench.config.placement import (
@@ -124,7 +125,7 @@ def _describe(spec: ActivationSpec) -> str:
 
 
 def _short_options(spec: ActivationSpec) -> list[str]:
-    return [f"{key}={value}" for key, value in _options(spec, long=False).items()]
+    return ["block" if key == BLOCK else f"{key}={value}" for key, value in _options(spec, long=False).items()]
 
 
 def _options(spec: ActivationSpec, *, long: bool) -> dict[str, object]:

@@ -15,7 +15,7 @@ from actbench.analysis.cohorts import seed_key
 from actbench.analysis.curves import Array, SlotCurve, X, slot_curves
 from actbench.analysis.labels import labels
 from actbench.config.finetuning import COEFFICIENT_SETTINGS
-from actbench.config.placement import LAYER, POOLER, format_slots, short_name
+from actbench.config.placement import LAYER, POOLER, format_slots, has_custom_block, short_name
 from actbench.errors import BadInput, Problem, nearest
 from actbench.store import Run
 
@@ -49,6 +49,8 @@ def curves_of_runs(runs: Sequence[Run]) -> list[ModelCurves]:
     models = []
     for run, kind, label in zip(runs, kinds, _unique_labels(runs, kinds, by_task=by_task), strict=True):
         slots = {curve.slot: curve for curve in slot_curves(run)}
+        if has_custom_block(run.recipe.model) and not any(slot.startswith(LAYER) for slot in slots):
+            raise BadInput(Problem("a whole block has no curve to draw", run.id))
         if not slots:
             raise BadInput(Problem("has no feed-forward blocks, and so no activations to draw", run.id))
         activation = "" if by_task else run.activation

@@ -44,6 +44,9 @@ def try_(
     thorough: Annotated[
         bool, typer.Option("--thorough", help="Tune each rate; also train longer, wider and with Muon. Takes hours.")
     ] = False,
+    block: Annotated[
+        bool, typer.Option("--block", help="Your class is a whole feed-forward block, with its own matrices.")
+    ] = False,
     margin: MarginOption = 0.01,
     recipe: Annotated[
         Path | None,
@@ -83,6 +86,7 @@ def try_(
         sizes=sizes,
         thorough=thorough,
         margin=margin,
+        block=block,
     )
     if recipe is None and not thorough:
         if steps is not None or trial.sets("budget"):

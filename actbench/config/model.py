@@ -19,6 +19,7 @@ from pydantic import (
     model_validator,
 )
 
+from actbench.activations.custom.blocks import is_block
 from actbench.config.section import Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several, numbers_in
 
 MAX_LAYERS = 10_000
@@ -71,6 +72,11 @@ class ActivationSpec(BaseModel):
         if self.matched_scale is None:
             written.pop("matched_scale", None)
         return written
+
+    @property
+    def is_block(self) -> bool:
+        """Whether it is a user's module in the place of the whole feed-forward block."""
+        return is_block(self.options)
 
     @property
     def options(self) -> dict[str, Any]:
@@ -153,7 +159,8 @@ class ModelSection(Section):
     dropout: Annotated[float, Field(ge=0, lt=1)] = 0.1
     """probability, everywhere"""
     activation: ActivationSpec = ActivationSpec(name="gelu")
-    """of every feed-forward block; [Activations](activations.md) lists the options"""
+    """of every feed-forward block; [Activations](activations.md) lists the options. With `replaces_block: true`
+    it names [a whole block](your-own-activation.md#a-whole-block)"""
     activation_overrides: Several[ActivationOverride] = ()
     """[where it differs](#which-activation-goes-where)"""
     ffn_width: Literal["matched", "matched_flops", "fixed"] = "matched"

@@ -69,6 +69,11 @@ def is_scaled(model: BertSection | GptSection) -> bool:
     return any(spec.matched_scale for spec in placement(model).values())
 
 
+def has_custom_block(model: BertSection | GptSection) -> bool:
+    """Whether a user's module takes the place of any feed-forward block."""
+    return any(spec.is_block for spec in placement(model).values())
+
+
 def coefficient_settings(section: OptimizerSection, slots: Sequence[str]) -> dict[str, ActivationOptimizer]:
     """The optimiser settings of every slot's coefficients. Raises BadInput when an override names no slot."""
     by_slot = dict.fromkeys(slots, section.activation)

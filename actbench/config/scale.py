@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from actbench.activations import code_hash, create, get
 from actbench.activations.constructor import is_gated, per_layer, suitable_width
+from actbench.activations.custom.blocks import is_block
 from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection, MatchedScale
 from actbench.config.placement import POOLER, with_layer_specs, written_placement
 
@@ -78,6 +79,10 @@ def input_std(model: BertSection | GptSection) -> float:
 
 
 def _match(model: BertSection | GptSection, name: str, options: dict[str, Any]) -> Match:
+    from actbench.activations.scale import OF_BLOCK
+
+    if is_block(options):
+        return OF_BLOCK
     width = model.d_ff
     if get(name).whole_row and is_gated(get(name), options) and model.ffn_width != "fixed":
         width = 2 * width // 3  # about that of its narrower block, on which a row-wise function may depend

@@ -10,9 +10,12 @@ from torch import Tensor, nn
 from torch.utils.checkpoint import checkpoint
 
 from actbench.activations import Activation
+from actbench.activations.custom.blocks import Surroundings
 from actbench.config.scale import create_scaled
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
+from actbench.errors import BadInput, Problem
 from actbench.nn.attention import Attention, Padding, Rotary, pick
+from actbench.nn.custom_block import CustomBlock
 from actbench.nn.dropout import Dropout
 from actbench.nn.moe.experts import MixtureOfExperts
 
@@ -89,10 +92,14 @@ def run(block: nn.Module, x: Tensor, *others: Any, recompute: bool) -> Tensor:
 
 def make_feed_forward(
     config: BertSection | GptSection, spec: ActivationSpec, width: int
-) -> FeedForward | MixtureOfExperts:
+) -> FeedForward | MixtureOfExperts | CustomBlock:
     """A new feed-forward block of that width, or a mixture of experts if the model uses them."""
     if config.family == "gpt" and config.moe is not None:
+        if spec.is_block:
+            raise BadInput(Problem("a whole block cannot be an expert", key="model.moe", hint="leave it out"))
         return MixtureOfExperts(config.d_model, width, spec, config.moe)
+    if spec.is_block:
+        return CustomBlock(config.d_model, spec, Surroundings(width, config.n_layers, bias=not _is_llama(config)))
     return FeedForward(config.d_model, width, spec, bias=not _is_llama(config))
 
 

@@ -13,6 +13,7 @@ from actbench.activations import Activation
 from actbench.config.placement import placement
 from actbench.config.schema import BertSection, GptSection
 from actbench.nn.attention import Attention
+from actbench.nn.custom_block import CustomBlock
 from actbench.nn.moe.experts import ExpertLinear
 
 FFN_IN = (".feed_forward.up", ".feed_forward.gate")
@@ -43,6 +44,8 @@ def initialize(model: nn.Module, config: BertSection | GptSection, seed: int) ->
             continue
         if isinstance(module, nn.Embedding):
             _normal(module.weight, config.weight_std, f"{name}.weight", seed)
+        elif isinstance(module, CustomBlock):
+            _start_custom_block(module, name, config, seed)
         elif isinstance(module, ExpertLinear):
             for expert, weight in enumerate(module.weight):
                 _normal(weight, _linear_std(name, weight, config), f"{name}.weight.{expert}", seed)
@@ -67,6 +70,21 @@ def initialize(model: nn.Module, config: BertSection | GptSection, seed: int) ->
 def initialize_head(head: nn.Module, config: BertSection, seed: int) -> None:
     """Initialises the new head of a fine-tuning: normal(init_std), keyed by its seed."""
     initialize(head, config.model_copy(update={"norm_placement": "post"}), seed)
+
+
+def _start_custom_block(custom: CustomBlock, name: str, config: BertSection | GptSection, seed: int) -> None:
+    """Starts a user's matrices and biases as FeedForward's, or a pair would differ in its initialisation too.
+
+    Zeros, other constants and identity matrices are part of a design, and stay. The constructor draws all the rest.
+    """
+    custom.block.load_state_dict(custom.constructed(_keyed_seed(name, seed) % 2**32).state_dict())
+    for role, matrix in custom.matrices().items():
+        if matrix.requires_grad and len(matrix.unique()) > 2:
+            std = _linear_std(f"{name}.{role.rpartition('.')[2]}", matrix, config)
+            _normal(matrix, std, f"{name}.{role}.weight", seed)
+    for module in custom.modules():
+        if isinstance(module, nn.Linear) and module.bias is not None and len(module.bias.unique()) > 2:
+            module.bias.zero_()
 
 
 def _start_local(attention: Attention) -> None:
@@ -103,9 +121,13 @@ def _linear_std(name: str, weight: Tensor, config: BertSection | GptSection) -> 
     return config.weight_std
 
 
-def _normal(tensor: Tensor, std: float, key: str, seed: int) -> None:
+def _keyed_seed(key: str, seed: int) -> int:
     digest = hashlib.blake2b(f"{seed}/{key}".encode(), digest_size=8).digest()
-    generator = torch.Generator().manual_seed(int.from_bytes(digest, "little") >> 1)
+    return int.from_bytes(digest, "little") >> 1
+
+
+def _normal(tensor: Tensor, std: float, key: str, seed: int) -> None:
+    generator = torch.Generator().manual_seed(_keyed_seed(key, seed))
     tensor.copy_(torch.empty(tensor.shape).normal_(0.0, std, generator=generator))
 
 

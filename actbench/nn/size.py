@@ -10,7 +10,7 @@ from typing import Any
 import torch
 from torch import nn
 
-from actbench.config.placement import placement
+from actbench.config.placement import has_custom_block, placement
 from actbench.config.schema import BertSection, GptSection
 from actbench.nn.attention import Attention
 from actbench.nn.build import activation_parameters, skeleton
@@ -59,7 +59,8 @@ def _counted(config: BertSection | GptSection, vocab_size: int, length: int, cla
     }
     if config.has_feed_forward:
         ffn_widths = _widths(model)
-        facts["d_ff"] = ffn_widths[0] if len(set(ffn_widths)) == 1 else ffn_widths
+        if not has_custom_block(config):  # which may have any width inside
+            facts["d_ff"] = ffn_widths[0] if len(set(ffn_widths)) == 1 else ffn_widths
         facts["ffn_flops_ratio_to_gelu"] = _ffn_flops(config, model) / _ffn_flops(gelu, gelu_model)
     return facts
 

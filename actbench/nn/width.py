@@ -18,6 +18,7 @@ from actbench.config.placement import POOLER, placement
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.errors import BadInput, Problem
 from actbench.nn.block import make_feed_forward
+from actbench.nn.custom_block import CustomBlock
 from actbench.nn.moe.experts import ExpertLinear
 
 GELU = ActivationSpec(name="gelu")
@@ -50,7 +51,7 @@ def _widths(config: BertSection | GptSection, classes: tuple[type, ...]) -> dict
         try:
             if key not in known:
                 known[key] = config.d_model if slot == POOLER else ffn_width(config, spec)
-                activations.create(spec.name, width=known[key], **spec.options)
+                activations.create(spec.name, width=config.d_model if spec.is_block else known[key], **spec.options)
         except BadInput as error:
             raise BadInput([_in_slot(problem, slot) for problem in error.problems]) from None
         by_slot[slot] = known[key]
@@ -74,7 +75,7 @@ def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
     target = cost(config, GELU, config.d_ff)
     cls = activations.get(spec.name)
     gated = is_gated(cls, spec.options)
-    fixed = cls.fixed_width(spec.options)
+    fixed = None if spec.is_block else cls.fixed_width(spec.options)
     if fixed is not None:
         if abs(cost(config, spec, fixed) / target - 1) <= max(0.01, 4 / fixed):  # as near as a multiple of 8
             return fixed
@@ -88,6 +89,8 @@ def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
     low = groups * config.d_ff
     at_low = cost(config, spec, low)
     slope = (cost(config, spec, 2 * low) - at_low) / low
+    if slope == 0:  # a user's block that chooses its own width
+        return config.d_ff
     ideal = low + (target - at_low) / slope
 
     step = math.lcm(64 if ideal >= WIDE else 8, groups)
@@ -100,10 +103,12 @@ def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
 def excess_parameters(config: BertSection | GptSection, spec: ActivationSpec, width: int) -> float:
     """The share by which a matched block has more parameters than GELU's; 0 if rounding its width explains that.
 
-    Matching fails for an activation with a matrix of its own, whose parameters are not affine in F.
+    Matching fails for an activation with a matrix of its own, whose parameters are not affine in F. A user's whole
+    block may also be too small, and the share is then negative.
     """
     excess = parameters(config, spec, width) / parameters(config, GELU, config.d_ff) - 1
-    return excess if config.ffn_width == "matched" and excess > max(0.01, 4 / width) else 0.0
+    distance = abs(excess) if spec.is_block else excess
+    return excess if config.ffn_width == "matched" and distance > max(0.01, 4 / width) else 0.0
 
 
 def parameters(config: BertSection | GptSection, spec: ActivationSpec, width: int) -> int:
@@ -116,6 +121,8 @@ def flops(config: BertSection | GptSection, spec: ActivationSpec, width: int) ->
     """The forward FLOPs of one block per token: two per matrix weight, plus the activation's."""
     with torch.device("meta"):
         block = make_feed_forward(config, spec, width)
+    if spec.is_block:
+        return 2 * sum(matrices(block, config).values())
     with torch.device("cpu"):  # the activation runs
         per_element = flops_per_element(activations.create(spec.name, width=width, **spec.options), width)
     return 2 * sum(matrices(block, config).values()) + per_element * (width * _experts_per_token(config))
@@ -127,7 +134,9 @@ def matrices(model: nn.Module, config: BertSection | GptSection) -> dict[str, in
     for name, module in model.named_modules():
         if isinstance(module, ExpertLinear):
             counts[name] = _experts_per_token(config) * module.weight[0].numel()
-        elif isinstance(module, nn.Linear) and "activation" not in name.split("."):
+        elif isinstance(module, CustomBlock):
+            counts[name] = sum(matrix.numel() for matrix in module.matrices().values())
+        elif isinstance(module, nn.Linear) and {"activation", "block"}.isdisjoint(name.split(".")):
             counts[name] = module.weight.numel()
     return counts
 

@@ -13,6 +13,7 @@ from actbench.config import FinetuneSettings, Recipe, SquadSettings
 from actbench.config.corpus import FilesCorpus
 from actbench.config.finetuning import FinetuneGrid, SquadGrid
 from actbench.config.model import NO_FEED_FORWARD
+from actbench.config.placement import has_custom_block
 from actbench.config.schema import BertSection
 from actbench.config.section import PathText, Positive, Section, Seed, Several
 from actbench.config.table import TableSection
@@ -288,6 +289,8 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
     analysis = follow_up.analyze if isinstance(follow_up, AnalyzeFollowUp) else None
     if analysis in ("rank", "activity") and not recipe.model.has_feed_forward:
         raise BadInput(Problem(NO_FEED_FORWARD, hint="leave the follow-up out"))
+    if analysis == "activity" and has_custom_block(recipe.model):
+        raise BadInput(Problem("a whole block has no activation to measure", hint="leave the follow-up out"))
     if analysis == "rank":
         return  # it reads no text
     if recipe.corpus.source == "recall":

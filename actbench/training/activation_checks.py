@@ -4,8 +4,10 @@ from functools import partial
 
 from actbench.activations import code_hash, create, faults
 from actbench.activations.constructor import PER_LAYER
+from actbench.activations.custom.blocks import BLOCK_HINT
 from actbench.activations.custom.rehearsal import rehearse
 from actbench.activations.custom.sources import sources
+from actbench.activations.options import looks_like_block
 from actbench.activations.registry import is_built_in
 from actbench.config import ActivationSpec, Recipe
 from actbench.config.placement import POOLER, placement, user_files
@@ -27,15 +29,27 @@ def check_activations(recipe: Recipe, say: Say) -> None:
     last_slots = {spec.name: slot for slot, spec in placed.items() if not is_built_in(spec.name)}
     for name, slot in last_slots.items():
         spec = placed[slot]
-        _check_behaviour(spec, width_of[slot], say)
+        _check_behaviour(spec, recipe.model.d_model if spec.is_block else width_of[slot], say)
+        if spec.is_block and recipe.hardware.strategy == "fsdp":
+            _check_sharding(spec, recipe.model.d_model)
+        if slot != POOLER and not spec.is_block and looks_like_block(name, spec.options):
+            say(f"warning: {name} has matrices of its own, and is put between two more ({BLOCK_HINT})")
         if slot != POOLER and (excess := excess_parameters(recipe.model, spec, width_of[slot])):
-            say(f"warning: the sizes are not matched: a block with {name} has {excess:.0%} more parameters than GELU's")
+            share = f"{excess:.0%} more" if excess > 0 else f"{-excess:.0%} fewer"
+            say(f"warning: the sizes are not matched: a block with {name} has {share} parameters than GELU's")
         for key in unset_indices(recipe.model, name):
             say(f"warning: {name} keeps its default {key} in every layer ({key}: {PER_LAYER} gives each its index)")
         if code_hash(name, options=spec.options) is None:
             say(f"warning: {name} has no source file, so an edit to it makes no new run (put it in a file)")
     for name, caveat in scale_caveats(recipe.model).items():
         say(f"warning: {name}: {caveat}")
+
+
+def _check_sharding(block: ActivationSpec, d_model: int) -> None:
+    for key, parameter in create(block.name, width=d_model, **block.options).named_parameters():
+        if parameter.ndim == 0:
+            message = f"FSDP cannot shard the scalar {key.removeprefix('module.')}"
+            raise BadInput(Problem(message, key=block.name, hint="give it the shape (1,)"))
 
 
 def _check_behaviour(spec: ActivationSpec, width: int, say: Say) -> None:
@@ -61,4 +75,4 @@ def check_copies(recipe: Recipe) -> None:
             if needed and needed.main not in files:
                 message = "a run cannot keep this activation: it reads other files in each layer"
                 raise BadInput(Problem(message, key=spec.name, hint="read them all at the top of the file"))
-            rehearse(spec.name, spec.options, width_of[slot])
+            rehearse(spec.name, spec.options, recipe.model.d_model if spec.is_block else width_of[slot])

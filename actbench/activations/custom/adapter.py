@@ -19,6 +19,7 @@ from torch.autograd import Function
 
 from actbench.activations.base import Activation, ElementwiseActivation
 from actbench.activations.constructor import LAYER_INDICES, construct, open_indices, options_model, parameters_of
+from actbench.activations.custom.blocks import BLOCK, is_block
 from actbench.activations.custom.isolation import isolated, on_cpu
 
 Layout = Callable[..., tuple[Tensor, ...]]
@@ -56,6 +57,7 @@ class Plain(Activation):
     noisy: ClassVar[bool] = False  # draws random numbers in training
     in_place: ClassVar[bool] = False  # overwrites its input
     nonlinear_gate: ClassVar[bool] = False  # gated, and linear in neither input; options may take such a gate away
+    module_class: ClassVar[type[nn.Module] | None] = None  # the user's, if it is one
     by_options: ClassVar[dict[str, type["Plain"]] | None] = None  # the subclasses of `for_options`; None in these
 
     def compute(self, *inputs: Tensor) -> Tensor:
@@ -71,6 +73,10 @@ class Plain(Activation):
         """A subclass with the layout and behaviour that these options give. Raises ValueError if they add a gate."""
         if cls.by_options is None or not options:
             return cls
+        if is_block(options) and cls.module_class is not None:
+            if BLOCK not in cls.by_options:
+                cls.by_options[BLOCK] = _wrap_block(cls.module_class, cls.__name__)
+            return cls.by_options[BLOCK]
         key = repr(sorted(options.items()))
         if key not in cls.by_options:
             body = {"by_options": None, "__module__": cls.__module__, "__doc__": cls.__doc__}
@@ -138,6 +144,7 @@ def _wrap_plain(original: Any, name: str) -> type[Plain]:
 
 def _wrap_module_class(original: type[Any], name: str, body: dict[str, Any]) -> type[Plain]:
     """The new class also derives from the original, and so has its constructor and its parameters."""
+    body["module_class"] = original
     method = "forward"
     if original.forward is nn.Module.forward and original.__call__ is not nn.Module.__call__:
         method = "__call__"
@@ -158,6 +165,18 @@ def _with_named_gate(cls: type[Any], inputs: list[inspect.Parameter]) -> type[Pl
     if is_separate and len(inputs) > 1 and _is_named(inputs[1], GATE_NAMES):
         cls.arguments = staticmethod(GATE_AND_VALUE[1])
     return cls
+
+
+def _wrap_block(original: type[nn.Module], name: str) -> type[Plain]:
+    """The new class holds the block instead of deriving from it: its `gated`, say, means something else."""
+    body = {
+        "__module__": original.__module__,
+        "__init__": _constructor(original, parameters_of(original)),
+        "call": lambda self, x: self.module(x),
+        "arguments": staticmethod(ONE_INPUT[1]),
+        **dict.fromkeys(("whole_row", "noisy", "in_place"), True),  # a matrix of zeros would hide these from a test
+    }
+    return type(name, (Plain,), body)
 
 
 def _wrap_function(function: Callable[..., Any], name: str, body: dict[str, Any]) -> type[Plain]:
@@ -212,6 +231,8 @@ def _constructor(function: Callable[..., Any], options: list[inspect.Parameter])
         self.options = values
         if isinstance(function, nn.Module):
             self.module = copy.deepcopy(function)
+        elif isinstance(function, type):
+            self.module = function(**values)
 
     functools.update_wrapper(__init__, function, assigned=(), updated=())  # types may be names in the user's file
     self_parameter = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)

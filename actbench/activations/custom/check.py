@@ -18,13 +18,15 @@ from torch.autograd import gradcheck
 from actbench.activations import registry
 from actbench.activations.base import Activation
 from actbench.activations.constructor import is_gated, validate_options, with_required_index
+from actbench.activations.custom.blocks import BLOCK, is_block
 from actbench.activations.custom.check_subject import Finding, Status, Subject, gradients_of, leaves_of, within
 from actbench.activations.custom.loading import error_text
 from actbench.activations.faults import UNREGISTERED, has_unregistered_parameters
-from actbench.activations.options import expand_single
+from actbench.activations.options import expand_single, looks_like_block
 from actbench.errors import BadInput, Problem, rewriting_problems
 
 BATCH_SHAPES = ((), (5,), (2, 3))  # the axes before F
+FOR_BLOCKS = ("shape", "repeatable", "state", "compile")  # the others are about a function's values
 IN_FP64 = ("state", "gradient", "backward", "bf16", "fp16")  # the checks that run the activation in fp64
 FP64_TOLERANCE = 1e-8  # between two computations of a gradient, relative to 1 + |gradient|
 COMPILE_TOLERANCE = 1e-4  # between compiled and eager in fp32
@@ -49,7 +51,14 @@ def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[
     Raises BadInput when there is no such activation or it does not take the options.
     """
     cls = registry.get(name)
-    with rewriting_problems(lambda problem: replace(problem, key=f"{name}.{problem.key}")):
+
+    def explained(problem: Problem) -> Problem:
+        if problem.message == "missing" and looks_like_block(name, options or {}):
+            hint = f"if it is a whole feed-forward block, give --block to try, or the option {BLOCK}=true"
+            problem = replace(problem, hint=hint)
+        return replace(problem, key=f"{name}.{problem.key}")
+
+    with rewriting_problems(explained):
         subject = Subject(cls, validate_options(cls, expand_single(name, with_required_index(cls, options or {}))))
     start = _verdict("made", subject)
     if start.status == "fail":
@@ -57,11 +66,14 @@ def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[
             raise BadInput(Problem(f"cannot be constructed with these options: {start.words}", key=name))
         return [start]
     verdicts = [start]
-    for key in CHECKS:
+    as_block = is_block(subject.options)
+    for key in FOR_BLOCKS if as_block else CHECKS:
         if key != "made" and (only is None or key in only):
             verdicts.append(_verdict(key, subject))
     missing = [attribute for attribute in ("formula", "source") if not getattr(cls, attribute)]
-    if missing and only is None:
+    if as_block:
+        verdicts.append(Verdict("block", "note", "the curve, range and gradient of a whole block are not checked"))
+    elif missing and only is None:
         verdicts.append(Verdict("description", "note", f"no {' and no '.join(missing)}"))
     return verdicts
 

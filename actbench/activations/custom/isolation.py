@@ -42,7 +42,7 @@ def _installed_folders() -> list[Path]:
 
 
 @contextlib.contextmanager
-def seeded() -> Iterator[None]:
+def seeded(seed: int = 0) -> Iterator[None]:
     """Seeds the global RNGs for the body, and restores their state afterwards."""
     import numpy as np
     import torch
@@ -50,9 +50,9 @@ def seeded() -> Iterator[None]:
     torch_state = torch.get_rng_state()
     python_state = random.getstate()
     numpy_state = np.random.get_state()
-    torch.default_generator.manual_seed(0)
-    random.seed(0)
-    np.random.seed(0)
+    torch.default_generator.manual_seed(seed)
+    random.seed(seed)
+    np.random.seed(seed)
     try:
         yield
     finally:

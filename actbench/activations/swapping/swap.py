@@ -1,5 +1,6 @@
 """Replaces a model's activations, says what that changed, and sorts the model's parameters for an optimiser."""
 
+import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -8,7 +9,8 @@ import torch
 from torch import Tensor, nn
 
 from actbench.activations.base import Activation
-from actbench.activations.constructor import is_gated
+from actbench.activations.constructor import is_gated, open_indices, per_layer
+from actbench.activations.custom.blocks import BLOCK, is_block
 from actbench.activations.functions.rational import RAF
 from actbench.activations.options import expand_single
 from actbench.activations.registry import get
@@ -139,6 +141,11 @@ def _check(model: Any, name: Any, options: Mapping[str, Any]) -> None:
         gate = GATES.get(name) or options.get("inner") or "raf"
         hint = f"a gated block keeps its own product, so name the function of the gate alone, such as '{gate}'"
         raise BadInput(Problem(f"'{name}' is gated, and a swap cannot give a block a second input", hint=hint))
+    if is_block(options):
+        raise BadInput(Problem("a swap replaces activations, not whole blocks", key=BLOCK))
+    defaults = [index.name for index in open_indices(get(name), options) if index.default is not index.empty]
+    for key in (*defaults, *per_layer(options)):
+        warnings.warn(f"every layer gets the same {key}: swap them one by one, with where= and {key}=", stacklevel=4)
 
 
 def _build(

@@ -9,6 +9,7 @@ from collections.abc import Collection
 
 from actbench.activations import get
 from actbench.activations.constructor import PER_LAYER, open_indices, suitable_width, with_required_index
+from actbench.activations.custom.blocks import is_block
 from actbench.config.model import BertSection, GptSection
 from actbench.config.placement import Spec, placement, with_layer_specs
 
@@ -24,7 +25,7 @@ def with_layer_indices(model: BertSection | GptSection, trained: Collection[str]
         for key in unset_indices(model, spec.name):
             if key in options or spec.name in trained:
                 continue
-            if _has_effect(cls, json.dumps(options), key, model.n_layers):
+            if is_block(options) or _has_effect(cls, json.dumps(options), key, model.n_layers):
                 options[key] = PER_LAYER
         return spec.model_copy(update=options)
 

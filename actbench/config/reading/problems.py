@@ -9,6 +9,7 @@ from pydantic import BaseModel, ValidationError
 
 from actbench.activations import get, option_problems
 from actbench.activations.constructor import LAYER_INDICES, is_gated, with_required_index
+from actbench.activations.custom.blocks import BLOCK, is_block
 from actbench.config.model import MAX_LAYERS, ActivationOverride, ActivationSpec, Selector
 from actbench.config.placement import POOLER, selected_slots, slot_names
 from actbench.config.reading.yaml_source import Source, children
@@ -215,6 +216,8 @@ def _option_problems(spec: Any, section: type[BaseModel], slots: list[str]) -> l
     if POOLER not in slots and any(key in LAYER_INDICES for key, _, _ in faults):
         faults = option_problems(name, with_required_index(get(name), options))
     problems = [Problem(message, key=key, hint=hint) for key, message, hint in faults]
+    if POOLER in slots and is_block(options):
+        return [Problem("the pooler has no feed-forward block", key=BLOCK)]
     if not problems and POOLER in slots and is_gated(get(name), options):
         return [Problem(f"'{name}' is gated, the pooler has no gate", key="name")]
     return problems

@@ -17,7 +17,7 @@ from torch.nn import functional as F
 
 from actbench.activations import Activation
 from actbench.config.model import NO_FEED_FORWARD
-from actbench.config.placement import recipe_slot
+from actbench.config.placement import has_custom_block, recipe_slot
 from actbench.data.tokens.batches import Batch, fixed_batches
 from actbench.errors import BadInput, Problem, RunFailed, Say
 from actbench.evaluation.evaluate import Evaluation, Record, Result
@@ -56,6 +56,8 @@ def plan_analysis(
     check_pretrained(parent)
     if analysis != "similarity" and not parent.recipe.model.has_feed_forward:
         raise BadInput(Problem(f"{NO_FEED_FORWARD}, whose {analysis} this measures", parent.id))
+    if analysis == "activity" and has_custom_block(parent.recipe.model):
+        raise BadInput(Problem("a whole block has no activation whose activity could be measured", parent.id))
     record: Record
     if analysis == "rank":
         if files:

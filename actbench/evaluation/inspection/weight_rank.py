@@ -11,6 +11,7 @@ from torch import Tensor
 from torch.distributed.tensor import DTensor
 
 from actbench.nn.bert import Bert
+from actbench.nn.custom_block import CustomBlock
 from actbench.nn.float64 import where_float64_exists
 from actbench.nn.gpt import Gpt
 from actbench.store.schema import Ranks
@@ -23,6 +24,11 @@ def model_ranks(model: Bert | Gpt) -> Ranks:
     """Returns the measures of every feed-forward block's matrices: in, gate where there is one, and out."""
     ranks: Ranks = {}
     for number, layer in enumerate(model.layers):
+        if isinstance(layer.feed_forward, CustomBlock):
+            weights = layer.feed_forward.matrices()
+            known = [role for role in MATRICES if role in weights]
+            ranks[f"layers.{number}"] = {MATRICES[role]: matrix_ranks(weights[role].squeeze(-1)) for role in known}
+            continue
         linears = {name: getattr(layer.feed_forward, module) for module, name in MATRICES.items()}
         ranks[f"layers.{number}"] = {name: matrix_ranks(linear.weight) for name, linear in linears.items() if linear}
     return ranks

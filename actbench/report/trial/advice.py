@@ -60,16 +60,25 @@ def next_step(result: Result, baseline: str, commands: Commands) -> str:
 
 
 def _sizes_differ(result: Result, baseline: str) -> str:
+    remedy = "If it is a whole feed-forward block, give --block. Otherwise change model.ffn_width or model.d_ff."
+    if _is_block(result):
+        remedy = "Change its inner width or model.d_ff, or let its constructor take `d_ff`, which is then matched."
     return (
         f"{result.label}'s model has {other_size(result.parameters_ratio)} than {baseline}'s, so a difference may be "
-        "due to size. Give the activation without a block's matrices, or change model.ffn_width or model.d_ff."
+        f"due to size. {remedy}"
     )
+
+
+def _is_block(result: Result) -> bool:
+    return result.variant.first.recipe.model.activation.is_block
 
 
 def _partly_matched(results: Sequence[Result]) -> str:
     """A sentence to append if a verdict at GELU's scale is not one on shape alone."""
     if all(result.is_matched_in_full for result in results):
         return ""
+    if _is_block(results[0]):
+        return " A block's scale is not matched, so that may be due to scale."
     return " Scale could not be matched in full, so other constants, as in f(4x), may change that."
 
 
@@ -83,6 +92,8 @@ def _how_to_decide(results: Sequence[Result], commands: Commands) -> str:
 
 def _why_worse(result: Result) -> str:
     name, written, matched = result.label, result.as_written, result.at_matched_scale
+    if _is_block(result):
+        return f"{name} loses as it is written. Change the block, or the scale of its output."
     if not result.is_matched_in_full:
         return f"{name} loses, but scale could not be matched in full. Try it with other constants, as c f(kx)."
     if written and matched and result.loses_by_scale:

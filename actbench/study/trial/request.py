@@ -11,6 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from actbench.activations import canonical, source_file
+from actbench.activations.custom.blocks import BLOCK
+from actbench.activations.options import looks_like_block
+from actbench.activations.registry import is_built_in
 from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
 from actbench.config import ActivationSpec, Recipe, dump, load_recipe
 from actbench.config.placement import short_name
@@ -41,7 +44,8 @@ class Trial:
 
     Each model trains for `steps`, or for as many as fit into `minutes`, or else by the recipe's own budget. Each of the
     `sizes` is twice as wide as the last. `changes` are recipe overrides, as "key=value". A `thorough` trial tunes the
-    learning rate of each activation, and also trains longer, wider and with Muon.
+    learning rate of each activation, and also trains longer, wider and with Muon. With `block`, the user's
+    `activations` are whole feed-forward blocks, and so are those of `against` that look like one.
     """
 
     activations: tuple[str, ...]
@@ -54,6 +58,7 @@ class Trial:
     sizes: int = 1
     thorough: bool = False
     margin: float = MARGIN
+    block: bool = False
 
     @cached_property
     def specs(self) -> dict[str, ActivationSpec]:
@@ -61,6 +66,9 @@ class Trial:
         specs: dict[str, ActivationSpec] = {}
         for text in (*self.against[:1], *self.activations, *self.against[1:]):
             spec = activation_spec(text)
+            may_be_block = self.block and not is_built_in(spec.name)
+            if may_be_block and (text in self.activations or looks_like_block(spec.name, spec.options)):
+                spec = spec.model_copy(update={BLOCK: True})
             if _canonical(spec) not in map(_canonical, specs.values()):
                 specs[text] = spec
         return specs
@@ -101,7 +109,10 @@ class Trial:
         """The study's name, which is deterministic so that the same request resumes it."""
         names = "-".join(short_name(activation_spec(text).name) for text in self.activations)
         # The margin affects no run, so it is left out. A new name would measure again how many steps fit in `minutes`.
-        digest = identity_hash({**asdict(self), "recipe": dump(self.recipes[0]), "margin": None})
+        identity = {**asdict(self), "recipe": dump(self.recipes[0]), "margin": None}
+        if not self.block:  # stored trials are named without it
+            del identity["block"]
+        digest = identity_hash(identity)
         return f"try-{re.sub(r'[^a-z0-9_-]', '_', names.lower())[:46]}-{digest}"
 
     @property
@@ -119,6 +130,8 @@ class Trial:
             words += ["--margin", f"{self.margin:g}"]
         if self.thorough:
             words.append("--thorough")
+        if self.block:
+            words.append("--block")
         return shlex.join([*words, "--seeds", str(self.seeds)])
 
     def _recipe_with(self, setting: Setting, activation: str, *changes: str) -> Recipe:

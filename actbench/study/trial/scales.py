@@ -71,6 +71,8 @@ def _are_equal(first: Recipe, second: Recipe) -> bool:
         return False
     for (slot, ours), theirs in zip(placement(first.model).items(), placement(second.model).values(), strict=True):
         width = width_of[slot]
+        if ours != theirs and (ours.is_block or theirs.is_block):
+            return False
         if ours != theirs and not are_same_function(create_scaled(ours, width), create_scaled(theirs, width), width):
             return False
     return True

@@ -12,7 +12,7 @@ from torch import Tensor
 
 from actbench.activations import Activation, canonical, get
 from actbench.activations.constructor import is_gated
-from actbench.config.placement import POOLER, POOLER_DEFAULT, placement
+from actbench.config.placement import POOLER, POOLER_DEFAULT, has_custom_block, placement
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.data.tasks.table import labels_of
 from actbench.data.tokens.tokenizer import load as load_tokenizer
@@ -254,7 +254,9 @@ def model_type(model: BertSection | GptSection) -> str:
     width_of = widths(model)
     specs = {slot: spec for slot, spec in placement(model).items() if slot != POOLER}
     blocks = {(is_gated(get(spec.name), spec.options), width_of[slot]) for slot, spec in specs.items()}
-    if len(blocks) > 1:
+    if has_custom_block(model):
+        problems.append(Problem("transformers has no model with your own block", key="model.activation"))
+    elif len(blocks) > 1:
         problems.append(Problem("transformers has no model with different blocks", key="model.activation_overrides"))
     gated = any(has_gate for has_gate, _ in blocks)
     if gated and layout_of(vars(model)) != "llama":

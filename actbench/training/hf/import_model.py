@@ -187,9 +187,13 @@ def _usual_normalizer(vocabulary: Path) -> Any:
 
 
 def gate_problems(recipe: Recipe, original: Recipe) -> Iterator[Problem]:
-    """Yields a problem for each slot that is gated in only one of `recipe` and `original`."""
+    """Yields a problem for each slot that is gated in only one of `recipe` and `original`, or has another block."""
     before = placement(original.model)
     for slot, spec in placement(recipe.model).items():
+        if (spec.is_block or before[slot].is_block) and spec != before[slot]:
+            message = "a whole block cannot be swapped in or out: the trained weights would be lost"
+            yield Problem(message, key=f"the activation of {slot}")
+            continue
         gated = is_gated(get(spec.name), spec.options)
         if gated == is_gated(get(before[slot].name), before[slot].options):
             continue

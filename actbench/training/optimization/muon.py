@@ -16,6 +16,7 @@ from torch import Tensor, nn
 
 from actbench.nn.attention import Attention
 from actbench.nn.block import FeedForward
+from actbench.nn.custom_block import CustomBlock
 from actbench.nn.moe.experts import MixtureOfExperts
 
 MUON = "muon"  # the name of the group of parameters that Muon trains
@@ -68,9 +69,12 @@ def orthogonalized(matrices: Tensor) -> Tensor:
 def block_matrices(model: nn.Module) -> set[Tensor]:
     """The weights of attention and of the feed-forward blocks or experts, without routers, biases and norms."""
     layers: list[Any] = []
+    custom: set[Tensor] = set()
     for module in model.modules():
         if isinstance(module, Attention):
             layers += [module.qkv, module.output]
         elif isinstance(module, FeedForward | MixtureOfExperts):
             layers += [module.gate, module.up, module.down]
-    return {layer.weight for layer in layers if layer is not None}
+        elif isinstance(module, CustomBlock):
+            custom.update(matrix for matrix in module.matrices().values() if min(matrix.shape[-2:]) > 1)
+    return custom | {layer.weight for layer in layers if layer is not None}

@@ -27,7 +27,7 @@ from torch.distributed.tensor import DTensor, distribute_tensor
 from torch.nn.utils import clip_grads_with_norm_, get_total_norm
 
 from actbench.config import Recipe
-from actbench.config.placement import coefficient_settings, slot_names
+from actbench.config.placement import coefficient_settings, has_custom_block, slot_names
 from actbench.errors import ActbenchError, BadInput, Problem
 from actbench.nn.build import activation_parameters, activation_slots
 from actbench.training.runtime.hardware import Hardware
@@ -173,6 +173,7 @@ def _strategy(recipe: Recipe, hardware: Hardware) -> Strategy:
     # Some parameters get no gradient in some steps: BERT's pooler, and frozen coefficients.
     settings = coefficient_settings(recipe.optimizer, slot_names(recipe.model.family, recipe.model.n_layers)).values()
     unused = recipe.model.family == "bert" or any(slot.frozen or slot.unfreeze_after for slot in settings)
+    unused = unused or has_custom_block(recipe.model)  # it may hold a matrix that its options switch off
     return DDPStrategy(find_unused_parameters=unused, broadcast_buffers=False)
 
 

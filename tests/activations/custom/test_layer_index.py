@@ -1,7 +1,9 @@
 """A constructor that asks for its layer's index receives it, and stored runs load as they were trained."""
 
 import pytest
+from torch import nn
 
+from actbench import swap
 from actbench.config import load_recipe
 from actbench.errors import silent
 from actbench.evaluation.load import load
@@ -60,3 +62,8 @@ def test_an_index_without_effect_renames_no_run(named, tiny_recipe):
     recipe, messages = load_recipe(tiny_recipe("gpt"), [f"{named}:ignores"]), []
     check_activations(recipe, messages.append)
     assert "layer_idx" not in str(recipe.identity()) and "default layer_idx" in messages[0]
+
+
+def test_swap_says_that_it_passes_no_index(named):
+    with pytest.warns(UserWarning, match="the same layer_idx"):
+        swap(nn.Sequential(nn.Linear(4, 8), nn.GELU(), nn.Linear(8, 4)), "deep.py:Deeper")
