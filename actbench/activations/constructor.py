@@ -196,7 +196,7 @@ def options_model(cls: type[Activation], options: Mapping[str, Any] | None = Non
     """
     try:
         if options and BLOCK in options:
-            return _block_options_model(cls, is_block(options))
+            return _block_options_model(cls, is_block(options))  # type: ignore[arg-type]
         return _options_model(cls)  # type: ignore[arg-type]  # mypy takes the instances' __hash__ for the class's
     except (NameError, TypeError, PydanticUserError) as error:
         first_sentence = str(error).partition(". ")[0]

@@ -103,12 +103,15 @@ def check(
 
     Example: actbench activations check ./mine.py:MyAct
     """
-    from actbench.activations import available, source_file
+    from actbench.activations import available, get, source_file
+    from actbench.activations.constructor import with_required_index
+    from actbench.activations.custom.blocks import is_block
     from actbench.activations.custom.check import Verdict, check
 
-    options, results, failed = _options(set_), [], []
+    given, results, failed = _options(set_), [], []
     for activation in name or available():
         try:
+            options = with_required_index(get(activation), given)
             verdicts = check(activation, options)
             if source_file(activation) and all(verdict.status != "fail" for verdict in verdicts):
                 verdicts.append(_copy(activation, options))
@@ -118,7 +121,7 @@ def check(
             verdicts = [Verdict("loads", "fail", str(error))]  # a broken plug-in, not requested by name
         if any(verdict.status == "fail" for verdict in verdicts):
             failed.append(activation)
-        else:
+        elif not is_block(options):  # its matrices cannot be compared with GELU alone
             verdicts = [*verdicts, _speed(activation, options)]
         results.append(
             {"name": activation, "passed": activation not in failed, "verdicts": list(map(asdict, verdicts))}

@@ -125,6 +125,7 @@ def test_what_cannot_work_is_said(block, tiny_recipe):
         "no formula"
         in command("activations", "show", block("Usual").name, "--set", "replaces_block=true", check=2).stderr
     )
+    assert "speed" not in command("activations", "check", block("Usual").name, "--set", "replaces_block=true").stdout
     sharded = load_recipe(file, [f"{key}={block('Bare').model_dump_json()}", "hardware.strategy=fsdp"])
     assert "the scalar gain" in refusal(check_activations, sharded, print)
     messages = []

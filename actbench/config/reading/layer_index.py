@@ -20,7 +20,7 @@ def with_layer_indices(model: BertSection | GptSection, trained: Collection[str]
     """The model with `per_layer` for each index that its recipe leaves open. `trained` activations keep a default."""
 
     def numbered(spec: Spec) -> Spec:
-        cls = get(spec.name)
+        cls: type = get(spec.name)
         options = with_required_index(cls, spec.__pydantic_extra__ or {})
         for key in unset_indices(model, spec.name):
             if key in options or spec.name in trained:

@@ -10,6 +10,7 @@ from actbench.evaluation.load import load
 from actbench.nn.build import activation_slots, skeleton
 from actbench.training.activation_checks import check_activations
 from actbench.training.warm_start import warm_start_recipe
+from support.commands import command
 from support.pretraining import train
 
 CODE = """from torch import nn
@@ -56,6 +57,7 @@ def test_a_run_is_loaded_and_continued_with_the_indices_that_it_was_trained_with
 def test_the_index_needs_no_default(named, tiny_recipe):
     recipe = load_recipe(tiny_recipe("gpt"), [f"{named}:Gated", "model.activation_scale=matched"])
     assert gains(skeleton(recipe.model, 9, 9)) == [1, 3]
+    command("activations", "check", "deep.py:Gated")
 
 
 def test_an_index_without_effect_renames_no_run(named, tiny_recipe):
