@@ -155,7 +155,8 @@ def test_the_commands_read_their_options_and_write_their_files(run, tmp_path, ac
         )
     ]
     assert results[0]["maps"][0]["values"][0] == pytest.approx([0, 4], abs=1e-5)
-    assert results[1]["trajectories"][0]["steps"] == [0, 10] and results[2]["tables"][0]["title"].endswith("raf")
+    assert results[1]["trajectories"][0]["steps"] == [0, 10]
+    assert results[2]["tables"][0]["title"].endswith("raf's final loss")
     assert all((tmp_path / name).exists() for name in ("plot.svg", "analyze.svg", "analyze.csv", "compare.svg"))
 
 
