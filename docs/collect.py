@@ -2,6 +2,7 @@
 
     python docs/collect.py runs docs/results/rebased-runs.csv
 
+A second table, if one is named, gets the fine-tunings of the folder's pre-training runs.
 Rows that the table has already stay, so a long study can be collected bit by bit, and from several machines.
 """
 
@@ -40,22 +41,29 @@ def finetuning_row(run: Run) -> dict[str, object]:
         "task": run.task,
         "activation": run.activation,
         "activation_lr": run.info["finetune"]["activation_lr"],
+        "pretraining_seed": run.recipe.seed,
         "seed": run.info["finetune_seed"],
         "best_epoch": run.summary["best_epoch"],
         "selection": run.summary["selection"],
         "score": run.summary["headline"]["value"],
+        "accuracy": next(iter(run.summary["scores"].values())).get("accuracy"),
         "moved": max(changes, default=None),
     }
 
 
-def collect(folder: Path, table: Path) -> None:
+def collect(folder: Path, table: Path, finetuning_table: Path | None = None) -> None:
     """Collects the pre-training runs or, if the folder has none, the fine-tunings of published models."""
     finished = [run for run in list_runs(folder) if run.status == "finished"]
     pretrained = [run for run in finished if run.measure == "pretrain"]
     if pretrained:
-        rows = pd.DataFrame(map(pretraining_row, pretrained, labels(pretrained)))
+        _add(pd.DataFrame(map(pretraining_row, pretrained, labels(pretrained))), table)
     else:
-        rows = pd.DataFrame(finetuning_row(run) for run in finished if run.kind == "finetune")
+        finetuning_table = table
+    if finetuning_table is not None:
+        _add(pd.DataFrame(finetuning_row(run) for run in finished if run.kind == "finetune"), finetuning_table)
+
+
+def _add(rows: pd.DataFrame, table: Path) -> None:
     rows = rows.dropna(axis="columns", how="all")
     if table.exists():
         rows = pd.concat([pd.read_csv(table), rows]).drop_duplicates("run")
