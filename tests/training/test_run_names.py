@@ -18,6 +18,7 @@ from actbench.config.reading.resolve import read_chain, validate
 from actbench.config.shipped import shipped
 from actbench.store.index import flat
 from actbench.study import Study
+from actbench.study.trial.request import Trial
 from actbench.training.compat import folder_of
 from actbench.training.finetuning.plan import FinetunePlan
 
@@ -101,6 +102,11 @@ def test_a_finetuning_run_keeps_its_name(arguments, tmp_path):
 @pytest.mark.parametrize("protocol", PINNED["protocols"])
 def test_the_finetunings_of_a_shipped_protocol_keep_their_names(protocol, tmp_path):
     assert protocol_hashes(protocol, tmp_path) == PINNED["protocols"][protocol]
+
+
+def test_a_trial_keeps_its_name():
+    """It hashes the whole recipe, so `Trial.name` must leave out each new key."""
+    assert Trial(("relu2",), ("gelu", "swiglu"), minutes=10.0).name == "try-relu2-86b0b358"
 
 
 @pytest.mark.parametrize("subject", PINNED["defaults"])

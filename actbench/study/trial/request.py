@@ -109,8 +109,10 @@ class Trial:
         """The study's name, which is deterministic so that the same request resumes it."""
         names = "-".join(short_name(activation_spec(text).name) for text in self.activations)
         # The margin affects no run, so it is left out. A new name would measure again how many steps fit in `minutes`.
-        identity = {**asdict(self), "recipe": dump(self.recipes[0]), "margin": None}
-        if not self.block:  # stored trials are named without it
+        # For the same reason, a key or an option that stored trials lack is left out while it is at its default.
+        recipe = dump(self.recipes[0]).replace("  attention_start: random\n", "")
+        identity = {**asdict(self), "recipe": recipe, "margin": None}
+        if not self.block:
             del identity["block"]
         digest = identity_hash(identity)
         return f"try-{re.sub(r'[^a-z0-9_-]', '_', names.lower())[:46]}-{digest}"
