@@ -194,10 +194,11 @@ def _paired_curves(comparison: Comparison, kind: LossKind) -> list[Curve]:
 
 
 def _validation_dots(colour: str, curves: Sequence[Curve]) -> Line:
-    """A dot for the mean of the seeds' first validations, one for that of their second, and so on."""
+    """A dot for the mean of the seeds' first validations, one for their second, and so on, and one for their last."""
     count = min((len(curve.loss) for curve in curves), default=0)
-    x = np.array([fmean(curve.spent[number] for curve in curves) for number in range(count)])
-    y = np.array([fmean(curve.loss[number] for curve in curves) for number in range(count)])
+    numbers = [*range(count - 1), -1] if count else []  # with a budget in minutes, some seeds have more than others
+    x = np.array([fmean(curve.spent[number] for curve in curves) for number in numbers])
+    y = np.array([fmean(curve.loss[number] for curve in curves) for number in numbers])
     return Line(VALIDATED, colour, x, y, style="none")
 
 
