@@ -19,7 +19,7 @@ install: $(TOOLS)  ## Create .venv with the pinned versions of actbench's librar
 
 $(INSTALLED): pyproject.toml constraints.txt
 	@$(PYTHON) $(IS_SUPPORTED) || { echo "actbench's pinned libraries need Python 3.11 to 3.14: install one, or name it with PYTHON=path/to/python" >&2; exit 2; }
-	@$(BIN)/python $(IS_SUPPORTED) 2>/dev/null || rm -rf $(VENV) # venv would keep the links to another Python
+	@[ ! -e $(BIN)/python ] || $(BIN)/python $(IS_SUPPORTED) || { echo "$(VENV) has a Python other than 3.11 to 3.14: make clean removes it" >&2; exit 2; }
 	$(PYTHON) -m venv $(VENV)
 	$(INSTALL) -e .
 	@touch $@
