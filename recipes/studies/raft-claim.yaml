@@ -2,6 +2,9 @@
 #   actbench study run raft-claim --jobs 2
 name: raft-claim
 title: Does RAF lower a small BERT's loss?
+note: >-
+  This BERT spends much of its training on a plateau, whose length can decide the verdict. The study raft-local asks the same
+  of a BERT without one.
 baseline: gelu
 
 claim:                         # stated before the runs
