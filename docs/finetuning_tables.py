@@ -1,4 +1,4 @@
-"""The tables of RAF in published models in results.md, from the fine-tunings in results/."""
+"""The tables of RAF's scores on tasks in results.md, from the fine-tunings in results/."""
 
 import pandas as pd
 from study_tables import RESULTS
@@ -8,11 +8,12 @@ from actbench.report.numbers import fixed, mean_and_sd, mean_sd
 
 BERT_BASE = "bert-base-uncased"
 MODELS = {"distilbert-base-uncased": "DistilBERT", BERT_BASE: "BERT-base"}
+IN_OTHER_PRECISION = ("sst2", 2e-4)  # the task and rate whose runs had bf16, while GELU's had fp32
 
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {"whitened": _whitened(), "BERT-base, not whitened": _not_whitened()}
+    return {"fine-tuned on": _own_models(), "whitened": _whitened(), "BERT-base, not whitened": _not_whitened()}
 
 
 def _runs(table: str, model: str) -> pd.DataFrame:
@@ -40,6 +41,17 @@ def _gain(scores: pd.Series, gelu: pd.Series) -> str:
     return f"{mean} [{low}, {high}]"
 
 
+def _own_models() -> str:
+    """The nano BERTs of the study raft-local. Each is fine-tuned once, so a pair is a pre-training seed."""
+    runs = _runs("raft-local-finetuning", "bert-nano-local")
+    runs["seed"] = runs["pretraining_seed"]
+    gelu, raf = (_scores(runs[runs["activation"] == name]) for name in ("gelu", "raf"))
+    text = "| GELU | RAF | Δ [95 %] |\n|---|---:|---:|---:|\n"
+    for task, title in {"sst2": "SST-2", "qqp": "QQP (a subset)"}.items():
+        text += f"| {title} | {mean_and_sd(1)(mean_sd(gelu[task]))} | {_cells([task], raf, gelu)} |\n"
+    return text
+
+
 def _whitened() -> str:
     """Each model's scores at each rate of its RAFs, and how far the functions moved."""
     tasks = ["sst2", "stsb"]
@@ -64,5 +76,9 @@ def _not_whitened() -> str:
     for rate, at_rate in runs.query("activation == 'raf'").groupby("activation_lr"):
         if len(at_rate) == len(tasks) * len(gelu):
             title = f"RAF, learning at {rate:g}" if rate else "RAF, fixed"
-            text += f"| {title} | {_cells(tasks, _scores(at_rate), gelu)} |\n"
+            cells = []
+            for task in tasks:
+                partner = None if (task, rate) == IN_OTHER_PRECISION else gelu
+                cells.append(_cells([task], _scores(at_rate), partner))
+            text += f"| {title} | {' | '.join(cells)} |\n"
     return text

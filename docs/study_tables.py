@@ -1,30 +1,25 @@
 """The tables of single studies in results.md, from the rows that collect.py has put into results/."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pandas as pd
 
 from actbench.analysis.grids import GRID_SEED
-from actbench.analysis.statistics import Difference, corrected, paired_difference
+from actbench.analysis.statistics import MARGIN, Difference, corrected, paired_difference
+from actbench.config.placement import activation_in_label
 from actbench.report.numbers import with_interval
 
 RESULTS = Path(__file__).parent / "results"
-RAF_VARIANTS = {  # by their labels in the study raft-coefficients
-    "raf (lr=0.005, schedule=constant)": "as in the recipe: a constant rate, clipped with the weights",
-    "raf (lr=0.005)": "with a rate that decays",
-    "raf (clip_apart=True, lr=0.005, schedule=constant)": "clipped apart",
-    "raf (outside=linear, range=[-8.0, 8.0])": "fitted to GELU on [−8, 8] instead of [−3, 3]",
-    "raf (lr=0.005, schedule=constant, unfreeze_after=300)": "frozen for the first 300 of 900 steps",
-    "raf (frozen=True, lr=0.005, schedule=constant)": "frozen",
-}
+BESIDE_RAF = ["poly_relu", "poly_norm", "swiglu", "relu2"]  # in the study league-bert
 ATTENTIONS = ("softmax", "based", "rebased")
 
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
     return {
-        "RAFT's claim in": _raft_claims(),
-        "RAF in `nano/bert`": _raf_variants(),
+        "in `femto/bert-local`": _to_gelu("league-bert", "bert-femto-local", [["raf"], BESIDE_RAF]),
+        "in `nano/bert-local`": _to_gelu("raft-local", "bert-nano-local", [["raf"]]),
         "on recall": _recall(),
         "on text": _language(),
     }
@@ -47,34 +42,17 @@ def loss_cell(difference: Difference) -> str:
     return with_interval(difference.mean, difference.interval, 3, "+")
 
 
-def _raft_claims() -> str:
-    """Each study has stated the claim in advance, so each is tested alone."""
-    studies = [
-        ("`nano/bert`", "raft-claim", _by_seed("raft-claim", "bert-nano"), "raf"),
-        ("the same, trained as in RAFT's code", "raft", _by_seed("raft-nano", "raft-bert-nano"), "raf (pooler raf)"),
-    ]
-    text = "| study | seeds | GELU's loss | RAF minus GELU [95 %] | verdict |\n|---|---|---|---:|---:|---|\n"
-    for title, study, losses, raf in studies:
-        (difference,) = _family(losses, [(raf, "gelu")])
-        seeds = f"{losses.index.min()} to {losses.index.max()}"
-        cells = [
-            title,
-            f"`{study}`",
-            seeds,
-            f"{losses['gelu'].mean():.3f}",
-            loss_cell(difference),
-            difference.loss_verdict,
-        ]
-        text += f"| {' | '.join(cells)} |\n"
-    return text
-
-
-def _raf_variants() -> str:
-    losses = _by_seed("raft-coefficients", "bert-nano")
-    text = "| Δ loss to GELU [95 %, uncorrected] |\n|---|---:|\n"
-    for label, title in RAF_VARIANTS.items():
-        (difference,) = _family(losses, [(label, "gelu")])
-        text += f"| {title} | {loss_cell(difference)} |\n"
+def _to_gelu(table: str, model: str, families: list[list[str]]) -> str:
+    """Each function at its own best rate, the lowest loss first. `families` are the tests as the study states them."""
+    losses = _by_seed(table, model).rename(columns=activation_in_label)
+    rates = _by_seed(table, model, "lr").rename(columns=activation_in_label).iloc[0]
+    cells = {"gelu": " | "}
+    for names in families:
+        for name, difference in zip(names, _family(losses, [(name, "gelu") for name in names]), strict=True):
+            cells[name] = f"{loss_cell(difference)} | {replace(difference, margin=MARGIN).loss_verdict}"
+    text = "| lr | loss | minus GELU's [95 %] | verdict |\n|---|---:|---:|---:|---|\n"
+    for name, loss in losses.mean().sort_values().items():
+        text += f"| {name} | {rates[name]:g} | {loss:.3f} | {cells[name]} |\n"
     return text
 
 
