@@ -8,6 +8,7 @@ Rows that the table has already stay, so a long study can be collected bit by bi
 
 import sys
 from pathlib import Path
+from typing import cast
 
 import pandas as pd
 
@@ -35,6 +36,7 @@ def pretraining_row(run: Run, label: str) -> dict[str, object]:
 def finetuning_row(run: Run) -> dict[str, object]:
     """`moved` is the largest change of any layer's function on [-3, 3]."""
     changes = [abs(curve.final - curve.initial)[IN_RANGE].max() for curve in slot_curves(run) if curve.learnable]
+    scores = cast(dict[str, float], next(iter(run.summary["scores"].values())))  # on the first development set
     return {
         "run": run.id,
         "model": run.recipe.name,
@@ -46,7 +48,7 @@ def finetuning_row(run: Run) -> dict[str, object]:
         "best_epoch": run.summary["best_epoch"],
         "selection": run.summary["selection"],
         "score": run.summary["headline"]["value"],
-        "accuracy": next(iter(run.summary["scores"].values())).get("accuracy"),
+        "accuracy": scores.get("accuracy"),
         "moved": max(changes, default=None),
     }
 
