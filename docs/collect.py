@@ -8,7 +8,6 @@ Rows that the table has already stay, so a long study can be collected bit by bi
 
 import sys
 from pathlib import Path
-from typing import cast
 
 import pandas as pd
 
@@ -36,7 +35,7 @@ def pretraining_row(run: Run, label: str) -> dict[str, object]:
 def finetuning_row(run: Run) -> dict[str, object]:
     """`moved` is the largest change of any layer's function on [-3, 3]."""
     changes = [abs(curve.final - curve.initial)[IN_RANGE].max() for curve in slot_curves(run) if curve.learnable]
-    scores = cast(dict[str, float], next(iter(run.summary["scores"].values())))  # on the first development set
+    scores = next(iter(run.scores.values()))  # on the first development set
     return {
         "run": run.id,
         "model": run.recipe.name,
