@@ -129,15 +129,15 @@ class Contents:
         return self._draw(name, title, " ".join(sorted(captions)), plot, detail)
 
     def _losses(self, cohort: Cohort) -> Picture:
+        picture = self._draw(f"{slug(cohort.name)}-loss", f"{cohort.name}: loss", "", partial(plot_curves, cohort.runs))
+        if picture.problem:
+            return picture
         chart = loss_chart(cohort, self.colour_of)
         if chart["few_validations"]:
             kinds = "Lines: training loss; dots: validation loss."
         else:
             kinds = "Thick: validation loss; thin: training loss."
-        caption = f"{kinds} {BAND} The initial drop is not shown."
-        plot = partial(plot_curves, cohort.runs)
-        picture = self._draw(f"{slug(cohort.name)}-loss", f"{cohort.name}: loss", caption, plot)
-        return picture if picture.problem else replace(picture, chart=chart)
+        return replace(picture, caption=f"{kinds} {BAND} The initial drop is not shown.", chart=chart)
 
     def _differences_over_training(self, cohort: Cohort) -> Iterator[Picture]:
         """The figure that tells a model's loss curves apart, if it has a pair of runs."""
