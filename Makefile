@@ -44,7 +44,7 @@ bench: $(TOOLS)  ## Measure what things cost; tables in benchmarks/tables.md
 
 docs: $(INSTALLED)  ## Write the manual's generated parts: activations, keys, commands and tables of results
 	$(BIN)/python -m actbench.report.catalogue docs
-	$(BIN)/python docs/generate.py
+	$(BIN)/python scripts/generate.py
 
 test: $(TOOLS)  ## Run the tests
 	$(BIN)/python -m pytest -m 'not slow and not gpu'

@@ -310,8 +310,8 @@ def test_the_run_folders_readme_names_every_file(trained):
 
 
 def test_generated_parts_are_current_and_have_every_command_and_key(monkeypatch):
-    monkeypatch.syspath_prepend(ROOT / "docs")
-    generator = runpy.run_path(str(ROOT / "docs/generate.py"))
+    monkeypatch.syspath_prepend(ROOT / "scripts")
+    generator = runpy.run_path(str(ROOT / "scripts/generate.py"))
     for page, text in generator["pages"]().items():
         assert page.read_text() == text, "run `make docs`"
     assert set().union(*generator["COMMANDS"].values()) == set(COMMANDS)

@@ -1,15 +1,14 @@
 """The tables of the study `controls` in statistics.md, from its runs in results/controls-runs.csv."""
 
 from itertools import combinations
-from pathlib import Path
 
 import pandas as pd
-from study_tables import loss_cell
+from study_tables import RESULTS, loss_cell
 
 from actbench.analysis.statistics import Difference, corrected, paired_difference
 from actbench.report.numbers import with_interval
 
-RUNS = Path(__file__).parent / "results" / "controls-runs.csv"
+RUNS = RESULTS / "controls-runs.csv"
 SCALES = ("as_written", "matched")
 # The final held-out losses of T5-base in Narang et al. 2021, arXiv 2102.11972, where bilinear is called LiGLU.
 PUBLISHED = {

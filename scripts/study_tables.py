@@ -10,7 +10,7 @@ from actbench.analysis.statistics import MARGIN, Difference, corrected, paired_d
 from actbench.config.placement import activation_in_label
 from actbench.report.numbers import with_interval
 
-RESULTS = Path(__file__).parent / "results"
+RESULTS = Path(__file__).parents[1] / "docs" / "results"
 BESIDE_RAF = ["poly_relu", "poly_norm", "swiglu", "relu2"]  # in the study league-bert
 ATTENTIONS = ("softmax", "based", "rebased")
 

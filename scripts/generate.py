@@ -28,7 +28,7 @@ from actbench.report.numbers import count, duration
 from actbench.study import follow_ups
 from actbench.study.schema import Experiment, Study
 
-DOCS = Path(__file__).parent
+DOCS = Path(__file__).parents[1] / "docs"
 COMMANDS = {  # by page
     "recipes": ("init", "pretrain", "recipe", "data"),
     "your-own-activation": ("activations",),

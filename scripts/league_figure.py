@@ -46,7 +46,7 @@ def draw() -> None:
         axes.set(ylim=(len(names) - 0.5, -0.5), xlabel="loss minus GELU's, in nats; left of zero is better")
         axes.grid(visible=False, axis="y")
         figure.legend(loc="outside upper center", ncols=3)
-    save(figure, Path(__file__).parent / "images" / "league.svg")
+    save(figure, Path(__file__).parents[1] / "docs" / "images" / "league.svg")
 
 
 def _draw_ours(axes: Axes, by_height: dict[float, Difference], words: str, colour: str) -> None:

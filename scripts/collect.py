@@ -1,6 +1,6 @@
-"""Adds a folder's finished runs to a table in results/, from which `make docs` writes the manual's tables.
+"""Adds a folder's finished runs to a table in docs/results/, from which `make docs` writes the manual's tables.
 
-    python docs/collect.py runs docs/results/rebased-runs.csv
+    python scripts/collect.py runs docs/results/rebased-runs.csv
 
 A second table, if one is named, gets the fine-tunings of the folder's pre-training runs.
 Rows that the table has already stay, so a long study can be collected bit by bit, and from several machines.
