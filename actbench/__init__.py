@@ -1,6 +1,7 @@
 """What does the activation function do to a Transformer language model, and is the difference real?
 
-From Python: `runs()`, `Run(name).metrics()`, `load(name)` and `activations.create("raf")`.
+From Python: `try_activations("mine.py:f")`, `runs()`, `Run(name).metrics()`, `load(name)` and
+`activations.create("raf")`.
 In a model of your own: `swap`, `parameter_groups`, `restore` and `plot_activations`.
 """
 
@@ -13,7 +14,7 @@ import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from actbench.moved import MovedModules
+from actbench.moved import Aliases
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -26,11 +27,22 @@ if TYPE_CHECKING:
     from actbench.activations.swapping.swap import Swap
     from actbench.nn.bert import Bert, Finetuned
     from actbench.nn.gpt import Gpt
+    from actbench.study.trial.run import try_activations
 
 __version__ = "0.1.0"
-__all__ = ["Run", "activations", "load", "parameter_groups", "plot_activations", "restore", "runs", "swap"]
+__all__ = [
+    "Run",
+    "activations",
+    "load",
+    "parameter_groups",
+    "plot_activations",
+    "restore",
+    "runs",
+    "swap",
+    "try_activations",
+]
 
-sys.meta_path.append(MovedModules())
+sys.meta_path.append(Aliases())
 
 Folder = str | Path | None  # that holds the runs; None: as for the commands, $ACTBENCH_RUNS or `runs`
 
@@ -148,6 +160,9 @@ def _runs_folder(folder: Folder) -> Path:
 
 
 def __getattr__(name: str) -> Any:
-    if name == "activations":  # which imports torch
+    """Imports these two when they are first used, so that `import actbench` stays quick."""
+    if name == "activations":
         return importlib.import_module("actbench.activations")
+    if name == "try_activations":
+        return importlib.import_module("actbench.study.trial.run").try_activations
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

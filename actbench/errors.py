@@ -7,8 +7,9 @@ import os
 import re
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import islice
+from typing import Literal
 
 MAX_FILE_PROBLEMS = 5  # shown per file
 MAX_PROBLEMS = 100  # shown per message
@@ -38,7 +39,7 @@ def redraws() -> bool:
     return sys.stderr.isatty() and "JPY_PARENT_PID" not in os.environ
 
 
-Say = Callable[[str], None]  # receives messages for the user: `say`, or a test double
+Say = Callable[[str], None]  # takes a line of text for the user, as `say` and `print` do
 
 
 def silent(message: str) -> None:
@@ -50,13 +51,15 @@ class Problem:
     """One thing wrong with something the user gave.
 
     `where` is the place as the user knows it ("nano.yaml:12", "--set a.b=c", a file name); `key` the dotted
-    recipe key, if there is one; `hint` what to type instead.
+    recipe key, if there is one; `hint` what to type instead. `kind` is for code that adds to a problem on its way up:
+    it must not read the message.
     """
 
     message: str
     where: str = ""
     key: str = ""
     hint: str = ""
+    kind: Literal["no file", "no option", "other table"] | None = field(default=None, compare=False)
 
     def __str__(self) -> str:
         text = ": ".join(_shortened(part) for part in (self.where, self.key, self.message) if part)

@@ -1,4 +1,4 @@
-"""Keeps the import path of a module that moved into a folder of its package.
+"""The import paths of released modules that have moved into a folder of their package.
 
 Users' files, also those that runs keep, may import `actbench.activations.rational`, which is the module
 `actbench.activations.functions.rational`. Both paths lead to one module object.
@@ -9,23 +9,42 @@ import sys
 from collections.abc import Sequence
 from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec
-from pathlib import Path
 from types import ModuleType
 
+# By folder, the modules that were directly in the package above it. A new module needs no entry.
+MOVED = {
+    "activations.custom": "adapter check check_subject loading",
+    "activations.functions": "classic coefficients fitting gated piecewise poly_norm polynomial radial rational smooth",
+    "config.reading": "problems resolve yaml_source",
+    "data.corpus": "builtin documents overlap prose shards split",
+    "data.tasks": "encoding glue probes requests squad",
+    "data.tokens": "batches document_encoder packing tokenizer",
+    "evaluation.inspection": "weight_rank",
+    "evaluation.zero_shot": "harness scoring",
+    "nn.moe": "experts router",
+    "report.figures": "results",
+    "report.tables": "table",
+    "training.finetuning": "finetune trainable",
+    "training.hf": "export_model import_model",
+    "training.optimization": "optimizer",
+    "training.runtime": "distributed hardware loggers memory peak processes signals",
+}
+ALIASES = {
+    f"actbench.{folder.partition('.')[0]}.{module}": f"actbench.{folder}.{module}"
+    for folder, modules in MOVED.items()
+    for module in modules.split()
+}
 
-class MovedModules(MetaPathFinder, Loader):
-    """Finds `actbench.PACKAGE.MODULE` in a folder of PACKAGE. Python asks it only after its own finders have failed."""
+
+class Aliases(MetaPathFinder, Loader):
+    """Imports an alias when it is asked for. Python comes here only after its own finders have found no such module.
+
+    Entries in sys.modules would need no finder, but would have to import all of these modules, and torch, at once.
+    """
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        package, _, module = name.rpartition(".")
-        if not path or not package.startswith("actbench."):
-            return None
-        files = list(Path(path[0]).glob(f"*/{module}.py"))
-        if len(files) != 1:
-            return None
-        return ModuleSpec(name, self, loader_state=f"{package}.{files[0].parent.name}.{module}")
+        return ModuleSpec(name, self) if name in ALIASES else None
 
     def exec_module(self, module: ModuleType) -> None:
         """Python returns what sys.modules holds after this call, so the empty `module` is dropped."""
-        assert module.__spec__ is not None
-        sys.modules[module.__name__] = importlib.import_module(module.__spec__.loader_state)
+        sys.modules[module.__name__] = importlib.import_module(ALIASES[module.__name__])

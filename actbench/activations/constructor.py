@@ -179,7 +179,7 @@ def _problem(key: str, errors: list[Any], model: type[BaseModel]) -> Problem:
         hint = nearest(key, list(model.model_fields)) or "this activation has no options"
         return Problem("unknown option", key=key, hint=hint)
     if first["type"] == "missing":
-        return Problem("missing", key=key, hint="this option is required")
+        return Problem("missing", key=key, hint="this option is required", kind="no option")
     if first["type"] == "needs_python_object":
         return Problem("no recipe can give a value of its type", key=key, hint="leave it out")
     messages = dict.fromkeys(error["msg"].replace("valid array", "list") for error in errors)

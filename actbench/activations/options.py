@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from actbench.activations.constructor import (
@@ -63,10 +64,10 @@ def _create(name: str, options: Mapping[str, Any], width: int | None) -> Activat
 def option_problems(name: str, options: Mapping[str, Any], width: int | None = None) -> list[tuple[str, str, str]]:
     """What is wrong with an activation's name and options, as (key, message, hint); empty when all is well."""
     problems = _option_problems(name, options, width)
-    lacks_option = any(message == "missing" and key not in LAYER_INDICES for key, message, _ in problems)
+    lacks_option = any(problem.kind == "no option" and problem.key not in LAYER_INDICES for problem in problems)
     if lacks_option and not is_block(options) and looks_like_block(name, options):
-        return [(key, message, BLOCK_HINT) for key, message, _ in problems]
-    return problems
+        problems = [replace(problem, hint=BLOCK_HINT) for problem in problems]
+    return [_key_message_and_hint(problem) for problem in problems]
 
 
 def looks_like_block(name: str, options: Mapping[str, Any]) -> bool:
@@ -75,7 +76,7 @@ def looks_like_block(name: str, options: Mapping[str, Any]) -> bool:
     return not _option_problems(name, as_block, None) and len(matrices_of(example(name, as_block, SMALL_WIDTH))) > 1
 
 
-def _option_problems(name: str, options: Mapping[str, Any], width: int | None) -> list[tuple[str, str, str]]:
+def _option_problems(name: str, options: Mapping[str, Any], width: int | None) -> list[Problem]:
     checked: dict[str, Any] = {}
     try:
         cls = get(name)
@@ -83,18 +84,18 @@ def _option_problems(name: str, options: Mapping[str, Any], width: int | None) -
             checked = validate_options(cls, expanded)
             _smoke_test_once(cls, checked, width or suitable_width(cls, checked, SMALL_WIDTH))
     except BadInput as error:
-        return [_key_message_and_hint(problem) for problem in error.problems]
+        return error.problems
     except ValueError as error:
         key = _option_named_in(str(error), options)
-        return [(key, str(error).removeprefix(f"{key}: "), "")]
+        return [Problem(str(error).removeprefix(f"{key}: "), key=key)]
     except ModuleNotFoundError as error:
-        return [("name", f"{cls.__name__} does not work: {error_text(error)}", f"install it, or {IMPORT_HINT}")]
+        return [Problem(f"{cls.__name__} does not work: {error_text(error)}", hint=f"install it, or {IMPORT_HINT}")]
     except (Exception, SystemExit) as error:  # a user's own code may raise anything
         hint = ""
         if fixed := cls.fixed_width(checked):
             key = "d_model" if is_block(options) else "d_ff"
             hint = f"it works at a width of {fixed} only: set model.{key}={fixed}, or take `width` in __init__"
-        return [("name", f"{cls.__name__} does not work: {error_text(error)}", hint)]
+        return [Problem(f"{cls.__name__} does not work: {error_text(error)}", hint=hint)]
     return []
 
 

@@ -24,6 +24,15 @@ Standing = Literal[
     "too few pairs",
 ]
 Trend = Literal["holds", "fades", "grows", "reverses", "varies", "level"]
+Outlook = Literal[
+    "gain everywhere",
+    "smaller gain remains",  # in every setting, though it fades
+    "undecided",
+    "gain fades away",
+    "gain somewhere",
+    "lead by scale",  # as written, and not at GELU's scale
+    "no gain",
+]
 
 NO_PAIR = "no pair"
 VERDICTS = ("better", "level", "not shown", "worse")
@@ -43,6 +52,18 @@ class Evidence:
     parameters_ratio: float | None = None  # its model's parameters over the baseline's
     is_baseline: bool = False
     is_baseline_in_disguise: bool = False  # at GELU's scale, it and the baseline are the same function
+    caveat: str = ""  # where the rule of matching does not apply
+    baseline_caveat: str = ""
+
+    @property
+    def is_matched_in_full(self) -> bool:
+        """Whether the difference at GELU's scale is free of the constants that either side was written with."""
+        return not self.caveat and not self.baseline_caveat
+
+    @property
+    def is_used_scaled(self) -> bool:
+        """Whether it beats the baseline only at GELU's scale, so that it should be used in that form."""
+        return self.standing == "beats once scaled"
 
     @property
     def written_verdict(self) -> str:
@@ -137,6 +158,22 @@ def course(settings: Sequence[Evidence]) -> Course:
     if verdicts == {"worse"} or wins_everywhere(settings):
         return Course("grows", list(changes)) if changes else Course("holds")
     return Course("varies", list(changes)) if changes else Course(None)
+
+
+def outlook(settings: Sequence[Evidence], trend: Trend | None) -> Outlook:
+    """What the settings and their `trend` mean for someone who thinks of using the activation."""
+    if wins_everywhere(settings):
+        return "smaller gain remains" if trend == "fades" else "gain everywhere"
+    is_undecided = any(each.standing == "undecided" or each.matched_verdict == "not shown" for each in settings)
+    if trend is None and is_undecided:
+        return "undecided"
+    if trend == "fades" and settings[0].standing in WINS:
+        return "gain fades away"
+    if any(each.standing in WINS for each in settings):
+        return "gain somewhere"
+    if any(each.standing == "leads as written" for each in settings):
+        return "lead by scale"
+    return "no gain"
 
 
 def wins_everywhere(settings: Sequence[Evidence]) -> bool:

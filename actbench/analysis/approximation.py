@@ -24,6 +24,7 @@ from typing_extensions import TypedDict
 from actbench.activations import code_hash, create, get
 from actbench.config.approximation import ApproximationSection
 from actbench.errors import BadInput, Problem, nearest
+from actbench.messages import log
 from actbench.store import identity_hash
 from actbench.store.atomic import write_json
 from actbench.store.run import data_sha256
@@ -125,13 +126,11 @@ def width_of(activation: str, size: int, dimensions: int) -> int:
     return 1 + (size - smallest) // (next_larger - smallest)
 
 
-def fit_once(
-    target: str, activation: str, size: int, seeds: Sequence[int], runs: Path, say: Callable[[str], None]
-) -> Fit:
+def fit_once(target: str, activation: str, size: int, seeds: Sequence[int], runs: Path) -> Fit:
     """Returns the fit that is stored under `runs`, or fits and stores it. Raises BadInput for a damaged file."""
     path, identity = _locate(target, activation, size, seeds, runs)
     if not path.exists():
-        say(f"fitting {activation} to {target}, {size} parameters")
+        log.info(f"fitting {activation} to {target}, {size} parameters")
         path.parent.mkdir(parents=True, exist_ok=True)
         threads = torch.get_num_threads()
         torch.set_num_threads(1)  # matrices this small are slower on two

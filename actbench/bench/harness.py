@@ -25,7 +25,8 @@ import torch
 from torch.profiler import ProfilerActivity, profile
 
 from actbench.bench.sides import Turn, serve
-from actbench.errors import Problem, RunFailed, first_line, nearest, say
+from actbench.errors import Problem, RunFailed, first_line, nearest
+from actbench.messages import log
 from actbench.report.tables.table import Table, markdown, number, text
 from actbench.store import environment
 from actbench.training.runtime.hardware import now
@@ -205,7 +206,10 @@ class Results:
         """Adds the reason to the list "skipped", "failed" or "warnings", and prints it."""
         self.data[kind].append(reason)
         self.notes.append(f"{kind.removesuffix('s')}: {reason}")
-        say(self.notes[-1])
+        if kind == "warnings":
+            log.warning(reason)
+        else:
+            log.info(self.notes[-1])
 
     def measure(self, jobs: Mapping[str, Callable[[], Any]], summary: Callable[[Any], str]) -> list[Any]:
         """Runs the jobs and prints a summary of each result. A failure is noted, and the other jobs continue."""
@@ -214,7 +218,7 @@ class Results:
             for n, (name, job) in enumerate(jobs.items(), start=1):
                 try:
                     results.append(job())
-                    say(f"[{n}/{len(jobs)}] {name}: {summary(results[-1])}")
+                    log.info(f"[{n}/{len(jobs)}] {name}: {summary(results[-1])}")
                 except Exception as error:  # an activation, a peer or the compiler may raise anything
                     self.note("failed", f"{name}: {type(error).__name__}: {first_line(error)}")
         return results

@@ -24,9 +24,9 @@ from actbench.config.schema import Recipe
 from actbench.data.tasks.encoding import EncodedExamples, encode, epoch_order
 from actbench.data.tasks.glue import load_glue
 from actbench.data.tokens.batches import Batch
-from actbench.errors import silent
 from actbench.evaluation.load import load, recipe_of
 from actbench.evaluation.metrics import score
+from actbench.messages import muted
 from actbench.nn.bert import Bert
 from actbench.nn.build import build
 from actbench.nn.gpt import Gpt
@@ -41,7 +41,8 @@ LENGTH = 128  # tokens per packed sequence
 
 def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, bf16_and_compile: bool) -> dict[str, Any]:
     """Trains BertForMaskedLM or GPT2LMHeadModel from the recipe's initial weights."""
-    planned = plan(recipe, folder, silent)
+    with muted():
+        planned = plan(recipe, folder)
     steps, optimizer = recipe.budget.steps, recipe.optimizer
     assert steps is not None
     model = build(recipe.model, planned.vocab_size, recipe.batch.length, recipe.seed)

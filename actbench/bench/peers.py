@@ -20,7 +20,8 @@ from actbench.config.finetuning import FinetuneSettings
 from actbench.data.corpus import builtin
 from actbench.data.tasks.glue import load_glue
 from actbench.data.tokens import packing
-from actbench.errors import BadInput, say
+from actbench.errors import BadInput
+from actbench.messages import log
 from actbench.training.runtime.hardware import cpu_has
 
 ACTBENCH, TRAINER, LOOP = (f"actbench.bench.{module}" for module in ("sides", "hugging_face", "plain_loop"))
@@ -177,7 +178,7 @@ def prepare(peer: Peer, steps: int, folder: Path, glue: Path | None) -> tuple[Js
         return {**arguments, "padding": peer.padding}, BATCH
     size = {**GPT2_SMALL, "sequences": 8} if peer.large else {}
     recipe = small_recipe(peer.subject or "gpt", steps=steps, **size)
-    tokens = packing.prepare(recipe.corpus, recipe.tokenizer, recipe.validation.fraction, say)
+    tokens = packing.prepare(recipe.corpus, recipe.tokenizer, recipe.validation.fraction)
     if peer.work == "pretrain":
         return {"recipe": recipe, "bf16_and_compile": peer.compiles}, recipe.tokens_per_step
     text = folder / "text.jsonl"
@@ -188,7 +189,7 @@ def prepare(peer: Peer, steps: int, folder: Path, glue: Path | None) -> tuple[Js
 @cache
 def _pretrained_bert(folder: Path) -> Path:
     """A briefly pre-trained BERT that both sides fine-tune; only speed matters, not its quality."""
-    say("pre-training a BERT to fine-tune, 20 steps")
+    log.info("pre-training a BERT to fine-tune, 20 steps")
     recipe = small_recipe("bert", steps=20)
     return Path(harness.run_in_process(f"{ACTBENCH}:pretrain", folder=folder, recipe=recipe)["run"])
 
@@ -199,7 +200,7 @@ def write_corpus(path: Path, size: int) -> int:
     Every hundredth word is replaced by a random one, with a fixed seed.
     """
     letters, words, written = random.Random(0), 0, 0
-    documents = itertools.chain.from_iterable(builtin.cached_documents(say) for _ in itertools.count())
+    documents = itertools.chain.from_iterable(builtin.cached_documents() for _ in itertools.count())
     with path.open("w", encoding="utf-8") as file:
         for document in documents:
             text = document.split(" ")

@@ -12,7 +12,7 @@ from torch.nn import functional as F
 
 from actbench.bench.sides import Gate, final_loss
 from actbench.config.schema import GptSection, Recipe
-from actbench.errors import silent
+from actbench.messages import muted
 from actbench.nn.build import build
 from actbench.training.plan import plan
 
@@ -61,7 +61,8 @@ class PlainGpt(nn.Module):
 
 def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, **_: Any) -> dict[str, Any]:
     """Trains with the whole model compiled, fused AdamW, and autocast where it is faster."""
-    planned = plan(recipe, folder, silent)
+    with muted():
+        planned = plan(recipe, folder)
     assert isinstance(recipe.model, GptSection) and recipe.budget.steps is not None
     hardware, settings = planned.hardware, recipe.optimizer
     torch.manual_seed(recipe.seed)

@@ -17,7 +17,8 @@ from typing import Any, NamedTuple
 from actbench.config.corpus import FilesCorpus
 from actbench.config.finetuning import FinetuneSettings
 from actbench.config.schema import Recipe, TokenizerSection
-from actbench.errors import RunFailed, first_line, silent
+from actbench.errors import RunFailed, first_line
+from actbench.messages import muted
 from actbench.store import Run
 from actbench.training.runtime.memory import keep_freed_memory, peak_memory_bytes
 
@@ -82,8 +83,8 @@ def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, **_: Any) -> dict[str,
     keep_freed_memory()
     from actbench.training import plan, pretrain
 
-    with gate.after_optimizer_steps():
-        run = pretrain.pretrain(plan.plan(recipe, folder, silent), resume=False, say=silent)
+    with gate.after_optimizer_steps(), muted():
+        run = pretrain.pretrain(plan.plan(recipe, folder), resume=False)
     return {"loss": final_loss([row["loss"] for row in run.metrics() if row["kind"] == "train"]), "run": run.folder}
 
 
@@ -97,8 +98,8 @@ def finetune(
     from actbench.training.finetuning import plan as finetune_plan
 
     plans = finetune_plan.plan_finetuning(Run(parent), [load_glue(task, glue)], [0], settings, folder)
-    with gate.after_optimizer_steps():
-        (run,) = finetune.finetune(plans, silent)
+    with gate.after_optimizer_steps(), muted():
+        (run,) = finetune.finetune(plans)
     if run.manifest is None:
         raise RunFailed(run.failure)
     losses = [row["loss"] for row in run.metrics() if row["kind"] == "epoch"]
@@ -119,7 +120,8 @@ def pack(gate: Gate, *, folder: Path, text: Path, tokenizer: Path | int, steps: 
     bytes_before, began = peak_memory_bytes("cpu"), time.perf_counter()
     for step in range(steps):
         os.environ["ACTBENCH_CACHE"] = str(folder / str(step))
-        packed = packing.prepare(corpus, section, 0.05, silent)
+        with muted():
+            packed = packing.prepare(corpus, section, 0.05)
         gate.step_done()
     return {
         "bytes_before": bytes_before,

@@ -18,7 +18,8 @@ from torch.profiler import record_function
 from actbench.bench.harness import WARM_UP, Json, Results, profiled, quartiles, with_quartiles
 from actbench.config.schema import BertSection, GptSection, HardwareSection, Recipe
 from actbench.data.tokens.batches import Batch, CausalSequences, MaskedSequences, Masking, Sequences
-from actbench.errors import BadInput, Problem, say
+from actbench.errors import BadInput, Problem
+from actbench.messages import log
 from actbench.nn.attention import use_fused_dropout
 from actbench.nn.build import build
 from actbench.nn.dropout import set_keys
@@ -139,13 +140,13 @@ def run(recipe: Recipe, *, steps: int, tflops: float | None, began: float) -> Re
     batch = f"{recipe.batch.sequences} x {recipe.batch.length}"
     settings = {"steps": steps, "warm_up": WARM_UP, "profiled": PROFILED_STEPS, "batch": batch}
     results = Results("step", settings, f"{steps} steps after {WARM_UP} to warm up")
-    planned = plan(recipe, Path(), say)
+    planned = plan(recipe, Path())
     machine = planned.hardware
     if machine.device not in ("cpu", "cuda") or machine.processes > 1:
         hint = "--set hardware.devices=1" if machine.processes > 1 else "--set hardware.device=cpu"
         raise BadInput(Problem("only one process on a CPU or a CUDA device can be profiled", key="hardware", hint=hint))
     with interruptible("stopped: nothing was measured"), machine.algorithms():
-        say(f"training {WARM_UP} steps to warm up, {steps} to measure and {PROFILED_STEPS} to profile")
+        log.info(f"training {WARM_UP} steps to warm up, {steps} to measure and {PROFILED_STEPS} to profile")
         step = TrainingStep(recipe, machine, iter(planned.stream), planned.vocab_size)
         _timed(step)
         first_step = now(machine.device) - began

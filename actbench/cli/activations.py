@@ -15,7 +15,8 @@ import typer
 
 from actbench.cli.options import RUNS, JsonOption, Models, RunArgument, RunsOption, shared_options
 from actbench.cli.output import TableOutputOption, print_json, print_rows, readable, terminal_width, write_table
-from actbench.errors import BadInput, Problem, RunFailed, say
+from actbench.errors import BadInput, Problem, RunFailed
+from actbench.messages import log
 
 if TYPE_CHECKING:
     from actbench.activations.custom.check import Verdict
@@ -50,7 +51,7 @@ def list_(as_json: JsonOption = False) -> None:
             description = describe(name)
         except BadInput as error:
             broken[name] = str(error)
-            say(f"left out: {error}")
+            log.info(f"left out: {error}")
             continue
         row = {
             "name": name,
@@ -61,7 +62,7 @@ def list_(as_json: JsonOption = False) -> None:
         row |= {"flops_per_element": description.flops_per_element, "source": description.citation or None}
         rows.append({**row, "from": description.distribution})
     for name, distribution in clashes().items():
-        say(f"left out: the '{name}' of {distribution}: actbench has an activation of that name")
+        log.info(f"left out: the '{name}' of {distribution}: actbench has an activation of that name")
     if as_json:
         print_json({"activations": rows, "broken": broken})
         return
@@ -256,7 +257,7 @@ def fit(
         models = {name: [{"num": fitted.numerator, "den": fitted.denominator}]}
         output.parent.mkdir(parents=True, exist_ok=True)
         write_json(output, {"about": f"{title}: {errors}", "version": version, "models": models})
-        say(f"wrote {output}")
+        log.info(f"wrote {output}")
     if as_json:
         request = {"target": target, "version": version, "degrees": m_n, "range": interval, "minimize": minimize}
         print_json({**request, **vars(fitted), "output": output and str(output)})

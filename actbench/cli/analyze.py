@@ -19,7 +19,7 @@ from actbench.cli.options import (
     shared_options,
 )
 from actbench.cli.output import TableOption, beside, print_tables, write_table
-from actbench.errors import BadInput, Problem, say
+from actbench.errors import BadInput, Problem
 
 if TYPE_CHECKING:
     from actbench.evaluation.inspection.measurements import Analysis
@@ -133,7 +133,7 @@ def approximation(
         seeds=tuple(parse_seeds(seeds)),
     )
     check_request(request)
-    fits = [fit_once(*combination, request.seeds, runs, say) for combination in request.combinations]
+    fits = [fit_once(*combination, request.seeds, runs) for combination in request.combinations]
     plot_approximation(fits, output)
     slopes, errors = approximation_tables(fits)
     write_table(slopes, table)
@@ -153,7 +153,7 @@ def _analyze(analysis: Analysis, options: Options, corpus: list[str] | None = No
     figure_format(output)
     parents = find_runs(options.run, options.runs)
     plans = [plan_analysis(parent, analysis, corpus, options.runs, sequences) for parent in parents]
-    variants = named_variants(cohorts(evaluate(plans, say)))
+    variants = named_variants(cohorts(evaluate(plans)))
     figures = []
     for suffix, (plot, _) in inspection.ANALYSES[analysis].figures.items():
         figures.append(output.with_stem(output.stem + suffix))

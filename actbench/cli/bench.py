@@ -13,7 +13,8 @@ import typer
 
 from actbench.cli.options import JsonOption, RecipeOption, SetOption
 from actbench.cli.output import print_json, terminal_width
-from actbench.errors import BadInput, Problem, RunFailed, say
+from actbench.errors import BadInput, Problem, RunFailed
+from actbench.messages import log
 
 if TYPE_CHECKING:
     from actbench.bench.harness import Results
@@ -185,7 +186,7 @@ def _report(results: Results, output: list[Path] | None, as_json: bool) -> None:
             write_json(path, results.data)
         else:
             write_text(path, results.fill(_page(path)))
-        say(f"wrote {path}")
+        log.info(f"wrote {path}")
     if as_json:
         print_json(results.data)
     else:

@@ -6,7 +6,8 @@ import typer
 
 from actbench.cli.options import JsonOption, RecipeOption, SetOption
 from actbench.cli.output import print_facts, print_json, print_rows, readable
-from actbench.errors import BadInput, Problem, nearest, say
+from actbench.errors import BadInput, Problem, nearest
+from actbench.messages import log
 
 app = typer.Typer(no_args_is_help=True, help="Tokenise and pack texts before training; list and clear the cache.")
 
@@ -37,7 +38,7 @@ def prepare(
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     began = time.perf_counter()
     with interruptible("stopped; the same command resumes from the finished shards"):
-        corpus, texts = prepare_recipe(loaded, say, jobs or cores)
+        corpus, texts = prepare_recipe(loaded, jobs or cores)
     seconds, splits = time.perf_counter() - began, corpus.facts["splits"]
     is_text = "bytes" in splits["train"]  # of token files only the tokens are known
     size = sum(split["bytes"] for split in splits.values()) if is_text else None
@@ -92,10 +93,10 @@ def remove(
     removed = [name for name in folders if name.startswith(tuple(entry))]
     if builtin.ENTRY in removed and builtin.ENTRY not in entry and not builtin.can_be_rebuilt():
         removed.remove(builtin.ENTRY)
-        say(f"kept {builtin.ENTRY}: the packages installed now give another text (to remove it, name it in full)")
+        log.info(f"kept {builtin.ENTRY}: the packages installed now give another text (to remove it, name it in full)")
     freed = sum(cache.remove(folders[name]) for name in removed)
     if as_json:
         print_json({"removed": removed, "bytes": freed})
         return
     print("\n".join(removed))
-    say(f"removed {len(removed)} entries ({freed / 2**20:,.1f} MiB)")
+    log.info(f"removed {len(removed)} entries ({freed / 2**20:,.1f} MiB)")

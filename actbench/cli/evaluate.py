@@ -9,7 +9,7 @@ import typer
 
 from actbench.cli.options import RUNS, CorpusOption, JsonOption, LiteralEndOption, RunsArgument, RunsOption, find_runs
 from actbench.cli.output import print_json, print_rows, readable
-from actbench.errors import say
+from actbench.messages import log
 
 if TYPE_CHECKING:
     from actbench.store import Run
@@ -38,7 +38,7 @@ def transfer(
 
     plans = [plan_transfer(parent, task, data, runs) for parent in find_runs(run, runs)]
     results, rows = [], []
-    for test in evaluate(plans, say):
+    for test in evaluate(plans):
         counts = {key: value for key, value in test.info["data"].items() if key in ("without_label", "without_answer")}
         results.append(_facts(test) | counts)
         examples = f"{test.summary['examples']:,}"
@@ -72,7 +72,7 @@ def predictions(
         rows.append([file["file"], file["run"], f"{answered:,}", remark])
     print_rows(["file", "run", "rows", ""], rows)
     if written["missing"]:
-        say(f"A complete submission also has {', '.join(written['missing'])}.")
+        log.info(f"A complete submission also has {', '.join(written['missing'])}.")
 
 
 @app.command("zero-shot")
@@ -106,7 +106,7 @@ def zero_shot(
     for parent in parents:
         plans += plan_zero_shot(parent, chosen, runs, batch_size, literal_end_of_text)
     try:
-        for _ in evaluate(plans, say):
+        for _ in evaluate(plans):
             pass
     finally:  # a failed task does not stop the others
         finished = [plan.run for plan in plans if plan.run.manifest]
@@ -136,7 +136,7 @@ def perplexity(
 
     plans = [plan_perplexity(parent, corpus, runs, literal_end_of_text) for parent in find_runs(run, runs)]
     keys = ("run", "evaluation", *PERPLEXITY[1:])
-    results = [{key: _facts(done).get(key) for key in keys} for done in evaluate(plans, say)]
+    results = [{key: _facts(done).get(key) for key in keys} for done in evaluate(plans)]
     _print(results, PERPLEXITY, [[readable(key, result[key]) for key in PERPLEXITY] for result in results], as_json)
 
 

@@ -11,8 +11,9 @@ import typer
 
 from actbench.cli.options import RUNS, JsonOption, RunsOption, parse_seeds, shared_options
 from actbench.cli.output import print_json, print_rows, readable
-from actbench.errors import BadInput, Problem, RunFailed, nearest, say
+from actbench.errors import BadInput, Problem, RunFailed, nearest
 from actbench.files import user_path
+from actbench.messages import log
 
 if TYPE_CHECKING:
     from actbench.analysis.grids import Choice
@@ -102,7 +103,9 @@ def glue(
 
     names = _task_names(tasks, list(TASKS), GROUPS)
     if len(names) == 1 and (folder := own_table_in(names[0], user_path(data))):
-        say(f"{folder} lacks GLUE's columns, so it is read as your own table: actbench finetune table --data {folder}")
+        log.info(
+            f"{folder} lacks GLUE's columns, so it is read as your own table: actbench finetune table --data {folder}"
+        )
         _finetune(options, {"finetune": "table", "data": str(folder)})
     else:
         _finetune(options, {"finetune": "glue", "tasks": names, "data": data})
@@ -199,16 +202,16 @@ def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
         from actbench.training.hf.import_model import import_model
 
         check_data(follow_up, parent.recipe)
-        parent = import_model(parent, say)
+        parent = import_model(parent)
     plans, grid = plan_tuned_runs(parent, follow_up, options.runs), follow_up.grid
-    announce(follow_up, options.runs, say)
+    announce(follow_up, options.runs)
     if not all(plan.run.manifest for plan in plans):
         if options.jobs > 1:
             _train_in_jobs(plans, follow_up, options)
         else:
             from actbench.training.finetuning.finetune import finetune
 
-            for _ in finetune(plans, say):
+            for _ in finetune(plans):
                 pass
     tasks = list({plan.data.task.name: plan.data for plan in plans}.values())
     finished = [plan.run for plan in plans if plan.run.manifest]
@@ -268,7 +271,7 @@ def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: AnyFinetuning, opti
     """
     from actbench.study.launchers import run_tasks
     from actbench.study.launchers.local import LocalLauncher
-    from actbench.study.tasks import Task
+    from actbench.study.tasks import Task, TaskResult
     from actbench.training.finetuning.plan import HOW_TO_RESUME
 
     unfinished = [plan.run.id for plan in plans if plan.run.manifest is None]
@@ -276,9 +279,9 @@ def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: AnyFinetuning, opti
     parent = str(plans[0].parent.folder.resolve())
     tasks = [Task(f"finetune {follow_up.finetune}", chunk, parent=parent, follow_up=follow_up) for chunk in chunks]
 
-    def ended(task: Task, reason: str) -> list[Task]:
-        if reason:
-            say(f"{task.title}: {reason}")
+    def ended(task: Task, result: TaskResult) -> list[Task]:
+        if result.failure is not None:
+            log.error(f"{task.title}: {result.reason}")
         return []
 
     run_tasks(LocalLauncher(options.runs, None, options.jobs), tasks, ended, f"stopped; {HOW_TO_RESUME}")
@@ -362,4 +365,4 @@ def _print_scores(
         names = [f"{name}{remarks.get(name, '')}" for name in over_tasks["tasks"]]
         print(f"The mean is over {', '.join(names)}. {how_counted(over_tasks['evaluation_sets'])}")
     elif subsets := [data.task.name for data in tasks if data.facts.get("subset")]:
-        say(f"{', '.join(subsets)}: a subset of the published set")
+        log.info(f"{', '.join(subsets)}: a subset of the published set")

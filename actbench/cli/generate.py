@@ -6,7 +6,8 @@ import typer
 
 from actbench.cli.options import RUNS, JsonOption, LiteralEndOption, LookInOption, RunArgument
 from actbench.cli.output import print_json
-from actbench.errors import BadInput, Problem, say
+from actbench.errors import BadInput, Problem
+from actbench.messages import log
 
 
 def generate(
@@ -37,7 +38,7 @@ def generate(
         numbers = f"numbers below {scorer.tokenizer.get_vocab_size()}"
         raise BadInput(Problem(f"{decoder.id} reads only {numbers}", "PROMPT", hint="separate them by spaces"))
     if drops_characters(scorer.tokenizer) and (unknown := [char for char in prompt if not scorer.tokens(char)]):
-        say(f"warning: the tokenizer of {decoder.id} has no token for {unknown[0]!r}: the model does not see it")
+        log.warning(f"the tokenizer of {decoder.id} has no token for {unknown[0]!r}: the model does not see it")
     text = complete(scorer, prompt, (), max_tokens, temperature, seed)
     if as_json:
         print_json({"run": decoder.id, "prompt": prompt, "text": text})

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from actbench.errors import BadInput, Problem, say
+from actbench.errors import BadInput, Problem
 from actbench.files import user_path, why_no_folder
+from actbench.messages import log
 
 if TYPE_CHECKING:
     from actbench.analysis.model_curves import ModelCurves
@@ -122,7 +123,7 @@ def find_runs(references: list[str], folder: Path) -> list[Run]:
     runs: dict[str, Run] = {}
     for run in (find_run(reference, folder) for reference in references):
         if not (first := runs.setdefault(run.id, run)).folder.samefile(run.folder):
-            say(f"left out: {run.folder}, which has the id of {first.folder} (actbench runs compare shows both)")
+            log.info(f"left out: {run.folder}, which has the id of {first.folder} (actbench runs compare shows both)")
     return list(runs.values())
 
 
@@ -142,7 +143,7 @@ def runs_to_compare(references: list[str] | None, folder: Path, where: str | Non
     runs = find_runs(references, folder) if references else matching_runs(folder, where)
     compared = [run for run in runs if run.seed != GRID_SEED] or runs
     if len(compared) < len(runs):
-        say(f"left out: the runs with seed {GRID_SEED}, which tried the points of a grid")
+        log.info(f"left out: the runs with seed {GRID_SEED}, which tried the points of a grid")
     return compared
 
 
@@ -152,7 +153,7 @@ def readable_runs(folder: Path) -> list[Any]:
 
     table, damaged = records(folder)
     for name, reason in damaged.items():
-        say(f"left out: {name}: {reason}")
+        log.info(f"left out: {name}: {reason}")
     return table
 
 

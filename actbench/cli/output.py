@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from actbench.errors import plain, say
+from actbench.errors import plain
+from actbench.messages import log
 
 if TYPE_CHECKING:
     from actbench.report.tables.table import Table
@@ -64,7 +65,7 @@ def write_table(table: Table, path: Path | None) -> None:
     text = table_text(path)(table)
     path.parent.mkdir(parents=True, exist_ok=True)
     write_text(path, text)
-    say(f"wrote {path}")
+    log.info(f"wrote {path}")
 
 
 def print_tables(
@@ -72,7 +73,7 @@ def print_tables(
 ) -> None:
     """Reports which figures were written, and prints the tables, or everything as JSON."""
     for figure in figures:
-        say(f"wrote {figure}")
+        log.info(f"wrote {figure}")
     if as_json:
         print_json({"output": list(map(str, figures)), "tables": [table.to_json() for table in tables], **(more or {})})
     else:

@@ -16,7 +16,8 @@ from actbench.cli.options import (
     shared_options,
 )
 from actbench.cli.output import print_json
-from actbench.errors import BadInput, Problem, nearest, say
+from actbench.errors import BadInput, Problem, nearest
+from actbench.messages import log
 
 app = typer.Typer(no_args_is_help=True, help="Draw finished runs.")
 
@@ -100,4 +101,4 @@ def _report_output(output: Path, as_json: bool, more: dict[str, object]) -> None
     if as_json:
         print_json({"output": str(output), **more})
     else:
-        say(f"wrote {output}")
+        log.info(f"wrote {output}")

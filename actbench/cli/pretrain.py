@@ -6,7 +6,6 @@ import typer
 
 from actbench.cli.options import RUNS, JsonOption, RecipeOption, RunsOption, SetOption
 from actbench.cli.output import print_facts
-from actbench.errors import say
 
 
 def pretrain(
@@ -37,8 +36,8 @@ def pretrain(
     else:
         from actbench.training.warm_start import find_start, warm_start_recipe
 
-        loaded = warm_start_recipe(recipe, changes, find_start(from_run, runs, say), say)
-    planned = plan(loaded, runs, say)
+        loaded = warm_start_recipe(recipe, changes, find_start(from_run, runs))
+    planned = plan(loaded, runs)
     if dry_run:
         facts = {"run": planned.folder.name, "folder": str(planned.folder), **planned.facts()}
         print_facts(facts, as_json=as_json)
@@ -48,7 +47,7 @@ def pretrain(
     from actbench.training.runtime.distributed import is_main_process
 
     if resume:
-        resume_shorter_run(planned, say)
-    run = train(planned, resume=resume, say=say)
+        resume_shorter_run(planned)
+    run = train(planned, resume=resume)
     if is_main_process(planned.hardware):
         print_facts({"run": run.id, "folder": str(run.folder), **run.summary}, as_json=as_json)

@@ -23,7 +23,8 @@ from actbench.cli.options import (
     runs_to_compare,
 )
 from actbench.cli.output import print_facts, print_json, print_rows, readable, terminal_width
-from actbench.errors import BadInput, Problem, RunFailed, nearest, say
+from actbench.errors import BadInput, Problem, RunFailed, nearest
+from actbench.messages import log
 
 if TYPE_CHECKING:
     from actbench.analysis.two_runs import NumberPair
@@ -108,11 +109,13 @@ def show(
         for section in ("model", "hardware", "environment"):
             print_facts(info[section], title=section)
     if verify and shown.left_out:
-        say(f"not checked, because the archive did not include them: {', '.join(shown.left_out)}")
+        log.info(f"not checked, because the archive did not include them: {', '.join(shown.left_out)}")
     if damaged:
         raise RunFailed(f"{shown.id}: damaged: {', '.join(damaged)}")
     if verify:
-        say("all files are intact" if shown.manifest else "not finished: there are no hashes yet to compare files with")
+        log.info(
+            "all files are intact" if shown.manifest else "not finished: there are no hashes yet to compare files with"
+        )
 
 
 @app.command("rm")
@@ -140,7 +143,7 @@ def remove(
     summary = f"{len(names)} ({size / 2**20:,.1f} MiB)"
     if not dry_run:
         if chosen and not yes and not _confirmed(names, summary):
-            say("nothing removed")
+            log.info("nothing removed")
             return
         removing.clean(runs)
         for removable in chosen:
@@ -150,14 +153,14 @@ def remove(
         return
     for name in names:
         print(name)
-    say(f"{'runs that would be removed' if dry_run else 'runs removed'}: {summary}")
+    log.info(f"{'runs that would be removed' if dry_run else 'runs removed'}: {summary}")
 
 
 def _confirmed(names: list[str], summary: str) -> bool:
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
         raise BadInput(Problem("no terminal to ask for confirmation on", hint="--yes removes without asking"))
     for name in names:
-        say(name)
+        log.info(name)
     print(f"runs to delete permanently: {summary}. Continue? [y/N] ", end="", file=sys.stderr, flush=True)
     return sys.stdin.readline().strip().lower() in ("y", "yes")
 
@@ -211,11 +214,11 @@ def export(
     facts = archive.export(chosen, output, weights=not no_weights, checkpoints=with_checkpoints)
     hint = "" if parents else " (--with-parents includes it)"
     for orphan in facts["orphans"]:
-        say(f"note: {orphan} was made from a run that is not in the archive{hint}")
+        log.info(f"note: {orphan} was made from a run that is not in the archive{hint}")
     if as_json:
         print_json({"archive": str(output), **facts})
     else:
-        say(f"{output}: runs: {len(facts['runs'])}, files: {facts['files']}, {facts['bytes'] / 2**20:,.1f} MiB")
+        log.info(f"{output}: runs: {len(facts['runs'])}, files: {facts['files']}, {facts['bytes'] / 2**20:,.1f} MiB")
 
 
 @app.command("import")
@@ -233,11 +236,11 @@ def import_(
     facts = import_archive(archive, runs)
     for name, missing in facts["already_here"].items():
         lacking = f", without {', '.join(missing)}; remove it to import it again" if missing else ""
-        say(f"{name} is here already{lacking}")
+        log.info(f"{name} is here already{lacking}")
     for name, left_out in facts["left_out"].items():
-        say(f"{name} came without {', '.join(left_out)}")
+        log.info(f"{name} came without {', '.join(left_out)}")
     for name in facts["with_code"]:
-        say(f"{name} contains Python code: read its activation-*, then allow it with: actbench runs trust {name}")
+        log.info(f"{name} contains Python code: read its activation-*, then allow it with: actbench runs trust {name}")
     if as_json:
         print_json(facts)
     elif facts["imported"]:
@@ -259,7 +262,7 @@ def trust(
     trusted = find_runs(run, runs)
     for imported in trusted:
         (imported.folder / UNTRUSTED_MARKER).unlink(missing_ok=True)
-        say(f"{imported.id}: its code may run")
+        log.info(f"{imported.id}: its code may run")
     if as_json:
         print_json({"trusted": [imported.id for imported in trusted]})
 
@@ -279,7 +282,7 @@ def import_hf(
     """
     from actbench.training.hf.import_model import import_model, plan_checkpoint
 
-    run = import_model(plan_checkpoint(model, changes or [], runs), say)
+    run = import_model(plan_checkpoint(model, changes or [], runs))
     print_facts({"run": run.id, "folder": str(run.folder), **run.info["origin"], **run.summary}, as_json=as_json)
 
 

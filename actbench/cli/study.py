@@ -23,8 +23,9 @@ from actbench.cli.options import (
     shared_options,
 )
 from actbench.cli.output import print_json, print_rows, readable, terminal_width
-from actbench.errors import BadInput, Problem, RunFailed, plain, say
+from actbench.errors import BadInput, Problem, RunFailed, plain
 from actbench.files import user_path
+from actbench.messages import log
 from actbench.report.numbers import duration, plural
 
 if TYPE_CHECKING:
@@ -82,7 +83,7 @@ class Options:
         """Plans the study's runs, or the subset `only`. Raises BadInput for a study that cannot be planned."""
         from actbench.study.graph import open_study, select
 
-        return select(open_study(self.file, self.runs, say, self.changes()), only or ())
+        return select(open_study(self.file, self.runs, changes=self.changes()), only or ())
 
 
 @app.command()
@@ -107,12 +108,12 @@ def run(
     options = launcher_options(launcher_set, jobs)
     loaded = load_study(study.file, study.changes())
     opened = open_launcher(launcher, study.runs, study.runs / loaded.study.name, options)
-    outcome = run_study(plan_graph(loaded, study.runs, say), opened, say, retry=retry, only=only or ())
+    outcome = run_study(plan_graph(loaded, study.runs), opened, retry=retry, only=only or ())
     if study.as_json:
         print_json(outcome.facts())
     else:
         done = plural(outcome.finished, "finished run")
-        say(f"{done}, {len(outcome.failed)} failed; report: {outcome.report or 'none'}")
+        log.info(f"{done}, {len(outcome.failed)} failed; report: {outcome.report or 'none'}")
         if outcome.verdicts is not None and outcome.verdicts.rows:
             print(f"\n{outcome.verdicts.to_text(terminal_width())}", end="")
     if outcome.failed:
@@ -130,14 +131,14 @@ def report(study: Options) -> None:
     """
     from actbench.study import report_study
 
-    path, finished = report_study(study.open(), say)
+    path, finished = report_study(study.open())
     if path is None:
         message = "its tuning runs are unfinished or were removed" if finished else "none of its runs is finished"
         raise BadInput(Problem(message, where=str(study.file), hint="start them with: actbench study run"))
     if study.as_json:
         print_json({"report": str(path), "finished": finished})
     else:
-        say(f"{plural(finished, 'finished run')}; report: {path}")
+        log.info(f"{plural(finished, 'finished run')}; report: {path}")
 
 
 @app.command()

@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
-from contextlib import nullcontext
-from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -21,11 +17,9 @@ from actbench.cli.options import (
     SetOption,
     launcher_options,
 )
-from actbench.cli.output import print_json
-from actbench.errors import RunFailed, redraws, say
-from actbench.report.numbers import duration, plural
-
-MINUTES = 10.0
+from actbench.cli.output import print_json, terminal_width
+from actbench.errors import RunFailed, redraws
+from actbench.messages import log
 
 
 def try_(
@@ -66,64 +60,33 @@ def try_(
 
     Example: actbench try mine.py:SoftCube --minutes 10
     """
-    from actbench.cli.try_output import Summary, announce, live_table
-    from actbench.study import open_study, run_study
-    from actbench.study.launchers import open_launcher
-    from actbench.study.launchers.local import default_jobs
-    from actbench.study.trial.plan import plan_trial, seconds_left
-    from actbench.study.trial.request import RECIPE, RECIPE_WITH_STEPS, Trial, split_activations
-    from actbench.study.trial.results import trial_results
+    from actbench.cli.live_table import LiveTable
+    from actbench.study.trial.run import try_activations
 
-    site = _site_options(launcher, launcher_set or [], jobs, runs)
-    trial = Trial(
-        activations=tuple(activations),
-        against=split_activations(against),
-        recipe=recipe or RECIPE,
-        changes=tuple(changes or ()),
-        minutes=minutes,
-        steps=steps,
-        seeds=seeds,
-        sizes=sizes,
-        thorough=thorough,
-        margin=margin,
-        block=block,
-    )
-    if recipe is None and not thorough:
-        if steps is not None or trial.sets("budget"):
-            trial = replace(trial, recipe=RECIPE_WITH_STEPS)
-        elif minutes is None:
-            trial = replace(trial, minutes=MINUTES)
-    if launcher == "local":
-        given = launcher_options(launcher_set, jobs).get("jobs", "")
-        jobs = int(given) if given.isdecimal() else default_jobs(trial.recipes)
-    options = launcher_options(launcher_set, jobs)
-    if launcher == "local":
-        options = {"quiet": "true", **options}  # the steps of thirty runs would bury the table
-    make_launcher = partial(open_launcher, launcher, options=options)
-    trial, file = plan_trial(trial, runs, make_launcher, jobs or 1, say)
-    graph = open_study(file, runs, say)
-    if thorough:
-        seconds = seconds_left(trial, graph, make_launcher, jobs or 1, say)
-        at_once = f"{plural(jobs or 1, 'run')} at a time"
-        say(f"this takes about {duration(seconds)} with {at_once}, and more if a grid of rates must be extended")
-    announce(trial, graph)
-    with live_table(trial, graph) if redraws() else nullcontext(say) as notify:
-        outcome = run_study(graph, make_launcher(runs, graph.folder), notify, retry=True)
-    summary = Summary(trial, graph.study.baseline, trial_results(trial, graph), outcome, site)
-    for label, text in {result.label: result.text for result in summary.results if " #" in result.label}.items():
-        say(f"{label} is {text}")  # files may define activations of the same name
-    figure = summary.draw(graph.folder)
+    with LiveTable() as live_table:
+        summary = try_activations(
+            activations,
+            against=against,
+            minutes=minutes,
+            steps=steps,
+            seeds=seeds,
+            sizes=sizes,
+            thorough=thorough,
+            block=block,
+            margin=margin,
+            recipe=recipe,
+            changes=changes or (),
+            jobs=jobs,
+            launcher=launcher,
+            launcher_options=launcher_options(launcher_set, jobs=None),
+            folder=runs,
+            on_progress=live_table.update if redraws() else None,
+        )
+    for label, text in summary.namesakes.items():
+        log.info(f"{label} is {text}")
     if as_json:
         print_json(summary.facts())
     else:
-        print(summary.to_markdown() if markdown else summary.to_text(figure))
-    if outcome.failed:
-        raise RunFailed("\n".join(f"{name}: {reason}" for name, reason in outcome.failed.items()))
-
-
-def _site_options(launcher: str, launcher_set: list[str], jobs: int | None, runs: Path) -> str:
-    """The options that were given for this machine or cluster. They are kept out of the command that others repeat."""
-    words = [] if launcher == "local" else ["--launcher", launcher]
-    words += [word for option in launcher_set for word in ("--launcher-set", option)]
-    words += [] if jobs is None else ["--jobs", str(jobs)]
-    return shlex.join(words if runs == RUNS else [*words, "--runs", str(runs)])
+        print(summary.to_markdown() if markdown else summary.to_text(terminal_width()))
+    if summary.failed:
+        raise RunFailed("\n".join(f"{name}: {reason}" for name, reason in summary.failed.items()))

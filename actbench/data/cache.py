@@ -18,8 +18,9 @@ from typing import Any
 
 from filelock import FileLock, Timeout
 
-from actbench.errors import BadInput, Problem, RunFailed, Say
+from actbench.errors import BadInput, Problem, RunFailed
 from actbench.files import user_path
+from actbench.messages import NOTICE, log
 from actbench.store.atomic import flush, sha256, sha256_once, write_text
 from actbench.store.run import data_sha256
 
@@ -53,7 +54,7 @@ def work_folder(folder: Path) -> Path:
     return folder.with_suffix(".work")
 
 
-def fetch(folder: Path, build: Build, say: Say, title: str) -> Entry:
+def fetch(folder: Path, build: Build, title: str) -> Entry:
     """Returns the entry in a folder; builds it with `build(new_folder, work) -> facts` if it is missing or damaged.
 
     `build` fills the new folder. It may keep intermediate results in `work`, complete ones with a checksum.
@@ -67,18 +68,18 @@ def fetch(folder: Path, build: Build, say: Say, title: str) -> Entry:
             try:
                 locked = lock.acquire(timeout=0)
             except Timeout:
-                say(f"{title}: waiting for another process that is packing it")
+                log.log(NOTICE, f"{title}: waiting for another process that is packing it")
                 locked = lock.acquire()
             with locked:
                 entry = open_entry(folder, verify=True)  # the process that held the lock may have built it
                 if entry is None:
                     reason = "the cache entry is damaged" if folder.exists() else "not in the cache yet"
-                    say(f"{title}: packing ({reason})")
+                    log.log(NOTICE, f"{title}: packing ({reason})")
                     return _build(folder, build, title)
         except OSError as error:
             hint = "free some space or set ACTBENCH_CACHE to another folder"
             raise RunFailed(f"{folder.parent}: cannot write the cache: {error.strerror or error} ({hint})") from error
-    say(f"{title}: found in the cache ({folder})")
+    log.info(f"{title}: found in the cache ({folder})")
     return entry
 
 

@@ -83,6 +83,10 @@ def read_rows(
     return _table_rows(path, rows, names)
 
 
+class UnknownLabel(ValueError):
+    """A row has a label that its task does not have."""
+
+
 def parse_rows(path: Path, parse: Callable[[Row], T], tolerance: float = 0, **options: Any) -> tuple[list[T], int]:
     """Parses every row, whose columns also have lower-case names. Returns the results and the number of bad rows.
 
@@ -94,6 +98,8 @@ def parse_rows(path: Path, parse: Callable[[Row], T], tolerance: float = 0, **op
         row.update({name.lower(): value for name, value in row.items() if name.lower() not in row})
         try:
             parsed.append(parse(row))
+        except UnknownLabel as error:
+            problems.append(Problem(str(error), row.where, kind="other table"))
         except KeyError as error:
             problems.append(Problem(row.fault or f"no key {error}", row.where))
         except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
@@ -117,7 +123,7 @@ def find_columns(row: Row, *choices: Sequence[str]) -> Sequence[str]:
     hint = f"there are: {', '.join(row)[:300]}"
     if len(row) <= 1:
         hint += "; columns are separated by tabs, in a .csv by commas"
-    raise BadInput(Problem(f"no column {', '.join(missing)}", row.where, hint=hint))
+    raise BadInput(Problem(f"no column {', '.join(missing)}", row.where, hint=hint, kind="other table"))
 
 
 _SURROGATE = re.compile(r"[\ud800-\udfff]")  # JSON can hold one, as of an emoji that was cut off

@@ -12,8 +12,9 @@ from actbench.data import cache
 from actbench.data.corpus.end_marks import split_text
 from actbench.data.corpus.source import Document, Source, row_text
 from actbench.data.tokens.special_tokens import NAMED_IN, NUMBERED_IN
-from actbench.errors import BadInput, Problem, RunFailed, Say, first_line
+from actbench.errors import BadInput, Problem, RunFailed, first_line
 from actbench.files import user_path
+from actbench.messages import log
 
 TIMEOUT_S = 10.0
 # Matched by name: depending on its version, the client raises its own errors, its HTTP library's or the system's.
@@ -66,7 +67,7 @@ def tokenizer_path(file: str) -> Path:
         raise unusable(error, file, revision, "tokenizer.file", "name a tokenizer's file or folder") from error
 
 
-def hub_source(corpus: HubCorpus, say: Say, marks: Sequence[str] = ()) -> Source:
+def hub_source(corpus: HubCorpus, marks: Sequence[str] = ()) -> Source:
     """Opens a data set at its revision's commit or, when offline, at the commit that an earlier run resolved.
 
     Raises BadInput when the data set cannot be found or reached.
@@ -82,7 +83,7 @@ def hub_source(corpus: HubCorpus, say: Say, marks: Sequence[str] = ()) -> Source
             if cached_commit is None or "HfHubHTTPError" in _class_names(error):
                 raise _unusable(corpus, error) from error
             commit = cached_commit
-            say(f"{corpus.dataset}: the hub cannot be reached, using commit {commit[:12]} of an earlier run")
+            log.info(f"{corpus.dataset}: the hub cannot be reached, using commit {commit[:12]} of an earlier run")
     how_it_is_used = {"streaming", "max_tokens", "weight", "literal_end_of_text"}
     key = corpus.model_dump(mode="json", exclude=how_it_is_used) | {"revision": commit}
     facts = key | {"revision_asked": corpus.revision}

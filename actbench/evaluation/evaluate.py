@@ -9,7 +9,7 @@ from typing import Any, Literal, NotRequired, TypedDict
 
 import torch
 
-from actbench.errors import ActbenchError, BadInput, Interrupted, RunFailed, Say
+from actbench.errors import ActbenchError, BadInput, Interrupted, RunFailed
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, device_of, load_on_device
 from actbench.store import Run, RunWriter, environment, identity_hash
 from actbench.store.atomic import write_json, write_text
@@ -21,7 +21,7 @@ class Batching(TypedDict):
     batch_size: int
 
 
-class Record(TypedDict):
+class EvaluationFacts(TypedDict):
     """The sections of an evaluation's run.json that it does not take from its parent or the machine."""
 
     kind: Kind
@@ -60,10 +60,10 @@ class Evaluation(PlannedRun):
     name: str
     runs: Path
     identity: Mapping[str, object]
-    record: Record
-    measure: Callable[[Any, Say], Result]
+    record: EvaluationFacts
+    measure: Callable[[Any], Result]
     reads: tuple[str, ...] = (WEIGHTS, TOKENIZER)
-    warn: Callable[[Say], None] = lambda _: None
+    warn: Callable[[], None] = lambda: None
 
     @cached_property
     def folder(self) -> Path:
@@ -72,7 +72,7 @@ class Evaluation(PlannedRun):
         return self.runs / f"{self.parent.id}-{self.name}-{identity_hash(identity)}"
 
 
-def evaluate(evaluations: Iterable[Evaluation], say: Say) -> Iterator[Run]:
+def evaluate(evaluations: Iterable[Evaluation]) -> Iterator[Run]:
     """Measures what has no result yet, and yields the runs that hold the results.
 
     A failure does not stop the other evaluations. It is raised at the end: BadInput for unusable text or weights,
@@ -82,8 +82,8 @@ def evaluate(evaluations: Iterable[Evaluation], say: Say) -> Iterator[Run]:
     errors: list[Exception] = []
     for evaluation in evaluations:
         try:
-            evaluation.warn(say)
-            yield evaluation.write_once(partial(_measure, evaluation, model_of, say))
+            evaluation.warn()
+            yield evaluation.write_once(partial(_measure, evaluation, model_of))
         except Interrupted:
             raise
         except Exception as error:
@@ -97,10 +97,10 @@ def evaluate(evaluations: Iterable[Evaluation], say: Say) -> Iterator[Run]:
         raise RunFailed("\n".join(map(str, errors))) from errors[0]
 
 
-def _measure(evaluation: Evaluation, model_of: Callable[[Run], Any], say: Say, writer: RunWriter) -> None:
+def _measure(evaluation: Evaluation, model_of: Callable[[Run], Any], writer: RunWriter) -> None:
     began = time.perf_counter()
     try:
-        result = evaluation.measure(model_of(evaluation.parent), say)
+        result = evaluation.measure(model_of(evaluation.parent))
     except Interrupted:
         raise
     except Exception as error:
@@ -117,7 +117,7 @@ def _measure(evaluation: Evaluation, model_of: Callable[[Run], Any], say: Say, w
     writer.commit({**result.summary, "seconds": round(time.perf_counter() - began, 3)})
 
 
-def _description(parent: Run, record: Record) -> Description:
+def _description(parent: Run, record: EvaluationFacts) -> Description:
     hardware: HardwareRecord = {
         "device": device_of(parent),
         "precision": "fp32",

@@ -18,7 +18,8 @@ from actbench.data.tasks.encoding import encoder_tokenizer
 from actbench.data.tokens.special_tokens import record
 from actbench.data.tokens.tokenizer import encoder_specials, special_tokens
 from actbench.data.tokens.tokenizer import load as load_tokenizer
-from actbench.errors import BadInput, Problem, say
+from actbench.errors import BadInput, Problem
+from actbench.messages import log
 from actbench.nn.bert import Bert, BertClassifier, BertSpans, Finetuned
 from actbench.nn.build import skeleton
 from actbench.nn.gpt import Gpt
@@ -174,7 +175,7 @@ def _warn_of_updates(run: Run) -> None:
     placed = placement(recipe_of(run).model)
     updated = {short_name(spec.name) for slot, spec in placed.items() if is_updated(spec.name, code.get(slot, ""))}
     for name in sorted(updated):
-        say(f"warning: the installed code of {name} has changed since {run.id} was trained, so its results may differ")
+        log.warning(f"the installed code of {name} has changed since {run.id} was trained, so its results may differ")
 
 
 def _load_weights(model: nn.Module, run: Run) -> None:

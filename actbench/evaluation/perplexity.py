@@ -11,10 +11,11 @@ from typing import NamedTuple
 import torch
 
 from actbench.data.tokens.batches import Batch, fixed_batches
-from actbench.errors import BadInput, Problem, RunFailed, Say
-from actbench.evaluation.evaluate import Evaluation, Record, Result
+from actbench.errors import BadInput, Problem, RunFailed
+from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.load import check_pretrained, has_untrained_head
 from actbench.evaluation.text import Text
+from actbench.messages import log
 from actbench.nn.bert import Bert
 from actbench.nn.gpt import Gpt
 from actbench.store import Run
@@ -103,12 +104,12 @@ def plan_perplexity(
         raise BadInput(Problem(message, hint="train it further first: actbench pretrain --from"))
     text = Text(parent, tuple(files or ()), literal_end)
     identity = {"measure": "perplexity", **text.identity}
-    record: Record = {"kind": "evaluate", "data": text.record}
+    record: EvaluationFacts = {"kind": "evaluate", "data": text.record}
     measure = partial(_measure, text)
     return Evaluation(parent, "perplexity", runs, identity, record, measure, warn=text.warn_if_trained_on)
 
 
-def _measure(text: Text, model: Bert | Gpt, say: Say) -> Result:
+def _measure(text: Text, model: Bert | Gpt) -> Result:
     """Measures the loss in nats per scored token, and the perplexity, over the whole text.
 
     A masked model is scored at the masked positions (the same for all runs of one mask_fraction), so its perplexity is
@@ -116,17 +117,17 @@ def _measure(text: Text, model: Bert | Gpt, say: Say) -> Result:
     spaces) compare causal models across tokenizers; for masked ones they are None.
     Computed in fp32, so that it does not depend on the batch size or the machine's low precision.
     """
-    sequences, tokens = text.sequences(say)
+    sequences, tokens = text.sequences()
     if len(sequences) < FEW_SEQUENCES:
         rest = f"the rest of its {len(tokens.ids):,} tokens is not scored"
-        say(f"warning: {text.name} fills {len(sequences)} of the model's sequences; {rest}")
+        log.warning(f"{text.name} fills {len(sequences)} of the model's sequences; {rest}")
 
     def batches() -> Iterator[Batch]:
         last = time.monotonic()
         for number, batch in enumerate(fixed_batches(sequences, BATCH_SIZE)):
             if time.monotonic() >= last + PROGRESS_EVERY_S:
                 last = time.monotonic()
-                say(f"{text.parent.id}: {number * BATCH_SIZE / len(sequences):.0%} of the text is measured")
+                log.info(f"{text.parent.id}: {number * BATCH_SIZE / len(sequences):.0%} of the text is measured")
             yield batch
 
     scored_nats, scored_tokens = likelihood(model, batches())

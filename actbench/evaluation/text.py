@@ -19,8 +19,9 @@ from actbench.data.tokens.packing import TOLERATED_UNKNOWN, prepare, unknown_sha
 from actbench.data.tokens.token_corpus import checked_files, text_bytes
 from actbench.data.tokens.token_files import FileTokens, Packed
 from actbench.data.tokens.tokenizer import DROPS, drops_characters, end_marks, load
-from actbench.errors import BadInput, Problem, Say, silent
+from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import TOKENIZER, check_reads_text, recipe_of
+from actbench.messages import log, muted
 from actbench.store import Run, identity_hash
 from actbench.store.schema import DataRecord
 
@@ -77,29 +78,32 @@ class Text:
         trained_on = self.parent.info["data"]["hash"]
         return {"hash": identity_hash({"parent": trained_on, "text": self.identity["text"]}), "text": self.name}
 
-    def sequences(self, say: Say) -> tuple[Sequences, Tokens]:
+    def sequences(self) -> tuple[Sequences, Tokens]:
         """Returns the text as sequences of the model's kind.
 
         Raises BadInput if it is shorter than one sequence, or if the held-out documents changed since training.
         """
         recipe = recipe_of(self.parent)
-        tokens = self._tokens(say)
+        tokens = self._tokens()
         sequences = cut(recipe, self.parent.file(TOKENIZER), tokens.ids)
         if len(sequences) == 0:
             raise BadInput(Problem(f"{self.name}: shorter than one sequence of {recipe.batch.length} tokens"))
         return sequences, tokens
 
-    def warn_if_trained_on(self, say: Say) -> None:
+    def warn_if_trained_on(self) -> None:
         """Warns of a file that is in the parent's training text."""
         if not self.files:
             return
-        path = trained_file(self._source(silent).facts, self.parent.info["data"])
+        with muted():
+            source = self._source()
+        path = trained_file(source.facts, self.parent.info["data"])
         if path:
             hint = "name no text to measure the run's held-out documents"
-            say(f"warning: {path} is in the corpus of {self.parent.id}, so this may score training text ({hint})")
+            log.warning(f"{path} is in the corpus of {self.parent.id}, so this may score training text ({hint})")
 
     def _hash_of_files(self) -> str:
-        source = self._source(silent)
+        with muted():
+            source = self._source()
         identity: dict[str, object] = {"text": source.key}
         if source.token_files:
             return identity_hash(identity)
@@ -112,8 +116,8 @@ class Text:
             identity["documents_end_at"] = self._marks
         return identity_hash(identity)
 
-    def _source(self, say: Say, marks: Sequence[str] = ()) -> Source:
-        return files_source(list(self.files), self._field, say, marks)
+    def _source(self, marks: Sequence[str] = ()) -> Source:
+        return files_source(list(self.files), self._field, marks)
 
     @cached_property
     def _marks(self) -> tuple[str, ...]:
@@ -123,26 +127,27 @@ class Text:
     def _field(self) -> str:
         """The field `text` or, for files without it, the field that the run was trained on."""
         try:
-            next(files_source(list(self.files)).documents(None), None)
+            with muted():
+                next(files_source(list(self.files)).documents(None), None)
         except BadInput:
             return getattr(self.parent.recipe.corpus, "text_field", "text")
         return "text"
 
-    def _tokens(self, say: Say) -> Tokens:
+    def _tokens(self) -> Tokens:
         if not self.files:
-            return self._held_out(say)
-        source = self._source(say, self._marks)
+            return self._held_out()
+        source = self._source(self._marks)
         if not source.token_files:
-            return self._from_texts(source, say)
+            return self._from_texts(source)
         tokenizer = _load_once(self.parent.file(TOKENIZER))
         hint = f"the tokenizer of {self.parent.id} must have made it"
-        return self._decoded(FileTokens.of(checked_files(source, tokenizer, hint, say)))
+        return self._decoded(FileTokens.of(checked_files(source, tokenizer, hint)))
 
     def _decoded(self, ids: FileTokens) -> Tokens:
         """Counts the bytes that token files stand for."""
         return Tokens(ids, text_bytes(_load_once(self.parent.file(TOKENIZER)), ids), None)
 
-    def _from_texts(self, source: Source, say: Say) -> Tokens:
+    def _from_texts(self, source: Source) -> Tokens:
         """Writes the tokens to an anonymous temporary file, so that the text need not fit in memory."""
         n_bytes = n_words = 0
 
@@ -164,25 +169,26 @@ class Text:
                     file.writelines(encoder.document(counted(blocks)))
             file.flush()
             ids = np.memmap(file, encoder.dtype, "r") if file.tell() else np.empty(0, encoder.dtype)
-        warn_of_unknown(ids, self.name, self.parent, say)
+        warn_of_unknown(ids, self.name, self.parent)
         return Tokens(ids, n_bytes, n_words)
 
-    def _held_out(self, say: Say) -> Tokens:
+    def _held_out(self) -> Tokens:
         recipe = recipe_of(self.parent)
         settings = recipe.tokenizer
         if settings.file is not None:  # which may have been moved or removed
             settings = settings.model_copy(update={"file": str(self.parent.file(TOKENIZER))})
-        data = prepare(recipe.corpus, settings, recipe.validation.fraction, say)
+        data = prepare(recipe.corpus, settings, recipe.validation.fraction)
         trained_on = self.parent.info["data"]["hash"]
         if data.hash != trained_on:  # a run that is older than `literal_end_of_text` read every text that way
-            data = prepare(_read_literally(recipe.corpus), settings, recipe.validation.fraction, silent)
+            with muted():
+                data = prepare(_read_literally(recipe.corpus), settings, recipe.validation.fraction)
         if data.hash != trained_on:
             changed = "has changed since it was trained, or is now read or split differently"
             raise BadInput(Problem(f"the corpus of {self.parent.id} {changed}", hint="name a text with --corpus"))
         if isinstance(data.validation, FileTokens):
             return self._decoded(data.validation)
         if "parts" in data.facts:
-            say("warning: the mixture's parts count by their sizes here, and by their weights in the validation loss")
+            log.warning("the mixture's parts count by their sizes here, and by their weights in the validation loss")
         return Tokens(data.validation, data.facts["splits"]["validation"]["bytes"], None)
 
 
@@ -201,11 +207,11 @@ def end_marks_of(run: Run, literal_end: bool | None) -> tuple[str, ...]:
     return () if literal_end else end_marks(_load_once(run.file(TOKENIZER)))
 
 
-def warn_of_unknown(tokens: np.ndarray, name: str, run: Run, say: Say) -> None:
+def warn_of_unknown(tokens: np.ndarray, name: str, run: Run) -> None:
     """Warns if the run's tokenizer maps many tokens of a text or task to [UNK], or may have skipped characters."""
     tokenizer = _load_once(run.file(TOKENIZER))
     if drops_characters(tokenizer):
-        say(f"warning: the tokenizer of {run.id} {DROPS}")
+        log.warning(f"the tokenizer of {run.id} {DROPS}")
     share = unknown_share(tokenizer, tokens)
     if share > TOLERATED_UNKNOWN:
-        say(f"warning: tokens of {name}: {share:.1%} are unknown to the tokenizer of {run.id}")
+        log.warning(f"tokens of {name}: {share:.1%} are unknown to the tokenizer of {run.id}")

@@ -15,8 +15,8 @@ from actbench.data.tasks.base import AnyExample, digest, file_facts
 from actbench.data.tasks.encoding import EncodedExamples
 from actbench.data.tasks.glue import NLI, SUBMITTED, load_tests, read_nli
 from actbench.data.tasks.table import labels_of, read_labelled, read_unlabelled
-from actbench.errors import BadInput, Problem, RunFailed, Say, nearest
-from actbench.evaluation.evaluate import Evaluation, Record, Result
+from actbench.errors import BadInput, Problem, RunFailed, nearest
+from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.load import check_keeps_weights, load_on_device, settings_of, task_of, task_record
 from actbench.evaluation.predict import are_finite, encode_examples, predict, predicted_labels, score_outputs
 from actbench.files import csv_cell
@@ -77,7 +77,7 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
         raise BadInput(Problem(message, hint="a run fine-tuned on mnli"))
     task = replace(learned, name=f"{learned.name} to {test}")
 
-    def measure(model: Any, say: Say) -> Result:
+    def measure(model: Any) -> Result:
         encoded, outputs = _outputs(model, parent, examples)
         threshold = parent.summary.get("null_threshold")
         scores, answers, _ = score_outputs(learned, settings_of(parent), encoded, outputs, threshold)
@@ -91,7 +91,7 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
 
     sha256 = facts["examples_sha256"]
     data_hash = identity_hash({"parent": parent.info["data"]["hash"], "examples": sha256})
-    record: Record = {
+    record: EvaluationFacts = {
         "kind": "evaluate",
         "measure": "transfer",
         "task": task_record(task),

@@ -17,6 +17,7 @@ from actbench.analysis.approximation import StoredFits
 from actbench.analysis.claims import Claim, Statement, preregistered_at
 from actbench.analysis.cohorts import ANALYSIS, seed_key
 from actbench.analysis.comparisons import Comparison, Family, PlannedComparison, compare
+from actbench.analysis.exchange import ShorterRuns
 from actbench.analysis.labels import label
 from actbench.analysis.statistics import MARGIN
 from actbench.errors import BadInput, plain
@@ -28,6 +29,7 @@ from actbench.report.sections import Contents, Picture, Section
 from actbench.report.tables.scores import unigram_notes
 from actbench.report.tables.table import Table, markdown
 from actbench.report.tables.verdicts import verdicts_table
+from actbench.report.tables.worth import worths
 from actbench.store import Run
 from actbench.store.atomic import write_json, write_text
 
@@ -92,18 +94,21 @@ def write_report(
     chosen: Sequence[str] = (),
     fitted: StoredFits | None = None,
     tried: Sequence[Sequence[Run]] = (),
+    shorter: ShorterRuns | None = None,
 ) -> Table:
     """Writes report.html, report.md with figures/*.svg, tables/*.csv and *.tex, and tables.json into `folder`.
 
     `chosen` are the keys of grid searches: fine-tuning settings (see analysis/grids.py), and recipe keys, whose tuning
-    runs are `tried`. `fitted` are fits of smooth functions. The same runs and fits give the same bytes. Raises BadInput
-    when none of the runs is finished. Returns the table of verdicts, for a terminal.
+    runs are `tried`. `fitted` are fits of smooth functions. `shorter` runs of the baseline tell what a difference is
+    worth. The same runs and fits give the same bytes. Raises BadInput when none of the runs is finished. Returns the
+    table of verdicts, for a terminal.
     """
     runs = sorted(runs, key=_order)
     finished = [run for run in runs if run.status == "finished"]
     if not finished:
         raise BadInput("nothing to report: none of the runs is finished")
     family = compare(runs, baseline, chosen, text.comparisons, text.margin, text.claim_of)
+    worth = worths(family, shorter or {})
     contents = Contents(folder, family, chosen)
     with_results = [run for run in runs if run.kind != ANALYSIS]
     report = Report(
@@ -120,13 +125,14 @@ def write_report(
             *late_changes(text.statements),
             *caveats(with_results, baseline, chosen, list(chain(*tried))),
         ],
-        sections=contents.sections(runs, fitted, tried),
+        sections=contents.sections(runs, fitted, tried, worth),
     )
     (folder / "tables").mkdir(parents=True, exist_ok=True)
     write_text(folder / "report.html", _html(report, folder, contents.colour_of))
     write_text(folder / "report.md", _markdown(report))
     tables = [item for item in report.items if isinstance(item, Table)]
-    tables.sort(key=lambda table: table.name == "league")  # last: scripts find the others in tables.json by position
+    last = {"league": 1, "worth": 2}  # scripts find the others in tables.json by position
+    tables.sort(key=lambda table: last.get(table.name, 0))
     figures = [item.file for item in report.items if isinstance(item, Picture) and not item.problem]
     written = [*figures, *_write_tables(tables, folder)]
     for file in _files_of_last_report(folder) - set(written):
@@ -144,7 +150,7 @@ def write_report(
         "tables": [table.to_json() for table in tables],
     }
     write_json(folder / "tables.json", data)
-    return verdicts_table(family, report.claims, text.not_begun)
+    return verdicts_table(family, report.claims, text.not_begun, worth)
 
 
 def _paragraphs(text: str) -> list[str]:

@@ -11,6 +11,7 @@ from actbench.analysis.aggregates import over_tasks
 from actbench.analysis.approximation import StoredFits
 from actbench.analysis.cohorts import ANALYSIS, Cohort, cohorts, grouped, named_variants
 from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.exchange import Worth
 from actbench.analysis.grids import coefficients_learn
 from actbench.analysis.model_curves import curves_of_runs
 from actbench.analysis.statistics import ENOUGH_PAIRS
@@ -33,6 +34,7 @@ from actbench.report.tables.differences import stated_differences, tables_by_kin
 from actbench.report.tables.grids import recipe_grid_table
 from actbench.report.tables.league import league_table
 from actbench.report.tables.table import Table
+from actbench.report.tables.worth import worth_table
 from actbench.store import Run, identity_hash
 
 MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes
@@ -80,7 +82,13 @@ class Contents:
         title = f"Difference from {self.family.baseline}"
         return self._differences("overview", title, self.headline) if self.headline else None
 
-    def sections(self, runs: Sequence[Run], fitted: StoredFits | None, grids: Sequence[Sequence[Run]]) -> list[Section]:
+    def sections(
+        self,
+        runs: Sequence[Run],
+        fitted: StoredFits | None,
+        grids: Sequence[Sequence[Run]],
+        worth: Mapping[Comparison, Worth],
+    ) -> list[Section]:
         """The sections that have something to show. `grids` are the tuning runs of each grid over recipe keys."""
         family = self.family
         models = [cohort for cohort in family.cohorts if cohort.measure == "pretrain"]
@@ -100,6 +108,7 @@ class Contents:
             activations += self._activations(cohort)
         sections = [
             Section("league", "League", [league_table(family, recipe_keys)]),
+            Section("worth", "Worth in tokens", [worth_table(worth, family.baseline)]),
             Section("loss", "Losses", [*losses, *loss_tables]),
             Section("tasks", "Tasks and texts", tasks_and_texts),
             Section("activations", "Learned activations", activations),

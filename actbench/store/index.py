@@ -35,7 +35,7 @@ Values = dict[str, object]  # by the keys that a user may type
 
 
 class _Cached(NamedTuple):
-    """What the index holds of a run; see Record."""
+    """What the index holds of a run; see IndexRow."""
 
     stamp: str
     columns: Values
@@ -44,7 +44,7 @@ class _Cached(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Record:
+class IndexRow:
     """One row: all columns except the status, the results including any fine-tuning settings, and the recipe.
 
     `stamp` changes when the run's files do.
@@ -83,10 +83,10 @@ class Record:
         return default
 
 
-def records(root: Path) -> tuple[list[Record], dict[str, str]]:
+def records(root: Path) -> tuple[list[IndexRow], dict[str, str]]:
     """Returns the runs under `root`, sorted by name, and an error message per unreadable run."""
     known = _load(root / INDEX)
-    table: list[Record] = []
+    table: list[IndexRow] = []
     damaged: dict[str, str] = {}
     for name, stamp in _stamps(root):
         row = known.get(name)
@@ -97,7 +97,7 @@ def records(root: Path) -> tuple[list[Record], dict[str, str]]:
                 if _stamp(f"{root}/{name}/run.json") is not None:  # else it was removed at this moment
                     damaged[name] = str(error) if isinstance(error, BadInput) else f"damaged: {error!r}"
                 continue
-        table.append(Record(root, name, *row))
+        table.append(IndexRow(root, name, *row))
     if {record.id: record.stamp for record in table} != {name: row.stamp for name, row in known.items()}:
         _save(root / INDEX, table)
     return table, damaged
@@ -182,7 +182,7 @@ def _load(path: Path) -> dict[str, _Cached]:
     return cached
 
 
-def _save(path: Path, table: Iterable[Record]) -> None:
+def _save(path: Path, table: Iterable[IndexRow]) -> None:
     """Writes a header with a checksum, the distinct recipes, and the rows, which refer to a recipe by its number."""
     recipes: dict[str, int] = {}
     rows = []

@@ -14,7 +14,7 @@ from functools import cached_property
 from typing import Any, TypeGuard, get_args
 
 from actbench.errors import BadInput, Problem, did_you_mean, nearest
-from actbench.store.index import ALIASES, COLUMNS, MISSING, Record, flat
+from actbench.store.index import ALIASES, COLUMNS, MISSING, IndexRow, flat
 from actbench.store.run import Status
 from actbench.store.schema import Kind
 
@@ -71,7 +71,7 @@ class Condition:
     def _holds(self, *, is_equal: bool) -> bool:
         return not is_equal if self.sign == "!=" else is_equal
 
-    def rows(self, table: Sequence[Record]) -> set[int]:
+    def rows(self, table: Sequence[IndexRow]) -> set[int]:
         """The indices of the matching runs. Raises BadInput for a value that the key cannot have."""
         values = [record.value(self.key) for record in table]
         if self.sign != "~" and self.text is not None:
@@ -102,7 +102,7 @@ class Condition:
             raise BadInput(Problem(never, "--where", hint=nearest(text, WORDS[key])))
 
 
-def matching(table: Sequence[Record], expression: str) -> list[Record]:
+def matching(table: Sequence[IndexRow], expression: str) -> list[IndexRow]:
     """The runs that match, in their order.
 
     Raises BadInput for a malformed expression, a key that no run has, or a value that its key cannot have.
@@ -144,7 +144,7 @@ def _split(expression: str) -> tuple[str, dict[str, Condition]]:
     return " ".join(logic.split()), conditions
 
 
-def suggestion(table: Sequence[Record], expression: str) -> str:
+def suggestion(table: Sequence[IndexRow], expression: str) -> str:
     """A hint for an expression that matches no run: the existing value closest to an unknown one, or ""."""
     _, conditions = _split(expression)
     for condition in conditions.values():
@@ -157,11 +157,11 @@ def suggestion(table: Sequence[Record], expression: str) -> str:
     return ""
 
 
-def ordered(table: Sequence[Record], key: str, *, descending: bool = False) -> list[Record]:
+def ordered(table: Sequence[IndexRow], key: str, *, descending: bool = False) -> list[IndexRow]:
     """Stable sort by a key's value, numbers before text; runs without the key come last in either direction."""
     check_keys([(key, "--sort")], table)
 
-    def rank(record: Record) -> tuple[int, float | str]:
+    def rank(record: IndexRow) -> tuple[int, float | str]:
         value = record.value(key)
         return (0, value) if is_number(value) else (1, as_text(value))
 
@@ -170,7 +170,7 @@ def ordered(table: Sequence[Record], key: str, *, descending: bool = False) -> l
     return sorted(with_value, key=rank, reverse=descending) + without_value
 
 
-def check_keys(keys: Iterable[tuple[str, str]], table: Sequence[Record]) -> None:
+def check_keys(keys: Iterable[tuple[str, str]], table: Sequence[IndexRow]) -> None:
     """Raises BadInput, with a suggestion, for each (key, option) whose key is neither a column nor in any run.
 
     If there are no runs, every key is accepted.
@@ -187,7 +187,7 @@ def check_keys(keys: Iterable[tuple[str, str]], table: Sequence[Record]) -> None
         raise BadInput(problems)
 
 
-def _all_keys(table: Sequence[Record]) -> list[str]:
+def _all_keys(table: Sequence[IndexRow]) -> list[str]:
     keys = [*COLUMNS, *ALIASES]
     for record in table:
         for part in (record.recipe, record.results):

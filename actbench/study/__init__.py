@@ -2,7 +2,7 @@
 
 from actbench.study.file import Changes, LoadedStudy, load_study
 from actbench.study.graph import Graph, open_study, plan_graph
-from actbench.study.run import Outcome, report_study, run_study
+from actbench.study.run import Outcome, TaskEnded, report_study, run_study
 from actbench.study.schema import Study
 
 __all__ = [
@@ -11,6 +11,7 @@ __all__ = [
     "LoadedStudy",
     "Outcome",
     "Study",
+    "TaskEnded",
     "load_study",
     "open_study",
     "plan_graph",

@@ -111,7 +111,7 @@ def _base_recipe(experiment: Experiment, study: Source, key: str, path: Path) ->
     naming_file = Path(place.rpartition(":")[0])  # the study's own, or one that it extends
 
     def located(problem: Problem) -> Problem:
-        if problem.message != "no such file":
+        if problem.kind != "no file":
             return problem
         return Problem(f"no such file: {problem.where}", place, f"{key}.recipe", problem.hint)
 
@@ -139,10 +139,10 @@ def _without_effect(changes: Source, experiment: Experiment, number: int, in_rec
     for key in dict.fromkeys([*listed, *given]):
         name = f"--set {key}" if key in given else key
         if key in given and any(f"{other}.".startswith(f"{key}.") for other in varied):
-            yield f"warning: {name} has no effect in experiment {number}, which lists its own values of it"
+            yield f"{name} has no effect in experiment {number}, which lists its own values of it"
         elif key not in in_recipes:
             why = "a later axis replaces its section (list it as an axis after that one)"
-            yield f"warning: {name} has no effect in experiment {number}: {why}"
+            yield f"{name} has no effect in experiment {number}: {why}"
 
 
 def _pooling_problems(study: Study, jobs: list[list[Job]]) -> Problems:

@@ -21,13 +21,14 @@ from actbench.data.corpus.documents import open_source
 from actbench.data.tasks import glue, probes, squad
 from actbench.data.tasks.base import TaskData
 from actbench.data.tasks.table import BUILT_IN, describe_table, load_table, read_labelled, table_name
-from actbench.errors import BadInput, Problem, Say, silent
+from actbench.errors import BadInput, Problem
 from actbench.evaluation.evaluate import Evaluation
 from actbench.evaluation.inspection.measurements import SEQUENCES, Analysis, plan_analysis
 from actbench.evaluation.load import recipe_of
 from actbench.evaluation.perplexity import plan_perplexity
 from actbench.evaluation.transfer import QUESTIONS, TABLE, TestName, plan_transfer, read_test
 from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
+from actbench.messages import log, muted
 from actbench.store import Run
 from actbench.store.schema import Kind
 from actbench.training.compat import turns_clipping_off
@@ -307,21 +308,21 @@ def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
     elif isinstance(follow_up, ZeroShotFollowUp):
         _requests(follow_up)
     elif follow_up.files:
-        open_source(FilesCorpus(source="files", files=follow_up.files), silent)
+        with muted():
+            open_source(FilesCorpus(source="files", files=follow_up.files))
     elif recipe.corpus.source == "checkpoint":
         message = f"the text that {recipe.name} was trained on is not known here"
         raise BadInput(Problem(message, hint="give it a corpus"))
 
 
-def announce(follow_up: FollowUp, runs: Path, say: Say) -> None:
+def announce(follow_up: FollowUp, runs: Path) -> None:
     """Says what was decided for the user: how a table was understood, and that the folder turns clipping off."""
     if isinstance(follow_up, TableFollowUp):
-        for line in describe_table(_table(follow_up)):
-            say(line)
+        describe_table(_table(follow_up))
     if not isinstance(follow_up, FinetuneFollowUp) or "clip_norm" in follow_up.grid.axes:
         return
     if turns_clipping_off(runs, follow_up.settings):
-        say(NOT_CLIPPED)
+        log.warning(NOT_CLIPPED)
 
 
 def _load_tasks(follow_up: FinetuneFollowUp, recipe: Recipe) -> list[TaskData]:

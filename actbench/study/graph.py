@@ -3,21 +3,26 @@
 If an experiment has a grid, its tuning runs come first. The others wait, as their recipes depend on the result.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import cache, cached_property
+from functools import cached_property
 from pathlib import Path
 
+from actbench.analysis.cohorts import grouped
+from actbench.analysis.exchange import ShorterRuns
 from actbench.analysis.grids import GRID_SEED
+from actbench.analysis.labels import activation_label
 from actbench.config import Recipe
-from actbench.config.placement import activation_in_label, short_name
+from actbench.config.placement import activation_in_label, as_recorded, short_name
 from actbench.data.hub import Unreachable
 from actbench.errors import BadInput, Problem, Say, nearest, rewriting_problems
+from actbench.messages import Once, filtered, log, sent_to
 from actbench.store import Run
 from actbench.study.file import Changes, LoadedStudy, load_study
 from actbench.study.follow_ups import FollowUp, announce, check_data, expected_runs, plan_follow_up
 from actbench.study.labels import follow_up_titles
 from actbench.study.schema import Study
+from actbench.study.shorter import shortened
 from actbench.study.tasks import Task, plan_run
 from actbench.training.compat import folder_of
 from actbench.training.hf.import_model import ImportPlan
@@ -31,13 +36,15 @@ class Node:
     """One pre-training run, or a published checkpoint, and its follow-ups.
 
     With a grid there is one plan per point; its `tuning_runs`, which have a separate seed, select the best.
-    `extensions` is the number of rates that may still be added to the grid.
+    `extensions` is the number of rates that may still be added to the grid. A node that `shortens` another
+    repeats its run on a smaller budget, at the same point of the grid.
     """
 
     plans: tuple[Plan | ImportPlan, ...]
     follow_ups: tuple[FollowUp, ...]
     tuning_runs: tuple[Path, ...] = ()
     extensions: int = 0
+    shortens: "Node | None" = None
 
     @property
     def best(self) -> int | None:
@@ -104,6 +111,19 @@ class Graph:
         """The ids of the grids' tuning runs, which are excluded from all comparisons."""
         return {folder.name for node in self.nodes for folder in node.tuning_runs}
 
+    @cached_property
+    def shorter_ids(self) -> set[str]:
+        """The ids of the baseline's runs on a smaller budget, which are excluded from all comparisons too."""
+        return {node.run.id for node in self.nodes if node.shortens}
+
+    def compared(self, runs: Iterable[Run]) -> list[Run]:
+        """Those of the runs that take part in comparisons."""
+        return [run for run in runs if run.id not in self.tuning_ids and run.id not in self.shorter_ids]
+
+    def shorter_runs(self) -> ShorterRuns:
+        """The baseline's finished runs on a smaller budget, by the id of the run that each shortens."""
+        return {node.shortens.run.id: node.run for node in self.nodes if node.shortens and node.run.manifest}
+
     @property
     def trials(self) -> set[str]:
         """The released name of `tuning_ids`."""
@@ -120,10 +140,15 @@ class Graph:
         return follow_up_titles(follow_up for node in self.nodes for follow_up in node.follow_ups)
 
     def extended(self) -> "Graph":
-        """The study with the rates that its finished tuning runs ask for, and with tuning runs of those rates."""
+        """The study with the rates that its finished tuning runs ask for, and with tuning runs of those rates.
+
+        The baseline's shorter runs are derived here too, because they follow its grid.
+        """
         nodes = []
         tuning_nodes: dict[Path, Node] = {}
         for node in self.nodes:
+            if node.shortens:
+                continue
             while (rate := node.next_rate()) is not None:
                 optimizer = node.plan.recipe.optimizer.model_copy(update={"lr": rate})
                 recipe = node.plan.recipe.model_copy(update={"optimizer": optimizer})
@@ -137,7 +162,16 @@ class Graph:
                     extensions=node.extensions - 1,
                 )
             nodes.append(node)
-        return replace(self, nodes=(*tuning_nodes.values(), *nodes))
+        return replace(self, nodes=(*tuning_nodes.values(), *nodes, *self._shorter_nodes(nodes)))
+
+    def _shorter_nodes(self, nodes: Sequence[Node]) -> Iterator[Node]:
+        if not self.study.exchange_rate:
+            return
+        candidates = [node for node in nodes if node.run.id not in self.tuning_ids]
+        for of_model in grouped(candidates, lambda node: node.model).values():
+            for node in _baseline_nodes(of_model, self.study.baseline):
+                plans = tuple(_replanned(plan, shortened(plan.recipe), self.runs) for plan in node.plans)
+                yield Node(plans, (), node.tuning_runs, shortens=node)
 
     def follow_up_runs(self, node: Node, follow_up: FollowUp) -> list[Run]:
         """The runs of a finished node's follow-up, as they are now. Raises BadInput when its data cannot be read."""
@@ -189,28 +223,33 @@ class Graph:
         return tasks
 
 
-def open_study(path: Path, runs: Path, say: Say, changes: Changes | None = None) -> Graph:
+def open_study(path: Path, runs: Path, say: Say | None = None, changes: Changes | None = None) -> Graph:
     """Reads a study file and plans its runs. Raises BadInput listing everything that is invalid or cannot run here."""
     return plan_graph(load_study(path, changes), runs, say)
 
 
-def plan_graph(loaded: LoadedStudy, runs: Path, say: Say) -> Graph:
+def plan_graph(loaded: LoadedStudy, runs: Path, say: Say | None = None) -> Graph:
     """Prepares every run's tokens and every follow-up's data. Raises BadInput listing everything that cannot run here.
 
-    Shared data is prepared once. If the hub is unreachable, no further requests are made.
+    Shared data is prepared once. If the hub is unreachable, no further requests are made. `say` gets the messages
+    instead of stderr.
     """
+    with sent_to(say), filtered(Once()):
+        return _plan_graph(loaded, runs)
+
+
+def _plan_graph(loaded: LoadedStudy, runs: Path) -> Graph:
     nodes: dict[tuple[Path, ...], Node] = {}  # by the folders of its plans
     problems: list[Problem] = []
     prepared: dict[str, Plan | ImportPlan] = {}
     checked: set[str] = set()
-    say = cache(say)  # print each distinct warning once
     for warning in loaded.warnings:
-        say(warning)
+        log.warning(warning)
 
     def prepare(recipe: Recipe) -> Plan | ImportPlan:
         key = _preparation_key(recipe)
         if key not in prepared:
-            prepared[key] = plan_run(recipe, runs, say)
+            prepared[key] = plan_run(recipe, runs)
         return _replanned(prepared[key], recipe, runs)
 
     for job in loaded.jobs:
@@ -242,8 +281,14 @@ def plan_graph(loaded: LoadedStudy, runs: Path, say: Say) -> Graph:
     if problems:
         raise BadInput(list(dict.fromkeys(problems)))
     for follow_up in dict.fromkeys(follow_up for node in nodes.values() for follow_up in node.follow_ups):
-        announce(follow_up, runs, say)
+        announce(follow_up, runs)
     return Graph(loaded.study, tuple(nodes.values()), runs).extended()
+
+
+def _baseline_nodes(nodes: Sequence[Node], baseline: str) -> list[Node]:
+    """The nodes that have the baseline's label or, if there are none, its activation."""
+    labelled = [node for node in nodes if activation_label(as_recorded(node.plan.recipe).model) == baseline]
+    return labelled or [node for node in nodes if node.activation == short_name(activation_in_label(baseline))]
 
 
 def _for_tuning(recipe: Recipe) -> Recipe:
@@ -292,7 +337,7 @@ def select(graph: Graph, names: Collection[str]) -> Graph:
     """
     if not names:
         return graph
-    nodes = [node for node in graph.nodes if node.run.id not in graph.tuning_ids]
+    nodes = [node for node in graph.nodes if node.run.id not in graph.tuning_ids and not node.shortens]
     activations, models, tasks = _names_by_kind(names, nodes)
     if models:
         nodes = [node for node in nodes if node.model in models]
@@ -307,7 +352,8 @@ def select(graph: Graph, names: Collection[str]) -> Graph:
         raise BadInput(Problem(f"no run has {' and '.join(names)} together", "--only"))
     folders = {folder for node in nodes for folder in node.tuning_runs}
     tuning_nodes = [node for node in graph.nodes if node.plan.folder in folders]
-    return Graph(graph.study.model_copy(update={"approximation": None}), (*tuning_nodes, *nodes), graph.runs)
+    study = graph.study.model_copy(update={"approximation": None})
+    return Graph(study, (*tuning_nodes, *nodes), graph.runs).extended()
 
 
 def _names_by_kind(names: Collection[str], nodes: list[Node]) -> tuple[set[str], set[str], set[str]]:

@@ -2,7 +2,7 @@
 
 import math
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -13,6 +13,7 @@ from pydantic import Field, ValidationError
 from actbench.analysis.claims import Statement
 from actbench.config.section import Section
 from actbench.errors import ActbenchError, BadInput, Problem, Say
+from actbench.messages import log, sent_to
 from actbench.report.numbers import duration, plural
 from actbench.report.page import StudyText, write_report
 from actbench.report.tables.table import Table
@@ -21,7 +22,7 @@ from actbench.store.atomic import write_json
 from actbench.study.graph import Graph, Node, select
 from actbench.study.launchers import Launcher, run_tasks
 from actbench.study.launchers.local import LocalLauncher
-from actbench.study.tasks import Task
+from actbench.study.tasks import Task, TaskResult
 from actbench.training.runtime.signals import interruptible
 
 STOPPED = "study stopped; the same command resumes from here"
@@ -42,60 +43,93 @@ class Outcome:
         return {"report": report, "finished": self.finished, "failed": self.failed}
 
 
-class Record(Section):
+class Stated(Section):
     """`stated.json` in a study's folder: its claims and comparisons at each launch, oldest first."""
 
     statements: Annotated[tuple[Statement, ...], Field(min_length=1)]
 
 
+@dataclass(frozen=True)
+class TaskEnded:
+    """A task has ended, as number `done` of `total`. `summary` has its result in a few words."""
+
+    task: Task
+    done: int
+    total: int
+    summary: str
+    has_failed: bool
+    seconds_left: float | None  # None on a cluster, and at the end
+
+    def __str__(self) -> str:
+        left = "" if self.seconds_left is None else f"; about {duration(self.seconds_left)} left"
+        return f"[{self.done}/{self.total}] {self.task.title}: {self.summary}{left}"
+
+
 def run_study(
-    graph: Graph, launcher: Launcher, say: Say, *, retry: bool = False, only: Collection[str] = ()
+    graph: Graph,
+    launcher: Launcher,
+    say: Say | None = None,
+    *,
+    retry: bool = False,
+    only: Collection[str] = (),
+    on_progress: Callable[[TaskEnded], None] = log.info,
 ) -> Outcome:
     """Runs the unfinished part of a study and writes its report. Finished runs are recognised by their content.
 
     A failed run does not stop the others, and is rerun only with `retry`. Raises Interrupted after a signal, once
     active runs have saved their state; calling again resumes. The claim and comparisons are recorded before
     anything runs; raises BadInput where that record is damaged. With `only`, a part of the study is trained (see
-    `select`); the report still covers all finished runs.
+    `select`); the report still covers all finished runs. `say` gets the messages instead of stderr, and `on_progress`
+    is called whenever a task ends.
     """
+    with sent_to(say):
+        return _run_study(graph, launcher, retry, only, on_progress)
+
+
+def _run_study(
+    graph: Graph, launcher: Launcher, retry: bool, only: Collection[str], on_progress: Callable[[TaskEnded], None]
+) -> Outcome:
     part, finished = select(graph, only), len(graph.finished())
     _statements(graph, finished, record=True)
     jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None
-    scheduler = _Scheduler(part, say, retry, jobs)
+    scheduler = _Scheduler(part, retry, jobs, on_progress)
     tasks = scheduler.first_tasks()
-    say(f"finished runs: {finished}; tasks to do: {scheduler.total}")
+    log.info(f"finished runs: {finished}; tasks to do: {scheduler.total}")
     run_tasks(launcher, tasks, scheduler.ended, STOPPED)
     graph, part = graph.extended(), scheduler.graph
     waiting = sum(node.best is None for node in part.nodes)
     if waiting:
-        say(f"not started: {plural(waiting, 'run')}, since tuning runs of the grid have failed")
+        log.info(f"not started: {plural(waiting, 'run')}, since tuning runs of the grid have failed")
     with interruptible(STOPPED):
-        failed = scheduler.unrecorded | _approximate(part, say)
-    return replace(_report(graph, say), failed={**failed, **part.failed()})
+        failed = scheduler.unrecorded | _approximate(part)
+    return replace(_report(graph), failed={**failed, **part.failed()})
 
 
-def report_study(graph: Graph, say: Say) -> tuple[Path | None, int]:
+def report_study(graph: Graph, say: Say | None = None) -> tuple[Path | None, int]:
     """Writes the report of what is finished, and returns its page, if any, and the number of finished runs.
 
     The report names runs that were begun and are not finished. Raises BadInput where the record of the claim is
     damaged.
     """
-    outcome = _report(graph, say)
+    with sent_to(say):
+        outcome = _report(graph)
     return outcome.report, outcome.finished
 
 
-def _report(graph: Graph, say: Say) -> Outcome:
+def _report(graph: Graph) -> Outcome:
     study, known = graph.study, graph.known()
     begun = [run for run in known if (run.folder / "run.json").is_file()]
     finished = sum(run.manifest is not None for run in begun)
-    compared = [run for run in begun if run.id not in graph.tuning_ids]
+    compared = graph.compared(begun)
     grids = dict.fromkeys(node.tuning_runs for node in graph.nodes if node.tuning_runs and node.best is not None)
     tried = [[Run(folder) for folder in grid] for grid in grids]
     if all(run.manifest is None for run in compared):
         return Outcome(None, finished)
     report = graph.folder / "report.html"
-    say(f"writing {report}")
-    missing = sum(node.best is None for node in graph.nodes) + len(known) - len(begun)
+    log.info(f"writing {report}")
+    waiting = [node for node in graph.nodes if node.best is None and not node.shortens]
+    not_begun = [run for run in known if run not in begun and run.id not in graph.shorter_ids]
+    missing = len(waiting) + len(not_begun)
     statements = _statements(graph, finished)
     text = StudyText(
         study.title, study.about, study.all_claims, study.comparisons, statements, missing, study.margin, study.note
@@ -105,7 +139,9 @@ def _report(graph: Graph, say: Say) -> Outcome:
         from actbench.analysis.approximation import stored_fits
 
         fits = stored_fits(study.approximation, graph.runs)
-    verdicts = write_report(graph.folder, text, compared, study.baseline, study.chosen, fits, tried)
+    verdicts = write_report(
+        graph.folder, text, compared, study.baseline, study.chosen, fits, tried, graph.shorter_runs()
+    )
     return Outcome(report, finished, verdicts=verdicts)
 
 
@@ -117,7 +153,7 @@ def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[S
     """
     study, path = graph.study, graph.folder / "stated.json"
     try:
-        recorded = Record.model_validate_json(path.read_bytes()).statements
+        recorded = Stated.model_validate_json(path.read_bytes()).statements
     except FileNotFoundError:
         recorded = ()
         if not record or not (study.all_claims or study.comparisons):
@@ -138,11 +174,11 @@ def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[S
         return recorded
     if record:
         graph.folder.mkdir(parents=True, exist_ok=True)
-        write_json(path, Record(statements=(*recorded, now)).model_dump(mode="json"))
+        write_json(path, Stated(statements=(*recorded, now)).model_dump(mode="json"))
     return (*recorded, now)
 
 
-def _approximate(graph: Graph, say: Say) -> dict[str, str]:
+def _approximate(graph: Graph) -> dict[str, str]:
     """Runs the missing fits of smooth functions, which need no launcher. Returns the reason for each failure."""
     request = graph.study.approximation
     if request is None:
@@ -152,7 +188,7 @@ def _approximate(graph: Graph, say: Say) -> dict[str, str]:
     failed = {}
     for target, activation, size in request.combinations:
         try:
-            fit_once(target, activation, size, request.seeds, graph.runs, say)
+            fit_once(target, activation, size, request.seeds, graph.runs)
         except Exception as error:  # a user's activation may raise anything
             reason = str(error) if isinstance(error, ActbenchError) else f"{type(error).__name__}: {error}"
             failed[f"fit of {target} by {activation}, {size} parameters"] = reason
@@ -165,8 +201,8 @@ class _Scheduler:
     Runs with a grid wait for the tuning runs of all grids, so that they start in the study's order.
     """
 
-    def __init__(self, graph: Graph, say: Say, retry: bool, jobs: int | None):
-        self.graph, self.say, self.retry = graph, say, retry
+    def __init__(self, graph: Graph, retry: bool, jobs: int | None, on_progress: Callable[[TaskEnded], None]):
+        self.graph, self.retry, self.on_progress = graph, retry, on_progress
         self.jobs = jobs  # tasks at a time; None on a cluster, whose queue decides
         self.began = time.monotonic()
         self.submitted: dict[str, int | None] = {}  # by run id: its `_failed_at` when it was submitted
@@ -189,10 +225,16 @@ class _Scheduler:
                 self.total += 1
         return tasks
 
-    def ended(self, task: Task, reason: str) -> list[Task]:
-        """Reports a task's result (`reason` is "" on success) and returns the newly runnable tasks."""
+    def ended(self, task: Task, result: TaskResult) -> list[Task]:
+        """Reports a task's result and returns the newly runnable tasks."""
         self.done += 1
-        self.say(f"[{self.done}/{self.total}] {task.title}: {self._result(task, reason)}{self._time_left()}")
+        runs = [Run(self.graph.runs / run_id) for run_id in task.run_ids]
+        has_failed = any(run.manifest is None for run in runs)
+        if has_failed:
+            summary = self._record_failure(runs, result.reason or "it ended without a result")
+        else:
+            summary = "; ".join(filter(None, [_summary(runs), result.reason]))
+        self.on_progress(TaskEnded(task, self.done, self.total, summary, has_failed, self._seconds_left()))
         run_id = task.parent or task.run_ids[0]
         if run_id in self.tuning:
             self.tuning.remove(run_id)
@@ -204,13 +246,13 @@ class _Scheduler:
             self.total += len(tasks)
         return tasks
 
-    def _time_left(self) -> str:
-        """The end of a progress line. It assumes that the remaining tasks take as long as those that have ended."""
+    def _seconds_left(self) -> float | None:
+        """Assumes that the remaining tasks take as long as those that have ended."""
         if self.jobs is None or self.done >= self.total:
-            return ""
+            return None
         # With four jobs, the first four tasks all end after one task's time.
         seconds_per_task = (time.monotonic() - self.began) / math.ceil(self.done / self.jobs)
-        return f"; about {duration(seconds_per_task * (self.total - self.done) / self.jobs)} left"
+        return seconds_per_task * (self.total - self.done) / self.jobs
 
     def _after_tuning(self) -> list[Task]:
         """Once all tuning runs have ended: those of rates that extend a grid or, without any, the runs that waited."""
@@ -237,13 +279,9 @@ class _Scheduler:
                     self.submitted |= {run_id: _failed_at(self.graph.runs / run_id) for run_id in run_ids}
         return tasks
 
-    def _result(self, task: Task, reason: str) -> str:
-        """Records the failure reason in each failed run's folder, and returns a summary of the task's result."""
-        runs = [Run(self.graph.runs / run_id) for run_id in task.run_ids]
+    def _record_failure(self, runs: list[Run], reason: str) -> str:
+        """Records the reason in the folder of each of a task's runs that has failed, and returns a summary."""
         failed = [run for run in runs if run.manifest is None]
-        if not failed:
-            return f"{_summary(runs)}; {reason}" if reason else _summary(runs)
-        reason = reason or "it ended without a result"
         begun = [run for run in failed if run.folder.exists()] or failed[:1]
         for run in failed:
             if run not in begun:  # it did not fail itself: the same command tries it again

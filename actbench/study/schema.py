@@ -28,6 +28,7 @@ from actbench.study.follow_ups import (
     ZeroShotFollowUp,
     expected_runs,
 )
+from actbench.study.shorter import why_not_shortened
 from actbench.training.hf.import_model import PREFIX
 
 Problems = Iterator[tuple[str, str, str]]  # the key, what is wrong there, and a hint
@@ -75,6 +76,9 @@ class Study(Section):
     """extra pairs, each as `{activation: poly_norm, against: swiglu}`"""
     margin: PositiveFloat = MARGIN
     """nats: two losses are [level](statistics.md#better-worse-level-or-not-shown) if they surely differ by less"""
+    exchange_rate: bool = False
+    """also trains the baseline on two thirds of its budget, to say [what a difference is worth](#what-a-gain-is-worth)
+    in tokens"""
     approximation: ApproximationSection | None = None
     """[fits of smooth functions](runs.md#looking-into-models) by small networks"""
     experiments: Annotated[list[Experiment], Field(min_length=1)]
@@ -115,6 +119,9 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
         if here and not _models_with(study.baseline, here):
             message = f"no run of experiment {i + 1} has the baseline's activation, '{study.baseline}'"
             yield key, message, _nearest_activation(study.baseline, here)
+    if study.exchange_rate:
+        for reason in filter(None, map(why_not_shortened, itertools.chain(*recipes))):
+            yield "exchange_rate", reason, "leave it out"
     if study.approximation is not None:
         from actbench.analysis.approximation import check_request
 

@@ -1,6 +1,6 @@
 """A task is what a launcher does in one process: one pre-training run, or one follow-up of a run."""
 
-import re
+import logging
 import time
 import traceback
 from collections.abc import Sequence
@@ -8,8 +8,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from actbench.config import Recipe
-from actbench.errors import ActbenchError, Interrupted, Problem, Say, say, silent
+from actbench.errors import ActbenchError, Interrupted, Problem
 from actbench.evaluation.evaluate import Evaluation, evaluate
+from actbench.messages import NOTICE, log, muted, only_from
 from actbench.store import Run
 from actbench.study.follow_ups import FollowUp, plan_follow_up
 from actbench.training.finetuning.plan import FinetunePlan
@@ -18,6 +19,7 @@ from actbench.training.plan import Plan, plan
 from actbench.training.runtime.memory import keep_freed_memory
 
 MAX_REASON = 2000  # characters
+AGAIN = "again"
 POLL_S = 1.0  # polling interval while another process holds a run
 
 
@@ -35,27 +37,46 @@ class Task:
     follow_up: FollowUp | None = None
 
 
-def plan_run(recipe: Recipe, runs: Path, say: Say) -> Plan | ImportPlan:
+@dataclass(frozen=True)
+class TaskResult:
+    """How a task's job ended. The results of its runs are in the store."""
+
+    failure: str | None = None  # why it failed
+    where: str = ""  # to read more, as in "see logs/pretrain.log"
+    again: bool = False  # it did not fail, but its task must be submitted again
+
+    @property
+    def reason(self) -> str:
+        """Why it failed and where to read more; empty if it did not."""
+        if self.failure is None:
+            return ""
+        return f"{self.failure} ({self.where})" if self.where else self.failure
+
+    @classmethod
+    def of(cls, outcome: "TaskResult | str") -> "TaskResult":
+        """Also takes the released form, which a user's launcher or a waiting job may give: a reason, "" or "again"."""
+        if isinstance(outcome, TaskResult):
+            return outcome
+        return cls(again=True) if outcome == AGAIN else cls(outcome or None)
+
+
+def plan_run(recipe: Recipe, runs: Path) -> Plan | ImportPlan:
     """Plans to train a recipe, or to import its checkpoint. Reports only warnings and slow steps."""
     if recipe.corpus.source == "checkpoint":
         return plan_import(recipe, runs)
-
-    def say_if_important(message: str) -> None:
-        if re.search("^warning|packing|held out", message):
-            say(message)
-
-    return plan(recipe, runs, say_if_important)
+    with only_from(NOTICE):
+        return plan(recipe, runs)
 
 
-def perform(task: Task, runs: Path) -> str:
-    """Runs the task in this process and returns why it failed, or "". Finished runs are skipped.
+def perform(task: Task, runs: Path) -> TaskResult:
+    """Runs the task in this process. Finished runs are skipped.
 
     Waits for runs that another process holds, then resumes any left unfinished. Raises Interrupted after a
     signal, with the state saved. A run's manifest records whether it succeeded.
     """
     keep_freed_memory()
     while True:
-        reason = ""
+        failure = None
         try:
             if task.recipe is not None:
                 _pretrain(task.recipe, task.run_ids, runs)
@@ -64,36 +85,37 @@ def perform(task: Task, runs: Path) -> str:
         except Interrupted:
             raise
         except ActbenchError as error:
-            reason = str(error)[:MAX_REASON]
+            failure = str(error)[:MAX_REASON]
         except OSError as error:  # as of a full disk
-            reason = str(Problem(error.strerror or str(error), str(error.filename or "")))
+            failure = str(Problem(error.strerror or str(error), str(error.filename or "")))
         except Exception as error:
             traceback.print_exc()
-            reason = f"{type(error).__name__}: {error}"[:MAX_REASON]
+            failure = f"{type(error).__name__}: {error}"[:MAX_REASON]
         running = [run_id for run_id in task.run_ids if Run(runs / run_id).status == "running"]
         for run_id in running:
-            say(f"{run_id}: another process is working on it; waiting for its result")
+            log.info(f"{run_id}: another process is working on it; waiting for its result")
             while Run(runs / run_id).status == "running":
                 time.sleep(POLL_S)
         unfinished = tuple(run_id for run_id in task.run_ids if Run(runs / run_id).status == "interrupted")
-        if not unfinished or (reason and not running):
-            return "" if running else reason
+        if not unfinished or (failure is not None and not running):
+            return TaskResult(None if running else failure)
         task = replace(task, run_ids=unfinished)
 
 
 def _pretrain(recipe: Recipe, run_ids: Sequence[str], runs: Path) -> None:
-    planned = plan_run(recipe, runs, silent)
+    with muted():  # the study has reported its plans
+        planned = plan_run(recipe, runs)
     if planned.folder.name not in run_ids:
         raise ActbenchError(
             f"on this machine the recipe gives run {planned.folder.name}, not {run_ids[0]}: it has a different text, "
             "tokenizer or activation code than the study had at its start (after an edit, run the command again)"
         )
     if isinstance(planned, ImportPlan):
-        import_model(planned, say)
+        import_model(planned)
     else:
         from actbench.training.pretrain import pretrain
 
-        pretrain(planned, resume=True, say=silent)
+        pretrain(planned, resume=True)
 
 
 def _follow_up(follow_up: FollowUp, parent: Run, run_ids: Sequence[str], runs: Path) -> None:
@@ -106,12 +128,8 @@ def _follow_up(follow_up: FollowUp, parent: Run, run_ids: Sequence[str], runs: P
             "on this machine the follow-up gives other runs: it has different text or task data than the one that runs "
             "the study"
         )
-    for _ in finetune([planned for planned in plans if isinstance(planned, FinetunePlan)], say):
+    for _ in finetune([planned for planned in plans if isinstance(planned, FinetunePlan)]):
         pass
-    for _ in evaluate([planned for planned in plans if isinstance(planned, Evaluation)], _say_warnings):
-        pass
-
-
-def _say_warnings(message: str) -> None:
-    if message.startswith("warning"):
-        say(message)
+    with only_from(logging.WARNING):
+        for _ in evaluate([planned for planned in plans if isinstance(planned, Evaluation)]):
+            pass

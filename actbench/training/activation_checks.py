@@ -13,7 +13,8 @@ from actbench.config import ActivationSpec, Recipe
 from actbench.config.placement import POOLER, placement, user_files
 from actbench.config.reading.layer_index import unset_indices
 from actbench.config.scale import scale_caveats
-from actbench.errors import BadInput, Problem, Say
+from actbench.errors import BadInput, Problem
+from actbench.messages import log
 from actbench.nn.width import excess_parameters, widths
 
 CHANGES_BUFFERS = (
@@ -22,27 +23,27 @@ CHANGES_BUFFERS = (
 )
 
 
-def check_activations(recipe: Recipe, say: Say) -> None:
+def check_activations(recipe: Recipe) -> None:
     """Raises BadInput for an activation that does not fit its slot, and warns of faults in a user's own."""
     width_of = widths(recipe.model)
     placed = placement(recipe.model)
     last_slots = {spec.name: slot for slot, spec in placed.items() if not is_built_in(spec.name)}
     for name, slot in last_slots.items():
         spec = placed[slot]
-        _check_behaviour(spec, recipe.model.d_model if spec.is_block else width_of[slot], say)
+        _check_behaviour(spec, recipe.model.d_model if spec.is_block else width_of[slot])
         if spec.is_block and recipe.hardware.strategy == "fsdp":
             _check_sharding(spec, recipe.model.d_model)
         if slot != POOLER and not spec.is_block and looks_like_block(name, spec.options):
-            say(f"warning: {name} has matrices of its own, and is put between two more ({BLOCK_HINT})")
+            log.warning(f"{name} has matrices of its own, and is put between two more ({BLOCK_HINT})")
         if slot != POOLER and (excess := excess_parameters(recipe.model, spec, width_of[slot])):
             share = f"{excess:.0%} more" if excess > 0 else f"{-excess:.0%} fewer"
-            say(f"warning: the sizes are not matched: a block with {name} has {share} parameters than GELU's")
+            log.warning(f"the sizes are not matched: a block with {name} has {share} parameters than GELU's")
         for key in unset_indices(recipe.model, name):
-            say(f"warning: {name} keeps its default {key} in every layer ({key}: {PER_LAYER} gives each its index)")
+            log.warning(f"{name} keeps its default {key} in every layer ({key}: {PER_LAYER} gives each its index)")
         if code_hash(name, options=spec.options) is None:
-            say(f"warning: {name} has no source file, so an edit to it makes no new run (put it in a file)")
+            log.warning(f"{name} has no source file, so an edit to it makes no new run (put it in a file)")
     for name, caveat in scale_caveats(recipe.model).items():
-        say(f"warning: {name}: {caveat}")
+        log.warning(f"{name}: {caveat}")
 
 
 def _check_sharding(block: ActivationSpec, d_model: int) -> None:
@@ -52,18 +53,18 @@ def _check_sharding(block: ActivationSpec, d_model: int) -> None:
             raise BadInput(Problem(message, key=block.name, hint="give it the shape (1,)"))
 
 
-def _check_behaviour(spec: ActivationSpec, width: int, say: Say) -> None:
+def _check_behaviour(spec: ActivationSpec, width: int) -> None:
     """Calls the activation on example inputs. Each test gets a new module, since it may change it."""
     name = spec.name
     build = partial(create, name, width=width, **spec.options)
     if changed := sorted(faults.changed_settings(build(), width)):
         raise BadInput(Problem(f"each call changes {changed[0]} for the whole model", key=name, hint="remove that"))
     if faults.mixes_tokens(build, width):
-        say(f"warning: {name} {faults.MIXES_TOKENS}")
+        log.warning(f"{name} {faults.MIXES_TOKENS}")
     if faults.changes_buffers(build(), width):
-        say(f"warning: {name} {CHANGES_BUFFERS}")
+        log.warning(f"{name} {CHANGES_BUFFERS}")
     if faults.has_unregistered_parameters(build(), width):
-        say(f"warning: {name} {faults.UNREGISTERED}")
+        log.warning(f"{name} {faults.UNREGISTERED}")
 
 
 def check_copies(recipe: Recipe) -> None:

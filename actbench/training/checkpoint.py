@@ -13,7 +13,8 @@ import torch
 from torch import nn
 from torch.distributed.tensor import DTensor
 
-from actbench.errors import BadInput, Diverged, Problem, Say
+from actbench.errors import BadInput, Diverged, Problem
+from actbench.messages import log
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import replacing
 from actbench.store.writer import START_OVER
@@ -73,13 +74,13 @@ def read(writer: RunWriter) -> State | None:
     return _from_trainer(state) if "global_step" in state else state
 
 
-def read_if_usable(writer: RunWriter, hardware: Hardware, say: Say) -> State | None:
+def read_if_usable(writer: RunWriter, hardware: Hardware) -> State | None:
     """The saved state if it passes `check`; otherwise says why it is not used, and returns None."""
     try:
         check(writer, hardware)
         return read(writer)
     except BadInput as error:
-        say(f"{replace(error.problems[0], hint='')}: the checkpoint is not used")
+        log.info(f"{replace(error.problems[0], hint='')}: the checkpoint is not used")
         return None
 
 

@@ -15,7 +15,7 @@ Analyses and reports ask here which stored runs a corrected fault affects, so th
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache
@@ -34,7 +34,6 @@ from actbench.training.identity import (
     CodeHashes,
     Identity,
     code_hashes,
-    finetuning_name,
     pretraining_identity,
     run_name,
 )
@@ -42,7 +41,6 @@ from actbench.training.identity import (
 if TYPE_CHECKING:
     from actbench.data.facts import SetFacts
     from actbench.data.tokens.packing import TokenData
-    from actbench.training.finetuning.plan import FinetunePlan
 
 
 def folder_of(
@@ -199,15 +197,16 @@ def _data_hash(runs: Path, name: str) -> str:
     return str(Run(runs / name).info["data"]["hash"])
 
 
-def finetuning_folder(plan: FinetunePlan) -> Path:
+def finetuning_folder(runs: Path, name_without: Callable[[Collection[str]], str], unused: Collection[str]) -> Path:
     """Returns the folder of a fine-tuning, whether or not it keeps its weights.
 
-    A stored run's name may hash the settings that the plan does not use. A new run's leaves them out.
+    `name_without` gives its name with some settings left out. A stored run's name may hash the settings that are
+    `unused`. A new run's leaves them out.
     """
-    with_unused_settings = plan.runs / finetuning_name(plan, ignored=["keep_weights"])
-    if not plan.unused_settings or with_unused_settings.exists():
+    with_unused_settings = runs / name_without(["keep_weights"])
+    if not unused or with_unused_settings.exists():
         return with_unused_settings
-    return plan.runs / finetuning_name(plan, ignored=["keep_weights", *plan.unused_settings])
+    return runs / name_without(["keep_weights", *unused])
 
 
 def turns_clipping_off(runs: Path, settings: FinetuneSettings) -> bool:

@@ -5,7 +5,8 @@
 
 So the same command finds its finished run again, and a change that alters the result makes a new one. A setting at its
 default is left out, and a new setting therefore changes no name. tests/training/run_names.yaml pins names and defaults.
-The other names under which a stored run may be found are in compat.py.
+The other names under which a stored run may be found are in compat.py. The dependence goes one way: the plans use
+compat.py and this file, and compat.py uses this file.
 
 The packages below this one cannot import it. So config/identity.py lists the keys of a recipe that count, and
 `Evaluation.folder` names a measurement after the run that it measures.
@@ -17,16 +18,16 @@ from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
 from actbench.activations import code_hash
-from actbench.config import Recipe
+from actbench.config import FinetuneSettings, Recipe
 from actbench.config.placement import POOLER, placement, short_name
 from actbench.config.schema import BertSection, GptSection
-from actbench.store import identity_hash
+from actbench.store import Run, identity_hash
+from actbench.store.archive import WEIGHTS
 
 if TYPE_CHECKING:
     from actbench.data.facts import SetFacts
     from actbench.data.tasks.base import TaskData
     from actbench.data.tokens.special_tokens import SpecialTokens
-    from actbench.training.finetuning.plan import FinetunePlan
 
 Identity = dict[str, Any]  # JSON data
 CodeHashes = Mapping[str, str]  # of the user's activations, by slot
@@ -89,23 +90,26 @@ def import_identity(
     return {"kind": "import", "recipe": recipe.identity(), "data": data, **reading}
 
 
-def finetuning_name(plan: FinetunePlan, ignored: Collection[str]) -> str:
-    """Returns the name of a fine-tuning. The `ignored` settings are left out of its identity."""
-    left_out = {*WITHOUT_EFFECT, *plan.settings.switched_off, *ignored, "clip_norm"}
-    settings = plan.settings.model_dump(mode="json", exclude_defaults=True, exclude=left_out)
-    if plan.settings.clip_norm is not None:  # even at its default: a name without it means no clipping
-        settings["clip_norm"] = plan.settings.clip_norm
-    task = plan.data.task.name
+def finetuning_name(
+    parent: Run, data: TaskData[Any], settings: FinetuneSettings, seed: int, ignored: Collection[str]
+) -> str:
+    """Returns the name of a fine-tuning of a finished run. The `ignored` settings are left out of its identity."""
+    assert parent.manifest is not None
+    left_out = {*WITHOUT_EFFECT, *settings.switched_off, *ignored, "clip_norm"}
+    counted = settings.model_dump(mode="json", exclude_defaults=True, exclude=left_out)
+    if settings.clip_norm is not None:  # even at its default: a name without it means no clipping
+        counted["clip_norm"] = settings.clip_norm
+    task = data.task.name
     identity = {
         "kind": "finetune",
-        "parent": plan.parent_weights_hash,
+        "parent": parent.manifest["files"][WEIGHTS],
         "task": task,
-        "data": example_hashes(plan.data),
-        "settings": settings,
-        "seed": plan.seed,
+        "data": example_hashes(data),
+        "settings": counted,
+        "seed": seed,
     }
-    size = plan.settings.train_size or "all"
-    return f"{plan.parent.id}-{task}-{size}-s{plan.seed}-{identity_hash(identity)}"
+    size = settings.train_size or "all"
+    return f"{parent.id}-{task}-{size}-s{seed}-{identity_hash(identity)}"
 
 
 def example_hashes(data: TaskData[Any]) -> dict[str, str]:

@@ -5,7 +5,8 @@ import shutil
 from dataclasses import replace
 
 from actbench.config.schema import BudgetSection, CheckpointSection
-from actbench.errors import BadInput, Say
+from actbench.errors import BadInput
+from actbench.messages import log
 from actbench.store import Run, RunWriter, claim
 from actbench.store.atomic import write_text
 from actbench.training import checkpoint
@@ -16,7 +17,7 @@ from actbench.training.results import describe_run
 from actbench.training.runtime.distributed import is_main_process
 
 
-def resume_shorter_run(planned: Plan, say: Say) -> None:
+def resume_shorter_run(planned: Plan) -> None:
     """Initialises a run that has no checkpoint from the longest shorter run that is a prefix of it.
 
     Reports where the run resumes, or why it trains from the start.
@@ -29,20 +30,20 @@ def resume_shorter_run(planned: Plan, say: Say) -> None:
     begun = [Run(runs / name) for name in sibling_runs(planned.folder) if (runs / name / "run.json").is_file()]
     shorter = [run for run in begun if _differs_in_budget_alone(run, planned)]
     if shorter and (schedule.kind != "constant" or schedule.warmup_fraction):
-        say(
+        log.info(
             f"{shorter[0].id} differs in its budget alone, but its learning rate depended on that (not with "
             "schedule.kind=constant and schedule.warmup_fraction=0): training from the start"
         )
         return
     states = []
     for run in shorter:
-        state = _state(run, planned, say)
+        state = _state(run, planned)
         if state is not None:
             states.append((run, state))
     if not states:
         others = [run.id for run in begun if run not in shorter]
         why = f"{others[0]} differs in more than its budget, so there is " if others else ""
-        say(f"{why}nothing to resume: training from the start")
+        log.info(f"{why}nothing to resume: training from the start")
         return
     run, state = max(states, key=lambda pair: pair[1]["step"])
     with claim(planned.folder) as writer:
@@ -52,18 +53,18 @@ def resume_shorter_run(planned: Plan, say: Say) -> None:
         _copy(run, state, planned, writer)
     same_compilation = run.info["hardware"]["compiled"] == planned.hardware.compiled
     rounding = "" if same_compilation else " (only one of the two is compiled, which changes the rounding)"
-    say(f"going on from step {state['step']} of {run.id}, which differs in its budget alone{rounding}")
+    log.info(f"going on from step {state['step']} of {run.id}, which differs in its budget alone{rounding}")
 
 
-def _state(run: Run, planned: Plan, say: Say) -> checkpoint.State | None:
+def _state(run: Run, planned: Plan) -> checkpoint.State | None:
     """The last state of a run with another budget, if the planned run passes through it before its last step."""
     writer = RunWriter(run.folder)
     if not writer.checkpoint.exists():
-        say(f"{run.id} differs in its budget alone, but its checkpoint is gone")
+        log.info(f"{run.id} differs in its budget alone, but its checkpoint is gone")
         return None
     # The budget decides whether a run is worth compiling, so the two may differ in that.
     hardware = replace(planned.hardware, compiled=run.info["hardware"]["compiled"])
-    state = checkpoint.read_if_usable(writer, hardware, say)
+    state = checkpoint.read_if_usable(writer, hardware)
     if not state:
         return None
     training_seconds = state["seconds"] - state.get("start_up", 0.0)

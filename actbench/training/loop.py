@@ -17,7 +17,8 @@ from torch import Tensor, nn
 from actbench.activations.whitening import whiten_gradients, whitened_step
 from actbench.config import Recipe
 from actbench.data.tokens.batches import Batch
-from actbench.errors import ActbenchError, BadInput, Diverged, Interrupted, Problem, RunFailed, say
+from actbench.errors import ActbenchError, BadInput, Diverged, Interrupted, Problem, RunFailed
+from actbench.messages import log
 from actbench.nn.attention import use_fused_dropout
 from actbench.nn.dropout import set_keys
 from actbench.nn.moe.router import take_decisions, with_router_losses
@@ -299,7 +300,7 @@ class Loop(ABC):
             raise self._cannot_compile(reason)
         self.hardware = replace(self.hardware, compiled=False, compile_failed=True)
         if self.world.is_rank_zero:
-            say(f"warning: compiling failed, so training is uncompiled and slower: {reason}")
+            log.warning(f"compiling failed, so training is uncompiled and slower: {reason}")
 
     def _cannot_compile(self, reason: str) -> BadInput:
         return BadInput(Problem(f"compiling failed: {reason}", key=self.compile_key, hint="never trains without"))

@@ -17,6 +17,7 @@ from actbench.data.facts import SetFacts
 from actbench.data.tokens.batches import Batch, Mixed, Sequences, TrainingStream, cut, fixed_batches, sequences_for
 from actbench.data.tokens.packing import TokenData, ValidationSet, prepare_recipe
 from actbench.errors import BadInput, Problem, Say
+from actbench.messages import log, sent_to
 from actbench.nn.size import size, with_gelu
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import write_bytes, write_text
@@ -119,20 +120,28 @@ class Plan:
         return self.tokens.facts["vocabulary_size"]
 
 
-def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
-    """Prepares the tokens and everything else that is known before training. Raises BadInput where it cannot run."""
+def plan(recipe: Recipe, runs: Path, say: Say | None = None) -> Plan:
+    """Prepares the tokens and everything else that is known before training. Raises BadInput where it cannot run.
+
+    `say` gets the messages instead of stderr.
+    """
+    with sent_to(say):
+        return _plan(recipe, runs)
+
+
+def _plan(recipe: Recipe, runs: Path) -> Plan:
     hardware = choose(recipe.hardware, recipe.model.d_model)
     check_installed(enabled_loggers(recipe.logging))
-    check_activations(recipe, say)  # fail before the slow tokenisation
+    check_activations(recipe)  # fail before the slow tokenisation
     refusal = _refusal_of_copies(recipe, runs)
     if any(override.slot == POOLER for override in recipe.optimizer.activation_overrides):
-        say("warning: optimizer.activation_overrides of the pooler have no effect: it learns in fine-tuning alone")
+        log.warning("optimizer.activation_overrides of the pooler have no effect: it learns in fine-tuning alone")
 
-    tokens, texts = prepare_recipe(recipe, say)
+    tokens, texts = prepare_recipe(recipe)
     set_facts = {name: text.facts for name, text in texts.items()}
-    _warn_of_overlaps(recipe, tokens, set_facts, say)
+    _warn_of_overlaps(recipe, tokens, set_facts)
     code = code_hashes(recipe)
-    folder = _find_folder(recipe, runs, tokens, set_facts, refusal, say)
+    folder = _find_folder(recipe, runs, tokens, set_facts, refusal)
 
     auto_compiled = hardware.compiled and recipe.hardware.compile == "auto"
     if auto_compiled and not _is_worth_compiling(recipe, hardware.device, folder):
@@ -141,7 +150,7 @@ def plan(recipe: Recipe, runs: Path, say: Say) -> Plan:
 
     sequences = sequences_for(recipe, tokens)
     if sequences.order:
-        _warn_of_few_scored(len(sequences.validation), recipe, tokens, say)
+        _warn_of_few_scored(len(sequences.validation), recipe, tokens)
     batch_size = recipe.batch.sequences // recipe.batch.accumulate
     stream = TrainingStream(sequences.train, batch_size, recipe.seed, sequences.order)
     sets = {name: _validation_sequences(recipe, tokens, name, text) for name, text in texts.items()}
@@ -153,7 +162,7 @@ def model_size(recipe: Recipe, vocab_size: int) -> ModelSize:
     return cast(ModelSize, size(recipe.model, vocab_size, recipe.batch.length))
 
 
-def _warn_of_overlaps(recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, SetFacts], say: Say) -> None:
+def _warn_of_overlaps(recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, SetFacts]) -> None:
     """Warns of held-out text that this run, or the one that it starts from, is trained on."""
     parent_data: Mapping[str, Any] = {}
     if recipe.start:
@@ -161,11 +170,11 @@ def _warn_of_overlaps(recipe: Recipe, tokens: TokenData, set_facts: Mapping[str,
         if parent.manifest:
             parent_data = parent.info["data"]
     for warning in overlaps(tokens.facts, set_facts, parent_data):
-        say(warning)
+        log.warning(warning)
 
 
 def _find_folder(
-    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], refusal: BadInput | None, say: Say
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], refusal: BadInput | None
 ) -> Path:
     """Returns the run's folder, and says why if it is not the expected one. Raises `refusal` unless the run exists."""
     kept_code = compat.single_file_hashes(recipe) if refusal else None
@@ -173,21 +182,21 @@ def _find_folder(
     if refusal:
         if not (folder / "run.json").exists():
             raise refusal
-        say(f"warning: {folder.name} depends on more than it has kept, and could not be started anew: {refusal}")
+        log.warning(f"{folder.name} depends on more than it has kept, and could not be started anew: {refusal}")
     names = compat.candidate_names(recipe, runs, tokens, set_facts, kept_code)
     for name in sorted(compat.with_wrong_mixture_weights(runs, names, tokens)):
-        say(f"warning: {name} was trained with the mixture weights of another recipe; {folder.name} takes its place")
+        log.warning(f"{name} was trained with the mixture weights of another recipe; {folder.name} takes its place")
     if folder.name not in names:
-        say(f"{folder.name} is this run on the built-in text of other package versions")
+        log.info(f"{folder.name} is this run on the built-in text of other package versions")
     return folder
 
 
-def _warn_of_few_scored(n_scored: int, recipe: Recipe, tokens: TokenData, say: Say) -> None:
+def _warn_of_few_scored(n_scored: int, recipe: Recipe, tokens: TokenData) -> None:
     """Warns where a mixture's weights leave most of its held-out sequences unused."""
     n_held_out = len(tokens.validation) / recipe.batch.length
     if n_scored < min(recipe.validation.sequences, n_held_out / 2):
         reason = "one part has too little text for its weight"
-        say(f"warning: only {n_scored} held-out sequences are scored: {reason} (raise validation.fraction)")
+        log.warning(f"only {n_scored} held-out sequences are scored: {reason} (raise validation.fraction)")
 
 
 def _refusal_of_copies(recipe: Recipe, runs: Path) -> BadInput | None:

@@ -18,9 +18,10 @@ from torch import Tensor
 
 from actbench.config import Recipe
 from actbench.data.tokens.batches import Batch
-from actbench.errors import BadInput, Diverged, Problem, Say, redraws, say, silent
+from actbench.errors import BadInput, Diverged, Problem, Say, redraws
 from actbench.evaluation.inspection.weight_rank import model_ranks
 from actbench.evaluation.perplexity import accuracy, likelihood
+from actbench.messages import log, muted, sent_to
 from actbench.nn.build import build
 from actbench.nn.moe.router import ROUTER_LOSSES, layer_statistics, model_statistics, watch_routers
 from actbench.store import Run, RunWriter, claim
@@ -43,17 +44,22 @@ from actbench.training.warm_start import load_initial_weights
 MAX_EXPONENT = 700  # exp overflows a little above this
 
 
-def pretrain(planned: Plan, *, resume: bool, say: Say) -> Run:
+def pretrain(planned: Plan, *, resume: bool, say: Say | None = None) -> Run:
     """Trains the planned run, unless it is finished; in several processes if its recipe asks for them.
 
     Raises BadInput if it was begun and `resume` is not set, Diverged if the loss stops being finite, Interrupted after
-    a signal, with the state saved.
+    a signal, with the state saved. `say` gets the messages instead of stderr.
     """
+    with sent_to(say):
+        return _pretrain(planned, resume)
+
+
+def _pretrain(planned: Plan, resume: bool) -> Run:
     folder = planned.folder
     hardware = planned.hardware
     is_worker = hardware.processes > 1 and bool(launch_variables(hardware))
     if Run(folder).manifest is not None and not is_worker:
-        return _finished(folder, say)
+        return _finished(folder)
     if planned.code not in (None, code_hashes(planned.recipe)):
         raise BadInput(Problem(f"the activation's code was edited after {folder.name} was planned", hint="start again"))
     if hardware.processes > 1 and not is_worker:
@@ -62,9 +68,9 @@ def pretrain(planned: Plan, *, resume: bool, say: Say) -> Run:
     planned = _as_started(planned)
     with connected(planned.recipe, planned.hardware) as (fabric, world), hardware.algorithms(), ExitStack() as lock:
         if not world.on_rank_zero(lambda: _claim(planned, resume, lock)):
-            return _finished(folder, say if world.is_rank_zero else silent)
+            return _finished(folder) if world.is_rank_zero else Run(folder)
         if hardware.device == "cpu" and not has_compiler("cpu") and world.is_rank_zero:
-            say("training without a compiler: slower")
+            log.info("training without a compiler: slower")
         writer = RunWriter(folder)
         Pretraining(planned, writer, fabric, world).train(checkpoint.read(writer))
     return Run(folder)
@@ -79,7 +85,9 @@ def _as_started(planned: Plan) -> Plan:
 
 
 def _pretrain_in_worker(recipe: Recipe, runs: Path, resume: bool) -> None:
-    pretrain(plan(recipe, runs, silent), resume=resume, say=say)
+    with muted():
+        planned = plan(recipe, runs)
+    pretrain(planned, resume=resume)
 
 
 def _claim(planned: Plan, resume: bool, lock: ExitStack) -> bool:
@@ -95,8 +103,8 @@ def _claim(planned: Plan, resume: bool, lock: ExitStack) -> bool:
     return True
 
 
-def _finished(folder: Path, say: Say) -> Run:
-    say(f"{folder.name} is finished already: nothing to do")
+def _finished(folder: Path) -> Run:
+    log.info(f"{folder.name} is finished already: nothing to do")
     return Run(folder)
 
 
@@ -126,7 +134,7 @@ class Pretraining(Loop):
             size = self.planned.model
             active = f", {size['active_parameters']:,} active per token" if "active_parameters" in size else ""
             progress = f": going on from {self.progress:.0%}" if self.step else ""
-            say(f"{self.writer.folder.name}: {size['parameters']:,} parameters{active}{progress}")
+            log.info(f"{self.writer.folder.name}: {size['parameters']:,} parameters{active}{progress}")
         self.display = Display(self.progress)
         with closing(self.prefetcher), self.display.bar if self.world.is_rank_zero else nullcontext():
             if self.step == 0:
@@ -296,4 +304,4 @@ class Display:
 
     def _line(self, text: str) -> None:
         if self.bar.disable:
-            say(f"  {text}")
+            log.info(f"  {text}")

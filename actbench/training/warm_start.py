@@ -26,8 +26,9 @@ from actbench.config.reading.resolve import apply_overrides, read_chain, recipe_
 from actbench.config.reading.yaml_source import Source
 from actbench.config.scale import with_inherited_scales
 from actbench.config.schema import ActivationOptimizer
-from actbench.errors import BadInput, Problem, Say, rewriting_problems
+from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of
+from actbench.messages import log
 from actbench.nn.bert import Bert
 from actbench.nn.build import activation_slots
 from actbench.nn.gpt import Gpt
@@ -38,14 +39,14 @@ from actbench.training.hf.import_model import PREFIX, gate_problems, import_mode
 CHANGEABLE = ("activation", "activation_overrides", "dropout", "mask_fraction")
 # Weights with a row for each token or position. The new model may need fewer rows.
 EMBEDDINGS = ("tokens.weight", "positions.weight", "head.decoder.weight", "head.decoder.bias")
-MAY_FORGET = "warning: a published model may forget what it knows"
+MAY_FORGET = "a published model may forget what it knows"
 HIGHEST_LR = 3e-4  # for a published model, without a warning
 
 
-def find_start(reference: str, runs: Path, say: Say) -> Run:
+def find_start(reference: str, runs: Path) -> Run:
     """The finished run that `--from` names; a pretrained checkpoint is imported as one. Raises BadInput."""
     if reference.startswith(PREFIX):
-        return import_model(plan_checkpoint(reference, (), runs), say)
+        return import_model(plan_checkpoint(reference, (), runs))
     return find_parent(reference, runs)
 
 
@@ -60,7 +61,7 @@ def find_parent(reference: str, runs: Path) -> Run:
         return find_run(reference, runs)
 
 
-def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say) -> Recipe:
+def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe:
     """The recipe in `path` with the parent's model and tokenizer in the place of its own.
 
     Reports any differences. `changes` ("key=value") may override the activation, dropout or mask fraction. Raises
@@ -79,7 +80,7 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say)
     }
     for name, section in inherited.items():
         if differences := list(_differences(file.data.get(name), section)):
-            say(f"{path}: using the {name} of {parent.id}: {', '.join(differences)}")
+            log.info(f"{path}: using the {name} of {parent.id}: {', '.join(differences)}")
     start = {"run": str(parent.folder), "weights": parent.manifest["files"][WEIGHTS]}
     source = apply_overrides(Source({**file.data, **inherited, "start": start}, file.places), changes)
     requested = source.data["model"]
@@ -107,10 +108,10 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run, say: Say)
         problems.append(Problem(message, source.place("batch.length"), "batch.length"))
     if problems:
         raise BadInput(problems)
-    _warn(recipe, before, parent, say)
+    _warn(recipe, before, parent)
     swapped = placement(recipe.model) if has_swapped_activation(parent) else _swapped(recipe, before)
     recipe = _with_swap_defaults(recipe, swapped)
-    _warn_of_large_steps(recipe, swapped, say)
+    _warn_of_large_steps(recipe, swapped)
     return recipe
 
 
@@ -127,34 +128,34 @@ def _contradictions(
         yield Problem(f"cannot be changed: it comes from {parent.id}", source.place("tokenizer"), "tokenizer")
 
 
-def _warn(recipe: Recipe, before: Recipe, parent: Run, say: Say) -> None:
+def _warn(recipe: Recipe, before: Recipe, parent: Run) -> None:
     """Warns of what is allowed, but probably not meant. `before` is the parent's recipe."""
     if parent.imported:
         if recipe.optimizer.lr > HIGHEST_LR:
-            say(f"{MAY_FORGET} at a learning rate of {recipe.optimizer.lr:g} (--set optimizer.lr=5e-5)")
+            log.warning(f"{MAY_FORGET} at a learning rate of {recipe.optimizer.lr:g} (--set optimizer.lr=5e-5)")
         trained_length = parent.info["origin"].get("length", recipe.batch.length)
         if recipe.batch.length > trained_length:
-            say(f"warning: {parent.id} was trained to attend to {trained_length} tokens, and now attends to more")
+            log.warning(f"{parent.id} was trained to attend to {trained_length} tokens, and now attends to more")
     if recipe.corpus == before.corpus and recipe.seed == before.seed:
-        say(f"warning: with the seed of {parent.id}, its batches are read again in the same order (--seed N)")
+        log.warning(f"with the seed of {parent.id}, its batches are read again in the same order (--seed N)")
     if recipe.corpus == before.corpus and recipe.validation.fraction > before.validation.fraction:
         hint = f"--set validation.fraction={before.validation.fraction:g}"
-        say(f"warning: {parent.id} was trained on a part of the text that is now held out ({hint})")
+        log.warning(f"{parent.id} was trained on a part of the text that is now held out ({hint})")
     is_fitted = _fits_new_rafs(before)
     slots = [slot for slot, spec in _swapped(recipe, before).items() if not (is_fitted and _fits(slot, spec))]
     if slots:
-        say(f"warning: {parent.id} was trained with another activation in {format_slots(slots)}: it must recover first")
+        log.warning(f"{parent.id} was trained with another activation in {format_slots(slots)}: it must recover first")
 
 
-def _warn_of_large_steps(recipe: Recipe, swapped: Iterable[str], say: Say) -> None:
+def _warn_of_large_steps(recipe: Recipe, swapped: Iterable[str]) -> None:
     """Warns where the recipe's settings, made for training from scratch, may ruin a model with a new activation."""
     learning = _learning(recipe, swapped)
     if not all(settings.whiten for settings in learning):
-        say("warning: the swapped-in coefficients are not whitened (--set optimizer.activation.whiten=true)")
+        log.warning("the swapped-in coefficients are not whitened (--set optimizer.activation.whiten=true)")
     rate = max((settings.lr or 0.0 for settings in learning), default=0.0)
     if rate > WHITENED_LR:
         hint = f"--set optimizer.activation.lr={WHITENED_LR:g}"
-        say(f"warning: the swapped-in coefficients learn at {rate:g}, which may ruin a trained model ({hint})")
+        log.warning(f"the swapped-in coefficients learn at {rate:g}, which may ruin a trained model ({hint})")
 
 
 def has_swapped_activation(run: Run) -> bool:

@@ -25,6 +25,7 @@ from actbench.analysis.comparisons import compare
 from actbench.analysis.curves import X, slot_curves
 from actbench.config import dump, load_recipe
 from actbench.config.scale import input_std
+from actbench.messages import sent_to
 from actbench.nn.build import activation_slots, build
 from actbench.training.activation_record import sample_inputs
 from actbench.training.hf.export_model import export_model
@@ -151,7 +152,8 @@ def test_a_run_that_goes_on_from_a_matched_one_keeps_its_constants(tiny_recipe):
     model = {"d_ff": 256, "activation": {"name": "glu", "inner": "raf"}, "activation_scale": "matched"}
     recipe, messages = tiny_recipe("gpt", budget={"steps": 1}, model=model), []
     parent = train(recipe)
-    child = warm_start_recipe(recipe, ["model.dropout=0.05", "seed=1"], parent, messages.append)
+    with sent_to(messages.append):
+        child = warm_start_recipe(recipe, ["model.dropout=0.05", "seed=1"], parent)
     assert child.model.activation == parent.recipe.model.activation and "another activation" not in str(messages)
 
 

@@ -11,6 +11,7 @@ import torch
 from actbench.activations import available
 from actbench.analysis.approximation import TARGETS, Fit, Network, fit, fit_once, piecewise_bound, stored_fits, width_of
 from actbench.config.approximation import ApproximationSection
+from actbench.messages import sent_to
 from actbench.report.approximation import approximation_tables, plot_approximation
 from support.faults import refusal
 
@@ -60,13 +61,14 @@ def test_poly_relu_fits_the_square_relu_stays_above_its_bound_and_fits_are_store
     knots, x = np.linspace(-1, 1, 6), np.linspace(-1, 1, 10_001)
     assert np.abs(np.interp(x, knots, knots**2 - 0.02) - x**2).max() == pytest.approx(piecewise_bound(5), rel=1e-3)
     monkeypatch.setattr("actbench.analysis.approximation.fit", partial(fit, steps=30))
-    poly, relu = (fit_once("square", name, 14, [0, 1], tmp_path, print) for name in ("poly_relu", "relu"))
+    poly, relu = (fit_once("square", name, 14, [0, 1], tmp_path) for name in ("poly_relu", "relu"))
     assert 10 * min(poly.largest.values()) < piecewise_bound(relu.width + 1) <= min(relu.largest.values())
-    assert fit_once("square", "relu", 14, [0, 1], tmp_path, pytest.fail) == relu
+    with sent_to(pytest.fail):
+        assert fit_once("square", "relu", 14, [0, 1], tmp_path) == relu
     request = ApproximationSection(targets=["square"], activations=["relu"], sizes=[14, 16], seeds=[0, 1])
     assert stored_fits(request, tmp_path) == ((relu,), 2)
     (path,) = (path for path in (tmp_path / "approximation").iterdir() if '"relu"' in path.read_text())
     stored = json.loads(path.read_text())
     for damaged in ({}, {**stored, "rms": [0.5, 0.5]}, {**stored, "rms": [None, None], "sha256": None}):
         path.write_text(json.dumps(damaged))
-        assert "damaged" in refusal(fit_once, "square", "relu", 14, [0, 1], tmp_path, print)
+        assert "damaged" in refusal(fit_once, "square", "relu", 14, [0, 1], tmp_path)

@@ -14,7 +14,6 @@ from actbench.config.schema import GptSection, TokenizerSection
 from actbench.data.tokens import batches, packing
 from actbench.data.tokens import tokenizer as tokenizing
 from actbench.data.tokens.batches import BLOCK, CausalSequences, Mixed, TrainingStream, fixed_batches, sequences_for
-from actbench.errors import silent
 from actbench.nn.build import build
 from actbench.nn.dropout import set_keys
 from actbench.training.plan import plan
@@ -72,7 +71,7 @@ def mixed(write):
 
     def load(*overrides):
         loaded = load_recipe(path, overrides)
-        return loaded, packing.prepare_recipe(loaded, silent)[0]
+        return loaded, packing.prepare_recipe(loaded)[0]
 
     return load
 
@@ -80,7 +79,7 @@ def mixed(write):
 def test_parts_are_packed_as_each_alone(mixed):
     _, data = mixed()
     section = TokenizerSection(file=str(data.tokenizer_file))
-    alone = [packing.prepare(FilesCorpus(source="files", files=[f"{x}.jsonl"]), section, 0.1, silent) for x in "ab"]
+    alone = [packing.prepare(FilesCorpus(source="files", files=[f"{x}.jsonl"]), section, 0.1) for x in "ab"]
     assert np.array_equal(data.train, np.concatenate([part.train for part in alone]))
     assert np.array_equal(data.validation, np.concatenate([part.validation for part in alone]))
     assert [part["splits"] for part in data.facts["parts"]] == [part.facts["splits"] for part in alone]

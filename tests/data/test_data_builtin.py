@@ -64,10 +64,10 @@ def test_a_text_of_an_earlier_release_is_taken_over(install):
 
     for version in ("2", "1", "3"):
         install(version, [])
-        cache.fetch(cache.root() / "builtin" / (version * 16), build, silent, "")
+        cache.fetch(cache.root() / "builtin" / (version * 16), build, "")
     for today, expected in (("1", "1"), ("4", "3")):
         install(today, [])
-        assert [*builtin.cached_documents(silent)] == [expected]
+        assert [*builtin.cached_documents()] == [expected]
         cache.remove(cache.root() / "builtin/text")
 
 

@@ -15,8 +15,9 @@ import pytest
 
 from actbench.data.corpus import documents
 from actbench.data.corpus.documents import files_source
-from actbench.data.corpus.split_names import validation_files
+from actbench.data.corpus.split_names import split_by_names
 from actbench.evaluation.text import Text
+from actbench.messages import sent_to
 from actbench.store import identity_hash
 from support.faults import refusal
 from support.pretraining import train
@@ -55,7 +56,8 @@ def read(*patterns, field="text"):
 
 
 def said(*patterns):
-    files_source(list(patterns), "text", (messages := []).append)
+    with sent_to((messages := []).append):
+        files_source(list(patterns), "text")
     return "\n".join(messages)
 
 
@@ -214,7 +216,8 @@ def test_a_file_name_need_not_be_utf_8(tiny_recipe, corpus_file):
 
 def test_unknown_tokens_of_an_evaluated_text_are_reported(encoder):
     write("a.txt", "the река " * 100)
-    Text(encoder, ("a.txt",)).sequences((messages := []).append)
+    with sent_to((messages := []).append):
+        Text(encoder, ("a.txt",)).sequences()
     assert "50.0% are unknown to the tokenizer" in messages[0]
 
 
@@ -344,17 +347,18 @@ ORDINARY = ["dev/Emma.txt dev/The_Acid_Test.txt", "test.txt valid.txt", "1984.tx
 
 def test_a_validation_file_is_held_out_beside_a_training_file_and_else_reported():
     for names in (*HELD_OUT, *REPORTED, *ORDINARY):
-        paths, messages = [*map(Path, names.split())], []
-        assert validation_files(paths, messages.append) == ((len(paths) - 1,) if names in HELD_OUT else ()), names
+        paths = [*map(Path, names.split())]
+        held_out, messages = split_by_names(paths)
+        assert held_out == ((len(paths) - 1,) if names in HELD_OUT else ()), names
         assert any("is not held out" in message for message in messages) == (names in REPORTED), names
 
 
 def test_a_file_beside_the_splits_is_trained_on_and_reported():
     for name in ("input.txt", "train_full.txt", "old/wiki.valid.txt", "old/train.txt"):
-        paths, messages = [Path("dev", name) for name in ("train.txt", "valid.txt", name)], []
-        assert validation_files(paths, messages.append) == (1,) and f"{name} belongs to no split" in messages[-1]
+        held_out, messages = split_by_names([Path("dev", name) for name in ("train.txt", "valid.txt", name)])
+        assert held_out == (1,) and f"{name} belongs to no split" in messages[-1]
     for names in ("dev/train.txt dev/valid.txt", "a_train.txt b_train.txt valid.txt", "train/val_a.txt valid/a.txt"):
-        validation_files([*map(Path, names.split())], pytest.fail)
+        assert split_by_names([*map(Path, names.split())])[1] == []
 
 
 def test_a_file_that_joins_two_splits_is_in_neither():

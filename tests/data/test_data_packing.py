@@ -24,6 +24,7 @@ from actbench.data.corpus.split import is_near, split_hash
 from actbench.data.tokens import document_encoder, packing
 from actbench.data.tokens import tokenizer as tokenizing
 from actbench.errors import RunFailed, silent
+from actbench.messages import sent_to
 from support.faults import refusal
 
 LINES = [f"Document {n}. " + " ".join(f"word{(7 * n + k) % 97}" for k in range(30)) + "." for n in range(400)]
@@ -61,7 +62,8 @@ def wordpiece(*tokens, **more):
 
 
 def pack(corpus, section=LOADED, say=silent, fraction=FRACTION, jobs=1):
-    return packing.prepare(corpus, section, fraction, say, jobs)
+    with sent_to(say):
+        return packing.prepare(corpus, section, fraction, jobs)
 
 
 def splits_of(data):
@@ -288,7 +290,7 @@ PACK = """
 from actbench.config.corpus import FilesCorpus
 from actbench.config.schema import TokenizerSection
 from actbench.data.tokens.packing import prepare
-prepare(FilesCorpus(source="files", files=["a.jsonl"]), TokenizerSection(file="encoder.json"), 0.1, print)
+prepare(FilesCorpus(source="files", files=["a.jsonl"]), TokenizerSection(file="encoder.json"), 0.1)
 """
 
 
@@ -319,7 +321,7 @@ from actbench.data import documents, packing, shards
 assert not {"torch", "datasets", "pyarrow", "lightning"} & set(sys.modules)
 shards.SHARD_BYTES, read = 1 << 14, documents.read_file
 documents.read_file = lambda *args: itertools.chain(itertools.islice(read(*args), 200), iter(signal.pause, 0))
-packing.prepare(FilesCorpus(source="files", files=["a.jsonl"]), TokenizerSection(file="encoder.json"), 0.1, print, 2)
+packing.prepare(FilesCorpus(source="files", files=["a.jsonl"]), TokenizerSection(file="encoder.json"), 0.1, 2)
 """
 
 

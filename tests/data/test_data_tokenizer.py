@@ -14,7 +14,7 @@ from tokenizers import AddedToken, Tokenizer, models, normalizers, pre_tokenizer
 from actbench.config.schema import TokenizerSection
 from actbench.data.tokens import document_encoder
 from actbench.data.tokens import tokenizer as tokenizing
-from actbench.errors import silent
+from actbench.messages import sent_to
 from support.faults import refusal
 
 TEXTS = [*[topics[name] for name in sorted(topics)][:20], "Füchse 漢字 ##e <|endoftext|> [MASK]"]
@@ -131,7 +131,7 @@ def test_an_unusable_file_is_named(tmp_path):
         path = tmp_path / name
         if content is not None:
             path.write_text(content, encoding="utf-8")
-        problem = refusal(tokenizing.load_checked, path, TokenizerSection(kind="wordpiece"), silent)
+        problem = refusal(tokenizing.load_checked, path, TokenizerSection(kind="wordpiece"))
         assert problem.startswith(str(path)) and message in problem
 
 
@@ -192,5 +192,6 @@ def test_a_bpe_that_lacks_bytes_is_warned_of(tmp_path):
     for alphabet, warnings in ((pre_tokenizers.ByteLevel.alphabet(), 0), ("abc", 1)):
         vocabulary = {token: i for i, token in enumerate(["<|endoftext|>", *alphabet])}
         Tokenizer(models.BPE(vocabulary, [])).save(str(tmp_path / "t.json"))
-        tokenizing.load_checked(tmp_path / "t.json", TokenizerSection(kind="byte_bpe"), (messages := []).append)
+        with sent_to((messages := []).append):
+            tokenizing.load_checked(tmp_path / "t.json", TokenizerSection(kind="byte_bpe"))
         assert sum("skips characters" in message for message in messages) == warnings

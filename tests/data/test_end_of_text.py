@@ -12,7 +12,6 @@ from actbench.data.corpus import documents, shards
 from actbench.data.tasks.requests import Item, Request, RequestTask
 from actbench.data.tokens import packing
 from actbench.data.tokens.tokenizer import END_OF_TEXT, end_of_text_id, load
-from actbench.errors import silent
 from actbench.evaluation.load import load as load_model
 from actbench.evaluation.text import Text
 from actbench.evaluation.zero_shot.accuracy import plan_zero_shot
@@ -33,7 +32,7 @@ def rows(texts):
 
 def pack(file, kind="byte_bpe", **keys):
     corpus = FilesCorpus(source="files", files=[str(file)], **keys)
-    return packing.prepare(corpus, TokenizerSection(kind=kind, vocab_size=300), 0.1, silent)
+    return packing.prepare(corpus, TokenizerSection(kind=kind, vocab_size=300), 0.1)
 
 
 @pytest.mark.parametrize("kind", ["byte_bpe", "wordpiece"])
@@ -87,10 +86,10 @@ def test_the_key_finds_a_run_that_is_older_than_it(decoder, mixed):
 def test_evaluation_and_validation_sets_read_the_tokens_that_the_library_gives(decoder, tiny_recipe, write):
     file, tokenizer = str(write(JOINED, "stories.txt")), load(decoder.file("tokenizer.json"))
     expected = tokenizer.encode(JOINED).ids
-    assert Text(decoder, (file,)).sequences(silent)[1].ids.tolist() == expected
+    assert Text(decoder, (file,)).sequences()[1].ids.tolist() == expected
     planned = plan_run(tiny_recipe("gpt", validation={"sets": {"stories": file}}))
     assert planned.sets["stories"].tokens.tolist() == expected
-    literal = Text(decoder, (file,), literal_end=True).sequences(silent)[1].ids
+    literal = Text(decoder, (file,), literal_end=True).sequences()[1].ids
     assert literal.tolist().count(end_of_text_id(tokenizer)) == 1
     assert "read as in training" in refusal(lambda: Text(decoder, (), literal_end=True).identity)
 
@@ -121,7 +120,7 @@ def test_a_run_on_literal_text_is_measured_that_way_also_if_it_is_older_than_the
     assert scorer.end_of_text not in scorer.tokens(END_OF_TEXT)
     older = Run(Path(run.folder))
     del older.info["recipe"]["corpus"]["literal_end_of_text"]
-    assert len(Text(older, ()).sequences(silent)[1].ids) == run.info["data"]["splits"]["validation"]["tokens"]
+    assert len(Text(older, ()).sequences()[1].ids) == run.info["data"]["splits"]["validation"]["tokens"]
 
 
 def test_perplexity_has_an_option_to_keep_it_literal(decoder, write):

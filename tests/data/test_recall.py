@@ -9,7 +9,6 @@ from actbench.config import load_recipe
 from actbench.data.tokens.batches import RecallSequences
 from actbench.data.tokens.packing import prepare_recipe
 from actbench.data.tokens.recall import examples
-from actbench.errors import silent
 
 
 @pytest.mark.parametrize("length", [20, 21, 64])
@@ -32,7 +31,7 @@ def test_a_key_recurs_early_by_a_power_law():
 def test_held_out_examples_are_new_and_every_size_names_other_data():
     def tokens(*changes):
         small = ["corpus.examples=40", "validation.sequences=40"]
-        return prepare_recipe(load_recipe(Path("rebased/recall-nano"), [*small, *changes]), silent)[0]
+        return prepare_recipe(load_recipe(Path("rebased/recall-nano"), [*small, *changes]))[0]
 
     data = tokens()
     assert len(np.unique(np.concatenate([data.train, data.validation]).reshape(80, -1), axis=0)) == 80

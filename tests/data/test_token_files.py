@@ -15,7 +15,7 @@ import yaml
 from actbench.data.tokens import token_files
 from actbench.data.tokens import tokenizer as tokenizing
 from actbench.data.tokens.order import Computed
-from actbench.errors import RunFailed, silent
+from actbench.errors import RunFailed
 from actbench.evaluation.text import Text
 from actbench.training.results import unigram_loss
 from support.commands import command
@@ -206,7 +206,7 @@ def test_such_a_run_resumes_and_is_measured_and_generates(recipe, tmp_path):
 def test_a_bert_trains_on_them(tiny_recipe, recipe, write):
     vocabulary = write("\n".join([*tokenizing.BERT_SPECIALS, *LETTERS[5:]]), "vocab.txt")
     run = train(tiny_recipe("bert", corpus={"files": ["data"]}, tokenizer={"file": str(vocabulary)}), "budget.steps=1")
-    assert len(Text(run, ()).sequences(silent)[0]) == len(VAL) // 30
+    assert len(Text(run, ()).sequences()[0]) == len(VAL) // 30
 
 
 def field(number, value):

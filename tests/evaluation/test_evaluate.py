@@ -12,6 +12,7 @@ from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.load import load
 from actbench.evaluation.perplexity import plan_perplexity
 from actbench.evaluation.text import Text
+from actbench.messages import sent_to
 from actbench.store import Run, list_runs
 from actbench.store.index import records
 from support import fake_runs, request_files
@@ -22,13 +23,13 @@ from support.studies import carry_out, experiment
 def test_a_text_is_measured_once_wherever_it_is(decoder, corpus_file, tmp_path):
     runs, text, lines = tmp_path / "runs", tmp_path / "text.jsonl", corpus_file.read_text().splitlines()[:50]
     text.write_text("\n".join(lines))
-    (run,) = evaluate([plan_perplexity(decoder, [str(text)], runs)], print)
+    (run,) = evaluate([plan_perplexity(decoder, [str(text)], runs)])
     summary, texts = run.summary, [json.loads(line)["text"] for line in lines]
     assert summary["perplexity"] == pytest.approx(math.exp(summary["loss"])) == summary["headline"]["value"]
     nats = summary["loss"] * summary["text_tokens"]
     assert summary["word_perplexity"] == pytest.approx(math.exp(nats / sum(len(text.split()) for text in texts)))
     assert summary["bits_per_byte"] == pytest.approx(nats / math.log(2) / sum(map(len, texts)))
-    (again,) = evaluate([plan_perplexity(decoder, [str(text.rename(tmp_path / "moved.jsonl"))], runs)], print)
+    (again,) = evaluate([plan_perplexity(decoder, [str(text.rename(tmp_path / "moved.jsonl"))], runs)])
     assert again.manifest == run.manifest
     text.write_text("\n".join(lines[1:]))
     assert plan_perplexity(decoder, [str(text)], runs).run.id != run.id
@@ -38,13 +39,14 @@ def test_a_text_is_measured_once_wherever_it_is(decoder, corpus_file, tmp_path):
 
 def test_a_text_of_few_sequences_is_told_to_have_an_unscored_rest(decoder, tmp_path):
     (text := tmp_path / "text.txt").write_text("the old river " * 15)
-    list(evaluate([plan_perplexity(decoder, [str(text)], tmp_path)], (messages := []).append))
+    with sent_to((messages := []).append):
+        list(evaluate([plan_perplexity(decoder, [str(text)], tmp_path)]))
     assert "fills 1 of the model's sequences" in " ".join(messages)
 
 
 def test_a_large_text_is_on_the_disk_and_not_in_memory(decoder, tmp_path):
     (text := tmp_path / "text.txt").write_text("An old river.\r\n" * 100_000, newline="")
-    _, tokens = Text(decoder, (str(text),)).sequences(print)
+    _, tokens = Text(decoder, (str(text),)).sequences()
     assert isinstance(tokens.ids, np.memmap) and (tokens.n_bytes, tokens.n_words) == (1_400_000, 300_000)
 
 
@@ -53,13 +55,13 @@ def test_a_text_may_have_the_field_that_the_run_was_trained_on(decoder, tmp_path
     run.info["recipe"]["corpus"]["text_field"] = "story"
     for row, words in (({"story": "one " * 50}, 50), ({"story": "one " * 50, "text": "two " * 60}, 60)):
         (file := tmp_path / f"{words}.jsonl").write_text(json.dumps(row))
-        assert Text(run, (str(file),)).sequences(print)[1].n_words == words
+        assert Text(run, (str(file),)).sequences()[1].n_words == words
 
 
 def test_what_cannot_be_measured_leaves_no_run_and_stops_no_other(decoder, tmp_path):
     assert "not finished" in refusal(plan_perplexity, fake_runs.pretrain(tmp_path, finished=False), None, tmp_path)
     (short := tmp_path / "short.txt").write_text("one stone")
-    evaluations = evaluate([plan_perplexity(decoder, text, tmp_path / "runs") for text in ([str(short)], None)], print)
+    evaluations = evaluate([plan_perplexity(decoder, text, tmp_path / "runs") for text in ([str(short)], None)])
     held_out = next(evaluations)
     assert held_out.summary["loss"] == pytest.approx(decoder.summary["validation_loss"], abs=0.1)
     assert "shorter than one sequence" in refusal(next, evaluations) and list_runs(tmp_path / "runs") == [held_out]
@@ -94,9 +96,9 @@ def test_evaluations_of_models_with_the_same_corpus_are_paired_by_seed(tmp_path)
 
 def test_blank_rows_are_not_scored(decoder, tmp_path):
     (file := tmp_path / "text.json").write_text(json.dumps(["one " * 50]))
-    _, plain = Text(decoder, (str(file),)).sequences(print)
+    _, plain = Text(decoder, (str(file),)).sequences()
     file.write_text(json.dumps(["", "one " * 50, " \n"]))
-    _, tokens = Text(decoder, (str(file),)).sequences(print)
+    _, tokens = Text(decoder, (str(file),)).sequences()
     assert np.array_equal(tokens.ids, plain.ids) and tokens.n_bytes == plain.n_bytes
 
 
@@ -106,8 +108,10 @@ def test_training_text_is_reported_also_when_its_result_is_reused(decoder, tmp_p
     run = Run(decoder.folder)
     run.info["data"]["corpus"] = files_source([str(tmp_path / "*.txt")]).facts
     for name in ("valid", "train", "train", "*"):
-        list(evaluate([plan_perplexity(run, [str(tmp_path / f"{name}.txt")], tmp_path)], (messages := []).append))
+        with sent_to((messages := []).append):
+            list(evaluate([plan_perplexity(run, [str(tmp_path / f"{name}.txt")], tmp_path)]))
         assert ("train.txt is in the corpus" in " ".join(messages)) == (name != "valid")
     del run.info["data"]["unknown"]  # as in a run of the first release, which could train on valid.txt
-    Text(run, (str(tmp_path / "valid.txt"),)).warn_if_trained_on(messages.append)
+    with sent_to(messages.append):
+        Text(run, (str(tmp_path / "valid.txt"),)).warn_if_trained_on()
     assert "valid.txt is in the corpus" in messages[-1]

@@ -35,7 +35,7 @@ def tuned(encoder, glue, tmp_path_factory):
 
 
 def test_the_kept_weights_give_the_runs_own_score_on_its_development_set(tuned, glue, tmp_path):
-    (run,) = evaluate([plan_transfer(tuned, "nli", glue / "MNLI" / "dev_matched.tsv", tmp_path)], print)
+    (run,) = evaluate([plan_transfer(tuned, "nli", glue / "MNLI" / "dev_matched.tsv", tmp_path)])
     assert run.summary["scores"]["test"] == tuned.summary["scores"]["dev_matched"]
 
 
@@ -82,7 +82,7 @@ def test_questions_are_answered_as_in_fine_tuning(encoder, tmp_path, monkeypatch
     folder = squad_files.made_up(tmp_path / "squad", version)
     tuned = finetuned(encoder, tmp_path, data=load_squad(name, folder), keep_weights=True)
     predict._windows_of.cache_clear()
-    (run,) = evaluate([plan_transfer(tuned, "triviaqa", folder / f"dev-v{version}.json", tmp_path)], print)
+    (run,) = evaluate([plan_transfer(tuned, "triviaqa", folder / f"dev-v{version}.json", tmp_path)])
     assert run.summary["scores"]["test"] == tuned.summary["scores"]["dev"]
     assert run.info["data"]["without_answer"] == unanswerable and not predict._windows_of.cache_info().currsize
     assert run.file("predictions.json").read_text() == tuned.file("predictions.json").read_text()

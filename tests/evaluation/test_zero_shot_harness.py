@@ -69,7 +69,7 @@ def test_the_harness_has_the_same_scores_with_the_exported_model_and_with_ours(h
     from lm_eval.models.huggingface import HFLM
 
     tasks = [*find_tasks([name], tmp_path / "eval", None), HarnessTask(name, None)]
-    from_files, from_harness = evaluate(plan_zero_shot(decoder, tasks, tmp_path / "runs", 5), lambda _: None)
+    from_files, from_harness = evaluate(plan_zero_shot(decoder, tasks, tmp_path / "runs", 5))
     assert capfd.readouterr().out == "", "the harness prints nothing into --json's output"
     export_model(decoder, tmp_path / "model")
     model = HFLM(str(tmp_path / "model"), batch_size=4, device="cpu")
@@ -113,7 +113,7 @@ def test_whole_texts_and_generation(harness, decoder):
 def test_a_task_that_cannot_be_loaded_is_named_and_stops_no_other(harness, decoder, tmp_path):
     assert "did you mean 'pick'" in refusal(find_tasks, ["picks"], None, None)
     assert "lm_eval ls tasks" in refusal(find_tasks, ["quite_another"], None, None)
-    runs = evaluate(plan_zero_shot(decoder, find_tasks(["sciq", "both", "pick"], None, 3), tmp_path / "runs"), print)
+    runs = evaluate(plan_zero_shot(decoder, find_tasks(["sciq", "both", "pick"], None, 3), tmp_path / "runs"))
     data = next(runs).info["data"]
     assert (data["items"], data["of"], data["subset"]) == (3, 12, True)
     no_data, group = refusal(next, runs).splitlines()
@@ -126,6 +126,6 @@ def test_a_task_that_draws_random_numbers_gives_every_model_the_same_items(harne
     (tmp_path / "pick.yaml").write_text(config + ', "process_docs": !function shuffling.shuffled}')
     hashes = set()
     for runs in ("first", "second"):
-        (run,) = evaluate(plan_zero_shot(decoder, [HarnessTask("pick", None)], tmp_path / runs), print)
+        (run,) = evaluate(plan_zero_shot(decoder, [HarnessTask("pick", None)], tmp_path / runs))
         hashes.add(run.info["data"]["items_sha256"])
     assert len(hashes) == 1

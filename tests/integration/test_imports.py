@@ -9,16 +9,17 @@ import tomllib
 from functools import cache
 from graphlib import TopologicalSorter
 from importlib import import_module
-from importlib.util import resolve_name
+from importlib.util import find_spec, resolve_name
 
 import pytest
 
+from actbench.moved import ALIASES
 from support import fake_runs
 from support.paths import ROOT
 
 LAYERS = [  # from the lowest
-    "moved", "errors", "files", "activations", "config", "store", "nn", "data", "evaluation", "training", "analysis",
-    "report", "bench", "study", "cli",
+    "moved", "errors", "messages", "files", "activations", "config", "store", "nn", "data", "evaluation",
+    "training", "analysis", "report", "bench", "study", "cli",
 ]  # fmt: skip
 FORBIDDEN = {
     "nn": {"store"},
@@ -162,6 +163,15 @@ def test_a_module_that_moved_into_a_folder_keeps_its_import_path(old, new):
     assert module.__spec__.name == f"actbench.{new}"
     with pytest.raises(ModuleNotFoundError):
         import_module(f"actbench.{old}_misspelt")
+
+
+def test_every_alias_has_its_module():
+    assert [new for new in ALIASES.values() if find_spec(new) is None] == []
+
+
+def test_what_names_a_run_knows_no_plan_not_even_as_a_type():
+    of_names = [name for _, place, name in imports() if re.match(r"actbench/training/(identity|compat)\.py", place)]
+    assert of_names and not any("plan" in name for name in of_names)
 
 
 def test_every_imported_library_is_declared():

@@ -14,7 +14,7 @@ import pytest
 from actbench.config import load_recipe
 from actbench.store import Run
 from actbench.study.launchers import AGAIN, local, open_launcher, run_tasks
-from actbench.study.tasks import Task
+from actbench.study.tasks import Task, TaskResult
 from actbench.training.plan import plan
 from support.commands import COMMAND
 from support.faults import refusal
@@ -62,10 +62,10 @@ def wait_for_progress(runs, launcher=None, jobs=()):
 
 
 def outcome(launcher, job):
-    """Waits until the job has ended."""
-    while (reason := launcher.outcome(job)) is None:
+    """Waits until the job has ended, and returns why it failed."""
+    while (result := launcher.outcome(job)) is None:
         time.sleep(0.05)
-    return reason
+    return AGAIN if result.again else result.reason
 
 
 def is_saved(run):
@@ -124,7 +124,9 @@ def test_each_local_job_has_its_share_of_cores_and_gpus(tiny_recipe, runs, monke
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "4,5, 6")
     monkeypatch.setattr("torch.get_num_threads", lambda: 9)
     monkeypatch.setattr(local, "use_threads", lambda threads: os.environ.update(THREADS=str(threads)))
-    monkeypatch.setattr(local, "perform", lambda *_: "{THREADS} {CUDA_VISIBLE_DEVICES}".format_map(os.environ))
+    monkeypatch.setattr(
+        local, "perform", lambda *_: TaskResult("{THREADS} {CUDA_VISIBLE_DEVICES}".format_map(os.environ))
+    )
     launcher = local.LocalLauncher(runs, None, jobs=4)
     launcher._context = multiprocessing.get_context("fork")  # so that the jobs have these patches
     two = load_recipe(tiny_recipe(), ["hardware.strategy=ddp", "hardware.devices=2"])

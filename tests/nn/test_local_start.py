@@ -7,7 +7,6 @@ import torch
 
 from actbench.config import load_recipe
 from actbench.data.tasks.glue import TASKS
-from actbench.errors import silent
 from actbench.evaluation.load import load, with_head
 from actbench.nn.build import build
 from actbench.training.warm_start import load_initial_weights, warm_start_recipe
@@ -60,10 +59,10 @@ def test_the_biases_learn_and_neither_fine_tuning_nor_further_training_starts_th
     tuned = with_head(load(run), run.recipe, TASKS["sst2"], 0)
     assert torch.equal(tuned.encoder.layers[0].attention.qkv.bias, learned)
 
-    further = warm_start_recipe(file, [], run, silent)
+    further = warm_start_recipe(file, [], run)
     model = build(further.model, tuned.encoder.tokens.num_embeddings, further.batch.length, seed=0)
     queries = slice(further.model.d_model)
     assert not torch.equal(model.layers[0].attention.qkv.bias[queries], learned[queries])
     load_initial_weights(model, further)
     assert torch.equal(model.layers[0].attention.qkv.bias, learned)
-    assert "has local, not random" in refusal(warm_start_recipe, file, ["model.attention_start=random"], run, silent)
+    assert "has local, not random" in refusal(warm_start_recipe, file, ["model.attention_start=random"], run)

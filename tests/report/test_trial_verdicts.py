@@ -9,11 +9,11 @@ import pytest
 from actbench.activations.base import UNSCALED, Scale
 from actbench.analysis.comparisons import compare
 from actbench.analysis.statistics import corrected, paired_difference
-from actbench.cli.try_output import Summary
 from actbench.report.trial.advice import Commands, conclusion, next_step
 from actbench.report.trial.result import Result
 from actbench.report.trial.table import tables, thorough_table
 from actbench.study.trial.request import Trial
+from actbench.study.trial.summary import TrialSummary
 from support import fake_runs
 
 NOISE = (1.0, -1.2, 0.8, -0.9, 1.1, -0.8)
@@ -142,6 +142,6 @@ def test_a_win_is_qualified_if_either_scale_was_not_matched_in_full(result, side
 def test_the_next_command_begins_after_the_last_seed(result, mean, ending):
     row = result(difference(mean, 0.01), difference(mean, 0.01))
     trial = Trial(("silu",), ("gelu", "swiglu"), changes=("seed=10",))
-    screen = Summary(trial, "gelu", [row, row], Mock(failed={}), "").to_text(None)
+    screen = TrialSummary(trial, "gelu", [row, row], Mock(failed={}), "").to_text()
     assert screen.endswith(f"actbench try silu --against gelu --recipe femto/gpt --set seed=16 {ending}")
     assert "add seeds" not in screen and "tokens/s" not in screen

@@ -16,7 +16,7 @@ import actbench
 from actbench.config import load_recipe
 from actbench.errors import BadInput
 from actbench.store import claim
-from actbench.store.index import INDEX, Record, records
+from actbench.store.index import INDEX, IndexRow, records
 from actbench.store.query import matching
 from support.commands import command
 from support.fake_runs import OWN, finetune, pretrain
@@ -160,7 +160,7 @@ NOT_MATCHING = "x<1 | x>=0 | x=0 | x~0 | loss<null | act<1 | on=1 | act=RAF | (a
 
 
 def matches(expression):
-    return bool(matching([Record(Path(), "run", "", RUN, {}, {})], expression))
+    return bool(matching([IndexRow(Path(), "run", "", RUN, {}, {})], expression))
 
 
 def test_expressions_match_as_they_read():
@@ -180,7 +180,7 @@ CONDITIONS = st.recursive(
 @settings(max_examples=60, deadline=None)
 @given(CONDITIONS)
 def test_nested_conditions_mean_what_they_do_in_python(condition):
-    table = [Record(Path(), "run", "", {"a": a, "b": b}, {}, {}) for a in range(3) for b in range(3)]
+    table = [IndexRow(Path(), "run", "", {"a": a, "b": b}, {}, {}) for a in range(3) for b in range(3)]
     assert matching(table, condition) == [record for record in table if eval(condition, {}, record.columns)]
 
 

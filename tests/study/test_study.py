@@ -16,6 +16,7 @@ from actbench.study.estimate import estimate
 from actbench.study.graph import select
 from actbench.study.launchers.local import LocalLauncher
 from actbench.study.run import _summary
+from actbench.study.tasks import TaskResult
 from support import fake_runs
 from support.commands import command
 from support.faults import full_disk, refusal
@@ -178,18 +179,21 @@ def test_a_run_that_another_process_holds_is_waited_for(study, monkeypatch):
     """If that process leaves the run unfinished, this one resumes it. If it fails, its reason stands."""
     graph, other = planned(study({**ONE_RUN, "follow_ups": [PERPLEXITY]})), ExitStack()
     (node,) = graph.nodes
-    monkeypatch.setattr(tasks, "say", lambda message: other.close())
+    monkeypatch.setattr(tasks.log, "info", lambda message: other.close())
     monkeypatch.setattr("actbench.store.writer.LOCK_TIMEOUT_S", 0)
     other.enter_context(claim(node.run.folder))
-    assert tasks.perform(*graph.next_tasks(node, retry=False), graph.runs) == "" and node.run.manifest
+    assert tasks.perform(*graph.next_tasks(node, retry=False), graph.runs) == TaskResult() and node.run.manifest
     (evaluation,) = graph.next_tasks(node, retry=False)
     other.enter_context(claim(graph.runs / evaluation.run_ids[0])).fail("no room")
-    assert tasks.perform(evaluation, graph.runs) == "" and Run(graph.runs / evaluation.run_ids[0]).failure == "no room"
+    assert (
+        tasks.perform(evaluation, graph.runs) == TaskResult()
+        and Run(graph.runs / evaluation.run_ids[0]).failure == "no room"
+    )
 
 
 def test_a_machine_whose_recipe_leads_to_another_run_refuses_the_task(study, tmp_path):
     task = tasks.Task("pretrain other", ("other",), recipe=planned(study(ONE_RUN)).nodes[0].plan.recipe)
-    assert "it has a different text" in tasks.perform(task, tmp_path / "elsewhere")
+    assert "it has a different text" in tasks.perform(task, tmp_path / "elsewhere").failure
 
 
 def test_a_result_that_is_not_finite_is_printed_as_such(tmp_path):
@@ -202,7 +206,7 @@ def test_a_full_disk_fails_a_task_without_a_traceback(study, launcher, capsys):
     graph = planned(study(ONE_RUN))
     (task,) = graph.next_tasks(graph.nodes[0], retry=False)
     with full_disk(20_000):
-        assert tasks.perform(task, launcher.runs).endswith("last.ckpt: File too large")
+        assert tasks.perform(task, launcher.runs).failure.endswith("last.ckpt: File too large")
     assert "Traceback" not in capsys.readouterr().err
 
 

@@ -3,12 +3,15 @@
 import json
 import re
 import shlex
+import subprocess
+import sys
 from dataclasses import replace
 from pathlib import Path
 from statistics import fmean
 
 import pytest
 
+from actbench import try_activations
 from actbench.analysis.comparisons import compare
 from actbench.analysis.speedups import speedups
 from actbench.config import load_recipe
@@ -46,7 +49,7 @@ def _here(write, monkeypatch):
 
 def plan(request):
     """The trial as it was planned, and its study."""
-    fitted, file = plan_trial(request, Path("runs"), lambda runs, folder: Here(runs), 1, print)
+    fitted, file = plan_trial(request, Path("runs"), lambda runs, folder: Here(runs), 1)
     return fitted, load_study(file)
 
 
@@ -132,7 +135,7 @@ def test_a_baseline_other_than_gelu_is_matched_too(tiny_recipe, write):
 def test_a_rescaled_function_meets_the_baseline_as_written_too_and_knows_its_size(tiny_recipe):
     recipe = tiny_recipe("gpt", budget={"steps": 1}, model={"ffn_width": "fixed"})
     request = Trial(("swiglu",), ("silu",), recipe=recipe, seeds=2)
-    graph = open_study(plan_trial(request, Path("runs"), None, 1, print)[1], Path("runs"), print)
+    graph = open_study(plan_trial(request, Path("runs"), None, 1)[1], Path("runs"), print)
     for node in graph.nodes:
         perform(*graph.next_tasks(node, retry=False), graph.runs)
     silu, swiglu = trial_results(request, graph)
@@ -144,7 +147,7 @@ def test_a_rescaled_function_meets_the_baseline_as_written_too_and_knows_its_siz
 
 def test_a_function_that_trains_only_once_it_is_scaled_keeps_its_row(tiny_recipe):
     request = Trial(("silu",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
-    graph = open_study(plan_trial(request, Path("runs"), None, 1, print)[1], Path("runs"), print)
+    graph = open_study(plan_trial(request, Path("runs"), None, 1)[1], Path("runs"), print)
     for node in graph.nodes:
         if node.activation == "gelu" or node.plan.recipe.model.activation.matched_scale:
             perform(*graph.next_tasks(node, retry=False), graph.runs)
@@ -154,7 +157,7 @@ def test_a_function_that_trains_only_once_it_is_scaled_keeps_its_row(tiny_recipe
 
 def test_no_variant_stands_in_for_a_baseline_that_has_no_finished_run(tiny_recipe):
     request = Trial(("gelu(approximate='tanh')",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
-    graph = open_study(plan_trial(request, Path("runs"), None, 1, print)[1], Path("runs"), print)
+    graph = open_study(plan_trial(request, Path("runs"), None, 1)[1], Path("runs"), print)
     for node in graph.nodes:
         if node.plan.recipe.model.activation.options:
             perform(*graph.next_tasks(node, retry=False), graph.runs)
@@ -186,7 +189,7 @@ def test_the_printed_command_names_its_recipe_and_released_commands_keep_theirs(
         def stop(request, *_):
             raise LookupError(request)
 
-        monkeypatch.setattr(trial_plan, "plan_trial", stop)
+        monkeypatch.setattr("actbench.study.trial.run.plan_trial", stop)
         with pytest.raises(LookupError) as caught:
             command("try", "relu", *words)
         return caught.value.args[0]
@@ -274,3 +277,30 @@ def test_one_job_prints_no_more_than_two(actbench, tiny_recipe):
     two, one = (actbench(*words, "--jobs", jobs, "--runs", f"runs-{jobs}", check=0) for jobs in (2, 1))
     assert one.stderr.count("\n") <= two.stderr.count("\n")
     assert "validation loss" in next(recipe.parent.glob("runs-1/try-*/logs/*.log")).read_text()
+
+
+SCRIPT = """
+import actbench
+summary = actbench.try_activations(["mine.py:squared"], against="gelu", recipe="gpt.yaml", seeds=2, jobs=2)
+print(summary.results[1].as_written.pairs, summary.to_frame()["activation"].tolist(), summary.report.exists())
+"""
+
+
+def test_a_plain_script_can_try_an_activation_without_a_main_guard(tiny_recipe, write):
+    tiny_recipe("gpt", budget={"steps": 1})
+    done = subprocess.run([sys.executable, write(SCRIPT, "script.py")], capture_output=True, text=True)
+    assert done.stdout == "2 ['gelu', 'squared'] True\n", done.stderr
+
+
+def test_a_function_object_is_refused_with_what_to_write():
+    assert "'mine.py:function'" in refusal(try_activations, abs) and "2 or more" in refusal(
+        try_activations, "relu", seeds=1
+    )
+
+
+def test_the_minutes_include_the_baselines_shorter_runs(tiny_recipe, monkeypatch):
+    monkeypatch.setattr(trial_plan, "_train_briefly", lambda request, *_: [(request.recipes[0], 0.01)] * 2)
+    request = Trial(("relu",), minutes=10)
+    with_shorter_runs = plan(request)[0].steps
+    monkeypatch.setattr(Trial, "has_exchange_rate", False)
+    assert with_shorter_runs < 0.75 * plan(replace(request, activations=("silu",)))[0].steps

@@ -7,6 +7,7 @@ import transformers
 from tokenizers import pre_tokenizers
 
 from actbench.errors import silent
+from actbench.messages import sent_to
 from actbench.training.hf.import_model import import_model, plan_checkpoint
 from support.model_sections import randomized
 
@@ -66,4 +67,5 @@ def save(model, folder, **config):
 
 def imported(folder, *changes, say=silent):
     """The checkpoint as a run, in a folder `runs` beside it."""
-    return import_model(plan_checkpoint(str(folder), changes, folder.parent / "runs"), say)
+    with sent_to(say):
+        return import_model(plan_checkpoint(str(folder), changes, folder.parent / "runs"))

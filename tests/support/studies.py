@@ -45,7 +45,7 @@ class Here:
 
 def planned(path):
     """The study of the file, its runs in a folder beside it."""
-    return open_study(path, path.parent / "runs", lambda _: None)
+    return open_study(path, path.parent / "runs")
 
 
 def carry_out(path, launcher=None, messages=None, **options):

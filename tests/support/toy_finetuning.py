@@ -5,6 +5,7 @@ import numpy as np
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.data.tasks.base import Example, Task, TaskData
 from actbench.errors import silent
+from actbench.messages import sent_to
 from actbench.training.finetuning.finetune import finetune
 from actbench.training.finetuning.plan import plan_finetuning
 
@@ -32,5 +33,6 @@ def plans(parent, folder, seeds=1, data=None, grid=None, **changes):
 
 def finetuned(parent, folder, say=silent, **options):
     """The one run of `plans`, trained."""
-    (run,) = finetune(plans(parent, folder, **options), say)
+    with sent_to(say):
+        (run,) = finetune(plans(parent, folder, **options))
     return run

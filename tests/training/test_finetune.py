@@ -16,9 +16,10 @@ import torch
 from actbench.cli import finetune as command
 from actbench.config import FinetuneSettings
 from actbench.data.tasks.base import Example
-from actbench.errors import Interrupted, RunFailed, silent
+from actbench.errors import Interrupted, RunFailed
 from actbench.evaluation import text
 from actbench.evaluation.predict import encode_examples
+from actbench.messages import sent_to
 from actbench.store import Run, claim
 from actbench.study import open_study
 from actbench.training.compat import predates_clipping
@@ -90,7 +91,7 @@ def test_a_changed_tokenizer_is_refused_by_finetuning_and_evaluation(encoder, co
     path.write_text(path.read_text(encoding="utf-8") + " ", encoding="utf-8")
     assert "tokenizer.json: damaged" in refusal(encode_examples, parent, FinetuneSettings(), toy_data().train)
     for files in ((), (str(corpus_file),)):
-        assert "tokenizer.json: damaged" in refusal(text.Text(parent, files).sequences, silent)
+        assert "tokenizer.json: damaged" in refusal(text.Text(parent, files).sequences)
 
 
 def test_each_epoch_is_reported_until_the_run_no_longer_improves(encoder, tmp_path):
@@ -106,7 +107,8 @@ def test_unknown_tokens_are_warned_of_once_and_the_tokenizer_is_read_once(encode
     chinese = replace(toy_data(), evaluation={"dev": [Example(f"the 河{'流' * i}", None, i % 2) for i in range(8)]})
     messages = []
     text._load_once.cache_clear()
-    list(training.finetune(plans(encoder, tmp_path, seeds=2, data=chinese), messages.append))
+    with sent_to(messages.append):
+        list(training.finetune(plans(encoder, tmp_path, seeds=2, data=chinese)))
     assert sum("are unknown to the tokenizer" in message for message in messages) == 1
     assert text._load_once.cache_info()[:2] == (1, 1), "a hit and a miss"
 
@@ -126,8 +128,8 @@ def test_a_run_that_fails_or_that_another_process_trains_stops_no_other(encoder,
     diverging = plans(encoder, tmp_path, lr=1e38, accumulate=2)
     in_last_step = plans(encoder, tmp_path, lr=1e38, tune="head", batch_size=64)
     messages = []
-    with claim(locked.folder):
-        runs = list(training.finetune([locked, *diverging, *in_last_step, good], messages.append))
+    with claim(locked.folder), sent_to(messages.append):
+        runs = list(training.finetune([locked, *diverging, *in_last_step, good]))
     assert [run.status for run in runs] == ["interrupted", "failed", "failed", "finished"]
     assert "another process is training" in messages[0]
     assert "no longer finite at step 2" in runs[1].failure and "after step 1, first in" in runs[2].failure
@@ -299,5 +301,6 @@ def test_a_signal_stops_all_jobs_with_their_state_saved(glue, tmp_path, number, 
 
 def test_a_length_beyond_the_pretrained_one_is_warned_of(encoder, tmp_path):
     for settings, expected in (({"length": 64}, True), ({}, False)):
-        list(training.finetune(plans(encoder, tmp_path, epochs=1, **settings), (said := []).append))
+        with sent_to((said := []).append):
+            list(training.finetune(plans(encoder, tmp_path, epochs=1, **settings)))
         assert any("length is 32, not" in message for message in said) == expected

@@ -21,6 +21,7 @@ from lightning.pytorch import Trainer
 from actbench.errors import Interrupted, silent
 from actbench.evaluation.load import load
 from actbench.evaluation.perplexity import likelihood
+from actbench.messages import sent_to
 from actbench.nn.build import build
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import append
@@ -324,7 +325,8 @@ def test_a_larger_budget_continues_a_smaller_one(train, resumes_exactly):
 
 def test_a_larger_budget_says_why_it_does_not_continue_a_smaller_one(train, planned, monkeypatch):
     def message(plan):
-        resume_shorter_run(plan, (messages := []).append)
+        with sent_to((messages := []).append):
+            resume_shorter_run(plan)
         return " ".join(messages)
 
     train(budget={"steps": 1})
@@ -348,20 +350,22 @@ def test_another_budget_takes_from_a_killed_run_only_what_its_own_training_has(s
     killed = stop(2, **CONSTANT)
     RunWriter(killed.folder).log({**killed.metrics()[-1], "step": 3})
     append(killed.folder / "metrics.jsonl", "\0\0\0\n")  # as after a power cut
-    resume_shorter_run(planned(budget={"steps": steps}, **CONSTANT), silent)
+    resume_shorter_run(planned(budget={"steps": steps}, **CONSTANT))
     assert resumes_exactly(budget={"steps": steps}, **CONSTANT)
 
 
 def test_a_budget_that_is_worth_compiling_continues_one_that_was_not(train, planned):
     train(budget={"steps": 1}, **CONSTANT)
     longer, messages = planned(**CONSTANT), []
-    resume_shorter_run(replace(longer, hardware=replace(longer.hardware, compiled=True)), messages.append)
+    with sent_to(messages.append):
+        resume_shorter_run(replace(longer, hardware=replace(longer.hardware, compiled=True)))
     assert "going on from step 1" in messages[0] and "only one of the two is compiled" in messages[0]
 
 
 def test_only_the_first_task_of_srun_looks_for_a_shorter_run(planned, monkeypatch):
     monkeypatch.setattr(os, "environ", {**os.environ, **STARTED_BY["srun --ntasks=4, a seed each"]})
-    resume_shorter_run(planned(hardware={"strategy": "ddp", "devices": 4}), say=pytest.fail)
+    with sent_to(pytest.fail):
+        resume_shorter_run(planned(hardware={"strategy": "ddp", "devices": 4}))
 
 
 def test_a_run_that_starts_over_reads_nothing_of_the_attempt_before(stop, resumes_exactly):

@@ -10,6 +10,7 @@ from actbench.analysis.comparisons import compare
 from actbench.analysis.two_runs import compare as compare_two
 from actbench.data.tokens.packing import prepare, prepare_recipe
 from actbench.evaluation.text import Text
+from actbench.messages import sent_to
 from actbench.report.tables.scores import validation_sets_table
 from actbench.store import Run
 from support import fake_runs
@@ -109,8 +110,11 @@ def test_only_a_text_that_is_split_is_warned_of_its_split(tiny_recipe, decoder, 
         (tmp_path / f"{name}.txt").write_text(f"{name} " * 50)
     files, messages = [str(tmp_path / "*.txt")], []
     recipe = plan_run(tiny_recipe("gpt", validation={"sets": {"all": files}})).recipe
-    prepare_recipe(recipe, messages.append)
-    Text(decoder, tuple(files)).sequences(messages.append)
+    with sent_to(messages.append):
+        prepare_recipe(recipe)
+    with sent_to(messages.append):
+        Text(decoder, tuple(files)).sequences()
     assert "is trained on" not in " ".join(messages)
-    prepare(recipe.validation.sets["all"], recipe.tokenizer, 0.1, messages.append)
+    with sent_to(messages.append):
+        prepare(recipe.validation.sets["all"], recipe.tokenizer, 0.1)
     assert "input.txt belongs to no split, and is trained on" in " ".join(messages)

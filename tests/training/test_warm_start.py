@@ -8,6 +8,7 @@ import torch
 
 from actbench.analysis.two_runs import compare
 from actbench.evaluation.load import load
+from actbench.messages import sent_to
 from actbench.nn.build import build
 from actbench.store import Run
 from actbench.training.hf.export_model import export_model
@@ -33,7 +34,8 @@ def initial_weights(recipe, parent):
 
 def test_training_begins_with_the_parents_weights_and_a_raf_near_its_gelu(parent, tiny_recipe):
     messages, expected = [], load(parent).state_dict()
-    recipe = warm_start_recipe(tiny_recipe(model={"n_layers": 3}), [RAF], parent, messages.append)
+    with sent_to(messages.append):
+        recipe = warm_start_recipe(tiny_recipe(model={"n_layers": 3}), [RAF], parent)
     expected["positions.weight"] = expected["positions.weight"][:32]
     weights = initial_weights(recipe, parent)
     assert all(torch.equal(weights[name], tensor) for name, tensor in expected.items())
@@ -44,7 +46,8 @@ def test_training_begins_with_the_parents_weights_and_a_raf_near_its_gelu(parent
 def test_what_would_ruin_a_pretrained_checkpoint_is_warned_of(parent, tiny_recipe):
     def warnings(*changes):
         messages = []
-        warm_start_recipe(tiny_recipe(optimizer={"lr": 5e-5}), changes, parent, messages.append)
+        with sent_to(messages.append):
+            warm_start_recipe(tiny_recipe(optimizer={"lr": 5e-5}), changes, parent)
         return "".join(message for message in messages if message.startswith("warning"))
 
     assert "--set optimizer.lr=5e-5" in warnings("optimizer.lr=2e-3")
@@ -55,20 +58,21 @@ def test_what_would_ruin_a_pretrained_checkpoint_is_warned_of(parent, tiny_recip
 
 def test_the_parents_order_of_batches_and_its_training_text_in_validation_are_warned_of(decoder, tiny_recipe):
     for changes, expected in (([], "read again"), (["seed=1", "validation.fraction=0.3"], "now held out")):
-        warm_start_recipe(tiny_recipe("gpt"), changes, decoder, (messages := []).append)
+        with sent_to((messages := []).append):
+            warm_start_recipe(tiny_recipe("gpt"), changes, decoder)
         assert len(messages) == 1 and expected in messages[0]
 
 
 def test_a_file_of_the_parent_in_a_corpus_that_is_split_anew_is_warned_of(decoder, tiny_recipe, corpus_file, write):
     for n_lines, is_warned in ((9, False), (40_000, True)):  # a long book is cut
         more = write("".join(f"Line {n} of a long book.\n" for n in range(n_lines)), "more.txt")
-        recipe = warm_start_recipe(tiny_recipe("gpt"), [f"corpus.files=[{corpus_file}, {more}]"], decoder, print)
+        recipe = warm_start_recipe(tiny_recipe("gpt"), [f"corpus.files=[{corpus_file}, {more}]"], decoder)
         plan(recipe, more.parent / "runs", (said := []).append)
         assert any("may have seen" in line for line in said) == is_warned
 
 
 def test_a_berts_matrices_keep_their_size_whatever_coefficients_the_new_activation_has(encoder, tiny_recipe):
-    recipe = warm_start_recipe(tiny_recipe(), ["model.activation={name: raf, sharing: channel}"], encoder, print)
+    recipe = warm_start_recipe(tiny_recipe(), ["model.activation={name: raf, sharing: channel}"], encoder)
     name = "layers.0.feed_forward.up.weight"
     assert torch.equal(initial_weights(recipe, encoder)[name], load(encoder).state_dict()[name])
 
@@ -79,20 +83,20 @@ def test_an_activation_that_stays_keeps_what_it_has_learned(tiny_recipe, tmp_pat
     path = tiny_recipe("gpt", model={"activation_overrides": overrides}, budget={"steps": 3})
     run = train(path)
     for change in ("model.dropout=0.2", f"model.activation_overrides={overrides}"):
-        weights = initial_weights(warm_start_recipe(path, [change], run, print), run)
+        weights = initial_weights(warm_start_recipe(path, [change], run), run)
         torch.testing.assert_close(weights, load(run).state_dict())
 
 
 def test_runs_that_continue_one_parent_with_different_activations_are_a_pair(decoder, tiny_recipe, tmp_path):
     path = tiny_recipe("gpt", budget={"steps": 1})
-    recipes = (warm_start_recipe(path, changes, decoder, print) for changes in ([], ["model.activation.name=relu"]))
+    recipes = (warm_start_recipe(path, changes, decoder) for changes in ([], ["model.activation.name=relu"]))
     runs = [pretrain(plan(recipe, tmp_path / "runs", print), resume=False, say=print) for recipe in recipes]
     assert compare(*runs)["why"] == "a pair: they differ in the activation alone"
 
 
 def test_a_further_trained_run_is_archived_with_its_parent_and_measured_without_it(decoder, tiny_recipe, tmp_path):
     runs = shutil.copytree(decoder.folder, tmp_path / "runs" / decoder.id).parent
-    recipe = warm_start_recipe(tiny_recipe("gpt", budget={"steps": 1}), [], Run(runs / decoder.id), print)
+    recipe = warm_start_recipe(tiny_recipe("gpt", budget={"steps": 1}), [], Run(runs / decoder.id))
     run = pretrain(plan(recipe, runs, print), resume=False, say=print)
     done = command("runs", "export", run.folder, "--with-parents", "-o", tmp_path / "both.tar", "--json")
     assert set(json.loads(done.stdout)["runs"]) == {run.id, decoder.id}
@@ -107,10 +111,10 @@ def test_what_contradicts_the_parent_and_a_damaged_tokenizer_are_refused(parent,
         "tokenizer.kind=byte_bpe": "tokenizer: cannot be changed",
         "batch.length=96": f"has positions for {LENGTH} tokens",
     }.items():
-        assert expected in refusal(warm_start_recipe, tiny_recipe(), [change], parent, print)
+        assert expected in refusal(warm_start_recipe, tiny_recipe(), [change], parent)
     copy = Run(shutil.copytree(parent.folder, tmp_path / parent.id))
     (copy.folder / "tokenizer.json").write_text("{}")
-    assert "tokenizer.json: damaged" in refusal(warm_start_recipe, tiny_recipe(), [], copy, print)
+    assert "tokenizer.json: damaged" in refusal(warm_start_recipe, tiny_recipe(), [], copy)
 
 
 def test_a_further_trained_checkpoint_keeps_its_licence(parent, tiny_recipe, tmp_path):

@@ -13,6 +13,7 @@ from actbench.activations.whitening import WHITENING, whiten_gradients, whitened
 from actbench.analysis.cohorts import cohorts
 from actbench.errors import Interrupted, silent
 from actbench.evaluation.load import load, load_any
+from actbench.messages import sent_to
 from actbench.store import Run, identity_hash
 from actbench.training.plan import plan
 from actbench.training.pretrain import Pretraining, pretrain
@@ -200,7 +201,7 @@ def test_further_training_has_both_by_default_only_where_swapped_coefficients_le
     checkpoint, encoder, tiny_recipe, tmp_path
 ):
     def recipe(parent, *changes):
-        return warm_start_recipe(tiny_recipe(budget={"steps": 1}), changes, parent, silent)
+        return warm_start_recipe(tiny_recipe(budget={"steps": 1}), changes, parent)
 
     def settings(parent, *changes):
         return recipe(parent, *changes).identity()["optimizer"]["activation"]["layers.0"]
@@ -217,7 +218,7 @@ def test_further_training_has_both_by_default_only_where_swapped_coefficients_le
 def test_a_run_remembers_a_swap_whose_coefficients_were_frozen(tiny_recipe, tmp_path):
     path = tiny_recipe(budget={"steps": 1})
     parent = train(path)
-    recipe = warm_start_recipe(path, [RAF, "optimizer.activation.frozen=true"], parent, silent)
+    recipe = warm_start_recipe(path, [RAF, "optimizer.activation.frozen=true"], parent)
     frozen = pretrain(plan(recipe, tmp_path / "runs", silent), resume=False, say=silent)
     as_released = Run(frozen.folder)
     del as_released.info["swapped"]
@@ -230,5 +231,6 @@ def test_a_run_remembers_a_swap_whose_coefficients_were_frozen(tiny_recipe, tmp_
 def test_a_recipe_that_may_ruin_a_swap_gets_a_warning(checkpoint, tiny_recipe, setting, warning):
     for swap in ([], [RAF]):
         said = []
-        warm_start_recipe(tiny_recipe(), [*swap, f"optimizer.activation.{setting}"], imported(checkpoint), said.append)
+        with sent_to(said.append):
+            warm_start_recipe(tiny_recipe(), [*swap, f"optimizer.activation.{setting}"], imported(checkpoint))
         assert (warning in " ".join(said)) == bool(swap)

@@ -53,7 +53,7 @@ def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[
     cls = registry.get(name)
 
     def explained(problem: Problem) -> Problem:
-        if problem.message == "missing" and looks_like_block(name, options or {}):
+        if problem.kind == "no option" and looks_like_block(name, options or {}):
             hint = f"if it is a whole feed-forward block, give --block to try, or the option {BLOCK}=true"
             problem = replace(problem, hint=hint)
         return replace(problem, key=f"{name}.{problem.key}")

@@ -9,7 +9,7 @@ import safetensors.torch
 from torch import distributed, nn
 
 from actbench.activations.base import Activation
-from actbench.activations.swapping.record import RECORD, Record, read_record, record_of
+from actbench.activations.swapping.record import RECORD, SwapRecord, read_record, record_of
 from actbench.activations.swapping.state import set_record
 
 CHUNK = 1 << 22  # characters; torch's store takes at most 8 MB at once
@@ -30,7 +30,7 @@ def is_distributed() -> bool:
     return distributed.is_available() and distributed.is_initialized() and distributed.get_world_size() > 1
 
 
-def share_start(activation: Activation, record: Record) -> None:
+def share_start(activation: Activation, record: SwapRecord) -> None:
     """Loads into a new activation the state of the first rank that has built it.
 
     That goes through the group's store, so that no rank waits for another to swap. A broadcast would hang a program in

@@ -23,7 +23,7 @@ RECORD = "swapped_activation_needs_actbench_restore"
 RANGE_BYTES = 64  # are kept free for a fitted range, so that the tensor's shape does not depend on the sample
 
 
-class Record(BaseModel):
+class SwapRecord(BaseModel):
     """How an activation was built. `fitted` are the options that the fit of a RAF has added to the user's."""
 
     slot: str
@@ -56,19 +56,19 @@ class Record(BaseModel):
         return 2 * torch.from_numpy(bits).float() - 1
 
 
-def read_record(tensor: Tensor, where: str) -> Record:
+def read_record(tensor: Tensor, where: str) -> SwapRecord:
     """The record that a state dict has under the key `where`. Raises BadInput if it is damaged."""
     values = tensor.detach().float().cpu().numpy()
     with suppress(ValueError):
         if values.min() > 0:  # earlier releases saved the bytes themselves
-            return Record.model_validate_json(values.round().astype(np.uint8).tobytes())
+            return SwapRecord.model_validate_json(values.round().astype(np.uint8).tobytes())
         if abs(values).min() > abs(values).max() / 2:  # in an average of different records, some signs cancel
-            return Record.model_validate_json(np.packbits(values > 0).tobytes())
+            return SwapRecord.model_validate_json(np.packbits(values > 0).tobytes())
     hint = "models can be averaged if they were swapped with the same activation, options and sample"
     raise BadInput(Problem("damaged: it does not describe an activation", key=where, hint=hint))
 
 
-def record_of(module: object) -> Record | None:
+def record_of(module: object) -> SwapRecord | None:
     """The record of a swapped activation; None for any other module or function."""
     return getattr(module, "__dict__", {}).get("swap_record")  # a wrapper would pass `getattr` on to what it holds
 

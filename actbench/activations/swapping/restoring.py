@@ -15,7 +15,7 @@ from actbench.activations.registry import is_import_path
 from actbench.activations.swapping.checks import check_device, watch
 from actbench.activations.swapping.coordinates import gathered
 from actbench.activations.swapping.observation import evaluating
-from actbench.activations.swapping.record import RECORD, Record, read_record
+from actbench.activations.swapping.record import RECORD, SwapRecord, read_record
 from actbench.activations.swapping.slots import PEFT_COPY, Slot, all_slots, install
 from actbench.activations.swapping.state import prepare
 from actbench.errors import BadInput, Problem
@@ -50,14 +50,14 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
     watch(model, next(iter(activations)))
 
 
-def _refuse_code(record: Record) -> None:
+def _refuse_code(record: SwapRecord) -> None:
     """Raises BadInput if building the activation would run code that the checkpoint names."""
     if source_file(record.name) or is_import_path(record.name) or ".py:" in json.dumps([record.options, record.fitted]):
         message = f"the activation of {record.slot} runs code that the checkpoint names: {record.name} {record.options}"
         raise BadInput(Problem(message.removesuffix(" {}"), hint="if you trust that code, pass trust_code=True"))
 
 
-def _find_slot(slots: list[Slot], record: Record, key: str) -> Slot:
+def _find_slot(slots: list[Slot], record: SwapRecord, key: str) -> Slot:
     """The slot that a record is for. The model may have gained or lost a head, and with it a prefix such as "bert."."""
     for name in (key, record.slot):  # transformers saves some models under other names than they have in memory
         for matches in (

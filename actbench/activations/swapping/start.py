@@ -15,7 +15,7 @@ from actbench.activations.functions.rational import RAF
 from actbench.activations.options import create, curve
 from actbench.activations.registry import is_built_in
 from actbench.activations.swapping.coordinates import trainable
-from actbench.activations.swapping.record import Record
+from actbench.activations.swapping.record import SwapRecord
 from actbench.activations.swapping.slots import Function, copy_on_cpu, on_cpu_in_fp64
 from actbench.errors import BadInput, Problem
 
@@ -111,7 +111,7 @@ def _fit(
     return fitting.fit(lambda x: np.interp(x, points, table), version, degrees, interval)
 
 
-def started_by_options(record: Record, activation: Activation) -> set[str]:
+def started_by_options(record: SwapRecord, activation: Activation) -> set[str]:
     """The names of the coefficients whose starting values the options set. `activation` is newly built from `record`.
 
     A user's option may have any name, so it is known by its effect: with another value, a coefficient starts elsewhere.

@@ -23,13 +23,13 @@ from actbench.activations.swapping.coordinates import (
     gathered,
     trainable,
 )
-from actbench.activations.swapping.record import RECORD, Record, read_record
+from actbench.activations.swapping.record import RECORD, SwapRecord, read_record
 
 BEYOND_LIMITS = 1e4  # a value of a coefficient that a function which clamps it would change
 ROUNDING = 0.01  # the relative change of saved coefficients that a cast or an average can explain
 
 
-def prepare(activation: Activation, record: Record, basis: Tensor | None) -> None:
+def prepare(activation: Activation, record: SwapRecord, basis: Tensor | None) -> None:
     """Makes the activation learn in the coordinates of `basis`, and keep `record` in its state dict."""
     set_record(activation, record)
     if trainable(activation) and not _clamps_in_place(record):
@@ -38,7 +38,7 @@ def prepare(activation: Activation, record: Record, basis: Tensor | None) -> Non
     activation.register_load_state_dict_pre_hook(_before_loading)
 
 
-def set_record(activation: nn.Module, record: Record) -> None:
+def set_record(activation: nn.Module, record: SwapRecord) -> None:
     """Gives the activation the record, and the range in it, which depends on the sample."""
     vars(activation)["swap_record"] = record
     if record.fitted:
@@ -54,7 +54,7 @@ def has_weights(activation: Activation) -> bool:
 
 
 @torch.no_grad()
-def _clamps_in_place(record: Record) -> bool:
+def _clamps_in_place(record: SwapRecord) -> bool:
     """Whether a call writes to the coefficients. They must then stay parameters: a computed value would forget it."""
     if is_built_in(record.name):
         return False

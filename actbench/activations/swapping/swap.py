@@ -18,7 +18,7 @@ from actbench.activations.swapping.checks import check_adapter, check_device, ch
 from actbench.activations.swapping.coordinates import coordinates_of, trainable
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
 from actbench.activations.swapping.ranks import share_start
-from actbench.activations.swapping.record import Record, fp32_by_default
+from actbench.activations.swapping.record import SwapRecord, fp32_by_default
 from actbench.activations.swapping.slots import (
     PROBE_WIDTH,
     Slot,
@@ -158,7 +158,7 @@ def _build(
         raise BadInput(Problem(f"the inputs of {slot.name} are not finite", key="sample"))
     outputs = on_cpu_in_fp64(old)(inputs.double()).float()
     width = inputs.shape[1]
-    record = Record(slot=slot.name, name=name, options=expand_single(name, options), fitted={}, width=width)
+    record = SwapRecord(slot=slot.name, name=name, options=expand_single(name, options), fitted={}, width=width)
     activation = record.build().eval()
     if seen is None and slot.width is None and (activation.whole_row or activation.differs_by_channel):
         raise BadInput(Problem(f"'{name}' needs the width of {slot.name}", hint="give a sample that reaches it"))

@@ -116,7 +116,7 @@ def read(path: Path) -> Source:
     """Reads a YAML file. Raises BadInput when it is missing, unreadable or malformed."""
     if path.exists():
         return parse(read_text(path), str(path))
-    raise BadInput(Problem("no such file", where=str(path), hint=_other_files(path)))
+    raise BadInput(Problem("no such file", where=str(path), hint=_other_files(path), kind="no file"))
 
 
 def _other_files(path: Path) -> str:

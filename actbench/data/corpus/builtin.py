@@ -18,7 +18,7 @@ from typing import Any
 
 from actbench.data import cache
 from actbench.data.corpus.prose import FILTER_VERSION, paragraphs, texts_in
-from actbench.errors import Say
+from actbench.messages import log
 
 MIN_CHARACTERS = 200  # modules with less prose are skipped
 ENTRY = "builtin/text"  # the folder in the cache
@@ -37,7 +37,7 @@ _GENERATED = frozenset({"__config__.py", "version.py", "_version.py", "_version_
 _OPTIONAL_MODULES = frozenset({"distutils", "ensurepip", "idlelib", "lib2to3", "tkinter", "turtledemo", "pydoc_data"})
 
 
-def frozen_text(say: Say) -> cache.Entry:
+def frozen_text() -> cache.Entry:
     """Returns the cached text. Its facts include the `versions` of the packages it was extracted from.
 
     Raises RunFailed when the cache cannot be written.
@@ -45,8 +45,8 @@ def frozen_text(say: Say) -> cache.Entry:
     folder = cache.root() / ENTRY
     if entry := cache.open_entry(folder, verify=True):
         return entry
-    entry = cache.fetch(folder, _build, say, "the builtin corpus")
-    say(f"the builtin corpus depends on the installed packages: copy {folder} to train on the same text elsewhere")
+    entry = cache.fetch(folder, _build, "the builtin corpus")
+    log.info(f"the builtin corpus depends on the installed packages: copy {folder} to train on the same text elsewhere")
     return entry
 
 
@@ -56,9 +56,9 @@ def can_be_rebuilt() -> bool:
     return entry is None or entry.facts["versions"] == versions()
 
 
-def cached_documents(say: Say) -> Iterator[str]:
+def cached_documents() -> Iterator[str]:
     """Yields the documents of the cached text. Raises RunFailed when the cache cannot be written."""
-    with (frozen_text(say).folder / FILE).open(encoding="utf-8") as lines:
+    with (frozen_text().folder / FILE).open(encoding="utf-8") as lines:
         yield from map(json.loads, lines)
 
 

@@ -14,12 +14,13 @@ from actbench.data.corpus import builtin
 from actbench.data.corpus.end_marks import split_blocks, split_text
 from actbench.data.corpus.listing import TOKEN_IDS, expand, file_kind, file_sha256, without_copies
 from actbench.data.corpus.source import Document, Source, numbered, row_text
-from actbench.data.corpus.split_names import joined_files, validation_files
+from actbench.data.corpus.split_names import joined_files, split_by_names, validation_files
 from actbench.data.file_formats import JSON, TEXT, Row, begins_as_json, begins_as_strings, read_rows
 from actbench.data.hub import hub_source
 from actbench.data.tokens.token_files import all_or_no_token_files
-from actbench.errors import BadInput, Problem, Say, rewriting_problems, silent
+from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.files import open_bytes, open_text
+from actbench.messages import log
 
 BLOCK = 1 << 20  # characters that are read at a time
 
@@ -33,16 +34,16 @@ def unix_lines(blocks: Iterable[str]) -> Iterator[str]:
     yield lines.decode("", final=True)
 
 
-def open_source(corpus: PlainCorpus, say: Say, marks: Sequence[str] = ()) -> Source:
+def open_source(corpus: PlainCorpus, marks: Sequence[str] = ()) -> Source:
     """Opens a corpus that is not a mixture, whose documents end at `marks`. Raises BadInput when it cannot be found."""
     if reads_end_literally(corpus):
         marks = ()
     if isinstance(corpus, FilesCorpus):
-        return files_source(corpus.files, corpus.text_field, say, marks, validation_first=bool(corpus.max_tokens))
+        return files_source(corpus.files, corpus.text_field, marks, validation_first=bool(corpus.max_tokens))
     if isinstance(corpus, HubCorpus):
-        return hub_source(corpus, say, marks)
-    facts = {"source": "builtin", "versions": builtin.frozen_text(say).facts["versions"]}
-    return Source("the builtin corpus", facts, facts, numbered(lambda: builtin.cached_documents(say)))
+        return hub_source(corpus, marks)
+    facts = {"source": "builtin", "versions": builtin.frozen_text().facts["versions"]}
+    return Source("the builtin corpus", facts, facts, numbered(lambda: builtin.cached_documents()))
 
 
 def under_key(key: str) -> AbstractContextManager[None]:
@@ -53,7 +54,6 @@ def under_key(key: str) -> AbstractContextManager[None]:
 def files_source(
     patterns: list[str],
     text_field: str = "text",
-    say: Say = silent,
     marks: Sequence[str] = (),
     *,
     validation_first: bool = False,
@@ -62,20 +62,19 @@ def files_source(
 
     Raises BadInput for all patterns without a file, or the first unreadable file.
     """
-    paths = expand(patterns, say)
+    paths = expand(patterns)
     hold_ids = all_or_no_token_files(paths)
-    paths = without_copies(paths, say)
+    paths = without_copies(paths)
     if joined := set(joined_files(paths)):
-        say(f"warning: {min(joined)} is skipped: by its name, it joins two splits that are beside it")
+        log.warning(f"{min(joined)} is skipped: by its name, it joins two splits that are beside it")
         paths = [path for path in paths if path not in joined]
     if validation_first:
         for_validation = {paths[number] for number in validation_files(paths)}
         paths.sort(key=lambda path: path not in for_validation)
-    warnings: list[str] = []
-    held_out = validation_files(paths, warnings.append)
+    held_out, warnings = split_by_names(paths)
     hashes = {path: file_sha256(path) for path in paths}
     kinds = {path: file_kind(path) for path in paths}
-    _warn_of_misread_json(kinds, say)
+    _warn_of_misread_json(kinds)
 
     def documents(position: Any) -> Iterator[Document]:
         first, n_read = position or (0, 0)  # a file's number, and how many of its documents have been read
@@ -94,7 +93,7 @@ def files_source(
     return Source(name, key, facts, documents, held_out, warnings, marks, token_files=paths if hold_ids else ())
 
 
-def _warn_of_misread_json(kinds: dict[Path, str], say: Say) -> None:
+def _warn_of_misread_json(kinds: dict[Path, str]) -> None:
     """Warns of JSON in a text file, and of a JSON list of strings among other files, which may be an index of them."""
     as_text = []
     lists = []
@@ -106,9 +105,9 @@ def _warn_of_misread_json(kinds: dict[Path, str], say: Say) -> None:
                 lists.append(path)
     if as_text:
         hint = "name such files .jsonl to read the text of each object"
-        say(f"warning: {as_text[0]} looks like JSON, but is read as plain text with all its keys and quotes ({hint})")
+        log.warning(f"{as_text[0]} looks like JSON, but is read as plain text with all its keys and quotes ({hint})")
     if 0 < len(lists) < len(kinds):
-        say(f"warning: each string in {lists[0]} is read as a document (a glob can leave the file out)")
+        log.warning(f"each string in {lists[0]} is read as a document (a glob can leave the file out)")
 
 
 def read_file(path: Path, text_field: str, skipped: int = 0, marks: Sequence[str] = ()) -> Iterator[Iterable[str]]:

@@ -12,8 +12,9 @@ from pathlib import Path
 from actbench.data import cache
 from actbench.data.file_formats import COLUMNS, EXTENSIONS, LONG_SUFFIXES, kind_of
 from actbench.data.tokens.token_files import is_token_file
-from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, Say, nearest
+from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, nearest
 from actbench.files import COMPRESSED, open_text, unreadable, user_path
+from actbench.messages import log
 
 TOKEN_IDS = "token ids"  # a kind of file
 HASHED_BLOCK = 1 << 12  # characters
@@ -38,7 +39,7 @@ def file_sha256(path: Path) -> str:
         raise unreadable(path, error) from None
 
 
-def expand(patterns: list[str], say: Say) -> list[Path]:
+def expand(patterns: list[str]) -> list[Path]:
     """Returns the files that paths, folders and globs (`**` descends) name: sorted, each once.
 
     A glob that matches files takes no folders, and warns of those. Raises BadInput for all patterns without a file.
@@ -56,7 +57,7 @@ def expand(patterns: list[str], say: Say) -> list[Path]:
                 skipped_folders += folders
             else:
                 for folder in folders:
-                    files += _files_in(folder, say)
+                    files += _files_in(folder)
         except OSError as error:
             problems.append(Problem(f"cannot be read: {error.strerror}", str(error.filename), "corpus.files"))
             continue
@@ -67,7 +68,7 @@ def expand(patterns: list[str], say: Say) -> list[Path]:
         by_real_path = of_pattern | by_real_path
     if problems:
         raise BadInput(problems)
-    _warn_of_unread_folders(skipped_folders, by_real_path.values(), say)
+    _warn_of_unread_folders(skipped_folders, by_real_path.values())
     return sorted(by_real_path.values(), key=str)
 
 
@@ -81,7 +82,7 @@ def _matches(path: Path) -> list[Path]:
     return [root / name for name in sorted(names)]
 
 
-def _warn_of_unread_folders(skipped: Iterable[Path], files: Iterable[Path], say: Say) -> None:
+def _warn_of_unread_folders(skipped: Iterable[Path], files: Iterable[Path]) -> None:
     """Warns of the skipped folders that are not empty, and from which no pattern has taken a file."""
     unread = set(skipped)
     for folder in {file.parent for file in files}:
@@ -89,10 +90,10 @@ def _warn_of_unread_folders(skipped: Iterable[Path], files: Iterable[Path], say:
     with_content = [folder for folder in unread if any(folder.glob("[!.]*"))]
     if with_content:
         message = f"a glob that matches files skips folders: {len(with_content):,} skipped, first {min(with_content)}"
-        say(f"warning: {message} (name them too, or descend with **)")
+        log.warning(f"{message} (name them too, or descend with **)")
 
 
-def _files_in(folder: Path, say: Say) -> list[Path]:
+def _files_in(folder: Path) -> list[Path]:
     """Lists a folder's texts: those with known extensions, else token files, else all but pictures and metadata."""
     files = list(_walk(folder, (folder.resolve(),)))
     if any(path.name == "dataset_info.json" for path in files):
@@ -104,7 +105,7 @@ def _files_in(folder: Path, say: Say) -> list[Path]:
         chosen = token_files or candidates or files
     if others := set(files) - set(chosen):
         left_out = f"{len(others):,} of {len(files):,} files are skipped for their names, first {min(others)}"
-        say(f"warning: {folder}: {left_out} (a glob takes files of any name)")
+        log.warning(f"{folder}: {left_out} (a glob takes files of any name)")
     return chosen
 
 
@@ -135,14 +136,14 @@ def _no_match(path: Path, pattern: str, *, suggest: bool) -> Problem:
     return Problem("no such file", pattern, "corpus.files", nearest(path.name, siblings))
 
 
-def without_copies(paths: list[Path], say: Say) -> list[Path]:
+def without_copies(paths: list[Path]) -> list[Path]:
     """Skips compressed copies next to their originals, and warns about other files with identical text."""
     hashes = _text_hashes(paths)
     originals: dict[tuple[Path, str], Path] = {}
     for path in paths:
         original = originals.setdefault((_uncompressed_name(path), hashes[path]), path)
         if original != path:
-            say(f"{path} is a compressed copy of {original}: the text is read once")
+            log.info(f"{path} is a compressed copy of {original}: the text is read once")
     kept = list(originals.values())
 
     by_text: dict[str, list[Path]] = {}
@@ -151,13 +152,13 @@ def without_copies(paths: list[Path], say: Say) -> list[Path]:
             by_text.setdefault(hashes[path], []).append(path)
     same = max(by_text.values(), key=len, default=[])
     if len(same) > 1:
-        say(f"warning: {same[0]} and {same[1]} hold the same text, which counts {len(same)} times")
+        log.warning(f"{same[0]} and {same[1]} hold the same text, which counts {len(same)} times")
     else:
-        _warn_of_other_formats(kept, say)
+        _warn_of_other_formats(kept)
     return kept
 
 
-def _warn_of_other_formats(paths: Iterable[Path], say: Say) -> None:
+def _warn_of_other_formats(paths: Iterable[Path]) -> None:
     """Warns of a pair like a.jsonl and a.parquet, which is usually one text in two formats."""
     by_stem: dict[Path, Path] = {}
     for path in paths:
@@ -166,7 +167,7 @@ def _warn_of_other_formats(paths: Iterable[Path], say: Say) -> None:
             continue
         first = by_stem.setdefault(uncompressed.with_suffix(""), path)
         if first != path:
-            say(f"warning: {first} and {path} are both read: if they hold the same text, it counts twice")
+            log.warning(f"{first} and {path} are both read: if they hold the same text, it counts twice")
             return
 
 

@@ -24,15 +24,15 @@ def overlaps(tokens: Facts, sets: Mapping[str, Facts], parent: Facts) -> Iterato
     trained = [_files(part, "train") for part in parts]
     for one, other in permutations(range(len(parts)), 2):
         if path := _shared(held_out[one], trained[other]):
-            yield f"warning: {path} is in two parts of the mixture: one may train on what the other holds out"
+            yield f"{path} is in two parts of the mixture: one may train on what the other holds out"
             break
     for name, text in sets.items():
         if path := trained_file(text["corpus"], tokens):
-            yield f"warning: validation.sets.{name} is not held out: the corpus has {path} too"
+            yield f"validation.sets.{name} is not held out: the corpus has {path} too"
     if "corpus" not in parent or _holds_out_as_before(tokens, parent):
         return
     if path := _shared(_files(corpus, "validation"), _training_files(parent)):
-        yield f"warning: the run to start from was trained on {path}, so it may have seen text that is now held out"
+        yield f"the run to start from was trained on {path}, so it may have seen text that is now held out"
 
 
 def trained_file(text: Facts, tokens: Facts) -> str | None:

@@ -33,7 +33,8 @@ from actbench.data.corpus import split
 from actbench.data.corpus.documents import BLOCK, under_key, unix_lines
 from actbench.data.corpus.source import Document, Documents, Source, numbered, unless_blank
 from actbench.data.tokens.document_encoder import Encoder
-from actbench.errors import BadInput, Problem, RunFailed, Say
+from actbench.errors import BadInput, Problem, RunFailed
+from actbench.messages import NOTICE, log
 from actbench.store.atomic import write_bytes, write_json
 
 SHARD_BYTES = 16 << 20  # a shard ends with the document that reaches this much text
@@ -59,7 +60,6 @@ class ShardedCorpus:
     max_tokens: int | None
     fraction: float
     jobs: int
-    say: Say
     folder: Path = Path()
     cut_size: int = 0  # long documents are cut to about this size; 0: they stay whole
     threshold: float = -math.inf
@@ -125,7 +125,7 @@ class ShardedCorpus:
             n_bytes += int(shard.index()["bytes"].sum())
             if time.monotonic() > last_message + PROGRESS_S:
                 last_message = time.monotonic()
-                self.say(f"  {verb} {self.source.name}: {n_bytes / 1e6:,.0f} MB")
+                log.log(NOTICE, f"  {verb} {self.source.name}: {n_bytes / 1e6:,.0f} MB")
             yield shard
 
     def _shards(self) -> Iterator[Shard]:
@@ -175,7 +175,7 @@ class ShardedCorpus:
         files = [self.source.facts["files"][number]["path"] for number in self.source.held_out]
         if len(files) > 3:
             files = [*files[:3], "..."]
-        self.say(f"{self.source.name}: the files named for validation are held out ({', '.join(files)})")
+        log.log(NOTICE, f"{self.source.name}: the files named for validation are held out ({', '.join(files)})")
 
     def check_split(self) -> None:
         """Warns of a held-out share that is far from the fraction. Raises BadInput when nothing is held out."""
@@ -187,7 +187,7 @@ class ShardedCorpus:
             raise BadInput(Problem(message, name, f"{self.key}.max_tokens", hint))
         if not self.is_split_well:
             reason = "it has too few documents for a closer split"
-            self.say(f"warning: {share:.0%} of {name} is held out, not {self.fraction:.0%}: {reason}")
+            log.warning(f"{share:.0%} of {name} is held out, not {self.fraction:.0%}: {reason}")
 
     def texts(self) -> Iterator[Iterator[str]]:
         """Yields the shards' documents as blocks."""

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from actbench.data.file_formats import EXTENSIONS
-from actbench.errors import Say, silent
 
 NAMED_SHARE = 0.25  # if a smaller fraction of a folder's entries is named like splits, the names count as titles
 
@@ -46,8 +45,14 @@ class _SplitName(NamedTuple):
         return self.entry.parent, self.prefix, self.suffix
 
 
-def validation_files(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...]:
+def validation_files(paths: Sequence[Path]) -> tuple[int, ...]:
     """Returns the indices of the files that are held out because of their name, or that of a folder above them."""
+    held_out, _ = split_by_names(paths)
+    return held_out
+
+
+def split_by_names(paths: Sequence[Path]) -> tuple[tuple[int, ...], list[str]]:
+    """Returns the `validation_files`, and warnings for a reader that splits the text by them."""
     entries = _entries(paths)
     names, _ = _names_and_joined(entries)
     matched = _with_training_partner(names)
@@ -60,9 +65,8 @@ def validation_files(paths: Sequence[Path], say: Say = silent) -> tuple[int, ...
         if is_folder_of_splits or _cannot_be_a_title(entry, entries):
             held_out.add(entry)
 
-    _warn_of_doubtful_names(paths, names, matched, held_out, say)
-    _warn_of_other_files(paths, names, held_out, say)
-    return tuple(number for number, path in enumerate(paths) if _is_within(path, held_out))
+    warnings = [*_doubtful_names(paths, names, matched, held_out), *_other_files(paths, names, held_out)]
+    return tuple(number for number, path in enumerate(paths) if _is_within(path, held_out)), warnings
 
 
 def joined_files(paths: Sequence[Path]) -> list[Path]:
@@ -145,9 +149,9 @@ def _cannot_be_a_title(entry: Path, entries: set[Path]) -> bool:
     return has_partner and stem.lower() in ("val", "valid", "validation")
 
 
-def _warn_of_doubtful_names(
-    paths: Sequence[Path], names: Sequence[_SplitName], matched: set[Path], held_out: set[Path], say: Say
-) -> None:
+def _doubtful_names(
+    paths: Sequence[Path], names: Sequence[_SplitName], matched: set[Path], held_out: set[Path]
+) -> Iterator[str]:
     """Warns of a name like a validation split's that is not held out."""
     doubtful = _doubtful_entries(paths, names)
     if doubtful == set(paths):  # nothing would be left to train on
@@ -155,7 +159,7 @@ def _warn_of_doubtful_names(
     missed = [entry for entry in matched | doubtful if not _is_within(entry, held_out)]
     if missed:
         hint = "to hold it out, put the texts into folders named train and valid"
-        say(f"warning: {min(missed)} is not held out, but read like the other texts ({hint})")
+        yield f"{min(missed)} is not held out, but read like the other texts ({hint})"
 
 
 def _doubtful_entries(paths: Sequence[Path], names: Sequence[_SplitName]) -> set[Path]:
@@ -191,7 +195,7 @@ def _folders_with_some_files(paths: Sequence[Path]) -> set[Path]:
     return {folder for folder, count in n_files.items() if count < len(paths)}
 
 
-def _warn_of_other_files(paths: Sequence[Path], names: Sequence[_SplitName], held_out: set[Path], say: Say) -> None:
+def _other_files(paths: Sequence[Path], names: Sequence[_SplitName], held_out: set[Path]) -> Iterator[str]:
     """Warns of files beside the splits. Where train.txt matches valid.txt exactly, train_full.txt is one of them."""
     if not held_out:
         return
@@ -210,4 +214,4 @@ def _warn_of_other_files(paths: Sequence[Path], names: Sequence[_SplitName], hel
         subject = str(min(others))
         if len(others) > 1:
             subject += f" (like {len(others) - 1:,} more)"
-        say(f"warning: {subject} belongs to no split, and is trained on: it must not contain the held-out text")
+        yield f"{subject} belongs to no split, and is trained on: it must not contain the held-out text"

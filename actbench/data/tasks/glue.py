@@ -11,7 +11,7 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
-from actbench.data.file_formats import Row, find_columns, parse_rows, text_of
+from actbench.data.file_formats import Row, UnknownLabel, find_columns, parse_rows, text_of
 from actbench.data.hub import download
 from actbench.data.tasks.base import Example, T, Task, TaskData, digest, example_of, file_facts, split_files, task_data
 from actbench.data.tasks.labels import parse_number
@@ -175,7 +175,7 @@ def load_glue(name: str, data: Path | None) -> TaskData[Example]:
 
 def _suggest_table(problem: Problem) -> Problem:
     """Points to the command for one's own table, where columns or labels are not GLUE's."""
-    if not problem.message.startswith(("no column", "unknown label")):
+    if problem.kind != "other table":
         return problem
     hints = (problem.hint, "for data of your own there is `finetune table`")
     return replace(problem, hint="; ".join(filter(None, hints)))
@@ -247,7 +247,7 @@ def _label_of(text: str, classes: Mapping[str, float]) -> float:
     if classes:
         word = text.strip().lower().removesuffix(".0")  # pandas writes integers as floats if values are missing
         if word not in classes:
-            raise ValueError(f"unknown label '{text}', accepted: {', '.join(classes)}")
+            raise UnknownLabel(f"unknown label '{text}', accepted: {', '.join(classes)}")
         return classes[word]
     score = parse_number(text)
     if score is None or not 0 <= score <= 5:

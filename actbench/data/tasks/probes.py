@@ -21,7 +21,7 @@ from actbench.data.corpus.builtin import cached_documents
 from actbench.data.corpus.split import split_hash
 from actbench.data.keys import keyed_generator
 from actbench.data.tasks.base import Example, Task, TaskData, digest
-from actbench.errors import BadInput, Problem, say
+from actbench.errors import BadInput, Problem
 
 TASKS: dict[str, Task] = {
     task.name: task
@@ -71,7 +71,7 @@ def probes_for(recipe: Recipe) -> dict[str, TaskData]:
 def built_in_probes(fraction: float) -> dict[str, TaskData]:
     """Returns the tasks from those built-in documents that a run with this held-out fraction is not trained on."""
     share = min(fraction, BUILT_IN_FRACTION)
-    return build_probes(text for text in cached_documents(say) if split_hash(text) < share)
+    return build_probes(text for text in cached_documents() if split_hash(text) < share)
 
 
 def build_probes(documents: Iterable[str]) -> dict[str, TaskData]:

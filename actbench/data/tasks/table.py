@@ -15,6 +15,7 @@ from actbench.data.tasks import glue, probes, squad
 from actbench.data.tasks.base import Example, Task, TaskData, digest, example_of, file_facts, split_files
 from actbench.data.tasks.labels import Cell, Labels, find_labels
 from actbench.errors import BadInput, Problem, nearest
+from actbench.messages import log
 
 # The usual names of columns, as `_plain` spells them.
 PAIRS = (
@@ -93,8 +94,8 @@ def load_table(table: TableSection) -> TaskData[Example]:
     return TaskData(task, splits["train"], {"dev": splits["dev"]}, facts)
 
 
-def describe_table(data: TaskData[Example]) -> list[str]:
-    """Returns lines that tell the user how the table was understood."""
+def describe_table(data: TaskData[Example]) -> None:
+    """Tells the user how the table was understood."""
     task = data.task
     columns = data.facts["columns"]
     dev = data.evaluation["dev"]
@@ -105,20 +106,17 @@ def describe_table(data: TaskData[Example]) -> list[str]:
     label = f"{len(task.labels)} classes ({', '.join(classes)})" if task.labels else "a score"
     source = "held out from the table" if data.facts["held_out"] else f"of {data.facts['splits']['dev']['file']}"
     texts = " and ".join(f"'{column}'" for column in columns["text"])
-    lines = [
-        f"{task.name}: text in {texts}, {label} in '{columns['label']}'",
-        f"{task.name}: {len(data.train):,} training rows; scored on {len(dev):,} rows {source}",
-    ]
+    log.info(f"{task.name}: text in {texts}, {label} in '{columns['label']}'")
+    log.info(f"{task.name}: {len(data.train):,} training rows; scored on {len(dev):,} rows {source}")
     rare = [name for index, name in enumerate(task.labels) if counts[index] == 1]
     if rare:
-        lines.append(f"warning: {task.name}: classes with one row, perhaps misspelt: {', '.join(rare[:MAX_SHOWN])}")
+        log.warning(f"{task.name}: classes with one row, perhaps misspelt: {', '.join(rare[:MAX_SHOWN])}")
     for name in labels_of(task, data.facts).placeholders:
-        lines.append(f"warning: {task.name}: '{name}' is learnt as a class; if it means no label, remove its rows")
+        log.warning(f"{task.name}: '{name}' is learnt as a class; if it means no label, remove its rows")
     known = {(example.text_a, example.text_b) for example in data.train}
     n_seen = sum((example.text_a, example.text_b) in known for example in dev)
     if n_seen:
-        lines.append(f"warning: {task.name}: training rows have the same text as {n_seen:,} of the scored rows")
-    return lines
+        log.warning(f"{task.name}: training rows have the same text as {n_seen:,} of the scored rows")
 
 
 def labels_of(task: Task, facts: Mapping[str, Any]) -> Labels:

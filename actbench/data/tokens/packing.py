@@ -44,7 +44,8 @@ from actbench.data.tokens.document_encoder import Encoder
 from actbench.data.tokens.recall import pack_examples
 from actbench.data.tokens.token_files import FileTokens, Packed
 from actbench.data.tokens.tokenizer_training import train_and_tokenise
-from actbench.errors import BadInput, Problem, Say, rewriting_problems, silent
+from actbench.errors import BadInput, Problem, rewriting_problems
+from actbench.messages import log, muted
 
 FORMAT = 1  # part of a run's identity: raise with every change that alters the tokens of all unchanged corpora
 CACHE_FORMAT = 7  # raise with every change that alters the tokens of some
@@ -95,16 +96,16 @@ class ValidationSet(NamedTuple):
     facts: SetFacts
 
 
-def prepare_recipe(recipe: Recipe, say: Say, jobs: int = 1) -> tuple[TokenData, dict[str, ValidationSet]]:
+def prepare_recipe(recipe: Recipe, jobs: int = 1) -> tuple[TokenData, dict[str, ValidationSet]]:
     """Packs a recipe's corpus, and its validation sets by name. Raises as `prepare`."""
     if isinstance(recipe.corpus, RecallCorpus):
-        return _token_data(pack_examples(recipe, recipe.corpus, say)), {}
+        return _token_data(pack_examples(recipe, recipe.corpus)), {}
     parts = recipe.corpus.parts if isinstance(recipe.corpus, MixtureCorpus) else [recipe.corpus]
     for part in parts:
         if isinstance(part, HubCorpus) and part.streaming and not (part.max_documents or part.max_tokens):
             max_tokens = f"{recipe.total_steps * recipe.tokens_per_step:_}" if recipe.total_steps else "N"
             hint = f"max_tokens: {max_tokens} in its corpus section packs what the budget needs"
-            say(f"{part.dataset}: all of it is packed; {hint}")
+            log.info(f"{part.dataset}: all of it is packed; {hint}")
 
     def under_set(name: str) -> AbstractContextManager[None]:
         return rewriting_problems(lambda problem: replace(problem, key=f"validation.sets.{name}"))
@@ -112,34 +113,32 @@ def prepare_recipe(recipe: Recipe, say: Say, jobs: int = 1) -> tuple[TokenData, 
     for name, text in recipe.validation.sets.items():
         if isinstance(text, FilesCorpus):  # reports a missing file before the corpus takes its time
             with under_set(name):
-                open_source(text, say)
-    corpus = prepare(recipe.corpus, recipe.tokenizer, recipe.validation.fraction, say, jobs)
+                open_source(text)
+    corpus = prepare(recipe.corpus, recipe.tokenizer, recipe.validation.fraction, jobs)
     if recipe.batch.separate_documents and not corpus.facts.get("has_separator", True):
-        say("warning: batch.separate_documents may have no effect: no token ends a text among the first token ids")
+        log.warning("batch.separate_documents may have no effect: no token ends a text among the first token ids")
     sets = {}
     for name, text in recipe.validation.sets.items():
         with under_set(name):
-            sets[name] = _prepare_set(text, tokenizing.load(corpus.tokenizer_file), say)
+            sets[name] = _prepare_set(text, tokenizing.load(corpus.tokenizer_file))
     return corpus, sets
 
 
-def prepare(
-    corpus: Corpus, settings: TokenizerSection, validation_fraction: float, say: Say, jobs: int = 1
-) -> TokenData:
+def prepare(corpus: Corpus, settings: TokenizerSection, validation_fraction: float, jobs: int = 1) -> TokenData:
     """Returns the corpus' tokens, from the cache or packed now by `jobs` processes; `say` reports progress.
 
     Raises BadInput when the corpus or tokenizer cannot be used, RunFailed when the cache cannot be written, a process
     dies or a connection is lost.
     """
     if isinstance(corpus, FilesCorpus) and token_corpus.has_token_files(corpus):
-        return _open_token_files(corpus, settings, validation_fraction, say)
+        return _open_token_files(corpus, settings, validation_fraction)
     loaded = None  # the tokenizer, unless one is trained
     if settings.file is not None:
-        loaded = tokenizing.load_checked(tokenizer_path(settings.file), settings, say)
-    parts = _open(corpus, say, tokenizing.end_marks(loaded), validation_fraction, jobs)
+        loaded = tokenizing.load_checked(tokenizer_path(settings.file), settings)
+    parts = _open(corpus, tokenizing.end_marks(loaded), validation_fraction, jobs)
     for part in parts:
         for warning in part.source.split_warnings:
-            say(warning)
+            log.warning(warning)
     key = {
         "tokenizer": _sha256(loaded.to_str()) if loaded else [settings.model_dump(mode="json"), shards.TOKENIZER_BYTES],
         "validation_fraction": validation_fraction,
@@ -149,11 +148,11 @@ def prepare(
         for part in parts:
             part.hold_out(loaded)
         if loaded:
-            return _write_splits(parts, loaded, folder, say) | {"tokenizer_learnt_from": None}
+            return _write_splits(parts, loaded, folder) | {"tokenizer_learnt_from": None}
         trained, learnt_from = train_and_tokenise(settings, parts, work / TOKENIZER_FILE)
-        return _write_splits(parts, trained, folder, say) | {"tokenizer_learnt_from": learnt_from}
+        return _write_splits(parts, trained, folder) | {"tokenizer_learnt_from": learnt_from}
 
-    return _token_data(_fetch("tokens", parts, key, build, say, weighted=loaded is None and len(parts) > 1))
+    return _token_data(_fetch("tokens", parts, key, build, weighted=loaded is None and len(parts) > 1))
 
 
 def _token_data(entry: cache.Entry) -> TokenData:
@@ -163,21 +162,23 @@ def _token_data(entry: cache.Entry) -> TokenData:
     return TokenData(train, validation, entry.folder / TOKENIZER_FILE, facts["hash"], facts, entry.built)
 
 
-def _open_token_files(corpus: FilesCorpus, settings: TokenizerSection, fraction: float, say: Say) -> TokenData:
+def _open_token_files(corpus: FilesCorpus, settings: TokenizerSection, fraction: float) -> TokenData:
     """Checks and splits files of token ids, which are used in place. Only their tokenizer goes into the cache."""
-    source = open_source(corpus, say)
+    source = open_source(corpus)
     if settings.file is None:
         raise token_corpus.no_tokenizer(source)
     for warning in source.split_warnings:
-        say(warning)
+        log.warning(warning)
     path = tokenizer_path(settings.file)
     tokenizer = tokenizing.load(path, settings.lowercase)
     tokenizing.take_declared_tokens(tokenizer, path)
-    files = token_corpus.checked_files(source, tokenizer, "tokenizer.file must be the tokenizer that made it", say)
-    train, validation = token_corpus.split_tokens(source, files, fraction, say)
+    files = token_corpus.checked_files(source, tokenizer, "tokenizer.file must be the tokenizer that made it")
+    train, validation = token_corpus.split_tokens(source, files, fraction)
     has_separator = token_corpus.find_separator(tokenizer, train)
     train = train[: corpus.max_tokens]
-    say(f"tokens of {source.name}: {len(train):,} train tokens and {len(validation):,} held-out tokens, read in place")
+    log.info(
+        f"tokens of {source.name}: {len(train):,} train tokens and {len(validation):,} held-out tokens, read in place"
+    )
     identity = {
         "format": FORMAT,
         "text_sha256": _sha256(source.key["files"]),
@@ -205,17 +206,18 @@ def _cached_tokenizer(tokenizer: Tokenizer, source: Source) -> Path:
         (folder / TOKENIZER_FILE).write_text(content, encoding="utf-8")
         return {}
 
-    entry = cache.fetch(cache.root() / "tokens" / _sha256(content)[:32], build, silent, f"tokenizer of {source.name}")
+    with muted():
+        entry = cache.fetch(cache.root() / "tokens" / _sha256(content)[:32], build, f"tokenizer of {source.name}")
     return entry.folder / TOKENIZER_FILE
 
 
-def _prepare_set(corpus: Corpus, tokenizer: Tokenizer, say: Say) -> ValidationSet:
+def _prepare_set(corpus: Corpus, tokenizer: Tokenizer) -> ValidationSet:
     """Packs all documents of a text into one file, text.bin. Token files are used in place."""
-    parts = _open(corpus, say, tokenizing.end_marks(tokenizer))
+    parts = _open(corpus, tokenizing.end_marks(tokenizer))
     key = {"tokenizer_sha256": _sha256(tokenizing.identity(tokenizer))}
     source = parts[0].source
     if source.token_files:
-        files = token_corpus.checked_files(source, tokenizer, "the corpus' tokenizer must have made it", say)
+        files = token_corpus.checked_files(source, tokenizer, "the corpus' tokenizer must have made it")
         tokens = FileTokens.of(files)
         identity = {"text_sha256": _sha256(source.key["files"]), **key}
         facts = {"hash": _sha256(identity), **identity, "tokens": len(tokens), "corpus": source.facts}
@@ -228,7 +230,7 @@ def _prepare_set(corpus: Corpus, tokenizer: Tokenizer, say: Say) -> ValidationSe
         identity = {"text_sha256": _sha256([part.text_sha256() for part in parts]), **key}
         return {"hash": _sha256(identity), **identity, **_total(sizes), **_token_facts(tokenizer, folder / "text.bin")}
 
-    entry = _fetch("texts", parts, key, build, say)
+    entry = _fetch("texts", parts, key, build)
     return ValidationSet(np.memmap(entry.folder / "text.bin", entry.facts["dtype"], "r"), cast(SetFacts, entry.facts))
 
 
@@ -244,15 +246,13 @@ def pack_texts(tokenizer_file: Path, texts: Iterable[str], *, ends: bool = True)
     return np.frombuffer(b"".join(blocks), encoder.dtype)
 
 
-def _open(
-    corpus: Corpus, say: Say, marks: Sequence[str], fraction: float = -math.inf, jobs: int = 1
-) -> list[ShardedCorpus]:
+def _open(corpus: Corpus, marks: Sequence[str], fraction: float = -math.inf, jobs: int = 1) -> list[ShardedCorpus]:
     """Opens a corpus, or each part of a mixture. Raises BadInput when it cannot be found."""
 
     def open_part(section: PlainCorpus, key: str, weight: float) -> ShardedCorpus:
         with under_key(key):
-            source = open_source(section, say, marks)
-        return ShardedCorpus(source, key, weight, getattr(section, "max_tokens", None), fraction, jobs, say)
+            source = open_source(section, marks)
+        return ShardedCorpus(source, key, weight, getattr(section, "max_tokens", None), fraction, jobs)
 
     if isinstance(corpus, CheckpointCorpus):
         message = f"the text that {corpus.checkpoint} was trained on is not known"
@@ -266,7 +266,7 @@ def _open(
 
 
 def _fetch(
-    kind: str, parts: list[ShardedCorpus], key: dict[str, Any], build: cache.Build, say: Say, *, weighted: bool = False
+    kind: str, parts: list[ShardedCorpus], key: dict[str, Any], build: cache.Build, *, weighted: bool = False
 ) -> cache.Entry:
     """Returns the cache entry with the parts' tokens. Weights count only if a tokenizer is trained on a mixture."""
     listed = []
@@ -278,8 +278,8 @@ def _fetch(
     title = f"tokens of {_name(parts)}"
     for number, part in enumerate(parts):
         part.folder = cache.work_folder(folder) / f"part-{number}"
-    entry = cache.fetch(folder, build, say, title)
-    _warn_of_unknown_tokens(entry.facts, title, say)
+    entry = cache.fetch(folder, build, title)
+    _warn_of_unknown_tokens(entry.facts, title)
     # The entry may have been packed from the same text in other files, or with other weights.
     sources = [part.source.facts | {"weight": part.weight} for part in parts]
     corpus = {"source": "mixture", "parts": sources} if len(parts) > 1 else parts[0].source.facts
@@ -288,17 +288,17 @@ def _fetch(
     return replace(entry, facts=entry.facts | {"corpus": corpus})
 
 
-def _warn_of_unknown_tokens(facts: dict[str, Any], title: str, say: Say) -> None:
+def _warn_of_unknown_tokens(facts: dict[str, Any], title: str) -> None:
     """Warns once: of the training tokens, or else of the held-out ones."""
     for key, subject in (("unknown", title), ("unknown_held_out", f"held-out {title}")):
         share = facts.get(key, 0.0)
         if share > TOLERATED_UNKNOWN:
             hint = "without a tokenizer.file, raise tokenizer.vocab_size or set tokenizer.kind=byte_bpe"
-            say(f"warning: {subject}: {share:.1%} are unknown to the tokenizer ({hint})")
+            log.warning(f"{subject}: {share:.1%} are unknown to the tokenizer ({hint})")
             return
 
 
-def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path, say: Say) -> dict[str, Any]:
+def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path) -> dict[str, Any]:
     """Writes the tokenizer and both splits' tokens, and returns their facts."""
     for part in parts:
         part.check_split()
@@ -306,7 +306,7 @@ def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path
     sizes = {split: _write_tokens(parts, tokenizer, folder / f"{split}.bin") for split in SPLITS}
     totals = {split: _total(sizes[split]) for split in SPLITS}
     for split, total in totals.items():
-        say(f"tokens of {_name(parts)}: {total['tokens']:,} {split} tokens of {total['documents']:,} documents")
+        log.info(f"tokens of {_name(parts)}: {total['tokens']:,} {split} tokens of {total['documents']:,} documents")
 
     identity = _identity(parts, tokenizer)
     facts = {

@@ -20,7 +20,6 @@ from actbench.config.schema import Recipe
 from actbench.data import cache
 from actbench.data.keys import keyed_generators
 from actbench.data.tokens.tokenizer import token_type
-from actbench.errors import Say
 from actbench.store.run import data_sha256
 
 FORMAT = 1  # part of a run's identity: raise with every change to the examples
@@ -45,7 +44,7 @@ def examples(split: str, count: int, length: int, pairs: int, vocab_size: int) -
         yield example
 
 
-def pack_examples(recipe: Recipe, corpus: RecallCorpus, say: Say) -> cache.Entry:
+def pack_examples(recipe: Recipe, corpus: RecallCorpus) -> cache.Entry:
     """Returns the cache entry with the recipe's examples, which has the files and facts of a packed text."""
     length = recipe.batch.length
     vocab_size = recipe.tokenizer.vocab_size
@@ -68,7 +67,7 @@ def pack_examples(recipe: Recipe, corpus: RecallCorpus, say: Say) -> cache.Entry
             "splits": {split: {"documents": count, "tokens": count * length} for split, count in counts.items()},
         }
 
-    return cache.fetch(cache.root() / "tokens" / digest[:32], build, say, "examples of associative recall")
+    return cache.fetch(cache.root() / "tokens" / digest[:32], build, "examples of associative recall")
 
 
 def _number_tokenizer(vocab_size: int) -> Tokenizer:

@@ -21,7 +21,8 @@ from actbench.data.tokens.token_files import (
     open_token_file,
 )
 from actbench.data.tokens.tokenizer import set_special_tokens, special_tokens, vocabulary_size
-from actbench.errors import BadInput, Problem, Say, silent
+from actbench.errors import BadInput, Problem
+from actbench.messages import log, muted
 
 DECODED_AT_ONCE = 1 << 16  # ids
 
@@ -35,7 +36,8 @@ class Splits(NamedTuple):
 
 def has_token_files(corpus: FilesCorpus) -> bool:
     """Returns whether a corpus names files of token ids. Raises BadInput for a pattern without a file."""
-    return any(map(is_token_file, expand(corpus.files, silent)))
+    with muted():
+        return any(map(is_token_file, expand(corpus.files)))
 
 
 def no_tokenizer(source: Source) -> BadInput:
@@ -47,7 +49,7 @@ def no_tokenizer(source: Source) -> BadInput:
     return BadInput(Problem("holds token ids, so the tokenizer that made them is needed", str(first), hint=hint))
 
 
-def checked_files(source: Source, tokenizer: Tokenizer, hint: str, say: Say) -> list[TokenFile]:
+def checked_files(source: Source, tokenizer: Tokenizer, hint: str) -> list[TokenFile]:
     """Opens a source's token files. Raises BadInput for a wrong length, and with `hint` for an id without a token."""
     size = vocabulary_size(tokenizer)
     files = [open_token_file(path, size) for path in source.token_files]  # all lengths first, which takes no time
@@ -56,28 +58,28 @@ def checked_files(source: Source, tokenizer: Tokenizer, hint: str, say: Say) -> 
     largest = max(file.largest_id() for file in files)
     if 2 * largest < size:
         doubt = f"the largest id is {largest:,}, and the tokenizer has {size:,} tokens: another one may have made them"
-        say(f"warning: {source.name}: {doubt} ({hint})")
+        log.warning(f"{source.name}: {doubt} ({hint})")
     return files
 
 
-def split_tokens(source: Source, files: Sequence[TokenFile], fraction: float, say: Say) -> Splits:
+def split_tokens(source: Source, files: Sequence[TokenFile], fraction: float) -> Splits:
     """Holds out the files named for validation; without any, the last `fraction` of the ids, as nanoGPT does."""
     if source.held_out:
         held_out = [files[number] for number in source.held_out]
         others = [file for number, file in enumerate(files) if number not in source.held_out]
         return Splits(FileTokens.of(others), FileTokens.of(held_out))
-    _warn_of_unnamed_validation(source.token_files[0], say)
+    _warn_of_unnamed_validation(source.token_files[0])
     tokens = FileTokens.of(files)
     n_train = len(tokens) - math.ceil(fraction * len(tokens))
     return Splits(tokens[:n_train], tokens[n_train:])
 
 
-def _warn_of_unnamed_validation(path: Path, say: Say) -> None:
+def _warn_of_unnamed_validation(path: Path) -> None:
     siblings = sorted(sibling for sibling in path.parent.iterdir() if sibling.suffix == path.suffix)
     unnamed = [siblings[number] for number in validation_files(siblings)]
     if unnamed and path not in unnamed:
         message = f"{unnamed[0]} is not in the corpus, so the last training tokens are held out instead"
-        say(f"warning: {message} (add it to corpus.files)")
+        log.warning(f"{message} (add it to corpus.files)")
 
 
 def find_separator(tokenizer: Tokenizer, tokens: FileTokens) -> bool:

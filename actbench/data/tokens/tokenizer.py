@@ -15,8 +15,9 @@ from tokenizers import AddedToken, Tokenizer, decoders, models, normalizers, pre
 from actbench.config.schema import TokenizerSection
 from actbench.data.tokens.special_tokens import SpecialTokens, declared, record, recorded
 from actbench.data.tokens.vocabularies import from_meta, from_sentencepiece
-from actbench.errors import BadInput, Problem, Say, rewriting_problems
+from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.files import open_bytes, read_json, read_text, user_path
+from actbench.messages import log
 
 
 class EncoderSpecials(NamedTuple):
@@ -315,7 +316,7 @@ def kind_of(tokenizer: Tokenizer, path: Path) -> str:
     return kind
 
 
-def load_checked(path: Path, settings: TokenizerSection, say: Say) -> Tokenizer:
+def load_checked(path: Path, settings: TokenizerSection) -> Tokenizer:
     """Loads a recipe's tokenizer. Raises BadInput when it is not of `settings.kind` or lacks its special tokens."""
     tokenizer = load(path, settings.lowercase)
     kind = kind_of(tokenizer, path)
@@ -328,9 +329,9 @@ def load_checked(path: Path, settings: TokenizerSection, say: Say) -> Tokenizer:
         check_specials(tokenizer, [end_of_text(tokenizer) or END_OF_TEXT], path)
     if loses_capitals(tokenizer):
         hint = "with a vocab.txt, tokenizer.lowercase=false keeps them"
-        say(f"warning: {path} has tokens with capitals, but the text is lower-cased ({hint})")
+        log.warning(f"{path} has tokens with capitals, but the text is lower-cased ({hint})")
     if drops_characters(tokenizer):
-        say(f"warning: {path} {DROPS}")
+        log.warning(f"{path} {DROPS}")
     return tokenizer
 
 

@@ -19,11 +19,12 @@ from actbench.activations import Activation
 from actbench.config.model import NO_FEED_FORWARD
 from actbench.config.placement import has_custom_block, recipe_slot
 from actbench.data.tokens.batches import Batch, fixed_batches
-from actbench.errors import BadInput, Problem, RunFailed, Say
-from actbench.evaluation.evaluate import Evaluation, Record, Result
+from actbench.errors import BadInput, Problem, RunFailed
+from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.inspection.weight_rank import model_ranks
 from actbench.evaluation.load import WEIGHTS, check_pretrained, has_untrained_head
 from actbench.evaluation.text import Text
+from actbench.messages import log
 from actbench.nn.bert import Bert
 from actbench.nn.build import activation_slots
 from actbench.nn.float64 import to_float64, where_float64_exists
@@ -58,7 +59,7 @@ def plan_analysis(
         raise BadInput(Problem(f"{NO_FEED_FORWARD}, whose {analysis} this measures", parent.id))
     if analysis == "activity" and has_custom_block(parent.recipe.model):
         raise BadInput(Problem("a whole block has no activation whose activity could be measured", parent.id))
-    record: Record
+    record: EvaluationFacts
     if analysis == "rank":
         if files:
             raise BadInput(Problem("the rank depends only on the weights: no text is read", hint="leave the text out"))
@@ -68,12 +69,12 @@ def plan_analysis(
     identity = {"analysis": analysis, **text.identity, "sequences": sequences}
     record = {"kind": "analyze", "analysis": {"name": analysis, "sequences": sequences}, "data": text.record}
 
-    def measure(model: Bert | Gpt, say: Say) -> Result:
-        available, _ = text.sequences(say)
+    def measure(model: Bert | Gpt) -> Result:
+        available, _ = text.sequences()
         length, count = parent.recipe.batch.length, min(sequences, len(available))
-        say(f"{parent.id}: {analysis} on {count} sequences of {text.name}")
+        log.info(f"{parent.id}: {analysis} on {count} sequences of {text.name}")
         if analysis == "activity" and has_untrained_head(parent):
-            say(f"warning: {parent.id} has no masked-LM head: gradient norms come from a random one")
+            log.warning(f"{parent.id} has no masked-LM head: gradient norms come from a random one")
         batches = fixed_batches(available, max(1, BATCH_TOKENS // length), sequences)
         sample = {"text": text.name, "sequences": count, "tokens": count * length}
         if analysis == "similarity":
@@ -87,7 +88,7 @@ def plan_analysis(
     return Evaluation(parent, analysis, runs, identity, record, measure)
 
 
-def _measure_ranks(model: Bert | Gpt, say: Say) -> Result:
+def _measure_ranks(model: Bert | Gpt) -> Result:
     slots = model_ranks(model)
     relative = [ranks["effective_rank_share"] for matrices in slots.values() for ranks in matrices.values()]
     return _result(RankFindings(slots=slots), "mean effective rank over full rank", relative)

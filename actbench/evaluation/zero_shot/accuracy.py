@@ -16,14 +16,15 @@ from typing import Any, cast
 
 from actbench.data.corpus.end_marks import has_mark
 from actbench.data.tasks.requests import BLIMP, Item, RequestTask, load_blimp, load_requests, task_folder
-from actbench.errors import BadInput, Problem, Say, nearest
-from actbench.evaluation.evaluate import Evaluation, Record, Result
+from actbench.errors import BadInput, Problem, nearest
+from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.load import check_reads_text, start_tokens
 from actbench.evaluation.perplexity import perplexity_of
 from actbench.evaluation.text import end_marks_of
 from actbench.evaluation.zero_shot.scoring import Scorer, check_decoder
 from actbench.evaluation.zero_shot.task_names import LOCAL, HarnessTask
 from actbench.files import no_folder
+from actbench.messages import log
 from actbench.nn.gpt import Gpt
 from actbench.store import Run, identity_hash
 from actbench.store.schema import DataRecord, Summary, TaskRecord, data_record
@@ -92,7 +93,7 @@ def plan_zero_shot(
             identity |= {"items": task.facts["items_sha256"], "headline": task.headline}
             if task.facts["of"] is None:
                 identity["of"] = None
-        record: Record = {
+        record: EvaluationFacts = {
             "kind": "evaluate",
             "measure": "zero-shot",
             "hardware": {"batch_size": batch_size},
@@ -127,9 +128,9 @@ def _reading(parent: Run, task: RequestTask | HarnessTask, literal_end: bool | N
 
 
 def _measure(
-    parent: Run, task: RequestTask | HarnessTask, batch_size: int, literal_end: bool | None, model: Gpt, say: Say
+    parent: Run, task: RequestTask | HarnessTask, batch_size: int, literal_end: bool | None, model: Gpt
 ) -> Result:
-    say(f"{task.name}: scoring {parent.id}")
+    log.info(f"{task.name}: scoring {parent.id}")
     scorer = Scorer(parent, model, batch_size, literal_end)
     if isinstance(task, HarnessTask):
         from actbench.evaluation.zero_shot.harness import score_task
@@ -139,7 +140,7 @@ def _measure(
         files = {}
     else:
         if shots := task.facts.get("shots"):
-            say(f"warning: the requests of {task.name} have {shots} examples each: this is not a zero-shot score")
+            log.warning(f"the requests of {task.name} have {shots} examples each: this is not a zero-shot score")
         kind = task.kind
         summary, item_lines = _score_requests(task, scorer)
         facts = task.facts

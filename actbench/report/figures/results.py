@@ -16,7 +16,16 @@ from matplotlib.figure import Figure
 from actbench.analysis.aggregates import TaskScores, performance_profile
 from actbench.analysis.cohorts import Cohort, cohorts, grouped, named_variants
 from actbench.analysis.comparisons import Comparison
-from actbench.analysis.speedups import RESOURCES, Axis, Curve, LossKind, Speedup, curves_of, logged_losses, smoothed
+from actbench.analysis.speedups import (
+    Axis,
+    Curve,
+    LossKind,
+    Resource,
+    Speedup,
+    curves_of,
+    logged_losses,
+    smoothed,
+)
 from actbench.errors import BadInput, Problem
 from actbench.report.figures.drawing import MUTED, Line, LinePanel, line_figure, mean_line, save, style, variant_colours
 from actbench.report.numbers import scale_of, significant
@@ -202,6 +211,9 @@ def _validation_dots(colour: str, curves: Sequence[Curve]) -> Line:
     return Line(VALIDATED, colour, x, y, style="none")
 
 
+DRAWN_COSTS: tuple[Resource, ...] = ("tokens", "flops")  # seconds depend on what else ran at the time
+
+
 def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: LossKind = "validation") -> None:
     """Draws one row per model: each variant's mean loss, seeds in a band, and the baseline's final loss, dashed."""
     panels = []
@@ -213,7 +225,7 @@ def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: LossKind = "val
         curves = {}  # by label, seed and resource
         for label, variant in variants.items():
             curves[label] = [curves_of(run, kind) for run in variant.runs.values()]
-        for spent in RESOURCES:
+        for spent in DRAWN_COSTS:
             lines = []
             for label, seeds in curves.items():
                 lines.append(mean_curve(label, colour_of[label], [seed[spent] for seed in seeds]))
@@ -222,7 +234,7 @@ def plot_speedups(speedups: Sequence[Speedup], path: Path, kind: LossKind = "val
             ends = np.array([x.min(), x.max()]) if len(x) else np.zeros(2)
             level = Line("", colour_of[baseline.label], ends, np.full(2, final), style="--", width=0.8)
             panels.append(_panel(cohort.name, spent, [*lines, level]))
-    save(line_figure(panels, len(RESOURCES)), path)
+    save(line_figure(panels, len(DRAWN_COSTS)), path)
 
 
 def loss_chart(cohort: Cohort, colour_of: Mapping[str, str]) -> dict[str, object]:

@@ -32,15 +32,18 @@ COST = (
     "faster; actbench bench measures that. Memory is the process's peak on a CPU, and torch's peak on a GPU. FLOPs "
     "count matrix products alone."
 )
-BOUNDS = {  # a table gets the note if one of its cells contains the key
-    "no loss logged yet": "No loss logged yet: one run of the pair had none at equal cost, so the pair is "
-    "left out of that difference.",
-    "at most": "At most: some runs never reach that loss, or the baseline had reached it by its first log. The "
-    "ratio is an upper bound.",
-    "at least": "At least: some runs had reached that loss by their first log. The ratio is a lower bound.",
-    "unbounded": "Unbounded: some pairs give only an upper bound of the ratio, and others, which had reached that loss "
-    "by their first log, only a lower one.",
-}
+NOT_LOGGED = (
+    "No loss logged yet: one run of the pair had none at equal cost, so the pair is left out of that difference."
+)
+AT_MOST = (
+    "At most: some runs never reach that loss, or the baseline had reached it by its first log. The ratio is an upper "
+    "bound."
+)
+AT_LEAST = "At least: some runs had reached that loss by their first log. The ratio is a lower bound."
+UNBOUNDED = (
+    "Unbounded: some pairs give only an upper bound of the ratio, and others, which had reached that loss by their "
+    "first log, only a lower one."
+)
 
 
 def cost_table(family: Family) -> Table:
@@ -121,14 +124,20 @@ def speedup_table(
         *_left_out(runs, speedups),
     ]
     title = f"Crossing of curves: where each reaches {baseline}'s final loss"
-    table = Table.of("speedups", title, columns, map(_speedup_row, speedups), notes)
     # Seconds depend on what else ran at the time, so only scripts get them.
-    shown = tuple(row for row in table.rows if row.values["spent"] != "seconds")
-    table = replace(table, rows=shown, exported=table.rows)
-    first_result = columns.index(difference)  # the cells before it hold the user's names
-    cells = " ".join(cell for row in table.rows for cell in row.cells[first_result:])
-    notes += [note for words, note in BOUNDS.items() if words in cells]
-    return replace(table, notes=tuple(notes))
+    shown = [speedup for speedup in speedups if speedup.spent != "seconds"]
+    if with_intervals and any(speedup.difference.pairs < len(speedup.crossings) for speedup in shown):
+        notes.append(NOT_LOGGED)
+    if any(speedup.at_most is not None for speedup in shown):
+        notes.append(AT_MOST)
+    if any(speedup.at_least is not None for speedup in shown):
+        notes.append(AT_LEAST)
+    if any((speedup.ratio, speedup.at_most, speedup.at_least) == (None, None, None) for speedup in shown):
+        notes.append(UNBOUNDED)
+    table = Table.of("speedups", title, columns, map(_speedup_row, speedups), notes)
+    return replace(
+        table, rows=tuple(row for row in table.rows if row.values["spent"] != "seconds"), exported=table.rows
+    )
 
 
 def _left_out(runs: Sequence[Run], speedups: Sequence[Speedup]) -> Iterator[str]:

@@ -1,15 +1,17 @@
 """The table that `study run` prints at its end: each difference with its verdict, and the verdict on each claim."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.exchange import Worth
 from actbench.analysis.statistics import Difference
 from actbench.report.claims import PROVISIONAL, ClaimText
 from actbench.report.findings import size_notes
 from actbench.report.numbers import p_value, scale_of, with_interval
 from actbench.report.tables.scores import ACTIVATION, MODEL, recall_accuracy, row_of, task_name
 from actbench.report.tables.table import Table, number, text
+from actbench.report.tables.worth import worth_sentence
 
 TITLE = "Paired differences: below zero is better for a loss (nats), above zero for a score (points)"
 CORRECTED = (
@@ -19,7 +21,9 @@ CORRECTED = (
 UNTESTED = "not tested"  # a pretrained checkpoint has no pre-training seeds
 
 
-def verdicts_table(family: Family, claims: Iterable[ClaimText], not_begun: int) -> Table:
+def verdicts_table(
+    family: Family, claims: Iterable[ClaimText], not_begun: int, worth: Mapping[Comparison, Worth]
+) -> Table:
     """A row for each paired difference, and a note for each claim. `not_begun` runs of the study are missing."""
     rows = []
     for comparison in family.all:
@@ -54,6 +58,8 @@ def verdicts_table(family: Family, claims: Iterable[ClaimText], not_begun: int) 
         if accuracy := recall_accuracy(comparison.variant):
             model = f"{comparison.cohort.name} with {comparison.variant.label}"
             notes.append(f"{model} recalls {accuracy.mean:.1f} % of the held-out values.")
+    for comparison, of_activation in worth.items():
+        notes.append(worth_sentence(f"In {comparison.cohort.name}, {comparison.variant.label}", of_activation))
     notes += [f"Claim: {claim.text} {claim.verdict.capitalize()}. {claim.meaning}" for claim in claims]
     return Table.of("verdicts", TITLE, columns, rows, notes)
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from actbench.analysis.advice import WINS, Trend, course, wins_everywhere
+from actbench.analysis.advice import WINS, Trend, course, outlook
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.report.numbers import join, other_size
@@ -135,17 +135,19 @@ def _settings(results: Sequence[Result]) -> str:
 
 
 def _what_follows(trend: Trend | None, results: Sequence[Result], baseline: str, commands: Commands) -> str:
-    if wins_everywhere(results):
-        if trend == "fades":
+    match outlook(results, trend):
+        case "gain everywhere":
+            return "It is worth testing in a larger model: --recipe names one."
+        case "smaller gain remains":
             return "A gain remains in every setting, but do not count on its size in a larger training."
-        return "It is worth testing in a larger model: --recipe names one."
-    if trend is None and any(each.standing == "undecided" or each.matched_verdict == "not shown" for each in results):
-        return _how_to_decide(results, commands)
-    if trend == "fades" and results[0].standing in WINS:
-        return "Do not count on the gain in a larger training."
-    if any(result.standing in WINS for result in results):
-        return "Compare them in the set-up that you will use, with --recipe."
-    leads = [result for result in results if result.standing == "leads as written"]
-    if leads:
-        return f"As written it is better {_settings(leads)}, which may be due to its scale alone."
-    return f"No setting shows a gain beyond the margin: use {baseline}, unless the other is cheaper."
+        case "undecided":
+            return _how_to_decide(results, commands)
+        case "gain fades away":
+            return "Do not count on the gain in a larger training."
+        case "gain somewhere":
+            return "Compare them in the set-up that you will use, with --recipe."
+        case "lead by scale":
+            leads = [result for result in results if result.standing == "leads as written"]
+            return f"As written it is better {_settings(leads)}, which may be due to its scale alone."
+        case "no gain":
+            return f"No setting shows a gain beyond the margin: use {baseline}, unless the other is cheaper."

@@ -6,8 +6,10 @@ from typing import TypedDict
 from actbench.activations.base import UNSCALED, Scale
 from actbench.analysis.advice import VERDICTS, Evidence, seeds_to_decide
 from actbench.analysis.cohorts import Variant
+from actbench.analysis.exchange import Worth
 from actbench.analysis.statistics import Interval, Spread
 from actbench.report.numbers import other_size
+from actbench.report.tables.worth import WorthFacts, worth_facts
 
 
 class MatchedFacts(TypedDict):
@@ -32,7 +34,7 @@ class DifferenceFacts(TypedDict, total=False):
 
 
 class ResultFacts(DifferenceFacts):
-    """A row of `actbench try --json`. All keys but `matched` describe the activation as it is written."""
+    """A row of `actbench try --json`. All keys but `matched` and `worth` describe the activation as it is written."""
 
     model: str
     activation: str
@@ -48,6 +50,7 @@ class ResultFacts(DifferenceFacts):
     verdict: str
     p: float | None
     matched: MatchedFacts
+    worth: WorthFacts | None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,9 +64,8 @@ class Result(Evidence):
     loss: Spread
     scale: Scale  # brings it to GELU's
     baseline_scale: Scale
-    caveat: str  # where the rule of matching does not apply
-    baseline_caveat: str
     times_fewer_tokens: float | None  # by the crossing of curves
+    worth: Worth | None = None  # as written or, if it `is_used_scaled`, at GELU's scale
 
     @property
     def label(self) -> str:
@@ -74,11 +76,6 @@ class Result(Evidence):
     def is_unchanged_by_matching(self) -> bool:
         """Whether both it and the baseline are at GELU's scale as they are written."""
         return self.as_written is not None and self.at_matched_scale is self.as_written
-
-    @property
-    def is_matched_in_full(self) -> bool:
-        """Whether the difference at GELU's scale is free of the constants that either side was written with."""
-        return not self.caveat and not self.baseline_caveat
 
     @property
     def scaling(self) -> str:
@@ -131,6 +128,7 @@ class Result(Evidence):
             "verdict": f"not shown; needs about {seeds} seeds, all new" if seeds else self.written_verdict,
             "p": difference.holm_p if difference else None,
             "matched": self._matched_facts(),
+            "worth": worth_facts(self.worth) if self.worth else None,
         }
 
     def _difference_facts(self) -> DifferenceFacts:

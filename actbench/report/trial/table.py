@@ -76,7 +76,7 @@ def _notes(results: Sequence[Result], baseline: str, margin: float, failed: Sequ
         + (f" Word frequencies alone give a loss of {unigram:.2f}." if unigram else ""),
         f"At GELU's scale: f became c f(kx), as nonlinear and as large as GELU at the start{_constants(results)}.",
         f"Level: the interval is within ±{margin:g}. Not shown: it includes 0, and is too wide for that.",
-        "This compares losses, not time: actbench bench step measures what a step costs.",
+        "This compares losses at equal tokens: actbench bench step measures what a step costs.",
     ]
     caveats = {result.label: result.caveat for result in results if result.caveat}
     notes += [f"{label}: {caveat}." for label, caveat in caveats.items()]

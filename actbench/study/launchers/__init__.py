@@ -13,11 +13,11 @@ from typing import Any, Protocol
 from actbench.config.reading.resolve import apply_overrides, validate
 from actbench.config.reading.yaml_source import Source
 from actbench.errors import BadInput, Problem, nearest
-from actbench.study.tasks import Task
+from actbench.study.tasks import AGAIN as AGAIN  # released here
+from actbench.study.tasks import Task, TaskResult
 from actbench.training.runtime.signals import Signalled, interruptible
 
 LAUNCHERS = ("local", "ray", "slurm")
-AGAIN = "again"  # the outcome of a job that did not fail, but whose task must be submitted again
 
 
 class Launcher(Protocol):
@@ -26,17 +26,17 @@ class Launcher(Protocol):
     def submit(self, tasks: Sequence[Task]) -> Sequence[Any]:
         """Starts the tasks, or queues them, and returns a job for each at once."""
 
-    def outcome(self, job: Any) -> str | None:
-        """None until the job ends; then its failure reason, "" on success, or AGAIN."""
+    def outcome(self, job: Any) -> TaskResult | None:
+        """None until the job ends."""
 
     def stop(self, signal_number: int) -> None:
         """Stops all jobs and returns when each has saved its state and ended; those queued never start."""
 
 
 def run_tasks(
-    launcher: Launcher, tasks: Sequence[Task], ended: Callable[[Task, str], Sequence[Task]], stopped: str
+    launcher: Launcher, tasks: Sequence[Task], ended: Callable[[Task, TaskResult], Sequence[Task]], stopped: str
 ) -> None:
-    """Runs the tasks. As each one ends, calls `ended(task, outcome)` and submits the tasks that it returns.
+    """Runs the tasks. As each one ends, calls `ended(task, result)` and submits the tasks that it returns.
 
     Raises Interrupted with the message `stopped` after a signal, when all jobs have saved their state and ended.
     """
@@ -48,7 +48,8 @@ def run_tasks(
                     outcome = launcher.outcome(job)
                     if outcome is not None:
                         task = jobs.pop(job)
-                        following = [task] if outcome == AGAIN else ended(task, outcome)
+                        result = TaskResult.of(outcome)
+                        following = [task] if result.again else ended(task, result)
                         if following:
                             jobs.update(zip(launcher.submit(following), following, strict=True))
                 time.sleep(0.05 + len(jobs) / 2000)  # polling cluster jobs reads files on a shared disk

@@ -8,7 +8,7 @@ import signal
 import sys
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import takewhile
 from multiprocessing.connection import Connection
@@ -22,7 +22,7 @@ from actbench.config import Recipe
 from actbench.config.section import Positive, Section
 from actbench.errors import Interrupted
 from actbench.store import identity_hash
-from actbench.study.tasks import Task, perform
+from actbench.study.tasks import Task, TaskResult, perform
 from actbench.training.runtime.hardware import choose, use_threads
 from actbench.training.runtime.processes import fork_server
 from actbench.training.runtime.signals import leave_signals_to_parent
@@ -47,7 +47,7 @@ def open_launcher(runs: Path, folder: Path, options: Options) -> LocalLauncher:
 
 @dataclass(eq=False)
 class Job:
-    """A task and its log file; once started, also its process, the pipe for its failure reason, and its GPUs."""
+    """A task and its log file; once started, also its process, the pipe for its result, and its GPUs."""
 
     task: Task
     log: Path | None
@@ -73,7 +73,7 @@ class LocalLauncher:
             return [Job(task, log=None) for task in tasks]
         return [Job(task, self.logs / log_name(task)) for task in tasks]
 
-    def outcome(self, job: Job) -> str | None:
+    def outcome(self, job: Job) -> TaskResult | None:
         """Also starts a queued job as soon as a slot is free."""
         if job.process is None and len(self.running) < self.jobs:
             self._start(job)
@@ -81,13 +81,13 @@ class LocalLauncher:
             return None
         self.running.remove(job)
         with job.pipe[0] as receiver, job.pipe[1]:
-            reason = str(receiver.recv()) if receiver.poll() else ""
+            result = receiver.recv() if receiver.poll() else TaskResult()
         code = job.process.exitcode
-        if code and not reason:
+        if code and result.failure is None:
             how = f"signal {signal.Signals(-code).name}" if code < 0 else f"exit code {code}"
             hint = "; out of memory? Use fewer --jobs, or batch.accumulate" if code == -signal.SIGKILL else ""
-            reason = f"the process ended with {how}{hint}"
-        return f"{reason} (see {job.log})" if reason and job.log and job.log.exists() else reason
+            result = TaskResult(f"the process ended with {how}{hint}")
+        return replace(result, where=f"see {job.log}") if job.log and job.log.exists() else result
 
     def stop(self, signal_number: int) -> None:
         started = [job.process for job in self.running if job.process.pid is not None]

@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from actbench.config.section import Section
-from actbench.errors import BadInput, Interrupted, Problem, say
-from actbench.study.tasks import Task, perform
+from actbench.errors import BadInput, Interrupted, Problem
+from actbench.messages import log
+from actbench.study.tasks import Task, TaskResult, perform
 from actbench.training.runtime.hardware import use_threads
 from actbench.training.runtime.signals import Stop
 
@@ -75,19 +76,18 @@ def _warn_if_no_node_fits(options: Options) -> None:
 
     if not any(fits(node["Resources"]) for node in ray.nodes() if node["Alive"]):
         listed = " and ".join(f"{amount:g} {name}" for name, amount in wanted.items() if amount)
-        say(f"warning: no node of the cluster has {listed}: the runs wait until one joins")
+        log.warning(f"no node of the cluster has {listed}: the runs wait until one joins")
 
 
-def work(task: Task, site: Site) -> str:
+def work(task: Task, site: Site) -> TaskResult:
     """Runs the task in a Ray worker, in the study's working folder and on the GPUs that Ray assigned to it.
 
-    Returns why it failed, or "". On SIGTERM (node shutdown) the process saves its state and exits, so that Ray retries
-    the task elsewhere.
+    On SIGTERM (node shutdown) the process saves its state and exits, so that Ray retries the task elsewhere.
     """
     Stop.repeats = True
     for path in (site.study_folder, site.working_folder):
         if not path.is_dir():
-            return f"{path} is missing on {socket.gethostname()}: all nodes must share it"
+            return TaskResult(f"{path} is missing on {socket.gethostname()}: all nodes must share it")
     gpus = ray.get_runtime_context().get_accelerator_ids()["GPU"]  # Ray leaves GPUs visible to CPU-only tasks
     os.environ.update(site.environment, CUDA_VISIBLE_DEVICES=",".join(gpus))
     os.chdir(site.working_folder)
@@ -113,14 +113,14 @@ class RayLauncher:
         self.active.update(jobs)
         return jobs
 
-    def outcome(self, job: Any) -> str | None:
+    def outcome(self, job: Any) -> TaskResult | None:
         if not ray.wait([job], timeout=0)[0]:
             return None
         self.active.discard(job)
         try:
-            return str(ray.get(job))
+            return TaskResult.of(ray.get(job))
         except ray.exceptions.RayError as error:
-            return str(error).strip().splitlines()[-1]
+            return TaskResult(str(error).strip().splitlines()[-1])
 
     def stop(self, signal_number: int) -> None:
         """Cancels all jobs; a worker receives this as a Ctrl-C."""

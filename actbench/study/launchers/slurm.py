@@ -16,6 +16,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any, NoReturn
 
@@ -26,8 +27,7 @@ from submitit.helpers import Checkpointable, DelayedSubmission, clean_env
 
 from actbench.config.section import Integer, Positive, Section
 from actbench.errors import BadInput, Interrupted, Problem, RunFailed
-from actbench.study.launchers import AGAIN
-from actbench.study.tasks import Task, perform
+from actbench.study.tasks import Task, TaskResult, perform
 from actbench.training.runtime.hardware import use_threads
 from actbench.training.runtime.processes import imports_from_working_folder
 
@@ -108,8 +108,8 @@ class Work(Checkpointable):
     def __init__(self, task: Task, runs: Path):
         self.task, self.runs = task, runs
 
-    def __call__(self) -> str:
-        """Performs the task; returns why it failed, or "". A signal first saves its state, then ends the process.
+    def __call__(self) -> TaskResult:
+        """Performs the task. A signal first saves its state, then ends the process.
 
         Slurm sends SIGTERM before it reclaims the node and, at submitit's request, SIGUSR2 before the time limit. In
         either case the job goes back into the queue, unless Slurm is ending or requeuing it already.
@@ -193,14 +193,12 @@ class SlurmLauncher:
         self.active.update(jobs.values())
         return [jobs[i] for i in range(len(tasks))]
 
-    def outcome(self, job: str) -> str | None:
+    def outcome(self, job: str) -> TaskResult | None:
         """A job without a result has ended only if two polls agree: a shared file system may show the result late."""
         paths = self._paths(job)
-        where = f"(job {job}, log: {paths.stderr})"
         if paths.result_pickle.exists():
-            outcome, result = pickle_load(paths.result_pickle)
-            message = result if outcome == "success" else result.strip().splitlines()[-1]
-            reason = f"{message} {where}" if message else ""
+            outcome, value = pickle_load(paths.result_pickle)  # what the job returned, or else its traceback
+            result = TaskResult.of(value) if outcome == "success" else TaskResult(value.strip().splitlines()[-1])
         else:
             if time.monotonic() > self._polled_at + POLL_S:
                 self._poll()
@@ -209,9 +207,11 @@ class SlurmLauncher:
             state = self.states.get(job, "long ago")
             lines = paths.stderr.read_text(errors="replace").split("\n") if paths.stderr.exists() else []
             last = next((line.strip() for line in reversed(lines) if line.strip()), "nothing was written")
-            reason = f"the job ended: {state}; {last} {where}" if state != "PREEMPTED" else AGAIN
+            result = TaskResult(again=True) if state == "PREEMPTED" else TaskResult(f"the job ended: {state}; {last}")
         self.active.discard(job)
-        return AGAIN if job in self.partial and not reason else reason
+        if result.failure is not None:
+            return replace(result, where=f"job {job}, log: {paths.stderr}")
+        return TaskResult(again=result.again or job in self.partial)
 
     def stop(self, signal_number: int) -> None:
         """After Ctrl-C and without `keep_jobs`, makes all jobs save their state and exit. Otherwise they continue."""

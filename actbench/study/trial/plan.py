@@ -1,6 +1,7 @@
 """Turns a trial into a study, which is sized to fit the trial's minutes."""
 
 import json
+import logging
 import math
 import tempfile
 import time
@@ -12,18 +13,21 @@ from statistics import fmean
 import yaml
 
 from actbench.activations.custom.check import check
+from actbench.analysis.cohorts import grouped
 from actbench.analysis.labels import activation_label
 from actbench.config import Recipe, dump, load_recipe
 from actbench.config.model import NO_FEED_FORWARD
 from actbench.config.placement import as_recorded, is_scaled, short_name
-from actbench.errors import BadInput, Problem, RunFailed, Say
+from actbench.errors import BadInput, Problem, RunFailed
 from actbench.files import read_object
+from actbench.messages import filtered, log
 from actbench.store import Run
 from actbench.store.atomic import write_json, write_text
 from actbench.study.graph import Graph, open_study
 from actbench.study.launchers import Launcher, run_tasks
 from actbench.study.schema import RATE
-from actbench.study.tasks import Task
+from actbench.study.shorter import SHORTER
+from actbench.study.tasks import Task, TaskResult
 from actbench.study.trial.request import RECIPE, VALIDATIONS, Trial
 from actbench.study.trial.scales import Scaled
 from actbench.training.plan import Plan
@@ -33,13 +37,14 @@ TIMED_STEPS, MIN_STEPS = 40, 100
 START_S, REPORT_S = 3.0, 20.0  # to start and save a run; to write the report
 COMPILED_FROM = 60  # minutes: below this, compiling takes a large share of the budget that the timed steps miss
 PLANNED = 0.9  # fraction of the budget to plan for: a machine is not always as fast as measured
+MAX_SIZES = 4
 RATE_FACTORS = (0.5, 1, 2)  # of the recipe's learning rate: the grid that a thorough trial begins with
 
 OpenLauncher = Callable[[Path, Path], Launcher]  # takes the runs folder and the study folder
 Timed = Sequence[tuple[Recipe, float]]  # seconds per step
 
 
-def plan_trial(trial: Trial, runs: Path, launcher: OpenLauncher, jobs: int, say: Say) -> tuple[Trial, Path]:
+def plan_trial(trial: Trial, runs: Path, launcher: OpenLauncher, jobs: int) -> tuple[Trial, Path]:
     """Returns the trial with the steps that fit into its minutes, `jobs` runs at a time, and its study file.
 
     The step count is calibrated once, so the same command resumes, and reuses the baseline's runs after a change to an
@@ -57,14 +62,20 @@ def plan_trial(trial: Trial, runs: Path, launcher: OpenLauncher, jobs: int, say:
         if planned.exists():
             steps = load_recipe(planned).budget.steps
         else:
-            timed = _train_briefly(trial, runs, launcher, say)
+            timed = _train_briefly(trial, runs, launcher)
             spent_s = time.perf_counter() - began
+            if replace(trial, minutes=None, steps=MIN_STEPS).has_exchange_rate:
+                timed = [*timed, *_shorter_baselines(timed)]
             steps = steps_that_fit(timed, trial.seeds, jobs, minutes, spent_s, _validations(trial))
         trial = replace(trial, minutes=None, steps=steps)
     return trial, _write_study(trial, folder)
 
 
 def _check_options(trial: Trial) -> None:
+    if trial.seeds < 2:
+        raise BadInput(Problem(f"needs 2 or more, not {trial.seeds}", "--seeds"))
+    if not 1 <= trial.sizes <= MAX_SIZES:
+        raise BadInput(Problem(f"needs 1 to {MAX_SIZES}, not {trial.sizes}", "--sizes"))
     if len(trial.specs) < 2:
         raise BadInput(Problem(f"{trial.against[0]} is the baseline itself", hint="--against names another baseline"))
     if sum((trial.minutes is not None, trial.steps is not None, trial.sets("budget"))) > 1:
@@ -119,6 +130,7 @@ def _write_study(trial: Trial, folder: Path, *, tuned: bool = True) -> Path:
         "baseline": _label(trial.scaled[0][0].written),
         "margin": trial.margin,
         "comparisons": comparisons,
+        "exchange_rate": trial.has_exchange_rate,
         "experiments": experiments,
     }
     without_aliases = json.loads(json.dumps(study))  # YAML would write a list that occurs twice as a reference
@@ -150,26 +162,23 @@ def _label(recipe: Recipe) -> str:
     return activation_label(as_recorded(recipe).model)
 
 
-def _train_briefly(trial: Trial, runs: Path, launcher: OpenLauncher, say: Say) -> Timed:
+def _train_briefly(trial: Trial, runs: Path, launcher: OpenLauncher) -> Timed:
     """Returns the seconds per step for each setting and activation, measured with the trial's launcher."""
     failures: list[str] = []
 
-    def ended(task: Task, reason: str) -> list[Task]:
-        if reason:
-            failures.append(f"{task.title}: {reason.partition(' (see ')[0]}")  # its log is deleted with the folder
+    def ended(task: Task, result: TaskResult) -> list[Task]:
+        if result.failure is not None:
+            failures.append(f"{task.title}: {result.failure}")  # without its log, which is deleted with the folder
             if not Run(graph.runs / task.run_ids[0]).diverged:  # another scale or rate may still train
                 raise RunFailed(failures[-1])
         return []
 
-    def say_unless_warning(message: str) -> None:
-        if not message.startswith("warning"):  # the trial's own study gives the same warnings
-            say(message)
-
     runs.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".timing-", dir=runs) as name:  # also visible to cluster nodes
         brief = replace(trial, steps=TIMED_STEPS, seeds=1)
-        graph = open_study(_write_study(brief, Path(name) / "study", tuned=False), Path(name), say_unless_warning)
-        say("timing a few steps with each activation")
+        with filtered(lambda record: record.levelno < logging.WARNING):  # the trial's own study gives the warnings
+            graph = open_study(_write_study(brief, Path(name) / "study", tuned=False), Path(name))
+        log.info("timing a few steps with each activation")
         tasks = [task for node in graph.nodes for task in graph.next_tasks(node, retry=False)]
         run_tasks(launcher(graph.runs, graph.folder), tasks, ended, "stopped before anything was planned")
         speeds = {run.id: run.summary["tokens_per_second"] for run in graph.finished()}
@@ -178,6 +187,13 @@ def _train_briefly(trial: Trial, runs: Path, launcher: OpenLauncher, say: Say) -
         slowest = min(speeds.values())  # stands in for a run that diverged
         recipes = {node.run.id: node.plan.recipe for node in graph.nodes}
         return [(recipe, recipe.tokens_per_step / speeds.get(run, slowest)) for run, recipe in recipes.items()]
+
+
+def _shorter_baselines(timed: Timed) -> Timed:
+    """Counts each model's shorter run of the baseline as one of full length with cheaper steps."""
+    by_model = grouped(timed, lambda each: each[0].name)
+    baselines = [of_model[0] for of_model in by_model.values()]  # a study begins with its baseline
+    return [(recipe, SHORTER * seconds) for recipe, seconds in baselines]
 
 
 def _validations(trial: Trial) -> int | None:
@@ -212,11 +228,11 @@ def steps_that_fit(
     return steps
 
 
-def seconds_left(trial: Trial, graph: Graph, launcher: OpenLauncher, jobs: int, say: Say) -> float:
+def seconds_left(trial: Trial, graph: Graph, launcher: OpenLauncher, jobs: int) -> float:
     """How long the unfinished runs of a thorough trial take, `jobs` at a time. The machine is timed once."""
     file = graph.folder / "seconds-per-step.json"
     if not file.exists():
-        timed = _train_briefly(trial, graph.runs, launcher, say)
+        timed = _train_briefly(trial, graph.runs, launcher)
         brief_recipes = replace(trial, steps=TIMED_STEPS).recipes  # their names may differ from the trial's
         means = {}
         for recipe, brief in zip(trial.recipes, brief_recipes, strict=True):

@@ -19,6 +19,7 @@ from actbench.config import ActivationSpec, Recipe, dump, load_recipe
 from actbench.config.placement import short_name
 from actbench.errors import BadInput, Problem
 from actbench.store import identity_hash
+from actbench.study.shorter import why_not_shortened
 from actbench.study.trial.scales import Scaled, at_both_scales
 
 RECIPE = Path("femto/gpt")
@@ -98,6 +99,11 @@ class Trial:
             by_text = at_both_scales(known_first, partial(self._recipe_with, setting))
             by_setting.append([by_text[text] for text in self.specs])
         return by_setting
+
+    @property
+    def has_exchange_rate(self) -> bool:
+        """Whether the baseline also trains on a smaller budget, which tells what a difference is worth in tokens."""
+        return self.seeds >= ENOUGH_PAIRS and not self.thorough and not why_not_shortened(self.recipes[0])
 
     def sets(self, key: str) -> bool:
         """Whether `changes` set this key, or one within it."""

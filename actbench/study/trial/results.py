@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from actbench.analysis.cohorts import Cohort, Variant
 from actbench.analysis.comparisons import Family, PlannedComparison, compare, result_of
+from actbench.analysis.exchange import ShorterRuns, worth_of
 from actbench.analysis.speedups import token_speedups
 from actbench.analysis.statistics import Difference, corrected, t_test
 from actbench.config import ActivationSpec, Recipe
@@ -18,8 +19,8 @@ from actbench.study.trial.scales import Scaled
 def trial_results(trial: Trial, graph: Graph) -> list[Result]:
     """A result for each setting and activation that has a finished run, the baseline first in each setting."""
     graph = graph.extended()
-    runs = [run for run in graph.finished() if run.id not in graph.tuning_ids]
-    study = graph.study
+    runs = graph.compared(graph.finished())
+    study, shorter = graph.study, graph.shorter_runs()
     results: list[Result] = []
     for setting, scaled in zip(trial.settings, trial.scaled, strict=True):
         of_setting = [run for run in runs if run.recipe.name == setting.recipe.name]
@@ -30,8 +31,18 @@ def trial_results(trial: Trial, graph: Graph) -> list[Result]:
         baseline = variants.of(scaled[0].written)
         pairs = list(dict.fromkeys(_matched_pairs(scaled, variants)))
         family = compare(of_setting, baseline.label if baseline else "", study.chosen, pairs, trial.margin)
-        results += _results(setting, scaled, family, _Variants(graph, family.cohorts), trial.margin)
+        variants = _Variants(graph, family.cohorts)
+        for result in _results(setting, scaled, family, variants, trial.margin):
+            results.append(_with_worth(result, variants.of(scaled[0].written), shorter))
     return results
+
+
+def _with_worth(result: Result, baseline: Variant | None, shorter: ShorterRuns) -> Result:
+    """Adds the worth of the activation in the form that its user is told to take, against the baseline as written."""
+    variant, difference = result.variant, result.as_written
+    if result.is_used_scaled and result.matched is not None:
+        variant, difference = result.matched, result.to_written_baseline
+    return replace(result, worth=worth_of(variant, baseline, difference, shorter)) if baseline else result
 
 
 class _Variants:

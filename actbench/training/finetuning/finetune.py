@@ -18,10 +18,11 @@ from torch.nn import functional as F
 from actbench.config import Recipe, schema
 from actbench.data.tasks.encoding import EncodedExamples, batches, epoch_order, longest_first
 from actbench.data.tokens.batches import Batch
-from actbench.errors import BadInput, Diverged, RunFailed, Say
+from actbench.errors import BadInput, Diverged, RunFailed
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of, task_record, with_head
 from actbench.evaluation.predict import BATCH_SIZE, Scored, are_finite, encode_examples, predict, score_outputs
 from actbench.evaluation.text import warn_of_unknown
+from actbench.messages import Once, filtered, log
 from actbench.nn.bert import Finetuned
 from actbench.nn.build import activation_parameters
 from actbench.store import Run, RunWriter, environment
@@ -45,14 +46,14 @@ COMPILED_WIDTH = 256
 MICRO_BATCH = 2_000_000  # tokens x layers x width on a CPU, of which the backward pass keeps some 200 MB
 
 
-def finetune(plans: Iterable[FinetunePlan], say: Say) -> Iterator[Run]:
+def finetune(plans: Iterable[FinetunePlan]) -> Iterator[Run]:
     """Trains the planned runs in order and yields each; finished ones are skipped, interrupted ones resume.
 
     A run whose loss becomes non-finite is yielded unfinished, with the reason recorded. Neither that nor a run locked
     by another process stops the rest. Raises Interrupted after a signal, with the current run's state saved.
     """
     parent = None  # of the last run that was compiled
-    warn = lru_cache(say)  # each warning once
+    once = Once()
     for plan in plans:
         if plan.run.manifest is None:
             hardware = _hardware(plan)
@@ -60,35 +61,36 @@ def finetune(plans: Iterable[FinetunePlan], say: Say) -> Iterator[Run]:
                 parent = plan.parent.id
                 reset_compiler(plan.parent.recipe.model.n_layers)
             return_freed_memory()  # of the last model, before the next one is read
-            _warn(plan, warn)
-            say(f"{plan.run.id}: {_finetune(plan, hardware, say)}")
+            with filtered(once):
+                _warn(plan)
+            log.info(f"{plan.run.id}: {_finetune(plan, hardware)}")
         yield plan.run
 
 
-def _warn(plan: FinetunePlan, say: Say) -> None:
+def _warn(plan: FinetunePlan) -> None:
     settings = plan.settings
     length = plan.parent.recipe.batch.length
-    check_activations(recipe_of(plan.parent), say)
+    check_activations(recipe_of(plan.parent))
     if "length" in settings.model_fields_set and settings.length > length:
-        say(f"warning: length is {length}, not {settings.length}: {plan.parent.id} was pre-trained with no more")
+        log.warning(f"length is {length}, not {settings.length}: {plan.parent.id} was pre-trained with no more")
     examples = next(iter(plan.data.evaluation.values()))  # the same for every seed
     if plan.data.task.name == "squad":
         count = sum(not question.answers for question in examples)
         if count:
-            say(f"warning: {count:,} development questions have no answer and score 0 (SQuAD 2.0 is --version 2.0)")
+            log.warning(f"{count:,} development questions have no answer and score 0 (SQuAD 2.0 is --version 2.0)")
     tokens = encode_examples(plan.parent, settings, examples).tokens
-    warn_of_unknown(tokens, plan.data.task.name, plan.parent, say)
+    warn_of_unknown(tokens, plan.data.task.name, plan.parent)
 
 
-def _finetune(plan: FinetunePlan, hardware: Hardware, say: Say) -> str:
+def _finetune(plan: FinetunePlan, hardware: Hardware) -> str:
     """Trains a run, and returns its score or why it has none."""
 
     def train(writer: RunWriter) -> None:
         as_started = checkpoint.hardware_as_started(writer, hardware)
         with hardware.algorithms():
-            loop = Finetuning(plan, writer, as_started, say)
+            loop = Finetuning(plan, writer, as_started)
             has_checkpoint = writer.checkpoint.exists()
-            loop.train(checkpoint.read_if_usable(writer, as_started, say) if has_checkpoint else None)
+            loop.train(checkpoint.read_if_usable(writer, as_started) if has_checkpoint else None)
 
     try:
         headline = plan.write_once(train).summary["headline"]
@@ -109,9 +111,8 @@ class Finetuning(Loop):
     compile_key = "compile"
     best_file: IO[bytes]  # while it trains
 
-    def __init__(self, plan: FinetunePlan, writer: RunWriter, hardware: Hardware, say: Say):
+    def __init__(self, plan: FinetunePlan, writer: RunWriter, hardware: Hardware):
         self.plan = plan
-        self.say = say
         self.began = time.perf_counter()
         self.saves_on_failure = plan.settings.keep_weights
         self.encode = partial(encode_examples, plan.parent, plan.settings)
@@ -215,7 +216,7 @@ class Finetuning(Loop):
         remaining = (time.perf_counter() - self.began) / self.epochs * (epochs - self.epochs)
         name = self.plan.run.id.removeprefix(f"{self.plan.parent.id}-")  # output of parallel --jobs interleaves
         progress = f"epoch {self.epochs:>2} of {epochs}  loss {loss:.4f}  {metric} {score:.4f}"
-        self.say(f"  {name}  {progress}  about {remaining:.0f} s left")
+        log.info(f"  {name}  {progress}  about {remaining:.0f} s left")
 
     @property
     def best_weights(self) -> dict[str, Tensor]:

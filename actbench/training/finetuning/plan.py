@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
@@ -33,7 +33,7 @@ TRAIN_FRACTION = 0.75  # as in RAFT's code; the rest is the selection set
 MIN_EXAMPLES = 4  # leaves one example for epoch selection
 HOW_TO_RESUME = "the same command resumes from there, and keeps finished runs"
 NOT_CLIPPED = (
-    "warning: gradients are not clipped, as in this folder's earlier fine-tunings; to clip them, give "
+    "gradients are not clipped, as in this folder's earlier fine-tunings; to clip them, give "
     "--set clip_norm=1, or in a study clip_norm: 1 under settings"
 )
 
@@ -52,9 +52,10 @@ class FinetunePlan(PlannedRun):
     @cached_property
     def folder(self) -> Path:
         """A finished run is never rewritten: if it lacks the weights that are now asked for, there is a second run."""
-        folder = finetuning_folder(self)
+        name_without = partial(finetuning_name, self.parent, self.data, self.settings, self.seed)
+        folder = finetuning_folder(self.runs, name_without, self.unused_settings)
         if self.settings.keep_weights:
-            second = self.runs / finetuning_name(self, ignored=self.unused_settings)
+            second = self.runs / name_without(self.unused_settings)
             manifest = Run(folder).manifest
             if second.exists() or (manifest and WEIGHTS not in manifest["files"]):
                 return second
@@ -64,12 +65,6 @@ class FinetunePlan(PlannedRun):
     def unused_settings(self) -> tuple[str, ...]:
         """The run's name leaves these out, so that one baseline serves every rate of the coefficients."""
         return () if self.coefficients_learn else COEFFICIENT_SETTINGS
-
-    @property
-    def parent_weights_hash(self) -> str:
-        """The sha256 of the weights that the run starts from."""
-        assert self.parent.manifest is not None
-        return self.parent.manifest["files"][WEIGHTS]
 
     @property
     def data_hash(self) -> str:

@@ -27,9 +27,10 @@ from actbench.data.corpus.builtin import documents
 from actbench.data.tokens.batches import Batch, cut, fixed_batches
 from actbench.data.tokens.packing import pack_texts
 from actbench.data.tokens.tokenizer import unusual_tokens
-from actbench.errors import BadInput, Problem, Say
+from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import TOKENIZER, WEIGHTS
 from actbench.files import read_json
+from actbench.messages import log
 from actbench.nn.bert import Bert
 from actbench.nn.build import build
 from actbench.nn.gpt import Gpt
@@ -227,12 +228,12 @@ def _contradictions(recipe: Recipe, original: Recipe, length: int) -> Iterator[P
             yield Problem(message, key=f"{section}.{key}")
 
 
-def import_model(plan: ImportPlan, say: Say) -> Run:
+def import_model(plan: ImportPlan) -> Run:
     """Imports the planned checkpoint, unless that is done already. Raises BadInput for weights that do not fit."""
     if plan.run.manifest is not None:
         return plan.run
     recipe = plan.recipe
-    weights = _weights(plan, say)
+    weights = _weights(plan)
     vocab_size = plan.checkpoint.architecture.vocab_size
     model, new = _model(recipe, vocab_size, weights)
 
@@ -245,15 +246,14 @@ def import_model(plan: ImportPlan, say: Say) -> Run:
         }
         write_description(writer, recipe, plan.checkpoint.tokenizer().to_str(), facts)
         if new:
-            say(f"{plan.run.id}: the checkpoint has no {' and no '.join(new)}: randomly initialised")
+            log.info(f"{plan.run.id}: the checkpoint has no {' and no '.join(new)}: randomly initialised")
         batch = _sample(recipe, writer.folder / TOKENIZER)
         swap = None
         if placement(recipe.model) != placement(plan.original.model):
             original, _ = _model(recipe.model_copy(update={"model": plan.original.model}), vocab_size, weights)
             swap = _logit_change(original, model, batch["tokens"])
             same_pooler = placement(recipe.model).get(POOLER) == placement(plan.original.model).get(POOLER)
-            remark = "" if same_pooler else ". The logits bypass the pooler"
-            say(f"{plan.run.id}: {_describe_swap(swap)}{remark}")
+            _report_swap(plan.run, swap, "" if same_pooler else ". The logits bypass the pooler")
         with replacing(writer.folder / WEIGHTS) as temporary:
             save_model(model, str(temporary))
         save_activations(writer.folder, model, as_recorded(recipe).model, coefficients(model), batch, nullcontext())
@@ -278,17 +278,18 @@ def _logit_change(original: Bert | Gpt, swapped: Bert | Gpt, tokens: Tensor) -> 
     return {name: value.item() for name, value in values.items()}
 
 
-def _describe_swap(swap: dict[str, float]) -> str:
-    message = f"the swap changes the logits by {swap['relative']:.2%} of their spread"
+def _report_swap(run: Run, swap: dict[str, float], remark: str) -> None:
+    message = f"{run.id}: the swap changes the logits by {swap['relative']:.2%} of their spread"
     message += f"; the likeliest token stays at {swap['same_top']:.1%} of the positions"
     if swap["relative"] > TOLERANCE:
-        return f"warning: {message}. This is not the function that the model was trained with"
-    return message
+        log.warning(f"{message}. This is not the function that the model was trained with{remark}")
+    else:
+        log.info(message + remark)
 
 
-def _weights(plan: ImportPlan, say: Say) -> Weights:
+def _weights(plan: ImportPlan) -> Weights:
     """The checkpoint's weights, with position embeddings truncated to the recipe's sequence length."""
-    weights = plan.checkpoint.tensors(say)
+    weights = plan.checkpoint.tensors()
     architecture = plan.checkpoint.architecture
     head = weights.get("head.decoder.weight", torch.empty(0))
     if getattr(plan.original.model, "tie_embeddings", True) and not torch.equal(head, weights["tokens.weight"]):

@@ -24,8 +24,9 @@ from actbench.data.tokens.tokenizer import (
     set_special_tokens,
     vocabulary_size,
 )
-from actbench.errors import BadInput, Problem, Say, first_line
+from actbench.errors import BadInput, Problem, first_line
 from actbench.files import no_folder, read_object, read_text, reject_lfs_pointer, user_path
+from actbench.messages import log
 from actbench.store.atomic import sha256
 from actbench.store.schema import Origin
 from actbench.training.hf.conversion import (
@@ -197,7 +198,7 @@ class Checkpoint:
             hint = "remove the added tokens, or save the model after resize_token_embeddings"
             raise BadInput(Problem(message, str(path), hint=hint))
 
-    def tensors(self, say: Say) -> Weights:
+    def tensors(self) -> Weights:
         """The weights in fp32, by their actbench names. An encoder's pooler and head are omitted if it has none.
 
         Raises BadInput when the files do not load or do not match config.json.
@@ -212,7 +213,7 @@ class Checkpoint:
             raise BadInput(Problem(f"{name} has shape {tuple(shape)}, but config.json implies {tuple(expected)}", path))
         unused = sorted(filter(OF_A_LAYER.search, report["unexpected_keys"]))
         if unused:
-            say(f"warning: {path}: {len(unused)} tensors are not in config.json's model: ignored, first {unused[0]}")
+            log.warning(f"{path}: {len(unused)} tensors are not in config.json's model: ignored, first {unused[0]}")
 
         missing = set(report["missing_keys"])
         weights = {name: tensor for name, tensor in model.state_dict().items() if name not in missing}

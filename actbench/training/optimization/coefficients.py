@@ -9,7 +9,7 @@ from actbench.activations.whitening import MAX_COEFFICIENTS, WHITENING, recorded
 from actbench.config.placement import coefficient_settings, format_slots, recipe_slot
 from actbench.config.schema import OptimizerSection
 from actbench.data.tokens.batches import Batch
-from actbench.errors import say
+from actbench.messages import log
 from actbench.nn.build import activation_slots
 from actbench.training.runtime.distributed import World
 
@@ -58,7 +58,7 @@ def measure_whitening(
     refused = [slot for slot, matrix in matrices.items() if matrix is None]
     if refused and world.is_rank_zero:
         reason = f"that needs at most {MAX_COEFFICIENTS} per layer or per channel, and finite gradients in eval mode"
-        say(f"warning: the coefficients of {format_slots(refused)} are not whitened: {reason}")
+        log.warning(f"the coefficients of {format_slots(refused)} are not whitened: {reason}")
 
 
 def _first_sequences(batch: Batch, world: World) -> Batch:

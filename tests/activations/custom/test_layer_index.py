@@ -5,8 +5,8 @@ from torch import nn
 
 from actbench import swap
 from actbench.config import load_recipe
-from actbench.errors import silent
 from actbench.evaluation.load import load
+from actbench.messages import sent_to
 from actbench.nn.build import activation_slots, skeleton
 from actbench.training.activation_checks import check_activations
 from actbench.training.warm_start import warm_start_recipe
@@ -51,7 +51,7 @@ def test_a_run_is_loaded_and_continued_with_the_indices_that_it_was_trained_with
     assert not at_default.recipe.model.activation.options, "as earlier releases recorded it"
     for run, expected in ((numbered, [1, 3]), (at_default, [1, 1])):
         assert gains(load(run)) == expected
-        assert gains(skeleton(warm_start_recipe(file, [], run, silent).model, 9, 9)) == expected
+        assert gains(skeleton(warm_start_recipe(file, [], run).model, 9, 9)) == expected
 
 
 def test_the_index_needs_no_default(named, tiny_recipe):
@@ -62,7 +62,8 @@ def test_the_index_needs_no_default(named, tiny_recipe):
 
 def test_an_index_without_effect_renames_no_run(named, tiny_recipe):
     recipe, messages = load_recipe(tiny_recipe("gpt"), [f"{named}:ignores"]), []
-    check_activations(recipe, messages.append)
+    with sent_to(messages.append):
+        check_activations(recipe)
     assert "layer_idx" not in str(recipe.identity()) and "default layer_idx" in messages[0]
 
 

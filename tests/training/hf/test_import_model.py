@@ -14,6 +14,7 @@ from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.inspection.measurements import plan_analysis
 from actbench.evaluation.load import load
 from actbench.evaluation.perplexity import plan_perplexity
+from actbench.messages import sent_to
 from actbench.study.estimate import estimate
 from actbench.study.status import status
 from actbench.training.hf.import_model import plan_checkpoint
@@ -79,7 +80,8 @@ def test_a_bare_encoder_gets_a_new_head_that_is_not_taken_for_a_trained_one(tmp_
     assert again.manifest["files"]["model.safetensors"] == run.manifest["files"]["model.safetensors"]
     assert "was imported without a masked-LM head" in refusal(plan_perplexity, run, ["text.txt"], tmp_path)
     (text := tmp_path / "text.txt").write_text(TEXT)
-    list(evaluate([plan_analysis(run, "activity", [str(text)], tmp_path, 1)], messages.append))
+    with sent_to(messages.append):
+        list(evaluate([plan_analysis(run, "activity", [str(text)], tmp_path, 1)]))
     assert "gradient norms come from a random one" in messages[-1]
 
 
@@ -137,7 +139,7 @@ def test_a_roberta_is_fine_tuned_on_questions_and_measured_without_end_of_text_t
     finetune.squad(f"hf:{folder}", data=str(data), epochs=1, runs=tmp_path / "runs", as_json=True)
     assert len(json.loads(capsys.readouterr().out)["results"]) == 1
     (text := tmp_path / "text.txt").write_text(TEXT)
-    (run,) = evaluate([plan_perplexity(imported(folder), [str(text)], tmp_path)], print)
+    (run,) = evaluate([plan_perplexity(imported(folder), [str(text)], tmp_path)])
     assert run.summary["text_tokens"] == len(bpe_tokenizer().tokenize(TEXT))
 
 
@@ -176,5 +178,6 @@ def test_a_mistral_gives_the_librarys_numbers_up_to_its_sliding_window(tmp_path,
     torch.testing.assert_close(load(run).eval().logits(TOKENS), original(TOKENS).logits, **CLOSE)
     assert "positions for 40 tokens" in refusal(imported, tmp_path / "model", "batch.length=41")
     for length in (40, 41):
-        warm_start_recipe(tiny_recipe("gpt"), [f"batch.length={length}"], run, (said := []).append)
+        with sent_to((said := []).append):
+            warm_start_recipe(tiny_recipe("gpt"), [f"batch.length={length}"], run)
         assert ("trained to attend to 40 tokens" in " ".join(said)) == (length > 40)

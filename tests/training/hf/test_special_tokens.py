@@ -48,7 +48,7 @@ def llama(tmp_path_factory):
 
 
 def trained_further(run, recipe):
-    planned = plan(warm_start_recipe(recipe, ["budget.steps=1"], run, silent), recipe.parent / "runs", silent)
+    planned = plan(warm_start_recipe(recipe, ["budget.steps=1"], run), recipe.parent / "runs", silent)
     return planned, pretrain(planned, resume=False, say=silent)
 
 
@@ -100,14 +100,14 @@ def test_generation_and_evaluation_use_them(llama, write, monkeypatch):
         monkeypatch.setattr(scorer.model.head, "logits", lambda _, ids=likeliest: torch.eye(300)[next(ids)])
         assert complete(scorer, "x", (), 5) == "aa"
     file = write("a<stop>a<|endoftext|>" * 20, "text.txt")
-    assert Text(llama, (str(file),)).sequences(silent)[1].ids.tolist() == [a, 1] * 40
+    assert Text(llama, (str(file),)).sequences()[1].ids.tolist() == [a, 1] * 40
 
 
 def test_training_further_keeps_them(llama, tiny_recipe):
     planned, child = trained_further(llama, tiny_recipe("gpt", batch={"separate_documents": True}))
     assert planned.tokens.train[-1] == planned.validation.separator == 1
     assert tokenizing.special_tokens(tokenizing.load(child.file("tokenizer.json"))) == OWN
-    assert len(Text(child, ()).sequences(silent)[1].ids) == len(planned.tokens.validation)
+    assert len(Text(child, ()).sequences()[1].ids) == len(planned.tokens.validation)
 
 
 def test_a_recipes_tokenizer_has_them_and_only_another_end_renames_a_run(tiny_recipe, tmp_path):

@@ -1,0 +1,37 @@
+"""The table that `actbench try` redraws on a terminal while it trains."""
+
+import logging
+import time
+from contextlib import ExitStack
+
+from rich.console import Console
+from rich.live import Live
+from rich.text import Text
+
+from actbench.cli.output import terminal_width
+from actbench.errors import plain
+from actbench.messages import only_from
+from actbench.study.trial.run import TrialProgress
+
+
+class LiveTable(ExitStack):
+    """Shows a progress line above the results so far, from the first `update` until its `with` block ends."""
+
+    progress: TrialProgress | None = None
+
+    def update(self, progress: TrialProgress) -> None:
+        """Takes the trial's newest state."""
+        is_first = self.progress is None
+        self.progress = progress
+        self.tables = "\n".join(table.to_text(terminal_width()) for table in progress.tables)
+        if is_first:
+            self.began = time.monotonic()
+            console = Console(stderr=True)
+            self.enter_context(only_from(logging.WARNING))
+            self.enter_context(Live(get_renderable=self._screen, console=console, transient=True, refresh_per_second=1))
+
+    def _screen(self) -> Text:
+        assert self.progress is not None
+        minutes, seconds = divmod(int(time.monotonic() - self.began), 60)
+        head = f"{self.progress.finished} of {self.progress.total} runs finished after {minutes}:{seconds:02}"
+        return Text(plain(f"{head}; Ctrl-C stops, the same command resumes\n\n{self.tables}{self.progress.failure}"))

@@ -1,0 +1,79 @@
+"""What actbench tells its user while it works. Every package writes to `log`, the logger named "actbench".
+
+Messages are for people: code decides by a message's level, and never by its words.
+"""
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+
+from actbench.errors import Say, say
+
+# Between INFO and WARNING: what a user should learn even while a study plans hundreds of runs, such as a slow step.
+NOTICE = 25
+
+Filter = Callable[[logging.LogRecord], bool]
+
+
+class _Lines(logging.Handler):
+    """Gives each message to a function as a line of text, and marks the warnings."""
+
+    def __init__(self, write: Say):
+        super().__init__()
+        self.write = write
+
+    def emit(self, record: logging.LogRecord) -> None:
+        prefix = "warning: " if record.levelno == logging.WARNING else ""
+        self.write(prefix + record.getMessage())
+
+
+# As Lightning does, the logger brings its own handler: notebooks and a cluster's jobs then show progress unasked.
+log = logging.getLogger("actbench")
+log.addHandler(_Lines(say))
+log.propagate = False
+if log.level == logging.NOTSET:
+    log.setLevel(logging.INFO)
+
+
+@contextmanager
+def sent_to(write: Say | None) -> Iterator[None]:
+    """Gives the body's messages to `write` instead of stderr. With None, they go where they would anyway."""
+    handlers = log.handlers
+    if write is not None:
+        log.handlers = [_Lines(write)]
+    try:
+        yield
+    finally:
+        log.handlers = handlers
+
+
+@contextmanager
+def filtered(keep: Filter) -> Iterator[None]:
+    """Drops those of the body's messages for which `keep` is false."""
+    log.addFilter(keep)
+    try:
+        yield
+    finally:
+        log.removeFilter(keep)
+
+
+def only_from(level: int) -> AbstractContextManager[None]:
+    """Drops the body's messages below this level."""
+    return filtered(lambda record: record.levelno >= level)
+
+
+def muted() -> AbstractContextManager[None]:
+    """Drops all of the body's messages. It is for work that is done a second time, and has been reported."""
+    return filtered(lambda record: False)
+
+
+class Once:
+    """A filter that keeps each message the first time."""
+
+    def __init__(self) -> None:
+        self.seen: set[str] = set()
+
+    def __call__(self, record: logging.LogRecord) -> bool:
+        is_new = record.getMessage() not in self.seen
+        self.seen.add(record.getMessage())
+        return is_new

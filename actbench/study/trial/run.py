@@ -1,0 +1,193 @@
+"""`actbench.try_activations`, which is `actbench try` for Python: plan a trial, train it as a study, and sum it up."""
+
+import os
+import shlex
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from types import ModuleType
+
+from actbench.activations import source_file
+from actbench.activations.registry import is_built_in
+from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
+from actbench.errors import BadInput, Problem
+from actbench.files import user_path
+from actbench.messages import log
+from actbench.report.numbers import count, duration, join, plural
+from actbench.report.tables.table import Table
+from actbench.study import launchers
+from actbench.study.graph import Graph, open_study
+from actbench.study.launchers.local import default_jobs
+from actbench.study.run import TaskEnded, run_study
+from actbench.study.trial.plan import passes_over_text, plan_trial, seconds_left
+from actbench.study.trial.request import RECIPE, RECIPE_WITH_STEPS, Trial, split_activations
+from actbench.study.trial.results import trial_results
+from actbench.study.trial.summary import TrialSummary, tables_of
+
+MINUTES = 10.0
+RUNS = Path("runs")
+
+
+@dataclass(frozen=True)
+class TrialProgress:
+    """How many of a trial's runs are finished, and the tables of their results. `failure` is that of the last run."""
+
+    finished: int
+    total: int
+    tables: Sequence[Table]
+    failure: str = ""
+
+
+def try_activations(
+    activations: str | Sequence[str],
+    *,
+    against: str | Sequence[str] = ("gelu", "swiglu"),
+    minutes: float | None = None,
+    steps: int | None = None,
+    seeds: int = ENOUGH_PAIRS,
+    sizes: int = 1,
+    thorough: bool = False,
+    block: bool = False,
+    margin: float = MARGIN,
+    recipe: str | Path | None = None,
+    changes: Sequence[str] = (),
+    jobs: int | None = None,
+    launcher: str = "local",
+    launcher_options: Mapping[str, str] | None = None,
+    folder: str | Path | None = None,
+    on_progress: Callable[[TrialProgress], None] | None = None,
+) -> TrialSummary:
+    """Trains activations in pairs with a baseline, as written and at GELU's scale, and says which is better.
+
+    An activation is a name, as "relu2" or "raf(degrees=[3, 2])", or is in a file, as "mine.py:MyAct". The first of
+    `against` is the baseline. The other arguments are the options of `actbench try`: `changes` are those of `--set`, as
+    "optimizer.lr=1e-3", and `folder` holds the runs. `on_progress` takes the place of the line that each run logs.
+
+    Finished runs are reused, so the same call resumes. Raises BadInput before anything trains. A run that fails raises
+    nothing: it is listed in the summary's `failed`.
+    """
+    trial = Trial(
+        activations=_names(activations, "activations"),
+        against=_names(against, "against"),
+        recipe=user_path(recipe) if recipe else RECIPE,
+        changes=(changes,) if isinstance(changes, str) else tuple(changes),
+        minutes=None if minutes is None else float(minutes),  # 10 and 10.0 must name one trial
+        steps=steps,
+        seeds=seeds,
+        sizes=sizes,
+        thorough=thorough,
+        margin=margin,
+        block=block,
+    )
+    if recipe is None:
+        trial = _with_default_length(trial)
+    runs = user_path(folder or os.environ.get("ACTBENCH_RUNS") or RUNS)
+    options = dict(launcher_options or {})
+    site = _site_options(launcher, options, jobs, runs)
+    if jobs is not None:
+        options["jobs"] = str(jobs)
+    if launcher == "local":
+        # Quiet, because the steps of thirty runs would bury the table.
+        options = {"quiet": "true", "jobs": str(default_jobs(trial.recipes)), **options}
+    at_once = max(1, int(options["jobs"])) if options.get("jobs", "").isdecimal() else 1  # the launcher checks it
+    open_launcher = partial(launchers.open_launcher, launcher, options=options)
+
+    with _without_calling_script(trial):
+        trial, file = plan_trial(trial, runs, open_launcher, at_once)
+        graph = open_study(file, runs)
+        if thorough:
+            time = duration(seconds_left(trial, graph, open_launcher, at_once))
+            extended = "and more if a grid of rates must be extended"
+            log.info(f"this takes about {time} with {plural(at_once, 'run')} at a time, {extended}")
+        _announce(trial, graph)
+        task_ended = log.info if on_progress is None else _Watcher(trial, graph, on_progress)
+        outcome = run_study(graph, open_launcher(runs, graph.folder), retry=True, on_progress=task_ended)
+
+    summary = TrialSummary(trial, graph.study.baseline, trial_results(trial, graph), outcome, site)
+    return summary.with_figure(graph.folder)
+
+
+def _names(given: str | Sequence[str], argument: str) -> tuple[str, ...]:
+    if isinstance(given, str):
+        return split_activations(given)
+    if callable(given) or not given or not all(isinstance(name, str) for name in given):
+        hint = "each run has a process of its own, so put a function into a file, and name it as 'mine.py:function'"
+        raise BadInput(Problem("expected one name or more", argument, hint=hint))
+    return tuple(given)
+
+
+def _with_default_length(trial: Trial) -> Trial:
+    """Without a recipe, a trial takes ten minutes, unless it is thorough or has a length of its own."""
+    if trial.thorough:
+        return trial
+    if trial.steps is not None or trial.sets("budget"):
+        return replace(trial, recipe=RECIPE_WITH_STEPS)
+    return replace(trial, minutes=MINUTES) if trial.minutes is None else trial
+
+
+def _site_options(launcher: str, options: Mapping[str, str], jobs: int | None, runs: Path) -> str:
+    """The options that were given for this machine or cluster. They are kept out of the command that others repeat."""
+    words = [] if launcher == "local" else ["--launcher", launcher]
+    for key, value in options.items():
+        words += ["--launcher-set", f"{key}={value}"]
+    if jobs is not None:
+        words += ["--jobs", str(jobs)]
+    if runs != RUNS:
+        words += ["--runs", str(runs)]
+    return shlex.join(words)
+
+
+@contextmanager
+def _without_calling_script(trial: Trial) -> Iterator[None]:
+    """Hides the user's script from multiprocessing, which would run it again in every job, and so start another trial.
+
+    The script stays if it may have registered one of the activations. It then needs `if __name__ == "__main__":`.
+    """
+    script = sys.modules["__main__"]
+    are_found_anywhere = all(is_built_in(spec.name) or source_file(spec.name) for spec in trial.specs.values())
+    if are_found_anywhere and hasattr(script, "__file__"):
+        sys.modules["__main__"] = ModuleType("__main__")
+    try:
+        yield
+    finally:
+        sys.modules["__main__"] = script
+
+
+def _announce(trial: Trial, graph: Graph) -> None:
+    """Says what will be trained."""
+    scales = "as written and at GELU's scale"
+    log.info(f"training {len(graph.nodes)} models: {join(trial.specs)}, {scales}, with {trial.seeds} seeds each")
+    if graph.shorter_ids:
+        log.info(f"{len(graph.shorter_ids)} of them train the baseline for less long, to tell what a gain is worth")
+    passes = passes_over_text(graph)
+    for recipe in trial.recipes:
+        tokens = f", {count(recipe.total_steps * recipe.tokens_per_step)} tokens" if recipe.total_steps else ""
+        log.info(f"{recipe.name}: {plural(recipe.model.n_layers, 'layer')} of width {recipe.model.d_model}{tokens}")
+        if passes[recipe.name] > 1:
+            hint = "--set 'corpus={source: files, files: [texts/*.txt]}' trains on more"
+            log.warning(f"{recipe.name} makes {passes[recipe.name]:.2f} passes over its text ({hint})")
+
+
+class _Watcher:
+    """Reports a trial's progress at its start, and whenever a task ends."""
+
+    def __init__(self, trial: Trial, graph: Graph, on_progress: Callable[[TrialProgress], None]):
+        self.trial, self.graph, self.on_progress = trial, graph, on_progress
+        self.n_compared = 0
+        self.tables: Sequence[Table] = ()
+        self._report(failure="")
+
+    def __call__(self, ended: TaskEnded) -> None:
+        self._report(failure=str(ended) if ended.has_failed else "")
+
+    def _report(self, failure: str) -> None:
+        graph = self.graph = self.graph.extended()
+        finished = graph.finished()
+        n_compared = len(graph.compared(finished))
+        if n_compared > self.n_compared:  # the other runs change no row
+            self.n_compared = n_compared
+            self.tables = tables_of(self.trial, graph.study.baseline, trial_results(self.trial, graph))
+        self.on_progress(TrialProgress(len(finished), len(graph.nodes), self.tables, failure))

@@ -1,0 +1,63 @@
+"""A study and `try` train the baseline on a second budget, and say what a difference is worth."""
+
+import json
+
+import pytest
+
+import actbench
+from actbench.store import Run
+from actbench.study import load_study
+from actbench.study.graph import select
+from support.faults import refusal
+from support.studies import Here, carry_out, experiment, planned
+
+LEARNS = {"model": {"n_layers": 1}, "budget": {"steps": 6}, "optimizer": {"lr": 1e-2}}
+
+
+def test_a_study_reports_the_worth_and_compares_no_shorter_run(tiny_recipe, study_file):
+    tiny_recipe("gpt", **LEARNS)
+    path = study_file(exchange_rate=True, experiments=[experiment("gpt.yaml", ["gelu", "relu"], range(6))])
+    outcome = carry_out(path)
+    tables = json.loads((outcome.report.parent / "tables.json").read_text())["tables"]
+    (row,) = tables[-1]["rows"]
+    graph = planned(path)
+    losses = {"gelu": 0.0, "relu": 0.0}
+    for run in graph.compared(graph.finished()):
+        losses[run.activation] += run.summary["validation_loss"]
+    shorter = [Run(graph.runs / name) for name in row["shorter_runs"]]
+    assert [(run.activation, run.seed, run.summary["steps"]) for run in shorter] == [("gelu", n, 4) for n in range(6)]
+    cost = sum(run.summary["validation_loss"] for run in shorter) - losses["gelu"]
+    assert row["tokens_ratio"] == pytest.approx(1.5 ** ((losses["gelu"] - losses["relu"]) / cost))
+    assert "relu is worth" in outcome.verdicts.to_text(500) and "It is worth" in outcome.report.read_text()
+    assert "-shorter" not in json.dumps(tables[:-1])
+
+
+def test_the_shorter_runs_take_the_baselines_tuned_rate_and_follow_only(tiny_recipe, study_file, monkeypatch):
+    monkeypatch.setattr("actbench.study.run.write_report", lambda *arguments: None)
+    monkeypatch.setattr("actbench.study.graph.MAX_EXTENSIONS", 1)
+    tiny_recipe("gpt", **LEARNS)
+    grid = {"grid": {"optimizer.lr": [1e-4, 2e-4]}, "extend_grid": True}
+    path = study_file(exchange_rate=True, experiments=[experiment("gpt.yaml", ["gelu", "relu", "silu"], **grid)])
+    assert len(select(planned(path), ["relu"]).shorter_ids) == 1
+    assert not carry_out(path, only=["relu"]).failed
+    ((full, shorter),) = planned(path).shorter_runs().items()
+    assert shorter.recipe.optimizer.lr == Run(shorter.folder.parent / full).recipe.optimizer.lr == 4e-4
+    assert len(list(shorter.folder.parent.glob("*-shorter-*/"))) == 1
+
+
+def test_a_budget_in_minutes_has_no_exchange_rate(tiny_recipe, study_file):
+    tiny_recipe("bert", budget={"steps": None, "minutes": 1})
+    assert "exchange_rate: needs a budget in steps or tokens" in refusal(load_study, study_file(exchange_rate=True))
+
+
+def test_try_says_the_worth_before_its_advice_in_every_form(tiny_recipe, tmp_path, monkeypatch):
+    monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
+    monkeypatch.setattr("actbench.study.run.write_report", lambda *arguments: None)
+    recipe = tiny_recipe("gpt", **LEARNS)
+    summary = actbench.try_activations("raf", against="gelu", recipe=recipe, folder=tmp_path / "runs")
+    (sentence,) = summary.worth
+    assert sentence.startswith("raf is worth") and str(summary).splitlines()[-2:] == [sentence, *summary.advice]
+    assert "raf is worth" in summary.to_markdown() and "<p>raf is worth" in summary._repr_html_()
+    gelu, raf = summary.facts()["results"]
+    assert gelu["worth"] is None and raf["worth"]["at_least"] < raf["worth"]["tokens_ratio"] < raf["worth"]["at_most"]
+    assert summary.to_frame()["worth.tokens_ratio"][1] == summary.results[1].worth.ratio
