@@ -111,8 +111,8 @@ def swap(
     starting value among them is kept.
 
     Returns what was replaced and how far the outputs moved. Raises BadInput, and leaves the model as it was, if there
-    is nothing to replace, the model fails on the sample, or the activation is unknown or gated. Warns if coefficients
-    would be lost on the meta device, or if an adapter of peft would be saved without the activations.
+    is nothing to replace, the model fails on the sample, or the activation is unknown or gated. Warns if an adapter of
+    peft would be saved without the activations.
     """
     from actbench.activations.swapping import swap as swapping
 

@@ -13,7 +13,7 @@ import re
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
-from typing import IO, Any, TextIO, cast
+from typing import Any, TextIO
 
 from actbench.errors import BadInput, Problem, plain
 
@@ -37,6 +37,7 @@ _NO_TEXT = {  # keyed by (offset, magic bytes)
 _LFS_POINTER = b"version https://git-lfs.github.com/spec/"
 _NO_LETTER = re.compile(r"[\x00-\x08\x0e-\x1a\ufffd]")  # what UTF-16 is full of, read as UTF-8
 _FORMULA = re.compile(r"\s*[=+\-@＝＋－＠].", re.DOTALL)  # a spreadsheet would evaluate such a cell as a formula
+MAX_ROW = 100_000_000  # characters of a table's row or a line of JSON, which is held in memory as a whole
 _START = 4096  # bytes inspected to detect a file's type
 
 
@@ -93,6 +94,30 @@ def parse_json(text: str, path: object, first_line: int = 1) -> Any:
         raise BadInput(Problem(f"JSON that cannot be read: {error}", f"{path}:{first_line}")) from None
 
 
+def too_long(what: str, where: str) -> BadInput:
+    """The error for a row that has more than MAX_ROW characters."""
+    hint = "give each document a line of its own, as jq -c '.[]' does with a JSON list, or save the text as .txt"
+    return BadInput(Problem(f"{what} has more than {MAX_ROW:,} characters, the limit for one row", where, hint=hint))
+
+
+class _BoundedLines(io.TextIOWrapper):
+    """A text file that refuses a line of more than MAX_ROW characters, before it has read the rest of it."""
+
+    def __init__(self, file: io.BufferedReader, encoding: str, newline: str | None, path: Path):
+        super().__init__(file, encoding, newline=newline)
+        self.path, self.n_lines = path, 0
+
+    def readline(self, size: int = -1, /) -> str:  # type: ignore[override]  # as TextIOWrapper's own
+        """Iterating over the file calls this too. A caller that gives a `size` takes long lines in parts."""
+        if size >= 0:
+            return super().readline(size)
+        line = super().readline(MAX_ROW + 1)
+        self.n_lines += 1
+        if len(line) > MAX_ROW:
+            raise too_long("the line", f"{self.path}:{self.n_lines}")
+        return line
+
+
 @contextlib.contextmanager
 def open_text(path: Path, newline: str | None = None) -> Iterator[TextIO]:
     """Opens a file as text, decompressing it if needed; `newline` as in `open`.
@@ -110,7 +135,7 @@ def open_text(path: Path, newline: str | None = None) -> Iterator[TextIO]:
             message = "holds NUL characters, as UTF-16 without a byte-order mark does, or a binary file"
             raise BadInput(Problem(message, f"{path}:1", hint=_save_as_utf8(kind)))
         try:
-            yield io.TextIOWrapper(file, encoding, newline=newline)
+            yield _BoundedLines(file, encoding, newline, path)
         except UnicodeDecodeError as error:
             raise _undecodable(path, error) from None
 
@@ -181,11 +206,13 @@ def _undecodable(path: Path, error: UnicodeDecodeError) -> BadInput:
     if error.encoding.lower() != "utf-8":
         return BadInput(Problem(f"does not match its byte-order mark: {error}", str(path)))
     with open_bytes(path) as file:
-        for number, line in enumerate(cast(IO[bytes], file), start=1):
+        decoder, number = codecs.getincrementaldecoder("utf-8")(), 1
+        while line := file.readline(1 << 20):  # a long line in parts
             try:
-                line.decode()
+                decoder.decode(line, final=not file.peek(1))
+                number += line.endswith(b"\n")
             except UnicodeDecodeError as fault:
-                message = f"byte 0x{line[fault.start]:02x} is not UTF-8"
+                message = f"byte 0x{fault.object[fault.start]:02x} is not UTF-8"
                 is_western = not re.search(rb"[\x80-\xff]{3}", line)  # iconv would garble other scripts silently
                 hint = _save_as_utf8("WINDOWS-1252" if is_western else "ITS-ENCODING")
                 return BadInput(Problem(message, f"{path}:{number}", hint=hint))

@@ -4,7 +4,7 @@ Shapes: F is the width an activation sees, (..., F) in and (..., F) out; G is th
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Annotated, Any, ClassVar, Literal, NamedTuple
+from typing import Annotated, Any, ClassVar, Literal, NamedTuple, Self
 
 import torch
 from pydantic import Field
@@ -47,6 +47,9 @@ class Activation(nn.Module):
     compute: Callable[..., Tensor]  # the function itself: (..., F) -> (..., F)
     block_width: int | None = None  # F, where the activation was made for a certain width
     matched_scale: Scale = UNSCALED  # set by a recipe that matches scales; `compute` stays as it is written
+    values_off_meta: Mapping[str, Tensor] | None = (
+        None  # of its parameters and buffers, if `swap` put it on that device
+    )
 
     def forward(self, *inputs: Tensor) -> Tensor:
         """(..., F) -> (..., F) in the inputs' dtype; computed in fp32, or wider if the inputs are."""
@@ -76,6 +79,20 @@ class Activation(nn.Module):
     def _compute_eagerly(self, *inputs: Tensor) -> Tensor:
         """`compute`, or an `EagerForm` of it where a built-in activation has one. No subclass inherits such a form."""
         return self.compute(*inputs)
+
+    def _apply(self, fn: Callable[[Tensor], Tensor], recurse: bool = True) -> Self:
+        """Fills in `values_off_meta` when `to_empty` has given it memory, so that whatever is loaded later prevails.
+
+        torch has no hook for that moment. Its own RNN, and torchmetrics, override this method to follow such moves.
+        """
+        if self.values_off_meta is None:
+            return super()._apply(fn, recurse)
+        was_meta = {name for name, tensor in tensors_of(self).items() if tensor.is_meta}
+        super()._apply(fn, recurse)
+        for name, tensor in tensors_of(self).items():
+            if name in was_meta and not tensor.is_meta and name in self.values_off_meta:
+                _fill(tensor, self.values_off_meta[name])
+        return self
 
     @property
     def draws(self) -> bool:
@@ -171,6 +188,20 @@ class ElementwiseActivation(Activation):
     def terms(self, parameter: Tensor) -> tuple[Tensor, ...]:
         """Splits a parameter's last axis into k coefficients, each () or (F,), which broadcast with (..., F)."""
         return self.spread(parameter).unbind(-1)
+
+
+def tensors_of(module: nn.Module) -> dict[str, Tensor]:
+    """Its parameters and buffers, by name."""
+    return {**dict(module.named_parameters()), **dict(module.named_buffers())}
+
+
+@torch.no_grad()
+def _fill(tensor: Any, values: Tensor) -> None:
+    if hasattr(tensor, "placements"):  # FSDP has sharded it, and every rank knows all the values
+        from torch.distributed.tensor import distribute_tensor
+
+        values = distribute_tensor(values, tensor.device_mesh, tensor.placements, src_data_rank=None)
+    tensor.copy_(values)
 
 
 def set_inner(outer: Activation, inner: Activation) -> None:

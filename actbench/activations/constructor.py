@@ -70,12 +70,21 @@ def construct_as_written(
     else:
         with isolated(working_folder(cls)) as changed_settings, seeded(model.seed):
             activation = cls(**arguments)
+    if is_plain(cls) and "forward" in vars(activation):
+        _adopt_chosen_forward(activation)
     if DTYPE in changed_settings or file_sets_dtype(cls):
         for module in activation.float().modules():  # `float` casts only parameters and buffers
             constants_to_fp32(vars(module))
     if activation.block_width is None:
         activation.block_width = width
     return activation, changed_settings
+
+
+def _adopt_chosen_forward(activation: Activation) -> None:
+    """Makes the `forward` that a constructor has assigned the user's function. It would hide actbench's own."""
+    chosen = inspect.unwrap(vars(activation)["forward"])
+    if getattr(chosen, "__func__", None) is not type(activation).forward:  # as in torch.compile(self.forward)
+        vars(activation)["call"] = vars(activation).pop("forward")
 
 
 def _block_parameters(cls: type[Activation]) -> list[inspect.Parameter]:

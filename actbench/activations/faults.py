@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 MIXES_TOKENS = "mixes tokens, which would leak future tokens in a decoder: reduce over dim=-1"
 UNREGISTERED = "uses a parameter that is neither trained nor saved: make it an attribute, or use nn.ParameterList"
+NO_GRADIENT = "gets no gradient, so it never learns: use it as a tensor, without .item(), float() or .detach()"
 TOO_LATE = "too late to be trained or loaded: make it in __init__, whose argument `width` receives the width"
 
 
@@ -124,6 +125,28 @@ def changes_buffers(activation: Activation, width: int) -> bool:
     with seeded():
         activation(*example_inputs(activation, width))
     return not all(map(torch.equal, before, activation.buffers()))
+
+
+def counting_attributes(activation: Activation, width: int) -> list[str]:
+    """The plain numbers that change with every call in training, as a count of steps does. No checkpoint has them."""
+
+    def numbers_after_a_call() -> dict[str, object]:
+        with seeded():
+            activation(*example_inputs(activation, width))
+        attributes = {name: value for module in activation.modules() for name, value in vars(module).items()}
+        return {name: value for name, value in attributes.items() if isinstance(value, int | float)}
+
+    first, second = numbers_after_a_call(), numbers_after_a_call()
+    return [name for name in first if repr(first[name]) != repr(second.get(name))]  # nan differs even from itself
+
+
+def unreached_parameters(activation: Activation, width: int) -> list[str]:
+    """The trainable parameters that no gradient reaches in training."""
+    with seeded():
+        output = activation.train()(*example_inputs(activation, width))
+    if output.requires_grad:
+        output.sum().backward()
+    return [name for name, value in activation.named_parameters() if value.requires_grad and value.grad is None]
 
 
 def changed_settings(activation: Activation, width: int) -> set[str]:

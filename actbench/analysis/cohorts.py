@@ -14,7 +14,7 @@ from typing import Any, NotRequired, TypedDict, TypeVar
 
 from actbench.analysis.cohort_names import Group, Subject, cohort_names
 from actbench.analysis.grids import Choice, choose
-from actbench.analysis.labels import MAX_VALUE_LENGTH, label, labels
+from actbench.analysis.labels import MAX_VALUE_LENGTH, label, labels, with_code_hash
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, UNCLIPPED
 from actbench.config.identity import DATA_PATH_KEYS
@@ -280,7 +280,7 @@ def _variants(runs: list[Run], chosen: Sequence[str], choices: Mapping[str, Choi
     uses = Counter(name for name, _ in groups)
     variants = []
     for name, code_hash in sorted(groups):
-        unique_name = f"{name} #{code_hash[:4]}" if uses[name] > 1 and code_hash else name
+        unique_name = with_code_hash(name, code_hash) if uses[name] > 1 and code_hash else name
         variants.append(_variant(unique_name, groups[name, code_hash], choices))
     return tuple(variants)
 

@@ -43,6 +43,11 @@ def activation_label(model: BertSection | GptSection, extra: Sequence[str] = ())
     return f"{name} ({', '.join(parts)})" if parts else name
 
 
+def with_code_hash(label: str, code_hash: str) -> str:
+    """Returns "mine #1a2b": the label of one of several activations that have the same name, but other code."""
+    return f"{label} #{code_hash[:4]}"
+
+
 def without_scale(label: str) -> str:
     """Returns the label of the same activation as it is written."""
     return _without(MATCHED, label)

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from actbench.errors import BadInput, Problem
-from actbench.files import open_text
+from actbench.files import MAX_ROW, open_text
 
 MIN_QUOTED_ROWS = 3  # in a shorter table, every row may be a quotation by chance
 
@@ -124,10 +124,14 @@ def _split_quoted(lines: Iterable[str], separator: str) -> Iterator[Fields]:
 
     row: list[str] = []  # its lines so far
     number = 1  # of its first line
+    length = 0
     for line in lines:
         begins_in_quotes = bool(row)
         row.append(line)
+        length = (length if begins_in_quotes else 0) + len(line) + 1
         if ends_in_quotes(f'"{line}' if begins_in_quotes else line):
+            if length > MAX_ROW:  # the quote counts as never closed, rather than the rest of the file being held
+                break
             continue
         if '"' in line:
             yield number, split("\n".join(row))

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from actbench.data.delimited import Fields, read_fields
 from actbench.errors import BadInput, Problem, bad_file
-from actbench.files import COMPRESSED, open_bytes, open_text, parse_json, unreadable
+from actbench.files import COMPRESSED, MAX_ROW, open_bytes, open_text, parse_json, too_long, unreadable
 
 TEXT = (".txt", ".tokens", ".raw")  # the last two are how WikiText names its plain text
 JSON = (".jsonl", ".ndjson", ".json")  # C4's and Dolma's JSON lines end in .json.gz
@@ -151,7 +151,9 @@ def _json_rows(path: Path, only: str | None) -> Iterator[Row]:
             if not text:
                 continue
             if is_first and _goes_on(text):  # the file is one value over several lines
-                text = f"{text}\n{file.read()}".rstrip()
+                text = f"{text}\n{file.read(MAX_ROW)}".rstrip()
+                if file.read(1):
+                    raise too_long("the JSON value", f"{path}:{number}")
             value = parse_json(text, path, number)
             where = f"{path}:{number}"
             if is_first and only and _is_list_of_texts(value):

@@ -1,6 +1,7 @@
 """Reads a study file, applies the command line's changes, and resolves the recipe of every run."""
 
 import itertools
+import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import reduce
@@ -20,13 +21,16 @@ from actbench.config.reading.resolve import (
 )
 from actbench.config.shipped import find_file
 from actbench.errors import BadInput, Problem, nearest, rewriting_problems
+from actbench.messages import NOTICE, log
 from actbench.store.index import flat
-from actbench.study.follow_ups import FollowUp
+from actbench.study.follow_ups import FinetuneFollowUp, FollowUp
 from actbench.study.schema import Experiment, Problems, Study, study_problems
 from actbench.training.hf.import_model import PREFIX, checkpoint_recipe, checkpoint_source
 from actbench.training.hf.pretrained import open_checkpoint
 
 ZERO_SHOT = "zero-shot"
+MANY_RUNS, MAX_RUNS = 2_000, 50_000  # recipes: one for each combination of the axes and the grid
+MAX_FINETUNINGS = 500_000
 
 
 @dataclass(frozen=True)
@@ -72,6 +76,7 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     source = read_chain(path)
     recipe_changes = _apply(changes or Changes(), source)
     study = validate(source, Study)
+    _check_size(study, source)
     problems: list[Problem] = []
     jobs: list[list[Job]] = []  # by experiment
     warnings: list[str] = []
@@ -103,6 +108,28 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     if problems:
         raise BadInput(list(dict.fromkeys(problems)))
     return LoadedStudy(study, list(itertools.chain(*jobs)), tuple(warnings))
+
+
+def _check_size(study: Study, source: Source) -> None:
+    """Raises BadInput for more combinations than can be planned, and says so if planning them takes a while."""
+    n_runs = n_finetunings = 0
+    for i, experiment in enumerate(study.experiments):
+        combinations = math.prod(map(len, experiment.axes.values()))
+        n_runs += combinations * math.prod(map(len, experiment.grid.values()))
+        n_finetunings += combinations * sum(map(_n_finetunings, experiment.follow_ups))
+        for count, limit, noun in ((n_runs, MAX_RUNS, "recipes"), (n_finetunings, MAX_FINETUNINGS, "fine-tunings")):
+            if count > limit:
+                key, message = f"experiments.{i}", f"its combinations make {count:,} {noun}, and the limit is {limit:,}"
+                raise BadInput(Problem(message, source.place(key), key, "list fewer values, or divide the study"))
+    if n_runs > MANY_RUNS:
+        log.log(NOTICE, f"planning {n_runs:,} recipes, which takes a while")
+
+
+def _n_finetunings(follow_up: FollowUp) -> int:
+    if not isinstance(follow_up, FinetuneFollowUp):
+        return 0
+    n_points = math.prod(len(getattr(follow_up.grid, axis)) for axis in follow_up.grid.axes)
+    return len(follow_up.seeds) * len(follow_up.task_names) * n_points
 
 
 def _base_recipe(experiment: Experiment, study: Source, key: str, path: Path) -> Source:

@@ -329,6 +329,8 @@ def _load_tasks(follow_up: FinetuneFollowUp, recipe: Recipe) -> list[TaskData]:
     """The tasks' data for a model pre-trained by `recipe`. Raises BadInput when they are missing."""
     if isinstance(follow_up, TableFollowUp):
         return [_table(follow_up)]
+    if follow_up.finetune == "glue" and follow_up.data not in (None, HUB):
+        glue.check_one_folder_each(follow_up.task_names, Path(str(follow_up.data)))
     built_in = probes.probes_for(recipe) if follow_up.finetune == "probes" else {}
     return [built_in.get(name) or _load(name, follow_up.data or HUB) for name in follow_up.task_names]
 

@@ -11,13 +11,13 @@ from pathlib import Path
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.exchange import ShorterRuns
 from actbench.analysis.grids import GRID_SEED
-from actbench.analysis.labels import activation_label
+from actbench.analysis.labels import activation_label, with_code_hash
 from actbench.config import Recipe
 from actbench.config.placement import activation_in_label, as_recorded, short_name
 from actbench.data.hub import Unreachable
 from actbench.errors import BadInput, Problem, Say, nearest, rewriting_problems
 from actbench.messages import Once, filtered, log, sent_to
-from actbench.store import Run
+from actbench.store import Run, identity_hash
 from actbench.study.file import Changes, LoadedStudy, load_study
 from actbench.study.follow_ups import FollowUp, announce, check_data, expected_runs, plan_follow_up
 from actbench.study.labels import follow_up_titles
@@ -287,7 +287,12 @@ def _plan_graph(loaded: LoadedStudy, runs: Path) -> Graph:
 
 def _baseline_nodes(nodes: Sequence[Node], baseline: str) -> list[Node]:
     """The nodes that have the baseline's label or, if there are none, its activation."""
-    labelled = [node for node in nodes if activation_label(as_recorded(node.plan.recipe).model) == baseline]
+    labelled = []
+    for node in nodes:
+        label = activation_label(as_recorded(node.plan.recipe).model)
+        code = node.plan.code if isinstance(node.plan, Plan) else None
+        if baseline in (label, with_code_hash(label, identity_hash(code or {}))):
+            labelled.append(node)
     return labelled or [node for node in nodes if node.activation == short_name(activation_in_label(baseline))]
 
 

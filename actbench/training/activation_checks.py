@@ -17,6 +17,7 @@ from actbench.errors import BadInput, Problem
 from actbench.messages import log
 from actbench.nn.width import excess_parameters, widths
 
+NOT_SAVED = "and no checkpoint saves it: a run that is resumed or loaded begins with its first value again"
 CHANGES_BUFFERS = (
     "changes its buffers at every call, even where it is frozen. So its results depend on checkpoint_activations and "
     "the number of devices, which a run's id leaves out. Figures show it with its initial buffers"
@@ -63,6 +64,10 @@ def _check_behaviour(spec: ActivationSpec, width: int) -> None:
         log.warning(f"{name} {faults.MIXES_TOKENS}")
     if faults.changes_buffers(build(), width):
         log.warning(f"{name} {CHANGES_BUFFERS}")
+    for attribute in faults.counting_attributes(build(), width):
+        log.warning(f"{name} changes self.{attribute} at every call, {NOT_SAVED}")
+    for parameter in faults.unreached_parameters(build(), width):
+        log.warning(f"{name}: {parameter} {faults.NO_GRADIENT}")
     if faults.has_unregistered_parameters(build(), width):
         log.warning(f"{name} {faults.UNREGISTERED}")
 

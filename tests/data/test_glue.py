@@ -9,7 +9,7 @@ import pandas
 import pytest
 
 from actbench.data.tasks.base import Example, digest
-from actbench.data.tasks.glue import NLI, SUBMITTED, TASKS, load_glue, load_tests, read_nli
+from actbench.data.tasks.glue import NLI, SUBMITTED, TASKS, check_one_folder_each, load_glue, load_tests, read_nli
 from actbench.training.hf.pretrained import open_checkpoint
 from support.faults import refusal
 from support.nli_files import labelled, mnli, pairs
@@ -236,3 +236,10 @@ def test_each_test_set_becomes_a_file_of_the_leaderboard(tmp_path):
 def test_tasks_are_judged_by_glues_metrics():
     others = {name: task.headline for name, task in TASKS.items() if task.headline != "accuracy"}
     assert others == {"cola": "matthews", "mrpc": "mean", "qqp": "mean", "stsb": "mean"}
+
+
+def test_the_files_of_one_task_may_lie_in_the_folder_that_is_given(tmp_path):
+    write(tmp_path / "mine", "train", "dev", content=f"{SST2}good\t1\nbad\t0\n")
+    assert len(load_glue("sst2", tmp_path / "mine").train) == 2
+    assert "files of one task, but 2" in refusal(check_one_folder_each, ["rte", "wnli"], tmp_path / "mine")
+    assert "no folder SST-2" in refusal(load_glue, "sst2", tmp_path)

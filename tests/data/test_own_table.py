@@ -232,3 +232,10 @@ def test_a_study_fine_tunes_on_a_table_and_reports_it_by_its_name(tmp_path, corp
     assert (outcome.finished, outcome.failed) == (6, {})
     page = outcome.report.read_text()
     assert "notes to table" in page and "GLUE" not in page and "published set" not in page
+
+
+def test_a_pair_without_its_second_text_is_reported_by_its_line(tmp_path, capsys):
+    path = write(tmp_path / "pairs.csv", "text1,text2,score", ["0.5", "1.5"], row="a {n},b,{label}")
+    path.write_text(path.read_text() + "Total,,30\n")
+    load(path)
+    assert "pairs.csv:32: no text under text2" in capsys.readouterr().err

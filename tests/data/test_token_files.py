@@ -1,5 +1,6 @@
 """Files of token ids are trained on in place, given their tokenizer, in memory that does not grow with them."""
 
+import gzip
 import json
 import math
 import os
@@ -242,3 +243,11 @@ def test_a_start_token_keeps_documents_apart_where_the_files_have_no_end_token(r
         Path("data/train.bin").write_bytes(bare(TRAIN[~np.isin(TRAIN, absent)]))
         planned = plan_run(recipe, *settings, say=(said := []).append)
         assert planned.validation.separator == separator and ("may have no effect" in " ".join(said)) == warns
+
+
+def test_olmos_npy_files_hold_bare_ids_beside_an_index_of_documents(recipe):
+    Path("olmo").mkdir()
+    Path("olmo/part-0-00000.npy").write_bytes(bare(IDS))
+    Path("olmo/part-0-00000.csv.gz").write_bytes(gzip.compress(b"0,5000,doc,a.json.gz,1\n"))
+    tokens = plan_run(recipe, "corpus.files=[olmo]").tokens
+    assert [*np.asarray(tokens.train), *np.asarray(tokens.validation)] == IDS.tolist()

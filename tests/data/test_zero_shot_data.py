@@ -7,6 +7,8 @@ import shutil
 import pytest
 
 from actbench.data.tasks.requests import Request, load_blimp, load_requests
+from actbench.evaluation.zero_shot.accuracy import find_tasks
+from support import request_files
 from support import request_files as files
 from support.faults import refusal
 from support.paths import real_data
@@ -145,3 +147,10 @@ def test_published_files():
     assert (task.kind, len(task.items), task.facts["subset"]) == ("last word", 5153, False)
     task = load_blimp(real_data("eval"), 1)
     assert Request("", "Lucille's sisters are confused by Amy.") in [item.requests[0] for item in task.items]
+
+
+def test_the_requests_of_one_task_may_lie_in_the_folder_that_is_given(tmp_path):
+    request_files.choices(tmp_path, "mine", too_long=False)
+    folder = tmp_path / "mine"
+    assert len(find_tasks(["piqa"], folder, None)[0].items) == 12
+    assert "no folder piqa" in refusal(find_tasks, ["piqa", "sciq"], folder, None)

@@ -133,3 +133,16 @@ def test_what_cannot_work_is_said(block, tiny_recipe):
     with sent_to(messages.append):
         check_activations(load_recipe(file, [f"{key}.name={block('Bare').name}"]))
     assert "--block" in messages[0]
+
+
+def test_a_new_block_stands_against_the_old_one_of_the_same_name(tiny_recipe, write, monkeypatch):
+    monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
+    write(CODE, "old.py"), write(CODE, "copy.py"), write(CODE.replace("F.gelu", "F.relu"), "new.py")
+    words = ["--against", "old.py:Usual", "--block", "--recipe", tiny_recipe("gpt", budget={"steps": 2}), "--json"]
+    assert "same code as the baseline" in command("try", "copy.py:Usual", *words, check=2).stderr
+    report = json.loads(command("try", "new.py:Usual", *words).stdout)
+    old, new = report["results"]
+    assert (old["verdict"], new["pairs"], len(new["worth"]["shorter_runs"])) == ("baseline", 6, 6)
+    assert "F.relu" in next(Path("runs", new["runs"][0]).glob("activation-*.py")).read_text()
+    tables = json.loads(Path(report["report"]).with_name("tables.json").read_text())
+    assert tables["baseline"] == old["activation"] and report["finished"] == 18

@@ -190,3 +190,10 @@ def test_a_study_that_extends_another_has_that_ones_recipes(study_file, write, t
     assert load_study(write("extends: shared/study.yaml")).jobs[0].recipe.name == "tiny-bert", "its own comes first"
     (tmp_path / "other").mkdir()
     assert load_study(write("extends: ../shared/study.yaml", "other/r.yaml")).jobs[0].recipe.name == "shared"
+
+
+def test_a_million_combinations_are_refused_before_any_is_resolved(problems):
+    many = {"recipe": "bert.yaml", "axes": {"seed": [*range(1000)], "budget.steps": [*range(1, 1001)]}}
+    assert "experiments.0: its combinations make 1,000,000 recipes, and the limit is 50,000" in problems(many)
+    grid = {key: [n / 1000 for n in range(1, 101)] for key in ("lr", "weight_decay", "eps")}
+    assert "2,000,000 fine-tunings" in problems(experiment(follow_ups=[{**SQUAD, "grid": grid}]))

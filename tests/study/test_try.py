@@ -293,7 +293,7 @@ def test_a_plain_script_can_try_an_activation_without_a_main_guard(tiny_recipe, 
 
 
 def test_a_function_object_is_refused_with_what_to_write():
-    assert "'mine.py:function'" in refusal(try_activations, abs) and "2 or more" in refusal(
+    assert "'mine.py:function'" in refusal(try_activations, abs) and "needs 2 to" in refusal(
         try_activations, "relu", seeds=1
     )
 

@@ -74,6 +74,17 @@ def check_checkpoints(wrap, folder):
             assert torch.equal(loaded(X), model(X))
 
 
+def check_meta_device():
+    on_meta, on_cpu = block().to("meta"), block()
+    for model in (on_meta, on_cpu):
+        actbench.swap(model, "raf")
+    with torch.no_grad():
+        state = get_model_state_dict(
+            sharded(on_meta).to_empty(device="cpu"), options=StateDictOptions(full_state_dict=True)
+        )
+    assert all(torch.equal(state[f"1.{key}"], value) for key, value in on_cpu[1].state_dict().items())
+
+
 def main(rank, folder):
     ranks.CHUNK = 1000  # so that a small activation takes several
     sample = X if rank else X / 30
@@ -84,6 +95,7 @@ def main(rank, folder):
     check_different_samples(sample, swapped_early)
     check_checkpoints(sharded, f"{folder}/sharded")
     check_checkpoints(DistributedDataParallel, f"{folder}/replicated")
+    check_meta_device()
     distributed.barrier()
     distributed.destroy_process_group()
 

@@ -21,7 +21,7 @@ from actbench.activations.constructor import is_gated, validate_options, with_re
 from actbench.activations.custom.blocks import BLOCK, is_block
 from actbench.activations.custom.check_subject import Finding, Status, Subject, gradients_of, leaves_of, within
 from actbench.activations.custom.loading import error_text
-from actbench.activations.faults import UNREGISTERED, has_unregistered_parameters
+from actbench.activations.faults import NO_GRADIENT, UNREGISTERED, has_unregistered_parameters, unreached_parameters
 from actbench.activations.options import expand_single, looks_like_block
 from actbench.errors import BadInput, Problem, rewriting_problems
 
@@ -195,6 +195,8 @@ def _gradient(subject: Subject) -> str:
         if name and _wrong_gradient(module, [x.detach() + 0.05 for x in inputs]):  # a step may have crossed a kink
             if module.surrogate_gradient:
                 raise Finding(f"{prefix}the gradient of {name} is a surrogate, as declared", "note")
+            if name in unreached_parameters(subject.make(**sharing), subject.width):
+                raise Finding(f"{prefix}{name} {NO_GRADIENT}")
             hint = f"if this is a surrogate gradient, set {subject.cls.__name__}.surrogate_gradient = True"
             raise Finding(f"{prefix}the gradient of {name} does not match finite differences; {hint}")
     return "matches finite differences in fp64"

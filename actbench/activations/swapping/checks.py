@@ -8,21 +8,9 @@ from typing import Any
 import torch
 from torch import nn
 
-from actbench.activations.base import Activation
 from actbench.activations.swapping.ranks import follow_buffers, is_distributed
 from actbench.activations.swapping.record import record_of
-from actbench.activations.swapping.slots import PEFT_COPY, Slot, ancestors, device_of
-from actbench.activations.swapping.state import has_weights
-
-
-def check_device(model: nn.Module, slot: Slot, activation: Activation) -> None:
-    """Warns if the activation would lose its values in this slot. That is no error: a checkpoint may follow."""
-    if has_weights(activation) and device_of(model, slot).type == "meta":
-        message = (
-            "the meta device keeps no coefficients, and to_empty leaves them uninitialised: load the whole state dict "
-            "of a swapped model afterwards, or swap after to_empty, and before fully_shard or DDP"
-        )
-        warnings.warn(message, stacklevel=1)
+from actbench.activations.swapping.slots import PEFT_COPY, Slot, ancestors
 
 
 def check_adapter(model: nn.Module) -> bool:

@@ -1,6 +1,7 @@
 """Runs anybody's model on a sample, and records its output and what its activations receive."""
 
 import contextlib
+import inspect
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -104,15 +105,25 @@ def _call(model: nn.Module, sample: Any) -> Any:
     device = next(model.parameters(), torch.empty(0)).device
 
     def moved(value: Any) -> Any:
+        if isinstance(value, dict):
+            return {name: moved(part) for name, part in value.items()}
         return value.to(device) if isinstance(value, Tensor) and device.type != "meta" else value
 
     try:
-        if isinstance(sample, Mapping):
+        if isinstance(sample, Mapping) and not _is_one_argument(model, sample):
             return model(**{name: moved(value) for name, value in sample.items()})
         return model(*map(moved, sample if isinstance(sample, tuple | list) else [sample]))
     except Exception as error:  # the model may raise anything
         message = f"the model fails on it: {type(error).__name__}: {first_line(error)}"
         raise BadInput(Problem(message, key="sample", hint=SAMPLE_HINT)) from error
+
+
+def _is_one_argument(model: nn.Module, sample: Mapping[str, Any]) -> bool:
+    """Whether the model takes the dict as a whole, as a SentenceTransformer does: its one input has another name."""
+    parameters = inspect.signature(model.forward).parameters
+    named = [each for each in parameters.values() if each.kind is each.POSITIONAL_OR_KEYWORD]
+    required = [each for each in named if each.default is each.empty]
+    return len(required) == 1 and parameters.keys().isdisjoint(sample)
 
 
 def _first_tensor(output: Any) -> Tensor | None:

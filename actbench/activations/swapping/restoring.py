@@ -12,7 +12,7 @@ from torch import Tensor, nn
 
 from actbench.activations.custom.loading import source_file
 from actbench.activations.registry import is_import_path
-from actbench.activations.swapping.checks import check_device, watch
+from actbench.activations.swapping.checks import watch
 from actbench.activations.swapping.coordinates import gathered
 from actbench.activations.swapping.observation import evaluating
 from actbench.activations.swapping.record import RECORD, SwapRecord, read_record
@@ -45,7 +45,6 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
             activation.load_state_dict(own)
             activations[_find_slot(slots, record, prefix.removesuffix("."))] = activation
     for slot, activation in activations.items():
-        check_device(model, slot, activation)
         install(model, slot, activation)
     watch(model, next(iter(activations)))
 

@@ -18,7 +18,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
-from actbench.activations.base import Activation
+from actbench.activations.base import Activation, tensors_of
 from actbench.activations.swapping.inline import lines_to_change
 from actbench.errors import BadInput, Problem, did_you_mean
 
@@ -58,6 +58,13 @@ class Slot:
             vars(self.parent)[self.attribute] = function  # a copy of the layer gets ReLU unless it finds one here
 
     @property
+    def has_channels_first(self) -> bool:
+        """Whether it stands between convolutions, whose channels are the second axis and not the last."""
+        neighbours = list(self.parent.children())
+        has_convolution = any(isinstance(module, nn.Conv1d | nn.Conv2d | nn.Conv3d) for module in neighbours)
+        return has_convolution and not _matrices(neighbours)
+
+    @property
     def is_set_aside(self) -> bool:
         """Whether peft calls a copy of it instead."""
         return "original_module" in self.name.split(".")
@@ -69,7 +76,10 @@ class Slot:
 
 def install(model: nn.Module, slot: Slot, activation: Activation) -> None:
     """Puts the activation into the slot, and sees to it that torch's own Transformer layers call it."""
-    slot.set(activation.train(slot.parent.training).to(device_of(model, slot)))
+    device = device_of(model, slot)
+    if device.type == "meta":
+        activation.values_off_meta = {name: tensor.detach().clone() for name, tensor in tensors_of(activation).items()}
+    slot.set(activation.train(slot.parent.training).to(device))
     if isinstance(slot.parent, nn.TransformerEncoderLayer):
         slot.parent.activation_relu_or_gelu = 0  # turns off the fused kernel, which has ReLU or GELU built in
         for encoder in model.modules():

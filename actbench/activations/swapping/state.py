@@ -48,11 +48,6 @@ def set_record(activation: nn.Module, record: SwapRecord) -> None:
         activation.register_buffer(RECORD, signs.to(getattr(activation, RECORD, signs).device))
 
 
-def has_weights(activation: Activation) -> bool:
-    """Whether a swapped activation has any tensor besides its record."""
-    return len([*activation.parameters(), *activation.buffers()]) > 1
-
-
 @torch.no_grad()
 def _clamps_in_place(record: SwapRecord) -> bool:
     """Whether a call writes to the coefficients. They must then stay parameters: a computed value would forget it."""

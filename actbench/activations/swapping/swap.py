@@ -14,7 +14,7 @@ from actbench.activations.custom.blocks import BLOCK, is_block
 from actbench.activations.functions.rational import RAF
 from actbench.activations.options import expand_single
 from actbench.activations.registry import get
-from actbench.activations.swapping.checks import check_adapter, check_device, check_training, watch
+from actbench.activations.swapping.checks import check_adapter, check_training, watch
 from actbench.activations.swapping.coordinates import coordinates_of, trainable
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
 from actbench.activations.swapping.ranks import share_start
@@ -116,7 +116,6 @@ def swap(
         with torch.device("cpu"), fp32_by_default():
             built = [_build(slot, name, options, before.inputs.get(slot), fit, sample is not None) for slot in chosen]
         for slot, (activation, _) in zip(chosen, built, strict=True):
-            check_device(model, slot, activation)
             install(model, slot, activation)
         after = None if before.output is None else observe(model, sample, []).output
     for slot in chosen:
@@ -160,7 +159,11 @@ def _build(
     width = inputs.shape[1]
     record = SwapRecord(slot=slot.name, name=name, options=expand_single(name, options), fitted={}, width=width)
     activation = record.build().eval()
-    if seen is None and slot.width is None and (activation.whole_row or activation.differs_by_channel):
+    needs_channels = activation.whole_row or activation.differs_by_channel
+    if needs_channels and slot.has_channels_first:
+        message = f"'{name}' takes the last axis for the channels, but {slot.name} stands between convolutions"
+        raise BadInput(Problem(message, hint="take an element-wise function with sharing='layer'"))
+    if needs_channels and seen is None and slot.width is None:
         raise BadInput(Problem(f"'{name}' needs the width of {slot.name}", hint="give a sample that reaches it"))
 
     if fit and not STARTS & options.keys():

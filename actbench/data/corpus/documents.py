@@ -23,6 +23,8 @@ from actbench.files import open_bytes, open_text
 from actbench.messages import log
 
 BLOCK = 1 << 20  # characters that are read at a time
+MAX_WORD = 4_000_000  # characters; a tokenizer needs a word in memory, a hundred times over
+WORD_ENDS = " \t\r\n\u3000\u3001\u3002\uff01\uff0c\uff1f"  # the last are Chinese and Japanese punctuation
 
 _UTF_16 = re.compile(r"(?:[^\0]\0){64}")  # ASCII text in UTF-16, read as UTF-8
 
@@ -131,6 +133,7 @@ def _documents_of_rows(rows: Iterable[Row], text_field: str, marks: Sequence[str
     for row in rows:
         text = row_text(row, text_field, row.where)
         if text is not None:
+            _check_words(text, row.where)
             for document in split_text(text, marks):
                 yield [document]
 
@@ -141,12 +144,42 @@ def _is_empty(path: Path) -> bool:
 
 
 def _blocks(path: Path) -> Iterator[str]:
+    """Yields a text in blocks that end with a line or, where that is very long, with a word."""
     line = 1
+    unfinished = ""  # the beginning of a word
+    n_blank = 0  # characters since the last block with a word
     with open_text(path, newline="") as file:
-        while block := file.read(BLOCK) + file.readline():  # no word spans two blocks
-            if "\0" in block and (match := _UTF_16.search(block)):
-                line += block.count("\n", 0, match.start())
+        while text := file.read(BLOCK):
+            rest_of_line = file.readline(BLOCK)
+            text = unfinished + text + rest_of_line
+            if "\0" in text and (match := _UTF_16.search(text)):
+                line += text.count("\n", 0, match.start())
                 message = "the text continues in UTF-16, as after PowerShell's >>"
                 raise BadInput(Problem(message, f"{path}:{line}", hint="join the parts again, all in UTF-8"))
+            end = len(text) if len(rest_of_line) < BLOCK else _after_last_word(text)
+            block, unfinished = text[:end], text[end:]
             line += block.count("\n")
+            n_blank = n_blank + len(block) if block.isspace() else 0
+            if max(len(unfinished), n_blank) > MAX_WORD:
+                raise _endless_word(f"{path}:{line}")
             yield block
+    if unfinished:
+        yield unfinished
+
+
+def _after_last_word(text: str) -> int:
+    """The position after the last character that ends a word; 0 if there is none."""
+    return 1 + max(map(text.rfind, WORD_ENDS))
+
+
+def _check_words(text: str, where: str) -> None:
+    """Raises BadInput if one of the text's stretches of MAX_WORD characters is a single word, or has none."""
+    for end in range(MAX_WORD, len(text), MAX_WORD):
+        stretch = text[end - MAX_WORD : end]
+        if stretch.isspace() or not _after_last_word(stretch):
+            raise _endless_word(where)
+
+
+def _endless_word(where: str) -> BadInput:
+    message = f"more than {MAX_WORD:,} characters are one word, or all white space: a tokenizer cannot split them"
+    return BadInput(Problem(message, where, hint="break the text into lines"))

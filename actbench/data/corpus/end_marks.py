@@ -23,7 +23,7 @@ def split_text(text: str, marks: Sequence[str]) -> list[str]:
 
 
 def split_blocks(blocks: Iterable[str], marks: Sequence[str]) -> Iterator[Iterator[str]]:
-    """Like `split_text` for a text in blocks of whole lines: yields each document as blocks, without holding it."""
+    """Like `split_text` for a text in blocks of whole words: yields each document as blocks, without holding it."""
     for _, pieces in groupby(_numbered_pieces(blocks, marks), key=itemgetter(0)):
         yield map(itemgetter(1), pieces)
 

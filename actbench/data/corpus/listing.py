@@ -98,7 +98,9 @@ def _files_in(folder: Path) -> list[Path]:
     files = list(_walk(folder, (folder.resolve(),)))
     if any(path.name == "dataset_info.json" for path in files):
         files = [path for path in files if not _DATASETS_SIDECARS.fullmatch(path.name)]
-    candidates = [path for path in files if not _NO_TEXT.fullmatch(path.name)]
+    # Dolma lists the documents of part-0.npy in part-0.csv.gz, which is no text to train on.
+    indexes = {path.with_suffix(".csv.gz") for path in files if path.match("part-*.npy")}
+    candidates = [path for path in files if not _NO_TEXT.fullmatch(path.name) and path not in indexes]
     chosen = [path for path in candidates if path.name.lower().endswith(_TEXT_ENDINGS)]
     if not chosen:
         token_files = [path for path in candidates if is_token_file(path)]

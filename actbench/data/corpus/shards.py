@@ -39,6 +39,9 @@ from actbench.store.atomic import write_bytes, write_json
 
 SHARD_BYTES = 16 << 20  # a shard ends with the document that reaches this much text
 TOKENIZER_BYTES = 64 << 20  # a tokenizer is trained on about this much text
+# Under `max_tokens`, a document is read up to the larger of two limits. The first is long enough for `split.cut_size`
+# to be at its maximum, so that the texts which are cut from it are those that the whole document would give.
+DOCUMENT_CHARACTERS, CHARACTERS_A_TOKEN = 200_000_000, 32
 PROGRESS_S = 10.0  # seconds between two messages
 
 INDEX = np.dtype([("bytes", "<u8"), ("characters", "<u8"), ("rank", "<f8")])  # one record per document
@@ -129,7 +132,7 @@ class ShardedCorpus:
             yield shard
 
     def _shards(self) -> Iterator[Shard]:
-        whole = _read_shards(self.source.documents, self.folder / "documents")
+        whole = _read_shards(self._documents, self.folder / "documents")
         if not self.cut_size:
             return whole
 
@@ -139,6 +142,24 @@ class ShardedCorpus:
                     yield from split.cut_document(blocks, self.cut_size)
 
         return _read_shards(numbered(cut_texts), self.folder / f"cut-{self.cut_size}")
+
+    def _documents(self, position: Any) -> Iterator[Document]:
+        """The source's documents. With `max_tokens`, only the beginning of a huge one, which has more than enough."""
+        for document in self.source.documents(position):
+            if self.max_tokens:
+                limit = max(DOCUMENT_CHARACTERS, CHARACTERS_A_TOKEN * self.max_tokens)
+                document = document._replace(blocks=self._beginning(document.blocks, limit))
+            yield document
+
+    def _beginning(self, blocks: Iterable[str], limit: int) -> Iterator[str]:
+        n_read = 0
+        for block in blocks:
+            if n_read >= limit:
+                message = f"max_tokens: only the first {n_read:,} characters of a document are read"
+                log.log(NOTICE, f"{self.source.name}: {message}")
+                return
+            n_read += len(block)
+            yield block
 
     def hold_out(self, tokenizer: Tokenizer | None = None) -> None:
         """Reads the documents and holds out the fraction of their text; cuts long ones where that is impossible.

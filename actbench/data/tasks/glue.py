@@ -190,7 +190,7 @@ def expand(names: Iterable[str]) -> list[str]:
 
 
 def task_folder(name: str, data: Path) -> Path:
-    """Returns the task's folder in `data`, in any usual spelling, or `data` itself."""
+    """Returns the task's folder in `data`, in any usual spelling, or `data` itself if it holds a task's files."""
     if not data.is_dir():
         raise no_folder(data, "give the folder that holds GLUE's task folders")
     inside = sorted(path for path in data.glob("[!.]*") if path.is_dir())
@@ -199,9 +199,25 @@ def task_folder(name: str, data: Path) -> Path:
         return folders[name]
     expected = LAYOUTS[name].folder
     known = [folders[task].name for task in TASKS if task in folders]
+    if not known and holds_splits(data):
+        return data
     message = f"no folder {expected} here; task folders found: {', '.join(known) or 'none'}"
     hint = nearest(expected, [path.name for path in inside]) or f"expected: {_FOLDERS}"
     raise BadInput(Problem(message, str(data), hint=hint))
+
+
+def holds_splits(folder: Path) -> bool:
+    """Whether a file of training or development rows lies directly in the folder."""
+    splits = ("train", "dev", "dev_matched")
+    files = [file for split in splits for file in split_files(folder, split, f"{split}.tsv", required=False)]
+    return any(file.parent == folder for file in files)
+
+
+def check_one_folder_each(names: Sequence[str], data: Path) -> None:
+    """Raises BadInput if the files directly in `data` would be read as more than one task."""
+    if len(names) > 1 and holds_splits(data) and task_folder(names[0], data) == task_folder(names[1], data):
+        hint = "name their task with --tasks, or give the folder that holds GLUE's task folders"
+        raise BadInput(Problem(f"holds the files of one task, but {len(names)} are asked for", str(data), hint=hint))
 
 
 def _read(

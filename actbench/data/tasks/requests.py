@@ -80,12 +80,14 @@ class RequestTask:
         return list(chain.from_iterable(item.requests for item in self.items))
 
 
-def load_requests(name: str, data: Path, limit: int | None) -> RequestTask:
+def load_requests(name: str, data: Path, limit: int | None, *, alone: bool = False) -> RequestTask:
     """Reads the task from DATA/NAME or DATA/requests/NAME, its first `limit` items or all of them.
 
+    The files of a task that is asked for `alone` may also lie in DATA itself.
     Raises BadInput for a missing or broken file, naming file and line.
     """
-    folder = _request_folder(name, data)
+    is_in_data = alone and task_folder(name, data) is None and data.is_dir() and _files(data)
+    folder = data if is_in_data else _request_folder(name, data)
     config = _config(folder) or _config(task_folder(name, data) or folder)
     settings = _settings(config)
     files = _files(folder)
@@ -132,12 +134,15 @@ def _full_size(n_written: int, sizes: dict[str, int], settings: dict[str, Any]) 
     return max(official, n_written)
 
 
-def load_blimp(data: Path, limit: int | None) -> RequestTask:
+def load_blimp(data: Path, limit: int | None, *, alone: bool = False) -> RequestTask:
     """Reads BLiMP's paradigms in DATA/blimp, one file each, the first `limit` pairs of each or all of them.
 
-    A sentence is scored as a document of its own. Raises BadInput for a missing or broken file.
+    A sentence is scored as a document of its own. `alone` is as for `load_requests`.
+    Raises BadInput for a missing or broken file.
     """
     folder = data / BLIMP
+    if alone and not folder.exists() and _files(data):
+        folder = data
     files = _files(folder)
     if not files:
         raise BadInput(Problem("no BLiMP here", str(folder), hint=f"its files end in {' or '.join(SUFFIXES)}"))

@@ -237,6 +237,11 @@ def _read(files: Iterable[Path], text_columns: Sequence[str], label_column: str)
     for file in files:
         _first_row(file)
         rows += parse_rows(file, parse)[0]
+    if halves := [row for row in rows if not all(row.texts)]:
+        _, where = halves[0].label
+        column = text_columns[halves[0].texts.index("")]
+        others = f" (and {len(halves) - 1:,} more rows lack a text)" if len(halves) > 1 else ""
+        log.warning(f"{where}: no text under {column}{others}; if it is a row of totals, remove it")
     return rows
 
 

@@ -1,7 +1,8 @@
 """Files of token ids, as nanoGPT, llm.c and modded-nanogpt write them. They are read in place, a few ids at a time.
 
 nanoGPT's are bare ids. Those of llm.c and modded-nanogpt begin with 256 little-endian int32: a magic number, a version,
-the number of ids, and zeros (karpathy/llm.c, dev/data/data_common.py). NumPy's .npy files are read too.
+the number of ids, and zeros (karpathy/llm.c, dev/data/data_common.py). NumPy's .npy files are read too, and
+OLMo's, which have that name but hold bare ids.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ _HOLD_TEXT = (
 
 
 def is_token_file(path: Path) -> bool:
-    """Returns whether a file has the header of token ids, or is a .bin that holds no text."""
+    """Returns whether a file has the header of token ids, or is a .bin or .npy that holds no text."""
     if path.name.lower().endswith(EXTENSIONS):
         return False
     try:
@@ -48,7 +49,7 @@ def is_token_file(path: Path) -> bool:
         return False
     if start.startswith(NPY) or int.from_bytes(start[:4], "little") in HEADERS:
         return True
-    if path.suffix.lower() != ".bin" or start.startswith(_HOLD_TEXT):
+    if path.suffix.lower() not in (".bin", ".npy") or start.startswith(_HOLD_TEXT):
         return False
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(start)  # its last character may be cut off

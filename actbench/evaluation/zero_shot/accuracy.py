@@ -45,7 +45,7 @@ def find_tasks(names: Sequence[str], data: Path | None, limit: int | None) -> li
     problems: list[Problem] = []
     for name in dict.fromkeys(names):
         try:
-            tasks.append(_find(name, data, limit))
+            tasks.append(_find(name, data, limit, alone=len(names) == 1))
         except BadInput as error:
             problems += error.problems
     if problems:
@@ -53,13 +53,13 @@ def find_tasks(names: Sequence[str], data: Path | None, limit: int | None) -> li
     return tasks
 
 
-def _find(name: str, data: Path | None, limit: int | None) -> RequestTask | HarnessTask:
+def _find(name: str, data: Path | None, limit: int | None, alone: bool) -> RequestTask | HarnessTask:
     if not name or Path(name).name != name:
         raise BadInput(Problem(f"'{name}' is not a task's name", "--tasks", hint=f"known: {', '.join(LOCAL)}"))
     if data is not None and name == BLIMP:
-        return load_blimp(data, limit)
+        return load_blimp(data, limit, alone=alone)
     if data is not None and (name in LOCAL or task_folder(name, data)):
-        return load_requests(name, data, limit)
+        return load_requests(name, data, limit, alone=alone)
     if find_spec("lm_eval") is None:
         if name in LOCAL:
             hint = "give --data DIR, the folder that holds its files; without it: pip install lm-eval"

@@ -12,16 +12,18 @@ from statistics import fmean
 
 import yaml
 
+from actbench.activations import code_hash
 from actbench.activations.custom.check import check
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.labels import activation_label
+from actbench.analysis.labels import activation_label, with_code_hash
+from actbench.analysis.statistics import MAX_SEEDS
 from actbench.config import Recipe, dump, load_recipe
 from actbench.config.model import NO_FEED_FORWARD
 from actbench.config.placement import as_recorded, is_scaled, short_name
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.files import read_object
 from actbench.messages import filtered, log
-from actbench.store import Run
+from actbench.store import Run, identity_hash
 from actbench.store.atomic import write_json, write_text
 from actbench.study.graph import Graph, open_study
 from actbench.study.launchers import Launcher, run_tasks
@@ -30,6 +32,7 @@ from actbench.study.shorter import SHORTER
 from actbench.study.tasks import Task, TaskResult
 from actbench.study.trial.request import RECIPE, VALIDATIONS, Trial
 from actbench.study.trial.scales import Scaled
+from actbench.training.identity import code_hashes
 from actbench.training.plan import Plan
 
 CHECKS = ("made", "shape", "repeatable", "state", "rows", "gradient", "nan")  # those that a comparison needs
@@ -72,8 +75,8 @@ def plan_trial(trial: Trial, runs: Path, launcher: OpenLauncher, jobs: int) -> t
 
 
 def _check_options(trial: Trial) -> None:
-    if trial.seeds < 2:
-        raise BadInput(Problem(f"needs 2 or more, not {trial.seeds}", "--seeds"))
+    if not 2 <= trial.seeds <= MAX_SEEDS:
+        raise BadInput(Problem(f"needs 2 to {MAX_SEEDS:,}, not {trial.seeds:,}", "--seeds"))
     if not 1 <= trial.sizes <= MAX_SIZES:
         raise BadInput(Problem(f"needs 1 to {MAX_SIZES}, not {trial.sizes}", "--sizes"))
     if len(trial.specs) < 2:
@@ -97,10 +100,16 @@ def _check_activations(trial: Trial) -> None:
         if failed:
             hint = f"for details: actbench activations check {text.partition('(')[0]}"
             raise BadInput(Problem(f"{failed[0].check}: {failed[0].words}", text, hint=hint))
-    baseline, *others = dict.fromkeys(spec.name for spec in trial.specs.values())
-    for name in others:
-        if short_name(name) == short_name(baseline):
-            raise BadInput(Problem("it has the baseline's name", name, hint="rename it in its file"))
+    baseline, *others = trial.specs.values()
+    for spec in others:
+        if spec.name == baseline.name or short_name(spec.name) != short_name(baseline.name):
+            continue
+        # Labels tell two files apart by a hash of their code. A built-in activation has none.
+        ours, theirs = (code_hash(each.name, options=each.options) for each in (spec, baseline))
+        if ours is None or theirs is None:
+            raise BadInput(Problem("it has the baseline's name", spec.name, hint="rename it in its file"))
+        if ours == theirs and spec.options == baseline.options:
+            raise BadInput(Problem(f"it has the same code as the baseline, {baseline.name}", spec.name))
 
 
 def _write_study(trial: Trial, folder: Path, *, tuned: bool = True) -> Path:
@@ -127,7 +136,7 @@ def _write_study(trial: Trial, folder: Path, *, tuned: bool = True) -> Path:
         "name": folder.name,
         "title": f"Is {' or '.join(others)} better than {baseline}?",
         "note": _disguises(trial.scaled[0]),
-        "baseline": _label(trial.scaled[0][0].written),
+        "baseline": _label(trial.scaled[0][0].written, trial.scaled[0]),
         "margin": trial.margin,
         "comparisons": comparisons,
         "exchange_rate": trial.has_exchange_rate,
@@ -143,7 +152,7 @@ def _disguises(scaled: Sequence[Scaled]) -> str:
     sentences = []
     for each in scaled:
         if each.same_as is not None:
-            disguise, original = _label(each.written), _label(each.same_as.written)
+            disguise, original = _label(each.written, scaled), _label(each.same_as.written, scaled)
             sentences.append(f"{disguise} is {original} at another scale: only that sets their results apart.")
     return " ".join(sentences)
 
@@ -153,13 +162,22 @@ def _matched_pairs(scaled: Sequence[Scaled]) -> list[dict[str, str]]:
     baseline, *others = scaled
     if not is_scaled(baseline.matched.model):
         return []
-    against = _label(baseline.matched)
-    labels = dict.fromkeys(_label(other.trained) for other in others if not is_scaled(other.trained.model))
+    against = _label(baseline.matched, scaled)
+    labels = dict.fromkeys(_label(other.trained, scaled) for other in others if not is_scaled(other.trained.model))
     return [{"activation": label, "against": against} for label in labels]
 
 
-def _label(recipe: Recipe) -> str:
-    return activation_label(as_recorded(recipe).model)
+def _label(recipe: Recipe, trained: Sequence[Scaled]) -> str:
+    """The label that the recipe's runs will have in the report, among the others that are `trained`."""
+
+    def plain_label(recipe: Recipe) -> str:
+        return activation_label(as_recorded(recipe).model)
+
+    label = plain_label(recipe)
+    recipes = [recipe for each in trained for recipe in (each.written, each.trained)]
+    codes = {identity_hash(code_hashes(other)) for other in recipes if plain_label(other) == label}
+    code = code_hashes(recipe)
+    return with_code_hash(label, identity_hash(code)) if code and len(codes) > 1 else label
 
 
 def _train_briefly(trial: Trial, runs: Path, launcher: OpenLauncher) -> Timed:

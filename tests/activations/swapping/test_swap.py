@@ -232,13 +232,40 @@ def test_an_empty_choice_of_blocks_is_refused():
     assert "has no pattern" in refusal(actbench.swap, Gpt(), "raf", where=[])
 
 
-def test_a_swap_on_the_meta_device_warns_and_takes_a_checkpoint():
+@pytest.mark.parametrize("name", ["raf", "xielu", "poly_norm"])
+def test_an_activation_from_the_meta_device_starts_as_it_would_elsewhere(name):
+    on_meta, on_cpu, x = Gpt().to("meta"), Gpt(), torch.randn(3, Gpt().blocks[0].mlp[0].out_features)
+    for model in (on_meta, on_cpu):
+        actbench.swap(model, name)
+    copied = copy.deepcopy(on_meta).to_empty(device="cpu")
+    assert torch.equal(activations(copied)[0](x), activations(on_cpu)[0](x))
+    with torch.no_grad():
+        next(activations(copied)[0].parameters()).add_(0.1)
+    assert not torch.equal(activations(copied.float())[0](x), activations(on_cpu)[0](x)), "it is filled in only once"
+
+
+def test_a_dict_is_the_one_argument_of_a_model_that_takes_it_so():
+    class Encoder(nn.Sequential):
+        def forward(self, features, **others):
+            return super().forward(features["vectors"])
+
+    model = Encoder(nn.Linear(4, 12), nn.GELU(), nn.Linear(12, 4))
+    assert actbench.swap(model, "silu", sample={"vectors": torch.randn(5, 4)}).moved > 0
+
+
+def test_between_convolutions_nothing_takes_the_last_axis_for_the_channels():
+    model, sample = nn.Sequential(nn.Conv1d(4, 12, 1), nn.GELU(), nn.Conv1d(12, 4, 1)), torch.randn(2, 4, 5)
+    for name, options in {"prelu": {"sharing": "channel"}, "poly_norm": {}}.items():
+        assert "between convolutions" in refusal(actbench.swap, model, name, where="1", sample=sample, **options)
+    assert actbench.swap(model, "prelu", where="1", sample=sample).moved > 0
+
+
+def test_a_swap_on_the_meta_device_takes_a_checkpoint():
     model = Gpt().to("meta")
-    with pytest.warns(UserWarning, match="meta device keeps no coefficients"):
-        actbench.swap(model, "poly_norm")
+    actbench.swap(model, "poly_norm")
     assert all(parameter.is_meta for parameter in model.parameters())
     saved = Gpt()
-    actbench.swap(saved, "poly_norm")
+    actbench.swap(saved, "poly_norm", fit=False)
     model.to_empty(device="cpu").load_state_dict(saved.state_dict())
     assert torch.equal(model.blocks[0].mlp[1].weight, saved.blocks[0].mlp[1].weight)
 

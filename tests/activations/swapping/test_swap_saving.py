@@ -163,8 +163,7 @@ def test_the_record_of_an_earlier_release_is_read():
 @pytest.mark.parametrize("assign", [True, False])
 def test_a_checkpoint_loads_into_a_model_on_the_meta_device(assign):
     model, batch = trained("by_hand")
-    with pytest.warns(UserWarning, match="load the whole state dict"):
-        loaded = actbench.restore(Gpt().eval().to("meta"), model.state_dict())
+    loaded = actbench.restore(Gpt().eval().to("meta"), model.state_dict())
     assert all(parameter.is_meta for parameter in loaded.parameters())
     if not assign:
         loaded.to_empty(device="cpu")

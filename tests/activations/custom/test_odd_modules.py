@@ -1,0 +1,68 @@
+"""Modules with a rare fault get a message that names it, and one that chooses its `forward` works."""
+
+import pytest
+import torch
+from torch.nn import functional as F
+
+from actbench.activations import create
+from actbench.activations.base import Scale
+from actbench.activations.custom.check import check
+from support.pretraining import plan_run
+
+CODE = """import torch
+from torch import nn
+from torch.nn import functional as F
+
+class Counts(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.step = 0
+
+    def forward(self, x):
+        self.step += 1
+        return F.relu(x)
+
+class Cut(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.gain = nn.Parameter(torch.tensor(0.5))
+
+    def forward(self, x):
+        return self.gain.item() * F.silu(x)
+
+class Chooses(nn.Module):
+    def __init__(self, smooth: bool = True):
+        super().__init__()
+        self.forward = F.silu if smooth else self.sharp
+
+    def sharp(self, x):
+        return F.relu(x)
+
+class Overrides(Chooses):
+    def forward(self, x):
+        return x.tanh()
+"""
+
+
+@pytest.fixture(autouse=True)
+def _file(write):
+    write(CODE, "odd.py")
+
+
+@pytest.mark.parametrize(("name", "words"), [("Counts", "changes self.step"), ("Cut", "gain gets no gradient")])
+def test_training_warns_of_it(tiny_recipe, name, words):
+    plan_run(tiny_recipe("gpt"), f"model.activation.name=odd.py:{name}", say=(messages := []).append)
+    assert [message for message in messages if message.startswith("warning") and words in message]
+
+
+def test_a_parameter_without_a_gradient_is_not_taken_for_a_surrogate():
+    _, gradient = check("odd.py:Cut", only=["gradient"])
+    assert gradient.status == "fail" and "gain gets no gradient" in gradient.words and "surrogate" not in gradient.words
+
+
+@pytest.mark.parametrize("name", ["Chooses", "Overrides"])
+@pytest.mark.parametrize(("smooth", "function"), [(True, F.silu), (False, F.relu)])
+def test_a_forward_that_the_constructor_chooses_is_the_function_and_can_be_scaled(name, smooth, function):
+    activation, x = create(f"odd.py:{name}", smooth=smooth), torch.linspace(-2, 2, 8)
+    activation.matched_scale = Scale(2, 3)
+    torch.testing.assert_close(activation(x), 3 * function(2 * x))
