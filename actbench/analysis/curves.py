@@ -125,8 +125,8 @@ def _logged(run: Run, slot: Slot, values: Mapping[str, Coefficients]) -> Coeffic
 def _slot_curve(run: Run, slot: Slot, sample: NDArray[np.float32] | None) -> SlotCurve:
     points = torch.from_numpy(X).float()
     rows = normal_inputs() if sample is None else torch.from_numpy(sample)
-    initial = _rebuild(run, slot, slot["initial"])
-    final = _rebuild(run, slot, slot["final"])
+    initial = rebuild(run, slot, slot["initial"])
+    final = rebuild(run, slot, slot["final"])
     with torch.no_grad():
         before = curve(initial, points, rows).double().numpy()
         after = curve(final, points, rows).double().numpy()
@@ -135,7 +135,7 @@ def _slot_curve(run: Run, slot: Slot, sample: NDArray[np.float32] | None) -> Slo
     return SlotCurve(slot["name"], name, learnable, before, after, inputs, final.whole_row)
 
 
-def _rebuild(run: Run, slot: Slot, coefficients: Coefficients) -> Activation:
+def rebuild(run: Run, slot: Slot, coefficients: Coefficients) -> Activation:
     """Returns the slot's activation with these coefficients."""
     where = f"run {run.id}, slot {slot['name']}"
     recorded = {**slot["activation"], "name": find_copy(slot["activation"]["name"], run.file)}

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeVar
 
 import typer
 
-from actbench.cli.options import RUNS, JsonOption, Models, RunArgument, RunsOption, shared_options
+from actbench.cli.options import RUNS, JsonOption, Models, RunArgument, RunsOption, find_runs, shared_options
 from actbench.cli.output import TableOutputOption, print_json, print_rows, readable, terminal_width, write_table
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.messages import log
@@ -224,6 +224,35 @@ def shapes(models: Models, output: TableOutputOption = None, as_json: JsonOption
         print_json(table.to_json())
     elif output is None:
         print(table.to_text(terminal_width()), end="")
+
+
+@app.command()
+def formula(
+    run: Annotated[list[str], typer.Argument(help="Runs of a learnable activation: folders, names, or name prefixes.")],
+    output: Annotated[Path, typer.Option("-o", "--output", help="The Python file to write.")] = Path("found.py"),
+    figure: Annotated[
+        Path | None, typer.Option(help="Also draw the fits over the learned curves: .svg, .png or .pdf.")
+    ] = None,
+    runs: RunsOption = RUNS,
+    as_json: JsonOption = False,
+) -> None:
+    """Write what runs have learned as plain PyTorch: `exact` by layer, and `simple` with four constants.
+
+    Example: actbench activations formula runs/gpt-femto-raf-* -o found.py
+    """
+    from actbench.report.formula import Formulas
+
+    formulas = Formulas(find_runs(run, runs))
+    if figure is not None:
+        formulas.plot(figure)
+        log.info(f"wrote {figure}")
+    formulas.write(output)
+    log.info(f"wrote {output}")
+    if as_json:
+        print_json(formulas.facts(output))
+    else:
+        print(formulas.table().to_text(terminal_width()))
+        print(f"Test it on seeds that the fit has not seen: {formulas.command(output)}")
 
 
 @app.command()

@@ -151,6 +151,6 @@ def test_published_files():
 
 def test_the_requests_of_one_task_may_lie_in_the_folder_that_is_given(tmp_path):
     request_files.choices(tmp_path, "mine", too_long=False)
-    folder = tmp_path / "mine"
+    folder = tmp_path / "mine" / "rc_0shot"
     assert len(find_tasks(["piqa"], folder, None)[0].items) == 12
     assert "no folder piqa" in refusal(find_tasks, ["piqa", "sciq"], folder, None)

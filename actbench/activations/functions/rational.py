@@ -139,6 +139,11 @@ class RAF(ElementwiseActivation):
     def _offset(self) -> float:
         return C_OFFSET if self.version == "C" else 1.0
 
+    def slope_at(self, x: float) -> Tensor:
+        """The derivative at an x that is not zero: () or (F,)."""
+        b = _magnitude(self.denominator) if self.version == "A" else self.denominator
+        return self._slope(self.terms(self.numerator), self.terms(b), x)
+
     def _slope(self, a: Sequence[Tensor], b: Sequence[Tensor], x: float) -> Tensor:
         """The derivative at an x that is not zero, by the quotient rule: () or (F,)."""
         inner = self._inner(b)

@@ -1,0 +1,1 @@
+"""From the functions that runs have learned to formulas with constants."""

@@ -1,0 +1,86 @@
+"""The function that each layer of a run has learned, with the inputs that it gets."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from actbench.activations import Activation, curve
+from actbench.analysis.curves import input_samples, rebuild, recorded_slots
+from actbench.config.placement import LAYER, short_name
+from actbench.errors import BadInput, Problem
+from actbench.store import Run
+
+POINTS = 1024  # quantiles of a layer's inputs. They crowd where the inputs do, which weights every fit and error.
+
+
+@dataclass(frozen=True)
+class Learned:
+    """One layer's function after training. `rows` (R, F) are a sample of its inputs."""
+
+    run: Run
+    slot: str
+    module: Activation
+    rows: Tensor
+
+    @property
+    def x(self) -> Tensor:
+        """The quantiles (POINTS,) of its inputs, in fp64."""
+        return torch.from_numpy(np.quantile(self.rows.double().numpy(), (np.arange(POINTS) + 0.5) / POINTS))
+
+    @torch.no_grad()
+    def at(self, x: Tensor) -> Tensor:
+        """Its values as a function of one number: at the rows' mean norms, and averaged over channels."""
+        return curve(self.module, x.float(), self.rows).double()
+
+
+def learned_functions(runs: Sequence[Run]) -> list[list[Learned]]:
+    """For each run, its layers' functions. Raises BadInput unless all runs have learned the same kind of function."""
+    by_run = [_of_run(run) for run in runs]
+    names = {short_name(run.activation) for run in runs}
+    if len(names) > 1:
+        hint = "give runs of one activation"
+        raise BadInput(Problem(f"the runs have different activations: {', '.join(sorted(names))}", hint=hint))
+    if len({layer.module.gated for layers in by_run for layer in layers}) > 1:
+        raise BadInput("some layers are gated and others are not, so no one function stands for all")
+    return by_run
+
+
+def _of_run(run: Run) -> list[Learned]:
+    slots = [slot for slot in recorded_slots(run) if slot["name"].startswith(LAYER)]
+    if all(slot["final"] == slot["initial"] for slot in slots):
+        why = "its coefficients did not move" if any(slot["final"] for slot in slots) else "it has no coefficients"
+        hint = "give runs of a learnable activation, such as raf or poly_norm"
+        raise BadInput(Problem(f"the activation learned nothing: {why}", run.id, hint=hint))
+    samples = input_samples(run)
+    layers = []
+    for slot in slots:
+        if slot["name"] in samples:  # the batch may not have reached an expert
+            rows = torch.from_numpy(samples[slot["name"]])
+            layers.append(Learned(run, slot["name"], rebuild(run, slot, slot["final"]), rows))
+    if not layers:
+        hint = "the fit is weighted by them; an archive may have left activation_inputs.safetensors out"
+        raise BadInput(Problem("the run kept no sample of its layers' inputs", run.id, hint=hint))
+    return layers
+
+
+def relative_error(values: Tensor, target: Tensor) -> float:
+    """The root mean square of the difference, over the standard deviation of the target."""
+    return float((values - target).square().mean().sqrt() / target.std())
+
+
+def disagreement(by_run: Sequence[Sequence[Learned]]) -> dict[str, float] | None:
+    """For each layer, how far a run's function is from the runs' mean: a `relative_error`, on the inputs of all runs.
+
+    None for a single run, and for runs with different layers.
+    """
+    if len(by_run) < 2 or len({tuple(layer.slot for layer in layers) for layers in by_run}) > 1:
+        return None
+    by_slot = {}
+    for of_runs in zip(*by_run, strict=True):
+        x = torch.cat([layer.x for layer in of_runs])
+        values = torch.stack([layer.at(x) for layer in of_runs])  # (runs, points)
+        by_slot[of_runs[0].slot] = float(values.var(0).mean().sqrt() / values.mean(0).std())
+    return by_slot

@@ -1,0 +1,70 @@
+"""Fits one plain function with four constants to the learned functions of all layers and runs."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import torch
+from scipy.optimize import least_squares
+from torch import Tensor
+from torch.nn import functional as F
+
+from actbench.analysis.formula.learned import Learned, relative_error
+
+# Each family is written once, as the code that the user gets. In all of them, b moves the input or bends one side.
+FAMILIES = {
+    "shifted GELU": "{a} * F.gelu({c} * x + {b}) + {d}",
+    "shifted SiLU": "{a} * F.silu({c} * x + {b}) + {d}",
+    "piecewise quadratic": "x * ({a} * F.relu(x) + {b} * F.relu(-x) + {c}) + {d}",
+    "shifted ReLU²": "{a} * F.relu(x + {b}) ** 2 + {c} * x + {d}",
+    "piecewise linear": "{a} * F.relu(x + {b}) + {c} * x + {d}",
+    "cubic": "x * (x * ({b} * x + {a}) + {c}) + {d}",
+}
+CONSTANTS = "abcd"
+STARTS = [(1.0, b, c, 0.0) for b in (-1.0, 0.0, 1.0) for c in (1.0, -1.0)]  # a shift has local minima
+DIGITS = 3  # significant ones; the seeds agree on fewer
+
+
+@dataclass(frozen=True)
+class Formula:
+    """A family's best fit, as an expression in x. `error` is its `relative_error`, with the constants as written."""
+
+    family: str
+    expression: str
+    error: float
+
+    def at(self, x: Tensor) -> Tensor:
+        """Its values."""
+        return evaluate(self.expression, x=x)
+
+
+def evaluate(expression: str, **names: Any) -> Tensor:
+    """The value of an expression that this package has written."""
+    value: Tensor = eval(expression, {"F": F, "torch": torch}, names)
+    return value
+
+
+def fit_families(layers: Sequence[Learned]) -> list[Formula]:
+    """Each family's least-squares fit to all the layers on their own inputs, the best first."""
+    inputs = [layer.x for layer in layers]
+    x = torch.cat(inputs)
+    y = torch.cat([layer.at(points) for layer, points in zip(layers, inputs, strict=True)])
+    formulas = []
+    for family, template in FAMILIES.items():
+        constants = (f"{value:.{DIGITS}g}" for value in _best_constants(template, x, y))
+        expression = template.format(**dict(zip(CONSTANTS, constants, strict=True))).replace("+ -", "- ")
+        formulas.append(Formula(family, expression, relative_error(evaluate(expression, x=x), y)))
+    return sorted(formulas, key=lambda formula: formula.error)
+
+
+def _best_constants(template: str, x: Tensor, y: Tensor) -> list[float]:
+    expression = template.format(**{name: name for name in CONSTANTS})
+
+    def errors(constants: np.ndarray) -> np.ndarray:
+        return (evaluate(expression, x=x, **dict(zip(CONSTANTS, constants.tolist(), strict=True))) - y).numpy()
+
+    fits = [least_squares(errors, start) for start in STARTS]
+    # GELU(x) - GELU(-x) is x, so mirrored fits can be equally good. Rounding lets the first start win such a tie.
+    best = min(fits, key=lambda fit: float(f"{fit.cost:.4g}"))
+    return list(best.x)

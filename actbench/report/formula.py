@@ -1,0 +1,150 @@
+"""What `actbench activations formula` finds: the file that it writes, its table, its figure and its last lines."""
+
+import shlex
+from collections.abc import Sequence
+from dataclasses import asdict
+from pathlib import Path
+
+import torch
+
+from actbench.analysis.formula.exact import NotWritten, body_of
+from actbench.analysis.formula.learned import Learned, disagreement, learned_functions
+from actbench.analysis.formula.simple import fit_families
+from actbench.analysis.grids import GRID_SEED
+from actbench.config.placement import LAYER, short_name
+from actbench.errors import BadInput, Problem, plain
+from actbench.report.figures.activations import panel_title
+from actbench.report.figures.drawing import MUTED, PALETTE, Line, LinePanel, line_figure, save
+from actbench.report.numbers import join, plural
+from actbench.report.tables.table import Table, number, text
+from actbench.store import Run
+from actbench.store.atomic import write_text
+
+HEADER = "# Written by `actbench activations formula`."
+BINS = 64
+TRY_LAYERS = 2  # of the decoder of `actbench try`
+EXACT = '''
+
+LAYERS = [{names}]
+
+
+def exact({inputs}, layer_idx: int):
+    """The function of that layer, counted from 0."""
+    if layer_idx >= len(LAYERS):
+        raise ValueError(f"exact has the functions of {{len(LAYERS)}} layers, and this model has more: use simple")
+    return LAYERS[layer_idx]({inputs})
+'''
+
+
+class Formulas:
+    """The formulas for what these runs have learned. `exact` is the first run's. Raises BadInput if there are none."""
+
+    def __init__(self, runs: Sequence[Run]):
+        self.runs = runs
+        self.by_run = learned_functions(runs)
+        self.layers = [layer for layers in self.by_run for layer in layers]
+        self.families = fit_families(self.layers)
+        self.disagreement = disagreement(self.by_run)
+        self.bodies: list[list[str]] = []  # of `exact`, by layer
+        self.why_no_exact = ""
+        try:
+            self.bodies = _bodies(self.by_run[0])
+        except NotWritten as reason:
+            self.why_no_exact = str(reason)
+
+    def source(self) -> str:
+        """The Python file. It imports nothing but torch."""
+        best, first = self.families[0], self.runs[0]
+        is_gated = self.layers[0].module.gated
+        inputs, result = ("x, value", f"({best.expression}) * value") if is_gated else ("x", best.expression)
+        learned = f"what {short_name(first.activation)} learned in {plural(len(self.runs), 'run')}"
+        code = f'\n\ndef simple({inputs}):\n    """A {best.family}, fitted to {learned}."""\n    return {result}\n'
+        if self.bodies:
+            code += f"\n\n# The functions that {first.id} learned.\n"
+            definitions = [[f"def layer_{n}({inputs}):", *body] for n, body in enumerate(self.bodies)]
+            code += "\n\n".join("\n    ".join(lines) + "\n" for lines in definitions)
+            code += EXACT.format(names=", ".join(f"layer_{n}" for n in range(len(self.bodies))), inputs=inputs)
+        imports = {"torch.": "import torch\n", "F.": "import torch.nn.functional as F\n"}
+        return f"{HEADER}\n{''.join(line for name, line in imports.items() if name in code)}{code}"
+
+    def write(self, path: Path) -> None:
+        """Writes the file. Raises BadInput rather than replace one that this command did not write."""
+        if path.suffix != ".py":
+            raise BadInput(Problem("the file must end in .py", str(path)))
+        if path.exists() and not path.read_bytes().startswith(HEADER.encode()):
+            raise BadInput(Problem("is there already, and would be lost", str(path), hint="give another name with -o"))
+        path.parent.mkdir(parents=True, exist_ok=True)
+        write_text(path, self.source())
+
+    def table(self) -> Table:
+        """Each family's formula and error, the best first."""
+        columns = [text("family"), text("formula", "expression"), number("error", show=_percent)]
+        title = f"Fits to {plural(len(self.layers), 'learned function')} of {plural(len(self.runs), 'run')}"
+        return Table.of("formulas", title, columns, map(asdict, self.families), self.notes())
+
+    def notes(self) -> list[str]:
+        """How to read the errors, how far the runs agree, and what could not be done."""
+        notes = [
+            "Error: the root mean square on the inputs that the layers get, over the outputs' standard deviation. It "
+            "includes how far the layers and runs differ. The first row is `simple`; only training tells if it is good."
+        ]
+        if self.disagreement is not None:
+            by_layer = join(
+                f"{_percent(value)} in {panel_title(slot).lower()}" for slot, value in self.disagreement.items()
+            )
+            notes.append(f"Between the runs, a function's standard deviation is {by_layer}, in the same unit.")
+        elif len(self.runs) > 1:
+            notes.append("The runs have different numbers of layers, so their agreement is not measured.")
+        if any(layer.module.whole_row for layer in self.layers):
+            notes.append("The learned function normalises each token's row. `simple` has the mean norms built in.")
+        if self.why_no_exact:
+            notes.append(f"There is no `exact`: {self.why_no_exact}.")
+        elif len(self.bodies) != TRY_LAYERS:
+            notes.append(f"`exact` needs a model of {plural(len(self.bodies), 'layer')}, which the command below sets.")
+        return notes
+
+    def command(self, path: Path) -> str:
+        """The command that tests the formulas, on seeds that the fit has not seen."""
+        functions = [f"{path}:simple", f"{path}:exact"] if self.bodies else [f"{path}:simple"]
+        first_seed = 1 + max((run.seed for run in self.runs if run.seed != GRID_SEED), default=-1)
+        words = ["actbench", "try", *functions, "--against", "relu2", "--set", f"seed={first_seed}"]
+        if self.bodies and len(self.bodies) != TRY_LAYERS:
+            words += ["--set", f"model.n_layers={len(self.bodies)}"]
+        return plain(shlex.join(words))
+
+    def facts(self, path: Path) -> dict[str, object]:
+        """JSON data."""
+        return {
+            "file": str(path),
+            "runs": [run.id for run in self.runs],
+            "families": list(map(asdict, self.families)),
+            "disagreement": self.disagreement,
+            "exact_of": self.runs[0].id if self.bodies else None,
+            "notes": self.notes(),
+            "command": self.command(path),
+        }
+
+    def plot(self, path: Path) -> None:
+        """Draws a panel for each family: its fit over the learned functions, above a histogram of their inputs."""
+        inputs = torch.cat([layer.x for layer in self.layers])
+        low, high = inputs.quantile(inputs.new_tensor([0.002, 0.998])).tolist()
+        x = torch.linspace(low, high, 200, dtype=torch.float64)
+        counts, edges = inputs.histogram(BINS, range=(low, high))
+        histogram = Line("", MUTED, edges.numpy(), counts.numpy())
+        learned = [Line("learned", MUTED, x.numpy(), layer.at(x).numpy(), width=0.7) for layer in self.layers]
+        panels = []
+        for formula in self.families:
+            fit = Line("fit", PALETTE[1], x.numpy(), formula.at(x).numpy(), width=1.8)
+            title = f"{formula.family}: {_percent(formula.error)}"
+            panels.append(LinePanel(title, "input", "", [*learned, fit], inputs=[histogram]))
+        save(line_figure(panels), path)
+
+
+def _bodies(layers: Sequence[Learned]) -> list[list[str]]:
+    if [layer.slot for layer in layers] != [f"{LAYER}{index}" for index in range(len(layers))]:
+        raise NotWritten("each expert has a function of its own")
+    return [body_of(layer.module) for layer in layers]
+
+
+def _percent(fraction: float) -> str:
+    return f"{100 * fraction:.1f} %"
