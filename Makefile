@@ -42,9 +42,10 @@ bench: $(TOOLS)  ## Measure what things cost; tables in benchmarks/tables.md
 	$(BENCH) growth -o benchmarks/tables.md -o benchmarks/growth.json
 	$(BENCH) tricks -o benchmarks/tables.md -o benchmarks/tricks.json
 
-docs: $(INSTALLED)  ## Write the manual's generated parts: activations, keys, commands and tables of results
+docs: $(TOOLS)  ## Write the manual's reference and tables of results, and build it as a site: site/index.html
 	$(BIN)/python -m actbench.report.catalogue docs
 	$(BIN)/python scripts/generate.py
+	$(BIN)/python scripts/build_site.py site
 
 test: $(TOOLS)  ## Run the tests
 	$(BIN)/python -m pytest -m 'not slow and not gpu'
@@ -61,4 +62,4 @@ lint: $(TOOLS)  ## Check style and types
 	$(BIN)/mypy
 
 clean:  ## Remove the virtual environment and caches; runs stay
-	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .hypothesis build *.egg-info
+	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .hypothesis build site *.egg-info

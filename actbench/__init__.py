@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from actbench.nn.gpt import Gpt
     from actbench.study.trial.run import try_activations
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 __all__ = [
     "Run",
     "activations",

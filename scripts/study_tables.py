@@ -8,7 +8,7 @@ import pandas as pd
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import MARGIN, Difference, corrected, paired_difference
 from actbench.config.placement import activation_in_label
-from actbench.report.numbers import with_interval
+from actbench.report.numbers import fixed
 
 RESULTS = Path(__file__).parents[1] / "docs" / "results"
 BESIDE_RAF = ["poly_relu", "poly_norm", "swiglu", "relu2"]  # in the study league-bert
@@ -38,8 +38,10 @@ def _family(losses: pd.DataFrame, pairs: list[tuple[str, str]]) -> list[Differen
 
 
 def loss_cell(difference: Difference) -> str:
-    """A difference in nats, with its interval."""
-    return with_interval(difference.mean, difference.interval, 3, "+")
+    """A difference in nats with its interval, to three decimals. An end that rounds to zero keeps its sign."""
+    assert difference.mean is not None and difference.interval is not None
+    mean, low, high = map(fixed(3, "+"), (difference.mean, *difference.interval))
+    return f"{mean} [{low}, {high}]"
 
 
 def _to_gelu(table: str, model: str, families: list[list[str]]) -> str:

@@ -1,6 +1,6 @@
 """The keys of a recipe, one class per section; `model` is in model.py, `corpus` in corpus.py.
 
-A key's docstring is its description in docs/recipes.md, which `make docs` writes. A key's name includes the unit unless
+A key's docstring is its description in the reference, which `make docs` writes. A key's name includes the unit unless
 it is obvious.
 """
 
@@ -278,9 +278,9 @@ class Recipe(Section):
     model: Model
     """[architecture and activation](#the-model)"""
     corpus: Corpus
-    """[the text](#text)"""
+    """[the text](text.md)"""
     tokenizer: TokenizerSection
-    """[to train or to load](#text); `{}` takes the defaults"""
+    """[to train or to load](#the-tokenizer); `{}` takes the defaults"""
     batch: BatchSection
     """[its size](#batches-budget-and-optimiser); `{}` takes the defaults"""
     budget: BudgetSection

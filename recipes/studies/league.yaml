@@ -1,10 +1,10 @@
-# Which activation should I use? 27 of the built-in activations, each at its own best learning rate, on real text:
+# Superseded by league-long.yaml. 27 of the built-in activations, each at its own best learning rate, on real text:
 #   actbench study run recipes/studies/league.yaml --jobs 2 --set corpus.source=files --set 'corpus.files=[texts/*.txt]'
 # or --set 'corpus={source: hub, dataset: Salesforce/wikitext, subset: wikitext-103-raw-v1, max_tokens: 20_000_000}'
 # Without --set the text is the built-in one. The runs are short and the functions are as written, so much of a difference here is
 # scale. league-long.yaml accounts for that.
 name: league
-title: Which activation should I use?
+title: Which activation has the lowest loss in a short run, as it is written?
 about: >-
   This study trains 27 activations in a small decoder and a small BERT, each at the learning rate that suits it best. The
   models have the same number of parameters within 1 %. Runs with the same seed see the same batches and start from the same

@@ -18,6 +18,7 @@ import yaml
 from pydantic import BaseModel
 from typer.main import get_command
 
+from actbench import __version__
 from actbench.cli.main import COMMANDS, app
 from actbench.config import Recipe
 from actbench.config.reading.resolve import read_chain
@@ -66,7 +67,7 @@ def commands(page):
     return [line for line in lines if line and not line.startswith(("#", "make", "source", "pip"))]
 
 
-TESTED_APART = ("studies", "install", "tutorial")
+TESTED_APART = ("studies", "install", "tutorial", "try")
 RUN = [str(page.relative_to(ROOT)) for page in PAGES if commands(page) and page.stem not in TESTED_APART]
 
 
@@ -177,7 +178,8 @@ def expanded(word, folder):
 def test_the_manuals_python_works(trained, tmp_path):
     (tmp_path / "recipes").symlink_to(ROOT / "recipes")
     shutil.copytree(trained, tmp_path / "runs")
-    text = "".join(blocks("docs/your-own-activation.md", "python")[-2:])
+    text = "".join(blocks("docs/python.md", "python"))
+    text = text.replace("minutes=10", 'steps=2, seeds=2, changes=["validation.sequences=8", "batch.length=8"]')
     quick = text.replace('"budget.steps=20"', '"budget.steps=2", "hardware.compile=never", "validation.sequences=32"')
     done = subprocess.run([sys.executable, "-c", quick], cwd=tmp_path, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
@@ -242,7 +244,7 @@ def test_commands_on_studies_work_as_they_stand(actbench, tiny_recipe, tmp_path)
     experiment["axes"]["seed"], experiment["grid"] = [0], {}
     experiment["follow_ups"][0] |= {"seeds": [0], "tasks": ["probe_swap"], "settings": {"train_size": 20, "epochs": 1}}
     file.write_text(yaml.safe_dump(study))
-    found = commands("docs/studies.md")
+    found = [*commands("docs/try.md"), *commands("docs/studies.md")]
     assert {shlex.split(command)[2] for command in found} > {"plan", "run", "status", "report"}
     actbench("init", check=0)  # mine.py, and a study of it
     actbench("study", "run", "study.yaml", *CHEAP["pretrain"], check=0)
@@ -252,8 +254,9 @@ def test_commands_on_studies_work_as_they_stand(actbench, tiny_recipe, tmp_path)
 
 
 def test_the_pages_commands_are_found():
+    without = ("activations", "scaling-out", "swap", "python", "glossary", "CONTRIBUTING", "CHANGELOG")
     for page in PAGES:
-        assert page.stem in ("activations", "scaling-out", "CONTRIBUTING") or len(commands(page)) >= 2, page
+        assert page.stem in without or len(commands(page)) >= 2, page
 
 
 def test_commands_that_no_test_runs_say_what_they_need():
@@ -281,7 +284,7 @@ def test_commands_after_installing_work_in_a_shell(tmp_path):
 
 
 def test_links_and_recipes_are_there():
-    for page in PAGES:
+    for page in [*PAGES, *ROOT.glob("docs/reference/*.md"), ROOT / "runs/README.md"]:
         text = page.read_text()
         for path in re.findall(r"\brecipes/[\w./-]+\.yaml", text):
             assert (ROOT / path).exists(), page
@@ -314,10 +317,39 @@ def test_generated_parts_are_current_and_have_every_command_and_key(monkeypatch)
     generator = runpy.run_path(str(ROOT / "scripts/generate.py"))
     for page, text in generator["pages"]().items():
         assert page.read_text() == text, "run `make docs`"
-    assert set().union(*generator["COMMANDS"].values()) == set(COMMANDS)
-    text = (ROOT / "docs/recipes.md").read_text()
+    assert set(re.findall(r"^## ([\w-]+)", (ROOT / "docs/reference/commands.md").read_text(), re.M)) == set(COMMANDS)
+    text = "".join((ROOT / f"docs/{page}.md").read_text() for page in ("reference/recipe-keys", "recipes"))
     named = {word for code in re.findall(r"`([^`\n]+)`", text) for word in re.findall(r"\w+", code)}
     assert keys(Recipe) - named == set()
+
+
+def test_the_index_of_studies_has_each_once():
+    listed = re.findall(r"^\| \[`([\w-]+)`\]", (ROOT / "docs/reference/studies.md").read_text(), re.MULTILINE)
+    assert sorted(listed) == sorted(path.stem for path in ROOT.glob("recipes/studies/*.yaml"))
+
+
+def test_the_changelog_begins_with_this_version():
+    assert re.search("^## (.*)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[1] == __version__
+
+
+def build_site(project, site):
+    return subprocess.run([sys.executable, project / "scripts/build_site.py", site], capture_output=True, text=True)
+
+
+@pytest.mark.slow
+def test_the_site_builds_unless_a_link_is_broken(tmp_path):
+    project = tmp_path / "project"
+    shutil.copytree(ROOT, project, symlinks=True, ignore=shutil.ignore_patterns(".*", "site", "runs", "tests"))
+    (project / "runs").mkdir()
+    shutil.copy(ROOT / "runs/README.md", project / "runs")
+    done = build_site(project, tmp_path / "site")
+    assert done.returncode == 0, done.stderr
+    assert "lora" in (tmp_path / "site/searchindex.js").read_text()
+    assert "<math" in (tmp_path / "site/docs/activations.html").read_text()
+    with (project / "docs/glossary.md").open("a") as page:
+        page.write("\n[gone](try.md#no-such-heading)\n")
+    done = build_site(project, tmp_path / "site")
+    assert done.returncode == 1 and "no-such-heading" in done.stderr
 
 
 def keys(annotation):

@@ -88,8 +88,8 @@ Networks, ICLR workshop, arXiv 1412.6830"
 class Splash(ElementwiseActivation):
     """Hinges at fixed places, symmetric about zero, with a learned change of slope at each; it starts as ReLU.
 
-    `hinges` are the positions b_s >= 0, ascending from 0; 0, 1, 2 and 2.5, mirrored, give the paper's S = 7 (the
-    positions are not checked against its text). They suit unit-variance inputs; `activations hinges` derives them from
+    `hinges` are the positions b_s >= 0, ascending from 0. The default, mirrored, has the paper's number of hinges,
+    S = 7; the paper may place them elsewhere. They suit unit-variance inputs; `activations hinges` derives them from
     data. Raises ValueError for hinges that do not ascend from 0.
     """
 

@@ -226,7 +226,6 @@ def test_the_manuals_python_works(tmp_path, monkeypatch):
     tokenizer.pre_tokenizer = pre_tokenizers.Whitespace()
     PreTrainedTokenizerFast(tokenizer_object=tokenizer).save_pretrained("distilbert/distilgpt2")
     build("gpt2")[0].save_pretrained("distilbert/distilgpt2")
-    page = (ROOT / "docs/your-own-activation.md").read_text()
-    section = page.partition("\n## In your own model\n")[2].partition("\n## ")[0]
-    exec("".join(re.findall(r"```python\n(.*?)```", section, flags=re.DOTALL)), {})
+    page = (ROOT / "docs/swap.md").read_text()
+    exec("".join(re.findall(r"```python\n(.*?)```", page, flags=re.DOTALL)), {})
     assert (tmp_path / "learned.svg").exists()

@@ -1,0 +1,24 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  ci:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    env:
+      # PyTorch's own index has the CPU build, which pip prefers to the CUDA build of the same version.
+      PIP_EXTRA_INDEX_URL: https://download.pytorch.org/whl/cpu
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      # As root, the script installs Slurm and a browser for the tests that need them.
+      - run: sudo --preserve-env env "PATH=$PATH" bash .ci/run

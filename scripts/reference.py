@@ -1,0 +1,231 @@
+"""The reference pages in docs/reference/, from the code: commands, keys, and the Python interface."""
+
+import ast
+import importlib
+import inspect
+import json
+import re
+import textwrap
+from collections.abc import Iterator
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import typer
+from pydantic import BaseModel
+
+from actbench.analysis.claims import Claim
+from actbench.cli.main import app
+from actbench.config import corpus, finetuning, model, schema
+from actbench.config.approximation import ApproximationSection
+from actbench.config.table import TableSection
+from actbench.study import follow_ups
+from actbench.study.schema import Experiment, Study
+
+DOCS = Path(__file__).parents[1] / "docs"
+GENERATED = "<!-- Written by `make docs` from the code. Change the code, not this page. -->"
+
+RECIPE_KEYS: dict[str, type[BaseModel]] = {  # by heading
+    "Top level": schema.Recipe,
+    "`model`": model.ModelSection,
+    "`model` of a BERT": model.BertSection,
+    "`model` of a decoder": model.GptSection,
+    "`model.activation_overrides`": model.Selector,
+    "`model.moe`": model.MoeSection,
+    "`corpus` from files": corpus.FilesCorpus,
+    "`corpus` from the hub": corpus.HubCorpus,
+    "`corpus` as a mixture": corpus.MixtureCorpus,
+    "`corpus` for recall": corpus.RecallCorpus,
+    "`tokenizer`": schema.TokenizerSection,
+    "`batch`": schema.BatchSection,
+    "`budget`": schema.BudgetSection,
+    "`optimizer`": schema.OptimizerSection,
+    "`optimizer.activation`": schema.ActivationOptimizer,
+    "`schedule`": schema.ScheduleSection,
+    "`validation`": schema.ValidationSection,
+    "`logging`": schema.LoggingSection,
+    "`checkpoint`": schema.CheckpointSection,
+    "`hardware`": schema.HardwareSection,
+}
+STUDY_KEYS: dict[str, type[BaseModel]] = {
+    "Top level": Study,
+    "`experiments`": Experiment,
+    "`claim`": Claim,
+    "`approximation`": ApproximationSection,
+    "Fine-tuning": follow_ups.FinetuneFollowUp,
+    "Fine-tuning on your own table": TableSection,
+    "Zero-shot evaluation": follow_ups.ZeroShotFollowUp,
+}
+SETTINGS: dict[str, type[BaseModel]] = {
+    "All tasks": finetuning.FinetuneSettings,
+    "What SQuAD adds or changes": finetuning.SquadSettings,
+}
+PYTHON: dict[str, list[str] | None] = {  # names by module; None: its `__all__`
+    "actbench": None,
+    "actbench.study.trial.summary": ["TrialSummary"],
+    "actbench.report.trial.result": ["Result"],
+    "actbench.analysis.advice": ["Evidence"],
+    "actbench.analysis.statistics": ["Difference"],
+    "actbench.analysis.exchange": ["Worth"],
+    "actbench.activations.swapping.swap": ["Swap", "Replacement"],
+    "actbench.activations": None,
+    "actbench.config": ["load_recipe", "dump"],
+    "actbench.training.plan": ["plan"],
+    "actbench.training.pretrain": ["pretrain"],
+    "actbench.training.loop": ["TrainingModule"],
+    "actbench.study": None,
+    "actbench.store": ["Run", "find_run", "list_runs"],
+}
+
+
+def pages() -> dict[Path, str]:
+    """The text of each page."""
+    texts = {
+        "commands": ["# Commands", GENERATED, *_commands()],
+        "recipe-keys": _keys_page("Recipe keys", "[Recipes](../recipes.md) explains them.", RECIPE_KEYS, "recipes"),
+        "study-keys": _keys_page("Study keys", "[Studies](../studies.md) explains them.", STUDY_KEYS, "studies"),
+        "finetuning-settings": _keys_page(
+            "Settings of fine-tuning",
+            "Give them [with `--set`](../tasks.md#settings), or in a study.",
+            SETTINGS,
+            "tasks",
+        ),
+        "python": ["# Python interface", GENERATED, "[From Python](../python.md) has examples.", *_python()],
+    }
+    return {DOCS / "reference" / f"{name}.md": "\n\n".join(parts) + "\n" for name, parts in texts.items()}
+
+
+def anchors(page: Path) -> list[str]:
+    """The names by which links lead to the page's headings."""
+    headings = re.findall("^#+ (.*)", page.read_text(encoding="utf-8"), re.MULTILINE)
+    return [re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings]
+
+
+def _cell(text: str) -> str:
+    """A bar would end the cell, even in backticks."""
+    return " ".join(text.split()).replace("|", r"\|")
+
+
+def _commands() -> Iterator[str]:
+    yield "With `--json`, a command prints its result as one JSON object, and everything else goes to stderr."
+    root: Any = typer.main.get_command(app)
+    for name, group in sorted(root.commands.items()):
+        for word, command in getattr(group, "commands", {"": group}).items():
+            about, _, examples = inspect.cleandoc(command.help).partition("Example:")
+            yield f"## {name} {word}".strip()
+            yield _escaped(about)
+            first_example = " ".join(examples.strip().split("\n\n")[0].split())
+            if first_example:
+                yield f"```sh\n{first_example}\n```"
+            context = typer.Context(command)
+            rows = [_option(parameter, context) for parameter in command.params if "--json" not in parameter.opts]
+            if rows:
+                yield "\n".join(["| option | default | meaning |", "|---|---|---|", *rows])
+
+
+def _escaped(text: str) -> str:
+    """Text of --help, which is no Markdown, apart from its backticks."""
+    return re.sub(r"([*<])", r"\\\1", " ".join(text.split()))
+
+
+def _option(parameter: Any, context: typer.Context) -> str:
+    if parameter.param_type_name == "argument":
+        typed = parameter.name.upper() + ("..." if parameter.nargs == -1 else "")
+    else:  # as --help has it, without Python's name for its type
+        typed = re.sub(r" <[\w \[\]]+>", "", parameter.get_help_record(context)[0])
+    value = parameter.show_default if isinstance(parameter.show_default, str) else parameter.default
+    default = "" if value in (None, "") or value is False else f"`{value}`"
+    return f"| `{_cell(typed)}` | {'required' if parameter.required else default} | {_cell(_escaped(parameter.help))} |"
+
+
+def _keys_page(title: str, lead: str, sections: dict[str, type[BaseModel]], guide: str) -> list[str]:
+    parts = [f"# {title}", GENERATED, lead]
+    for heading, section in sections.items():
+        table = re.sub(r"\]\(([\w-]+\.md)?(#[\w-]+)?\)", lambda link: _link(link[1], link[2], guide), _keys(section))
+        parts += [f"## {heading}", table]
+    return parts
+
+
+def _link(page: str | None, anchor: str | None, guide: str) -> str:
+    """A key's description names a guide's heading. If it names no page, that is its own `guide`, or else any."""
+    if page is None:
+        guides = [DOCS / f"{guide}.md", *sorted(DOCS.glob("*.md"))]
+        with_heading = [path.name for path in guides if str(anchor)[1:] in anchors(path)]
+        assert with_heading, f"no guide has the heading {anchor}"
+        page = with_heading[0]
+    return f"](../{page}{anchor or ''})"
+
+
+def _keys(section: type[BaseModel]) -> str:
+    """A row for each key that the section itself defines; the text under the key in the code is its meaning."""
+    types = section.model_json_schema()["properties"]
+    rows = ["| key | type | default | meaning |", "|---|---|---|---|"]
+    for key, text in pairwise(_definition(section).body):
+        if isinstance(key, ast.AnnAssign) and isinstance(key.target, ast.Name):
+            name, field = key.target.id, section.model_fields[key.target.id]
+            default = field.get_default(call_default_factory=True)
+            if isinstance(default, BaseModel):
+                default = default.model_dump(exclude_defaults=True)
+            shown = "required" if field.is_required() else f"`{json.dumps(default)}`".replace('"', "").replace("``", "")
+            meaning = _cell(ast.literal_eval(text.value)) if isinstance(text, ast.Expr) else ""
+            rows.append(f"| `{name}` | {', '.join(_types(types[name]))} | {shown} | {meaning} |")
+    return "\n".join(rows)
+
+
+def _types(schema: dict[str, Any]) -> list[str]:
+    """What a JSON schema allows, in words: ["number", "`small`"]."""
+    if "anyOf" in schema:
+        return [word for option in schema["anyOf"] for word in _types(option)]
+    if "enum" in schema or "const" in schema:
+        return [f"`{value}`" for value in schema.get("enum", [schema.get("const")])]
+    words = {"string": "text", "boolean": "`true`, `false`", "array": "list", "object": "section"}
+    kind = schema.get("type", "object")
+    return [words.get(kind, kind)]
+
+
+def _definition(value: Any) -> Any:
+    """The syntax tree of a class or function, which has its annotations as they are written."""
+    return ast.parse(textwrap.dedent(inspect.getsource(value))).body[0]
+
+
+def _python() -> Iterator[str]:
+    for module_name, names in PYTHON.items():
+        module = importlib.import_module(module_name)
+        yield f"## `{module_name}`"
+        for name in names or module.__all__:
+            value = getattr(module, name)
+            if inspect.ismodule(value) or (inspect.isclass(value) and issubclass(value, BaseModel)):
+                continue  # a module has its own section, and a file's keys their own page
+            node = _definition(value)
+            yield f"### `{name}`"
+            if isinstance(node, ast.FunctionDef):
+                yield f"```python\n{_signature(node)}\n```"
+            yield ast.get_docstring(node) or ""
+            if isinstance(node, ast.ClassDef) and (members := "\n".join(_members(node))):
+                yield members
+
+
+def _signature(function: ast.FunctionDef) -> str:
+    """On one line if it fits, and else with a line for each argument."""
+    arguments = ast.unparse(function.args)
+    result = f" -> {ast.unparse(function.returns)}" if function.returns else ""
+    if len(function.name + arguments + result) > 100:
+        outside_brackets = r", (?![^\[(]*[\])])"
+        arguments = "".join(f"\n    {argument}," for argument in re.split(outside_brackets, arguments)) + "\n"
+    return f"{function.name}({arguments}){result}"
+
+
+def _members(cls: ast.ClassDef) -> Iterator[str]:
+    """A list item for each public attribute, and for each public method that has a docstring."""
+    for member in cls.body:
+        if isinstance(member, ast.AnnAssign) and not ast.unparse(member.target).startswith("_"):
+            yield f"- `{ast.unparse(member.target)}: {ast.unparse(member.annotation)}`"
+        if not isinstance(member, ast.FunctionDef):
+            continue
+        about = " ".join((ast.get_docstring(member) or "").split())
+        arguments = re.sub(r"^(self|cls)(, )?", "", ast.unparse(member.args))
+        is_property = any("property" in ast.unparse(decorator) for decorator in member.decorator_list)
+        if member.name == "__init__":
+            yield f"- `{cls.name}({arguments})`"
+        elif about and not member.name.startswith("_"):
+            yield f"- `{member.name}{'' if is_property else f'({arguments})'}`: {about}"
