@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from actbench.config import Recipe
-from actbench.errors import ActbenchError, Interrupted, Problem
+from actbench.errors import ActbenchError, Interrupted, Problem, silent
 from actbench.evaluation.evaluate import Evaluation, evaluate
 from actbench.messages import NOTICE, log, muted, only_from
 from actbench.store import Run
@@ -115,7 +115,7 @@ def _pretrain(recipe: Recipe, run_ids: Sequence[str], runs: Path) -> None:
     else:
         from actbench.training.pretrain import pretrain
 
-        pretrain(planned, resume=True)
+        pretrain(planned, resume=True, say=silent)  # or each of a study's runs would say that a compiler is missing
 
 
 def _follow_up(follow_up: FollowUp, parent: Run, run_ids: Sequence[str], runs: Path) -> None:

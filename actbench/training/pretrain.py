@@ -48,18 +48,13 @@ def pretrain(planned: Plan, *, resume: bool, say: Say | None = None) -> Run:
     """Trains the planned run, unless it is finished; in several processes if its recipe asks for them.
 
     Raises BadInput if it was begun and `resume` is not set, Diverged if the loss stops being finite, Interrupted after
-    a signal, with the state saved. `say` gets the messages instead of stderr.
+    a signal, with the state saved. `say` gets the messages from before training. Progress goes to the logger.
     """
-    with sent_to(say):
-        return _pretrain(planned, resume)
-
-
-def _pretrain(planned: Plan, resume: bool) -> Run:
     folder = planned.folder
     hardware = planned.hardware
     is_worker = hardware.processes > 1 and bool(launch_variables(hardware))
     if Run(folder).manifest is not None and not is_worker:
-        return _finished(folder)
+        return _finished(folder, say)
     if planned.code not in (None, code_hashes(planned.recipe)):
         raise BadInput(Problem(f"the activation's code was edited after {folder.name} was planned", hint="start again"))
     if hardware.processes > 1 and not is_worker:
@@ -68,9 +63,10 @@ def _pretrain(planned: Plan, resume: bool) -> Run:
     planned = _as_started(planned)
     with connected(planned.recipe, planned.hardware) as (fabric, world), hardware.algorithms(), ExitStack() as lock:
         if not world.on_rank_zero(lambda: _claim(planned, resume, lock)):
-            return _finished(folder) if world.is_rank_zero else Run(folder)
+            return _finished(folder, say) if world.is_rank_zero else Run(folder)
         if hardware.device == "cpu" and not has_compiler("cpu") and world.is_rank_zero:
-            log.info("training without a compiler: slower")
+            with sent_to(say):
+                log.info("training without a compiler: slower")
         writer = RunWriter(folder)
         Pretraining(planned, writer, fabric, world).train(checkpoint.read(writer))
     return Run(folder)
@@ -103,8 +99,9 @@ def _claim(planned: Plan, resume: bool, lock: ExitStack) -> bool:
     return True
 
 
-def _finished(folder: Path) -> Run:
-    log.info(f"{folder.name} is finished already: nothing to do")
+def _finished(folder: Path, say: Say | None) -> Run:
+    with sent_to(say):
+        log.info(f"{folder.name} is finished already: nothing to do")
     return Run(folder)
 
 

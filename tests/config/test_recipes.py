@@ -16,7 +16,7 @@ from support.paths import ROOT
 RECIPES = ROOT / "recipes"
 RAFT = RECIPES / "raft"
 PROTOCOLS = sorted(path for path in RAFT.rglob("*.yaml") if not path.name.startswith("pretrain-"))
-DOCS = (RECIPES.parent / "docs" / "recipes.md").read_text(encoding="utf-8")
+DOCS = "".join((RECIPES.parent / "docs" / page).read_text(encoding="utf-8") for page in ("recipes.md", "text.md"))
 STUDIES = [*sorted((RECIPES / "studies").glob("*.yaml")), *PROTOCOLS]
 SHIPPED = sorted(path for path in RECIPES.rglob("*.yaml") if path not in STUDIES)
 # What may differ between a paper's recipe or protocol and the one for two cores: sizes, and rates that go with them.
@@ -30,7 +30,7 @@ SIZES = {
 
 def study(path):
     """Loading only checks that the test sets of a transfer protocol exist, so any file will do."""
-    data = {"snli": __file__, "triviaqa": __file__} if path.name == "transfer.yaml" else {}
+    data = {"snli": __file__, "triviaqa": __file__} if path.match("raft/*/transfer.yaml") else {}
     return load_study(path, Changes(data=data))
 
 

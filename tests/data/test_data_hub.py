@@ -19,17 +19,17 @@ import json, os, sys, time
 from actbench.config.corpus import HubCorpus
 from actbench.config.schema import TokenizerSection
 from actbench.data import documents, hub, packing, shards
-from actbench.errors import ActbenchError, silent
+from actbench.errors import ActbenchError
 shards.SHARD_BYTES = 1 << 14
 
 def read(marks=(), **options):
-    source = documents.open_source(HubCorpus(source="hub", **{"dataset": "org/name", **options}), silent, marks)
+    source = documents.open_source(HubCorpus(source="hub", **{"dataset": "org/name", **options}), marks)
     return [source.key["revision"], *("".join(document.blocks) for document in source.documents(None))]
 
 def one_by_one(switches):
     texts, position = [], None
     for streaming in switches:
-        source = documents.open_source(HubCorpus(source="hub", dataset="org/name", streaming=streaming), silent)
+        source = documents.open_source(HubCorpus(source="hub", dataset="org/name", streaming=streaming))
         document = next(source.documents(position))
         texts.append("".join(document.blocks))
         position = json.loads(json.dumps(document.position()))
@@ -44,7 +44,7 @@ def download(dataset):
 def pack(cache, streaming=True):
     os.environ["ACTBENCH_CACHE"] = cache
     corpus = HubCorpus(source="hub", dataset="org/name", subset="large", streaming=streaming)
-    return packing.prepare(corpus, TokenizerSection(vocab_size=300), 0.1, silent).hash
+    return packing.prepare(corpus, TokenizerSection(vocab_size=300), 0.1).hash
 
 time.sleep = lambda seconds: print("waited", file=sys.stderr)
 for function, options in map(json.loads, sys.stdin):

@@ -297,10 +297,10 @@ prepare(FilesCorpus(source="files", files=["a.jsonl"]), TokenizerSection(file="e
 def test_two_processes_that_wait_for_an_entry_pack_it_once():
     cache.remove(folder := pack(corpus_of(LINES)).tokenizer_file.parent)
     with FileLock(folder.with_suffix(".lock")):
-        both = [subprocess.Popen([sys.executable, "-uc", PACK], stdout=subprocess.PIPE, text=True) for _ in range(2)]
-        assert all("waiting for another process" in process.stdout.readline() for process in both)
+        both = [subprocess.Popen([sys.executable, "-uc", PACK], stderr=subprocess.PIPE, text=True) for _ in range(2)]
+        assert all("waiting for another process" in process.stderr.readline() for process in both)
         assert "is being packed by another process" in refusal(cache.remove, folder)
-    outputs = [process.communicate(timeout=60)[0] for process in both]
+    outputs = [process.communicate(timeout=60)[1] for process in both]
     assert sorted("found in the cache" in output for output in outputs) == [False, True]
     assert [process.returncode for process in both] == [0, 0]
 

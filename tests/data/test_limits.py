@@ -28,6 +28,7 @@ def blocks_of(name, marks=()):
 @given(st.lists(st.sampled_from(["word", "é", " ", "\n", "\r\n", "<end>", "。"]), max_size=60))
 def test_blocks_make_up_the_text_and_split_no_mark(monkeypatch, parts):
     monkeypatch.setattr(documents, "BLOCK", 4)
+    monkeypatch.setattr(documents, "LONG_LINE", 4)
     text = "".join(parts)
     Path("a.txt").write_bytes(text.encode())
     assert ["".join(blocks) for blocks in blocks_of("a.txt", ["<end>"])] == text.split("<end>")
@@ -37,6 +38,7 @@ def test_what_cannot_be_read_in_parts_is_refused_with_its_line(write, monkeypatc
     for module in ("files", "data.file_formats", "data.delimited"):
         monkeypatch.setattr(f"actbench.{module}.MAX_ROW", 300)
     monkeypatch.setattr(documents, "BLOCK", 16)
+    monkeypatch.setattr(documents, "LONG_LINE", 16)
     monkeypatch.setattr(documents, "MAX_WORD", 64)
     short, long = (json.dumps({"text": "ab " * n}) for n in (1, 200))
     for name, text, words in [
@@ -53,6 +55,7 @@ def test_what_cannot_be_read_in_parts_is_refused_with_its_line(write, monkeypatc
 
 def test_max_tokens_reads_only_the_beginning_of_a_huge_document(write, monkeypatch):
     monkeypatch.setattr(documents, "BLOCK", 1000)
+    monkeypatch.setattr(documents, "LONG_LINE", 1000)
     monkeypatch.setattr(shards, "DOCUMENT_CHARACTERS", 20_000)
     words = np.random.default_rng(0).choice(["river", "stone", "wind\n", "bird"], 50_000)
     write(" ".join(words), "train.txt"), write("a river stone\n" * 20, "valid.txt")

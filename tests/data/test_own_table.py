@@ -12,6 +12,7 @@ import yaml
 from actbench.config.table import TableSection
 from actbench.data.tasks.glue import load_glue
 from actbench.data.tasks.table import describe_table, labels_of, load_table, own_table_in, table_name
+from actbench.messages import sent_to
 from actbench.store import Run
 from actbench.training.hf.export_model import export_model
 from support.commands import command
@@ -29,6 +30,12 @@ def write(path, header, labels, row="text {n},{label}", n_rows=30):
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text("\n".join([header, *rows]) + "\n")
     return path
+
+
+def description(data):
+    with sent_to((lines := []).append):
+        describe_table(data)
+    return lines
 
 
 def load(path, **keys):
@@ -71,7 +78,7 @@ def test_codes_that_spell_the_same_number_are_different_classes(tmp_path):
     [("0 1 2 -1", True), ("yes no -", True), ("-1 0 1", False), ("-2 -1 0 1 2", False), ("+ -", False)],
 )
 def test_a_class_that_may_mean_no_label_gets_a_warning(tmp_path, labels, warns):
-    lines = describe_table(load(write(tmp_path / "a.csv", "text,label", labels.split())))
+    lines = description(load(write(tmp_path / "a.csv", "text,label", labels.split())))
     assert ("if it means no label" in lines[-1]) == warns
 
 
@@ -131,7 +138,7 @@ def test_a_row_of_totals_and_a_second_header_are_no_examples_and_a_lone_class_is
         path.write_text(content + row)
         assert message in refusal(load, path)
     path.write_text(content + "fine,godo")
-    assert describe_table(load(path))[-1].endswith("perhaps misspelt: godo")
+    assert description(load(path))[-1].endswith("perhaps misspelt: godo")
 
 
 def test_a_fifth_is_held_out_evenly_whatever_the_order_and_equal_texts_stay_together(tmp_path):
@@ -149,7 +156,7 @@ def test_a_validation_file_is_found_or_given_and_has_the_training_rows_classes(t
     write(folder / "validation.csv", "label,text", "C", "{label},text {n}", n_rows=4)
     data = load(folder)
     assert len(data.train) == 30 and [example.label for example in data.evaluation["dev"]] == [2] * 4
-    assert describe_table(data)[-1] == "warning: moods: training rows have the same text as 4 of the scored rows"
+    assert description(data)[-1] == "warning: moods: training rows have the same text as 4 of the scored rows"
     other = write(tmp_path / "other.csv", "text,label", "ad")
     assert "other.csv:3: the training rows have no label 'd'" in refusal(load, folder, validation=str(other))
 

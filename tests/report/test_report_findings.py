@@ -189,7 +189,7 @@ def test_a_verdict_on_a_larger_model_comes_with_its_size(tmp_path):
         run.info["model"]["parameters"] = 434_816 * 5 // 4
     family = compare(runs, "gelu")
     note = "bert-nano has 25.0 % more parameters with raf than with gelu, so a difference may be due to size."
-    assert note in findings(family)["bert-nano"] and note in verdicts_table(family, [], 0).notes
+    assert note in findings(family)["bert-nano"] and note in verdicts_table(family, [], 0, {}).notes
     assert note in claim_text(Claim(text="RAF wins.", activation="raf"), family).meaning
 
 

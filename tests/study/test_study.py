@@ -90,9 +90,9 @@ def test_a_failing_run_stops_no_other_and_is_retried_only_on_request(study, laun
     assert carry_out(path, launcher, retry=True) == first and launcher.submitted == [f"pretrain {failed}"]
 
 
-def test_an_evaluation_prints_its_warnings(study, no_report, corpus_file, capsys):
-    carry_out(study({**ONE_RUN, "follow_ups": [{**PERPLEXITY, "corpus": str(corpus_file)}]}))
-    assert "this may score training text" in capsys.readouterr().err
+def test_an_evaluation_prints_its_warnings(study, no_report, corpus_file):
+    carry_out(study({**ONE_RUN, "follow_ups": [{**PERPLEXITY, "corpus": str(corpus_file)}]}), messages=(lines := []))
+    assert "this may score training text" in " ".join(lines)
 
 
 def test_each_activation_gets_the_best_value_of_a_grid(study, launcher):

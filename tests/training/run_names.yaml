@@ -2,6 +2,7 @@
 pretraining:
   femto/bert-local: bert-femto-local-gelu-s0-0e8534b2
   femto/bert: bert-femto-gelu-s0-d09ba2c2
+  femto/gpt-deep: gpt-deep-gelu-s0-0ff1a70e
   femto/gpt-long: gpt-long-gelu-s0-bbef66ff
   femto/gpt: gpt-femto-gelu-s0-c460270d
   nano/bert-local: bert-nano-local-gelu-s0-3d370a8f

@@ -23,6 +23,7 @@ from actbench.files import open_bytes, open_text
 from actbench.messages import log
 
 BLOCK = 1 << 20  # characters that are read at a time
+LONG_LINE = 1 << 20  # characters that are read beyond a block, to reach the end of its last line
 MAX_WORD = 4_000_000  # characters; a tokenizer needs a word in memory, a hundred times over
 WORD_ENDS = " \t\r\n\u3000\u3001\u3002\uff01\uff0c\uff1f"  # the last are Chinese and Japanese punctuation
 
@@ -150,13 +151,13 @@ def _blocks(path: Path) -> Iterator[str]:
     n_blank = 0  # characters since the last block with a word
     with open_text(path, newline="") as file:
         while text := file.read(BLOCK):
-            rest_of_line = file.readline(BLOCK)
+            rest_of_line = file.readline(LONG_LINE)
             text = unfinished + text + rest_of_line
             if "\0" in text and (match := _UTF_16.search(text)):
                 line += text.count("\n", 0, match.start())
                 message = "the text continues in UTF-16, as after PowerShell's >>"
                 raise BadInput(Problem(message, f"{path}:{line}", hint="join the parts again, all in UTF-8"))
-            end = len(text) if len(rest_of_line) < BLOCK else _after_last_word(text)
+            end = len(text) if len(rest_of_line) < LONG_LINE else _after_last_word(text)
             block, unfinished = text[:end], text[end:]
             line += block.count("\n")
             n_blank = n_blank + len(block) if block.isspace() else 0

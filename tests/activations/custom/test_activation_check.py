@@ -73,7 +73,7 @@ VERDICTS = [
     (computes(lambda self, x: x.log()), "curve", "fail curve() turns (81,) into (81,), 40 of it finite"),
     (computes(lambda self, x: x + (x * x).detach()), "gradient", "fail the gradient of x does not match finite"),
     (computes(lambda self, x: x + (x * x).detach(), surrogate_gradient=True), "gradient", "note the gradient of x"),
-    (computes(lambda self, x: x + self.a.detach() * x), "gradient", "fail the gradient of a does not"),
+    (computes(lambda self, x: x + self.a.detach() * x), "gradient", "fail a gets no gradient"),
     (computes(lambda self, x: (x.float() + (x.float() ** 2).detach()).to(x)), "gradient", "fail the gradient of x"),
     (computes(lambda self, x: x.float().tanh().to(x)), "gradient", "pass matches finite differences"),
     (computes(lambda self, x: x, forward=lambda self, x: 1.1 * x), "backward", "fail the gradient of x is"),

@@ -120,7 +120,8 @@ def test_the_effect_of_a_swap_is_measured_and_a_large_one_warned_of(bert):
     )
     assert 0 < small["relative"] < 0.02 and small["same_top"] > 0.95 and "warning" not in messages[0]
     assert large["relative"] > 0.05
-    assert f"warning: the swap changes the logits by {large['relative']:.2%}" in messages[1]
+    assert f"the swap changes the logits by {large['relative']:.2%}" in messages[1]
+    assert messages[1].startswith("warning: ")
 
 
 def test_the_record_has_the_source_and_nothing_that_is_not_known(bert):
