@@ -16,6 +16,7 @@ Standing = Literal[
     "beats once scaled",
     "leads as written",  # but not at GELU's scale
     "weakened baseline",  # it does better against the rescaled baseline than against the one that is in use
+    "gain by scale",  # rescaled, it beats the baseline as written, but the rescaled baseline does as well
     "level",
     "loses",
     "undecided",
@@ -31,6 +32,7 @@ Outlook = Literal[
     "gain fades away",
     "gain somewhere",
     "lead by scale",  # as written, and not at GELU's scale
+    "gain by scale",
     "no gain",
 ]
 
@@ -96,6 +98,8 @@ class Evidence:
             return "loses"
         if "not shown" in (matched, to_written):
             return "undecided"
+        if matched == "level" and to_written == "better":
+            return "gain by scale"
         return "weakened baseline" if matched == "better" or to_written == "worse" else "level"
 
     @property
@@ -173,6 +177,8 @@ def outlook(settings: Sequence[Evidence], trend: Trend | None) -> Outlook:
         return "gain somewhere"
     if any(each.standing == "leads as written" for each in settings):
         return "lead by scale"
+    if any(each.standing == "gain by scale" for each in settings):
+        return "gain by scale"
     return "no gain"
 
 

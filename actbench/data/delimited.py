@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from actbench.errors import BadInput, Problem
-from actbench.files import MAX_ROW, open_text
+from actbench.files import MAX_ROW, open_text, too_long
 
 MIN_QUOTED_ROWS = 3  # in a shorter table, every row may be a quotation by chance
 
@@ -47,6 +47,8 @@ def read_fields(path: Path, *, is_csv: bool, doubled: bool) -> Iterator[Fields]:
     for number, fields in split(text, separator):
         if any("\n" in field and not _is_quoted_field(field.rstrip()) for field in fields):
             hint = 'put the field in quotes and double those inside it, as in """Hello"", he said"'
+            if sum(map(len, fields)) + len(fields) >= MAX_ROW:
+                raise too_long("the row, in which a quote may lack its partner,", f"{path}:{number}")
             raise BadInput(Problem("a quote opens a field but does not close it", f"{path}:{number}", hint=hint))
         if not "".join(fields).strip():
             continue

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import torch
 
+from actbench.analysis.cohorts import cohorts
 from actbench.analysis.formula.exact import NotWritten, body_of
 from actbench.analysis.formula.learned import Learned, disagreement, learned_functions
 from actbench.analysis.formula.simple import fit_families
@@ -95,6 +96,11 @@ class Formulas:
             notes.append(f"Between the runs, a function's standard deviation is {by_layer}, in the same unit.")
         elif len(self.runs) > 1:
             notes.append("The runs have different numbers of layers, so their agreement is not measured.")
+        variants = [variant for cohort in cohorts(self.runs) for variant in cohort.variants]
+        if len(variants) > 1:
+            notes.append(
+                f"The runs differ in more than their seeds: they are of {len(variants)} set-ups, which are pooled."
+            )
         if any(layer.module.whole_row for layer in self.layers):
             notes.append("The learned function normalises each token's row. `simple` has the mean norms built in.")
         if self.why_no_exact:

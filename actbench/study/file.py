@@ -8,6 +8,7 @@ from functools import reduce
 from pathlib import Path
 from typing import Any
 
+from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config import FinetuneSettings, Recipe
 from actbench.config.reading.problems import find_key
 from actbench.config.reading.resolve import (
@@ -103,6 +104,8 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
                 problems += error.problems
         warnings += _without_effect(recipe_changes, experiment, i + 1, keys_in_recipes)
     recipes = [[job.recipe for job in experiment] for experiment in jobs]
+    if study.exchange_rate and len({recipe.seed for recipe in itertools.chain(*recipes)}) < ENOUGH_PAIRS:
+        warnings.append(f"exchange_rate gives no figure with fewer than {ENOUGH_PAIRS} seeds")
     for key, message, hint in (*_pooling_problems(study, jobs), *study_problems(study, recipes)):
         problems.append(Problem(message, source.place(key), key, hint))
     if problems:

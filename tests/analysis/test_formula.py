@@ -132,3 +132,29 @@ def test_what_cannot_be_done_gets_one_line(trained, write):
     said = formula(deeper, raf)
     assert "different numbers of layers" in said and said.count("--set model.n_layers=3") == 1
     assert "would be lost" in formula(raf, "-o", write("x = 1\n", "mine.py"), check=2)
+
+
+OWN = """import torch
+from torch import nn
+
+class Bent(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.a = nn.Parameter(torch.ones(()))
+
+    def forward(self, x):
+        return (self.a * x).tanh() * x
+
+class Capped(Bent):
+    def forward(self, g, v):
+        return (self.a * g).sigmoid() * v.tanh()
+"""
+
+
+def test_ones_own_function_gets_a_simple_form_unless_it_bends_the_value_too(trained, write):
+    write(OWN, "own.py")
+    runs = [trained("{name: own.py:Bent}", f"optimizer.lr={lr}") for lr in (0.01, 0.02)]
+    said = " ".join(command("activations", "formula", *runs).stdout.split())
+    assert "Bent is not built in" in said and "of 2 set-ups" in said and "def simple" in Path("found.py").read_text()
+    capped = trained("{name: own.py:Capped}", "model.init_std=0.2")
+    assert "not of the form f(gate) * value" in command("activations", "formula", capped, check=2).stderr

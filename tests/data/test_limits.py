@@ -15,6 +15,7 @@ from actbench.config.corpus import FilesCorpus
 from actbench.config.schema import TokenizerSection
 from actbench.data.corpus import documents, shards
 from actbench.data.tokens import packing
+from actbench.data.tokens.document_encoder import cut_between_words
 from support.faults import refusal
 
 pytestmark = pytest.mark.usefixtures("write")
@@ -45,7 +46,11 @@ def test_what_cannot_be_read_in_parts_is_refused_with_its_line(write, monkeypatc
         ("a.jsonl", f"{short}\n{long}\n", "a.jsonl:2: the line has more than 300 characters"),
         ("a.json", json.dumps([{"text": "ab"}] * 99, indent=1), "a.json:1: the JSON value has more than 300"),
         ("a.csv", "text\nab\n" + "ab " * 200, "a.csv:3: the line has more"),
-        ("b.csv", 'text\n"ab\n' + "ab\n" * 200 + '"\n', "b.csv:2: a quote opens a field"),
+        (
+            "b.csv",
+            'text\n"ab\n' + "ab\n" * 200 + '"\n',
+            "b.csv:2: the row, in which a quote may lack its partner, has more than 300",
+        ),
         ("b.jsonl", json.dumps({"text": "a" * 200}), "b.jsonl:1: more than 64 characters are one word"),
         ("a.txt", "one line\n" + "a" * 200, "a.txt:2: more than 64 characters are one word"),
         ("b.txt", " " * 200, "all white space"),
@@ -88,3 +93,9 @@ def test_a_line_of_500_mb_is_never_in_memory(name, result, megabytes):
     done = subprocess.run([sys.executable, "-c", READ, name], capture_output=True, text=True, check=True)
     said, used = done.stdout.splitlines()
     assert result in said and int(used) < megabytes
+
+
+def test_a_text_with_nothing_but_punctuation_between_its_words_is_tokenised_in_parts():
+    text = "1234\uff0c" * 1_000_000
+    parts = list(cut_between_words([text]))
+    assert "".join(parts) == text and max(map(len, parts)) < 3_000_000

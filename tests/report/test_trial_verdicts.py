@@ -145,3 +145,10 @@ def test_the_next_command_begins_after_the_last_seed(result, mean, ending):
     screen = TrialSummary(trial, "gelu", [row, row], Mock(failed={}), "").to_text()
     assert screen.endswith(f"actbench try silu --against gelu --recipe femto/gpt --set seed=16 {ending}")
     assert "add seeds" not in screen and "tokens/s" not in screen
+
+
+def test_a_gain_that_a_rescaled_baseline_shares_is_not_called_nothing(result):
+    strengthened = {"to_written_baseline": difference(-0.04), "baseline_scale": Scale(2, 0.6)}
+    rows = [replace(result(difference(0.0), difference(0.0), setting), **strengthened) for setting in SETTINGS]
+    for sentence in (next_step(rows[0], "elu", COMMANDS), conclusion(rows, "elu", 4, COMMANDS).sentence):
+        assert sentence.endswith("So rescale elu instead, as 0.6 f(2x).")

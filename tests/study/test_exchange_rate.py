@@ -38,6 +38,7 @@ def test_the_shorter_runs_take_the_baselines_tuned_rate_and_follow_only(tiny_rec
     tiny_recipe("gpt", **LEARNS)
     grid = {"grid": {"optimizer.lr": [1e-4, 2e-4]}, "extend_grid": True}
     path = study_file(exchange_rate=True, experiments=[experiment("gpt.yaml", ["gelu", "relu", "silu"], **grid)])
+    assert "fewer than 6 seeds" in load_study(path).warnings[0]
     assert len(select(planned(path), ["relu"]).shorter_ids) == 1
     assert not carry_out(path, only=["relu"]).failed
     ((full, shorter),) = planned(path).shorter_runs().items()

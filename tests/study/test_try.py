@@ -281,7 +281,7 @@ def test_one_job_prints_no_more_than_two(actbench, tiny_recipe):
 
 SCRIPT = """
 import actbench
-summary = actbench.try_activations(["mine.py:squared"], against="gelu", recipe="gpt.yaml", seeds=2, jobs=2)
+summary = actbench.try_activations(["mine.py:squared"], against="torch.nn:GELU", recipe="gpt.yaml", seeds=2, jobs=2)
 print(summary.results[1].as_written.pairs, summary.to_frame()["activation"].tolist(), summary.report.exists())
 """
 
@@ -289,7 +289,7 @@ print(summary.results[1].as_written.pairs, summary.to_frame()["activation"].toli
 def test_a_plain_script_can_try_an_activation_without_a_main_guard(tiny_recipe, write):
     tiny_recipe("gpt", budget={"steps": 1})
     done = subprocess.run([sys.executable, write(SCRIPT, "script.py")], capture_output=True, text=True)
-    assert done.stdout == "2 ['gelu', 'squared'] True\n", done.stderr
+    assert done.stdout == "2 ['GELU', 'squared'] True\n", done.stderr
 
 
 def test_a_function_object_is_refused_with_what_to_write():

@@ -4,7 +4,6 @@ import numpy as np
 
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.data.tasks.base import Example, Task, TaskData
-from actbench.errors import silent
 from actbench.messages import sent_to
 from actbench.training.finetuning.finetune import finetune
 from actbench.training.finetuning.plan import plan_finetuning
@@ -31,7 +30,7 @@ def plans(parent, folder, seeds=1, data=None, grid=None, **changes):
     return plan_finetuning(parent, [data], range(seeds), settings, folder, grid)
 
 
-def finetuned(parent, folder, say=silent, **options):
+def finetuned(parent, folder, say=None, **options):
     """The one run of `plans`, trained."""
     with sent_to(say):
         (run,) = finetune(plans(parent, folder, **options))

@@ -10,10 +10,9 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from actbench.activations import Activation
+from actbench.activations import Activation, functions
 from actbench.activations.functions.fitting import C_OFFSET
 from actbench.activations.functions.poly_norm import RowNorm
-from actbench.activations.registry import get, is_built_in
 
 DIGITS = 6  # significant ones
 FIXED = {  # what a learnable function may have inside, or beside it in another layer
@@ -49,7 +48,7 @@ def _expression(f: Any, x: str, lines: list[str]) -> str:
     """The function of the variable `x`. Statements that it needs first are added to `lines`."""
     if type(f) is RowNorm:
         return _norm(f, x)
-    if not is_built_in(f.name) or type(f) is not get(f.name):
+    if not type(f).__module__.startswith(functions.__name__):
         raise NotWritten(f"{f.name or type(f).__name__} is not built in")
     match f.name:
         case name if name in FIXED:

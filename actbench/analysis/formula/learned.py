@@ -63,7 +63,18 @@ def _of_run(run: Run) -> list[Learned]:
     if not layers:
         hint = "the fit is weighted by them; an archive may have left activation_inputs.safetensors out"
         raise BadInput(Problem("the run kept no sample of its layers' inputs", run.id, hint=hint))
+    if any(layer.module.gated and not _is_linear_in_value(layer) for layer in layers):
+        raise BadInput(
+            Problem("its gate is not of the form f(gate) * value, so no function of one number stands for it", run.id)
+        )
     return layers
+
+
+@torch.no_grad()
+def _is_linear_in_value(layer: Learned) -> bool:
+    gate, value = layer.rows, layer.rows.flip(-1)
+    with_unit_value = layer.module(gate.clone(), torch.ones_like(value))
+    return torch.allclose(layer.module(gate.clone(), value.clone()), with_unit_value * value, rtol=1e-3, atol=1e-5)
 
 
 def relative_error(values: Tensor, target: Tensor) -> float:

@@ -17,6 +17,8 @@ _CUT = re.compile(r"(?<=\S)[ \n](?=\S)")
 _RARE_CUT = re.compile(
     r"(?<=\S)[ \t\r\n\u3000]|(?<=[\u3001\u3002\uff01\uff0c\uff1f])(?=[\u3041-\u3096\u30a1-\u30fa\u4e00-\u9fff])"
 )
+# This one may change a token at the cut. That is better than running out of memory on millions of characters.
+_LAST_CUT = re.compile(r"(?<=[\u3001\u3002\uff01\uff0c\uff1f])")
 
 
 def cut_between_words(blocks: Iterable[str]) -> Iterator[str]:
@@ -27,6 +29,8 @@ def cut_between_words(blocks: Iterable[str]) -> Iterator[str]:
         cut = _CUT.search(text, ENCODED_BLOCK, ENCODED_BLOCK + SEARCHED)
         if not cut and len(text) > ENCODED_BLOCK + SEARCHED:
             cut = _RARE_CUT.search(text, ENCODED_BLOCK)
+        if not cut and len(text) > ENCODED_BLOCK + 2 * SEARCHED:
+            cut = _LAST_CUT.search(text, ENCODED_BLOCK)
         if cut:
             yield text[: cut.start()]
             text = text[cut.start() :]

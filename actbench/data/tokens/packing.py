@@ -125,7 +125,7 @@ def prepare_recipe(recipe: Recipe, jobs: int = 1) -> tuple[TokenData, dict[str, 
 
 
 def prepare(corpus: Corpus, settings: TokenizerSection, validation_fraction: float, jobs: int = 1) -> TokenData:
-    """Returns the corpus' tokens, from the cache or packed now by `jobs` processes; `say` reports progress.
+    """Returns the corpus' tokens, from the cache or packed now by `jobs` processes.
 
     Raises BadInput when the corpus or tokenizer cannot be used, RunFailed when the cache cannot be written, a process
     dies or a connection is lost.

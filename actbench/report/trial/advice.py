@@ -49,6 +49,8 @@ def next_step(result: Result, baseline: str, commands: Commands) -> str:
                 f"{name} is only {how} a rescaled {baseline}, and does not beat {baseline} as it is written. "
                 f"Stay with {baseline}, or compare at each one's best rate: {thorough}"
             )
+        case "gain by scale":
+            return _gain_by_scale(result, baseline)
         case "level":
             how = f"; if you do, {result.scaling}" if result.scaling and written != "level" else ""
             use = f"Use it only if it is cheaper or simpler{how}."
@@ -57,6 +59,15 @@ def next_step(result: Result, baseline: str, commands: Commands) -> str:
             return f"{_why_worse(result)} Or give it a second chance: {thorough}"
         case "undecided":
             return f"{name} is undecided. {_how_to_decide([result], commands)}"
+
+
+def _gain_by_scale(result: Result, baseline: str) -> str:
+    k, c = result.baseline_scale
+    where = f" {result.setting}" if result.setting else ""
+    return (
+        f"Once scaled, {result.label} beats {baseline} as written{where}, but is level with a rescaled {baseline}. "
+        f"So rescale {baseline} instead, as {c:.3g} f({k:.3g}x)."
+    )
 
 
 def _sizes_differ(result: Result, baseline: str) -> str:
@@ -149,5 +160,7 @@ def _what_follows(trend: Trend | None, results: Sequence[Result], baseline: str,
         case "lead by scale":
             leads = [result for result in results if result.standing == "leads as written"]
             return f"As written it is better {_settings(leads)}, which may be due to its scale alone."
+        case "gain by scale":
+            return _gain_by_scale(next(result for result in results if result.standing == "gain by scale"), baseline)
         case "no gain":
             return f"No setting shows a gain beyond the margin: use {baseline}, unless the other is cheaper."

@@ -10,8 +10,7 @@ from functools import partial
 from pathlib import Path
 from types import ModuleType
 
-from actbench.activations import source_file
-from actbench.activations.registry import is_built_in
+from actbench.activations import get
 from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
 from actbench.errors import BadInput, Problem
 from actbench.files import user_path
@@ -113,7 +112,7 @@ def try_activations(
 def _names(given: str | Sequence[str], argument: str) -> tuple[str, ...]:
     if isinstance(given, str):
         return split_activations(given)
-    if callable(given) or not given or not all(isinstance(name, str) for name in given):
+    if not isinstance(given, Sequence) or not given or not all(isinstance(name, str) for name in given):
         hint = "each run has a process of its own, so put a function into a file, and name it as 'mine.py:function'"
         raise BadInput(Problem("expected one name or more", argument, hint=hint))
     return tuple(given)
@@ -144,11 +143,11 @@ def _site_options(launcher: str, options: Mapping[str, str], jobs: int | None, r
 def _without_calling_script(trial: Trial) -> Iterator[None]:
     """Hides the user's script from multiprocessing, which would run it again in every job, and so start another trial.
 
-    The script stays if it may have registered one of the activations. It then needs `if __name__ == "__main__":`.
+    The script stays if it defines one of the activations. It then needs `if __name__ == "__main__":`.
     """
     script = sys.modules["__main__"]
-    are_found_anywhere = all(is_built_in(spec.name) or source_file(spec.name) for spec in trial.specs.values())
-    if are_found_anywhere and hasattr(script, "__file__"):
+    is_needed = any(get(spec.name).__module__ == "__main__" for spec in trial.specs.values())
+    if not is_needed and hasattr(script, "__file__"):
         sys.modules["__main__"] = ModuleType("__main__")
     try:
         yield
