@@ -65,7 +65,8 @@ def _expression(f: Any, x: str, lines: list[str]) -> str:
             return _horner([f.bias, *f.weight], _named(f"F.leaky_relu({x}, {_number(f.slope)})", lines))
         case "poly_norm" | "poly_norm_glu" | "poly_relu_norm":
             x = _named(f"F.relu({x})", lines) if f.name == "poly_relu_norm" else x
-            return _sum([f.bias, *f.weight], [_norm(f, power) for power in _powers(x, len(f.weight))])
+            norms = [_named(_norm(f, power), lines, "n") for power in _powers(x, len(f.weight))]
+            return _sum([f.bias, *f.weight], norms)
         case "polycom" if f.kind == 1:
             return _horner([f.bias, *f.weight], _named(_expression(f.inner, x, lines), lines))
         case "polycom":

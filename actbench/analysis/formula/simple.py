@@ -23,6 +23,8 @@ FAMILIES = {
 }
 CONSTANTS = "abcd"
 STARTS = [(1.0, b, c, 0.0) for b in (-1.0, 0.0, 1.0) for c in (1.0, -1.0)]  # a shift has local minima
+# Without a limit, a GELU imitates a parabola by constants in the thousands that nearly cancel, and cannot be rounded.
+MAX_CONSTANT = 10.0
 DIGITS = 3  # significant ones; the seeds agree on fewer
 
 
@@ -64,7 +66,8 @@ def _best_constants(template: str, x: Tensor, y: Tensor) -> list[float]:
     def errors(constants: np.ndarray) -> np.ndarray:
         return (evaluate(expression, x=x, **dict(zip(CONSTANTS, constants.tolist(), strict=True))) - y).numpy()
 
-    fits = [least_squares(errors, start) for start in STARTS]
+    limit = MAX_CONSTANT * max(1.0, float(y.std()))
+    fits = [least_squares(errors, start, bounds=(-limit, limit)) for start in STARTS]
     # GELU(x) - GELU(-x) is x, so mirrored fits can be equally good. Rounding lets the first start win such a tie.
     best = min(fits, key=lambda fit: float(f"{fit.cost:.4g}"))
     return list(best.x)
