@@ -9,6 +9,7 @@ import league_figure
 import league_tables
 import reference
 import study_tables
+import transfer
 
 from actbench.config import load_recipe
 from actbench.config.shipped import FOLDER
@@ -24,7 +25,7 @@ PEAK_TFLOPS, UTILISATION = {"A100": 312, "H100": 989}, 0.4  # as scaling-out.md 
 def pages() -> dict[Path, str]:
     """The text that each page should have."""
     tables = {"pre-training": _costs()}
-    for results in (control_tables, finetuning_tables, league_tables, study_tables):
+    for results in (control_tables, finetuning_tables, league_tables, study_tables, transfer):
         tables |= results.tables()
     texts, written = {}, []
     for path in DOCS.glob("*.md"):
@@ -57,5 +58,6 @@ def _costs() -> str:
 
 if __name__ == "__main__":
     league_figure.draw()
+    transfer.draw()
     for page, content in pages().items():
         page.write_text(content, encoding="utf-8")

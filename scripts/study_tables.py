@@ -25,14 +25,14 @@ def tables() -> dict[str, str]:
     }
 
 
-def _by_seed(table: str, model: str, column: str = "validation_loss") -> pd.DataFrame:
+def by_seed(table: str, model: str, column: str = "validation_loss") -> pd.DataFrame:
     """A row for each seed but the tuning seed, and a column for each activation."""
     runs = pd.read_csv(RESULTS / f"{table}-runs.csv")
     runs = runs[(runs["model"] == model) & (runs["seed"] != GRID_SEED)]
     return runs.pivot(index="seed", columns="activation", values=column)
 
 
-def _family(losses: pd.DataFrame, pairs: list[tuple[str, str]]) -> list[Difference]:
+def family(losses: pd.DataFrame, pairs: list[tuple[str, str]]) -> list[Difference]:
     """The difference of each activation to its partner, corrected as one family of tests."""
     return corrected([paired_difference(dict(losses[name]), dict(losses[partner])) for name, partner in pairs])
 
@@ -46,11 +46,11 @@ def loss_cell(difference: Difference) -> str:
 
 def _to_gelu(table: str, model: str, families: list[list[str]]) -> str:
     """Each function at its own best rate, the lowest loss first. `families` are the tests as the study states them."""
-    losses = _by_seed(table, model).rename(columns=activation_in_label)
-    rates = _by_seed(table, model, "lr").rename(columns=activation_in_label).iloc[0]
+    losses = by_seed(table, model).rename(columns=activation_in_label)
+    rates = by_seed(table, model, "lr").rename(columns=activation_in_label).iloc[0]
     cells = {"gelu": " | "}
     for names in families:
-        for name, difference in zip(names, _family(losses, [(name, "gelu") for name in names]), strict=True):
+        for name, difference in zip(names, family(losses, [(name, "gelu") for name in names]), strict=True):
             cells[name] = f"{loss_cell(difference)} | {replace(difference, margin=MARGIN).loss_verdict}"
     text = "| lr | loss | minus GELU's [95 %] | verdict |\n|---|---:|---:|---:|---|\n"
     for name, loss in losses.mean().sort_values().items():
@@ -59,8 +59,8 @@ def _to_gelu(table: str, model: str, families: list[list[str]]) -> str:
 
 
 def _recall() -> str:
-    percent = 100 * _by_seed("rebased", "recall-nano", "validation_accuracy")
-    rates = _by_seed("rebased", "recall-nano", "lr")
+    percent = 100 * by_seed("rebased", "recall-nano", "validation_accuracy")
+    rates = by_seed("rebased", "recall-nano", "lr")
     text = "| lr | mean accuracy, % | each seed's |\n|---|---:|---:|---|\n"
     for name in ATTENTIONS:
         of_seeds = ", ".join(f"{accuracy:.0f}" for accuracy in percent[name])
@@ -70,9 +70,9 @@ def _recall() -> str:
 
 def _language() -> str:
     names = {"gelu": "softmax", "gelu (based attention)": "based", "gelu (rebased attention)": "rebased"}
-    losses = _by_seed("rebased", "language-pico").rename(columns=names)
+    losses = by_seed("rebased", "language-pico").rename(columns=names)
     pairs = [("based", "softmax"), ("rebased", "softmax"), ("rebased", "based")]
     text = "| Δ loss [95 %] | verdict |\n|---|---:|---|\n"
-    for (name, partner), difference in zip(pairs, _family(losses, pairs), strict=True):
+    for (name, partner), difference in zip(pairs, family(losses, pairs), strict=True):
         text += f"| {name} minus {partner} | {loss_cell(difference)} | {difference.loss_verdict} |\n"
     return text
