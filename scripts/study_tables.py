@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pandas as pd
 
+from actbench.analysis.exchange import in_tokens
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import MARGIN, Difference, corrected, paired_difference
 from actbench.config.placement import activation_in_label
@@ -12,6 +13,8 @@ from actbench.report.numbers import fixed
 
 RESULTS = Path(__file__).parents[1] / "docs" / "results"
 BESIDE_RAF = ["poly_relu", "poly_norm", "swiglu", "relu2"]  # in the study league-bert
+FULL_STEPS, SHORTER_STEPS = 800, 533  # the budgets of the study exchange
+CHECKED_STEPS = {"raf": 715, "poly_norm": 709}  # those of exchange-check
 ATTENTIONS = ("softmax", "based", "rebased")
 
 
@@ -20,6 +23,7 @@ def tables() -> dict[str, str]:
     return {
         "in `femto/bert-local`": _to_gelu("league-bert", "bert-femto-local", [["raf"], BESIDE_RAF]),
         "in `nano/bert-local`": _to_gelu("raft-local", "bert-nano-local", [["raf"]]),
+        "after 800 steps": _worth(),
         "on recall": _recall(),
         "on text": _language(),
     }
@@ -55,6 +59,17 @@ def _to_gelu(table: str, model: str, families: list[list[str]]) -> str:
     text = "| lr | loss | minus GELU's [95 %] | verdict |\n|---|---:|---:|---:|---|\n"
     for name, loss in losses.mean().sort_values().items():
         text += f"| {name} | {rates[name]:g} | {loss:.3f} | {cells[name]} |\n"
+    return text
+
+
+def _worth() -> str:
+    full, shorter = by_seed("exchange", "gpt-femto"), by_seed("exchange", "gpt-femto-shorter")
+    costs = shorter["gelu"] - full["gelu"]
+    text = "| loss minus GELU's [95 %] | more tokens, in % [95 %] |\n|---|---:|---:|\n"
+    for name, difference in zip(CHECKED_STEPS, family(full, [(name, "gelu") for name in CHECKED_STEPS]), strict=True):
+        worth = in_tokens(list(full["gelu"] - full[name]), list(costs), FULL_STEPS / SHORTER_STEPS, difference)
+        ratio, low, high = (f"{100 * (value - 1):.0f}" for value in (worth.ratio, worth.at_least, worth.at_most))
+        text += f"| {name} | {loss_cell(difference)} | {ratio} [{low}, {high}] |\n"
     return text
 
 
