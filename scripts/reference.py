@@ -207,12 +207,17 @@ def _python() -> Iterator[str]:
 
 def _signature(function: ast.FunctionDef) -> str:
     """On one line if it fits, and else with a line for each argument."""
-    arguments = ast.unparse(function.args)
+    arguments = _arguments(function)
     result = f" -> {ast.unparse(function.returns)}" if function.returns else ""
     if len(function.name + arguments + result) > 100:
         outside_brackets = r", (?![^\[(]*[\])])"
         arguments = "".join(f"\n    {argument}," for argument in re.split(outside_brackets, arguments)) + "\n"
     return f"{function.name}({arguments}){result}"
+
+
+def _arguments(function: ast.FunctionDef) -> str:
+    """As Python's style guide has them, with spaces around the = of an annotated argument."""
+    return re.sub(r"(: [^=]*)=", r"\1 = ", ast.unparse(function.args))
 
 
 def _members(cls: ast.ClassDef) -> Iterator[str]:
@@ -223,7 +228,7 @@ def _members(cls: ast.ClassDef) -> Iterator[str]:
         if not isinstance(member, ast.FunctionDef):
             continue
         about = " ".join((ast.get_docstring(member) or "").split())
-        arguments = re.sub(r"^(self|cls)(, )?", "", ast.unparse(member.args))
+        arguments = re.sub(r"^(self|cls)(, )?", "", _arguments(member))
         is_property = any("property" in ast.unparse(decorator) for decorator in member.decorator_list)
         if member.name == "__init__":
             yield f"- `{cls.name}({arguments})`"

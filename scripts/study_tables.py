@@ -68,6 +68,7 @@ def _worth() -> str:
     text = "| loss minus GELU's [95 %] | more tokens, in % [95 %] |\n|---|---:|---:|\n"
     for name, difference in zip(CHECKED_STEPS, family(full, [(name, "gelu") for name in CHECKED_STEPS]), strict=True):
         worth = in_tokens(list(full["gelu"] - full[name]), list(costs), FULL_STEPS / SHORTER_STEPS, difference)
+        assert worth.ratio and worth.at_least and worth.at_most
         ratio, low, high = (f"{100 * (value - 1):.0f}" for value in (worth.ratio, worth.at_least, worth.at_most))
         text += f"| {name} | {loss_cell(difference)} | {ratio} [{low}, {high}] |\n"
     return text

@@ -79,5 +79,5 @@ def draw() -> None:
             point = (table.loc[name, "minus_relu2"], table.loc[name, "ours"])
             axes.annotate(table.loc[name, "formula"], point, offset, textcoords="offset points", fontsize=7.5)
         axes.set(xlabel="loss minus ReLU²'s at 17 M parameters, in nats", ylabel="the same in the decoder of try")
-        axes.legend(loc="center right")
+        axes.legend(loc="lower right", bbox_to_anchor=(1, 0.15), frameon=True)
     save(figure, RESULTS.parent / "images" / "transfer.svg")
