@@ -23,6 +23,7 @@ def tables() -> dict[str, str]:
     return {
         "in `femto/bert-local`": _to_gelu("league-bert", "bert-femto-local", [["raf"], BESIDE_RAF]),
         "in `nano/bert-local`": _to_gelu("raft-local", "bert-nano-local", [["raf"]]),
+        "with six layers": _deep(),
         "after 800 steps": _worth(),
         "on recall": _recall(),
         "on text": _language(),
@@ -62,15 +63,27 @@ def _to_gelu(table: str, model: str, families: list[list[str]]) -> str:
     return text
 
 
+def _deep() -> str:
+    pairs = [("raf", "gelu"), ("poly_norm", "gelu"), ("swiglu", "gelu"), ("poly_norm", "swiglu")]
+    text = "| Δ loss [95 %] | verdict |\n|---|---:|---|\n"
+    for (name, partner), difference in zip(pairs, family(by_seed("league-deep", "gpt-deep"), pairs), strict=True):
+        verdict = replace(difference, margin=MARGIN).loss_verdict
+        text += f"| {name} minus {partner} | {loss_cell(difference)} | {verdict} |\n"
+    return text
+
+
 def _worth() -> str:
     full, shorter = by_seed("exchange", "gpt-femto"), by_seed("exchange", "gpt-femto-shorter")
     costs = shorter["gelu"] - full["gelu"]
-    text = "| loss minus GELU's [95 %] | more tokens, in % [95 %] |\n|---|---:|---:|\n"
-    for name, difference in zip(CHECKED_STEPS, family(full, [(name, "gelu") for name in CHECKED_STEPS]), strict=True):
+    pairs = [(name, "gelu") for name in CHECKED_STEPS]
+    checks = family(by_seed("exchange-check", "gpt-femto"), pairs)
+    text = "| loss minus GELU's | more tokens, in % | steps in the check | loss then, minus GELU's after 800 |\n"
+    text += "|---|---:|---:|---:|---:|\n"
+    for (name, steps), difference, check in zip(CHECKED_STEPS.items(), family(full, pairs), checks, strict=True):
         worth = in_tokens(list(full["gelu"] - full[name]), list(costs), FULL_STEPS / SHORTER_STEPS, difference)
         assert worth.ratio and worth.at_least and worth.at_most
         ratio, low, high = (f"{100 * (value - 1):.0f}" for value in (worth.ratio, worth.at_least, worth.at_most))
-        text += f"| {name} | {loss_cell(difference)} | {ratio} [{low}, {high}] |\n"
+        text += f"| {name} | {loss_cell(difference)} | {ratio} [{low}, {high}] | {steps} | {loss_cell(check)} |\n"
     return text
 
 

@@ -6,6 +6,7 @@ import pandas as pd
 from matplotlib.figure import Figure
 from study_tables import RESULTS, by_seed, family, loss_cell
 
+from actbench.analysis.statistics import t_test
 from actbench.report.figures.drawing import MUTED, save, style
 from actbench.report.numbers import fixed
 
@@ -31,7 +32,7 @@ def formulas() -> pd.DataFrame:
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {"of the formulas": _summary(), "minus ReLU²": _counted()}
+    return {"of the formulas": _summary(), "minus ReLU²": _counted(), "x² minus ReLU²": _longer()}
 
 
 def _summary() -> str:
@@ -56,6 +57,15 @@ def _counted() -> str:
     text = "| at 17 M parameters | in `try`'s decoder [95 %] |\n|---|---:|---:|\n"
     for row in formulas().query("counts").itertuples():
         text += f"| {row.formula} | {fixed(3, '+')(row.minus_relu2)} | {loss_cell(row.difference)} |\n"
+    return text
+
+
+def _longer() -> str:
+    short, long = (by_seed("transfer", model) for model in ("gpt-femto", "gpt-femto-longer"))
+    early, late = short["square"] - short["relu2"], long["square"] - long["relu2"]
+    text = "| in `try`'s decoder [95 %, not widened] |\n|---|---:|\n"
+    for title, differences in {"after 800 steps": early, "after 3,200": late, "the change": late - early}.items():
+        text += f"| {title} | {loss_cell(t_test(list(differences)))} |\n"
     return text
 
 
