@@ -5,6 +5,7 @@ from pathlib import Path
 
 import control_tables
 import finetuning_tables
+import formula_tables
 import league_figure
 import league_tables
 import reference
@@ -25,7 +26,7 @@ PEAK_TFLOPS, UTILISATION = {"A100": 312, "H100": 989}, 0.4  # as scaling-out.md 
 def pages() -> dict[Path, str]:
     """The text that each page should have."""
     tables = {"pre-training": _costs()}
-    for results in (control_tables, finetuning_tables, league_tables, study_tables, transfer):
+    for results in (control_tables, finetuning_tables, formula_tables, league_tables, study_tables, transfer):
         tables |= results.tables()
     texts, written = {}, []
     for path in DOCS.glob("*.md"):

@@ -1,0 +1,51 @@
+"""The tables of the study `formula` in results.md, with the families of tests that the study states."""
+
+from dataclasses import replace
+
+import pandas as pd
+from study_tables import by_seed, family, loss_cell
+
+from actbench.analysis.statistics import MARGIN, Difference
+from actbench.config.placement import activation_in_label
+
+MODELS = {"gpt-femto": "AdamW", "gpt-femto-muon": "Muon"}
+CANDIDATES = ["raf_simple", "poly_norm_simple", "raf_exact"]
+RIVALS = ["relu2", "swiglu"]
+
+
+def tables() -> dict[str, str]:
+    """Each table without its first heading, by that heading."""
+    return {"on books, minus GELU": _to_gelu(), "a candidate minus": _to_rivals()}
+
+
+def _losses(model: str) -> pd.DataFrame:
+    return by_seed("formula", model).rename(columns=activation_in_label)
+
+
+def _cell(difference: Difference) -> str:
+    return f"{loss_cell(difference)} {replace(difference, margin=MARGIN).loss_verdict}"
+
+
+def _to_gelu() -> str:
+    """A row for each function, the lowest loss with AdamW first."""
+    columns = []
+    for model in MODELS:
+        losses = _losses(model)
+        names = list(losses.mean().drop("gelu").sort_values().index)
+        differences = family(losses, [(name, "gelu") for name in names])
+        columns.append(dict(zip(names, map(_cell, differences), strict=True)))
+    with_adamw, with_muon = columns
+    text = "| with AdamW | with Muon |\n|---|---|---|\n"
+    for name, cell in with_adamw.items():
+        text += f"| {name} | {cell} | {with_muon.get(name, '')} |\n"
+    return text
+
+
+def _to_rivals() -> str:
+    """A row for each of the four tests that a candidate must pass. Each row is a family."""
+    text = f"| {' | '.join(CANDIDATES)} |\n|---|---|---|---|\n"
+    for model, optimiser in MODELS.items():
+        for rival in RIVALS:
+            differences = family(_losses(model), [(name, rival) for name in CANDIDATES])
+            text += f"| {rival}, with {optimiser} | {' | '.join(map(_cell, differences))} |\n"
+    return text
