@@ -63,13 +63,18 @@ def _to_gelu(table: str, model: str, families: list[list[str]]) -> str:
     return text
 
 
-def _deep() -> str:
-    pairs = [("raf", "gelu"), ("poly_norm", "gelu"), ("swiglu", "gelu"), ("poly_norm", "swiglu")]
+def _pair_table(losses: pd.DataFrame, pairs: list[tuple[str, str]], margin: float | None = None) -> str:
+    """A row for each pair, as one family of tests. Without a margin, none is called level."""
     text = "| Δ loss [95 %] | verdict |\n|---|---:|---|\n"
-    for (name, partner), difference in zip(pairs, family(by_seed("league-deep", "gpt-deep"), pairs), strict=True):
-        verdict = replace(difference, margin=MARGIN).loss_verdict
+    for (name, partner), difference in zip(pairs, family(losses, pairs), strict=True):
+        verdict = replace(difference, margin=margin).loss_verdict
         text += f"| {name} minus {partner} | {loss_cell(difference)} | {verdict} |\n"
     return text
+
+
+def _deep() -> str:
+    pairs = [("raf", "gelu"), ("poly_norm", "gelu"), ("swiglu", "gelu"), ("poly_norm", "swiglu")]
+    return _pair_table(by_seed("league-deep", "gpt-deep"), pairs, MARGIN)
 
 
 def _worth() -> str:
@@ -101,7 +106,4 @@ def _language() -> str:
     names = {"gelu": "softmax", "gelu (based attention)": "based", "gelu (rebased attention)": "rebased"}
     losses = by_seed("rebased", "language-pico").rename(columns=names)
     pairs = [("based", "softmax"), ("rebased", "softmax"), ("rebased", "based")]
-    text = "| Δ loss [95 %] | verdict |\n|---|---:|---|\n"
-    for (name, partner), difference in zip(pairs, family(losses, pairs), strict=True):
-        text += f"| {name} minus {partner} | {loss_cell(difference)} | {difference.loss_verdict} |\n"
-    return text
+    return _pair_table(losses, pairs)

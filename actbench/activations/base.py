@@ -47,9 +47,8 @@ class Activation(nn.Module):
     compute: Callable[..., Tensor]  # the function itself: (..., F) -> (..., F)
     block_width: int | None = None  # F, where the activation was made for a certain width
     matched_scale: Scale = UNSCALED  # set by a recipe that matches scales; `compute` stays as it is written
-    values_off_meta: Mapping[str, Tensor] | None = (
-        None  # of its parameters and buffers, if `swap` put it on that device
-    )
+    # The values of its parameters and buffers, if `swap` has put it on the meta device, which keeps none.
+    values_off_meta: Mapping[str, Tensor] | None = None
 
     def forward(self, *inputs: Tensor) -> Tensor:
         """(..., F) -> (..., F) in the inputs' dtype; computed in fp32, or wider if the inputs are."""
