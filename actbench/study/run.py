@@ -128,7 +128,8 @@ def _report(graph: Graph) -> Outcome:
     report = graph.folder / "report.html"
     log.info(f"writing {report}")
     waiting = [node for node in graph.nodes if node.best is None and not node.shortens]
-    not_begun = [run for run in known if run not in begun and run.id not in graph.shorter_ids]
+    begun_ids = {run.id for run in begun}
+    not_begun = [run for run in known if run.id not in begun_ids and run.id not in graph.shorter_ids]
     missing = len(waiting) + len(not_begun)
     statements = _statements(graph, finished)
     text = StudyText(
