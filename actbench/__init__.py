@@ -8,7 +8,6 @@ In a model of your own: `swap`, `parameter_groups`, `restore` and `plot_activati
 from __future__ import annotations
 
 import importlib
-import os
 import sys
 import warnings
 from pathlib import Path
@@ -51,9 +50,10 @@ class Run:
     """A run, given by its folder, its name or a prefix of its name. `info` is its record: recipe, data, machine."""
 
     def __init__(self, name: str | Path, folder: Folder = None):
+        from actbench.files import runs_folder
         from actbench.store import find_run
 
-        self.stored = find_run(str(name), _runs_folder(folder))
+        self.stored = find_run(str(name), runs_folder(folder))
         self.info = self.stored.info
 
     def metrics(self) -> pd.DataFrame:
@@ -67,13 +67,13 @@ def runs(where: str | None = None, folder: Folder = None) -> pd.DataFrame:
     """Returns the table of `actbench runs list`: all runs in a folder, or those that match an expression."""
     import pandas as pd
 
-    from actbench.files import no_folder
+    from actbench.files import no_folder, runs_folder
     from actbench.store.index import COLUMNS, records
     from actbench.store.query import in_file, matching
 
-    if folder and not _runs_folder(folder).is_dir():
+    if folder and not runs_folder(folder).is_dir():
         raise no_folder(folder, "give the folder that holds the runs")
-    table, damaged = records(_runs_folder(folder))
+    table, damaged = records(runs_folder(folder))
     for name, reason in damaged.items():
         warnings.warn(f"left out: {name}: {reason}", stacklevel=2)
     selected = table if where is None else matching(table, where)
@@ -151,12 +151,6 @@ def plot_activations(model: nn.Module, file: str | Path, *, sample: Any = None) 
     from actbench.report.figures.swapped import plot_swapped
 
     plot_swapped(model, user_path(file), sample)
-
-
-def _runs_folder(folder: Folder) -> Path:
-    from actbench.files import user_path
-
-    return user_path(folder or os.environ.get("ACTBENCH_RUNS") or "runs")
 
 
 def __getattr__(name: str) -> Any:

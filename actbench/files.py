@@ -17,6 +17,7 @@ from typing import Any, TextIO
 
 from actbench.errors import BadInput, Problem, plain
 
+RUNS = Path("runs")  # the folder of runs, unless $ACTBENCH_RUNS or an argument names another
 COMPRESSED = {".gz": b"\x1f\x8b", ".zst": b"\x28\xb5\x2f\xfd"}  # suffixes and their magic bytes
 
 _MARKS = {
@@ -51,6 +52,11 @@ def reject_lfs_pointer(start: bytes, path: Path) -> None:
 def user_path(name: str | Path) -> Path:
     """Returns the path with its leading ~ expanded. One that names no home, as in ~data, stays."""
     return Path(os.path.expanduser(name))  # noqa: PTH111 (Path.expanduser raises for those)
+
+
+def runs_folder(given: str | Path | None) -> Path:
+    """Returns the folder of runs that a command would use: the given one, or else $ACTBENCH_RUNS, or else `runs`."""
+    return user_path(given or os.environ.get("ACTBENCH_RUNS") or RUNS)
 
 
 def no_folder(name: str | Path, hint: str) -> BadInput:

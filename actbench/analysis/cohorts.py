@@ -6,15 +6,14 @@ overrides, the optimiser settings of its coefficients, and which parameters are 
 counts as an activation.
 """
 
-from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from statistics import median
 from typing import Any, NotRequired, TypedDict, TypeVar
 
 from actbench.analysis.cohort_names import Group, Subject, cohort_names
 from actbench.analysis.grids import Choice, choose
-from actbench.analysis.labels import MAX_VALUE_LENGTH, label, labels, with_code_hash
+from actbench.analysis.labels import MAX_VALUE_LENGTH, label, labels, unique_labels
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, UNCLIPPED
 from actbench.config.identity import DATA_PATH_KEYS
@@ -55,6 +54,7 @@ class Variant:
     runs: Mapping[SeedKey, Run]
     repeats: tuple[Run, ...] = ()  # runs that a newer one replaces
     choices: Mapping[int, Choice] = field(default_factory=dict)  # the grid search of each pre-training seed
+    has_namesake: bool = False  # another variant has its name but other code, so its label ends in a hash
 
     @property
     def ids(self) -> tuple[str, ...]:
@@ -277,11 +277,11 @@ def _variants(runs: list[Run], chosen: Sequence[str], choices: Mapping[str, Choi
     groups: dict[tuple[str, str], list[Run]] = {}
     for run, name in zip(runs, labels(runs, chosen), strict=True):
         groups.setdefault((name, _code_hash(run)), []).append(run)
-    uses = Counter(name for name, _ in groups)
+    unique = unique_labels(groups)
     variants = []
     for name, code_hash in sorted(groups):
-        unique_name = with_code_hash(name, code_hash) if uses[name] > 1 and code_hash else name
-        variants.append(_variant(unique_name, groups[name, code_hash], choices))
+        variant = _variant(unique[name, code_hash], groups[name, code_hash], choices)
+        variants.append(replace(variant, has_namesake=variant.label != name))
     return tuple(variants)
 
 

@@ -48,6 +48,18 @@ def with_code_hash(label: str, code_hash: str) -> str:
     return f"{label} #{code_hash[:4]}"
 
 
+def unique_labels(labelled: Collection[tuple[str, str]]) -> dict[tuple[str, str], str]:
+    """For each pair of a label and a hash of its code, returns the label, with the hash if others have that label too.
+
+    A built-in activation has the empty hash, and keeps its label.
+    """
+    uses = Counter(label for label, _ in set(labelled))
+    return {
+        (label, code_hash): with_code_hash(label, code_hash) if code_hash and uses[label] > 1 else label
+        for label, code_hash in labelled
+    }
+
+
 def without_scale(label: str) -> str:
     """Returns the label of the same activation as it is written."""
     return _without(MATCHED, label)

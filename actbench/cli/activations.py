@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeVar
 
 import typer
 
-from actbench.cli.options import RUNS, JsonOption, Models, RunArgument, RunsOption, find_runs, shared_options
+from actbench.cli.options import JsonOption, Models, RunArgument, RunsOption, find_runs, shared_options
 from actbench.cli.output import TableOutputOption, print_json, print_rows, readable, terminal_width, write_table
 from actbench.errors import BadInput, Problem, RunFailed
+from actbench.files import RUNS
 from actbench.messages import log
 
 if TYPE_CHECKING:

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from actbench.cli.options import (
-    RUNS,
     CorpusOption,
     JsonOption,
     RunsArgument,
@@ -20,6 +19,7 @@ from actbench.cli.options import (
 )
 from actbench.cli.output import TableOption, beside, print_tables, write_table
 from actbench.errors import BadInput, Problem
+from actbench.files import RUNS
 
 if TYPE_CHECKING:
     from actbench.evaluation.inspection.measurements import Analysis

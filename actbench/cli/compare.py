@@ -6,7 +6,6 @@ from typing import Annotated, Literal
 import typer
 
 from actbench.cli.options import (
-    RUNS,
     AllRunsArgument,
     FigureOption,
     JsonOption,
@@ -14,6 +13,7 @@ from actbench.cli.options import (
     runs_to_compare,
 )
 from actbench.cli.output import TableOption, print_tables, write_table
+from actbench.files import RUNS
 
 
 def compare(

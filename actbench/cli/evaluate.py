@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from actbench.cli.options import RUNS, CorpusOption, JsonOption, LiteralEndOption, RunsArgument, RunsOption, find_runs
+from actbench.cli.options import CorpusOption, JsonOption, LiteralEndOption, RunsArgument, RunsOption, find_runs
 from actbench.cli.output import print_json, print_rows, readable
+from actbench.files import RUNS
 from actbench.messages import log
 
 if TYPE_CHECKING:

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
 import typer
 
-from actbench.cli.options import RUNS, JsonOption, RunsOption, parse_seeds, shared_options
+from actbench.cli.options import JsonOption, RunsOption, parse_seeds, shared_options
 from actbench.cli.output import print_json, print_rows, readable
 from actbench.errors import BadInput, Problem, RunFailed, nearest
-from actbench.files import user_path
+from actbench.files import RUNS, user_path
 from actbench.messages import log
 
 if TYPE_CHECKING:

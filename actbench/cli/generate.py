@@ -4,9 +4,10 @@ from typing import Annotated
 
 import typer
 
-from actbench.cli.options import RUNS, JsonOption, LiteralEndOption, LookInOption, RunArgument
+from actbench.cli.options import JsonOption, LiteralEndOption, LookInOption, RunArgument
 from actbench.cli.output import print_json
 from actbench.errors import BadInput, Problem
+from actbench.files import RUNS
 from actbench.messages import log
 
 

@@ -12,14 +12,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from actbench.errors import BadInput, Problem
-from actbench.files import user_path, why_no_folder
+from actbench.files import RUNS, user_path, why_no_folder
 from actbench.messages import log
 
 if TYPE_CHECKING:
     from actbench.analysis.model_curves import ModelCurves
     from actbench.store import Run
-
-RUNS = Path("runs")
 
 
 def shared_options(command: Callable[..., None]) -> Callable[..., None]:

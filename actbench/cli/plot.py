@@ -6,7 +6,6 @@ from typing import Annotated, Literal
 import typer
 
 from actbench.cli.options import (
-    RUNS,
     FigureOption,
     JsonOption,
     LookInOption,
@@ -17,6 +16,7 @@ from actbench.cli.options import (
 )
 from actbench.cli.output import print_json
 from actbench.errors import BadInput, Problem, nearest
+from actbench.files import RUNS
 from actbench.messages import log
 
 app = typer.Typer(no_args_is_help=True, help="Draw finished runs.")

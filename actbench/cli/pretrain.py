@@ -4,8 +4,9 @@ from typing import Annotated
 
 import typer
 
-from actbench.cli.options import RUNS, JsonOption, RecipeOption, RunsOption, SetOption
+from actbench.cli.options import JsonOption, RecipeOption, RunsOption, SetOption
 from actbench.cli.output import print_facts
+from actbench.files import RUNS
 
 
 def pretrain(

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from actbench.cli.options import (
-    RUNS,
     AllRunsArgument,
     JsonOption,
     LookInOption,
@@ -24,6 +23,7 @@ from actbench.cli.options import (
 )
 from actbench.cli.output import print_facts, print_json, print_rows, readable, terminal_width
 from actbench.errors import BadInput, Problem, RunFailed, nearest
+from actbench.files import RUNS
 from actbench.messages import log
 
 if TYPE_CHECKING:

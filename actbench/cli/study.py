@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from actbench.cli.options import (
-    RUNS,
     JsonOption,
     LauncherOption,
     LauncherSetOption,
@@ -24,7 +23,7 @@ from actbench.cli.options import (
 )
 from actbench.cli.output import print_json, print_rows, readable, terminal_width
 from actbench.errors import BadInput, Problem, RunFailed, plain
-from actbench.files import user_path
+from actbench.files import RUNS, user_path
 from actbench.messages import log
 from actbench.report.numbers import duration, plural
 

@@ -8,7 +8,6 @@ from typing import Annotated
 import typer
 
 from actbench.cli.options import (
-    RUNS,
     JsonOption,
     LauncherOption,
     LauncherSetOption,
@@ -19,6 +18,7 @@ from actbench.cli.options import (
 )
 from actbench.cli.output import print_json, terminal_width
 from actbench.errors import RunFailed, redraws
+from actbench.files import RUNS
 from actbench.messages import log
 
 

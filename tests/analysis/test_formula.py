@@ -16,6 +16,9 @@ from actbench.activations.base import Scale
 from actbench.analysis.formula.exact import body_of
 from actbench.analysis.formula.learned import Learned, disagreement
 from actbench.analysis.formula.simple import fit_families
+from actbench.config import load_recipe
+from actbench.report.formula import TRY_LAYERS
+from actbench.study.trial.request import RECIPE
 from support.commands import command
 from support.pretraining import train
 from support.studies import Here
@@ -158,3 +161,7 @@ def test_ones_own_function_gets_a_simple_form_unless_it_bends_the_value_too(trai
     assert "Bent is not built in" in said and "of 2 set-ups" in said and "def simple" in Path("found.py").read_text()
     capped = trained("{name: own.py:Capped}", "model.init_std=0.2")
     assert "not of the form f(gate) * value" in command("activations", "formula", capped, check=2).stderr
+
+
+def test_the_printed_command_knows_the_layers_of_the_model_that_try_trains():
+    assert load_recipe(RECIPE).model.n_layers == TRY_LAYERS

@@ -140,8 +140,10 @@ def test_a_new_block_stands_against_the_old_one_of_the_same_name(tiny_recipe, wr
     write(CODE, "old.py"), write(CODE, "copy.py"), write(CODE.replace("F.gelu", "F.relu"), "new.py")
     words = ["--against", "old.py:Usual", "--block", "--recipe", tiny_recipe("gpt", budget={"steps": 2}), "--json"]
     assert "same code as the baseline" in command("try", "copy.py:Usual", *words, check=2).stderr
-    report = json.loads(command("try", "new.py:Usual", *words).stdout)
+    done = command("try", "new.py:Usual", *words)
+    report = json.loads(done.stdout)
     old, new = report["results"]
+    assert f"{old['activation']} is old.py:Usual" in done.stderr and f"{new['activation']} is new.py:" in done.stderr
     assert (old["verdict"], new["pairs"], len(new["worth"]["shorter_runs"])) == ("baseline", 6, 6)
     assert "F.relu" in next(Path("runs", new["runs"][0]).glob("activation-*.py")).read_text()
     tables = json.loads(Path(report["report"]).with_name("tables.json").read_text())

@@ -1,1 +1,13 @@
-"""Puts an activation into anybody's model: what `actbench.swap`, `parameter_groups` and `restore` do."""
+"""Puts an activation into anybody's model: what `actbench.swap`, `parameter_groups` and `restore` do.
+
+Begin with swap.py. It takes these steps, in this order:
+
+    slots.py         finds the model's activations; inline.py explains what to change if it has none
+    observation.py   runs the sample, to learn which inputs each of them gets
+    start.py         fits the new activation to the old one on those inputs
+    state.py         prepares it for training and saving, with coordinates.py (what learns) and record.py (what it is)
+    ranks.py         gives every process of a distributed job the same start
+    checks.py        warns if the coefficients would not learn, or would not be saved
+
+restoring.py goes the other way: from the records in a state dict to a model with the same activations.
+"""

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cached_property
 
 import numpy as np
 import torch
@@ -25,7 +26,7 @@ class Learned:
     module: Activation
     rows: Tensor
 
-    @property
+    @cached_property
     def x(self) -> Tensor:
         """The quantiles (POINTS,) of its inputs, in fp64."""
         return torch.from_numpy(np.quantile(self.rows.double().numpy(), (np.arange(POINTS) + 0.5) / POINTS))

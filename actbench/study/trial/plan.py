@@ -15,7 +15,7 @@ import yaml
 from actbench.activations import code_hash
 from actbench.activations.custom.check import check
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.labels import activation_label, with_code_hash
+from actbench.analysis.labels import activation_label, unique_labels
 from actbench.analysis.statistics import MAX_SEEDS
 from actbench.config import Recipe, dump, load_recipe
 from actbench.config.model import NO_FEED_FORWARD
@@ -170,14 +170,12 @@ def _matched_pairs(scaled: Sequence[Scaled]) -> list[dict[str, str]]:
 def _label(recipe: Recipe, trained: Sequence[Scaled]) -> str:
     """The label that the recipe's runs will have in the report, among the others that are `trained`."""
 
-    def plain_label(recipe: Recipe) -> str:
-        return activation_label(as_recorded(recipe).model)
+    def label_and_code(recipe: Recipe) -> tuple[str, str]:
+        code = code_hashes(recipe)
+        return activation_label(as_recorded(recipe).model), identity_hash(code) if code else ""
 
-    label = plain_label(recipe)
-    recipes = [recipe for each in trained for recipe in (each.written, each.trained)]
-    codes = {identity_hash(code_hashes(other)) for other in recipes if plain_label(other) == label}
-    code = code_hashes(recipe)
-    return with_code_hash(label, identity_hash(code)) if code and len(codes) > 1 else label
+    recipes = [recipe, *(other for each in trained for other in (each.written, each.trained))]
+    return unique_labels([label_and_code(each) for each in recipes])[label_and_code(recipe)]
 
 
 def _train_briefly(trial: Trial, runs: Path, launcher: OpenLauncher) -> Timed:

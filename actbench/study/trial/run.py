@@ -1,6 +1,5 @@
 """`actbench.try_activations`, which is `actbench try` for Python: plan a trial, train it as a study, and sum it up."""
 
-import os
 import shlex
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -13,7 +12,7 @@ from types import ModuleType
 from actbench.activations import get
 from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
 from actbench.errors import BadInput, Problem
-from actbench.files import user_path
+from actbench.files import RUNS, runs_folder, user_path
 from actbench.messages import log
 from actbench.report.numbers import count, duration, join, plural
 from actbench.report.tables.table import Table
@@ -27,7 +26,6 @@ from actbench.study.trial.results import trial_results
 from actbench.study.trial.summary import TrialSummary, tables_of
 
 MINUTES = 10.0
-RUNS = Path("runs")
 
 
 @dataclass(frozen=True)
@@ -83,7 +81,7 @@ def try_activations(
     )
     if recipe is None:
         trial = _with_default_length(trial)
-    runs = user_path(folder or os.environ.get("ACTBENCH_RUNS") or RUNS)
+    runs = runs_folder(folder)
     options = dict(launcher_options or {})
     site = _site_options(launcher, options, jobs, runs)
     if jobs is not None:

@@ -70,7 +70,7 @@ class TrialSummary:
     @property
     def namesakes(self) -> dict[str, str]:
         """The file of each label that ends in a hash, because two files define activations of one name."""
-        return {result.label: result.text for result in self.results if " #" in result.label}
+        return {result.label: result.text for result in self.results if result.variant.has_namesake}
 
     def facts(self) -> dict[str, object]:
         """The JSON data of `actbench try --json`."""
