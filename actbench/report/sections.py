@@ -39,8 +39,9 @@ from actbench.store import Run, identity_hash
 
 MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes
 DIFFERENCES_CAPTION = (
-    "Bars are 95 % intervals, widened to agree with Holm's test. A filled dot is a significant difference: "
-    f"{ENOUGH_PAIRS} seeds or more, and a bar that excludes zero. A hollow dot may be chance."
+    "Bars are 95 % intervals, widened to agree with Holm's test; a claim stated in advance is tested alone. A filled "
+    f"dot is a significant difference: {ENOUGH_PAIRS} seeds or more, and a bar that excludes zero. A hollow dot may be "
+    "chance."
 )
 
 

@@ -16,7 +16,8 @@ MIN_ACTIVATIONS = 4  # per model; with fewer, the table would only repeat the fi
 GROUPS = ("better", "baseline", "level", "not shown", "worse", "too few seeds")
 EXPORTED = ("mean", "interval_95", "holm_p", "interval", "margin")  # of a difference
 NOTES = (
-    "Intervals are widened to agree with Holm's test. Level: the whole interval is within the study's margin.",
+    "Intervals are widened to agree with Holm's test; a claim stated in advance is tested alone. Level: the whole "
+    "interval is within the study's margin.",
     "Within a group the names are in alphabetical order: each is tested against the baseline, not against the others.",
     "This compares losses, not time: actbench bench step measures what a step costs.",
 )
