@@ -31,6 +31,9 @@ DIGITS = 4  # of k and c, so that every machine finds the same
 NEGLIGIBLE = 0.02  # a function whose k and c are both this near to 1 stays as it is written
 INPUT_SCALES = [2 ** (half / 2) for half in range(-16, 17)]  # k is looked for between 1/256 and 256
 LARGE_INPUT_SCALE = 20  # a cap that takes a larger k to reach was hardly meant as part of the shape
+# A smaller k leaves f(0) as it is. Beyond this share of the outputs' mean square, c would match that constant
+# instead of the part that varies, and the function would lose by it. The formulas of learned functions are like that.
+MOSTLY_CONSTANT = 0.75
 BISECTIONS = 24
 # On larger inputs GELU is less like a line than ReLU is, and most functions never get that far.
 MAX_STD = 0.8
@@ -39,6 +42,7 @@ EQUAL = 2e-3  # the relative difference up to which two functions are the same
 
 NO_INPUT_SCALE = "no input scale makes it as nonlinear as GELU, so only the size of its outputs is matched"
 DISTANT_BEND = "an input scale would only bring a distant clamp or bend into reach, so only its outputs are matched"
+LEAVES_CONSTANT = "an input scale would leave little but its constant f(0), so only its outputs are matched"
 LARGE_INPUTS = "matching makes its inputs far larger, so a clamp that is meant as a guard may now shape the function"
 NO_OUTPUT_SCALE = "its first outputs are zero or not finite, so its scale is not matched"
 OWN_FORWARD = "it has its own `forward`, so its scale is not matched (write `compute` alone)"
@@ -69,6 +73,8 @@ def match(activation: Activation, width: int, std: float) -> Match:
     k = k or 1.0
     if k > 1 and _is_bent_without_a_scale(function, x):
         k, caveat = 1.0, DISTANT_BEND
+    elif k < 1 and not activation.gated and _constant_share(function(k * x)) > MOSTLY_CONSTANT:
+        k, caveat = 1.0, LEAVES_CONSTANT
     elif k > LARGE_INPUT_SCALE and _is_capped(function(k * x)):
         caveat = LARGE_INPUTS
 
@@ -121,6 +127,11 @@ def _is_bent_without_a_scale(function: Callable[[Tensor], Tensor], x: Tensor) ->
     """
     is_bent = _unexplained(x, function(x)) > 100 * PROPORTIONAL
     return is_bent and _unexplained(function(x / 4), function(x)) < PROPORTIONAL
+
+
+def _constant_share(outputs: Tensor) -> float:
+    """The share of their mean square that is due to their mean."""
+    return (outputs.mean().square() / outputs.square().mean()).item()
 
 
 def _is_capped(outputs: Tensor) -> bool:

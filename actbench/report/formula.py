@@ -59,7 +59,8 @@ class Formulas:
         is_gated = self.layers[0].module.gated
         inputs, result = ("x, value", f"({best.expression}) * value") if is_gated else ("x", best.expression)
         learned = f"what {short_name(first.activation)} learned in {plural(len(self.runs), 'run')}"
-        code = f'\n\ndef simple({inputs}):\n    """A {best.family}, fitted to {learned}."""\n    return {result}\n'
+        docstring = f'"""A {best.family} function, fitted to {learned}."""'
+        code = f"\n\ndef simple({inputs}):\n    {docstring}\n    return {result}\n"
         if self.bodies:
             code += f"\n\n# The functions that {first.id} learned.\n"
             definitions = [[f"def layer_{n}({inputs}):", *body] for n, body in enumerate(self.bodies)]

@@ -15,6 +15,7 @@ from actbench.activations.base import UNSCALED, Scale
 from actbench.activations.scale import (
     DISTANT_BEND,
     LARGE_INPUTS,
+    LEAVES_CONSTANT,
     NO_INPUT_SCALE,
     NO_OUTPUT_SCALE,
     OWN_FORWARD,
@@ -81,10 +82,22 @@ def test_where_the_rule_does_not_apply_it_says_so(tiny_recipe):
     assert planned.recipe.model.activation.matched_scale.input == 1
 
 
-def test_a_clamp_that_no_input_reaches_does_not_choose_the_scale():
-    def match_of(function):
-        return match(type("Own", (Activation,), {"compute": staticmethod(function)})(), WIDTH, 0.63)
+def match_of(function, std=0.63):
+    return match(type("Own", (Activation,), {"compute": staticmethod(function)})(), WIDTH, std)
 
+
+def test_a_function_is_not_shrunk_to_its_constant():
+    def parabola(x):
+        return 0.5 * x**2 + 0.3 * x
+
+    assert match_of(parabola).scale.input < 0.5 and match_of(parabola).caveat == ""
+    lowered = match_of(lambda x: parabola(x) - 0.25)
+    assert (lowered.scale.input, lowered.caveat) == (1, LEAVES_CONSTANT)
+    assert match_of(lambda x: torch.sigmoid(16 * x)).scale.input < 1, "a smaller constant is part of the shape"
+    assert match_of(F.softplus, std=0.16).scale.input > 1, "a larger k makes the constant matter less"
+
+
+def test_a_clamp_that_no_input_reaches_does_not_choose_the_scale():
     plain = match_of(lambda x: F.leaky_relu(x, 0.4))
     assert match_of(lambda x: F.leaky_relu(x, 0.4).clamp(-12, 12)) == (plain.scale, DISTANT_BEND)
     assert match_of(lambda x: F.silu(x).clamp(-12, 12)) == match_of(F.silu)
