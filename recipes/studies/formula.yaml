@@ -9,7 +9,7 @@ about: >-
   best learning rate, which a separate seed chooses, and six paired seeds that no fit has seen.
 baseline: gelu
 
-# Stated before the runs. These three candidates are all that were tried. One meets the aim if it is better than ReLU² and than
+# Stated before the runs. Of these three candidates, one meets the aim if it is better than ReLU² and than
 # SwiGLU with both optimisers. It must pass all four tests, so each is corrected only for the three candidates, by Holm's method.
 # The differences to GELU are one family for each optimiser. The report corrects for all of a model's tests, which is stricter.
 margin: 0.01
