@@ -1,4 +1,4 @@
-"""The tables of the study `formula` in results.md, with the families of tests that the study states."""
+"""The tables of the studies `formula` and `formula-muon` in results.md, with the families of tests that they state."""
 
 from dataclasses import replace
 
@@ -10,6 +10,7 @@ from actbench.config.placement import activation_in_label
 
 MODELS = {"gpt-femto": "AdamW", "gpt-femto-muon": "Muon"}
 CANDIDATES = ["raf_simple", "poly_norm_simple", "raf_exact"]
+LEARNED_WITH_MUON = "muon_quadratic"
 RIVALS = ["relu2", "swiglu"]
 
 
@@ -18,8 +19,8 @@ def tables() -> dict[str, str]:
     return {"on books, minus GELU": _to_gelu(), "a candidate minus": _to_rivals()}
 
 
-def _losses(model: str) -> pd.DataFrame:
-    return by_seed("formula", model).rename(columns=activation_in_label)
+def _losses(model: str, study: str = "formula") -> pd.DataFrame:
+    return by_seed(study, model).rename(columns=activation_in_label)
 
 
 def _cell(difference: Difference) -> str:
@@ -42,10 +43,11 @@ def _to_gelu() -> str:
 
 
 def _to_rivals() -> str:
-    """A row for each of the four tests that a candidate must pass. Each row is a family."""
-    text = f"| {' | '.join(CANDIDATES)} |\n|---|---|---|---|\n"
+    """A row for each of the four tests that a candidate must pass. In a row, each study's candidates are a family."""
+    text = f"| {' | '.join([LEARNED_WITH_MUON, *CANDIDATES])} |\n|---|---|---|---|---|\n"
     for model, optimiser in MODELS.items():
         for rival in RIVALS:
-            differences = family(_losses(model), [(name, rival) for name in CANDIDATES])
+            differences = family(_losses(model, "formula-muon"), [(LEARNED_WITH_MUON, rival)])
+            differences += family(_losses(model), [(name, rival) for name in CANDIDATES])
             text += f"| {rival}, with {optimiser} | {' | '.join(map(_cell, differences))} |\n"
     return text
