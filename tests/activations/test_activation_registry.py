@@ -27,10 +27,10 @@ SUBCLASS = "import torch\nfrom actbench.activations import Activation\nclass Min
 
 
 def test_a_bad_name_or_option_is_refused_with_a_hint(write):
-    write(CUBE, "mine.py")
+    write(CUBE, "cubes.py")  # not mine.py: a reader of the README has one in the project's folder, which is importable
     for name, options, message in (
         ("gellu", {}, "unknown activation 'gellu' (did you mean 'gelu'?)"),
-        ("mine:Cube", {}, "is named path/to/file.py:its_name"),
+        ("cubes:Cube", {}, "is named path/to/file.py:its_name"),
         ("raf", {"degree": (5, 4)}, "raf.degree: unknown option (did you mean 'degrees'?)"),
         ("relu", {"slope": 0.1}, "relu.slope: unknown option (this activation has no options)"),
         ("poly_norm", {"order": 0}, "poly_norm.order: input should be greater than or equal to 1, not 0"),
@@ -40,7 +40,7 @@ def test_a_bad_name_or_option_is_refused_with_a_hint(write):
         ("prelu", {"sharing": "both"}, "input should be 'layer' or 'channel', or a valid integer, not 'both'"),
         ("prelu", {"sharing": 4}, "4 groups do not divide a width of 6"),
         ("glu", {"inner": "glu"}, "inner: 'glu' is gated"),
-        ("glu", {"inner": "mine.py:Cube"}, "does not ship with actbench"),
+        ("glu", {"inner": "cubes.py:Cube"}, "does not ship with actbench"),
         ("glu", {"inner": "leaky_relu", "inner_options": {"slop": 1}}, "leaky_relu.slop: unknown option"),
         ("polycom", {"inner_options": {"epz": 1}}, "inner_options.epz: unknown option (did you mean 'eps'?)"),
         ("splash", {"hinges": [0.0, 1.0, 1.0]}, "hinges must ascend from 0"),
