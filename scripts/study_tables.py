@@ -74,7 +74,11 @@ def _pair_table(losses: pd.DataFrame, pairs: list[tuple[str, str]], margin: floa
 
 def _deep() -> str:
     pairs = [("raf", "gelu"), ("poly_norm", "gelu"), ("swiglu", "gelu"), ("poly_norm", "swiglu")]
-    return _pair_table(by_seed("league-deep", "gpt-deep"), pairs, MARGIN)
+    (again,) = family(by_seed("league-deep-raf", "gpt-deep"), [("raf", "gelu")])
+    last_row = (
+        f"| raf minus gelu, on ten new seeds | {loss_cell(again)} | {replace(again, margin=MARGIN).loss_verdict} |"
+    )
+    return f"{_pair_table(by_seed('league-deep', 'gpt-deep'), pairs, MARGIN)}{last_row}\n"
 
 
 def _worth() -> str:
