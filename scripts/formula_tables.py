@@ -1,11 +1,9 @@
 """The tables of the studies `formula` and `formula-muon` in results.md, with the families of tests that they state."""
 
-from dataclasses import replace
-
 import pandas as pd
-from study_tables import by_seed, family, loss_cell
+from study_tables import by_seed, family, verdict_cell
 
-from actbench.analysis.statistics import MARGIN, Difference
+from actbench.analysis.statistics import MARGIN
 from actbench.config.placement import activation_in_label
 
 MODELS = {"gpt-femto": "AdamW", "gpt-femto-muon": "Muon"}
@@ -23,18 +21,14 @@ def _losses(model: str, study: str = "formula") -> pd.DataFrame:
     return by_seed(study, model).rename(columns=activation_in_label)
 
 
-def _cell(difference: Difference) -> str:
-    return f"{loss_cell(difference)} {replace(difference, margin=MARGIN).loss_verdict}"
-
-
 def _to_gelu() -> str:
     """A row for each function, the lowest loss with AdamW first."""
     columns = []
     for model in MODELS:
         losses = _losses(model)
         names = list(losses.mean().drop("gelu").sort_values().index)
-        differences = family(losses, [(name, "gelu") for name in names])
-        columns.append(dict(zip(names, map(_cell, differences), strict=True)))
+        differences = family(losses, [(name, "gelu") for name in names], MARGIN)
+        columns.append(dict(zip(names, map(verdict_cell, differences), strict=True)))
     with_adamw, with_muon = columns
     text = "| with AdamW | with Muon |\n|---|---|---|\n"
     for name, cell in with_adamw.items():
@@ -47,7 +41,7 @@ def _to_rivals() -> str:
     text = f"| {' | '.join([LEARNED_WITH_MUON, *CANDIDATES])} |\n|---|---|---|---|---|\n"
     for model, optimiser in MODELS.items():
         for rival in RIVALS:
-            differences = family(_losses(model, "formula-muon"), [(LEARNED_WITH_MUON, rival)])
-            differences += family(_losses(model), [(name, rival) for name in CANDIDATES])
-            text += f"| {rival}, with {optimiser} | {' | '.join(map(_cell, differences))} |\n"
+            differences = family(_losses(model, "formula-muon"), [(LEARNED_WITH_MUON, rival)], MARGIN)
+            differences += family(_losses(model), [(name, rival) for name in CANDIDATES], MARGIN)
+            text += f"| {rival}, with {optimiser} | {' | '.join(map(verdict_cell, differences))} |\n"
     return text

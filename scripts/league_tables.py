@@ -4,7 +4,7 @@ from dataclasses import replace
 from functools import cache
 
 import pandas as pd
-from study_tables import RESULTS, loss_cell
+from study_tables import RESULTS, verdict_cell
 
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.labels import MATCHED
@@ -94,7 +94,7 @@ def _at_best_rates(model: str) -> pd.DataFrame:
 
 def _cell(model: str, pair: Pair) -> str:
     difference = differences(model)[pair]
-    return f"{loss_cell(difference)} {difference.loss_verdict}"
+    return verdict_cell(difference)
 
 
 def _league() -> str:

@@ -37,9 +37,13 @@ def by_seed(table: str, model: str, column: str = "validation_loss") -> pd.DataF
     return runs.pivot(index="seed", columns="activation", values=column)
 
 
-def family(losses: pd.DataFrame, pairs: list[tuple[str, str]]) -> list[Difference]:
-    """The difference of each activation to its partner, corrected as one family of tests."""
-    return corrected([paired_difference(dict(losses[name]), dict(losses[partner])) for name, partner in pairs])
+def family(losses: pd.DataFrame, pairs: list[tuple[str, str]], margin: float | None = None) -> list[Difference]:
+    """The difference of each activation to its partner, corrected as one family of tests.
+
+    Without a margin, none is called level.
+    """
+    differences = corrected([paired_difference(dict(losses[name]), dict(losses[partner])) for name, partner in pairs])
+    return [replace(difference, margin=margin) for difference in differences]
 
 
 def loss_cell(difference: Difference) -> str:
@@ -49,36 +53,42 @@ def loss_cell(difference: Difference) -> str:
     return f"{mean} [{low}, {high}]"
 
 
+def verdict_cell(difference: Difference) -> str:
+    """`loss_cell`, followed by the verdict."""
+    return f"{loss_cell(difference)} {difference.loss_verdict}"
+
+
 def _to_gelu(table: str, model: str, families: list[list[str]]) -> str:
     """Each function at its own best rate, the lowest loss first. `families` are the tests as the study states them."""
     losses = by_seed(table, model).rename(columns=activation_in_label)
     rates = by_seed(table, model, "lr").rename(columns=activation_in_label).iloc[0]
     cells = {"gelu": " | "}
     for names in families:
-        for name, difference in zip(names, family(losses, [(name, "gelu") for name in names]), strict=True):
-            cells[name] = f"{loss_cell(difference)} | {replace(difference, margin=MARGIN).loss_verdict}"
+        for name, difference in zip(names, family(losses, [(name, "gelu") for name in names], MARGIN), strict=True):
+            cells[name] = f"{loss_cell(difference)} | {difference.loss_verdict}"
     text = "| lr | loss | minus GELU's [95 %] | verdict |\n|---|---:|---:|---:|---|\n"
     for name, loss in losses.mean().sort_values().items():
         text += f"| {name} | {rates[name]:g} | {loss:.3f} | {cells[name]} |\n"
     return text
 
 
+def _pair_row(title: str, difference: Difference) -> str:
+    return f"| {title} | {loss_cell(difference)} | {difference.loss_verdict} |\n"
+
+
 def _pair_table(losses: pd.DataFrame, pairs: list[tuple[str, str]], margin: float | None = None) -> str:
-    """A row for each pair, as one family of tests. Without a margin, none is called level."""
+    """A row for each pair, as one family of tests."""
     text = "| Δ loss [95 %] | verdict |\n|---|---:|---|\n"
-    for (name, partner), difference in zip(pairs, family(losses, pairs), strict=True):
-        verdict = replace(difference, margin=margin).loss_verdict
-        text += f"| {name} minus {partner} | {loss_cell(difference)} | {verdict} |\n"
+    for (name, partner), difference in zip(pairs, family(losses, pairs, margin), strict=True):
+        text += _pair_row(f"{name} minus {partner}", difference)
     return text
 
 
 def _deep() -> str:
     pairs = [("raf", "gelu"), ("poly_norm", "gelu"), ("swiglu", "gelu"), ("poly_norm", "swiglu")]
-    (again,) = family(by_seed("league-deep-raf", "gpt-deep"), [("raf", "gelu")])
-    last_row = (
-        f"| raf minus gelu, on ten new seeds | {loss_cell(again)} | {replace(again, margin=MARGIN).loss_verdict} |"
-    )
-    return f"{_pair_table(by_seed('league-deep', 'gpt-deep'), pairs, MARGIN)}{last_row}\n"
+    first_study = _pair_table(by_seed("league-deep", "gpt-deep"), pairs, MARGIN)
+    (second_test,) = family(by_seed("league-deep-raf", "gpt-deep"), [("raf", "gelu")], MARGIN)
+    return first_study + _pair_row("raf minus gelu, on ten new seeds", second_test)
 
 
 def _worth() -> str:
