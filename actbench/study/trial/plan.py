@@ -170,12 +170,16 @@ def _matched_pairs(scaled: Sequence[Scaled]) -> list[dict[str, str]]:
 def _label(recipe: Recipe, trained: Sequence[Scaled]) -> str:
     """The label that the recipe's runs will have in the report, among the others that are `trained`."""
 
-    def label_and_code(recipe: Recipe) -> tuple[str, str]:
-        code = code_hashes(recipe)
-        return activation_label(as_recorded(recipe).model), identity_hash(code) if code else ""
+    def plain_label(recipe: Recipe) -> str:
+        return activation_label(as_recorded(recipe).model)
 
-    recipes = [recipe, *(other for each in trained for other in (each.written, each.trained))]
-    return unique_labels([label_and_code(each) for each in recipes])[label_and_code(recipe)]
+    def code_of(recipe: Recipe) -> str:
+        code = code_hashes(recipe)
+        return identity_hash(code) if code else ""
+
+    label, code = plain_label(recipe), code_of(recipe)
+    others = [other for each in trained for other in (each.written, each.trained) if plain_label(other) == label]
+    return unique_labels([(label, code), *((label, code_of(other)) for other in others)])[label, code]
 
 
 def _train_briefly(trial: Trial, runs: Path, launcher: OpenLauncher) -> Timed:
