@@ -177,16 +177,31 @@ def test_slurm_jobs_are_reattached_requeued_and_stopped(slurm_cluster, task, run
     assert "partition" in refusal(open_launcher(*arguments, {"partition": "gpus"}).submit, tasks)
 
 
+def pairs_on_two_rungs(**where):
+    """Climbs a ladder with two seeds and two steps, and returns how many pairs each rung has."""
+    small = {"steps": 2, "seeds": 2, "changes": ["validation.sequences=8", "batch.sequences=2"]}
+    summary = try_activations("raf", against="gelu", ladder=True, rungs=2, **small, **where)
+    return [result.as_written.pairs for result in summary.results if not result.is_baseline]
+
+
 @pytest.mark.timeout(900)
 @pytest.mark.slow
 def test_slurm_climbs_a_ladder(slurm_cluster, runs, monkeypatch):
     monkeypatch.setattr("actbench.study.launchers.slurm.POLL_S", 1.0)
     for name, value in slurm_cluster.items():
         monkeypatch.setenv(name, value)
-    small = {"steps": 2, "seeds": 2, "changes": ["validation.sequences=8", "batch.sequences=2"]}
-    summary = try_activations("raf", against="gelu", ladder=True, rungs=2, launcher="slurm", folder=runs, **small)
-    assert [result.as_written.pairs for result in summary.results if not result.is_baseline] == [2, 2]
+    assert pairs_on_two_rungs(launcher="slurm", folder=runs) == [2, 2]
     wait_for(lambda: not slurm_command("squeue --noheader"))  # or an srun outlives the cluster
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.slow
+def test_ray_climbs_a_ladder(ray_cluster, runs):
+    import ray
+
+    options = {"address": ray_cluster.address}
+    assert pairs_on_two_rungs(launcher="ray", launcher_options=options, folder=runs) == [2, 2]
+    ray.shutdown()
 
 
 @pytest.mark.timeout(600)
