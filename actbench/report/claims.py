@@ -14,7 +14,7 @@ from actbench.report.numbers import join, p_value, plural, scale_of, with_interv
 PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
 MEANING: dict[Verdict, str] = {
     "supported": "The difference has the claimed sign and is statistically significant.",
-    "not supported": "The runs neither confirm the claim nor rule it out.",
+    "not supported": "The runs are inconclusive: they neither confirm the claim nor rule it out.",
     "refuted": "The runs show that the claim is wrong.",
     "cannot be judged": "These runs cannot tell.",
 }

@@ -245,7 +245,7 @@ def _course(results: Sequence[Result], baseline: str) -> Conclusion:
 
 def _verdict_in_setting(result: Result, baseline: str) -> str:
     if result.matched_verdict == "better" and result.standing not in WINS:
-        return f"only shown to be ahead of a rescaled {baseline}"
+        return f"clearly ahead only of a rescaled {baseline}"
     return "undecided" if result.matched_verdict == "not shown" else result.matched_verdict
 
 
