@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from actbench.nn.gpt import Gpt
     from actbench.study.trial.run import try_activations
 
-__version__ = "0.3.0.dev0"
+__version__ = "0.3.0"
 __all__ = [
     "Run",
     "activations",
