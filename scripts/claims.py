@@ -13,10 +13,11 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.exchange import in_tokens
 from actbench.analysis.statistics import MARGIN, Difference
 from actbench.config.shipped import FOLDER
+from actbench.report.numbers import fixed
 from actbench.study import load_study
 
 OUT_OF_REACH = "out of reach at this size"
-TELLING_GAIN = 3  # points that pre-training must gain for a task to count, as the study raft-instruments states
+TELLING_GAIN = 3  # points that pre-training must gain for a task to count, as the two studies of instruments state
 DENSE_STEPS, SHORTER_STEPS = 900, 600  # the budgets of the study polycom-claims
 
 
@@ -27,7 +28,7 @@ class Row(NamedTuple):
     verdict: str
     size: str
     study: str
-    at_full_size: str = ""  # the study at the paper's size, for a claim that is out of reach
+    at_full_size: str = ""  # what to run at the paper's size and what that costs, for a claim that is out of reach
 
 
 def tables() -> dict[str, str]:
@@ -43,15 +44,19 @@ def _in_full(papers: dict[str, list[Row]]) -> str:
         for row in rows:
             study = f"[`{row.study}`](../recipes/studies/{row.study}.yaml)"
             if row.at_full_size:
-                study += f". At the paper's size: {_with_cost(row.at_full_size)}"
+                study += f". At the paper's size: {row.at_full_size}"
             text += f"| {row.claim} | {row.published} | {row.ours} | {row.size} | {row.verdict} | {study} |\n"
     return text
 
 
-def _with_cost(study: str) -> str:
-    """One of RAFT's studies, each of which pre-trains one pair of models."""
-    hours = 2 * seconds("raft/paper/pretrain-bert-raf", "H100") / 3600
-    return f"[`{study}`](../recipes/{study}.yaml), about {hours:.0f} H100-hours before fine-tuning"
+def _raft_at_full_size(table: str) -> str:
+    study = f"raft/paper/{table}"
+    return f"[`{study}`](../recipes/{study}.yaml), {_cost_of_pair('raft/paper/pretrain-bert-raf')}"
+
+
+def _cost_of_pair(recipe: str) -> str:
+    hours = 2 * seconds(recipe, "H100") / 3600
+    return f"about {hours:.0f} H100-hours" if hours < 48 else f"about {hours / 24:.0f} H100-days"
 
 
 def _in_short(papers: dict[str, list[Row]]) -> str:
@@ -76,23 +81,21 @@ def _main_job() -> str:
 
 def _raft() -> list[Row]:
     row = partial(Row, size=millions("nano/bert-local"), study="raft-cola")
-    on_glue = partial(row, study="raft-instruments", at_full_size="raft/paper/glue-low")
-    on_squad = partial(row, study="raft-instruments", at_full_size="raft/paper/squad")
+    on_all = partial(row, study="raft-cola-check", at_full_size=_raft_at_full_size("glue-full"))
+    on_100 = partial(row, study="raft-instruments", at_full_size=_raft_at_full_size("glue-low"))
+    on_squad = partial(row, study="raft-instruments", at_full_size=_raft_at_full_size("squad"))
 
     loss = _tested_alone(by_seed("raft-cola", "bert-nano-local"), "raf", "gelu")
-    cola = _tested_alone(_scores("raft-cola", "cola"), "raf", "gelu")
-    on_cola = "points on CoLA, [a weak test](results/raft.md#after-fine-tuning)"
     shapes = _tested_alone(_rising_shares(), "last", "others")
+    cola = _out_of_reach(_best_gain("raft-cola-check", "all"), "on CoLA, the most promising task")
+    few = _out_of_reach(_best_gain("raft-instruments", "100"), "on the best of eight tasks")
+    squad = _out_of_reach(_best_gain("raft-instruments", "3000"), "with 3,000 questions")
     return [
         row("lower perplexity", "lower", *_lower(loss)),
-        row("shapes differ by layer", "they do", *_shapes_differ(shapes)),
-        row(
-            "higher on GLUE with all examples",
-            "on most tasks",
-            *_higher(cola, on_cola),
-        ),
-        on_glue("higher on GLUE with 100 examples", "+5.71 points", *_out_of_reach(train_size="100")),
-        on_squad("higher on SQuAD", "+2.05 points", *_out_of_reach(train_size="3000")),
+        row("shapes differ by layer (post hoc)", "they do", *_shapes_differ(shapes)),
+        on_all("higher on GLUE with all examples", "no verified figure", *cola),
+        on_100("higher on GLUE with 100 examples", "+5.71 points", *few),
+        on_squad("higher on SQuAD", "+2.05 points with all questions", *squad),
     ]
 
 
@@ -101,26 +104,29 @@ def _polycom() -> list[Row]:
     in_league = partial(Row, size=millions("femto/gpt-long"), study="league-long")
     in_mixture = partial(Row, size=millions("polycom/moe-quiet"), study="polycom-claims-moe")
     in_fits = partial(row, size="small MLPs")
+    commands = "[three commands](results/polycom.md#zero-shot-accuracy)"
+    on_tasks = partial(row, at_full_size=f"{commands}, {_cost_of_pair('polycom/dense-paper')}")
 
     losses = by_seed("polycom-claims", "polycom-dense-quiet")
     dense = partial(_tested_alone, losses)
     tuned = league_tables.differences(league_tables.LEAGUE)
     sparse = _tested_alone(by_seed("polycom-claims-moe", "polycom-moe-quiet"), "poly_norm", "swiglu")
-    arc = _tested_alone(_scores("polycom-claims", "arc_easy"), "poly_norm", "swiglu")
     rank = _tested_alone(_scores("polycom-claims", "rank"), "poly_norm", "swiglu")
     slope = _tested_alone(_slopes(), "poly_relu", "relu")
     return [
-        in_league("PolyNorm wins with two layers", "−0.019 nats", *_lower(tuned["poly_norm", "swiglu"])),
-        row("PolyNorm wins with three layers", "−0.019 nats", *_lower(dense("poly_norm", "swiglu"))),
-        in_league("PolyReLU wins with two layers", "−0.012 nats", *_lower(tuned["poly_relu", "swiglu"])),
-        row("PolyReLU wins with three layers", "−0.012 nats", *_lower(dense("poly_relu", "swiglu"))),
+        in_league("PolyNorm wins in the smaller decoder", "−0.019 nats", *_lower(tuned["poly_norm", "swiglu"])),
+        row("PolyNorm wins in the larger decoder", "−0.019 nats", *_lower(dense("poly_norm", "swiglu"))),
+        row("it is worth more tokens there", "45 %", *_worth(losses)),
+        in_league("PolyReLU wins in the smaller decoder", "−0.012 nats", *_lower(tuned["poly_relu", "swiglu"])),
+        row("PolyReLU wins in the larger decoder", "−0.012 nats", *_lower(dense("poly_relu", "swiglu"))),
         in_mixture("PolyNorm wins in a mixture of experts", "−0.014 nats", *_lower(sparse)),
-        row("PolyNorm is worth more tokens", "45 %", *_worth(losses)),
-        row("higher zero-shot accuracy", "+1.21 points on six tasks", *_higher(arc, "points on ARC-Easy")),
+        on_tasks("higher zero-shot accuracy", "+1.21 points", *_out_of_reach(_gain_on_arc(), "on ARC-Easy")),
         row("order 3 beats order 2", "chooses 3", *_lower(dense("poly_relu", "poly_relu (order=2)"))),
         row("order 4 adds nothing", "chooses 3", *_no_worse(dense("poly_relu", "poly_relu (order=4)"))),
-        row("higher rank of weights", "higher", *_higher(rank, "% of a random matrix's")),
-        in_fits("PolyReLU approximates faster than ReLU", "a theorem", *_lower(slope, "in log-log slope", digits=1)),
+        row("higher rank of weights, by our measure", "higher", *_higher(rank, "% of a random matrix's")),
+        in_fits(
+            "PolyReLU's fits improve faster than ReLU's", "a theorem", *_lower(slope, "in log-log slope", digits=1)
+        ),
     ]
 
 
@@ -138,7 +144,8 @@ def _verdict(difference: Difference, claimed_sign: int) -> str:
 
 def _lower(difference: Difference, unit: str = "nats", digits: int = 3) -> tuple[str, str]:
     """Our figure and the verdict, for the claim that a difference is below zero."""
-    return f"{difference_cell(difference, digits)} {unit}", _verdict(difference, -1)
+    widened = f", widened for {difference.tests} tests" if difference.tests > 1 else ""
+    return f"{difference_cell(difference, digits)} {unit}{widened}", _verdict(difference, -1)
 
 
 def _higher(difference: Difference, unit: str) -> tuple[str, str]:
@@ -146,11 +153,12 @@ def _higher(difference: Difference, unit: str) -> tuple[str, str]:
 
 
 def _shapes_differ(difference: Difference) -> tuple[str, str]:
-    """The paper claims no direction. Our study stated one, so the row says if that was wrong."""
-    ours, as_stated = _higher(difference, "points of [rising share](results/raft.md#what-do-the-functions-learn)")
+    """The paper claims no direction, so either sign supports it. This is post hoc, since our study stated one."""
+    measure = "[the last layer's rising share](results/raft.md#what-do-the-functions-learn) minus the others'"
+    ours, as_stated = _higher(difference, "points")
     if as_stated == "refuted":
-        return f"{ours}; we had predicted the opposite sign", "supported"
-    return ours, as_stated
+        return f"{measure}: {ours}. We had predicted the opposite sign", "supported"
+    return f"{measure}: {ours}", as_stated
 
 
 def _no_worse(difference: Difference) -> tuple[str, str]:
@@ -167,18 +175,28 @@ def _worth(losses: pd.DataFrame) -> tuple[str, str]:
     return f"{worth_cell(worth)} %", _verdict(difference, -1)  # both have the same test
 
 
-def _out_of_reach(train_size: str) -> tuple[str, str]:
-    """The evidence that no task with this many examples tells a pre-trained model from an untrained one."""
-    runs = pd.read_csv(RESULTS / "raft-instruments-follow-ups.csv").query("train_size == @train_size")
+def _out_of_reach(gain: float, where: str) -> tuple[str, str]:
+    """The evidence that a task does not tell a pre-trained model from an untrained one, and the verdict."""
+    assert gain < TELLING_GAIN, f"pre-training shows {where}, so the claim must be tested there"
+    return f"pre-training itself gains {fixed(1)(gain)} points {where}", OUT_OF_REACH
+
+
+def _best_gain(study: str, train_size: str) -> float:
+    """The most points that a BERT gains by pre-training, on any task with this many examples."""
+    runs = pd.read_csv(RESULTS / f"{study}-follow-ups.csv").query("train_size == @train_size")
     scores = 100 * runs.pivot_table(index="task", columns="model", values="score")
-    gains = scores["bert-nano-local"] - scores["bert-untrained"]
-    assert gains.max() < TELLING_GAIN, f"{gains.idxmax()} can tell, so the claim must be tested on it"
-    at_most = "at most " if len(gains) > 1 else ""
-    return f"pre-training itself gains {at_most}{gains.max():.1f} points", OUT_OF_REACH
+    return float((scores["bert-nano-local"] - scores["bert-untrained"]).max())
+
+
+def _gain_on_arc() -> float:
+    """The mean score of the twelve decoders that were compared, minus an untrained one's."""
+    checked = pd.read_csv(RESULTS / "polycom-instruments-follow-ups.csv")
+    untrained = 100 * checked.query("model == 'gpt-untrained' and task == 'arc_easy'")["score"].item()
+    return float(_scores("polycom-claims", "arc_easy").mean(axis=None) - untrained)
 
 
 def _scores(study: str, task: str) -> pd.DataFrame:
-    """Percent, with a row for each pre-training seed: the fine-tunings of one model are averaged."""
+    """Percent, with a row for each pre-training seed."""
     runs = pd.read_csv(RESULTS / f"{study}-follow-ups.csv").query("task == @task")
     return 100 * runs.pivot_table(index="pretraining_seed", columns="activation", values="score")
 

@@ -1,5 +1,7 @@
 """What the large recipes would cost to train, estimated from their FLOPs."""
 
+from functools import cache
+
 from actbench.config import load_recipe
 from actbench.config.shipped import FOLDER
 from actbench.nn.size import size
@@ -23,6 +25,7 @@ def tables() -> dict[str, str]:
     return {"pre-training": text}
 
 
+@cache
 def counts_of(name: str) -> dict[str, int]:
     """A shipped recipe's parameters, and the tokens and FLOPs of its whole training."""
     recipe = load_recipe(FOLDER / f"{name}.yaml")

@@ -8,6 +8,7 @@ import control_tables
 import costs
 import finetuning_tables
 import formula_tables
+import ladder
 import league_figure
 import league_tables
 import reference
@@ -15,7 +16,17 @@ import study_tables
 import transfer
 
 DOCS = Path(__file__).parents[1] / "docs"
-WITH_TABLES = (claims, control_tables, costs, finetuning_tables, formula_tables, league_tables, study_tables, transfer)
+WITH_TABLES = (
+    claims,
+    control_tables,
+    costs,
+    finetuning_tables,
+    formula_tables,
+    ladder,
+    league_tables,
+    study_tables,
+    transfer,
+)
 
 
 def pages() -> dict[Path, str]:
@@ -37,6 +48,7 @@ def pages() -> dict[Path, str]:
 
 
 if __name__ == "__main__":
+    ladder.draw()
     league_figure.draw()
     transfer.draw()
     for page, content in pages().items():

@@ -6,7 +6,7 @@ title: Do PolyCom's claims hold in a small dense decoder?
 about: >-
   Decoders of 0.43 M parameters are trained with AdamW, from actbench's quieter start. As in the paper, all functions share one
   learning rate. It is the one that suited SwiGLU, on another seed. ARC-Easy is the one zero-shot task that passed the
-  check of the study polycom-instruments.
+  check of the study polycom-instruments, and only just.
 baseline: swiglu
 comparisons:
   - {activation: poly_relu, against: poly_relu (order=2)}
@@ -37,7 +37,7 @@ experiments:
       seed: *seeds
       model.activation.name: [swiglu, poly_norm]
     follow_ups:
-      - {eval: zero-shot, tasks: [arc_easy], data: eval}
+      - {eval: zero-shot, tasks: [arc_easy]}
       - analyze: rank
 
   - recipe: ../polycom/dense-quiet.yaml

@@ -15,8 +15,8 @@ experiments:
       model.activation.name: [gelu]
       seed: [499]
     follow_ups: &tasks
-      - {eval: zero-shot, tasks: [arc_easy, piqa, sciq], data: eval, limit: 1000}
-      - {eval: zero-shot, tasks: [blimp], data: eval, limit: 200}  # of each paradigm
+      - {eval: zero-shot, tasks: [arc_easy, piqa, sciq], limit: 1000}
+      - {eval: zero-shot, tasks: [blimp], limit: 200}  # of each paradigm
 
   - recipe: ../polycom/dense-quiet.yaml
     axes:                      # one step that changes nothing

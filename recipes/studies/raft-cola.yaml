@@ -6,7 +6,7 @@ title: Do RAFT's claims hold in a small BERT?
 about: >-
   A BERT of 0.76 M parameters is pre-trained with GELU and with RAF, at the rate that suited both in the study raft-local. Its
   attention starts local; that start is actbench's, and not RAFT's. Each model is fine-tuned three times on all of CoLA, the
-  one task that passed the check of the study raft-instruments.
+  one task that passed the check of the study raft-instruments. With six seeds, in raft-cola-check, it does not pass.
 baseline: gelu
 
 claims:                        # stated before the runs; each is tested alone

@@ -8,21 +8,22 @@ about: >-
   recent tokens and the output matrices start at zero. Both starts are actbench's, and not the papers'. Each model has six
   seeds, the fewest that can show a difference, and none of them was used to choose its recipe. One pair of BERTs is then
   fine-tuned to tell whether the words of a passage are in their order; that shows how it is done, and gives no verdict.
+  We knew the decoder's two results against SwiGLU when we made them claims. Both keep their verdicts if they are corrected
+  together with its other comparisons.
   The papers' models are about a thousand times as large or more, so a verdict here neither confirms nor refutes their results.
 baseline: gelu
 comparisons:                   # PolyCom's own
   - {activation: poly_norm, against: swiglu}
   - {activation: poly_relu, against: swiglu}
 
-# Each claim is of a lower validation loss, and is tested alone. We knew the decoder's two results against SwiGLU when we made
-# them claims. Both keep their verdicts if they are corrected together with its other comparisons.
+# Each claim is of a lower validation loss, and is tested alone.
 claims:
-  - {text: "RAF beats GELU in a BERT (RAFT).", activation: raf, model: bert-femto-local}
-  - {text: "PolyReLU beats GELU in a decoder (PolyCom).", activation: poly_relu, model: gpt-femto}
-  - {text: "PolyNorm beats GELU in a decoder (PolyCom).", activation: poly_norm, model: gpt-femto}
-  - {text: "PolyReLU beats SwiGLU in a decoder (PolyCom).", activation: poly_relu, against: swiglu, model: gpt-femto}
-  - {text: "PolyNorm beats SwiGLU in a decoder (PolyCom).", activation: poly_norm, against: swiglu, model: gpt-femto}
-  - {text: "PolyNorm beats SwiGLU in a mixture of experts (PolyCom).", activation: poly_norm, against: swiglu, model: moe-femto}
+  - {text: "RAF beats GELU in a tiny BERT (RAFT).", activation: raf, model: bert-femto-local}
+  - {text: "PolyReLU beats GELU in a tiny decoder (PolyCom).", activation: poly_relu, model: gpt-femto}
+  - {text: "PolyNorm beats GELU in a tiny decoder (PolyCom).", activation: poly_norm, model: gpt-femto}
+  - {text: "PolyReLU beats SwiGLU in a tiny decoder (PolyCom).", activation: poly_relu, against: swiglu, model: gpt-femto}
+  - {text: "PolyNorm beats SwiGLU in a tiny decoder (PolyCom).", activation: poly_norm, against: swiglu, model: gpt-femto}
+  - {text: "PolyNorm beats SwiGLU in a tiny mixture of experts (PolyCom).", activation: poly_norm, against: swiglu, model: moe-femto}
 
 experiments:                   # the cheapest model first, so that the first verdict comes soon
   - recipe: ../femto/moe.yaml
