@@ -37,6 +37,8 @@ SETTINGS = {
     "project": "actbench",
     "html_title": f"actbench {__version__}",
     "html_theme": "furo",
+    "html_static_path": ["scripts/site.css"],
+    "html_css_files": ["site.css"],
     "html_show_copyright": False,
     "html_copy_source": False,
     "html_math_renderer": "mathml",

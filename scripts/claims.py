@@ -18,6 +18,7 @@ from actbench.study import load_study
 
 OUT_OF_REACH = "out of reach at this size"
 TELLING_GAIN = 3  # points that pre-training must gain for a task to count, as the two studies of instruments state
+TWICE_AS_WIDE = ("model.d_model=128", "model.d_ff=512")  # in the study league-long-checks
 DENSE_STEPS, SHORTER_STEPS = 900, 600  # the budgets of the study polycom-claims
 
 
@@ -38,14 +39,14 @@ def tables() -> dict[str, str]:
 
 
 def _in_full(papers: dict[str, list[Row]]) -> str:
-    text = "| the paper | ours [95 %] | our size | verdict | study |\n|---|---|---|---:|---|---|\n"
+    text = "| verdict | the paper | ours [95 %] | our size | study |\n|---|---|---|---|---:|---|\n"
     for paper, rows in papers.items():
         text += f"| **[{paper}](results/{paper.lower()}.md)** | | | | | |\n"
         for row in rows:
             study = f"[`{row.study}`](../recipes/studies/{row.study}.yaml)"
             if row.at_full_size:
                 study += f". At the paper's size: {row.at_full_size}"
-            text += f"| {row.claim} | {row.published} | {row.ours} | {row.size} | {row.verdict} | {study} |\n"
+            text += f"| {row.claim} | **{row.verdict}** | {row.published} | {row.ours} | {row.size} | {study} |\n"
     return text
 
 
@@ -87,7 +88,7 @@ def _raft() -> list[Row]:
 
     loss = _tested_alone(by_seed("raft-cola", "bert-nano-local"), "raf", "gelu")
     shapes = _tested_alone(_rising_shares(), "last", "others")
-    cola = _out_of_reach(_best_gain("raft-cola-check", "all"), "on CoLA, the most promising task")
+    cola = _out_of_reach(_best_gain("raft-cola-check", "all"), "on CoLA, over six seeds")
     few = _out_of_reach(_best_gain("raft-instruments", "100"), "on the best of eight tasks")
     squad = _out_of_reach(_best_gain("raft-instruments", "3000"), "with 3,000 questions")
     return [
@@ -102,6 +103,7 @@ def _raft() -> list[Row]:
 def _polycom() -> list[Row]:
     row = partial(Row, size=millions("polycom/dense-quiet"), study="polycom-claims")
     in_league = partial(Row, size=millions("femto/gpt-long"), study="league-long")
+    in_wider = partial(Row, size=millions("femto/gpt-long", *TWICE_AS_WIDE), study="league-long-checks")
     in_mixture = partial(Row, size=millions("polycom/moe-quiet"), study="polycom-claims-moe")
     in_fits = partial(row, size="small MLPs")
     commands = "[three commands](results/polycom.md#zero-shot-accuracy)"
@@ -110,15 +112,17 @@ def _polycom() -> list[Row]:
     losses = by_seed("polycom-claims", "polycom-dense-quiet")
     dense = partial(_tested_alone, losses)
     tuned = league_tables.differences(league_tables.LEAGUE)
+    wider = league_tables.differences("gpt-long-128")
     sparse = _tested_alone(by_seed("polycom-claims-moe", "polycom-moe-quiet"), "poly_norm", "swiglu")
     rank = _tested_alone(_scores("polycom-claims", "rank"), "poly_norm", "swiglu")
     slope = _tested_alone(_slopes(), "poly_relu", "relu")
     return [
-        in_league("PolyNorm wins in the smaller decoder", "−0.019 nats", *_lower(tuned["poly_norm", "swiglu"])),
-        row("PolyNorm wins in the larger decoder", "−0.019 nats", *_lower(dense("poly_norm", "swiglu"))),
+        in_league("PolyNorm wins in a plain decoder", "−0.019 nats", *_lower(tuned["poly_norm", "swiglu"])),
+        in_wider("PolyNorm wins in one twice as wide", "−0.019 nats", *_lower(wider["poly_norm", "swiglu"])),
+        row("PolyNorm wins in a decoder with our start", "−0.019 nats", *_lower(dense("poly_norm", "swiglu"))),
         row("it is worth more tokens there", "45 %", *_worth(losses)),
-        in_league("PolyReLU wins in the smaller decoder", "−0.012 nats", *_lower(tuned["poly_relu", "swiglu"])),
-        row("PolyReLU wins in the larger decoder", "−0.012 nats", *_lower(dense("poly_relu", "swiglu"))),
+        in_league("PolyReLU wins in a plain decoder", "−0.012 nats", *_lower(tuned["poly_relu", "swiglu"])),
+        row("PolyReLU wins in a decoder with our start", "−0.012 nats", *_lower(dense("poly_relu", "swiglu"))),
         in_mixture("PolyNorm wins in a mixture of experts", "−0.014 nats", *_lower(sparse)),
         on_tasks("higher zero-shot accuracy", "+1.21 points", *_out_of_reach(_gain_on_arc(), "on ARC-Easy")),
         row("order 3 beats order 2", "chooses 3", *_lower(dense("poly_relu", "poly_relu (order=2)"))),

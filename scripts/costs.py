@@ -26,9 +26,9 @@ def tables() -> dict[str, str]:
 
 
 @cache
-def counts_of(name: str) -> dict[str, int]:
+def counts_of(name: str, *changes: str) -> dict[str, int]:
     """A shipped recipe's parameters, and the tokens and FLOPs of its whole training."""
-    recipe = load_recipe(FOLDER / f"{name}.yaml")
+    recipe = load_recipe(FOLDER / f"{name}.yaml", changes)
     vocabulary = BERT_VOCABULARY if recipe.tokenizer.file else recipe.tokenizer.vocab_size
     counts = size(recipe.model, vocabulary, recipe.batch.length)
     assert recipe.total_steps is not None
@@ -41,6 +41,6 @@ def seconds(name: str, card: str) -> float:
     return counts_of(name)["flops"] / (UTILISATION * PEAK_TFLOPS[card] * 1e12)
 
 
-def millions(name: str) -> str:
+def millions(name: str, *changes: str) -> str:
     """A small recipe's parameters, as in "0.43 M"."""
-    return f"{counts_of(name)['parameters'] / 1e6:.2g} M"
+    return f"{counts_of(name, *changes)['parameters'] / 1e6:.2g} M"

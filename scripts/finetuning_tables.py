@@ -13,7 +13,7 @@ IN_OTHER_PRECISION = ("sst2", 2e-4)  # the task and rate whose runs had bf16, wh
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {"fine-tuned on": _own_models(), "whitened": _whitened(), "BERT-base, not whitened": _not_whitened()}
+    return {"whitened": _whitened(), "BERT-base, not whitened": _not_whitened()}
 
 
 def _runs(table: str, model: str) -> pd.DataFrame:
@@ -39,17 +39,6 @@ def _gain(scores: pd.Series, gelu: pd.Series) -> str:
     assert difference.mean is not None and difference.interval_95 is not None
     mean, low, high = map(fixed(1, "+"), (difference.mean, *difference.interval_95))
     return f"{mean} [{low}, {high}]"
-
-
-def _own_models() -> str:
-    """The nano BERTs of the study raft-local. Each is fine-tuned once, so a pair is a pre-training seed."""
-    runs = _runs("raft-local-finetuning", "bert-nano-local")
-    runs["seed"] = runs["pretraining_seed"]
-    gelu, raf = (_scores(runs[runs["activation"] == name]) for name in ("gelu", "raf"))
-    text = "| GELU | RAF | Δ [95 %] |\n|---|---:|---:|---:|\n"
-    for task, title in {"sst2": "SST-2", "qqp": "QQP (a subset)"}.items():
-        text += f"| {title} | {mean_and_sd(1)(mean_sd(gelu[task]))} | {_cells([task], raf, gelu)} |\n"
-    return text
 
 
 def _whitened() -> str:

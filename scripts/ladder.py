@@ -8,7 +8,7 @@ from matplotlib.figure import Figure
 from study_tables import RESULTS, by_seed, difference_cell, family, verdict_cell
 
 from actbench.analysis.statistics import MARGIN, Difference, corrected, paired_difference
-from actbench.report.figures.drawing import colours, save, style
+from actbench.report.figures.drawing import KNOWN_COLOURS, save, style
 
 RUNGS = {"femto/gpt-quiet": "gpt-quiet", "ladder/2": "ladder-2", "ladder/3": "ladder-3"}  # each recipe's model
 TITLES = {  # in the order of the figure's lines
@@ -20,6 +20,7 @@ TITLES = {  # in the order of the figure's lines
 }
 TO_GELU = [(name, "gelu") for name in TITLES]
 TO_SWIGLU = [(name, "swiglu") for name in ("poly_norm", "muon_quadratic", "raf")]
+COLOURS = KNOWN_COLOURS | {"muon_quadratic": "#332288"}
 APART = 1.025  # the factor between neighbouring functions on the axis of sizes, so that their intervals do not overlap
 
 
@@ -60,18 +61,17 @@ def _changes() -> str:
 def draw() -> None:
     """Draws images/ladder.svg: each function's difference to GELU against the model's size."""
     sizes = [counts_of(rung)["parameters"] for rung in RUNGS]
-    colour_of = colours((name, name) for name in ("gelu", *TITLES))
     with style():
         figure = Figure(figsize=(6.4, 3.4), layout="constrained")
         axes = figure.subplots()
-        axes.axhline(0, color=colour_of["gelu"], label="GELU")
+        axes.axhline(0, color=COLOURS["gelu"], label="GELU")
         for place, (name, title) in enumerate(TITLES.items(), start=-2):
             x = [size * APART**place for size in sizes]
             differences = [_differences(rung)[name, "gelu"] for rung in RUNGS]
             means = np.array([difference.mean for difference in differences])
             lows, highs = zip(*(difference.interval for difference in differences), strict=True)
-            axes.vlines(x, lows, highs, color=colour_of[name])
-            axes.plot(x, means, "o-", color=colour_of[name], label=title)
+            axes.vlines(x, lows, highs, color=COLOURS[name])
+            axes.plot(x, means, "o-", color=COLOURS[name], label=title)
         axes.set(xscale="log", xlabel="parameters", ylabel="loss minus GELU's in nats [95 %]\nlower is better")
         axes.set_xticks(sizes, [millions(rung) for rung in RUNGS])
         axes.minorticks_off()
