@@ -113,9 +113,9 @@ def _inconclusive(comparisons: Sequence[Comparison], baseline: str) -> Iterator[
 
     for (activations, against, reason), places in places_by_labels.items():
         where = join(place or "held-out text" for place in places) if any(places) else ""
-        outcome = f"the difference to {against} is inconclusive" if against else "no comparison is possible"
+        outcome = f"difference to {against} is shown" if against else "comparison is possible"
         why = f" ({reason})" if reason else ""
-        yield _sentence(where, f"{outcome} for {activations}{why}")
+        yield f"{_no(where)} {outcome} for {activations}{why}."
 
 
 def _without_result(comparisons: Sequence[Comparison]) -> Iterator[str]:
@@ -124,7 +124,7 @@ def _without_result(comparisons: Sequence[Comparison]) -> Iterator[str]:
     for cohort, comparison in one_per_cohort.items():
         if cohort.unfinished:
             labels = join(sorted(cohort.unfinished))
-            yield _sentence(_task_or_text(comparison), f"no run of {labels} has a result (failed or unfinished)")
+            yield f"{_no(_task_or_text(comparison))} run of {labels} has a result (failed or unfinished)."
 
 
 def _on(where: str) -> str:
@@ -132,9 +132,8 @@ def _on(where: str) -> str:
     return f"On {where}, " if where else ""
 
 
-def _sentence(where: str, clause: str) -> str:
-    words = _on(where) + clause
-    return f"{words[0].upper()}{words[1:]}."
+def _no(where: str) -> str:
+    return f"On {where}, no" if where else "No"
 
 
 def _task_or_text(comparison: Comparison) -> str:

@@ -57,12 +57,7 @@ def result(tmp_path_factory):
         ((-0.03,), (-0.03,), "better either way", "Keep it, and see whether that holds: THOROUGH"),
         ((0.03,), (-0.03,), "better than gelu once scaled: use 0.579 f(1.72x)", "Keep it, but use 0.579 f(1.72x)"),
         ((-0.03,), (0.0,), "better as written, level once scaled", "may be due to its scale"),
-        (
-            (-0.03,),
-            (-0.007, 0.01),
-            "better as written, not shown once scaled",
-            "inconclusive at GELU's scale. About 43",
-        ),
+        ((-0.03,), (-0.007, 0.01), "better as written, not shown once scaled", "undecided at GELU's scale. About 43"),
         ((-0.009,), (-0.007,), "better as written, level once scaled", "ahead of gelu at both scales"),
         ((0.03,), (0.03,), "worse either way", "so by its shape"),
         ((0.066,), (0.012,), "worse either way", "by its scale: use 0.579 f(1.72x). Its shape still costs 0.012"),
@@ -111,9 +106,9 @@ def test_a_script_learns_how_many_seeds_would_decide(result):
         ([(0.0,), (0.0,), (0.0,), (-0.03,)], "varies", "changes with Muon"),
         ([(-0.03,), (0.0,), (-0.03,), (0.03,)], "reverses", "worse with Muon. Compare them"),
         ([(0.0,), (0.0,), (0.0,), (0.0,)], "level", "No setting shows a gain"),
-        ([(-0.03,), (-0.03,), (-0.03,), (-0.05, 0.06)], None, "inconclusive with Muon. About"),  # noise shows nothing
-        ([(-0.04, 0.045), (-0.013,), (-0.013,), (0.0,)], None, "inconclusive at its best rate"),
-        ([(-0.009,), (-0.009,), (-0.021,), (0.004, 0.02)], "varies", "inconclusive with Muon"),
+        ([(-0.03,), (-0.03,), (-0.03,), (-0.05, 0.06)], None, "undecided with Muon. About"),  # noise shows nothing
+        ([(-0.04, 0.045), (-0.013,), (-0.013,), (0.0,)], None, "undecided at its best rate"),
+        ([(-0.009,), (-0.009,), (-0.021,), (0.004, 0.02)], "varies", "undecided with Muon"),
         ([(-0.06,), (-0.06,), (-0.06,), (-0.03,)], "fades", "A gain remains"),
         ([(0.0, 0.05)] * 4, None, "NEW SEEDS"),
     ],

@@ -76,7 +76,7 @@ def _next_step(result: Result, baseline: str, commands: Commands) -> str:
         case "loses":
             return f"{_why_worse(result)} Or give it a second chance: {thorough}"
         case "undecided":
-            what = "better as written, and inconclusive at GELU's scale" if written == "better" else "inconclusive"
+            what = "better as written, and undecided at GELU's scale" if written == "better" else "undecided"
             return f"{name} is {what}. {_how_to_decide([result], commands)}"
 
 
@@ -245,8 +245,8 @@ def _course(results: Sequence[Result], baseline: str) -> Conclusion:
 
 def _verdict_in_setting(result: Result, baseline: str) -> str:
     if result.matched_verdict == "better" and result.standing not in WINS:
-        return f"clearly ahead only of a rescaled {baseline}"
-    return "inconclusive" if result.matched_verdict == "not shown" else result.matched_verdict
+        return f"only shown to be ahead of a rescaled {baseline}"
+    return "undecided" if result.matched_verdict == "not shown" else result.matched_verdict
 
 
 def _settings(results: Sequence[Result]) -> str:
