@@ -38,12 +38,13 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
     if path.is_dir() or path.suffix in (".log", ".out"):
         hint = "give a folder of logs for each variant, the baseline first, or one table of runs"
         raise BadInput(Problem("there is nothing to compare it with", str(path), hint=hint))
-    rows = {where: _canonical_cells(row, where) for where, row in read_cells(path)}
+    metric_names = [name for each in metrics for name in aliases(each)]
+    rows = {where: _canonical_cells(row, where, metric_names) for where, row in read_cells(path)}
     if not rows:
         raise BadInput(Problem("the table has no rows", str(path)))
     columns = list(dict.fromkeys(name for cells in rows.values() for name in cells))
     rows = {where: dict.fromkeys(columns, "") | cells for where, cells in rows.items()}
-    metric = first_of([name for each in metrics for name in aliases(each)], columns)
+    metric = first_of(metric_names, columns)
     if not metric:
         raise no_metric(metrics[0], columns, f"{path}, whose first row must name the columns")
     naming = list(map(canonical, by.split(","))) if by else [_variant_column(list(rows.values()), baseline)]
@@ -76,10 +77,17 @@ def _doubt_rows(runs: Sequence[Run], rows: Sequence[Cells], naming: Sequence[str
             run.caution = "is counted, but equals another row"
 
 
-def _canonical_cells(row: Cells, where: str) -> Cells:
+def _canonical_cells(row: Cells, where: str, metrics: Sequence[str]) -> Cells:
     if any(name.endswith("__min") for name in row):
         raise BadInput(Problem("this is the export of a chart of W&B", where, hint="export its runs table"))
-    cells = {canonical(re.sub(r"^(config|summary)[./]", "", name)): cell for name, cell in row.items()}
+    cells: Cells = {}
+    for heading, cell in row.items():
+        name = canonical(re.sub(r"^(config|summary)[./]", "", heading))
+        earlier = cells.get(name, "")  # under another spelling, as when a script has renamed val/loss to val_loss
+        if name in metrics and earlier and cell and earlier != cell:
+            message = f"two columns mean {name}, and have {earlier} and {cell}"
+            raise BadInput(Problem(message, where, hint="rename or delete one of them"))
+        cells[name] = cell or earlier
     cells.pop("", None)  # pandas' index
     if cells.get("kind") == "pretrain" and {"result", "baseline_run"} <= cells.keys():  # a report's runs.csv
         cells |= {"val_loss": cells["result"], "model": re.sub(r"(-[^-]+-s\d+)?-\w+$", "", cells["baseline_run"])}

@@ -290,6 +290,14 @@ def test_bad_input_gets_a_hint(words, message):
     assert message in command("verdict", *words.split(), check=2).stderr
 
 
+def test_two_spellings_of_the_metric_complete_each_other_and_may_not_disagree():
+    table = "activation,val/loss,val_loss\nrelu2,3.2,\nrelu2,,3.4\nmine,3.0,3.0\nmine,3.2,\n"
+    Path("results.csv").write_text(table)
+    assert verdict(*TABLE)[1]["difference"] == pytest.approx(-0.2)
+    Path("results.csv").write_text(table + "mine,3.1,2.5\n")
+    assert "results.csv:6: two columns mean val_loss" in command("verdict", *TABLE, check=2).stderr
+
+
 def test_the_keys_are_those_of_try():
     write_examples(HERE)
     assert verdict()[1].keys() - ResultFacts.__annotations__.keys() == {"test", "time_ratio", "values", "steps"}
