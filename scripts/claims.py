@@ -13,7 +13,7 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.exchange import in_tokens
 from actbench.analysis.statistics import MARGIN, Difference
 from actbench.config.shipped import FOLDER
-from actbench.report.numbers import fixed
+from actbench.report.numbers import duration, fixed
 from actbench.study import load_study
 
 OUT_OF_REACH = "out of reach at this size"
@@ -56,8 +56,7 @@ def _raft_at_full_size(table: str) -> str:
 
 
 def _cost_of_pair(recipe: str) -> str:
-    hours = 2 * seconds(recipe, "H100") / 3600
-    return f"about {hours:.0f} H100-hours" if hours < 48 else f"about {hours / 24:.0f} H100-days"
+    return f"about {duration(2 * seconds(recipe, 'H100'))} on an H100"
 
 
 def _in_short(papers: dict[str, list[Row]]) -> str:
@@ -114,7 +113,7 @@ def _polycom() -> list[Row]:
     tuned = league_tables.differences(league_tables.LEAGUE)
     wider = league_tables.differences("gpt-long-128")
     sparse = _tested_alone(by_seed("polycom-claims-moe", "polycom-moe-quiet"), "poly_norm", "swiglu")
-    rank = _tested_alone(_scores("polycom-claims", "rank"), "poly_norm", "swiglu")
+    rank = _tested_alone(_decoder_scores("rank"), "poly_norm", "swiglu")
     slope = _tested_alone(_slopes(), "poly_relu", "relu")
     return [
         in_league("PolyNorm wins in a plain decoder", "−0.019 nats", *_lower(tuned["poly_norm", "swiglu"])),
@@ -196,12 +195,12 @@ def _gain_on_arc() -> float:
     """The mean score of the twelve decoders that were compared, minus an untrained one's."""
     checked = pd.read_csv(RESULTS / "polycom-instruments-follow-ups.csv")
     untrained = 100 * checked.query("model == 'gpt-untrained' and task == 'arc_easy'")["score"].item()
-    return float(_scores("polycom-claims", "arc_easy").mean(axis=None) - untrained)
+    return float(_decoder_scores("arc_easy").mean(axis=None) - untrained)
 
 
-def _scores(study: str, task: str) -> pd.DataFrame:
+def _decoder_scores(task: str) -> pd.DataFrame:
     """Percent, with a row for each pre-training seed."""
-    runs = pd.read_csv(RESULTS / f"{study}-follow-ups.csv").query("task == @task")
+    runs = pd.read_csv(RESULTS / "polycom-claims-follow-ups.csv").query("task == @task")
     return 100 * runs.pivot_table(index="pretraining_seed", columns="activation", values="score")
 
 
