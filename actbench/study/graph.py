@@ -19,8 +19,9 @@ from actbench.messages import Once, filtered, log, sent_to
 from actbench.store import Run
 from actbench.study.file import Changes, LoadedStudy, load_study
 from actbench.study.follow_ups import FollowUp, announce, check_data, expected_runs, plan_follow_up
+from actbench.study.grid import Grid
 from actbench.study.labels import follow_up_titles, planned_labels
-from actbench.study.node import Node
+from actbench.study.node import Node, ShorterNode, TunedNode
 from actbench.study.schema import Study
 from actbench.study.shorter import shortened
 from actbench.study.tasks import Task, plan_run
@@ -82,25 +83,27 @@ class Graph:
 
         The runs at a grid's vertex and the baseline's shorter runs are derived here too, because they follow a grid.
         """
-        nodes = []
+        nodes: list[Node] = []
         tuning_nodes: dict[Path, Node] = {}
         for node in self.nodes:
-            if node.shortens:
-                continue
-            while (rate := node.next_rate()) is not None:
-                plan = self._at_rate(node.plan, rate)
-                tuning_plan = self.replanned(plan, _for_tuning(plan.recipe))
-                tuning_nodes[tuning_plan.folder] = Node((tuning_plan,), ())
-                node = replace(
-                    node,
-                    plans=(*node.plans, plan),
-                    tuning_runs=(*node.tuning_runs, tuning_plan.folder),
-                    extensions=node.extensions - 1,
-                )
-            if node.at_vertex is None and (rate := node.vertex()) is not None:
-                node = replace(node, at_vertex=self._at_rate(node.plan, rate))
-            nodes.append(node)
+            if isinstance(node, TunedNode):
+                node, tuning_plans = self._following_grid(node)
+                tuning_nodes |= {plan.folder: Node((plan,), ()) for plan in tuning_plans}
+            if not node.shortens:
+                nodes.append(node)
         return replace(self, nodes=(*tuning_nodes.values(), *nodes, *self._shorter_nodes(nodes)))
+
+    def _following_grid(self, node: TunedNode) -> tuple[TunedNode, list[Plan | ImportPlan]]:
+        """The node with the rates and the vertex that its grid asks for, and the plans of the added tuning runs."""
+        tuning_plans = []
+        while (rate := node.grid.next_rate()) is not None:
+            plan = self._at_rate(node.plan, rate)
+            tuning_plan = self.replanned(plan, _for_tuning(plan.recipe))
+            tuning_plans.append(tuning_plan)
+            node = replace(node, plans=(*node.plans, plan), grid=node.grid.with_point(rate, tuning_plan.folder))
+        if node.at_vertex is None and (rate := node.grid.vertex()) is not None:
+            node = replace(node, at_vertex=self._at_rate(node.plan, rate))
+        return node, tuning_plans
 
     def replanned(self, plan: Plan | ImportPlan, recipe: Recipe) -> Plan | ImportPlan:
         """Adapts a plan to a recipe with the same preparation key. It is not for training: a task plans anew."""
@@ -122,9 +125,8 @@ class Graph:
         candidates = [node for node in nodes if node.run.id not in self.tuning_ids]
         for of_model in grouped(candidates, lambda node: node.model).values():
             for node in _baseline_nodes(of_model, self.study.baseline):
-                plans = tuple(self.replanned(plan, shortened(plan.recipe)) for plan in node.plans)
-                at_vertex = node.at_vertex and self.replanned(node.plan, shortened(node.plan.recipe))
-                yield Node(plans, (), node.tuning_runs, shortens=node, at_vertex=at_vertex)
+                plans = tuple(self.replanned(plan, shortened(plan.recipe)) for plan in node.all_plans)
+                yield ShorterNode(plans, (), full=node)
 
     def follow_up_runs(self, node: Node, follow_up: FollowUp) -> list[Run]:
         """The runs of a finished node's follow-up, as they are now. Raises BadInput when its data cannot be read."""
@@ -230,9 +232,16 @@ def _plan_graph(loaded: LoadedStudy, runs: Path) -> Graph:
         others = nodes[folders].follow_ups if folders in nodes else ()
         possible = (follow_up for follow_up in job.follow_ups if expected_runs(follow_up, recipe))
         follow_ups = tuple(dict.fromkeys([*others, *possible]))
-        extensions = MAX_EXTENSIONS if job.extend_grid else 0
-        tuning_runs = tuple(plan.folder for plan in tuning_plans)
-        nodes[folders] = Node(tuple(plans), follow_ups, tuning_runs, extensions, interpolates=job.interpolate_grid)
+        if tuning_plans:
+            grid = Grid(
+                tuning_runs=tuple(plan.folder for plan in tuning_plans),
+                rates=tuple(point.optimizer.lr for point in points),
+                extensions=MAX_EXTENSIONS if job.extend_grid else 0,
+                interpolates=job.interpolate_grid,
+            )
+            nodes[folders] = TunedNode(tuple(plans), follow_ups, grid)
+        else:
+            nodes[folders] = Node(tuple(plans), follow_ups)
     if problems:
         raise BadInput(list(dict.fromkeys(problems)))
     for follow_up in dict.fromkeys(follow_up for node in nodes.values() for follow_up in node.follow_ups):

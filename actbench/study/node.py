@@ -1,81 +1,50 @@
-"""One pre-training run of a study, and the choice among the points of its grid."""
+"""The pre-training runs of a study: those that it names, those that a grid chooses, and the baseline's shorter ones."""
 
 from dataclasses import dataclass
 from pathlib import Path
 
-from actbench.analysis.rates import vertex_rate
 from actbench.config.placement import short_name
 from actbench.store import Run
 from actbench.study.follow_ups import FollowUp
+from actbench.study.grid import Grid
 from actbench.training.hf.import_model import ImportPlan
 from actbench.training.plan import Plan
 
 
 @dataclass(frozen=True)
 class Node:
-    """One pre-training run, or a published checkpoint, and its follow-ups.
+    """One pre-training run, or a published checkpoint, and its follow-ups. A grid's tuning run is a plain node too.
 
-    With a grid there is one plan per point; its `tuning_runs`, which have a separate seed, select the best.
-    `extensions` is the number of rates that may still be added to the grid. A node that `interpolates` trains between
-    the grid's rates, by the plan `at_vertex`. One that `shortens` another repeats its run on a smaller budget, at the
-    same point of the grid.
+    A plain node has one plan. The two classes below have one for each point of a grid, and train only one of them.
     """
 
     plans: tuple[Plan | ImportPlan, ...]
     follow_ups: tuple[FollowUp, ...]
-    tuning_runs: tuple[Path, ...] = ()
-    extensions: int = 0
-    shortens: "Node | None" = None
-    interpolates: bool = False
-    at_vertex: Plan | ImportPlan | None = None
+
+    @property
+    def tuning_runs(self) -> tuple[Path, ...]:
+        """The runs that must end before its plan is known."""
+        return ()
 
     @property
     def best(self) -> int | None:
-        """The point whose tuning run has the lowest validation loss; None until all have one or have diverged."""
-        if not self.tuning_runs:
-            return 0
-        runs = list(map(Run, self.tuning_runs))
-        losses = {point: run.summary["validation_loss"] for point, run in enumerate(runs) if run.manifest is not None}
-        ended = all(point in losses or run.diverged for point, run in enumerate(runs))
-        return min(losses, key=lambda point: losses[point]) if ended and losses else None
+        """The point that they have chosen; None until they have."""
+        return 0
 
-    def next_rate(self) -> float | None:
-        """The learning rate to add to the grid: a step beyond the best, if that is the lowest or the highest.
-
-        Where every tuning run has diverged, the lowest counts as the best.
-        """
-        if not self.extensions:
-            return None
-        rates = sorted({plan.recipe.optimizer.lr for plan in self.plans})
-        if self.best is not None:
-            best = self.plans[self.best].recipe.optimizer.lr
-        elif all(Run(folder).diverged for folder in self.tuning_runs):
-            best = rates[0]
-        else:
-            return None
-        if rates[0] < best < rates[-1]:
-            return None
-        neighbour = rates[1] if best == rates[0] else rates[-2]
-        return float(f"{best * best / neighbour:.3g}")
-
-    def vertex(self) -> float | None:
-        """The rate at which a node that `interpolates` trains, once its tuning runs have ended."""
-        if not self.interpolates or self.best is None:
-            return None
-        losses = {}
-        for plan, run in zip(self.plans, map(Run, self.tuning_runs), strict=True):
-            losses[plan.recipe.optimizer.lr] = run.summary["validation_loss"] if run.manifest else None
-        return vertex_rate(losses)
+    @property
+    def shortens(self) -> "Node | None":
+        """The node whose run it repeats on a smaller budget."""
+        return None
 
     @property
     def all_plans(self) -> tuple[Plan | ImportPlan, ...]:
-        """The plans of the grid's points, and that of its vertex."""
-        return self.plans if self.at_vertex is None else (*self.plans, self.at_vertex)
+        """Every plan that it may train."""
+        return self.plans
 
     @property
     def plan(self) -> Plan | ImportPlan:
         """The run's plan; the first point's plan while tuning runs are pending."""
-        return self.at_vertex or self.plans[self.best or 0]
+        return self.plans[self.best or 0]
 
     @property
     def run(self) -> Run:
@@ -93,3 +62,51 @@ class Node:
     @property
     def model(self) -> str:
         return self.plans[0].recipe.name
+
+
+@dataclass(frozen=True)
+class TunedNode(Node):
+    """A run at the best point of a grid or, by the plan `at_vertex`, between its rates."""
+
+    grid: Grid
+    at_vertex: Plan | ImportPlan | None = None
+
+    @property
+    def tuning_runs(self) -> tuple[Path, ...]:
+        return self.grid.tuning_runs
+
+    @property
+    def best(self) -> int | None:
+        return self.grid.best
+
+    @property
+    def all_plans(self) -> tuple[Plan | ImportPlan, ...]:
+        return self.plans if self.at_vertex is None else (*self.plans, self.at_vertex)
+
+    @property
+    def plan(self) -> Plan | ImportPlan:
+        return self.at_vertex or super().plan
+
+
+@dataclass(frozen=True)
+class ShorterNode(Node):
+    """The run of the node `full` on a smaller budget. It has a plan for each of that node's, and follows its choice."""
+
+    full: Node
+
+    @property
+    def tuning_runs(self) -> tuple[Path, ...]:
+        return self.full.tuning_runs
+
+    @property
+    def best(self) -> int | None:
+        return self.full.best
+
+    @property
+    def shortens(self) -> Node:
+        return self.full
+
+    @property
+    def plan(self) -> Plan | ImportPlan:
+        folders = [plan.folder for plan in self.full.all_plans]
+        return self.plans[folders.index(self.full.plan.folder)]

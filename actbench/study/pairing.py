@@ -13,6 +13,7 @@ from actbench.messages import log
 from actbench.report.numbers import plural
 from actbench.store import Run
 from actbench.study.graph import Graph
+from actbench.study.node import TunedNode
 from actbench.study.selection import select
 from actbench.training.plan import Plan
 
@@ -40,9 +41,10 @@ def _requiring(graph: Graph, texts: frozenset[str]) -> Graph:
     moved = {plan.folder: graph.replanned(plan, plan.recipe) for node in graph.nodes for plan in node.plans}
     nodes = []
     for node in graph.nodes:
-        plans = tuple(moved[plan.folder] for plan in node.plans)
-        tuning_runs = tuple(moved[folder].folder for folder in node.tuning_runs)
-        nodes.append(replace(node, plans=plans, tuning_runs=tuning_runs, at_vertex=None))
+        if isinstance(node, TunedNode):
+            tuning_runs = tuple(moved[folder].folder for folder in node.tuning_runs)
+            node = replace(node, grid=replace(node.grid, tuning_runs=tuning_runs), at_vertex=None)
+        nodes.append(replace(node, plans=tuple(moved[plan.folder] for plan in node.plans)))
     return replace(graph, nodes=tuple(nodes)).extended()
 
 

@@ -220,7 +220,7 @@ def test_a_grid_of_rates_is_extended_until_its_best_is_inside(tiny_recipe, study
         (node,) = (node for node in planned(file).nodes if node.tuning_runs)
         tried = sorted(plan.recipe.optimizer.lr for plan in node.plans)
         assert len(tried) > 2 and node.run.status == "finished"
-        assert tried[0] < node.plan.recipe.optimizer.lr < tried[-1] or not node.extensions
+        assert tried[0] < node.plan.recipe.optimizer.lr < tried[-1] or not node.grid.extensions
 
 
 def test_the_runs_train_at_the_vertex_of_the_grid_and_the_report_says_so(tiny_recipe, study_file):
