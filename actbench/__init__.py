@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from actbench.activations.swapping.swap import Swap
     from actbench.nn.bert import Bert, Finetuned
     from actbench.nn.gpt import Gpt
-    from actbench.study.trial.run import try_activations
+    from actbench.trial.run import try_activations
 
 __version__ = "0.3.0"
 __all__ = [
@@ -41,7 +41,7 @@ __all__ = [
     "try_activations",
 ]
 
-sys.meta_path.append(Aliases())
+sys.meta_path.insert(0, Aliases())
 
 Folder = str | Path | None  # that holds the runs; None: as for the commands, $ACTBENCH_RUNS or `runs`
 
@@ -159,5 +159,5 @@ def __getattr__(name: str) -> Any:
     if name == "activations":
         return importlib.import_module("actbench.activations")
     if name == "try_activations":
-        return importlib.import_module("actbench.study.trial.run").try_activations
+        return importlib.import_module("actbench.trial.run").try_activations
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

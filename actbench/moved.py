@@ -35,6 +35,22 @@ ALIASES = {
     for module in modules.split()
 }
 
+# All of `try` is in actbench.trial.
+OF_TRIAL = {
+    "study.trial": "trial",
+    "study.trial.defaults": "trial.released",
+    "study.trial.comparison": "trial.results.comparison",
+    "study.trial.conclusions": "trial.results.conclusions",
+    "study.trial.summary": "trial.results.summary",
+    "report.trial": "trial.results",
+    "analysis.advice": "trial.results.evidence",
+}
+for name in ("checks", "ladder", "plan", "request", "run", "scales", "settings", "timing"):
+    OF_TRIAL[f"study.trial.{name}"] = f"trial.{name}"
+for name in ("advice", "figure", "result", "table"):
+    OF_TRIAL[f"report.trial.{name}"] = f"trial.results.{name}"
+ALIASES |= {f"actbench.{released}": f"actbench.{module}" for released, module in OF_TRIAL.items()}
+
 # The released paths of modules that recipes name. They are part of runs' names, so runs go on recording them.
 RECORDED_AS = {
     f"actbench.experiments.{module}": f"actbench.study.{module}"
@@ -44,8 +60,9 @@ ALIASES |= {released: module for module, released in RECORDED_AS.items()}
 
 
 class Aliases(MetaPathFinder, Loader):
-    """Imports an alias when it is asked for. Python comes here only after its own finders have found no such module.
+    """Imports an alias when it is asked for. It must come before Python's own finders.
 
+    They would find the files of a package that has moved, and load each a second time under its released name.
     Entries in sys.modules would need no finder, but would have to import all of these modules, and torch, at once.
     """
 

@@ -12,6 +12,7 @@ from study_tables import RESULTS, by_seed, difference_cell, family, worth_cell
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.exchange import in_tokens
 from actbench.analysis.statistics import MARGIN, Difference
+from actbench.analysis.verdicts import ON_CLAIM, Direction, Policy, in_words
 from actbench.config.shipped import FOLDER
 from actbench.report.numbers import duration, fixed
 from actbench.study import load_study
@@ -75,7 +76,7 @@ def _main_job() -> str:
     for claim in study.claims:
         assert claim.model is not None
         difference = _tested_alone(by_seed("reproduce", claim.model), claim.activation, claim.against or study.baseline)
-        text += f"| {claim.text} | {difference_cell(difference)} | {_verdict(difference, claimed_sign=-1)} |\n"
+        text += f"| {claim.text} | {difference_cell(difference)} | {_verdict(difference, 'lower')} |\n"
     return text
 
 
@@ -138,21 +139,18 @@ def _tested_alone(values: pd.DataFrame, name: str, rival: str) -> Difference:
     return difference
 
 
-def _verdict(difference: Difference, claimed_sign: int) -> str:
-    assert difference.mean is not None
-    if not difference.is_significant:
-        return "inconclusive"
-    return "supported" if claimed_sign * difference.mean > 0 else "refuted"
+def _verdict(difference: Difference, claimed: Direction) -> str:
+    return in_words(ON_CLAIM[difference.verdict(Policy(better=claimed))])
 
 
 def _lower(difference: Difference, unit: str = "nats", digits: int = 3) -> tuple[str, str]:
     """Our figure and the verdict, for the claim that a difference is below zero."""
     widened = f", widened for {difference.tests} tests" if difference.tests > 1 else ""
-    return f"{difference_cell(difference, digits)} {unit}{widened}", _verdict(difference, -1)
+    return f"{difference_cell(difference, digits)} {unit}{widened}", _verdict(difference, "lower")
 
 
 def _higher(difference: Difference, unit: str) -> tuple[str, str]:
-    return f"{difference_cell(difference, 1)} {unit}", _verdict(difference, +1)
+    return f"{difference_cell(difference, 1)} {unit}", _verdict(difference, "higher")
 
 
 def _shapes_differ(difference: Difference) -> tuple[str, str]:
@@ -175,7 +173,7 @@ def _worth(losses: pd.DataFrame) -> tuple[str, str]:
     costs = by_seed("polycom-claims", "polycom-dense-quiet-shorter")["swiglu"] - losses["swiglu"]
     difference = _tested_alone(losses, "poly_norm", "swiglu")
     worth = in_tokens(list(gains), list(costs), DENSE_STEPS / SHORTER_STEPS, difference)
-    return f"{worth_cell(worth)} %", _verdict(difference, -1)  # both have the same test
+    return f"{worth_cell(worth)} %", _verdict(difference, "lower")  # both have the same test
 
 
 def _out_of_reach(gain: float, where: str) -> tuple[str, str]:

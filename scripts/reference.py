@@ -63,9 +63,9 @@ SETTINGS: dict[str, type[BaseModel]] = {
 }
 PYTHON: dict[str, list[str] | None] = {  # names by module; None: its `__all__`
     "actbench": None,
-    "actbench.study.trial.summary": ["TrialSummary"],
-    "actbench.report.trial.result": ["Result"],
-    "actbench.analysis.advice": ["Evidence"],
+    "actbench.trial.results.summary": ["TrialSummary"],
+    "actbench.trial.results.result": ["Result"],
+    "actbench.trial.results.evidence": ["Evidence"],
     "actbench.analysis.statistics": ["Difference"],
     "actbench.analysis.exchange": ["Worth"],
     "actbench.activations.swapping.swap": ["Swap", "Replacement"],

@@ -8,6 +8,7 @@ import pandas as pd
 from actbench.analysis.exchange import Worth, in_tokens
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import MARGIN, Difference, corrected, paired_difference
+from actbench.analysis.verdicts import in_words
 from actbench.config.placement import activation_in_label
 from actbench.report.numbers import fixed
 
@@ -62,7 +63,7 @@ def worth_cell(worth: Worth) -> str:
 
 def verdict(difference: Difference) -> str:
     """The verdict in the manual's words."""
-    return "inconclusive" if difference.loss_verdict == "not shown" else difference.loss_verdict
+    return in_words(difference.loss_verdict)
 
 
 def verdict_cell(difference: Difference) -> str:

@@ -5,21 +5,23 @@ more than a margin. Stated before the runs, it is a family of tests of its own; 
 corrected together with the model's other comparisons.
 """
 
-import math
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from datetime import datetime
 from typing import Annotated, Literal, NamedTuple, get_args
 
 from pydantic import AwareDatetime, Field
-from scipy import stats
 
 from actbench.analysis.cohorts import Cohort
 from actbench.analysis.comparisons import Comparison, Family, PlannedComparison
-from actbench.analysis.statistics import CONFIDENCE, ENOUGH_PAIRS, Difference, holm
+from actbench.analysis.estimates import Estimate, Interval, holm_corrected
+from actbench.analysis.statistics import Difference
+from actbench.analysis.verdicts import ON_CLAIM, Policy, decide
+from actbench.analysis.verdicts import ClaimVerdict as Verdict
 from actbench.config.section import NonNegativeFloat, Section, Several
 from actbench.errors import nearest
 
-Verdict = Literal["refuted", "not supported", "cannot be judged", "supported"]  # the worst first
+Test = tuple[float | None, Interval | None]  # a corrected p, and the interval that agrees with it
 
 
 class Claim(Section):
@@ -44,6 +46,11 @@ class Claim(Section):
     def expected_direction(self) -> Literal["lower", "higher"]:
         """The direction, with its default resolved."""
         return self.direction or ("lower" if self.task is None else "higher")
+
+    @property
+    def policy(self) -> Policy:
+        """A claim is tested against its own margin, so nothing is level. Its card names the runs that have failed."""
+        return Policy(better=self.expected_direction, judges_survivors=True)
 
     def spelled_out(self) -> "Claim":
         """Returns the claim with its direction stated, so that both spellings of it compare equal."""
@@ -151,11 +158,11 @@ def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
         finding = Finding(claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, list(cohorts)))
         return finding.verdict, (finding,)
     claimed = {comparison.cohort: comparison for comparison in family.all if claim.is_about(comparison)}
-    p_values = _adjusted_p_values(claim, family)
+    tests = _tests(claim, family)
     findings = []
     for cohort in covered:
         if cohort in claimed:
-            findings.append(_finding(claim, claimed[cohort], family.baseline, p_values[claimed[cohort]]))
+            findings.append(_finding(claim, claimed[cohort], family, tests[claimed[cohort]]))
         else:
             lacks_rival = cohort.find_variant(claim.activation) is not None
             missing = claim.against if claim.against and lacks_rival else claim.activation
@@ -167,13 +174,22 @@ def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
     return worst, tuple(findings)
 
 
-def _adjusted_p_values(claim: Claim, family: Family) -> dict[Comparison, float | None]:
-    """Returns each comparison's p after Holm's correction. Those of the claim are tested against its margin."""
-    adjusted: dict[Comparison, float | None] = {}
+def _tests(claim: Claim, family: Family) -> dict[Comparison, Test]:
+    """Returns each comparison's test after Holm's correction."""
+    tests: dict[Comparison, Test] = {}
     for question in family.questions:
-        p_values = [_p_value(claim, comparison) for comparison in question]
-        adjusted.update(zip(question, holm(p_values), strict=True))
-    return adjusted
+        estimates = [_estimate(claim, comparison) for comparison in question]
+        tests.update(zip(question, holm_corrected(estimates), strict=True))
+    return tests
+
+
+def _estimate(claim: Claim, comparison: Comparison) -> Estimate:
+    """Returns the difference, counted from the claim's margin if the claim is about the comparison."""
+    estimate = comparison.difference.estimate if comparison.difference else Estimate(0.0)
+    if not claim.is_about(comparison):
+        return estimate
+    threshold = claim.margin if claim.expected_direction == "higher" else -claim.margin
+    return replace(estimate, mean=estimate.mean - threshold)
 
 
 def _covers(claim: Claim, cohort: Cohort) -> bool:
@@ -193,34 +209,14 @@ def _why_no_comparison(claim: Claim, cohorts: Sequence[Cohort]) -> str:
     return f"no finished run of the model '{claim.model}' ({nearest(str(claim.model), models)})"
 
 
-def _finding(claim: Claim, comparison: Comparison, baseline: str, p: float | None) -> Finding:
+def _finding(claim: Claim, comparison: Comparison, family: Family, test: Test) -> Finding:
     model, difference = comparison.cohort.name, comparison.difference
     if difference is None:
-        missing = comparison.cohort.why_not_found(baseline)
+        missing = comparison.cohort.why_not_found(family.baseline)
         why = "it is the baseline itself" if comparison.is_baseline else missing
         return Finding(model, "cannot be judged", why=why)
-    if p is None or difference.pairs < ENOUGH_PAIRS:
+    p, interval = test
+    verdict = ON_CLAIM[decide(interval, difference.pairs, claim.policy, has_failures=bool(family.unfinished))]
+    if p is None or verdict == "cannot be judged":
         return Finding(model, "cannot be judged", difference, p, difference.caution)
-    if p > 1 - CONFIDENCE:
-        return Finding(model, "not supported", difference, p)
-    return Finding(model, "supported" if _excess(claim, difference) > 0 else "refuted", difference, p)
-
-
-def _excess(claim: Claim, difference: Difference) -> float:
-    """Returns by how much the mean difference exceeds the margin, in the claimed direction."""
-    mean = difference.mean or 0.0
-    return (mean if claim.expected_direction == "higher" else -mean) - claim.margin
-
-
-def _p_value(claim: Claim, comparison: Comparison) -> float | None:
-    """Returns the two-sided p of the paired t-test, against the claim's margin if the claim is about the comparison.
-
-    None where the differences have no interval.
-    """
-    difference = comparison.difference
-    if difference is None or difference.sd is None:
-        return None
-    if not claim.is_about(comparison):
-        return difference.p_value
-    t = _excess(claim, difference) / difference.sd * math.sqrt(difference.pairs)
-    return float(2 * stats.t.sf(abs(t), difference.pairs - 1))
+    return Finding(model, verdict, difference, p)

@@ -1,13 +1,18 @@
-"""t-tests for runs that may have no partners. Welch's test and the paired one give the same kind of estimate."""
+"""Pairs, t-tests and Holm's correction: from the values of runs to the intervals that verdicts.py decides on."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from statistics import fmean, variance
+from statistics import fmean, stdev, variance
+from typing import TypeVar
 
 from scipy import special
 
-from actbench.analysis.statistics import CONFIDENCE, TAIL, Interval, holm, t_test
+Interval = tuple[float, float]
+Seed = TypeVar("Seed", int, str, tuple[int, int])
+
+CONFIDENCE = 0.95
+TAIL = (1 - CONFIDENCE) / 2
 
 
 @dataclass(frozen=True)
@@ -33,12 +38,17 @@ class Estimate:
         return self.mean - half, self.mean + half
 
 
+def pair_up(treatment: Mapping[Seed, float], baseline: Mapping[Seed, float]) -> dict[Seed, float]:
+    """Treatment minus baseline for each seed that both have, in the order of the seeds."""
+    return {seed: treatment[seed] - baseline[seed] for seed in sorted(treatment.keys() & baseline.keys())}
+
+
 def paired(differences: Sequence[float]) -> Estimate:
     """The mean of the pairs' differences."""
-    sd, n = t_test(differences).sd, len(differences)
-    if sd is None or math.isclose(min(differences), max(differences)):
+    n = len(differences)
+    if math.isclose(min(differences), max(differences)):  # equal up to rounding: a t-test would claim certainty
         return Estimate(fmean(differences))
-    return Estimate(fmean(differences), sd / math.sqrt(n), n - 1)
+    return Estimate(fmean(differences), stdev(differences) / math.sqrt(n), n - 1)
 
 
 def welch(treatment: Sequence[float], baseline: Sequence[float]) -> Estimate:
@@ -54,8 +64,27 @@ def welch(treatment: Sequence[float], baseline: Sequence[float]) -> Estimate:
     return Estimate(mean, math.sqrt(u + v), 1 / (weight**2 / (n - 1) + (1 - weight) ** 2 / (m - 1)))
 
 
+def holm(p_values: Sequence[float | None]) -> list[float | None]:
+    """Adjusts the p-values of tests that are reported together by Holm's method (1979); None marks a missing test.
+
+    Rejecting at an adjusted p of 5 % or less keeps the family-wise error rate at or below 5 %.
+    """
+    tested = sorted((p, index) for index, p in enumerate(p_values) if p is not None)
+    adjusted: list[float | None] = [None] * len(p_values)
+    highest = 0.0
+    for rank, (p, index) in enumerate(tested):
+        adjusted[index] = highest = max(highest, min(1.0, (len(tested) - rank) * p))
+    return adjusted
+
+
 def holm_corrected(family: Sequence[Estimate]) -> list[tuple[float | None, Interval | None]]:
-    """Each estimate's adjusted p, and the interval that agrees with it, by the rule of `statistics.corrected`."""
+    """Each estimate's adjusted p, and the interval that agrees with it.
+
+    The method tests the smallest of m p-values at 5 % / m, the next at 5 % / (m - 1), and so on, until one is too
+    large. Each interval has the level at which its difference was tested; after that one, all share its level. So an
+    interval excludes zero exactly if the adjusted p is at most 5 %. These are not simultaneous intervals: where many
+    differences are real, all of them together cover the truth less often than 95 % of the time.
+    """
     p_values = [estimate.p_value for estimate in family]
     adjusted = holm(p_values)
     not_rejected = sum(p > 1 - CONFIDENCE for p in adjusted if p is not None)

@@ -15,19 +15,18 @@ from dataclasses import dataclass, replace
 from functools import partial
 from itertools import groupby
 from statistics import fmean, stdev
-from typing import Any, Literal
+from typing import Any
 
 import numpy as np
 from scipy import optimize, special, stats
 
-Interval = tuple[float, float]
-Aggregate = Callable[[Mapping[Any, float]], Mapping[Any, float]]  # reduces values by seed to independent samples
-LossVerdict = Literal["better", "worse", "level", "not shown", "too few seeds"]
+from actbench.analysis.estimates import CONFIDENCE, TAIL, Estimate, Interval, holm_corrected, pair_up, paired
+from actbench.analysis.estimates import holm as holm  # released here
+from actbench.analysis.verdicts import ENOUGH_PAIRS, Policy, Verdict, decide
+from actbench.analysis.verdicts import MARGIN as MARGIN  # released here
 
-ENOUGH_PAIRS = 6  # the minimum for a permutation test to reach significance at 5 %: 2 / 2**6 = 0.031
-CONFIDENCE = 0.95
-MARGIN = 0.01  # nats, or 1 % of perplexity: losses that differ by less are level, unless a study says otherwise
-TAIL = (1 - CONFIDENCE) / 2
+Aggregate = Callable[[Mapping[Any, float]], Mapping[Any, float]]  # reduces values by seed to independent samples
+
 RESAMPLES = 9_999  # a permutation test is exact up to 13 pairs, 2**13 = 8192; above, it samples this many sign flips
 RANDOM_SEED = 0  # the same runs give the same numbers
 MAX_T = 1e4  # scipy's noncentral t fails for larger ones
@@ -75,28 +74,27 @@ class Difference:
         return self.pairs >= ENOUGH_PAIRS and p is not None and p <= 1 - CONFIDENCE
 
     @property
-    def is_level(self) -> bool:
-        """Whether the two are equivalent: enough pairs, and the whole interval within the margin.
+    def estimate(self) -> Estimate:
+        """Its mean and standard error."""
+        if self.mean is None or self.sd is None:
+            return Estimate(self.mean or 0.0)
+        return Estimate(self.mean, self.sd / math.sqrt(self.pairs), self.pairs - 1)
 
-        That is two one-sided tests (Schuirmann 1987), each at 2.5 % or less.
-        """
-        if self.margin is None or self.pairs < ENOUGH_PAIRS:
-            return False
-        if self.interval is None:
-            return self.mean == 0  # every pair has one loss
-        low, high = self.interval
-        return -self.margin < low and high < self.margin
+    def verdict(self, policy: Policy, *, has_failures: bool = False) -> Verdict:
+        """What the policy makes of it."""
+        is_exactly_zero = self.interval is None and self.mean == 0  # every pair has one result
+        interval = (0.0, 0.0) if is_exactly_zero else self.interval
+        return decide(interval, self.pairs, policy, has_failures=has_failures)
 
     @property
-    def loss_verdict(self) -> LossVerdict:
-        """The verdict on a difference of losses. One that is significant but within the margin is level."""
-        if self.pairs < ENOUGH_PAIRS:
-            return "too few seeds"
-        if self.is_level:
-            return "level"
-        if self.mean is None or not self.is_significant:
-            return "not shown"
-        return "better" if self.mean < 0 else "worse"
+    def loss_verdict(self) -> Verdict:
+        """The verdict on a difference of losses, with its own margin."""
+        return self.verdict(Policy(margin=self.margin))
+
+    @property
+    def is_level(self) -> bool:
+        """Whether the two are equivalent: enough pairs, and the whole interval within the margin."""
+        return self.loss_verdict == "level"
 
 
 def spread(values: Iterable[float]) -> Spread:
@@ -118,8 +116,8 @@ def paired_difference(
 
     `aggregate` turns the pairs' differences into independent ones: `mean_by_pretraining` for fine-tuned runs.
     """
-    pairs = {seed: treatment[seed] - baseline[seed] for seed in sorted(treatment.keys() & baseline.keys())}
-    values, dropped = _finite(aggregate(pairs).values()), len(treatment.keys() ^ baseline.keys())
+    values = _finite(aggregate(pair_up(treatment, baseline)).values())
+    dropped = len(treatment.keys() ^ baseline.keys())
     difference = replace(t_test(values), dropped=dropped)
     if difference.mean is None or difference.sd is None:
         return difference
@@ -143,15 +141,14 @@ def t_test(differences: Iterable[float]) -> Difference:
     difference = partial(Difference, mean=mean, least_permutation_p=least, pairs=n, dropped=0)
     if n == 1:
         return difference(caution="one seed: no interval")
-    sd = stdev(values)
-    if sd <= 1e-12 * abs(mean):  # equal up to rounding: a t-test would claim certainty
+    estimate = paired(values)
+    if estimate.error is None:
         return difference(caution="equal differences: no interval")
-    half = half_width(sd, n)
     return difference(
-        sd=sd,
-        interval_95=(mean - half, mean + half),
-        interval=(mean - half, mean + half),
-        p_value=2 * float(special.stdtr(n - 1, -abs(mean) / sd * math.sqrt(n))),
+        sd=stdev(values),
+        interval_95=estimate.interval(),
+        interval=estimate.interval(),
+        p_value=estimate.p_value,
         caution="too few seeds" if n < ENOUGH_PAIRS else "",
     )
 
@@ -220,45 +217,14 @@ def hedges_factor(degrees: int) -> float:
     return math.exp(special.gammaln(degrees / 2) - special.gammaln((degrees - 1) / 2)) / math.sqrt(degrees / 2)
 
 
-def holm(p_values: Sequence[float | None]) -> list[float | None]:
-    """Adjusts the p-values of tests that are reported together by Holm's method (1979); None marks a missing test.
-
-    Rejecting at an adjusted p of 5 % or less keeps the family-wise error rate at or below 5 %.
-    """
-    tested = sorted((p, index) for index, p in enumerate(p_values) if p is not None)
-    adjusted: list[float | None] = [None] * len(p_values)
-    highest = 0.0
-    for rank, (p, index) in enumerate(tested):
-        adjusted[index] = highest = max(highest, min(1.0, (len(tested) - rank) * p))
-    return adjusted
-
-
 def corrected(family: Sequence[Difference]) -> list[Difference]:
-    """Corrects a family of tests by Holm's method: p-values, and intervals that agree with them.
-
-    The method tests the smallest of m p-values at 5 % / m, the next at 5 % / (m - 1), and so on, until one is too
-    large. Each interval has the level at which its difference was tested; after that one, all share its level. So an
-    interval excludes zero exactly if the adjusted p is at most 5 %. These are not simultaneous intervals: where many
-    differences are real, all of them together cover the truth less often than 95 % of the time.
-    """
-    adjusted = holm([difference.p_value for difference in family])
-    p_values = [difference.p_value for difference in family if difference.p_value is not None]
-    not_rejected = sum(p > 1 - CONFIDENCE for p in adjusted if p is not None)
-    results = []
-    for difference, holm_p in zip(family, adjusted, strict=True):
-        interval = None
-        if difference.p_value is not None:
-            remaining = sum(p >= difference.p_value for p in p_values)
-            interval = _t_interval(difference, tests=max(remaining, not_rejected))
-        results.append(replace(difference, holm_p=holm_p, tests=len(p_values), interval=interval))
-    return results
-
-
-def _t_interval(difference: Difference, tests: int) -> Interval:
-    """The t-interval at a level of 5 % / `tests`."""
-    assert difference.mean is not None and difference.sd is not None
-    half = half_width(difference.sd, difference.pairs, tests)
-    return difference.mean - half, difference.mean + half
+    """The differences with the p-values and intervals that `holm_corrected` gives them as one family of tests."""
+    corrections = holm_corrected([difference.estimate for difference in family])
+    tests = sum(p is not None for p, _ in corrections)
+    return [
+        replace(difference, holm_p=p, tests=tests, interval=interval)
+        for difference, (p, interval) in zip(family, corrections, strict=True)
+    ]
 
 
 def power(difference: float, sd: float, n: int) -> float:

@@ -11,7 +11,7 @@ from rich.text import Text
 from actbench.cli.output import terminal_width
 from actbench.errors import plain
 from actbench.messages import only_from
-from actbench.study.trial.run import TrialProgress
+from actbench.trial.run import TrialProgress
 
 
 class LiveTable(ExitStack):

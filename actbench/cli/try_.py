@@ -77,7 +77,7 @@ def try_(
     Example: actbench try mine.py:SoftCube
     """
     from actbench.cli.live_table import LiveTable
-    from actbench.study.trial.run import try_activations
+    from actbench.trial.run import try_activations
 
     with LiveTable() as live_table:
         summary = try_activations(

@@ -6,16 +6,17 @@ from datetime import UTC
 from typing import TypedDict
 
 from actbench.analysis.claims import Change, Claim, Finding, Statement, Verdict, changes, judge, preregistered_at
-from actbench.analysis.comparisons import Family
+from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.statistics import ENOUGH_PAIRS, Difference
+from actbench.analysis.verdicts import in_words
 from actbench.report.findings import size_notes
-from actbench.report.numbers import join, p_value, plural, scale_of, with_interval
+from actbench.report.numbers import count, join, p_value, plural, scale_of, with_interval
 
 PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
 MEANING: dict[Verdict, str] = {
     "supported": "The difference has the claimed sign and is statistically significant.",
-    "not supported": "The runs are inconclusive: they neither confirm the claim nor rule it out.",
-    "refuted": "The runs show that the claim is wrong.",
+    "not supported": "The runs neither confirm the claim nor rule it out.",
+    "refuted": "At this size and length of training, the runs contradict the claim.",
     "cannot be judged": "These runs cannot tell.",
 }
 
@@ -46,6 +47,11 @@ class ClaimText:
     reasons: tuple[str, ...]
     data: dict[str, object]
 
+    @property
+    def word(self) -> str:
+        """The verdict as people read it."""
+        return in_words(self.verdict)
+
 
 def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (), not_begun: int = 0) -> ClaimText:
     """The verdict on a claim, in words. `statements` tell when it was stated, if that is known."""
@@ -63,9 +69,9 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
         "verdict": verdict,
         "findings": [_facts(result) for result in results],
     }
-    reasons = tuple(f"{result.model}: {result.verdict}, {_reason(result, claim)}." for result in results)
+    reasons = tuple(f"{result.model}: {in_words(result.verdict)}, {_reason(result, claim)}." for result in results)
     tested = f"{tested} {preregistration(claim, statements)}".rstrip()
-    cautions = size_notes(claimed)
+    cautions = [*_scope(claimed), *_within_margin(results), *size_notes(claimed)]
     if not statements:
         cautions.append("No record says that the claim was stated before the runs.")
     elif len(statements[-1].all_claims) > 1 and preregistered_at(claim, statements) is None:
@@ -76,9 +82,27 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
     meaning = brief = " ".join([MEANING[verdict], *cautions])
     difference = results[0].difference
     if len(results) == 1 and difference is not None and verdict != "cannot be judged":
-        ending = ": inconclusive." if verdict == "not supported" else "."  # which alone might be read as "refuted"
-        brief = " ".join([_amount(difference, claim) + ending, *cautions])
+        brief = " ".join([_amount(difference, claim) + ".", *cautions])
     return ClaimText(claim.text, tested, verdict, meaning, brief, reasons, data)
+
+
+def _scope(claimed: Sequence[Comparison]) -> list[str]:
+    """A sentence on how large the pre-trained models were and how long they trained: a verdict holds only there."""
+    sizes = []
+    for comparison in claimed:
+        if comparison.cohort.measure == "pretrain":
+            parameters, tokens = comparison.variant.parameters, comparison.variant.first.summary["tokens"]
+            sizes.append(f"{count(parameters)} parameters and {tokens / parameters:,.1f} tokens a parameter")
+    return [f"Measured at {', and at '.join(dict.fromkeys(sizes))}."] if sizes else []
+
+
+def _within_margin(findings: Sequence[Finding]) -> list[str]:
+    """A claim is decided by the sign of a difference, which may still be too small for the study's tables to count."""
+    return [
+        f"In {finding.model} the two differ by less than {finding.difference.margin:g} nats, which counts as level."
+        for finding in findings
+        if finding.difference and finding.difference.is_level
+    ]
 
 
 def _amount(difference: Difference, claim: Claim) -> str:

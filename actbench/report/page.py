@@ -246,7 +246,7 @@ def _markdown(report: Report) -> str:
     """The report as GitHub's Markdown, with links to its figures: a summary, then an appendix with everything else."""
     main, appendix = [f"# {markdown(report.title)}"], ["# Appendix"]
     for claim in report.claims:
-        main += [f"**Claim: {markdown(claim.text)}**", f"**{claim.verdict.capitalize()}.** {markdown(claim.meaning)}"]
+        main += [f"**Claim: {markdown(claim.text)}**", f"**{claim.word.capitalize()}.** {markdown(claim.meaning)}"]
         heading = "## Claim" if len(report.claims) == 1 else f"## Claim: {markdown(claim.text)}"
         appendix += [heading, _bullets([claim.tested, *claim.reasons])]
     if report.note:

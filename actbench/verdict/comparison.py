@@ -4,16 +4,15 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from statistics import fmean
-from typing import Literal
 
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.estimates import Estimate, holm_corrected, paired, welch
-from actbench.analysis.statistics import Interval, LossVerdict
+from actbench.analysis.estimates import Estimate, Interval, holm_corrected, pair_up, paired, welch
+from actbench.analysis.verdicts import Direction, Policy, Verdict, decide
 from actbench.errors import BadInput, Problem
 from actbench.verdict.runs import Run
 from actbench.verdict.screening import counted
 
-Better = Literal["lower", "higher"]
+Better = Direction
 
 LOWER = {"loss", "bpb", "bpc", "nll", "ppl", "perplexity", "error", "wer", "mse", "mae", "time", "runtime", "seconds"}
 HIGHER = {"acc", "accuracy", "f1", "score", "core", "hellaswag", "bleu", "auc", "reward", "correlation", "match"}
@@ -30,14 +29,10 @@ class Comparison:
     p: float | None = None  # this and the interval are corrected for all comparisons
     interval: Interval | None = None
 
-    def verdict(self, better: Better) -> LossVerdict:
-        """Unlike `try`, this has no margin and no least number of seeds: large runs are few, and small gains matter."""
-        if self.interval is None:
-            return "too few seeds"
-        low, high = self.interval
-        if low <= 0 <= high:
-            return "not shown"
-        return "better" if (high < 0) == (better == "lower") else "worse"
+    def verdict(self, better: Better) -> Verdict:
+        """Unlike `try`, this has no margin, and two seeds will do: large runs are few, and small gains matter."""
+        varying_seeds = min(len(self.runs), len(self.baseline_runs)) if self.interval else 1
+        return decide(self.interval, varying_seeds, Policy(fewest_seeds=2, better=better))
 
     @property
     def time_ratio(self) -> float | None:
@@ -85,10 +80,11 @@ def compare(runs: Sequence[Run], baseline: str) -> list[Comparison]:
 
 def _test(runs: list[Run], baseline_runs: list[Run]) -> Comparison:
     values, baseline_values = by_seed(runs), by_seed(baseline_runs)
-    seeds = sorted(values.keys() & baseline_values.keys())
+    differences = pair_up(values, baseline_values)
+    seeds = differences.keys()
     # Where only a few seeds match, pairing would throw most runs away.
     if len(seeds) < 2 or 2 * len(seeds) <= min(len(values), len(baseline_values)):
         return Comparison(runs, baseline_runs, 0, welch(list(values.values()), list(baseline_values.values())))
-    estimate = paired([values[seed] - baseline_values[seed] for seed in seeds])
+    estimate = paired(list(differences.values()))
     partners = [run for run in baseline_runs if run.seed in seeds]
     return Comparison([run for run in runs if run.seed in seeds], partners, len(seeds), estimate)

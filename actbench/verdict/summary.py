@@ -8,6 +8,7 @@ from typing import Any
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.statistics import ENOUGH_PAIRS
+from actbench.analysis.verdicts import in_words
 from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, nearest
 from actbench.report.numbers import fixed, join, p_value, value_range, with_interval
 from actbench.report.tables.table import Table, number, text
@@ -56,7 +57,7 @@ class Summary:
             number("difference", lambda row: with_interval(row.get("difference"), row.get("interval"), DIGITS, "+")),
             number("p", show=p_value),
             number("time", "time_ratio", "{:.3f}×".format),
-            text("verdict", show=lambda verdict: verdict.replace("not shown", "inconclusive")),
+            text("verdict", show=in_words),
         ]
         if any(run.model for run in self.runs):
             columns.insert(0, text("model"))

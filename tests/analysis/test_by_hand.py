@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from actbench.analysis.advice import Course, Evidence, Failures, course, outlook, seeds_to_decide
 from actbench.analysis.comparisons import compare
 from actbench.analysis.exchange import Worth, in_tokens, ratio_interval, worth_of
 from actbench.analysis.statistics import Difference, Spread, corrected, effect_size, spread, t_test
+from actbench.trial.results.evidence import Course, Evidence, Failures, course, outlook, seeds_to_decide
 from support import fake_runs
 
 # Two-sided critical values of t with 5 degrees of freedom, at 5 % divided by 1, 2 and 3.

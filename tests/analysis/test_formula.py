@@ -18,7 +18,7 @@ from actbench.analysis.formula.learned import Learned, disagreement
 from actbench.analysis.formula.simple import fit_families
 from actbench.config import load_recipe
 from actbench.report.formula import TRY_LAYERS
-from actbench.study.trial.settings import DECODERS
+from actbench.trial.settings import DECODERS
 from support.commands import command
 from support.pretraining import train
 from support.studies import Here

@@ -19,7 +19,7 @@ from support.paths import ROOT
 
 LAYERS = [  # from the lowest
     "moved", "errors", "messages", "files", "activations", "experiments", "config", "store", "nn", "data",
-    "evaluation", "training", "analysis", "report", "bench", "study", "verdict", "cli",
+    "evaluation", "training", "analysis", "report", "bench", "study", "trial", "verdict", "cli",
 ]  # fmt: skip
 FORBIDDEN = {
     "nn": {"store"},
@@ -27,7 +27,7 @@ FORBIDDEN = {
     "report": {"training", "nn", "data", "evaluation"},
 }
 EXCEPTION = ["training", "compat"]  # which says what is outdated about a stored run, and imports no torch
-HEAVY = {"lightning": {"training"}, "matplotlib": {"report"}, "typer": {"cli"}, "datasets": {"data", "bench"}}
+HEAVY = {"lightning": {"training"}, "matplotlib": {"report", "trial"}, "typer": {"cli"}, "datasets": {"data", "bench"}}
 
 
 @cache
@@ -154,6 +154,9 @@ def test_activations_and_tables_can_be_imported_without_torch():
         ("activations.poly_norm", "activations.functions.poly_norm"),
         ("activations.loading", "activations.custom.loading"),
         ("study.found_muon", "experiments.found_muon"),
+        ("study.trial.request", "trial.request"),
+        ("report.trial.result", "trial.results.result"),
+        ("analysis.advice", "trial.results.evidence"),
         ("data.glue", "data.tasks.glue"),
         ("training.optimizer", "training.optimization.optimizer"),
     ],

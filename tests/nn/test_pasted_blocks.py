@@ -13,11 +13,11 @@ from actbench.config.schema import OptimizerSection
 from actbench.messages import sent_to
 from actbench.nn.build import build
 from actbench.nn.corrected import as_trained
-from actbench.study.trial.request import activation_spec
 from actbench.training.activation_checks import check_activations
 from actbench.training.block_notes import describe_blocks
 from actbench.training.identity import code_hashes
 from actbench.training.optimization.optimizer import make_optimizer
+from actbench.trial.request import activation_spec
 from support.faults import refusal
 from support.model_sections import LENGTH, VOCABULARY, act, gpt_section, ids
 from support.paths import ROOT

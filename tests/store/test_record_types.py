@@ -15,7 +15,7 @@ from support.faults import refusal
 from support.paths import ROOT
 
 IMPORTS = """
-from actbench.report.trial.result import ResultFacts
+from actbench.trial.results.result import ResultFacts
 from actbench.store import Run, RunWriter
 from actbench.study.estimate import Estimate
 from actbench.training.plan import Plan

@@ -66,7 +66,8 @@ def test_a_card_says_that_not_supported_means_inconclusive(tmp_path):
     losses = {"gelu": [5.0] * 6, "raf": [4.9, 5.1] * 3}
     family = compare(fake_runs.over_seeds(tmp_path, losses), "gelu")
     card = claim_text(Claim(text="RAF wins.", activation="raf"), family)
-    assert card.verdict == "not supported" and "nats: inconclusive." in card.brief
+    assert card.verdict == "not supported" and card.word == "inconclusive"
+    assert "nats. Measured at 434,856 parameters and 1.9 tokens a parameter." in card.brief
 
 
 def test_a_claims_rival_must_be_in_a_comparison(study_file, tiny_recipe):

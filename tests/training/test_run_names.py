@@ -18,9 +18,9 @@ from actbench.config.reading.resolve import read_chain, validate
 from actbench.config.shipped import shipped
 from actbench.store.index import flat
 from actbench.study import Study
-from actbench.study.trial.request import Trial
 from actbench.training.compat import folder_of
 from actbench.training.finetuning.plan import FinetunePlan
+from actbench.trial.request import Trial
 
 PINNED = yaml.safe_load(Path(__file__).with_name("run_names.yaml").read_text(encoding="utf-8"))
 SETTINGS = {"sst2": FinetuneSettings, "squad": SquadSettings}

@@ -13,7 +13,7 @@ import pytest
 from scipy import stats
 
 from actbench.report.provenance import runs_table
-from actbench.report.trial.result import ResultFacts
+from actbench.trial.results.result import ResultFacts
 from actbench.verdict.logs import read_folders
 from support import fake_runs
 from support.commands import command

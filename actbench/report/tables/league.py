@@ -6,6 +6,7 @@ from typing import TypedDict
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.speedups import token_speedups
+from actbench.analysis.verdicts import in_words
 from actbench.errors import BadInput
 from actbench.report.findings import size_notes
 from actbench.report.numbers import join, p_value
@@ -40,7 +41,7 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
             rows += _rows(comparisons, family.baseline, keys)
     columns = [
         MODEL,
-        text("group"),
+        text("group", show=in_words),
         PAIR,
         estimate("Δ loss [95 %]", "difference", "mean", 3, "+", interval="interval"),
         number("p, Holm", "difference.holm_p", p_value),

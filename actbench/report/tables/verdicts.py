@@ -1,11 +1,10 @@
 """The table that `study run` prints at its end: each difference with its verdict, and the verdict on each claim."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
 
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.exchange import Worth
-from actbench.analysis.statistics import Difference
+from actbench.analysis.verdicts import Policy, in_words
 from actbench.report.claims import PROVISIONAL, ClaimText
 from actbench.report.findings import size_notes
 from actbench.report.numbers import join, p_value, scale_of, with_interval
@@ -25,6 +24,7 @@ def verdicts_table(
     family: Family, claims: Iterable[ClaimText], not_begun: int, worth: Mapping[Comparison, Worth]
 ) -> Table:
     """A row for each paired difference, and a note for each claim. `not_begun` runs of the study are missing."""
+    diverged = [run.id for run in family.unfinished if run.diverged]
     rows = []
     for comparison in family.all:
         estimate = family.checkpoint_estimates.get(comparison)
@@ -33,13 +33,15 @@ def verdicts_table(
             continue
         scale = scale_of(comparison.cohort.task)
         interval = difference.interval or difference.interval_95
+        is_loss = comparison.cohort.task is None
+        policy = Policy(margin=difference.margin, judges_survivors=True, better="lower" if is_loss else "higher")
         row = {
             "result": _result(comparison),
             "against": comparison.partner.label,
             "pairs": difference.pairs,
             "difference": with_interval(difference.mean, interval, scale.digits, "+"),
             "p": difference.holm_p,
-            "verdict": UNTESTED if estimate else _verdict(difference, is_score=comparison.cohort.task is not None),
+            "verdict": UNTESTED if estimate else difference.verdict(policy, has_failures=bool(diverged)),
         }
         rows.append(row_of(comparison) | row)
     columns = [
@@ -50,10 +52,9 @@ def verdicts_table(
         number("pairs"),
         number("Δ [95 %]", "difference"),
         number("p", show=p_value),
-        text("verdict"),
+        text("verdict", show=in_words),
     ]
     notes = [f"{CORRECTED} {PROVISIONAL}" if not_begun or family.unfinished else CORRECTED]
-    diverged = [run.id for run in family.unfinished if run.diverged]
     if diverged:
         notes.append(f"The verdicts cover only the runs that survived. These diverged: {join(diverged)}.")
     notes += size_notes(family.all)
@@ -63,7 +64,7 @@ def verdicts_table(
             notes.append(f"{model} recalls {accuracy.mean:.1f} % of the held-out values.")
     for comparison, of_activation in worth.items():
         notes.append(worth_sentence(f"In {comparison.cohort.name}, {comparison.variant.label}", of_activation))
-    notes += [f"Claim: {claim.text} {claim.verdict.capitalize()}. {claim.meaning}" for claim in claims]
+    notes += [f"Claim: {claim.text} {claim.word.capitalize()}. {claim.meaning}" for claim in claims]
     return Table.of("verdicts", TITLE, columns, rows, notes)
 
 
@@ -74,10 +75,3 @@ def _result(comparison: Comparison) -> str:
         return "validation loss" if cohort.text is None else f"loss on {cohort.text}"
     task = task_name(comparison)
     return task if cohort.measure == "finetune" else f"{cohort.measure} {task}"
-
-
-def _verdict(difference: Difference, *, is_score: bool) -> str:
-    """A score is better if it is higher, so it gets the verdict of a loss with the opposite sign."""
-    if is_score and difference.mean is not None:
-        return replace(difference, mean=-difference.mean).loss_verdict
-    return difference.loss_verdict

@@ -12,8 +12,8 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.statistics import Difference
 from actbench.report.figures.drawing import MUTED, colours, save, style
 from actbench.report.numbers import count
-from actbench.report.trial.result import Result
-from actbench.report.trial.table import MATCHED, WRITTEN
+from actbench.trial.results.result import Result
+from actbench.trial.results.table import MATCHED, WRITTEN
 
 COLOURS = {WRITTEN: "#999999", MATCHED: "#0072b2"}
 LEVEL = "#e6e6e6"

@@ -12,7 +12,6 @@ from statistics import fmean
 import pytest
 
 from actbench import try_activations
-from actbench.analysis.advice import Failures
 from actbench.analysis.comparisons import compare
 from actbench.analysis.speedups import speedups
 from actbench.config import load_recipe
@@ -22,12 +21,13 @@ from actbench.store import Run, claim
 from actbench.study import load_study, open_study, run_study
 from actbench.study.pairing import warn_of_other_device
 from actbench.study.tasks import perform
-from actbench.study.trial import timing
-from actbench.study.trial.comparison import trial_results
-from actbench.study.trial.request import Trial, activation_spec, split_activations
-from actbench.study.trial.run import plan_trial
-from actbench.study.trial.timing import Machine, steps_that_fit
 from actbench.training.runtime.hardware import Hardware
+from actbench.trial import timing
+from actbench.trial.request import Trial, activation_spec, split_activations
+from actbench.trial.results.comparison import trial_results
+from actbench.trial.results.evidence import Failures
+from actbench.trial.run import plan_trial
+from actbench.trial.timing import Machine, steps_that_fit
 from support import fake_runs
 from support.commands import command
 from support.faults import refusal

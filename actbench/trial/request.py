@@ -23,8 +23,8 @@ from actbench.errors import BadInput, Problem
 from actbench.store import identity_hash
 from actbench.store.index import flat
 from actbench.study.shorter import why_not_shortened
-from actbench.study.trial.scales import Scaled, at_both_scales
-from actbench.study.trial.settings import DECODERS, Setting, budget_of, doubling_widths, ladder_from, with_controls
+from actbench.trial.scales import Scaled, at_both_scales
+from actbench.trial.settings import DECODERS, Setting, budget_of, doubling_widths, ladder_from, with_controls
 
 PLAIN_DECODER = Path("femto/gpt")
 VALIDATIONS, MIN_STEPS_BETWEEN = 12, 20  # of a run whose length is not its recipe's

@@ -8,9 +8,9 @@ import pytest
 
 from actbench import try_activations
 from actbench.study import load_study
-from actbench.study.trial.defaults import COMMAND_FILE
-from actbench.study.trial.run import plan_trial
-from actbench.study.trial.timing import Machine
+from actbench.trial.released import COMMAND_FILE
+from actbench.trial.run import plan_trial
+from actbench.trial.timing import Machine
 from support.commands import command
 from support.faults import refusal
 
@@ -28,7 +28,7 @@ def asked(monkeypatch, tmp_path):
         return caught.value.args[0]
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("actbench.study.trial.run.plan_trial", stop)
+    monkeypatch.setattr("actbench.trial.run.plan_trial", stop)
     return trial_of
 
 

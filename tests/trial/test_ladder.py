@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from actbench import try_activations
-from actbench.analysis.advice import Evidence
 from actbench.config import load_recipe
 from actbench.evaluation.load import load
-from actbench.study.trial import settings, timing
-from actbench.study.trial.request import Trial
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
+from actbench.trial import settings, timing
+from actbench.trial.request import Trial
+from actbench.trial.results.evidence import Evidence
 from support.commands import command
 from support.faults import refusal
 from support.studies import Here

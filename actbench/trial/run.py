@@ -16,21 +16,21 @@ from actbench.files import RUNS, runs_folder, user_path
 from actbench.messages import log
 from actbench.report.numbers import count, duration, join, plural
 from actbench.report.tables.table import Table
-from actbench.report.trial.table import row_in_words
 from actbench.study import launchers
 from actbench.study.graph import Graph, open_study
 from actbench.study.launchers.local import default_jobs
 from actbench.study.pairing import on_one_text
 from actbench.study.run import run_study
 from actbench.study.scheduler import TaskEnded
-from actbench.study.trial.checks import check_finished_runs, check_trial
-from actbench.study.trial.comparison import trial_results
-from actbench.study.trial.defaults import with_default_recipe
-from actbench.study.trial.ladder import OWN_TEXT, reach, without_losers
-from actbench.study.trial.plan import passes_over_text, write_study
-from actbench.study.trial.request import Trial, split_activations
-from actbench.study.trial.summary import TrialSummary, tables_of
-from actbench.study.trial.timing import Machine, fitted_to_minutes, seconds_left
+from actbench.trial.checks import check_finished_runs, check_trial
+from actbench.trial.ladder import OWN_TEXT, reach, without_losers
+from actbench.trial.plan import passes_over_text, write_study
+from actbench.trial.released import with_default_recipe
+from actbench.trial.request import Trial, split_activations
+from actbench.trial.results.comparison import trial_results
+from actbench.trial.results.summary import TrialSummary, tables_of
+from actbench.trial.results.table import row_in_words
+from actbench.trial.timing import Machine, fitted_to_minutes, seconds_left
 
 
 @dataclass(frozen=True)

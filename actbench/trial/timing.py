@@ -20,9 +20,9 @@ from actbench.study.graph import Graph, open_study
 from actbench.study.launchers import Launcher, run_tasks
 from actbench.study.shorter import SHORTER
 from actbench.study.tasks import Task, TaskResult
-from actbench.study.trial.plan import write_study
-from actbench.study.trial.request import VALIDATIONS, Trial
 from actbench.training.runtime.hardware import choose
+from actbench.trial.plan import write_study
+from actbench.trial.request import VALIDATIONS, Trial
 
 TIMED_STEPS, MIN_STEPS = 40, 100
 START_S, REPORT_S = 3.0, 20.0  # to start and save a run; to write the report

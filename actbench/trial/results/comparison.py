@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from actbench.analysis.advice import Failures
 from actbench.analysis.cohorts import Cohort, Variant
-from actbench.analysis.comparisons import Family, PlannedComparison, cohorts_by_result, compare, result_of
+from actbench.analysis.comparisons import Family, PlannedComparison, cohorts_by_result, compare, results
+from actbench.analysis.estimates import pair_up
 from actbench.analysis.exchange import ShorterRuns, worth_of
 from actbench.analysis.leaks import discredited
 from actbench.analysis.speedups import token_speedups
@@ -13,13 +13,14 @@ from actbench.analysis.statistics import Difference, corrected, t_test
 from actbench.analysis.two_runs import unshared_keys
 from actbench.config import ActivationSpec, Recipe
 from actbench.config.placement import as_recorded, placement
-from actbench.report.trial.result import Result
 from actbench.store import Run
 from actbench.study.graph import Graph
 from actbench.study.node import Node
-from actbench.study.trial.request import Trial
-from actbench.study.trial.scales import Scaled, label_among
-from actbench.study.trial.settings import Setting
+from actbench.trial.request import Trial
+from actbench.trial.results.evidence import Failures
+from actbench.trial.results.result import Result
+from actbench.trial.scales import Scaled, label_among
+from actbench.trial.settings import Setting
 
 Differences = dict[tuple[Variant | None, Variant | None], Difference | None]  # by variant and partner
 
@@ -29,12 +30,12 @@ def trial_results(trial: Trial, graph: Graph) -> list[Result]:
     graph = graph.extended()
     leaking = discredited(graph.known())
     runs = [run for run in graph.compared(graph.finished()) if run.id not in leaking]
-    results: list[Result] = []
+    rows: list[Result] = []
     for setting, scaled in zip(trial.settings, trial.scaled, strict=True):
         of_setting = [run for run in runs if run.recipe.name == setting.recipe.name]
         if of_setting:
-            results += _results(graph, setting, scaled, _family(graph, scaled, of_setting))
-    return results
+            rows += _results(graph, setting, scaled, _family(graph, scaled, of_setting))
+    return rows
 
 
 def _family(graph: Graph, scaled: Sequence[Scaled], runs: Sequence[Run]) -> Family:
@@ -102,8 +103,7 @@ class _Variants:
         """The difference of losses in each pair of runs. Runs of two cohorts are no pairs."""
         if variant is None or partner is None or self.cohort_of[variant] is not self.cohort_of[partner]:
             return {}
-        shared = variant.runs.keys() & partner.runs.keys()
-        return {seeds[0]: result_of(variant.runs[seeds]) - result_of(partner.runs[seeds]) for seeds in shared}
+        return {seeds[0]: value for seeds, value in pair_up(results(variant), results(partner)).items()}
 
 
 def _activations(recipe: Recipe) -> dict[str, ActivationSpec]:

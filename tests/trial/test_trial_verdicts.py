@@ -8,17 +8,17 @@ import numpy as np
 import pytest
 
 from actbench.activations.base import UNSCALED, Scale
-from actbench.analysis.advice import Failures
 from actbench.analysis.comparisons import compare
 from actbench.analysis.statistics import corrected, paired_difference
-from actbench.report.trial import figure
-from actbench.report.trial.advice import Commands, conclusion, ladder_conclusion, next_step
-from actbench.report.trial.result import Result
-from actbench.report.trial.table import tables, thorough_table
-from actbench.study.trial.conclusions import conclusions
-from actbench.study.trial.request import Trial
-from actbench.study.trial.settings import DECODERS
-from actbench.study.trial.summary import TrialSummary
+from actbench.trial.request import Trial
+from actbench.trial.results import figure
+from actbench.trial.results.advice import Commands, conclusion, ladder_conclusion, next_step
+from actbench.trial.results.conclusions import conclusions
+from actbench.trial.results.evidence import Failures
+from actbench.trial.results.result import Result
+from actbench.trial.results.summary import TrialSummary
+from actbench.trial.results.table import tables, thorough_table
+from actbench.trial.settings import DECODERS
 from support import fake_runs
 
 NOISE = (1.0, -1.2, 0.8, -0.9, 1.1, -0.8)
@@ -57,12 +57,22 @@ def result(tmp_path_factory):
         ((-0.03,), (-0.03,), "better either way", "Keep it, and see whether that holds: THOROUGH"),
         ((0.03,), (-0.03,), "better than gelu once scaled: use 0.579 f(1.72x)", "Keep it, but use 0.579 f(1.72x)"),
         ((-0.03,), (0.0,), "better as written, level once scaled", "may be due to its scale"),
-        ((-0.03,), (-0.007, 0.01), "better as written, not shown once scaled", "undecided at GELU's scale. About 43"),
+        (
+            (-0.03,),
+            (-0.007, 0.01),
+            "better as written, inconclusive once scaled",
+            "inconclusive at GELU's scale. About 43",
+        ),
         ((-0.009,), (-0.007,), "better as written, level once scaled", "ahead of gelu at both scales"),
         ((0.03,), (0.03,), "worse either way", "so by its shape"),
         ((0.066,), (0.012,), "worse either way", "by its scale: use 0.579 f(1.72x). Its shape still costs 0.012"),
         ((0.0,), (0.03,), "level as written, worse once scaled", "Change the function"),
-        ((0.03,), (-0.007, 0.01), "worse as written, not shown once scaled", "43 new seeds would tell: 43 NEW SEEDS"),
+        (
+            (0.03,),
+            (-0.007, 0.01),
+            "worse as written, inconclusive once scaled",
+            "43 new seeds would tell: 43 NEW SEEDS",
+        ),
         ((0.03, 0.002, 3), (0.03, 0.002, 3), "too few seeds", "6 SEEDS"),
     ],
 )
@@ -106,9 +116,9 @@ def test_a_script_learns_how_many_seeds_would_decide(result):
         ([(0.0,), (0.0,), (0.0,), (-0.03,)], "varies", "changes with Muon"),
         ([(-0.03,), (0.0,), (-0.03,), (0.03,)], "reverses", "worse with Muon. Compare them"),
         ([(0.0,), (0.0,), (0.0,), (0.0,)], "level", "No setting shows a gain"),
-        ([(-0.03,), (-0.03,), (-0.03,), (-0.05, 0.06)], None, "undecided with Muon. About"),  # noise shows nothing
-        ([(-0.04, 0.045), (-0.013,), (-0.013,), (0.0,)], None, "undecided at its best rate"),
-        ([(-0.009,), (-0.009,), (-0.021,), (0.004, 0.02)], "varies", "undecided with Muon"),
+        ([(-0.03,), (-0.03,), (-0.03,), (-0.05, 0.06)], None, "inconclusive with Muon. About"),  # noise shows nothing
+        ([(-0.04, 0.045), (-0.013,), (-0.013,), (0.0,)], None, "inconclusive at its best rate"),
+        ([(-0.009,), (-0.009,), (-0.021,), (0.004, 0.02)], "varies", "inconclusive with Muon"),
         ([(-0.06,), (-0.06,), (-0.06,), (-0.03,)], "fades", "A gain remains"),
         ([(0.0, 0.05)] * 4, None, "NEW SEEDS"),
     ],

@@ -6,9 +6,9 @@ from dataclasses import replace
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.report.tables.worth import worth_sentence
-from actbench.report.trial.advice import Commands, Conclusion, conclusion, ladder_conclusion, next_step
-from actbench.report.trial.result import Result
-from actbench.study.trial.request import Trial
+from actbench.trial.request import Trial
+from actbench.trial.results.advice import Commands, Conclusion, conclusion, ladder_conclusion, next_step
+from actbench.trial.results.result import Result
 
 
 def conclusions(trial: Trial, baseline: str, results: Sequence[Result], site: str) -> dict[str, Conclusion]:

@@ -11,9 +11,9 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from actbench.analysis.advice import WINS, Evidence, course, seeds_to_decide
 from actbench.analysis.rates import vertex_rate
 from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN, corrected, t_test
+from actbench.trial.results.evidence import WINS, Evidence, course, seeds_to_decide
 
 TRIALS = int(os.environ.get("ACTBENCH_TEST_TRIALS", "300"))
 ABOUT_5_PERCENT = 0.055 + 2 * math.sqrt(0.05 * 0.95 / TRIALS)  # with the simulation's own error

@@ -6,8 +6,8 @@ from pathlib import Path
 from actbench.config import load_recipe
 from actbench.errors import BadInput, Problem, nearest
 from actbench.messages import NOTICE, log
-from actbench.study.trial.request import PLAIN_DECODER, Trial
-from actbench.study.trial.settings import DECODERS
+from actbench.trial.request import PLAIN_DECODER, Trial
+from actbench.trial.settings import DECODERS
 
 DEFAULT_OPTIMIZER = "muon"
 COMMAND_FILE = "command.txt"  # in a trial's folder, unless 0.2.0 or an earlier release began it

@@ -12,14 +12,14 @@ import pandas as pd
 
 from actbench.errors import plain
 from actbench.report.tables.table import Table, markdown
-from actbench.report.trial.advice import Conclusion
-from actbench.report.trial.figure import plot_ladder, plot_thorough
-from actbench.report.trial.result import Result, ResultFacts
-from actbench.report.trial.table import tables, thorough_table
 from actbench.study.run import Outcome
-from actbench.study.trial.conclusions import conclusions, worth_sentences
-from actbench.study.trial.request import Trial
-from actbench.study.trial.settings import DECODERS
+from actbench.trial.request import Trial
+from actbench.trial.results.advice import Conclusion
+from actbench.trial.results.conclusions import conclusions, worth_sentences
+from actbench.trial.results.figure import plot_ladder, plot_thorough
+from actbench.trial.results.result import Result, ResultFacts
+from actbench.trial.results.table import tables, thorough_table
+from actbench.trial.settings import DECODERS
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,6 @@
 """The tests behind the advice of `actbench try`: whether a function beats its baseline, and whether that holds.
 
-tests/analysis/test_advice.py simulates how often each is wrong; docs/statistics.md shows the numbers.
+tests/trial/test_advice.py simulates how often each is wrong; docs/statistics.md shows the numbers.
 """
 
 from bisect import bisect_left
@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
 from actbench.analysis.comparisons import sizes_differ
-from actbench.analysis.statistics import CONFIDENCE, MAX_SEEDS, Difference, corrected, half_width, holm, t_test
+from actbench.analysis.estimates import CONFIDENCE, holm, pair_up
+from actbench.analysis.statistics import MAX_SEEDS, Difference, corrected, half_width, t_test
+from actbench.analysis.verdicts import Policy
 
 Standing = Literal[
     "beats",
@@ -96,14 +98,14 @@ class Evidence:
         """The verdict on the activation as it is written."""
         if self.is_baseline:
             return "baseline"
-        return RUNS_FAILED if self.failures else _verdict(self.as_written)
+        return _verdict(self.as_written, has_failures=bool(self.failures))
 
     @property
     def matched_verdict(self) -> str:
         """The verdict at GELU's scale."""
         if self.is_baseline or self.is_baseline_in_disguise:
             return "level"
-        return RUNS_FAILED if self.rests_on_survivors else _verdict(self.at_matched_scale)
+        return _verdict(self.at_matched_scale, has_failures=self.rests_on_survivors)
 
     @property
     def standing(self) -> Standing:
@@ -171,8 +173,10 @@ def _lies_below(lower: Difference | None, upper: Difference | None) -> bool:
     return lower.interval[1] < upper.interval[0]
 
 
-def _verdict(difference: Difference | None) -> str:
-    return NO_PAIR if difference is None or difference.mean is None else difference.loss_verdict
+def _verdict(difference: Difference | None, *, has_failures: bool = False) -> str:
+    if difference is None or difference.mean is None:
+        return RUNS_FAILED if has_failures else NO_PAIR
+    return difference.verdict(Policy(margin=difference.margin), has_failures=has_failures)
 
 
 def seeds_to_decide(difference: Difference | None) -> int | None:
@@ -260,8 +264,7 @@ def _changes(settings: Sequence[Evidence]) -> dict[str, float]:
     first, *others = settings
     tests = []
     for other in others:
-        seeds = first.matched_by_seed.keys() & other.matched_by_seed.keys()
-        tests.append(t_test(other.matched_by_seed[seed] - first.matched_by_seed[seed] for seed in seeds))
+        tests.append(t_test(pair_up(other.matched_by_seed, first.matched_by_seed).values()))
     changes = {}
     for other, change in zip(others, corrected(tests), strict=True):
         if not change.is_significant or change.mean is None or change.interval is None:

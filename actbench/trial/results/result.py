@@ -4,13 +4,14 @@ from dataclasses import dataclass
 from typing import TypedDict
 
 from actbench.activations.base import UNSCALED, Scale
-from actbench.analysis.advice import VERDICTS, Evidence, seeds_to_decide
 from actbench.analysis.cohorts import Variant
 from actbench.analysis.exchange import Worth
 from actbench.analysis.statistics import Interval, Spread
+from actbench.analysis.verdicts import in_words
 from actbench.config import Recipe
 from actbench.report.numbers import other_size
 from actbench.report.tables.worth import WorthFacts, worth_facts
+from actbench.trial.results.evidence import VERDICTS, Evidence, seeds_to_decide
 
 
 class MatchedFacts(TypedDict):
@@ -99,7 +100,7 @@ class Result(Evidence):
 
     def verdict(self, baseline: str) -> str:
         """Both verdicts in a few words, with the scale to use where that helps."""
-        written, matched = self.written_verdict, self.matched_verdict
+        written, matched = in_words(self.written_verdict), in_words(self.matched_verdict)
         advice = f": {self.scaling}" if self.scaling else ""
         if self.standing == "failed runs":
             return f"none: {written}"

@@ -12,10 +12,10 @@ from actbench.messages import log
 from actbench.store.atomic import write_text
 from actbench.study.graph import Graph
 from actbench.study.schema import RATE
-from actbench.study.trial.defaults import COMMAND_FILE, is_of_earlier_release
-from actbench.study.trial.request import Trial
-from actbench.study.trial.scales import Scaled, label_among
 from actbench.training.plan import Plan
+from actbench.trial.released import COMMAND_FILE, is_of_earlier_release
+from actbench.trial.request import Trial
+from actbench.trial.scales import Scaled, label_among
 
 RATE_FACTORS = (0.5, 1, 2)  # of the recipe's learning rate: the grid that a thorough trial begins with
 

@@ -7,7 +7,7 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.statistics import Difference
 from actbench.report.numbers import NOTHING, count, digits_for, fixed, interval, join, plural
 from actbench.report.tables.table import Table, number, text
-from actbench.report.trial.result import Result
+from actbench.trial.results.result import Result
 
 DIGITS = 3
 OPTIMIZERS = {"adamw": "AdamW", "muon": "Muon"}
@@ -83,7 +83,7 @@ def _notes(results: Sequence[Result], baseline: str, margin: float, failed: Sequ
         "interval that is widened to agree with Holm's test of all rows. Below 0 is better."
         + (f" Word frequencies alone give a loss of {unigram:.2f}." if unigram else ""),
         f"At GELU's scale: f became c f(kx), as nonlinear and as large as GELU at the start{_constants(results)}.",
-        f"Level: the interval is within ±{margin:g}. Not shown: it includes 0, and is too wide for that.",
+        f"Level: the interval is within ±{margin:g}. Inconclusive: it includes 0, and is too wide for that.",
         "This compares losses at equal tokens: actbench bench step measures what a step costs.",
     ]
     caveats = {result.label: result.caveat for result in results if result.caveat}

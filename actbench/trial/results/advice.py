@@ -3,12 +3,13 @@
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from actbench.analysis.advice import WINS, Trend, course, outlook, wins_everywhere
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.statistics import ENOUGH_PAIRS
+from actbench.analysis.verdicts import in_words
 from actbench.report.numbers import join, other_size, with_interval
-from actbench.report.trial.result import Result
-from actbench.report.trial.table import DIGITS
+from actbench.trial.results.evidence import WINS, Trend, course, outlook, wins_everywhere
+from actbench.trial.results.result import Result
+from actbench.trial.results.table import DIGITS
 
 MANY_SEEDS = 60  # ten times the usual trial
 
@@ -76,7 +77,7 @@ def _next_step(result: Result, baseline: str, commands: Commands) -> str:
         case "loses":
             return f"{_why_worse(result)} Or give it a second chance: {thorough}"
         case "undecided":
-            what = "better as written, and undecided at GELU's scale" if written == "better" else "undecided"
+            what = "better as written, and inconclusive at GELU's scale" if written == "better" else "inconclusive"
             return f"{name} is {what}. {_how_to_decide([result], commands)}"
 
 
@@ -246,7 +247,7 @@ def _course(results: Sequence[Result], baseline: str) -> Conclusion:
 def _verdict_in_setting(result: Result, baseline: str) -> str:
     if result.matched_verdict == "better" and result.standing not in WINS:
         return f"only shown to be ahead of a rescaled {baseline}"
-    return "undecided" if result.matched_verdict == "not shown" else result.matched_verdict
+    return in_words(result.matched_verdict)
 
 
 def _settings(results: Sequence[Result]) -> str:

@@ -10,13 +10,13 @@ from actbench.data.hub import Unreachable
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.messages import log
 from actbench.report.numbers import count, duration
-from actbench.report.trial.result import Result
 from actbench.study.tasks import plan_run
-from actbench.study.trial import settings
-from actbench.study.trial.request import Trial
-from actbench.study.trial.timing import Machine, seconds_of_setting
 from actbench.training.plan import Plan
 from actbench.training.runtime.hardware import choose
+from actbench.trial import settings
+from actbench.trial.request import Trial
+from actbench.trial.results.result import Result
+from actbench.trial.timing import Machine, seconds_of_setting
 
 CPU_RUNGS = 3  # the higher ones would take a CPU weeks
 BYTES_PER_TOKEN = 2.5  # of English text in the ladder's vocabulary, with the share that is held out

@@ -9,11 +9,11 @@ from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import load
 from actbench.messages import log
 from actbench.study.graph import Graph
-from actbench.study.trial.request import RUNG_KEYS, Trial
-from actbench.study.trial.settings import HIGHER_RUNGS
 from actbench.training.block_notes import describe_blocks
 from actbench.training.causality import sees_later_tokens
 from actbench.training.plan import Plan
+from actbench.trial.request import RUNG_KEYS, Trial
+from actbench.trial.settings import HIGHER_RUNGS
 
 CHECKS = ("made", "shape", "repeatable", "state", "rows", "gradient", "nan")  # those that a comparison needs
 MAX_SIZES = 4
