@@ -26,7 +26,7 @@ from actbench.nn.moe.router import with_router_losses
 from actbench.store.cuda import has_cuda
 from actbench.training.optimization.optimizer import make_optimizer, unfreeze
 from actbench.training.plan import plan
-from actbench.training.runtime.hardware import Hardware, choose, compile_blocks, now
+from actbench.training.runtime.hardware import Hardware, choose, compile_for_training, now
 from actbench.training.runtime.memory import peak_memory_bytes
 from actbench.training.runtime.peak import Peak, measured_peak
 from actbench.training.runtime.signals import interruptible
@@ -105,7 +105,7 @@ class TrainingStep:
         self.optimizer = make_optimizer(self.model, recipe.optimizer)
         unfreeze(self.optimizer, step=max(group["unfreeze_after"] or 0 for group in self.optimizer.param_groups))
         if hardware.compiled:
-            compile_blocks(self.model)
+            compile_for_training(self.model, recipe, hardware)
 
     def __call__(self, phase: Callable[[str], AbstractContextManager[object]] = nullcontext) -> Tensor:
         """Takes a step, with `phase(name)` around each of the PHASES. Returns the loss of its last micro-batch."""

@@ -105,7 +105,9 @@ def _chunks(hidden: Tensor, weight: Tensor, *others: Tensor) -> Iterator[tuple[T
     """Splits `hidden` (N, D) and the other tensors into chunks of rows; `weight` is (V, D).
 
     A chunk has 4 D rows, capped at MAX_LOGITS logits. With fewer rows, accumulating the weight gradient would cost as
-    much as the logits.
+    much as the logits. A compiler would trace each chunk anew, so it gets as few as the cap allows.
     """
-    rows = min(4 * hidden.shape[-1], max(1, MAX_LOGITS // len(weight)))
+    rows = max(1, MAX_LOGITS // len(weight))
+    if not torch.compiler.is_compiling():
+        rows = min(rows, 4 * hidden.shape[-1])
     return zip(*(x.split(rows) for x in (hidden, *others)), strict=True)

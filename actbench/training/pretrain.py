@@ -38,7 +38,7 @@ from actbench.training.loop import Loop, TrainingModule
 from actbench.training.plan import Plan, plan
 from actbench.training.results import activation_inputs, describe_run, save_results, summary
 from actbench.training.runtime.distributed import World, connected, launch_variables
-from actbench.training.runtime.hardware import choose, compile_blocks, has_compiler
+from actbench.training.runtime.hardware import choose, compile_for_training, has_compiler
 from actbench.training.runtime.memory import peak_memory_bytes
 from actbench.training.runtime.prefetch import Prefetcher
 from actbench.training.runtime.processes import spawn
@@ -127,7 +127,7 @@ class Pretraining(Loop):
         names = {spec.name for spec in placement(recipe.model).values()}
         self.users_activations = sorted(short_name(name) for name in names if not is_built_in(name))
         super().__init__(TrainingModule(model, recipe, world=world), fabric, writer, planned.hardware)
-        self.compile(partial(compile_blocks, model))
+        self.compile(partial(compile_for_training, model, recipe, planned.hardware))
         self.prefetcher = Prefetcher(partial(_build_step, planned))
         self._first_log: tuple[int, float] | None = None  # (step, seconds); everything is compiled by then
 

@@ -8,6 +8,7 @@ Shapes: O outputs and I inputs of a matrix; the matrices of E experts are (E, O,
 """
 
 import math
+from collections import defaultdict
 from collections.abc import Callable
 from typing import Any
 
@@ -22,6 +23,8 @@ from actbench.nn.moe.experts import MixtureOfExperts
 MUON = "muon"  # the name of the group of parameters that Muon trains
 ITERATIONS, COEFFICIENTS = 5, (3.4445, -4.7750, 2.0315)  # of the Newton-Schulz iteration, as Jordan et al. tuned them
 ADAMW_RMS = 0.2  # the typical root mean square of AdamW's update
+# Small matrices of one shape are orthogonalized together: calling their products takes as long as computing them.
+MAX_STACK = 1 << 18  # elements
 
 # The matrices in each parameter. A user's block may keep gate and up in one, and each needs a step of its own.
 Views = dict[Tensor, list[Callable[[Tensor], Tensor]]]
@@ -41,38 +44,55 @@ class AdamWWithMuon(torch.optim.AdamW):
             loss = None if closure is None else closure()
         for group in self.param_groups:
             if group["name"] == MUON:
-                for weight in group["params"]:
-                    self._muon_step(weight, group["lr"], group["weight_decay"])
+                self._muon_step(group["params"], group["lr"], group["weight_decay"])
         super().step()
         return loss
 
     @torch.no_grad()
-    def _muon_step(self, weight: Tensor, lr: float, weight_decay: float) -> None:
-        gradient, state = weight.grad, self.state[weight]
-        if gradient is None:
-            return
+    def _muon_step(self, weights: list[Tensor], lr: float, weight_decay: float) -> None:
+        by_shape: dict[torch.Size, list[tuple[Tensor, Tensor]]] = defaultdict(list)  # matrices with their updates
+        for weight in weights:
+            if weight.grad is None:
+                continue
+            update = self._with_momentum(weight, weight.grad)
+            weight.grad = None
+            weight.mul_(1 - lr * weight_decay)
+            for view in self.views.get(weight, [_whole]):
+                matrix = _wide(view(weight))
+                by_shape[matrix.shape].append((matrix, _wide(view(update))))
+        for shape, pairs in by_shape.items():
+            at_once = max(1, MAX_STACK // shape.numel())
+            for first in range(0, len(pairs), at_once):
+                matrices, updates = zip(*pairs[first : first + at_once], strict=True)
+                for matrix, step in zip(matrices, orthogonalized(torch.stack(updates)), strict=True):
+                    matrix.add_(step, alpha=-lr * ADAMW_RMS * math.sqrt(shape[-1]))
+
+    def _with_momentum(self, weight: Tensor, gradient: Tensor) -> Tensor:
+        """Adds the gradient to the weight's momentum, and returns Nesterov's update."""
+        state = self.state[weight]
         if not state:  # AdamW loads no state without a `step`
             state.update(step=torch.zeros(()), momentum=torch.zeros_like(weight))
         state["momentum"].lerp_(gradient, 1 - self.momentum)
-        update = gradient.lerp(state["momentum"], self.momentum)  # Nesterov's momentum
-        weight.mul_(1 - lr * weight_decay)
-        for view in self.views.get(weight, [_whole]):
-            matrix = view(weight)
-            matrix.add_(orthogonalized(view(update)), alpha=-lr * ADAMW_RMS * math.sqrt(max(matrix.shape[-2:])))
-        weight.grad = None
+        return gradient.lerp(state["momentum"], self.momentum)
 
 
 def orthogonalized(matrices: Tensor) -> Tensor:
     """(..., O, I) -> matrices with the same singular vectors, and singular values between about 0.7 and 1.2."""
-    is_tall = matrices.shape[-2] > matrices.shape[-1]
-    x = matrices.mT if is_tall else matrices  # so that x x' is the smaller square
+    if matrices.shape[-2] > matrices.shape[-1]:
+        return orthogonalized(matrices.mT).mT  # so that x x' is the smaller square
+    x = matrices.reshape(-1, *matrices.shape[-2:])
     x = x.bfloat16() if x.is_cuda and torch.cuda.is_bf16_supported(including_emulation=False) else x
     x = x / x.norm(dim=(-2, -1), keepdim=True).clamp(min=1e-7)  # no singular value is above 1 now
     a, b, c = COEFFICIENTS
     for _ in range(ITERATIONS):
-        gram = x @ x.mT
-        x = a * x + (b * gram + c * gram @ gram) @ x
-    return x.mT if is_tall else x
+        gram = torch.bmm(x, x.mT)
+        polynomial = torch.baddbmm(gram, gram, gram, beta=b, alpha=c)  # b G + c G G
+        x = torch.baddbmm(x, polynomial, x, beta=a)  # a x + (b G + c G G) x
+    return x.reshape(matrices.shape)
+
+
+def _wide(matrices: Tensor) -> Tensor:
+    return matrices.mT if matrices.shape[-2] > matrices.shape[-1] else matrices
 
 
 def block_matrices(model: nn.Module) -> Views:

@@ -14,7 +14,7 @@ from typing import Any, cast
 import torch
 from torch import nn
 
-from actbench.config.schema import HardwareSection
+from actbench.config.schema import HardwareSection, Recipe
 from actbench.errors import BadInput, Problem, first_line
 from actbench.nn.bert import Bert, Finetuned
 from actbench.nn.block import Block
@@ -34,6 +34,7 @@ LEFT_OUT = SINGLE | {"deterministic": False, "fused_dropout": False, "compile_fa
 GRAPHS_PER_LAYER = 4  # training and validating, before and after its coefficients are unfrozen
 FIRST_BATCH = (64, 32)  # sequences and tokens of the warm-up batch that triggers compilation
 BF16_WIDTH = 128  # d_model from which bf16 is mostly faster than fp32 on a CPU without a compiler
+TINY_LAYERS, TINY_WIDTH, TINY_VOCABULARY = 2, 64, 1024  # the largest decoder that is compiled as one graph
 MPS_WIDTH = 256  # d_model from which `auto` takes Apple's GPU: narrower models give each kernel next to nothing to do
 
 
@@ -141,6 +142,22 @@ def compiler_error(error: Exception) -> str:
         return "Python's headers are missing (on Debian and Ubuntu: apt install python3-dev)"
     diagnostic = re.search(r": ((?:fatal )?error: .{1,200})", str(error))
     return diagnostic[1] if diagnostic else first_line(error).rstrip(":")
+
+
+def compile_for_training(model: Bert | Gpt, recipe: Recipe, hardware: Hardware) -> None:
+    """Compiles a model in place: block by block or, if it is a tiny dense decoder on a CPU, as one graph.
+
+    Calling its parts one by one takes a seventh of such a model's step. A deeper one would take long to compile whole.
+    """
+    section = recipe.model
+    is_dense_decoder = section.family == "gpt" and section.moe is None
+    is_tiny = section.n_layers <= TINY_LAYERS and section.d_model <= TINY_WIDTH
+    has_few_logits = model.head.decoder.out_features <= TINY_VOCABULARY
+    if is_dense_decoder and is_tiny and has_few_logits and hardware.device == "cpu" and hardware.strategy == "single":
+        reset_compiler(section.n_layers)
+        _compile_method(model, "forward", dynamic=False)
+    else:
+        compile_blocks(model)
 
 
 def compile_blocks(model: Bert | Gpt) -> None:
