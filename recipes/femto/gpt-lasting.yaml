@@ -1,0 +1,8 @@
+# The long runs of `actbench try`, which give its verdict: 17 tokens a parameter. The built-in text is enough for them.
+extends: gpt-quiet.yaml
+name: gpt-lasting
+
+budget: {steps: 2800}
+validation: {sequences: 4096, every_steps: 1400}
+checkpoint: {every_steps: 1400}
+hardware: {compile: auto}
