@@ -38,14 +38,13 @@ ALIASES = {
 # All of `try` is in actbench.trial.
 OF_TRIAL = {
     "study.trial": "trial",
-    "study.trial.defaults": "trial.released",
     "study.trial.comparison": "trial.results.comparison",
     "study.trial.conclusions": "trial.results.conclusions",
     "study.trial.summary": "trial.results.summary",
     "report.trial": "trial.results",
     "analysis.advice": "trial.results.evidence",
 }
-for name in ("checks", "ladder", "plan", "request", "run", "scales", "settings", "timing"):
+for name in ("checks", "defaults", "ladder", "plan", "request", "run", "scales", "settings", "timing"):
     OF_TRIAL[f"study.trial.{name}"] = f"trial.{name}"
 for name in ("advice", "figure", "result", "table"):
     OF_TRIAL[f"report.trial.{name}"] = f"trial.results.{name}"

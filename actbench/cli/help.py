@@ -8,7 +8,7 @@ from typer.core import TyperGroup
 # The top-level commands, by what a user wants to do. A summary fits a line of 80 columns.
 OVERVIEW = {
     "Find out whether an activation is better": {
-        "try": "Train it against GELU for a few minutes, and get a verdict.",
+        "try": "Train it against GELU and see whether a gain lasts.",
         "study": "Run many models as one experiment, and write a report.",
         "verdict": "Get a verdict on the logs of your own trainer.",
         "init": "Write a starter activation, recipe and study.",

@@ -47,8 +47,9 @@ def _expanded(folder: Path) -> Path:
     return user_path(folder)
 
 
-def _positive(parameter: typer.CallbackParam, number: float) -> float:
-    if not 0 < number < float("inf"):
+def positive(parameter: typer.CallbackParam, number: float | None) -> float | None:
+    """Refuses an option's value unless it is a positive number or was left out."""
+    if number is not None and not 0 < number < float("inf"):
         raise BadInput(Problem(f"{number:g} is not a positive number", f"--{parameter.name}", hint="as in 0.01"))
     return number
 
@@ -62,7 +63,7 @@ def _existing(context: typer.Context, parameter: typer.CallbackParam, folder: Pa
 
 
 MarginOption = Annotated[
-    float, typer.Option(help="Losses that surely differ by less, in nats, are level.", callback=_positive)
+    float, typer.Option(help="Losses that surely differ by less, in nats, are level.", callback=positive)
 ]
 RunsOption = Annotated[
     Path, typer.Option("--runs", envvar="ACTBENCH_RUNS", help="Folder that holds the runs.", callback=_expanded)

@@ -11,10 +11,10 @@ from actbench.cli.options import (
     JsonOption,
     LauncherOption,
     LauncherSetOption,
-    MarginOption,
     RunsOption,
     SetOption,
     launcher_options,
+    positive,
 )
 from actbench.cli.output import print_json, terminal_width
 from actbench.errors import RunFailed, redraws
@@ -29,6 +29,7 @@ def try_(
     against: Annotated[
         str, typer.Option(help="Activations to compare with, comma-separated; the first is the baseline.")
     ] = "gelu,swiglu",
+    quick: Annotated[bool, typer.Option("--quick", help="Stop after the first look, which gives no verdict.")] = False,
     minutes: Annotated[
         float | None, typer.Option(min=0, help="Train as many steps, or rungs of a ladder, as fit into this time.")
     ] = None,
@@ -54,13 +55,19 @@ def try_(
     block: Annotated[
         bool, typer.Option("--block", help="Your class is a whole feed-forward block, with its own matrices.")
     ] = False,
-    margin: MarginOption = 0.01,
+    margin: Annotated[
+        float | None,
+        typer.Option(
+            help="Losses that surely differ by less, in nats, are level. Default: 0.005 in the long runs, else 0.01.",
+            callback=positive,
+        ),
+    ] = None,
     optimizer: Annotated[
         str | None, typer.Option(help="muon (default) or adamw: the same decoder, each at its own learning rate.")
     ] = None,
     recipe: Annotated[
         Path | None,
-        typer.Option("--recipe", "-r", help="Default: femto/gpt-quiet; with --steps alone, nano/gpt."),
+        typer.Option("--recipe", "-r", help="Train this recipe alone, at both scales, without a first look."),
     ] = None,
     changes: SetOption = None,
     jobs: Annotated[
@@ -72,7 +79,7 @@ def try_(
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
-    """Train activations in pairs, as written and at GELU's scale, and say which is better.
+    """Train activations in pairs, briefly and then for long, and say which is better.
 
     Example: actbench try mine.py:SoftCube
     """
@@ -87,6 +94,7 @@ def try_(
             steps=steps,
             seeds=seeds,
             sizes=sizes,
+            quick=quick,
             thorough=thorough,
             ladder=ladder,
             rungs=rungs,

@@ -45,7 +45,8 @@ def write_study(trial: Trial, folder: Path) -> Path:
         if matched:
             axes = {"seed": seeds, "model.activation": matched, "model.activation_scale": ["matched"]}
             experiments.append({**experiment, "axes": axes})
-        comparisons += [pair for pair in _matched_pairs(scaled) if pair not in comparisons]
+        if not trial.has_first_look:  # which may never train the rescaled baseline
+            comparisons += [pair for pair in _matched_pairs(scaled) if pair not in comparisons]
     baseline, *others = trial.specs
     study = {
         "name": folder.name,

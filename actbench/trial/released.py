@@ -1,51 +1,63 @@
-"""Which decoder a trial trains if it names no recipe. A command of an earlier release keeps its meaning."""
+"""What `try` does only so that the commands and the stored trials of earlier releases keep their meaning."""
+
+from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from actbench.config import load_recipe
-from actbench.errors import BadInput, Problem, nearest
+import yaml
+
+from actbench.config import Recipe
 from actbench.messages import NOTICE, log
-from actbench.trial.request import PLAIN_DECODER, Trial
-from actbench.trial.settings import DECODERS
 
-DEFAULT_OPTIMIZER = "muon"
+if TYPE_CHECKING:
+    from actbench.trial.request import Trial
+
+PLAIN_DECODER, RELEASED_MINUTES = Path("femto/gpt"), 10.0  # the defaults of 0.2.0
+RECIPE_WITH_STEPS = Path("nano/gpt")  # which 0.1.0 means by a command with --steps and no --recipe
 COMMAND_FILE = "command.txt"  # in a trial's folder, unless 0.2.0 or an earlier release began it
-# Released commands that give --steps but no --recipe mean this one.
-RECIPE_WITH_STEPS = Path("nano/gpt")
-RELEASED_MINUTES = 10.0
+# What some stored trials lack, and so is no part of a name while it is at its default. Every new one belongs here.
+LATER_KEYS = (("model", "attention_start"), ("model", "recency_bias"), ("optimizer", "muon_momentum"))
+LATER_OPTIONS = ("block", "ladder", "has_first_look", "quick")
 
 
-def with_default_recipe(trial: Trial, optimizer: str | None, runs: Path) -> Trial:
-    """The trial with the decoder for that optimiser. Raises BadInput for an unknown one."""
-    if optimizer is not None:
-        if optimizer.lower() not in DECODERS:
-            raise BadInput(Problem(f"no optimiser '{optimizer}'", "--optimizer", hint=nearest(optimizer, DECODERS)))
-        return replace(trial, recipe=DECODERS[optimizer.lower()])
-    default = replace(trial, recipe=DECODERS[DEFAULT_OPTIMIZER])
-    fits_default = _is_valid(default)
-    if fits_default:  # --set may name the other optimiser, which has another rate
-        default = replace(trial, recipe=DECODERS[load_recipe(default.recipe, trial.changes).optimizer.kind])
-    if trial.ladder:
-        return default
-    if trial.steps is not None or trial.sets("budget"):
-        recipe = PLAIN_DECODER if trial.thorough else RECIPE_WITH_STEPS
-        log.info(f"a length without a recipe means {recipe} (--optimizer {DEFAULT_OPTIMIZER} gives the usual decoder)")
-        return replace(trial, recipe=recipe)
+def with_recipe_for_steps(trial: Trial) -> Trial:
+    """The trial that a command means which gives a length, and neither a recipe nor an optimiser."""
+    recipe = PLAIN_DECODER if trial.thorough else RECIPE_WITH_STEPS
+    option = "--set budget" if trial.steps is None else "--steps"
+    hint = "add --optimizer muon to change only the length"
+    log.warning(f"{option} alone also switches the model and the optimiser, to {recipe} with AdamW ({hint})")
+    return replace(trial, recipe=recipe)
 
-    plain = replace(trial, recipe=PLAIN_DECODER)
-    if not trial.thorough and trial.minutes is None:
-        plain = replace(plain, minutes=RELEASED_MINUTES)
-    if not _is_valid(plain):
-        return default
-    if is_of_earlier_release(runs / plain.name):
-        hint = f"--optimizer {DEFAULT_OPTIMIZER} begins one in {default.recipe}, which finds smaller gains"
-        log.log(NOTICE, f"going on with {plain.name}, a trial that was begun in {plain.recipe} ({hint})")
-        return plain
-    if not fits_default:  # as with another layout or attention
-        log.log(NOTICE, f"training {plain.recipe}, because {default.recipe} cannot take what --set changes")
-        return plain
-    return default
+
+def in_plain_decoder(trial: Trial) -> Trial:
+    """The trial that 0.2.0 made of a command without a recipe."""
+    if trial.thorough or trial.minutes is not None:
+        return replace(trial, recipe=PLAIN_DECODER)
+    return replace(trial, recipe=PLAIN_DECODER, minutes=RELEASED_MINUTES)
+
+
+def resumes_plain_trial(plain: Trial, runs: Path) -> bool:
+    """Whether 0.2.0 or an earlier release began this trial. Says so if it did."""
+    if not is_of_earlier_release(runs / plain.name):
+        return False
+    hint = "--optimizer muon begins one that finds smaller gains"
+    log.log(NOTICE, f"going on with {plain.name}, a trial that was begun in {plain.recipe} ({hint})")
+    return True
+
+
+def resumes_short_trial(short: Trial, runs: Path) -> bool:
+    """Whether this trial of one length, which was the default of 0.3.0, is begun and not finished. Says so if it is.
+
+    The runs of a finished one serve as the first look of the trial that follows.
+    """
+    folder = runs / short.name
+    if not (folder / "study.yaml").exists() or (folder / "report.html").exists():
+        return False
+    hint = "after it, the same command adds the long runs"
+    log.log(NOTICE, f"going on with {short.name}, a trial of short runs that is not finished ({hint})")
+    return True
 
 
 def is_of_earlier_release(folder: Path) -> bool:
@@ -53,9 +65,11 @@ def is_of_earlier_release(folder: Path) -> bool:
     return (folder / "study.yaml").exists() and not (folder / COMMAND_FILE).exists()
 
 
-def _is_valid(trial: Trial) -> bool:
-    try:
-        load_recipe(trial.recipe, trial.changes)
-    except BadInput:
-        return False
-    return True
+def without_later_keys(recipe: Recipe) -> str:
+    """The recipe as YAML, without those of the LATER_KEYS that are at their defaults."""
+    sections = recipe.model_dump(mode="json")
+    changed = recipe.model_dump(exclude_defaults=True)
+    for section, key in LATER_KEYS:
+        if key not in changed.get(section, {}):
+            sections[section].pop(key, None)
+    return yaml.safe_dump(sections, sort_keys=False, allow_unicode=True)

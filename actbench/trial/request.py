@@ -9,8 +9,6 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
-import yaml
-
 from actbench.activations import canonical, source_file
 from actbench.activations.arguments import BLOCK
 from actbench.activations.options import looks_like_block
@@ -23,15 +21,24 @@ from actbench.errors import BadInput, Problem
 from actbench.store import identity_hash
 from actbench.store.index import flat
 from actbench.study.shorter import why_not_shortened
+from actbench.trial.released import LATER_OPTIONS, PLAIN_DECODER, without_later_keys
 from actbench.trial.scales import Scaled, at_both_scales
-from actbench.trial.settings import DECODERS, Setting, budget_of, doubling_widths, ladder_from, with_controls
+from actbench.trial.settings import (
+    DECODERS,
+    LONG_DECODERS,
+    Setting,
+    budget_of,
+    doubling_widths,
+    ladder_from,
+    optimizer_of,
+    two_lengths,
+    with_controls,
+)
 
-PLAIN_DECODER = Path("femto/gpt")
+LASTING_MARGIN = 0.005  # nats: the gains that last through others' long trainings begin here
 VALIDATIONS, MIN_STEPS_BETWEEN = 12, 20  # of a run whose length is not its recipe's
 # An override applies to every rung of a ladder, and no value of these keys suits them all.
 RUNG_KEYS = ("name", "model.n_layers", "model.d_model", "model.d_ff", "budget.minutes", "optimizer.muon_lr")
-# The keys of a recipe that some stored trials lack, by section. Every new key belongs here.
-LATER_KEYS = (("model", "attention_start"), ("model", "recency_bias"), ("optimizer", "muon_momentum"))
 
 
 @dataclass(frozen=True)
@@ -43,6 +50,7 @@ class Trial:
     learning rate of each activation, and also trains longer, wider and with the other optimiser. With `block`, the
     user's `activations` are whole feed-forward blocks, and so are those of `against` that look like one. A
     `ladder` trains ever larger models by their own budgets: that many `rungs`, or as many as fit into `minutes`.
+    The usual trial `has_first_look`: `recipe` gives that, and long runs follow unless it is `quick`.
     """
 
     activations: tuple[str, ...]
@@ -59,6 +67,8 @@ class Trial:
     ladder: bool = False
     rungs: int | None = None  # None until the climb is planned: `settings` then has only the first
     last_rungs: tuple[tuple[str, int], ...] = ()  # of the activations that have stopped climbing, by their texts
+    has_first_look: bool = False
+    quick: bool = False
 
     @cached_property
     def specs(self) -> dict[str, ActivationSpec]:
@@ -77,6 +87,8 @@ class Trial:
     def settings(self) -> list[Setting]:
         """The models in which the activations are compared. The first is the recipe as it is."""
         first = Setting(self.recipe, tuple(self._first_changes()))
+        if self.has_first_look:
+            return two_lengths(first)[:1] if self.quick else two_lengths(first)
         if self.ladder:
             return ladder_from(first, self.rungs or 1)
         if self.thorough:
@@ -103,7 +115,14 @@ class Trial:
     @property
     def has_exchange_rate(self) -> bool:
         """Whether the baseline also trains on a smaller budget, which tells what a difference is worth in tokens."""
-        return self.seeds >= ENOUGH_PAIRS and not self.has_trend and not why_not_shortened(self.recipes[0])
+        if self.has_trend or self.has_first_look:
+            return False
+        return self.seeds >= ENOUGH_PAIRS and not why_not_shortened(self.recipes[0])
+
+    @property
+    def default_margin(self) -> float:
+        """The margin without --margin. Differences are smaller after long runs."""
+        return LASTING_MARGIN if self.has_first_look or self.recipe in LONG_DECODERS.values() else MARGIN
 
     @property
     def has_trend(self) -> bool:
@@ -132,7 +151,7 @@ class Trial:
     @property
     def keeps_validation_interval(self) -> bool:
         """The decoders of `try` keep theirs at any length: a dozen validations would take a fifth of their time."""
-        return self.recipe in (PLAIN_DECODER, *DECODERS.values())
+        return self.recipe == PLAIN_DECODER or optimizer_of(self.recipe) is not None
 
     def sets(self, key: str) -> bool:
         """Whether `changes` set this key, or one within it."""
@@ -146,8 +165,8 @@ class Trial:
         # The margin affects no run, so it is left out. A new name would measure again how many steps fit in `minutes`.
         # For the same reason, a key or an option that stored trials lack is left out while it is at its default.
         recipe = load_recipe(self.recipe, self._first_changes())
-        identity = {**asdict(self), "recipe": _without_later_keys(recipe), "margin": None}
-        for option in ("block", "ladder"):
+        identity = {**asdict(self), "recipe": without_later_keys(recipe), "margin": None}
+        for option in LATER_OPTIONS:
             if not identity[option]:
                 del identity[option]
         # A ladder is one study, however far it is climbed.
@@ -161,15 +180,20 @@ class Trial:
     def command(self) -> str:
         """The command that reproduces the runs of a planned trial on any machine. It names no launcher or folder."""
         words = ["actbench", "try", *self.activations, "--against", ",".join(self.against)]
-        words += ["--recipe", str(self.recipe)]
+        if self.has_first_look:
+            words += ["--optimizer", str(optimizer_of(self.recipe))]
+        else:
+            words += ["--recipe", str(self.recipe)]
         for change in self.changes:
             words += ["--set", change]
         if self.sizes != 1:
             words += ["--sizes", str(self.sizes)]
         if self.steps is not None:
             words += ["--steps", str(self.steps)]
-        if self.margin != MARGIN:
+        if self.margin != self.default_margin:
             words += ["--margin", f"{self.margin:g}"]
+        if self.quick:
+            words.append("--quick")
         if self.thorough:
             words.append("--thorough")
         if self.ladder:
@@ -194,16 +218,6 @@ class Trial:
             return changes
         every_steps = max(MIN_STEPS_BETWEEN, self.steps // VALIDATIONS)
         return [f"validation.every_steps={every_steps}", *changes]  # first, so that the user's changes prevail
-
-
-def _without_later_keys(recipe: Recipe) -> str:
-    """The recipe as YAML, without those of the LATER_KEYS that are at their defaults."""
-    sections = recipe.model_dump(mode="json")
-    changed = recipe.model_dump(exclude_defaults=True)
-    for section, key in LATER_KEYS:
-        if key not in changed.get(section, {}):
-            sections[section].pop(key, None)
-    return yaml.safe_dump(sections, sort_keys=False, allow_unicode=True)
 
 
 def _canonical(spec: ActivationSpec) -> tuple[str, dict[str, Any]]:

@@ -10,7 +10,7 @@ from pathlib import Path
 from types import ModuleType
 
 from actbench.activations import get
-from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
+from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.errors import BadInput, Problem
 from actbench.files import RUNS, runs_folder, user_path
 from actbench.messages import log
@@ -19,13 +19,15 @@ from actbench.report.tables.table import Table
 from actbench.study import launchers
 from actbench.study.graph import Graph, open_study
 from actbench.study.launchers.local import default_jobs
-from actbench.study.pairing import on_one_text
-from actbench.study.run import run_study
-from actbench.study.scheduler import TaskEnded
+from actbench.study.node import Node
+from actbench.study.pairing import on_one_text, warn_of_other_device
+from actbench.study.run import STOPPED, run_study
+from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.trial.checks import check_finished_runs, check_trial
+from actbench.trial.defaults import with_default_recipe
 from actbench.trial.ladder import OWN_TEXT, reach, without_losers
+from actbench.trial.lengths import announce_time, train_both_lengths
 from actbench.trial.plan import passes_over_text, write_study
-from actbench.trial.released import with_default_recipe
 from actbench.trial.request import Trial, split_activations
 from actbench.trial.results.comparison import trial_results
 from actbench.trial.results.summary import TrialSummary, tables_of
@@ -54,11 +56,12 @@ def try_activations(
     steps: int | None = None,
     seeds: int = ENOUGH_PAIRS,
     sizes: int = 1,
+    quick: bool = False,
     thorough: bool = False,
     ladder: bool = False,
     rungs: int | None = None,
     block: bool = False,
-    margin: float = MARGIN,
+    margin: float | None = None,
     optimizer: str | None = None,
     recipe: str | Path | None = None,
     changes: Sequence[str] = (),
@@ -68,7 +71,7 @@ def try_activations(
     folder: str | Path | None = None,
     on_progress: Callable[[TrialProgress], None] | None = None,
 ) -> TrialSummary:
-    """Trains activations in pairs with a baseline, as written and at GELU's scale, and says which is better.
+    """Trains activations in pairs with a baseline, briefly and then for long, and says which is better.
 
     An activation is a name, as "relu2" or "raf(degrees=[3, 2])", or is in a file, as "mine.py:MyAct". The first of
     `against` is the baseline. The other arguments are the options of `actbench try`: `changes` are those of `--set`, as
@@ -86,7 +89,7 @@ def try_activations(
         seeds=seeds,
         sizes=sizes,
         thorough=thorough,
-        margin=margin,
+        quick=quick,
         block=block,
         ladder=ladder,
         rungs=rungs,
@@ -96,6 +99,10 @@ def try_activations(
         hint = f"with --recipe, give --set optimizer.kind={optimizer} and a rate that suits it"
         raise BadInput(Problem("chooses one of try's own decoders", "--optimizer", hint=hint))
     trial = replace(trial, recipe=user_path(recipe)) if recipe else with_default_recipe(trial, optimizer, runs)
+    trial = replace(trial, margin=trial.default_margin if margin is None else margin)
+    if quick and not trial.has_first_look:
+        hint = "leave out --recipe, --steps, --minutes, --set budget, --sizes, --thorough and --ladder"
+        raise BadInput(Problem("stops after the first look, which only the usual trial has", "--quick", hint=hint))
     options = dict(launcher_options or {})
     site = _site_options(launcher, options, jobs, runs)
     if jobs is not None:
@@ -114,6 +121,8 @@ def try_activations(
     with _without_calling_script(trial):
         if ladder:
             summary = _climb(trial, machine, on_progress)
+        elif trial.has_first_look:
+            summary = _train_in_stages(*plan_trial(trial, machine), machine, on_progress)
         else:
             summary = _train(*plan_trial(trial, machine), machine, on_progress)
     return replace(summary, site=site).with_figure(runs / trial.name)
@@ -137,6 +146,30 @@ def _train(trial: Trial, file: Path, machine: Machine, on_progress: OnProgress |
     task_ended = log.info if on_progress is None else _Watcher(trial, graph, on_progress)
     outcome = run_study(graph, machine.open_launcher(machine.runs, graph.folder), retry=True, on_progress=task_ended)
     return TrialSummary(trial, graph.study.baseline, trial_results(trial, graph), outcome)
+
+
+def _train_in_stages(trial: Trial, file: Path, machine: Machine, on_progress: OnProgress | None) -> TrialSummary:
+    """The usual trial. Its report is written once, of the runs that its stages have asked for."""
+    study = on_one_text(open_study(file, machine.runs))
+    check_finished_runs(study)
+    if machine.is_local:
+        warn_of_other_device(study)
+    announce_time(trial, study, machine)
+    _describe_models(trial, study)
+    launcher = machine.open_launcher(machine.runs, study.folder)
+
+    def train(part: Graph, added: Sequence[Node]) -> None:
+        task_ended = log.info if on_progress is None else _Watcher(trial, part, on_progress)
+        jobs = machine.jobs if machine.is_local else None
+        scheduler = Scheduler(replace(part, nodes=tuple(added)), retry=True, jobs=jobs, on_progress=task_ended)
+        launchers.run_tasks(launcher, scheduler.first_tasks(), scheduler.ended, STOPPED)
+
+    needed = train_both_lengths(trial, study, train)
+    outcome = run_study(needed, launcher)  # only the report is left to do
+    results = trial_results(trial, needed)
+    first_look = [result for result in results if result.setting == trial.settings[0].title]
+    longest = {result.text: result for result in results}
+    return TrialSummary(trial, study.study.baseline, list(longest.values()), outcome, first_look=first_look)
 
 
 def _climb(trial: Trial, machine: Machine, on_progress: OnProgress | None) -> TrialSummary:
@@ -200,6 +233,10 @@ def _announce(trial: Trial, graph: Graph) -> None:
     log.info(f"training {len(graph.nodes)} models: {join(trial.specs)}, {scales}, with {trial.seeds} seeds each")
     if graph.shorter_ids:
         log.info(f"{len(graph.shorter_ids)} of them train the baseline for less long, to tell what a gain is worth")
+    _describe_models(trial, graph)
+
+
+def _describe_models(trial: Trial, graph: Graph) -> None:
     passes = passes_over_text(graph)
     for recipe in trial.recipes:
         tokens = f", {count(recipe.total_steps * recipe.tokens_per_step)} tokens" if recipe.total_steps else ""

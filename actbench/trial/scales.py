@@ -6,8 +6,8 @@ from functools import cached_property
 
 from actbench.activations.base import UNSCALED, Scale
 from actbench.activations.scale import are_same_function
-from actbench.config import Recipe
-from actbench.config.placement import is_scaled, placement
+from actbench.config import ActivationSpec, Recipe
+from actbench.config.placement import as_recorded, is_scaled, placement
 from actbench.config.scale import create_scaled, scale_caveats
 from actbench.nn.width import widths
 from actbench.study.labels import planned_labels
@@ -69,6 +69,11 @@ def at_both_scales(texts: Iterable[str], recipe_of: Callable[..., Recipe]) -> di
         caveat = scale_caveats(matched.model).get(matched.model.activation.name, "")
         scaled[text] = Scaled(text, written, matched, same_as, caveat)
     return scaled
+
+
+def placed(recipe: Recipe) -> dict[str, ActivationSpec]:
+    """The activation of each slot as a run records it, so that two spellings or two copies of a file are equal."""
+    return placement(as_recorded(recipe).model)
 
 
 def label_among(recipe: Recipe, scaled: Iterable[Scaled]) -> str:

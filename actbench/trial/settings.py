@@ -1,4 +1,4 @@
-"""The models in which a trial compares its activations. `--sizes`, `--thorough` and `--ladder` each give a list."""
+"""The models in which a trial compares its activations: two lengths, or what its options choose."""
 
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -11,6 +11,7 @@ from actbench.nn.size import size
 from actbench.report.numbers import count
 
 DECODERS = {"muon": Path("femto/gpt-quiet"), "adamw": Path("femto/gpt-quiet-adamw")}  # of `try`, by optimiser
+LONG_DECODERS = {"muon": Path("femto/gpt-lasting"), "adamw": Path("femto/gpt-lasting-adamw")}  # for its verdict
 HIGHER_RUNGS = tuple(Path("ladder", name) for name in "2345")  # the decoder is the first
 LONGER = 4  # times the tokens, in a thorough trial
 
@@ -36,6 +37,19 @@ class Setting:
 def budget_of(steps: int) -> list[str]:
     """The overrides that replace any budget by these steps."""
     return ["budget.tokens=", "budget.minutes=", f"budget.steps={steps}"]
+
+
+def optimizer_of(decoder: Path) -> str | None:
+    """The value of --optimizer that chooses this file; None if it is none of try's own decoders."""
+    return next((kind for kind in DECODERS if decoder in (DECODERS[kind], LONG_DECODERS[kind])), None)
+
+
+def two_lengths(first: Setting) -> list[Setting]:
+    """The usual trial: one of the DECODERS for a first look, and the same model with a long schedule."""
+    long = Setting(LONG_DECODERS[str(optimizer_of(first.file))], first.changes, "in the long runs")
+    if long.recipe.name == first.recipe.name:  # --set has named both, and a setting's runs are found by its name
+        long = long.changed(long.title, f"name={first.recipe.name}-long")
+    return [first.changed("at the first look"), long]
 
 
 def doubling_widths(first: Setting, sizes: int) -> list[Setting]:

@@ -18,8 +18,10 @@ from actbench.store import Run
 from actbench.store.atomic import write_json
 from actbench.study.graph import Graph, open_study
 from actbench.study.launchers import Launcher, run_tasks
+from actbench.study.node import Node
 from actbench.study.shorter import SHORTER
 from actbench.study.tasks import Task, TaskResult
+from actbench.training.plan import Plan
 from actbench.training.runtime.hardware import choose
 from actbench.trial.plan import write_study
 from actbench.trial.request import VALIDATIONS, Trial
@@ -28,8 +30,10 @@ TIMED_STEPS, MIN_STEPS = 40, 100
 START_S, REPORT_S = 3.0, 20.0  # to start and save a run; to write the report
 COMPILED_FROM = 60  # minutes: below this, compiling takes a large share of the budget that the timed steps miss
 PLANNED = 0.9  # fraction of the budget to plan for: a machine is not always as fast as measured
+# Compiled, the decoder of `try` takes this share of a step's time, after compiling for as long as this many steps.
+COMPILED_SHARE, COMPILING_STEPS = 0.7, 250
 # A higher rung's steps are long, so few will do.
-RUNG_TIMING = ("logging.every_steps=2", "validation.sequences=1")
+RUNG_TIMING = ("logging.every_steps=2",)
 TIMED_RUNG_STEPS = 8
 
 Timed = Sequence[tuple[Recipe, float]]  # seconds per step
@@ -146,8 +150,31 @@ def seconds_of_setting(trial: Trial, index: int, machine: Machine) -> float:
     return math.ceil(n_runs / machine.jobs) * _seconds_of_run(trial, index, machine) + REPORT_S
 
 
+def seconds_by_first_setting(trial: Trial, nodes: Sequence[Node], machine: Machine) -> float:
+    """How long the unfinished runs among these take. Their model is that of the first setting, which alone is timed."""
+    costs = []
+    for node in nodes:
+        if node.run.manifest is None and isinstance(node.plan, Plan):
+            steps = _steps_with_validation(node.plan.recipe)
+            costs.append(COMPILING_STEPS + COMPILED_SHARE * steps if node.plan.hardware.compiled else steps)
+    if not costs:
+        return 0.0
+    return math.ceil(len(costs) / machine.jobs) * (START_S + fmean(costs) * _seconds_of_step(trial, 0, machine))
+
+
+def _steps_with_validation(recipe: Recipe) -> float:
+    steps = recipe.total_steps or 0
+    return steps + math.ceil(steps / recipe.validation.every_steps) * _validation_steps(recipe)
+
+
 def _seconds_of_run(trial: Trial, index: int, machine: Machine) -> float:
-    """The time of a run in that setting, as the mean over the activations. Each setting is timed once."""
+    """The time of a run in that setting, as the mean over the activations."""
+    steps = _steps_with_validation(trial.recipes[index])
+    return (START_S + steps * _seconds_of_step(trial, index, machine)) / PLANNED
+
+
+def _seconds_of_step(trial: Trial, index: int, machine: Machine) -> float:
+    """The time of a step in that setting, as the mean over the activations. Each setting is timed once."""
     setting = trial.settings[index]
     recipe = setting.recipe
     file = machine.runs / trial.name / "seconds-per-step.json"
@@ -155,7 +182,7 @@ def _seconds_of_run(trial: Trial, index: int, machine: Machine) -> float:
     where = choose(recipe.hardware).device if machine.is_local else "a cluster"
     key = f"{recipe.name} on {where}, {machine.jobs} at a time"
     if key not in step_s:
-        changes, timed_steps = setting.changes, TIMED_STEPS
+        changes, timed_steps = (*setting.changes, "validation.sequences=1"), TIMED_STEPS
         if trial.ladder and index > 0:
             changes, timed_steps = (*changes, *RUNG_TIMING), TIMED_RUNG_STEPS
             if not trial.sets("corpus"):  # its own text may be a large download, and makes no step slower
@@ -164,6 +191,4 @@ def _seconds_of_run(trial: Trial, index: int, machine: Machine) -> float:
         step_s[key] = fmean(seconds for _, seconds in _train_briefly(alone, machine, timed_steps))
         file.parent.mkdir(parents=True, exist_ok=True)
         write_json(file, step_s)
-    steps = recipe.total_steps or 0
-    validations = math.ceil(steps / recipe.validation.every_steps)
-    return (START_S + (steps + validations * _validation_steps(recipe)) * float(step_s[key])) / PLANNED
+    return float(step_s[key])

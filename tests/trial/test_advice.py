@@ -13,6 +13,7 @@ import pytest
 
 from actbench.analysis.rates import vertex_rate
 from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN, corrected, t_test
+from actbench.trial.request import LASTING_MARGIN
 from actbench.trial.results.evidence import WINS, Evidence, course, seeds_to_decide
 
 TRIALS = int(os.environ.get("ACTBENCH_TEST_TRIALS", "300"))
@@ -138,3 +139,43 @@ def test_widened_intervals_are_not_simultaneous():
         return all(each.interval[0] < truth < each.interval[1] for each, truth in zip(family, truths, strict=True))
 
     assert 0.8 < rates(all_cover, 13)[True] < 0.95
+
+
+def usual_trial(rng, seeds, written, matched, sd):
+    """The long runs of a function with these true differences. Its scale is tested only if the trial asks for that."""
+    noise = rng.normal(0, sd / math.sqrt(2), (3, seeds))
+    as_written, at_scale = (
+        replace(difference(truth + own - noise[2]), margin=LASTING_MARGIN)
+        for truth, own in zip((written, matched), noise, strict=False)
+    )
+    untested = {"at_matched_scale": None, "to_written_baseline": None, "matched_by_seed": {}, "is_scale_tested": False}
+    evidence = Evidence(setting="", as_written=as_written, **untested)
+    if not evidence.needs_scale_test:
+        return evidence
+    return replace(evidence, at_matched_scale=at_scale, to_written_baseline=at_scale, is_scale_tested=True)
+
+
+def usual_advice(rng, written, matched, sd, follows_hints=True):
+    evidence = usual_trial(rng, ENOUGH_PAIRS, written, matched, sd)
+    while follows_hints and evidence.standing == "undecided" and not evidence.rules_out_gain:
+        evidence = usual_trial(rng, evidence.new_seeds, written, matched, sd)
+    if evidence.standing in ("level", "undecided") and evidence.rules_out_gain:
+        return "no gain"
+    return "beats" if evidence.standing in WINS else evidence.standing
+
+
+@pytest.mark.parametrize("sd", [0.004, 0.008])
+@pytest.mark.parametrize(
+    ("written", "matched", "least", "most"),
+    [
+        (0.005, 0.005, 0, 0.005),
+        (0, 0, 0, 0.03),
+        (-0.02, 0, 0, ABOUT_5_PERCENT),  # its scale must not pass for shape
+        (-0.005, -0.005, 0.85, 1),
+        (-0.01, -0.01, 0.95, 1),
+    ],
+)
+def test_the_usual_trial_finds_lasting_gains_and_seldom_any_other(written, matched, least, most, sd):
+    at_once = rates(usual_advice, written, matched, sd, False)["beats"]
+    in_the_end = rates(usual_advice, written, matched, sd)["beats"]
+    assert at_once <= most and least <= in_the_end <= most

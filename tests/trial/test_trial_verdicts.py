@@ -15,6 +15,7 @@ from actbench.trial.results import figure
 from actbench.trial.results.advice import Commands, conclusion, ladder_conclusion, next_step
 from actbench.trial.results.conclusions import conclusions
 from actbench.trial.results.evidence import Failures
+from actbench.trial.results.lasting import after_long_runs
 from actbench.trial.results.result import Result
 from actbench.trial.results.summary import TrialSummary
 from actbench.trial.results.table import tables, thorough_table
@@ -265,3 +266,24 @@ def test_a_block_that_alone_has_biases_is_not_said_to_beat_the_baseline(result):
     rows = [replace(result(difference(-0.03), difference(-0.03), each), has_extra_biases=True) for each in SETTINGS]
     said = (rows[0].verdict("gelu"), next_step(rows[0], "gelu", COMMANDS), conclusion(rows, "gelu", COMMANDS)[1])
     assert all("only it has biases" in words and "beats" not in words for words in said)
+
+
+@pytest.mark.parametrize(
+    ("first", "long", "words"),
+    [
+        (-0.05, (-0.02,), "lasting gain of 0.020 nats; the rest of its 0.050 at the first look was a head start"),
+        (-0.02, (-0.02,), "lasting gain of 0.020 nats. silu beats gelu"),
+        (-0.05, (0.02,), "0.050 nats at the first look was a head start: the long runs end at +0.020"),
+        (-0.05, (-0.007, 0.01), "was at least in part a head start"),
+        (0.05, (0.007, 0.01), "At either scale, silu gains nothing beyond the margin"),
+        (0.05, (0.02,), "silu starts slowly"),
+    ],
+)
+def test_the_last_sentence_tells_a_lasting_gain_from_a_head_start(result, first, long, words):
+    rows = result(difference(first), difference(first)), result(difference(*long), difference(*long))
+    assert words in after_long_runs(*rows, "gelu", COMMANDS)
+
+
+def test_advice_from_short_runs_says_that_they_are_short(result):
+    summary = TrialSummary(Trial(("silu",)), "gelu", [result(difference(-0.05), difference(-0.05))], Mock(failed={}))
+    assert "1.9 tokens a parameter, these runs are short" in summary.to_text()

@@ -1,14 +1,16 @@
 """Which decoder `actbench try` trains, and that released commands and trials keep theirs."""
 
 import shlex
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from actbench import try_activations
+from actbench.messages import sent_to
 from actbench.study import load_study
+from actbench.trial.defaults import with_default_recipe
 from actbench.trial.released import COMMAND_FILE
+from actbench.trial.request import Trial
 from actbench.trial.run import plan_trial
 from actbench.trial.timing import Machine
 from support.commands import command
@@ -61,7 +63,7 @@ def test_both_optimisers_train_one_model(asked):
 
 
 def test_the_printed_command_names_its_recipe_and_released_commands_keep_theirs(asked):
-    for request in (asked(), asked("--recipe", "nano/gpt"), replace(asked(), steps=900)):
+    for request in (asked(), asked("--recipe", "nano/gpt"), asked("--optimizer", "muon", "--steps", 900)):
         assert asked(*shlex.split(request.command)[3:]) == request
     (recipe,) = asked("--set", "hardware.compile=never", "--steps", 310, "--seeds", 6).recipes
     assert (recipe.name, recipe.validation.every_steps) == ("gpt-nano-try", 25)
@@ -87,3 +89,29 @@ def test_a_thorough_trial_of_an_earlier_release_keeps_the_rates_of_its_grid(aske
     assert interpolates() == {True}
     Path("runs", trial.name, COMMAND_FILE).unlink()
     assert interpolates() == interpolates() == {False}
+
+
+def test_only_a_command_without_a_length_or_a_recipe_gets_both_lengths_and_their_margin(asked):
+    for words in ("", "--optimizer adamw", "--set seed=6", "--set name=mine"):
+        trial = asked(*words.split())
+        assert [recipe.total_steps for recipe in trial.recipes] == [400, 2800] and trial.margin == 0.005
+        assert trial.recipes[0].name != trial.recipes[1].name
+    for words in ("--recipe femto/gpt-quiet", "--optimizer muon --steps 400", "--minutes 5"):
+        trial = asked(*words.split())
+        assert [recipe.total_steps for recipe in trial.recipes] == [400] and trial.margin == 0.01
+
+
+def test_an_unfinished_trial_of_short_runs_goes_on_before_long_runs_begin(asked):
+    folder = Path("runs/try-relu2-53eab40d")  # as 0.3.0 names it
+    folder.mkdir(parents=True)
+    (folder / "study.yaml").touch()
+    assert asked().name == folder.name and asked("--quick").has_first_look
+    (folder / "report.html").touch()
+    assert asked().has_first_look
+
+
+def test_steps_alone_warn_of_the_other_model_and_optimiser(asked):
+    messages = []
+    with sent_to(messages.append):
+        with_default_recipe(Trial(("relu",), steps=9), None, Path("runs"))
+    assert messages[0].startswith("warning: --steps alone also switches the model and the optimiser, to nano/gpt")

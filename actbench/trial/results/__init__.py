@@ -1,1 +1,5 @@
-"""What `actbench try` shows: its table, its figure and its advice."""
+"""What came of a trial.
+
+comparison.py turns its runs into rows (result.py), and evidence.py says what a row shows. conclusions.py turns the rows
+into the sentences of advice.py and lasting.py. summary.py shows those, with table.py and figure.py.
+"""

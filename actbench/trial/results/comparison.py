@@ -11,15 +11,14 @@ from actbench.analysis.leaks import discredited
 from actbench.analysis.speedups import token_speedups
 from actbench.analysis.statistics import Difference, corrected, t_test
 from actbench.analysis.two_runs import unshared_keys
-from actbench.config import ActivationSpec, Recipe
-from actbench.config.placement import as_recorded, placement
+from actbench.config import Recipe
 from actbench.store import Run
 from actbench.study.graph import Graph
 from actbench.study.node import Node
 from actbench.trial.request import Trial
 from actbench.trial.results.evidence import Failures
 from actbench.trial.results.result import Result
-from actbench.trial.scales import Scaled, label_among
+from actbench.trial.scales import Scaled, label_among, placed
 from actbench.trial.settings import Setting
 
 Differences = dict[tuple[Variant | None, Variant | None], Difference | None]  # by variant and partner
@@ -53,13 +52,13 @@ def _failures(graph: Graph, setting: Setting, scaled: Sequence[Scaled]) -> dict[
     """For each activation's text, the failed runs among its own and the baseline's."""
     nodes = [node for node in graph.nodes if node.model == setting.recipe.name and node.run.id not in graph.tuning_ids]
     attempts = [(node.plan.recipe, _attempt(node)) for node in nodes]
-    failed = [(_activations(recipe), run) for recipe, run in attempts if run.status == "failed"]
+    failed = [(placed(recipe), run) for recipe, run in attempts if run.status == "failed"]
     n_seeds = len({node.plan.recipe.seed for node in nodes})
     by_text = {}
     for each in scaled:
         by_label: dict[str, Failures] = {}
         for recipe in (each.trained, scaled[0].written, scaled[0].trained, each.written):
-            runs = [run for activations, run in failed if activations == _activations(recipe)]
+            runs = [run for activations, run in failed if activations == placed(recipe)]
             if runs:
                 label, diverged = label_among(recipe, scaled), all(run.diverged for run in runs)
                 # The written form comes last, so it gets an entry only if its runs are not also another form's.
@@ -95,7 +94,7 @@ class _Variants:
     def of(self, recipe: Recipe) -> Variant | None:
         """The variant with the recipe's activations; None if no run of it is finished."""
         for variant in self.cohort_of:
-            if _activations(self.recipe_of[variant.first.id]) == _activations(recipe):
+            if placed(self.recipe_of[variant.first.id]) == placed(recipe):
                 return variant
         return None
 
@@ -104,11 +103,6 @@ class _Variants:
         if variant is None or partner is None or self.cohort_of[variant] is not self.cohort_of[partner]:
             return {}
         return {seeds[0]: value for seeds, value in pair_up(results(variant), results(partner)).items()}
-
-
-def _activations(recipe: Recipe) -> dict[str, ActivationSpec]:
-    """The activation of each slot as a run records it, so that two spellings or two copies of a file are equal."""
-    return placement(as_recorded(recipe).model)
 
 
 def _matched_pairs(scaled: Sequence[Scaled], variants: _Variants) -> Iterator[PlannedComparison]:
@@ -140,6 +134,7 @@ def _results(graph: Graph, setting: Setting, scaled: Sequence[Scaled], family: F
     unshared = tuple(unshared_keys(family.cohorts[0].runs[0], family.cohorts[-1].runs[0], graph.study.chosen))
     shorter = graph.shorter_runs()
     speedups = token_speedups(variants.cohort_of[baseline], baseline.label) if baseline else {}
+    planned = [placed(node.plan.recipe) for node in graph.nodes if node.model == setting.recipe.name]
     for each in scaled:
         written, matched = variants.of(each.written), variants.of(each.trained)
         shown = written or (matched if each.needs_runs else None)  # it may train only once it is scaled
@@ -155,6 +150,7 @@ def _results(graph: Graph, setting: Setting, scaled: Sequence[Scaled], family: F
             loss=losses[shown],
             is_baseline=each is scaled[0],
             is_baseline_in_disguise=each.same_as is scaled[0],
+            is_scale_tested=placed(each.trained) in planned and placed(scaled[0].trained) in planned,
             as_written=differences.get((written, baseline)),
             at_matched_scale=differences.get((matched, matched_baseline)),
             to_written_baseline=differences.get((matched, baseline)),

@@ -8,6 +8,7 @@ from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.report.tables.worth import worth_sentence
 from actbench.trial.request import Trial
 from actbench.trial.results.advice import Commands, Conclusion, conclusion, ladder_conclusion, next_step
+from actbench.trial.results.lasting import after_first_look, after_long_runs
 from actbench.trial.results.result import Result
 
 
@@ -22,6 +23,10 @@ def conclusions(trial: Trial, baseline: str, results: Sequence[Result], site: st
         if trial.ladder and rows:  # a failure on the top rung leaves the lower ones as they are
             below = ladder_conclusion(rows, baseline, commands, has_failed_above=bool(missing))
             concluded[text] = Conclusion(None, f"{text} has {no_result} {below.sentence}") if missing else below
+        elif trial.has_first_look and len(rows) == 2:
+            concluded[text] = Conclusion(None, after_long_runs(rows[0], rows[1], baseline, commands))
+        elif trial.has_first_look and rows and (trial.quick or rows[0].is_hopeless):
+            concluded[text] = Conclusion(None, after_first_look(rows[0], baseline, commands))
         elif missing:
             concluded[text] = Conclusion(None, f"{text} gets no verdict: it has {no_result}")
         elif trial.thorough:
@@ -63,13 +68,15 @@ def _commands(trial: Trial, text: str, site: str) -> Commands:
     # Seeds that have led to a verdict are not tested again: their luck would count twice.
     kept = [change for change in trial.changes if change.partition("=")[0].strip() != "seed"]
     changes = (*kept, f"seed={trial.recipes[0].seed + trial.seeds}")
-    anew = replace(trial, against=trial.against[:1], changes=changes)
+    anew = replace(trial, against=trial.against[:1], changes=changes, quick=False)
     alone = replace(anew, activations=(text,), sizes=1)
+    if trial.has_first_look:  # what follows builds on the long runs
+        alone = replace(alone, recipe=anew.settings[-1].file, has_first_look=False)
     climb = replace(alone, thorough=False, steps=None, seeds=ENOUGH_PAIRS, ladder=True)
-    grows = trial.can_climb and not trial.sets("budget") and not trial.sets("batch.length")
+    grows = alone.can_climb and not trial.sets("budget") and not trial.sets("batch.length")
     return Commands(
         ladder=command(climb) if grows else "",
-        complete=command(replace(trial, seeds=max(ENOUGH_PAIRS, trial.seeds))),
+        complete=command(replace(trial, quick=False, seeds=max(ENOUGH_PAIRS, trial.seeds))),
         thorough=command(replace(alone, thorough=True)),
         with_new_seeds=lambda seeds: command(replace(anew, seeds=seeds)),
     )

@@ -45,6 +45,7 @@ NO_PAIR, RUNS_FAILED = "no pair", "runs failed"
 VERDICTS = ("better", "level", "not shown", "worse")
 WINS: tuple[Standing, ...] = ("beats", "beats once scaled")
 PLANNED_HALF_WIDTH = 1 / 3  # of the margin; see `seeds_to_decide`
+HOPELESS = 0.25  # nats behind at the first look; the slowest starter that we know catches up less than a third of it
 TUNING_ERROR = 0.002  # nats: about what is left of the error in the learning rates, at the vertex of their grids
 
 
@@ -68,6 +69,7 @@ class Evidence:
     to_written_baseline: Difference | None  # the activation at GELU's scale, minus the baseline as it is written
     matched_by_seed: Mapping[int, float]  # the pairs of `at_matched_scale`
     parameters_ratio: float | None = None  # its model's parameters over the baseline's
+    is_scale_tested: bool = True  # False if it or the baseline was not to be trained at GELU's scale
     is_baseline: bool = False
     is_baseline_in_disguise: bool = False  # at GELU's scale, it and the baseline are the same function
     caveat: str = ""  # where the rule of matching does not apply
@@ -120,6 +122,8 @@ class Evidence:
             return "other size"
         if self.is_baseline_in_disguise:
             return "disguise"
+        if not self.is_scale_tested and self.written_verdict in ("level", "not shown"):
+            return "level" if self.written_verdict == "level" else "undecided"
         if matched not in VERDICTS or to_written not in VERDICTS:
             return "too few pairs"
         if self.written_verdict == "better":
@@ -143,9 +147,36 @@ class Evidence:
         if self.matched_verdict == "not shown":
             return "undecided"
         still_gains = matched.is_significant and matched.mean < 0
-        if still_gains and not _lies_below(self.as_written, matched):
+        if still_gains and not lies_below(self.as_written, matched):
             return "small gain"
         return "leads as written"
+
+    @property
+    def needs_scale_test(self) -> bool:
+        """Whether it differs from the baseline as written, and only runs at GELU's scale can tell why."""
+        if self.is_scale_tested or self.standing in ("failed runs", "other size", "disguise"):
+            return False
+        return self.written_verdict in ("better", "worse", RUNS_FAILED)
+
+    @property
+    def is_hopeless(self) -> bool:
+        """Whether each form of it that was trained has failed, or is too far behind for more training to help."""
+        if self.rests_on_survivors:
+            return True
+        return all(_lies_above(difference, HOPELESS) for difference in self._usable_forms)
+
+    @property
+    def rules_out_gain(self) -> bool:
+        """Whether no form of it that was trained can gain more than the margin. More seeds could only show a loss."""
+        return all(each is not None and _lies_above(each, -(each.margin or 0)) for each in self._usable_forms)
+
+    @property
+    def _usable_forms(self) -> list[Difference | None]:
+        """The difference to the baseline as it is written, of each form that was trained and has not diverged."""
+        forms = [] if self.failures else [self.as_written]
+        if self.is_scale_tested:
+            forms.append(self.to_written_baseline)
+        return forms
 
     @property
     def is_worth_a_larger_model(self) -> bool:
@@ -157,20 +188,26 @@ class Evidence:
     @property
     def new_seeds(self) -> int | None:
         """How many new seeds would decide what is inconclusive; None if nothing is, or if no number would."""
+        if not self.is_scale_tested:
+            return seeds_to_decide(self.as_written)
         numbers = map(seeds_to_decide, (self.at_matched_scale, self.to_written_baseline))
         return max(filter(None, numbers), default=None)
 
     @property
     def loses_by_scale(self) -> bool:
         """Whether its interval at GELU's scale lies wholly below the one as written."""
-        return _lies_below(self.at_matched_scale, self.as_written)
+        return lies_below(self.at_matched_scale, self.as_written)
 
 
-def _lies_below(lower: Difference | None, upper: Difference | None) -> bool:
+def lies_below(lower: Difference | None, upper: Difference | None) -> bool:
     """Whether the first interval ends before the second begins."""
     if not (lower and lower.interval and upper and upper.interval):
         return False
     return lower.interval[1] < upper.interval[0]
+
+
+def _lies_above(difference: Difference | None, bound: float) -> bool:
+    return difference is not None and difference.interval is not None and difference.interval[0] > bound
 
 
 def _verdict(difference: Difference | None, *, has_failures: bool = False) -> str:

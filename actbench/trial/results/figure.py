@@ -1,4 +1,4 @@
-"""The figures of `--thorough` and `--ladder`: each activation's difference in every setting."""
+"""The figures of a trial: each activation's difference in every setting."""
 
 from collections.abc import Sequence
 from pathlib import Path

@@ -112,6 +112,8 @@ class Result(Evidence):
             return f"{baseline} at another scale{advice}"
         if self.is_unchanged_by_matching:
             return written
+        if not self.is_scale_tested:
+            return f"{written} as written"
         if written == matched:
             return f"{written} either way" if written in ("better", "level", "worse") else written
         if self.standing == "beats once scaled":

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from html import escape
 from pathlib import Path
@@ -18,15 +18,18 @@ from actbench.trial.results.advice import Conclusion
 from actbench.trial.results.conclusions import conclusions, worth_sentences
 from actbench.trial.results.figure import plot_ladder, plot_thorough
 from actbench.trial.results.result import Result, ResultFacts
-from actbench.trial.results.table import tables, thorough_table
-from actbench.trial.settings import DECODERS
+from actbench.trial.results.table import lengths_table, tables, thorough_table
+from actbench.trial.settings import DECODERS, LONG_DECODERS
+
+SHORT = 10  # tokens a parameter: with fewer, a difference is often a head start
 
 
 @dataclass(frozen=True)
 class TrialSummary:
     """What `try_activations` returns. A notebook shows it as tables, and `print` gives the command's last screen.
 
-    `results` has a row for each model and activation. `site` has the options that were given for this machine.
+    `results` has a row for each model and activation. In the usual trial these are the long runs, or the short ones
+    of an activation that has no others; `first_look` has all the short ones. `site` has the options for this machine.
     """
 
     trial: Trial
@@ -34,8 +37,9 @@ class TrialSummary:
     results: list[Result]
     outcome: Outcome
     site: str = ""
-    figure: Path | None = None  # of a thorough trial or a ladder
+    figure: Path | None = None  # unless the trial has only one length
     next_rung: str = ""  # what a ladder needs to go on
+    first_look: list[Result] = field(default_factory=list)
 
     @property
     def advice(self) -> list[str]:
@@ -64,31 +68,38 @@ class TrialSummary:
 
     def facts(self) -> dict[str, object]:
         """The JSON data of `actbench try --json`."""
-        facts: dict[str, object] = {"results": self._rows(), "command": self.trial.command, "advice": self.advice}
+        facts: dict[str, object] = {
+            "results": _rows(self.results),
+            "command": self.trial.command,
+            "advice": self.advice,
+        }
         if self.trial.has_trend:
             asked = [result for result in self.results if result.text in self._conclusions]
             facts["trends"] = {result.label: self._conclusions[result.text].trend for result in asked}
-        if self.trial.ladder:
+        if self.trial.has_first_look:
+            facts["first_look"] = _rows(self.first_look)
+        if self.trial.ladder or self.trial.has_first_look:
             facts["figure"] = self.figure and str(self.figure)
         return facts | self.outcome.facts()
 
     def to_frame(self) -> pd.DataFrame:
         """The rows of `facts` as a table of unrounded numbers. Nested keys are dotted, as in "matched.difference"."""
-        return pd.json_normalize(self._rows())
+        return pd.json_normalize(_rows(self.results))
 
     def to_markdown(self) -> str:
         """The tables, what a difference is worth or whether it holds, and the command."""
         for_others = replace(self, site="")
-        sentences = for_others.advice if self.trial.has_trend else self.worth
-        paragraphs = [f"{markdown(sentence)}\n" for sentence in sentences]
+        sentences = for_others.advice if self.trial.has_trend or self.trial.has_first_look else self.worth
+        paragraphs = [f"{markdown(sentence)}\n" for sentence in (*self._caution, *sentences)]
         return "\n".join([*(table.to_markdown() for table in self._tables()), *paragraphs, f"`{self.trial.command}`"])
 
     def to_text(self, width: int = 120) -> str:
         """The last screen, which ends with the advice."""
         lines = [table.to_text(width) for table in self._tables()]
         lines.append(f"To repeat it: {self.trial.command}")
-        if self.trial.recipe == DECODERS["muon"] and not self.trial.thorough and not self.trial.sets("optimizer"):
-            with_adamw = replace(self.trial, recipe=DECODERS["adamw"])
+        adamw = {decoders["muon"]: decoders["adamw"] for decoders in (DECODERS, LONG_DECODERS)}.get(self.trial.recipe)
+        if adamw and not self.trial.thorough and not self.trial.sets("optimizer"):
+            with_adamw = replace(self.trial, recipe=adamw)
             lines.append(f"This is with Muon. With AdamW the answer can differ: {with_adamw.command}")
         if self.site:
             lines.append(f"To run it as it ran here, append: {self.site}")
@@ -97,40 +108,59 @@ class TrialSummary:
             lines.append(f"Figure: {self.figure}")
         if self.next_rung:
             lines.append(self.next_rung)
-        return "\n".join([*lines, "", *map(plain, [*self.worth, *self.advice])])
+        return "\n".join([*lines, "", *map(plain, [*self._caution, *self.worth, *self.advice])])
 
     def __repr__(self) -> str:
         return self.to_text()
 
     def _repr_html_(self) -> str:
         """Jupyter shows this."""
-        paragraphs = [f"<p>{escape(sentence)}</p>" for sentence in (*self.worth, *self.advice)]
+        paragraphs = [f"<p>{escape(sentence)}</p>" for sentence in (*self._caution, *self.worth, *self.advice)]
         return "\n".join([*(table.to_html() for table in self._tables()), *paragraphs])
 
     def with_figure(self, folder: Path) -> TrialSummary:
         """Draws the differences over the settings into the folder, and returns the summary with the figure's path."""
-        compared = [result for result in self.results if not result.is_baseline]
-        if not self.trial.has_trend or not compared:
+        compared = [result for result in self._all_results if not result.is_baseline]
+        if not compared or not (self.trial.has_trend or self.trial.has_first_look):
             return self
-        plot, name = (plot_ladder, "ladder.svg") if self.trial.ladder else (plot_thorough, "thorough.svg")
+        plot, name = plot_thorough, "thorough.svg" if self.trial.thorough else "lengths.svg"
+        if self.trial.ladder:
+            plot, name = plot_ladder, "ladder.svg"
         plot(compared, self.baseline, self.trial.margin, folder / name)
         return replace(self, figure=folder / name)
 
-    def _rows(self) -> list[ResultFacts]:
-        """Sorted by model, then by activation with the baseline first."""
-        results = sorted(self.results, key=lambda result: (result.model, not result.is_baseline, result.label))
-        return [result.facts() for result in results]
+    @property
+    def _all_results(self) -> list[Result]:
+        return [*self.first_look, *(result for result in self.results if result not in self.first_look)]
+
+    @property
+    def _caution(self) -> list[str]:
+        """A sentence if even the longest runs behind the advice are short."""
+        if self.trial.has_first_look or not self.results or self.results[0].recipe.start is not None:
+            return []
+        longest = max(each.variant.first.summary["tokens"] / each.variant.parameters for each in self.results)
+        if round(longest, 1) >= SHORT:
+            return []
+        return [f"With at most {longest:.2g} tokens a parameter, these runs are short: a lead may be a head start."]
 
     def _tables(self) -> list[Table]:
-        return tables_of(self.trial, self.baseline, self.results, list(self.failed))
+        return tables_of(self.trial, self.baseline, self._all_results, list(self.failed))
 
     @cached_property
     def _conclusions(self) -> dict[str, Conclusion]:
-        return conclusions(self.trial, self.baseline, self.results, self.site)
+        return conclusions(self.trial, self.baseline, self._all_results, self.site)
+
+
+def _rows(results: Sequence[Result]) -> list[ResultFacts]:
+    """Sorted by model, then by activation with the baseline first."""
+    in_order = sorted(results, key=lambda result: (result.model, not result.is_baseline, result.label))
+    return [result.facts() for result in in_order]
 
 
 def tables_of(trial: Trial, baseline: str, results: list[Result], failed: Sequence[str] = ()) -> list[Table]:
     """The tables of these results, which need not be complete."""
+    if trial.has_first_look and results:
+        return [lengths_table(results, baseline, trial.margin, failed)]
     if trial.thorough and results:
         return [thorough_table(results, baseline, trial.margin, failed)]
     return tables(results, baseline, trial.margin, failed)

@@ -11,6 +11,7 @@ from actbench.trial.results.result import Result
 
 DIGITS = 3
 OPTIMIZERS = {"adamw": "AdamW", "muon": "Muon"}
+AT_FIRST_LOOK = {"better": "ahead so far", "worse": "behind so far", "runs failed": "runs failed"}
 WRITTEN, MATCHED = "as written", "at GELU's scale"
 
 
@@ -41,6 +42,33 @@ def thorough_table(results: Sequence[Result], baseline: str, margin: float, fail
     return Table.of("try", f"Starting from {_title(results[0])}", columns, rows, notes)
 
 
+def lengths_table(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str] = ()) -> Table:
+    """One table for the first look and the long runs, by activation. Only the long runs have verdicts."""
+    first_look = results[0].setting
+    rows = []
+    compared = [result for result in results if not result.is_baseline]
+    for of_activation in grouped(compared, lambda result: result.text).values():
+        rows.append({"length": f"{of_activation[0].label}:", WRITTEN: "", MATCHED: "", "verdict": ""})
+        for result in of_activation:
+            row = {**_row(result, baseline), "length": "long runs"}
+            if result.setting == first_look:
+                row |= {"length": "first look", "verdict": AT_FIRST_LOOK.get(result.written_verdict, "")}
+            rows.append(row)
+    columns = (text("length"), number(WRITTEN), number(MATCHED), text("verdict"))
+    firsts = [of_setting[0] for of_setting in grouped(results, lambda result: result.setting).values()]
+    lengths = join(f"{each.recipe.total_steps:,} steps {each.setting}" for each in firsts)
+    scale = "GELU's scale is trained only where a difference needs explaining."
+    notes = [f"Each model trains for {lengths}, at one learning rate. {scale}"]
+    return Table.of("try", _title(firsts[-1]), columns, rows, [*notes, *_notes(results, baseline, margin, failed)])
+
+
+def first_look_in_words(results: Sequence[Result], baseline: str) -> list[str]:
+    """A line for each activation's short runs, and one on what they mean."""
+    compared = [result for result in results if not result.is_baseline]
+    lines = [f"first look: {each.label} minus {baseline} is {difference_cell(each.as_written)}" for each in compared]
+    return [*lines, "a first look shows who starts fast, and signs often turn: the long runs give the verdict"]
+
+
 def row_in_words(result: Result, baseline: str) -> str:
     """A result on one line."""
     row = _row(result, baseline)
@@ -55,20 +83,27 @@ def _title(first: Result) -> str:
 
 
 def _row(result: Result, baseline: str) -> dict[str, str]:
-    matched = _cell(result.at_matched_scale)
+    matched = difference_cell(result.at_matched_scale)
     if result.is_baseline_in_disguise:
         matched = "the same function"
     elif result.is_unchanged_by_matching:
         matched = "the same runs"
+    elif not result.is_scale_tested:
+        matched = "not trained"
     verdict = result.verdict(baseline)
     differences = (result.as_written, result.at_matched_scale)
     incomplete = [difference.pairs for difference in differences if difference and difference.dropped]
     if incomplete:
         verdict += f" ({plural(min(incomplete), 'pair')})"
-    return {"activation": result.label, WRITTEN: _cell(result.as_written), MATCHED: matched, "verdict": verdict}
+    return {
+        "activation": result.label,
+        WRITTEN: difference_cell(result.as_written),
+        MATCHED: matched,
+        "verdict": verdict,
+    }
 
 
-def _cell(difference: Difference | None) -> str:
+def difference_cell(difference: Difference | None) -> str:
     if difference is None or difference.mean is None:
         return NOTHING
     ends = difference.interval

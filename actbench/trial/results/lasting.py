@@ -1,0 +1,62 @@
+"""The last sentence of the usual trial, which tells a lasting gain from a head start."""
+
+from actbench.analysis.statistics import Difference
+from actbench.trial.results.advice import Commands, next_step
+from actbench.trial.results.evidence import WINS, lies_below
+from actbench.trial.results.result import Result
+from actbench.trial.results.table import difference_cell
+
+
+def after_first_look(first: Result, baseline: str, commands: Commands) -> str:
+    """For an activation without long runs. Nothing is recommended, since signs turn both ways with more training."""
+    if first.standing in ("failed runs", "other size"):
+        return next_step(first, baseline, commands)
+    if first.is_hopeless:
+        behind = f"{first.label} is {_nats(first.to_written_baseline)} nats behind {baseline}, even at GELU's scale"
+        return f"At the first look, {behind}. That is too much to catch up, so it gets no long runs."
+    return f"A first look cannot tell whether {first.label} gains for good. For a verdict: {commands.complete}"
+
+
+def after_long_runs(first: Result, long: Result, baseline: str, commands: Commands) -> str:
+    """What became of the first look, and what to do. Only the long runs decide that."""
+    name = long.label
+    if long.standing in WINS:
+        gain = long.to_written_baseline if long.is_used_scaled else long.as_written
+        lasts = f"{name} has a lasting gain of {_nats(gain)} nats{_beside_first_look(first, long)}."
+        return f"{lasts} {next_step(long, baseline, commands)}"
+    step = next_step(long, baseline, commands)
+    if long.standing in ("level", "undecided") and long.rules_out_gain and not long.failures:
+        form = "At either scale" if long.is_scale_tested else "As written"
+        no_gain = f"{form}, {name} gains nothing beyond the margin over {baseline}"
+        step = f"{no_gain}. Use it only if it is cheaper or simpler."
+    return f"{_turn(first, long)}{step}"
+
+
+def _beside_first_look(first: Result, long: Result) -> str:
+    if long.is_used_scaled:
+        return " once it is scaled"
+    if first.written_verdict == "worse":
+        return ", although it was behind at the first look"
+    if lies_below(first.as_written, long.as_written):
+        return f"; the rest of its {_nats(first.as_written)} at the first look was a head start"
+    return ""
+
+
+def _turn(first: Result, long: Result) -> str:
+    """A sentence on a difference at the first look that the long runs do not keep; empty if there is none."""
+    if long.failures:
+        return ""
+    at_first = f"{_nats(first.as_written)} nats at the first look"
+    at_last = f"the long runs end at {difference_cell(long.as_written)}"
+    if first.written_verdict == "better" and lies_below(first.as_written, long.as_written):
+        may_gain = long.written_verdict != "worse" and not long.rules_out_gain
+        partly = "at least in part " if may_gain else ""
+        return f"{long.label}'s lead of {at_first} was {partly}a head start: {at_last}. "
+    if first.written_verdict == "worse" and lies_below(long.as_written, first.as_written):
+        return f"{long.label} starts slowly: it is behind by {at_first}, and {at_last}. "
+    return ""
+
+
+def _nats(difference: Difference | None) -> str:
+    """Its size, without a sign."""
+    return "" if difference is None or difference.mean is None else f"{abs(difference.mean):.3f}"

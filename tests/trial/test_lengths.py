@@ -1,0 +1,101 @@
+"""The usual trial takes a first look, and its verdict from long runs of only the forms that it needs."""
+
+import json
+import shlex
+from collections import Counter
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from actbench import try_activations
+from actbench.config import load_recipe
+from actbench.store import list_runs
+from actbench.training.pretrain import Pretraining
+from actbench.trial import settings, timing
+from support.commands import command
+from support.faults import refusal
+from support.studies import Here
+
+NAN = float("nan")
+TO_GELU = {  # at the first look and in the long runs, as written and at GELU's scale
+    "gelu": ((0, 0), (0, 0)),
+    "relu": ((0.02, 0.02), (-0.01, -0.01)),
+    "silu": ((-0.03, -0.03), (0.001, 0.001)),
+    "tanh": ((0.9, 0.5), (0, 0)),
+    "elu": ((NAN, 0.01), (NAN, 0.01)),
+    "selu": ((NAN, NAN), (0, 0)),
+}
+
+
+def form(recipe):
+    return recipe.model.activation.name, recipe.name == "long", recipe.model.activation.matched_scale is not None
+
+
+def trained():
+    return Counter(form(run.recipe) for run in list_runs(Path("runs")))
+
+
+@pytest.fixture
+def known_losses(tiny_recipe, write, monkeypatch):
+    """Tiny decoders whose validation gives TO_GELU, with a little noise."""
+
+    def loss(self, **_):
+        name, is_long, is_matched = form(self.recipe)
+        noise = Random(f"{form(self.recipe)} {self.recipe.seed}").uniform(-0.001, 0.001)
+        return 3 + TO_GELU[name][is_long][is_matched] + noise
+
+    short = tiny_recipe("gpt", budget={"steps": 1}, model={"n_layers": 1}, optimizer={"kind": "muon"})
+    monkeypatch.setitem(settings.DECODERS, "muon", short)
+    monkeypatch.setitem(settings.LONG_DECODERS, "muon", write("{extends: gpt.yaml, name: long, budget: {steps: 2}}"))
+    monkeypatch.setattr(Pretraining, "_validation_loss", loss)
+    monkeypatch.setattr(timing, "_seconds_of_step", lambda *arguments: 1.0)
+    monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
+    monkeypatch.setattr("actbench.study.run.write_report", lambda *arguments: None)
+
+
+def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(known_losses):
+    done = command("try", "relu", "silu", "--against", "gelu", "--json")
+    said = ["the verdict comes after", "[1/18]", "first look: relu minus gelu is +0.02", "pretrain long-"]
+    assert sorted(said, key=done.stderr.index) == said
+    as_written = [(name, is_long, False) for name in ("gelu", "relu", "silu") for is_long in (False, True)]
+    assert trained() == dict.fromkeys([*as_written, ("relu", True, True)], 6)
+
+    report = json.loads(done.stdout)
+    assert [row["verdict"] for row in report["results"]] == ["baseline", "better", "level"]
+    assert [row["verdict"] for row in report["first_look"]] == ["baseline", "worse", "better"]
+    assert [row["worth"] for row in report["results"]] == [None] * 3
+    relu, silu = report["advice"]
+    assert "a lasting gain of 0.01" in relu and "behind at the first look. relu beats gelu" in relu
+    assert "at the first look was a head start" in silu and "As written, silu gains nothing" in silu
+    assert Path(report["figure"]).read_text().count('<g id="ytick_') == 2 * 2
+
+    again = command(*shlex.split(report["command"])[1:])
+    assert "comes after" not in again.stderr and "[1/" not in again.stderr
+    assert again.stdout.count("\nfirst look ") == again.stdout.count("\nlong runs ") == 2
+    assert "within ±0.005" in again.stdout
+
+    quick = try_activations(["relu", "silu"], against="gelu", quick=True)
+    assert "beats" not in quick.to_text() and quick.advice[1].endswith(report["command"])
+    assert {row.model for row in quick.results} == {"tiny-gpt"}
+
+
+def test_only_what_diverges_or_is_far_behind_at_both_scales_gets_no_long_runs(known_losses):
+    summary = try_activations(["tanh", "selu"], against="gelu", seeds=2)
+    assert not any(is_long for _, is_long, _ in trained())
+    assert "too much to catch up" in summary.advice[0] and "selu gets no verdict" in summary.advice[1]
+    try_activations(["tanh", "elu"], against="gelu", seeds=2)
+    long_forms = {(name, is_matched) for name, is_long, is_matched in trained() if is_long}
+    assert long_forms == {("gelu", False), ("elu", False), ("elu", True)}
+
+
+@pytest.mark.parametrize("option", [{"steps": 9}, {"recipe": "nano/gpt"}, {"ladder": True}, {"sizes": 2}])
+def test_only_the_usual_trial_can_be_quick(option):
+    assert "only the usual trial" in refusal(try_activations, "relu", quick=True, **option)
+
+
+@pytest.mark.parametrize("optimizer", settings.DECODERS)
+def test_both_lengths_train_one_model_alike(optimizer):
+    short, long = load_recipe(settings.DECODERS[optimizer]), load_recipe(settings.LONG_DECODERS[optimizer])
+    differing = {key for key, section in short if section != getattr(long, key)}
+    assert differing == {"name", "budget", "validation", "checkpoint", "hardware"}
