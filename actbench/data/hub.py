@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator, Sequence
 from functools import partial
+from http import HTTPStatus
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,7 @@ _NO_CONNECTION = {
     *("OfflineModeIsEnabled", "LocalEntryNotFoundError", "ConnectionError", "ConnectError"),
     *("TimeoutException", "TimeoutError"),
 }
+_BUSY = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
 # Raised mid-stream, after the libraries' own retries.
 _LOST = _NO_CONNECTION | {"TransportError", "ClientError", "HfHubHTTPError", "IncompleteRead", "FSTimeoutError"}
 
@@ -80,7 +82,7 @@ def hub_source(corpus: HubCorpus, marks: Sequence[str] = ()) -> Source:
             cache.remember(reference, commit, "hub")
         except Exception as error:
             cached_commit = cache.recall(reference, "hub")
-            if cached_commit is None or "HfHubHTTPError" in _class_names(error):
+            if cached_commit is None or _is_refusal(error):
                 raise _unusable(corpus, error) from error
             commit = cached_commit
             log.info(f"{corpus.dataset}: the hub cannot be reached, using commit {commit[:12]} of an earlier run")
@@ -88,6 +90,14 @@ def hub_source(corpus: HubCorpus, marks: Sequence[str] = ()) -> Source:
     key = corpus.model_dump(mode="json", exclude=how_it_is_used) | {"revision": commit}
     facts = key | {"revision_asked": corpus.revision}
     return Source(corpus.dataset, key, facts, partial(_documents, corpus, commit, marks), marks=marks)
+
+
+def _is_refusal(error: Exception) -> bool:
+    """Whether the hub has answered that the data set is not to be had, as opposed to being busy or down."""
+    if "HfHubHTTPError" not in _class_names(error):
+        return False
+    status = getattr(getattr(error, "response", None), "status_code", 0)
+    return status < HTTPStatus.INTERNAL_SERVER_ERROR and status not in _BUSY
 
 
 def _commit(dataset: str, revision: str | None) -> str:

@@ -6,9 +6,12 @@ import re
 import socket
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
+from actbench.config.corpus import HubCorpus
+from actbench.data.hub import hub_source
 from actbench.errors import BadInput
 from support.hub_stand_in import COMMIT, REPO, HubStandIn, client_environment
 from support.studies import planned
@@ -174,3 +177,15 @@ def test_a_study_asks_an_unreachable_hub_once(tiny_recipe, study_file, monkeypat
         planned(study_file(experiments=[experiment]))
     (problem,) = caught.value.problems
     assert len(calls) == 1 and (source == "corpus" or f"--data {source}=DIR" in problem.hint)
+
+
+@pytest.mark.parametrize("status", [429, 503, 404])
+def test_a_busy_hub_leaves_the_cached_commit_in_use_but_a_refusal_counts(monkeypatch, status):
+    class HfHubHTTPError(Exception):
+        response = Mock(status_code=status)
+
+    corpus = HubCorpus(source="hub", dataset=f"org/answers-{status}")
+    monkeypatch.setattr("actbench.data.hub._commit", Mock(side_effect=[COMMIT, HfHubHTTPError("no")]))
+    hub_source(corpus)
+    with pytest.raises(BadInput) if status == 404 else contextlib.nullcontext():
+        assert hub_source(corpus).key["revision"] == COMMIT
