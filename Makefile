@@ -29,7 +29,7 @@ $(TOOLS): $(INSTALLED)
 	@touch $@
 
 reproduce: $(INSTALLED)  ## Compare GELU, RAF, PolyReLU, PolyNorm and SwiGLU in very small models; report in runs/reproduce/
-	$(BIN)/actbench study run recipes/studies/reproduce.yaml --jobs 2
+	$(BIN)/actbench study run recipes/studies/reproduce.yaml --jobs 0
 
 BENCH := $(BIN)/actbench bench
 

@@ -91,7 +91,9 @@ class Options:
 def run(
     study: Options,
     launcher: LauncherOption = "local",
-    jobs: Annotated[int | None, typer.Option(min=1, help="Number of parallel runs; they share the cores.")] = None,
+    jobs: Annotated[
+        int | None, typer.Option(min=0, help="Number of parallel runs, which share the cores; 0: as many as fit.")
+    ] = None,
     launcher_set: LauncherSetOption = None,
     retry: Annotated[bool, typer.Option("--retry", help="Try failed runs again.")] = False,
     *,
@@ -104,9 +106,12 @@ def run(
     from actbench.store import Run
     from actbench.study import load_study, plan_graph, run_study
     from actbench.study.launchers import open_launcher
+    from actbench.study.launchers.local import default_jobs
 
     options = launcher_options(launcher_set, jobs)
     loaded = load_study(study.file, study.changes())
+    if jobs == 0:
+        options["jobs"] = str(default_jobs([job.recipe for job in loaded.jobs]))
     opened = open_launcher(launcher, study.runs, study.runs / loaded.study.name, options)
     outcome = run_study(
         plan_graph(loaded, study.runs),

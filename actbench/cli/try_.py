@@ -50,7 +50,7 @@ def try_(
         bool, typer.Option("--ladder", help="Train ever larger models, as far as --minutes or --rungs allow.")
     ] = False,
     rungs: Annotated[
-        int | None, typer.Option(min=1, help="How many of the ladder's five sizes. Default without --minutes: 3.")
+        int | None, typer.Option(min=1, help="How many of the ladder's five sizes. Default without --minutes: 2.")
     ] = None,
     block: Annotated[
         bool, typer.Option("--block", help="Your class is a whole feed-forward block, with its own matrices.")
@@ -71,7 +71,8 @@ def try_(
     ] = None,
     changes: SetOption = None,
     jobs: Annotated[
-        int | None, typer.Option(min=1, help="Runs in parallel. Default: one per GPU in use, or per core up to four.")
+        int | None,
+        typer.Option(min=1, help="Runs in parallel. Default: as many as the cores or GPUs and their memory allow."),
     ] = None,
     launcher: LauncherOption = "local",
     launcher_set: LauncherSetOption = None,

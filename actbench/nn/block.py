@@ -18,6 +18,7 @@ from actbench.nn.attention import Attention, Padding, Rotary, pick
 from actbench.nn.custom_block import CustomBlock
 from actbench.nn.dropout import Dropout
 from actbench.nn.moe.experts import MixtureOfExperts
+from actbench.nn.recompute import activate
 
 
 class FeedForward(nn.Module):
@@ -34,8 +35,8 @@ class FeedForward(nn.Module):
     def forward(self, x: Tensor) -> Tensor:
         """(..., D) -> (..., D)."""
         if self.gate is None:
-            return self.down(self.activation(self.up(x)))
-        return self.down(self.activation(self.gate(x), self.up(x)))
+            return self.down(activate(self.activation, self.up(x)))
+        return self.down(activate(self.activation, self.gate(x), self.up(x)))
 
 
 class Block(nn.Module):

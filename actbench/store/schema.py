@@ -131,6 +131,7 @@ class HardwareRecord(TypedDict):
     deterministic: NotRequired[bool]
     fused_dropout: NotRequired[bool]
     compile_failed: NotRequired[bool]
+    pieces: NotRequired[int]
     batch_size: NotRequired[int]  # of a zero-shot evaluation
 
 

@@ -9,7 +9,6 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, NoReturn
 
-import lightning.pytorch as pl
 import torch
 from lightning.fabric import Fabric
 from torch import Tensor, nn
@@ -20,77 +19,24 @@ from actbench.data.tokens.batches import Batch
 from actbench.errors import ActbenchError, BadInput, Diverged, Interrupted, Leaked, Problem, RunFailed
 from actbench.messages import log
 from actbench.nn.attention import use_fused_dropout
-from actbench.nn.dropout import set_keys
-from actbench.nn.moe.router import take_decisions, with_router_losses
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import write_json
 from actbench.store.rows import Row
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, gradients
 from actbench.training.divergence import watch_finite
+from actbench.training.module import TrainingModule
 from actbench.training.optimization.coefficients import clipped_together, measure_whitening
-from actbench.training.optimization.optimizer import make_optimizer, set_eps, set_learning_rates, unfreeze
+from actbench.training.optimization.optimizer import set_eps, set_learning_rates, unfreeze
 from actbench.training.runtime.distributed import (
-    World,
     abandon_sharded_passes,
     average_unsharded_gradients,
     clip_gradients,
 )
-from actbench.training.runtime.hardware import Hardware, compiler_error, seed_generators
+from actbench.training.runtime.hardware import Hardware, compiler_error
 from actbench.training.runtime.loggers import Logger, enabled_loggers, log_row, open_loggers
+from actbench.training.runtime.memory import is_out_of_memory
 from actbench.training.runtime.signals import Stop, stoppable
-
-
-class TrainingModule(pl.LightningModule):
-    """Wraps a model and its recipe for this loop or Lightning's Trainer; `loss` defaults to the model's own.
-
-    `losses` has a tensor for each micro-batch since the last log: the loss, then the routers' losses, if there are any.
-    """
-
-    def __init__(
-        self,
-        model: nn.Module,
-        recipe: Recipe,
-        loss: Callable[[Any, Batch], Tensor] = lambda model, batch: model(**batch),
-        world: World = World(),  # noqa: B008  # it is frozen
-    ):
-        super().__init__()
-        self.model = model
-        self.recipe = recipe
-        self.compute_loss = loss
-        self.world = world
-        self.losses: list[Tensor] = []
-        self.expert_loads: list[Tensor] | None = None  # by router, of the whole step
-
-    def configure_optimizers(self) -> torch.optim.AdamW:
-        return make_optimizer(self.model, self.recipe.optimizer)
-
-    def training_step(self, batch: Batch, batch_index: int) -> Tensor:
-        """The loss of a micro-batch, with the routers' losses. `batch_index` counts from the start of training."""
-        self.seed_forward(batch_index)
-        loss = self.compute_loss(self.model, batch)
-        total, router_losses = with_router_losses(loss, self.model, self.world.average, self.expert_loads)
-        self.losses.append(torch.stack([loss.detach(), *router_losses]))
-        return total
-
-    def seed_forward(self, number: int) -> None:
-        """Seeds dropout and torch's generator from the run's seed and the index of the forward pass."""
-        set_keys(self.model, self.recipe.seed, number, self.world.rank)
-        seed_generators(self.recipe.seed * 1_000_003 + number, next(self.parameters()).device)
-
-    def measure_expert_loads(self, batches: Sequence[Batch], first: int) -> None:
-        """Measures the experts' load over a step, given as micro-batches from number `first` on.
-
-        The load-balancing loss is a product of means over the step, so the gradient of each micro-batch needs the load
-        of all. Gradients are on, or compiled blocks would be compiled twice.
-        """
-        loads = []
-        for number, batch in enumerate(batches, start=first):
-            self.seed_forward(number)
-            self.compute_loss(self.model, batch)
-            loads.append([decision.load for decision in take_decisions(self.model).values()])
-        self.expert_loads = [torch.stack(router_loads).mean(0) for router_loads in zip(*loads, strict=True)]
-        self.world.average(self.expert_loads)
 
 
 class Loop(ABC):
@@ -112,7 +58,7 @@ class Loop(ABC):
         self.fabric = fabric
         self.writer = writer
         self.module = module
-        self.hardware = self.recorded_hardware = hardware  # they differ for a moment if compiling fails
+        self.hardware = self.recorded_hardware = hardware  # they differ for a moment after a fallback
         self.model: Any = module.model
         use_fused_dropout(self.model, hardware.fused_dropout)
         if hardware.strategy != "fsdp":  # FSDP moves a block at a time: the whole model may not fit
@@ -202,7 +148,7 @@ class Loop(ABC):
 
             batches = self.fabric.to_device(self.micro_batches(self.step))
             measure_whitening(self.model, optimizer, self.step, batches[0], self._loss, self.world)
-            self.compiled_if_possible(partial(self.forward_backward, batches))
+            batches = self.compute_gradients(batches)
             may_validate = total_steps in (None, self.step + 1) or (self.step + 1) % recipe.validation.every_steps == 0
             coefficient_gradients = gradients(self.model) if may_validate else {}
             whiten_gradients(optimizer)
@@ -234,10 +180,21 @@ class Loop(ABC):
         with self.fabric.autocast():
             return self.module.compute_loss(self.model, batch)
 
+    def compute_gradients(self, batches: list[Batch]) -> list[Batch]:
+        """Computes the gradients of a step from its micro-batches, and returns the batch of each pass."""
+        self.compiled_if_possible(partial(self.forward_backward, batches))
+        return batches
+
+    @property
+    def _first_pass(self) -> int:
+        """The number of this step's first forward pass."""
+        return self.step * self.recipe.batch.accumulate * self.module.pieces
+
     def forward_backward(self, batches: Sequence[Batch]) -> None:
         """Accumulates the gradients of the micro-batches of this step."""
-        first = self.step * self.recipe.batch.accumulate
-        if self.recipe.looks_ahead:
+        first = self._first_pass
+        splits_experts_batch = self.module.pieces > 1 and getattr(self.recipe.model, "moe", None)
+        if self.recipe.looks_ahead or splits_experts_batch:
             with self.fabric.autocast():
                 self.module.measure_expert_loads(batches, first)
         for number, batch in enumerate(batches, start=first):
@@ -271,9 +228,9 @@ class Loop(ABC):
             try:
                 passes()
                 return
-            except (ActbenchError, torch.OutOfMemoryError):
-                raise
             except Exception as error:
+                if isinstance(error, ActbenchError) or is_out_of_memory(error):
+                    raise
                 if not self.world.all_arrive():  # the others are in the middle of the step
                     raise
                 reason = compiler_error(error)
@@ -343,7 +300,7 @@ class Loop(ABC):
         """Ends the run without taking the step, whose gradient is not finite."""
 
         def replay() -> None:
-            for number, batch in enumerate(batches, start=self.step * self.recipe.batch.accumulate):
+            for number, batch in enumerate(batches, start=self._first_pass):
                 with self.fabric.autocast():
                     loss = self.module.training_step(batch, number)
                 loss.backward()

@@ -84,8 +84,8 @@ class Plan:
     def validation_batches(self, name: str | None = None) -> Iterator[Batch]:
         """The sequences that the run validates on, held out or of a named set."""
         sequences = self.validation if name is None else self.sets[name]
-        per_process = self.stream.batch_size // self.hardware.processes  # no more than fits in training
-        return fixed_batches(sequences, per_process, self.recipe.validation.sequences)
+        at_once = self.stream.batch_size // self.hardware.processes // self.hardware.pieces  # as in training
+        return fixed_batches(sequences, at_once, self.recipe.validation.sequences)
 
     def mixture(self, steps: int) -> dict[str, PartUse] | None:
         """How much of each mixture part, by index, is read in `steps` steps; None without a mixture."""
@@ -133,6 +133,8 @@ def plan(recipe: Recipe, runs: Path, say: Say | None = None) -> Plan:
 
 def _plan(recipe: Recipe, runs: Path) -> Plan:
     hardware = choose(recipe.hardware, recipe.model.d_model)
+    if recipe.hardware.precision not in ("auto", hardware.precision):
+        log.warning(f"this GPU has no {recipe.hardware.precision}, so {recipe.name} trains in {hardware.precision}")
     check_installed(enabled_loggers(recipe.logging))
     check_activations(recipe)  # fail before the slow tokenisation
     check_zero_start(recipe)
@@ -230,12 +232,14 @@ def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: 
 
 
 def _is_worth_compiling(recipe: Recipe, device: str, folder: Path) -> bool:
-    """Whether compiling saves more time than it takes. A resumed run keeps its original choice.
-
-    The estimate is the same for both runs of a pair: it leaves the activation out.
-    """
+    """A resumed run keeps its original choice."""
     if (folder / "run.json").exists():
         return bool(Run(folder).info["hardware"]["compiled"])
+    return is_long_enough_to_compile(recipe, device)
+
+
+def is_long_enough_to_compile(recipe: Recipe, device: str) -> bool:
+    """Whether compiling saves more time than it takes. This leaves the activation out, so a pair's runs agree."""
     if recipe.total_steps is None:
         return 60 * (recipe.budget.minutes or 0) >= COMPILING_S
     flops = size(with_gelu(recipe.model), recipe.tokenizer.vocab_size, recipe.batch.length)["flops_per_token"]

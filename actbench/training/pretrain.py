@@ -34,12 +34,14 @@ from actbench.training.activation_record import Gradients, coefficients, coeffic
 from actbench.training.block_notes import describe_blocks
 from actbench.training.causality import sees_later_tokens
 from actbench.training.identity import code_hashes
-from actbench.training.loop import Loop, TrainingModule
+from actbench.training.loop import Loop
+from actbench.training.module import TrainingModule
 from actbench.training.plan import Plan, plan
 from actbench.training.results import activation_inputs, describe_run, save_results, summary
 from actbench.training.runtime.distributed import World, connected, launch_variables
+from actbench.training.runtime.footprint import pieces_that_fit, possible_pieces
 from actbench.training.runtime.hardware import choose, compile_for_training, has_compiler
-from actbench.training.runtime.memory import peak_memory_bytes
+from actbench.training.runtime.memory import is_out_of_memory, peak_memory_bytes
 from actbench.training.runtime.prefetch import Prefetcher
 from actbench.training.runtime.processes import spawn
 from actbench.training.runtime.signals import Stop
@@ -78,8 +80,9 @@ def pretrain(planned: Plan, *, resume: bool, say: Say | None = None) -> Run:
 
 
 def _as_started(planned: Plan) -> Plan:
-    """The plan with the choices of hardware that the run was started with, if it was."""
-    hardware = checkpoint.hardware_as_started(RunWriter(planned.folder), planned.hardware)
+    """The plan with micro-batches that fit this device or, if the run was started, with the choices that it had."""
+    hardware = replace(planned.hardware, pieces=pieces_that_fit(planned.recipe, planned.hardware))
+    hardware = checkpoint.hardware_as_started(RunWriter(planned.folder), hardware)
     if hardware.compile_failed:  # it has the precision of a compiled run, which does not depend on the width
         hardware = replace(hardware, precision=choose(planned.recipe.hardware).precision)
     return replace(planned, hardware=hardware)
@@ -161,6 +164,23 @@ class Pretraining(Loop):
 
     def micro_batches(self, step: int) -> list[Batch]:
         return self.prefetcher.get(step)
+
+    def compute_gradients(self, batches: list[Batch]) -> list[Batch]:
+        """Splits the micro-batches into pieces, and into more of them for as long as memory runs out."""
+        n_losses = len(self.module.losses)
+        while True:
+            self.module.pieces = self.hardware.pieces
+            try:
+                return super().compute_gradients(_split(batches, self.hardware.pieces))
+            except (RuntimeError, MemoryError) as error:
+                finer = [pieces for pieces in possible_pieces(self.recipe) if pieces > self.hardware.pieces]
+                if not is_out_of_memory(error) or not finer:
+                    raise
+            # Only here, after the except clause, has the error let go of the tensors of the failed pass.
+            self._discard_passes(n_losses, "out of memory")
+            self.hardware = replace(self.hardware, pieces=finer[0])
+            self.planned = replace(self.planned, hardware=self.hardware)
+            log.warning(f"out of memory at step {self.step + 1}: going on with each micro-batch in {finer[0]} pieces")
 
     def log(self, grad_norm: Tensor) -> None:
         """Records the mean loss since the last call. Raises Diverged if it is not finite."""
@@ -264,6 +284,17 @@ class Pretraining(Loop):
 def _build_step(planned: Plan, step: int) -> list[Batch]:
     count = planned.recipe.batch.accumulate
     return [planned.stream.batch(step * count + number) for number in range(count)]
+
+
+def _split(batches: list[Batch], pieces: int) -> list[Batch]:
+    """Each micro-batch as that many smaller ones, in order."""
+    if pieces == 1:
+        return batches
+    smaller = []
+    for batch in batches:
+        for piece in range(pieces):
+            smaller.append({key: value.chunk(pieces)[piece] for key, value in batch.items()})
+    return smaller
 
 
 def _perplexity(loss: float) -> float:

@@ -45,3 +45,12 @@ def test_experts_use_the_grouped_kernel_only_where_the_gpu_has_it(monkeypatch, c
     monkeypatch.setattr(torch.cuda, "get_device_capability", lambda device: capability)
     x = Mock(is_cuda=True, dtype=torch.bfloat16, element_size=lambda: 2)
     assert _has_kernel(x, torch.empty(4, 16, 32)) == expected
+
+
+@pytest.mark.parametrize("asked", ["auto", "bf16"])
+@pytest.mark.parametrize(("has_bf16", "expected"), [(True, "bf16"), (False, "fp32")])
+def test_bf16_is_never_emulated(monkeypatch, asked, has_bf16, expected):
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: 1)
+    monkeypatch.setattr(torch.cuda, "is_bf16_supported", lambda including_emulation: has_bf16 or including_emulation)
+    assert choose(HardwareSection(precision=asked)).facts()["precision"] == expected

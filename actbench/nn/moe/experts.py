@@ -21,6 +21,7 @@ from actbench.config.scale import create_scaled
 from actbench.config.schema import ActivationSpec
 from actbench.nn.attention import ROWS
 from actbench.nn.moe.router import Router
+from actbench.nn.recompute import activate
 
 ALIGNMENT = 16  # torch's grouped matmul needs each row's size in bytes to be a multiple of this
 MIN_CAPABILITY = (8, 0)  # and a GPU of this compute capability: an A100, an RTX 30 or a newer one
@@ -55,7 +56,7 @@ class MixtureOfExperts(nn.Module):
         if isinstance(self.activation, ExpertActivations):
             hidden = self.activation(ends, *inputs)
         else:
-            hidden = self.activation(*inputs)
+            hidden = activate(self.activation, *inputs)
         outputs = _Permute.apply(self.down(hidden, ends), places, order)
         return (outputs.view(*weights.shape, -1) * weights[..., None]).sum(1).view(x.shape)
 

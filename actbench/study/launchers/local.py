@@ -23,6 +23,7 @@ from actbench.config.section import Positive, Section
 from actbench.errors import Interrupted
 from actbench.store import identity_hash
 from actbench.study.tasks import Task, TaskResult, perform
+from actbench.training.runtime import footprint
 from actbench.training.runtime.hardware import choose, use_threads
 from actbench.training.runtime.processes import fork_server
 from actbench.training.runtime.signals import leave_signals_to_parent
@@ -30,6 +31,8 @@ from actbench.training.runtime.signals import leave_signals_to_parent
 # A fork server imports these once and forks a clean process per task, which has no import cost and inherits no other
 # task's memory, threads or compiled code.
 PRELOADED = ["actbench.training.pretrain", "actbench.training.finetuning.finetune", "actbench.study.tasks"]
+JOBS_PER_GPU = 4  # of models so small that their kernels leave it idle most of the time
+SMALL_FOR_GPU = 5_000_000  # parameters
 GPU_NAME = re.compile(r"\d+|(GPU|MIG)-.+")
 
 
@@ -122,16 +125,22 @@ def log_name(task: Task) -> str:
 
 
 def default_jobs(recipes: Sequence[Recipe]) -> int:
-    """How many runs of these recipes to train at once: one on each GPU if they use one, else on each core, up to four.
+    """How many runs of these recipes to train at once: one on each core or GPU, as far as memory allows.
 
-    Raises BadInput if a recipe asks for a device that is missing.
+    Small models share a GPU. Raises BadInput if a recipe asks for a device that is missing.
     """
     devices = {choose(recipe.hardware, recipe.model.d_model).device for recipe in recipes}
-    if "cuda" in devices:
-        return len(visible_gpus())
     if "mps" in devices:
         return 1
-    return min(torch.get_num_threads(), 4)
+    cores = torch.get_num_threads()
+    job_bytes = max(footprint.memory_bytes(recipe, "fp32") for recipe in recipes)
+    if "cuda" not in devices:
+        return max(1, min(cores, int(footprint.device_bytes("cpu") / job_bytes)))
+    gpus = len(visible_gpus())
+    if max(map(footprint.parameters, recipes)) > SMALL_FOR_GPU:
+        return gpus
+    on_each = min(JOBS_PER_GPU, cores // gpus, int(footprint.device_bytes("cuda") / job_bytes))
+    return gpus * max(1, on_each)
 
 
 def visible_gpus() -> list[str]:

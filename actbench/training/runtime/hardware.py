@@ -30,7 +30,8 @@ COMPILER: dict[str, Any] = {"deterministic": True}
 BACKWARD_LOG = "torch._functorch._aot_autograd.graph_compile"
 
 SINGLE: dict[str, Any] = {"strategy": "single", "devices": 1, "nodes": 1}
-LEFT_OUT = SINGLE | {"deterministic": False, "fused_dropout": False, "compile_failed": False}  # of a run's record
+# The values that a run's record leaves out.
+LEFT_OUT = SINGLE | {"deterministic": False, "fused_dropout": False, "compile_failed": False, "pieces": 1}
 GRAPHS_PER_LAYER = 4  # training and validating, before and after its coefficients are unfrozen
 FIRST_BATCH = (64, 32)  # sequences and tokens of the warm-up batch that triggers compilation
 BF16_WIDTH = 128  # d_model from which bf16 is mostly faster than fp32 on a CPU without a compiler
@@ -52,6 +53,7 @@ class Hardware:
     deterministic: bool = False  # torch uses deterministic algorithms only
     fused_dropout: bool = False  # attention's fused kernel draws its own dropout masks
     compile_failed: bool = False  # and so the run is uncompiled from some step on, mostly the first
+    pieces: int = 1  # into which each micro-batch is split to fit into memory
 
     @property
     def processes(self) -> int:
@@ -102,6 +104,8 @@ def choose(section: HardwareSection, width: int | None = None, *, compile_key: s
     if precision == "auto":
         narrow = device == "cpu" and not compiled and width is not None and width < BF16_WIDTH
         precision = "bf16" if bf16_is_faster(device) and not narrow else "fp32"
+    elif precision == "bf16" and device == "cuda" and not bf16_is_faster(device):
+        precision = "fp32"  # such a card emulates bf16, and then has neither fused attention nor compiled code
     return Hardware(
         device=device,
         precision=precision,

@@ -2,6 +2,7 @@
 
 import ctypes
 import os
+import re
 import resource
 import sys
 from pathlib import Path
@@ -40,6 +41,13 @@ def return_freed_memory() -> None:
     """Returns to the kernel what `keep_freed_memory` has kept so far."""
     if sys.platform == "linux" and (trim := getattr(ctypes.CDLL(None), "malloc_trim", None)):
         trim(0)
+
+
+def is_out_of_memory(error: BaseException) -> bool:
+    """Whether an allocation has failed. Only CUDA's allocator has an error of its own; the others' words must tell."""
+    if isinstance(error, MemoryError) or type(error).__name__ == "OutOfMemoryError":
+        return True
+    return isinstance(error, RuntimeError) and bool(re.search("out of memory|can't allocate memory", str(error)))
 
 
 def peak_memory_bytes(device: str) -> int:

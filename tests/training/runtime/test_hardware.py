@@ -49,7 +49,8 @@ def test_bf16_is_chosen_where_it_is_faster_or_asked_for(monkeypatch, bf16, compi
 
 
 @pytest.mark.parametrize("backend", ["eager", pytest.param("aot_eager", marks=pytest.mark.slow)])
-def test_compiled_layers_of_different_kinds_learn_as_uncompiled_ones(monkeypatch, backend):
+@pytest.mark.parametrize("whole", [False, True])
+def test_compiled_layers_of_different_kinds_learn_as_uncompiled_ones(monkeypatch, backend, whole):
     """With dropout, and coefficients that are unfrozen after a step. The graphs are traced and run without C++."""
 
     def gradients(compiled):
@@ -58,7 +59,9 @@ def test_compiled_layers_of_different_kinds_learn_as_uncompiled_ones(monkeypatch
         model = build(section, VOCABULARY, LENGTH, seed=0)
         optimizer = make_optimizer(model, OptimizerSection(activation={"unfreeze_after": 1}))
         if compiled:
-            hardware.compile_blocks(model)
+            recipe = load_recipe(Path("femto/gpt" if whole else "nano/gpt"))
+            hardware.compile_for_training(model, recipe, hardware.Hardware("cpu", "fp32", True, 1))
+            assert ("forward" in vars(model)) == whole
         for step in range(2):
             unfreeze(optimizer, step)
             set_keys(model, 0, step, rank=1)
@@ -90,11 +93,13 @@ def test_a_deterministic_run_avoids_apples_gpu(monkeypatch):
 @pytest.mark.parametrize(
     ("gpu", "changes", "device", "jobs"),
     [
-        ("mps", [], "cpu", 4),
+        ("mps", [], "cpu", 8),
         ("mps", ["model.d_model=256"], "mps", 1),
         ("mps", ["hardware.device=mps"], "mps", 1),
-        ("cuda", [], "cuda", 1),
-        ("cuda", ["hardware.device=cpu"], "cpu", 4),
+        ("cuda", [], "cuda", 4),
+        ("cuda", ["model.d_model=1024"], "cuda", 1),
+        ("none", ["batch.sequences=16384"], "cpu", 2),
+        ("cuda", ["hardware.device=cpu"], "cpu", 8),
     ],
 )
 def test_a_small_model_avoids_apples_gpu_and_jobs_follow_the_device(monkeypatch, gpu, changes, device, jobs):
@@ -103,6 +108,7 @@ def test_a_small_model_avoids_apples_gpu_and_jobs_follow_the_device(monkeypatch,
     monkeypatch.setattr(torch.cuda, "is_available", lambda: gpu == "cuda")
     monkeypatch.setattr(torch.cuda, "device_count", lambda: int(gpu == "cuda"))
     monkeypatch.setattr(torch, "get_num_threads", lambda: 8)
+    monkeypatch.setattr("actbench.training.runtime.footprint.device_bytes", lambda device: 16 * 2**30)
     monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
     assert hardware.choose(recipe.hardware, recipe.model.d_model).device == device
     assert default_jobs([recipe]) == jobs

@@ -1,0 +1,64 @@
+"""How much memory and disk a pre-training run needs, and into how many pieces its micro-batches are split to fit.
+
+The estimates leave the activation out, so both runs of a pair are split alike. benchmarks/ladder_memory.py holds them
+against counted tensors.
+"""
+
+import os
+
+import torch
+
+from actbench.config import Recipe
+from actbench.nn.loss import MAX_LOGITS
+from actbench.nn.size import size, with_gelu
+from actbench.training.runtime.hardware import Hardware
+
+PARAMETER_BYTES = 20  # weight, gradient and two moments in fp32, and copies during a step
+STORED_BYTES = 16  # of a parameter on disk: the final weight, and the checkpoint's weight and two moments
+LOGIT_BYTES = 12  # the loss holds up to three copies of a chunk
+HEADROOM = 1.3  # for an activation that keeps more than GELU does
+PROCESS_BYTES = 1 << 30  # Python, torch and the compiler; on a GPU, its context and the allocator's slack
+
+
+def parameters(recipe: Recipe) -> int:
+    """The parameters of the recipe's model with GELU."""
+    return int(size(with_gelu(recipe.model), recipe.tokenizer.vocab_size, recipe.batch.length)["parameters"])
+
+
+def memory_bytes(recipe: Recipe, precision: str, pieces: int = 1) -> float:
+    """The peak memory of a process that trains uncompiled, with fused attention. Compiled, it needs less."""
+    model, batch = recipe.model, recipe.batch
+    moe = getattr(model, "moe", None)
+    inner_width = moe.top_k * (moe.d_expert + model.d_model) if moe else model.d_ff
+    product_bytes = 2 if precision == "bf16" else 4
+    # For each token, a block keeps four rows in fp32 for its norms, and the inputs and outputs of its matrix products.
+    block_bytes = 16 * model.d_model + product_bytes * (8 * model.d_model + 2 * inner_width)
+    kept_blocks = 1 + model.n_layers / 10 if recipe.hardware.checkpoint_activations else model.n_layers
+    tokens = batch.sequences // batch.accumulate // pieces * batch.length
+    activations = HEADROOM * tokens * block_bytes * (kept_blocks + 1)  # one more for the backward pass
+    logits = min(MAX_LOGITS, tokens * recipe.tokenizer.vocab_size)
+    return PROCESS_BYTES + PARAMETER_BYTES * parameters(recipe) + LOGIT_BYTES * logits + activations
+
+
+def device_bytes(device: str) -> int:
+    """All the memory of the GPU, or of the machine. What is free changes, and would split a pair's runs differently."""
+    if device == "cuda":
+        return int(torch.cuda.get_device_properties(0).total_memory)
+    return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+
+
+def possible_pieces(recipe: Recipe) -> list[int]:
+    """The numbers of equal pieces into which a micro-batch can be split without changing what is learned."""
+    moe = getattr(recipe.model, "moe", None)
+    balances_each_micro_batch = moe and moe.load_balance_over == "micro_batch" and recipe.batch.accumulate > 1
+    if balances_each_micro_batch or recipe.hardware.strategy != "single":  # several processes would have to agree
+        return [1]
+    sequences = recipe.batch.sequences // recipe.batch.accumulate
+    return [pieces for pieces in range(1, sequences + 1) if sequences % pieces == 0]
+
+
+def pieces_that_fit(recipe: Recipe, hardware: Hardware) -> int:
+    """The fewest pieces with which the run should fit its device, or else as many as there can be."""
+    *fewer, most = possible_pieces(recipe)
+    available = device_bytes(hardware.device)
+    return next((pieces for pieces in fewer if memory_bytes(recipe, hardware.precision, pieces) <= available), most)
