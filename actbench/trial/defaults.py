@@ -8,7 +8,7 @@ from actbench.errors import BadInput, Problem, nearest
 from actbench.messages import NOTICE, log
 from actbench.trial import released
 from actbench.trial.request import Trial
-from actbench.trial.settings import DECODERS
+from actbench.trial.settings import DECODERS, LONG_DECODERS, optimizer_of
 
 DEFAULT_OPTIMIZER = "muon"
 
@@ -19,8 +19,12 @@ def with_default_recipe(trial: Trial, optimizer: str | None, runs: Path) -> Tria
     Unless its options choose the length or the models, it has a first look and long runs.
     """
     trial = _with_decoder(trial, optimizer, runs)
+    if trial.ladder:
+        long_decoder = LONG_DECODERS[str(optimizer_of(trial.recipe))]
+        is_short = trial.can_climb and released.resumes_short_ladder(trial, runs, long_decoder)
+        return trial if is_short else replace(trial, recipe=long_decoder)
     has_length = trial.steps is not None or trial.minutes is not None or trial.sets("budget")
-    has_models = trial.has_trend or trial.sizes != 1
+    has_models = trial.thorough or trial.sizes != 1
     if has_length or has_models or trial.recipe not in DECODERS.values():
         return trial
     if released.resumes_short_trial(trial, runs):

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 PLAIN_DECODER, RELEASED_MINUTES = Path("femto/gpt"), 10.0  # the defaults of 0.2.0
 RECIPE_WITH_STEPS = Path("nano/gpt")  # which 0.1.0 means by a command with --steps and no --recipe
+# The ladder of 0.3.0, which a command means that names the recipe of the first look. Three of its rungs are for a CPU.
+SHORT_RUNGS, SHORT_CPU_RUNGS = tuple(Path("ladder", name) for name in "2345"), 3
 COMMAND_FILE = "command.txt"  # in a trial's folder, unless 0.2.0 or an earlier release began it
 # What some stored trials lack, and so is no part of a name while it is at its default. Every new one belongs here.
 LATER_KEYS = (("model", "attention_start"), ("model", "recency_bias"), ("optimizer", "muon_momentum"))
@@ -57,6 +59,15 @@ def resumes_short_trial(short: Trial, runs: Path) -> bool:
         return False
     hint = "after it, the same command adds the long runs"
     log.log(NOTICE, f"going on with {short.name}, a trial of short runs that is not finished ({hint})")
+    return True
+
+
+def resumes_short_ladder(short: Trial, runs: Path, long_decoder: Path) -> bool:
+    """Whether this ladder of short runs, which was the default of 0.3.0, is begun. Says so if it is."""
+    if not (runs / short.name / "study.yaml").exists():
+        return False
+    hint = f"--recipe {long_decoder} begins one that trains for long"
+    log.log(NOTICE, f"going on with {short.name}, a ladder of short runs ({hint})")
     return True
 
 

@@ -24,7 +24,6 @@ from actbench.study.shorter import why_not_shortened
 from actbench.trial.released import LATER_OPTIONS, PLAIN_DECODER, without_later_keys
 from actbench.trial.scales import Scaled, at_both_scales
 from actbench.trial.settings import (
-    DECODERS,
     LONG_DECODERS,
     Setting,
     budget_of,
@@ -132,7 +131,7 @@ class Trial:
     @property
     def can_climb(self) -> bool:
         """Whether its model is the first rung of the ladder."""
-        if self.recipe not in DECODERS.values():
+        if optimizer_of(self.recipe) is None:
             return False
         overrides = apply_overrides(Source({}), self.changes)
         return not any(key in RUNG_KEYS for key, _ in flat(overrides.data))

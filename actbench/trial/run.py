@@ -18,14 +18,13 @@ from actbench.report.numbers import count, duration, join, plural
 from actbench.report.tables.table import Table
 from actbench.study import launchers
 from actbench.study.graph import Graph, open_study
-from actbench.study.launchers.local import default_jobs
 from actbench.study.node import Node
 from actbench.study.pairing import on_one_text, warn_of_other_device
-from actbench.study.run import STOPPED, run_study
+from actbench.study.run import STOPPED, Outcome, run_study
 from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.trial.checks import check_finished_runs, check_trial
 from actbench.trial.defaults import with_default_recipe
-from actbench.trial.ladder import OWN_TEXT, reach, without_losers
+from actbench.trial.ladder import OWN_TEXT, lack_of_text, reach, rungs_begun, unsaved_study, without_losers
 from actbench.trial.lengths import announce_time, train_both_lengths
 from actbench.trial.plan import passes_over_text, write_study
 from actbench.trial.request import Trial, split_activations
@@ -107,25 +106,29 @@ def try_activations(
     site = _site_options(launcher, options, jobs, runs)
     if jobs is not None:
         options["jobs"] = str(jobs)
-    if launcher == "local":
-        # Quiet, because the steps of thirty runs would bury the table.
-        options = {
-            "quiet": "true",
-            "jobs": str(default_jobs(trial.recipes)),
-            **options,
-        }
-    at_once = max(1, int(options["jobs"])) if options.get("jobs", "").isdecimal() else 1  # the launcher checks it
-    open_launcher = partial(launchers.open_launcher, launcher, options=options)
-    machine = Machine(runs, open_launcher, at_once, is_local=launcher == "local")
+    machine = _machine(launcher, options, runs).fitted_to(trial.recipes)
 
     with _without_calling_script(trial):
         if ladder:
-            summary = _climb(trial, machine, on_progress)
-        elif trial.has_first_look:
+            return replace(_climb(trial, machine, on_progress), site=site)
+        if trial.has_first_look:
             summary = _train_in_stages(*plan_trial(trial, machine), machine, on_progress)
         else:
             summary = _train(*plan_trial(trial, machine), machine, on_progress)
     return replace(summary, site=site).with_figure(runs / trial.name)
+
+
+def _machine(launcher: str, options: dict[str, str], runs: Path) -> Machine:
+    is_local = launcher == "local"
+    if is_local:  # quiet, because the steps of thirty runs would bury the table
+        options = {"quiet": "true", **options}
+
+    def open_with_jobs(jobs: int, runs: Path, folder: Path) -> launchers.Launcher:
+        return launchers.open_launcher(launcher, runs, folder, {**options, "jobs": str(jobs)})
+
+    jobs = max(1, int(options["jobs"])) if options.get("jobs", "").isdecimal() else 1  # the launcher checks it
+    machine = Machine(runs, partial(launchers.open_launcher, launcher, options=options), jobs, is_local)
+    return replace(machine, open_with_jobs=open_with_jobs) if is_local and "jobs" not in options else machine
 
 
 def plan_trial(trial: Trial, machine: Machine) -> tuple[Trial, Path]:
@@ -156,20 +159,23 @@ def _train_in_stages(trial: Trial, file: Path, machine: Machine, on_progress: On
         warn_of_other_device(study)
     announce_time(trial, study, machine)
     _describe_models(trial, study)
-    launcher = machine.open_launcher(machine.runs, study.folder)
-
-    def train(part: Graph, added: Sequence[Node]) -> None:
-        task_ended = log.info if on_progress is None else _Watcher(trial, part, on_progress)
-        jobs = machine.jobs if machine.is_local else None
-        scheduler = Scheduler(replace(part, nodes=tuple(added)), retry=True, jobs=jobs, on_progress=task_ended)
-        launchers.run_tasks(launcher, scheduler.first_tasks(), scheduler.ended, STOPPED)
-
-    needed = train_both_lengths(trial, study, train)
-    outcome = run_study(needed, launcher)  # only the report is left to do
+    needed = train_both_lengths(trial, study, partial(_train_nodes, trial, machine, on_progress))
+    outcome = run_study(needed, machine.open_launcher(machine.runs, study.folder))  # only the report is left to do
     results = trial_results(trial, needed)
     first_look = [result for result in results if result.setting == trial.settings[0].title]
     longest = {result.text: result for result in results}
     return TrialSummary(trial, study.study.baseline, list(longest.values()), outcome, first_look=first_look)
+
+
+def _train_nodes(
+    trial: Trial, machine: Machine, on_progress: OnProgress | None, graph: Graph, nodes: Sequence[Node]
+) -> None:
+    """Trains some of a study's nodes, and writes no report."""
+    task_ended = log.info if on_progress is None else _Watcher(trial, graph, on_progress)
+    jobs = machine.jobs if machine.is_local else None
+    scheduler = Scheduler(replace(graph, nodes=tuple(nodes)), retry=True, jobs=jobs, on_progress=task_ended)
+    launcher = machine.open_launcher(machine.runs, graph.folder)
+    launchers.run_tasks(launcher, scheduler.first_tasks(), scheduler.ended, STOPPED)
 
 
 def _climb(trial: Trial, machine: Machine, on_progress: OnProgress | None) -> TrialSummary:
@@ -178,16 +184,32 @@ def _climb(trial: Trial, machine: Machine, on_progress: OnProgress | None) -> Tr
     n_rungs, obstacle = reach(trial, machine)
     for rung in range(1, n_rungs + 1):
         trial = replace(trial, minutes=None, rungs=rung)
-        summary = _train(trial, write_study(trial, machine.runs / trial.name), machine, on_progress)
+        summary = _train_rung(trial, machine.fitted_to(trial.recipes), on_progress)
         for result in summary.results:
             if result.setting == trial.settings[-1].title and not result.is_baseline:
                 log.info(f"rung {rung}, {result.setting}: {row_in_words(result, summary.baseline)}")
         trial = without_losers(trial, summary.results)
         if not trial.climbers:
-            return replace(summary, trial=trial)
-        if rung < n_rungs:
-            summary.with_figure(machine.runs / trial.name)  # for whoever stops the climb
+            obstacle = ""
+            break
+        if rung < n_rungs and (lack := lack_of_text(replace(trial, rungs=rung + 1), machine.runs)):
+            obstacle = f"Rung {rung + 1} {lack}."
+            break
+    if rung < rungs_begun(trial, machine.runs):
+        obstacle = f"The report and the figure are those of an earlier, higher climb. {obstacle}".rstrip()
     return replace(summary, trial=trial, next_rung=obstacle)
+
+
+def _train_rung(trial: Trial, machine: Machine, on_progress: OnProgress | None) -> TrialSummary:
+    """Trains up to the trial's top rung. The study, the report and the figure of a higher climb stay as they are."""
+    folder = machine.runs / trial.name
+    if len(trial.settings) >= rungs_begun(trial, machine.runs):
+        return _train(trial, write_study(trial, folder), machine, on_progress).with_figure(folder)
+    graph = on_one_text(unsaved_study(trial, machine.runs))
+    check_finished_runs(graph)
+    _train_nodes(trial, machine, on_progress, graph, graph.nodes)
+    outcome = Outcome(folder / "report.html", len(graph.finished()), graph.failed())
+    return TrialSummary(trial, graph.study.baseline, trial_results(trial, graph), outcome, figure=folder / "ladder.svg")
 
 
 def _names(given: str | Sequence[str], argument: str) -> tuple[str, ...]:

@@ -7,12 +7,13 @@ from pathlib import Path
 
 from actbench.config import Recipe, load_recipe
 from actbench.errors import BadInput, Problem
-from actbench.nn.size import size
 from actbench.report.numbers import count
+from actbench.training.runtime.footprint import parameters
+from actbench.trial.released import SHORT_RUNGS
 
 DECODERS = {"muon": Path("femto/gpt-quiet"), "adamw": Path("femto/gpt-quiet-adamw")}  # of `try`, by optimiser
 LONG_DECODERS = {"muon": Path("femto/gpt-lasting"), "adamw": Path("femto/gpt-lasting-adamw")}  # for its verdict
-HIGHER_RUNGS = tuple(Path("ladder", name) for name in "2345")  # the decoder is the first
+HIGHER_RUNGS = tuple(Path("ladder", name) for name in ("430k", "13m", "35m", "110m"))  # the long runs are the first
 LONGER = 4  # times the tokens, in a thorough trial
 
 
@@ -81,23 +82,41 @@ def with_controls(first: Setting) -> list[Setting]:
     ]
 
 
+def rungs_above(decoder: Path) -> tuple[Path, ...]:
+    """The higher rungs of the ladder that begins with one of try's own decoders."""
+    return HIGHER_RUNGS if decoder in LONG_DECODERS.values() else SHORT_RUNGS
+
+
 def ladder_from(first: Setting, n_rungs: int) -> list[Setting]:
-    """`--ladder`: one of the DECODERS, and the higher rungs with its optimiser and its overrides."""
-    decoder = load_recipe(DECODERS["muon"])
+    """`--ladder`: one of try's own decoders, and the higher rungs with its overrides.
+
+    The rungs with Muon take the first one's optimiser. Those with AdamW follow a published recipe, and keep it.
+    """
+    decoders = LONG_DECODERS if first.file in LONG_DECODERS.values() else DECODERS
     optimizer = first.recipe.optimizer
-    rate_factor = optimizer.lr / decoder.optimizer.lr  # a rate that suits the first rung is too high for the top ones
-    suffix = first.recipe.name.removeprefix(decoder.name)
+    suffix = first.recipe.name.removeprefix(load_recipe(decoders["muon"]).name)
     rungs = [first]
-    for file in HIGHER_RUNGS[: n_rungs - 1]:
+    for file in rungs_above(first.file)[: n_rungs - 1]:
         shipped = load_recipe(file)
-        rate = f"optimizer.lr={rate_factor * shipped.optimizer.lr:.3g}"
-        changes = (*first.changes, f"optimizer.kind={optimizer.kind}", rate, f"name={shipped.name}{suffix}")
-        rungs.append(Setting(file, changes))
+        follows_first = shipped.optimizer.kind == "muon"
+        kind = optimizer.kind if follows_first else shipped.optimizer.kind
+        # A rate that suits the first rung is too high for the top ones, so they keep their ratio to it.
+        usual_rate = load_recipe(decoders["muon"] if follows_first else first.file).optimizer.lr
+        rate = optimizer.lr / usual_rate * shipped.optimizer.lr
+        own = (f"optimizer.kind={kind}", f"optimizer.lr={rate:.3g}", f"name={shipped.name}{suffix}")
+        at_least = max(first.recipe.batch.accumulate, shipped.batch.accumulate)
+        rungs.append(_accumulating(Setting(file, (*first.changes, *own)), at_least))
     return [replace(rung, title=_title_of_rung(rung.recipe, first.recipe)) for rung in rungs]
+
+
+def _accumulating(rung: Setting, at_least: int) -> Setting:
+    """The rung with that many micro-batches, or with the next number that divides its batch."""
+    sequences = rung.changed("", "batch.accumulate=1").recipe.batch.sequences
+    parts = next((parts for parts in range(at_least, sequences) if sequences % parts == 0), sequences)
+    return rung.changed("", f"batch.accumulate={parts}")
 
 
 def _title_of_rung(recipe: Recipe, first: Recipe) -> str:
     """Its size, and its text where that is another: a change of the difference may come from either."""
-    parameters = size(recipe.model, recipe.tokenizer.vocab_size, recipe.batch.length)["parameters"]
     text = "" if recipe.corpus.source == first.corpus.source else " on other text"
-    return f"at {count(parameters)} parameters{text}"
+    return f"at {count(parameters(recipe))} parameters{text}"

@@ -5,7 +5,9 @@ import math
 import tempfile
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from statistics import fmean
 
@@ -18,10 +20,11 @@ from actbench.store import Run
 from actbench.store.atomic import write_json
 from actbench.study.graph import Graph, open_study
 from actbench.study.launchers import Launcher, run_tasks
+from actbench.study.launchers.local import default_jobs
 from actbench.study.node import Node
 from actbench.study.shorter import SHORTER
 from actbench.study.tasks import Task, TaskResult
-from actbench.training.plan import Plan
+from actbench.training.plan import Plan, is_long_enough_to_compile
 from actbench.training.runtime.hardware import choose
 from actbench.trial.plan import write_study
 from actbench.trial.request import VALIDATIONS, Trial
@@ -47,6 +50,14 @@ class Machine:
     open_launcher: Callable[[Path, Path], Launcher]  # takes the runs folder and the study folder
     jobs: int = 1
     is_local: bool = True
+    open_with_jobs: Callable[[int, Path, Path], Launcher] | None = None  # None if the number of jobs is given
+
+    def fitted_to(self, recipes: Sequence[Recipe]) -> "Machine":
+        """The machine with as many jobs as suit these recipes, unless their number is given."""
+        if self.open_with_jobs is None:
+            return self
+        jobs = default_jobs(recipes)
+        return replace(self, open_launcher=partial(self.open_with_jobs, jobs), jobs=jobs)
 
 
 def fitted_to_minutes(trial: Trial, machine: Machine) -> Trial:
@@ -144,9 +155,16 @@ def seconds_left(trial: Trial, graph: Graph, machine: Machine) -> float:
     return sum(by_model[node.model] for node in unfinished) / machine.jobs
 
 
-def seconds_of_setting(trial: Trial, index: int, machine: Machine) -> float:
-    """How long all runs of a setting take, if it has no grid."""
-    n_runs = trial.seeds * sum(1 + each.needs_runs for each in trial.scaled[index])
+def runs_of_setting(trial: Trial, index: int) -> int:
+    """How many runs a setting has, if it has no grid."""
+    return trial.seeds * sum(1 + each.needs_runs for each in trial.scaled[index])
+
+
+def seconds_of_setting(trial: Trial, index: int, machine: Machine, n_finished: int = 0) -> float:
+    """How long the runs of a setting take, but for that many."""
+    n_runs = runs_of_setting(trial, index) - n_finished
+    if not n_runs:
+        return 0.0
     return math.ceil(n_runs / machine.jobs) * _seconds_of_run(trial, index, machine) + REPORT_S
 
 
@@ -173,6 +191,14 @@ def _seconds_of_run(trial: Trial, index: int, machine: Machine) -> float:
     return (START_S + steps * _seconds_of_step(trial, index, machine)) / PLANNED
 
 
+def _is_compiled_for_its_length(recipe: Recipe) -> bool:
+    """Whether `auto` compiles the recipe's runs, which it would not do for the few steps that are timed."""
+    hardware = choose(recipe.hardware, recipe.model.d_model)
+    if recipe.hardware.compile != "auto" or not hardware.compiled:
+        return False
+    return is_long_enough_to_compile(recipe, hardware.device)
+
+
 def _seconds_of_step(trial: Trial, index: int, machine: Machine) -> float:
     """The time of a step in that setting, as the mean over the activations. Each setting is timed once."""
     setting = trial.settings[index]
@@ -181,6 +207,9 @@ def _seconds_of_step(trial: Trial, index: int, machine: Machine) -> float:
     step_s = read_object(file) if file.exists() else {}
     where = choose(recipe.hardware).device if machine.is_local else "a cluster"
     key = f"{recipe.name} on {where}, {machine.jobs} at a time"
+    is_compiled = _is_compiled_for_its_length(recipe)
+    if is_compiled:
+        key += ", compiled"
     if key not in step_s:
         changes, timed_steps = (*setting.changes, "validation.sequences=1"), TIMED_STEPS
         if trial.ladder and index > 0:
@@ -188,7 +217,12 @@ def _seconds_of_step(trial: Trial, index: int, machine: Machine) -> float:
             if not trial.sets("corpus"):  # its own text may be a large download, and makes no step slower
                 changes += (f"corpus={trial.recipes[0].corpus.model_dump_json()}",)
         alone = Trial(trial.activations, trial.against, setting.file, changes, block=trial.block)
-        step_s[key] = fmean(seconds for _, seconds in _train_briefly(alone, machine, timed_steps))
+        timed: Timed = ()
+        if is_compiled:
+            with suppress(RunFailed):  # if the compiler fails, the real runs train without it too
+                compiled = replace(alone, changes=(*changes, "hardware.compile=always"))
+                timed = _train_briefly(compiled, machine, timed_steps)
+        step_s[key] = fmean(seconds for _, seconds in timed or _train_briefly(alone, machine, timed_steps))
         file.parent.mkdir(parents=True, exist_ok=True)
         write_json(file, step_s)
     return float(step_s[key])

@@ -1,4 +1,4 @@
-# The second rung of `actbench try --ladder`; femto/gpt-quiet is the first. Depth, width, length and tokens grow together.
+# The second rung of the ladder of short runs; femto/gpt-quiet is the first. Depth, width, length and tokens grow together.
 # All rungs have one vocabulary size, so that on one text a nat per token is the same amount on each.
 extends: ../femto/gpt-quiet.yaml
 name: ladder-2

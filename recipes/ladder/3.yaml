@@ -1,4 +1,4 @@
-# The third rung of `actbench try --ladder`, and the last for a CPU.
+# The third rung of the ladder of short runs, and the last for a CPU.
 extends: 2.yaml
 name: ladder-3
 

@@ -1,4 +1,4 @@
-# The fourth rung of `actbench try --ladder`. It is made for a GPU, but has not run on one, and its rate is extrapolated.
+# The fourth rung of the ladder of short runs. It is made for a GPU, but has not run on one, and its rate is extrapolated.
 extends: 3.yaml
 name: ladder-4
 

@@ -1,4 +1,4 @@
-# The last rung of `actbench try --ladder`, with GPT-2 small's depth, width and length.
+# The last rung of the ladder of short runs, with GPT-2 small's depth, width and length.
 # It is made for a GPU, but has not run on one, and its rate is extrapolated.
 extends: 4.yaml
 name: ladder-5

@@ -4,10 +4,16 @@ pretraining:
   femto/bert: bert-femto-gelu-s0-d09ba2c2
   femto/gpt-deep: gpt-deep-gelu-s0-0ff1a70e
   femto/gpt-long: gpt-long-gelu-s0-bbef66ff
+  femto/gpt-lasting: gpt-lasting-gelu-s0-8c241644
+  femto/gpt-lasting-adamw: gpt-lasting-adamw-gelu-s0-4794b17c
   femto/gpt-quiet: gpt-quiet-gelu-s0-693e0f66
   femto/gpt-quiet-adamw: gpt-quiet-adamw-gelu-s0-e6dadc90
   femto/gpt: gpt-femto-gelu-s0-c460270d
   femto/moe: moe-femto-gelu-s0-12e3c003
+  ladder/430k: ladder-430k-gelu-s0-56eb3cc1
+  ladder/13m: ladder-13m-gelu-s0-eb4b1850
+  ladder/35m: ladder-35m-gelu-s0-963be03a
+  ladder/110m: ladder-110m-gelu-s0-eb345890
   ladder/2: ladder-2-gelu-s0-f96edf76
   ladder/3: ladder-3-gelu-s0-995c532c
   ladder/4: ladder-4-gelu-s0-499cfe2d

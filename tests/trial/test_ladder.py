@@ -4,6 +4,7 @@ import json
 import shlex
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -12,7 +13,10 @@ from actbench.config import load_recipe
 from actbench.evaluation.load import load
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
-from actbench.trial import settings, timing
+from actbench.training.runtime.footprint import parameters
+from actbench.training.runtime.hardware import has_compiler
+from actbench.trial import ladder, released, settings, timing
+from actbench.trial.defaults import with_default_recipe
 from actbench.trial.request import Trial
 from actbench.trial.results.evidence import Evidence
 from support.commands import command
@@ -20,7 +24,7 @@ from support.faults import refusal
 from support.studies import Here
 
 TANH = "gelu(approximate='tanh')"  # at GELU's scale as it is, so it is trained once
-SHIPPED = Trial(("relu",), recipe=settings.DECODERS["muon"], ladder=True, rungs=5)
+SHIPPED = Trial(("relu",), recipe=settings.LONG_DECODERS["muon"], ladder=True, rungs=5)
 
 
 @pytest.fixture
@@ -29,8 +33,9 @@ def tiny_ladder(tiny_recipe, write, monkeypatch):
     first = tiny_recipe("gpt", budget={"steps": 1}, model={"n_layers": 1}, optimizer={"kind": "muon"})
     rung = "{{extends: gpt.yaml, name: rung-{0}, model: {{n_layers: {0}}}, budget: {{steps: {1}}}}}"
     higher = [write(rung.format(number, steps), f"{number}.yaml") for number, steps in {2: 2, 3: 2000}.items()]
-    monkeypatch.setitem(settings.DECODERS, "muon", first)
+    monkeypatch.setitem(settings.LONG_DECODERS, "muon", first)
     monkeypatch.setattr(settings, "HIGHER_RUNGS", higher)
+    monkeypatch.setattr(ladder, "CPU_RUNGS", 3)
     for constant, value in {"TIMED_STEPS": 1, "TIMED_RUNG_STEPS": 1, "START_S": 54}.items():
         monkeypatch.setattr(timing, constant, value)
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
@@ -52,6 +57,53 @@ def test_more_minutes_go_on_from_the_last_rung_until_the_text_would_repeat(tiny_
     assert json.loads(command(*shlex.split(report["command"])[1:], "--json").stdout) == report
     (folder,) = Path("runs").glob("try-*")
     assert (folder / "ladder.svg").read_text().count('<g id="xtick_') == 2 * 2
+
+    stored = {path: path.read_bytes() for path in folder.glob("*.*")}
+    lower = command(*words, 8)
+    assert "parameters: finished" in lower.stderr and "an earlier, higher climb" in lower.stdout
+    assert {path: path.read_bytes() for path in stored} == stored and "writing" not in lower.stderr
+
+
+def test_a_download_is_announced_first_and_begins_when_its_rung_is_reached(tiny_ladder, write, monkeypatch):
+    write("{extends: gpt.yaml, name: rung-2, corpus: {source: hub, dataset: a/b, max_tokens: 2000000}}", "2.yaml")
+    finished_by_then = []
+
+    def offline(*_):
+        finished_by_then.append(len(list(Path("runs").glob("*/manifest.json"))))
+        raise ConnectionError
+
+    monkeypatch.setattr("actbench.data.hub._commit", offline)
+    done = command("try", TANH, "--against", "gelu", "--seeds", 2, "--ladder", "--rungs", 2)
+    assert done.stderr.index("a download of up to 5.0 MB") < done.stderr.index("[1/4]")
+    assert finished_by_then == [4] and "the hub cannot be reached" in done.stdout
+
+
+def test_too_little_disk_is_refused_before_anything_trains(tiny_ladder, monkeypatch):
+    monkeypatch.setattr(timing, "_seconds_of_run", lambda *arguments: 1.0)
+    monkeypatch.setattr(ladder, "shutil", Mock(disk_usage=lambda folder: Mock(free=2e6)))
+    message = refusal(try_activations, TANH, against="gelu", seeds=2, ladder=True)
+    assert "2.0 MB are free" in message and "--rungs 1" in message and not list(Path("runs").glob("tiny-*"))
+
+
+def test_a_rung_is_timed_compiled_if_it_trains_compiled(monkeypatch, tmp_path):
+    def seconds(trial, *_):
+        return [(None, 1.0 if trial.recipes[0].hardware.compile == "always" else 2.0)]
+
+    monkeypatch.setattr("actbench.training.runtime.hardware.has_compiler", lambda device: True)
+    monkeypatch.setattr(timing, "_train_briefly", seconds)
+    trials = SHIPPED, replace(SHIPPED, steps=2)
+    assert [timing._seconds_of_step(each, 1, timing.Machine(tmp_path, None)) for each in trials] == [1.0, 2.0]
+
+
+def test_a_begun_ladder_of_short_runs_keeps_its_rungs(tmp_path):
+    short = replace(SHIPPED, recipe=settings.DECODERS["muon"])
+    assert with_default_recipe(short, None, tmp_path) == SHIPPED
+    (tmp_path / short.name).mkdir()
+    (tmp_path / short.name / "study.yaml").touch()
+    assert with_default_recipe(short, None, tmp_path).recipes[1:] == list(map(load_recipe, released.SHORT_RUNGS))
+    for asked, expected in {4: [4, 4, 4, 4, 8], 16: [16, 20, 12, 16, 16]}.items():
+        recipes = replace(short, changes=(f"batch.accumulate={asked}",)).recipes
+        assert [recipe.batch.accumulate for recipe in recipes] == expected
 
 
 def test_a_loser_stays_behind_and_the_climb_ends_with_the_last_of_them(tiny_ladder, monkeypatch):
@@ -84,26 +136,28 @@ def test_what_is_no_ladder_is_refused(options, message):
     assert message in refusal(try_activations, "relu", **{"ladder": True, **options})
 
 
-def test_depth_width_length_and_tokens_grow_together():
-    sizes = [
-        (recipe.model.n_layers, recipe.model.d_model, recipe.batch.length, recipe.total_steps * recipe.tokens_per_step)
-        for recipe in SHIPPED.recipes
-    ]
-    assert all(list(values) == sorted(set(values)) for values in zip(*sizes, strict=True))
-    assert all(recipe.corpus.max_tokens > size[3] for recipe, size in zip(SHIPPED.recipes[3:], sizes[3:], strict=True))
-    assert [setting.title.endswith("on other text") for setting in SHIPPED.settings] == [False] * 3 + [True] * 2
+def test_every_rung_is_larger_and_trains_as_long_for_its_size():
+    sizes = list(map(parameters, SHIPPED.recipes))
+    assert sizes == sorted(set(sizes))
+    for recipe, size in zip(SHIPPED.recipes, sizes, strict=True):
+        tokens = recipe.total_steps * recipe.tokens_per_step
+        assert 17 <= tokens / size < 18
+        assert recipe.corpus.source == "builtin" or (
+            recipe.corpus.max_tokens > tokens and not recipe.model.recency_bias
+        )
+    assert [setting.title.endswith("on other text") for setting in SHIPPED.settings] == [False] * 2 + [True] * 3
     assert SHIPPED.recipes[1:] == [load_recipe(file) for file in settings.HIGHER_RUNGS]
 
 
 def test_the_first_rungs_optimiser_and_rate_carry_over():
-    changed = replace(SHIPPED, recipe=settings.DECODERS["adamw"], changes=("optimizer.lr=2e-3",))
-    for recipe, shipped in zip(changed.recipes, SHIPPED.recipes, strict=True):
-        assert (recipe.optimizer.kind, recipe.optimizer.lr) == ("adamw", pytest.approx(shipped.optimizer.lr / 10))
+    changed = replace(SHIPPED, recipe=settings.LONG_DECODERS["adamw"], changes=("optimizer.lr=2e-3",))
+    assert {recipe.optimizer.kind for recipe in changed.recipes} == {"adamw"}
+    assert [recipe.optimizer.lr for recipe in changed.recipes] == [2e-3, 2e-3, 2e-4, 2e-4, 1.2e-4], "a fifth of each"
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("file", settings.HIGHER_RUNGS, ids=str)
+@pytest.mark.parametrize("file", [settings.HIGHER_RUNGS[0], *released.SHORT_RUNGS], ids=str)
 def test_each_rung_takes_real_steps(file, tmp_path):
     """At its whole size and length, but with one sequence, and in fp32: a CPU may only emulate bf16."""
     changes = ["corpus={source: builtin}", "budget.steps=2", "batch.sequences=1", "batch.accumulate=1"]
@@ -112,3 +166,17 @@ def test_each_rung_takes_real_steps(file, tmp_path):
     first_loss = next(row["loss"] for row in run.metrics() if row["kind"] == "train")
     assert run.summary["steps"] == 2 and run.summary["validation_loss"] < 2 * first_loss
     assert load(run).layers[-1].feed_forward.down.weight.any(), "it started at zero"
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.skipif(not has_compiler("cpu"), reason="needs a C++ compiler")
+def test_each_gpu_rung_takes_steps_compiled_and_in_bf16(tmp_path, corpus_file):
+    """All are shrunk to one size, so that they share the compiled code. It is too wide to be compiled whole."""
+    changes = [f"corpus={{source: files, files: [{corpus_file}]}}", "budget.steps=4", "logging.every_steps=1"]
+    changes += ["model={n_layers: 1, d_model: 96, n_heads: 2, d_ff: 64}", "batch={sequences: 2, length: 16}"]
+    changes += ["validation={fraction: 0.05, sequences: 4}", "hardware={precision: bf16, compile: always}"]
+    for file in settings.HIGHER_RUNGS[ladder.CPU_RUNGS - 1 :]:
+        run = pretrain(plan(load_recipe(file, changes), tmp_path), resume=False)
+        assert run.info["hardware"]["compiled"] and run.info["hardware"]["precision"] == "bf16"
+        assert run.summary["validation_loss"] < next(row["loss"] for row in run.metrics() if row["kind"] == "train")

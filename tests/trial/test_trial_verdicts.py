@@ -287,3 +287,10 @@ def test_the_last_sentence_tells_a_lasting_gain_from_a_head_start(result, first,
 def test_advice_from_short_runs_says_that_they_are_short(result):
     summary = TrialSummary(Trial(("silu",)), "gelu", [result(difference(-0.05), difference(-0.05))], Mock(failed={}))
     assert "1.9 tokens a parameter, these runs are short" in summary.to_text()
+
+
+def test_rungs_with_other_tokenizers_are_compared_by_the_byte(result):
+    low = replace(result(difference(-0.02), difference(-0.02)), bits_per_byte=0.7)
+    high = result(difference(-0.04), difference(-0.04), SETTINGS[1])
+    trends = [ladder_conclusion([low, replace(high, bits_per_byte=each)], "gelu", COMMANDS)[0] for each in (0.7, 0.35)]
+    assert trends == ["grows", "holds"]

@@ -257,7 +257,8 @@ def _settings(results: Sequence[Result]) -> str:
 def _smallest_gain(results: Sequence[Result]) -> str:
     """Few seeds seldom show that a gain has halved, so "holds" alone would promise too much."""
     differences = {result.setting: result.at_matched_scale for result in results if result.at_matched_scale}
-    setting = max(differences, key=lambda setting: differences[setting].mean or 0.0)
+    units = {result.setting: result.bits_per_byte or 1.0 for result in results}
+    setting = max(differences, key=lambda setting: units[setting] * (differences[setting].mean or 0.0))
     smallest = differences[setting]
     assert smallest.mean is not None and smallest.interval is not None  # it has a verdict
     low, high = smallest.interval

@@ -1,7 +1,9 @@
 """Turns a trial's runs into rows of results: each activation against the baseline, at both scales."""
 
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from typing import Any
 
 from actbench.analysis.cohorts import Cohort, Variant
 from actbench.analysis.comparisons import Family, PlannedComparison, cohorts_by_result, compare, results
@@ -125,6 +127,13 @@ def _differences(scaled: Sequence[Scaled], family: Family, variants: _Variants, 
     return differences
 
 
+def _bits_per_byte(run: Run) -> float | None:
+    """The bits per byte that one nat per token is on the run's held-out text, if its bytes are known."""
+    data: Mapping[str, Any] = run.info["data"]
+    held_out = data.get("splits", {}).get("validation", {})
+    return held_out["tokens"] / held_out["bytes"] / math.log(2) if held_out.get("bytes") else None
+
+
 def _results(graph: Graph, setting: Setting, scaled: Sequence[Scaled], family: Family) -> Iterator[Result]:
     variants = _Variants(graph, family.cohorts)
     baseline, matched_baseline = variants.of(scaled[0].written), variants.of(scaled[0].trained)
@@ -156,6 +165,7 @@ def _results(graph: Graph, setting: Setting, scaled: Sequence[Scaled], family: F
             to_written_baseline=differences.get((matched, baseline)),
             matched_by_seed=variants.by_seed(matched, matched_baseline),
             parameters_ratio=shown.parameters / baseline.parameters if baseline else None,
+            bits_per_byte=_bits_per_byte(shown.first),
             scale=each.scale,
             baseline_scale=scaled[0].scale,
             has_extra_biases=each.has_biases and not scaled[0].has_biases,

@@ -70,6 +70,7 @@ class Evidence:
     matched_by_seed: Mapping[int, float]  # the pairs of `at_matched_scale`
     parameters_ratio: float | None = None  # its model's parameters over the baseline's
     is_scale_tested: bool = True  # False if it or the baseline was not to be trained at GELU's scale
+    bits_per_byte: float | None = None  # that one nat per token is on its held-out text; None for files of token ids
     is_baseline: bool = False
     is_baseline_in_disguise: bool = False  # at GELU's scale, it and the baseline are the same function
     caveat: str = ""  # where the rule of matching does not apply
@@ -301,7 +302,10 @@ def _changes(settings: Sequence[Evidence]) -> dict[str, float]:
     first, *others = settings
     tests = []
     for other in others:
-        tests.append(t_test(pair_up(other.matched_by_seed, first.matched_by_seed).values()))
+        # Rungs may have other tokenizers, so they are compared by the byte, in the first one's units.
+        factor = other.bits_per_byte / first.bits_per_byte if other.bits_per_byte and first.bits_per_byte else 1.0
+        converted = {seed: factor * difference for seed, difference in other.matched_by_seed.items()}
+        tests.append(t_test(pair_up(converted, first.matched_by_seed).values()))
     changes = {}
     for other, change in zip(others, corrected(tests), strict=True):
         if not change.is_significant or change.mean is None or change.interval is None:

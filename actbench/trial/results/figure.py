@@ -1,6 +1,6 @@
 """The figures of a trial: each activation's difference in every setting."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from matplotlib.axes import Axes
@@ -70,30 +70,40 @@ def plot_ladder(results: Sequence[Result], baseline: str, margin: float, path: P
     lines = grouped(results, lambda result: result.text)
     colour_of = colours((text, rungs[0].label) for text, rungs in lines.items())
     sizes = {result.setting: result.variant.parameters / (result.parameters_ratio or 1) for result in results}
+    # Rungs may have other tokenizers, and so other nats per token. Only files of token ids have no bytes.
+    units = {result.setting: result.bits_per_byte or 1.0 for result in results}
+    unit = "bits per byte" if results[0].bits_per_byte else "nats"
+    margins = [margin * each for each in units.values()]
     with style():
         figure = Figure(figsize=(7.2, 3.6), layout="constrained")
         written, matched = figure.subplots(1, 2, sharex=True, sharey=True)
         for number, (text, rungs) in enumerate(lines.items()):
             x = [sizes[rung.setting] * APART ** (number - (len(lines) - 1) / 2) for rung in rungs]
-            _draw_line(written, x, [_written(rung) for rung in rungs], colour_of[text])
-            _draw_line(matched, x, [_matched(rung) for rung in rungs], colour_of[text])
+            _draw_line(written, x, rungs, _written, colour_of[text])
+            _draw_line(matched, x, rungs, _matched, colour_of[text])
         for axes, title in ((written, WRITTEN), (matched, MATCHED)):
-            axes.axhspan(-margin, margin, color=LEVEL, linewidth=0, zorder=0)
+            axes.fill_between(
+                list(sizes.values()), [-each for each in margins], margins, color=LEVEL, linewidth=0, zorder=0
+            )
             axes.axhline(0.0, color=MUTED, linewidth=0.9)
             axes.set(title=title, xscale="log", xlabel="parameters")
             axes.set_xticks(list(sizes.values()), [count(size) for size in sizes.values()])
             axes.minorticks_off()
-        written.set_ylabel(f"loss minus {baseline}'s in nats [95 %]\nlower is better")
+        written.set_ylabel(f"loss minus {baseline}'s in {unit} [95 %]\nlower is better")
         dots = [Line2D([], [], color=colour_of[text], marker="o", label=lines[text][0].label) for text in lines]
         figure.legend(handles=[*dots, Patch(color=LEVEL, label="level")], loc="outside upper center", ncols=4)
     save(figure, path)
 
 
-def _draw_line(axes: Axes, sizes: Sequence[float], differences: Sequence[Difference | None], colour: str) -> None:
+def _draw_line(
+    axes: Axes, sizes: Sequence[float], rungs: Sequence[Result], of: Callable[[Result], Difference | None], colour: str
+) -> None:
     means = {}
-    for size, difference in zip(sizes, differences, strict=True):
+    for size, rung in zip(sizes, rungs, strict=True):
+        difference, unit = of(rung), rung.bits_per_byte or 1.0
         if difference is not None and difference.mean is not None:
-            means[size] = difference.mean
+            means[size] = unit * difference.mean
             if difference.interval is not None:
-                axes.vlines(size, *difference.interval, color=colour)
+                low, high = difference.interval
+                axes.vlines(size, unit * low, unit * high, color=colour)
     axes.plot(list(means), list(means.values()), "o-", color=colour, markersize=5)

@@ -1,0 +1,9 @@
+# The last rung of `actbench try --ladder`, with the depth, width and rate of Pythia-160M. It has not run on a GPU.
+extends: 35m.yaml
+name: ladder-110m
+
+model: {n_layers: 12, d_model: 768, n_heads: 12, d_ff: 3072}
+corpus: {max_tokens: 1_920_000_000}
+batch: {sequences: 128}
+budget: {steps: 14300}
+optimizer: {lr: 6e-4}
