@@ -175,7 +175,7 @@ def hinges(
 ) -> None:
     """Place SPLASH's hinges from the distribution of a run's activation inputs; prints a recipe snippet.
 
-    Example: actbench activations hinges bert-nano-gelu-s0 --count 4
+    Example: actbench activations hinges bert-nano-local-gelu-s0 --count 4
     """
     import torch
     import yaml
@@ -214,7 +214,7 @@ def shapes(models: Models, output: TableOutputOption = None, as_json: JsonOption
 
     Per model and layer, on [-3, 3].
 
-    Example: actbench activations shapes bert-nano-raf-s0 -o shapes.csv
+    Example: actbench activations shapes bert-nano-local-raf-s0 -o shapes.csv
     """
     from actbench.report.inspection import shapes_table
 

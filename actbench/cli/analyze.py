@@ -14,6 +14,7 @@ from actbench.cli.options import (
     RunsArgument,
     RunsOption,
     find_runs,
+    find_runs_of_kind,
     parse_seeds,
     shared_options,
 )
@@ -50,7 +51,7 @@ def rank(options: Options) -> None:
     For runs trained with logging.ranks, a second figure, FILE-training, shows the ranks over training, and with
     --table so does a second table.
 
-    Example: actbench analyze rank bert-nano-gelu-s0 bert-nano-raf-s0 -o rank.svg
+    Example: actbench analyze rank bert-nano-local-gelu-s0 bert-nano-local-raf-s0 -o rank.svg
     """
     _analyze("rank", options)
 
@@ -80,7 +81,7 @@ def activity(options: Options, corpus: CorpusOption = None, sequences: Sequences
 def coefficients(options: Options) -> None:
     """How the coefficients of learnable activations moved over training, by layer.
 
-    Example: actbench analyze coefficients bert-nano-raf-s0 -o coefficients.svg
+    Example: actbench analyze coefficients bert-nano-local-raf-s0 -o coefficients.svg
     """
     from actbench.report.figures.coefficients import coefficients_table, plot_coefficients, trajectories
 
@@ -143,6 +144,10 @@ def approximation(
 
 def _analyze(analysis: Analysis, options: Options, corpus: list[str] | None = None, sequences: int = 1) -> None:
     """Analyses the runs, draws the figures (additional ones as FILE-name), and prints the tables."""
+    from actbench.evaluation.kinds import check_pretrained
+
+    parents = find_runs_of_kind(options.run, options.runs, check_pretrained)
+
     from actbench.analysis.cohorts import cohorts, named_variants
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.inspection.measurements import plan_analysis
@@ -151,7 +156,6 @@ def _analyze(analysis: Analysis, options: Options, corpus: list[str] | None = No
 
     output = options.output or Path(f"{analysis}.svg")
     figure_format(output)
-    parents = find_runs(options.run, options.runs)
     plans = [plan_analysis(parent, analysis, corpus, options.runs, sequences) for parent in parents]
     variants = named_variants(cohorts(evaluate(plans)))
     figures = []

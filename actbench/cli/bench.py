@@ -108,7 +108,7 @@ def step(
 
     Trains on the recipe's own data and leaves no run behind.
 
-    Example: actbench bench step --recipe recipes/nano/bert.yaml --set model.activation.name=raf --steps 30
+    Example: actbench bench step --recipe nano/bert-local --set model.activation.name=raf --steps 30
     """
     began = time.perf_counter()
     os.environ.setdefault("TORCH_CPP_LOG_LEVEL", "ERROR")  # or the profiler warns about untracked allocations

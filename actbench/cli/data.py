@@ -25,7 +25,7 @@ def prepare(
 
     If interrupted, run it again to resume.
 
-    Example: actbench data prepare --recipe nano/bert --jobs 2
+    Example: actbench data prepare --recipe nano/bert-local --jobs 2
     """
     import os
     import time

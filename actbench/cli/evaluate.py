@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from actbench.cli.options import CorpusOption, JsonOption, LiteralEndOption, RunsArgument, RunsOption, find_runs
+from actbench.cli.options import CorpusOption, JsonOption, LiteralEndOption, RunsArgument, RunsOption, find_runs_of_kind
 from actbench.cli.output import print_json, print_rows, readable
 from actbench.files import RUNS
 from actbench.messages import log
@@ -32,12 +32,16 @@ def transfer(
 
     The result is stored as a run and reused.
 
-    Example: actbench eval transfer bert-nano-raf-s0-1a2b3c4d-mnli --task snli --data snli_1.0_test.txt
+    Example: actbench eval transfer bert-nano-local-raf-s0-1a2b3c4d-mnli --task snli --data snli_1.0_test.txt
     """
+    from actbench.evaluation.kinds import check_keeps_weights
+
+    parents = find_runs_of_kind(run, runs, check_keeps_weights)
+
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.transfer import plan_transfer
 
-    plans = [plan_transfer(parent, task, data, runs) for parent in find_runs(run, runs)]
+    plans = [plan_transfer(parent, task, data, runs) for parent in parents]
     results, rows = [], []
     for test in evaluate(plans):
         counts = {key: value for key, value in test.info["data"].items() if key in ("without_label", "without_answer")}
@@ -58,11 +62,15 @@ def predictions(
 ) -> None:
     """Predict GLUE's unlabelled test sets with fine-tuned runs, in the leaderboard's file format; or your own rows.
 
-    Example: actbench eval predictions bert-nano-raf-s0-1a2b3c4d-cola --data GLUE -o submission
+    Example: actbench eval predictions bert-nano-local-raf-s0-1a2b3c4d-cola --data GLUE -o submission
     """
+    from actbench.evaluation.kinds import check_keeps_weights
+
+    parents = find_runs_of_kind(run, runs, check_keeps_weights)
+
     from actbench.evaluation.transfer import write_predictions
 
-    written = write_predictions(find_runs(run, runs), data, out)
+    written = write_predictions(parents, data, out)
     if as_json:
         print_json(written)
         return
@@ -95,13 +103,15 @@ def zero_shot(
 
     Each task's result is stored as a run and reused.
 
-    Example: actbench eval zero-shot gpt-nano-raf-s0 --tasks piqa,arc_easy,lambada,blimp --data eval
+    Example: actbench eval zero-shot gpt-nano-gelu-s0 --tasks piqa,arc_easy,lambada,blimp --data eval
     """
+    from actbench.evaluation.kinds import check_decoder
+
+    parents = find_runs_of_kind(run, runs, check_decoder)
+
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
-    from actbench.evaluation.zero_shot.scoring import check_decoder
 
-    parents = [check_decoder(parent) for parent in find_runs(run, runs)]
     chosen = find_tasks([name.strip() for name in tasks.split(",")], data, limit)
     plans = []
     for parent in parents:
@@ -130,12 +140,16 @@ def perplexity(
 
     The result is stored as a run and reused.
 
-    Example: actbench eval perplexity bert-nano-raf-s0 --corpus 'texts/*.txt'
+    Example: actbench eval perplexity bert-nano-local-raf-s0
     """
+    from actbench.evaluation.kinds import check_pretrained
+
+    parents = find_runs_of_kind(run, runs, check_pretrained)
+
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.perplexity import plan_perplexity
 
-    plans = [plan_perplexity(parent, corpus, runs, literal_end_of_text) for parent in find_runs(run, runs)]
+    plans = [plan_perplexity(parent, corpus, runs, literal_end_of_text) for parent in parents]
     keys = ("run", "evaluation", *PERPLEXITY[1:])
     results = [{key: _facts(done).get(key) for key in keys} for done in evaluate(plans)]
     _print(results, PERPLEXITY, [[readable(key, result[key]) for key in PERPLEXITY] for result in results], as_json)

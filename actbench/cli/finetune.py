@@ -81,6 +81,17 @@ class Options:
     as_json: JsonOption = False
     epochs: Annotated[int | None, typer.Option(help="Epochs at most; short for --set epochs=N.")] = None
 
+    def __post_init__(self) -> None:
+        """Refuses a wrong kind of run before a command has imported torch."""
+        from actbench.evaluation.kinds import check_encoder
+        from actbench.store import find_run
+
+        try:
+            parent = find_run(self.from_run, self.runs)
+        except BadInput:  # a published model, or a name that `_parent` reports with its hints
+            return
+        check_encoder(parent)
+
 
 @app.command()
 @shared_options
@@ -94,7 +105,7 @@ def glue(
 ) -> None:
     """Fine-tune on GLUE's tasks and score on their development sets.
 
-    Example: actbench finetune glue --from bert-nano-raf-s0 --tasks cola,rte --data GLUE --train-size 100 --seeds 0-4
+    Example: actbench finetune glue --from bert-nano-local-raf-s0 --tasks cola,rte --data GLUE --train-size 100
 
     From a published model: actbench finetune glue --from hf:bert-base-uncased --activation raf --data GLUE
     """
@@ -134,7 +145,7 @@ def table(
 
     Columns with usual names, such as text and label, are found without options.
 
-    Example: actbench finetune table --from bert-nano-raf-s0 --data reviews.csv --text review --label stars
+    Example: actbench finetune table --from bert-nano-local-raf-s0 --data reviews.csv --text review --label stars
     """
     keys = {"data": data, "validation": validation, "text": text or None, "label": label, "kind": kind, "name": name}
     _finetune(options, {"finetune": "table", **keys})
@@ -150,7 +161,7 @@ def probes(
 ) -> None:
     """Fine-tune on built-in stand-in tasks, for a machine without GLUE. Their scores are not GLUE scores.
 
-    Example: actbench finetune probes --from bert-nano-raf-s0 --train-size 100 --seeds 0-4
+    Example: actbench finetune probes --from bert-nano-local-raf-s0 --train-size 100 --seeds 0-4
     """
     from actbench.data.tasks.probes import TASKS
 
@@ -168,7 +179,7 @@ def squad(
 ) -> None:
     """Fine-tune on SQuAD and score exact match and F1 on its development set.
 
-    Example: actbench finetune squad --from bert-nano-raf-s0 --data SQUAD --train-size 100 --seeds 0-4
+    Example: actbench finetune squad --from bert-nano-local-raf-s0 --data SQUAD --train-size 100 --seeds 0-4
     """
     from actbench.data.tasks.squad import VERSIONS
 

@@ -25,15 +25,18 @@ def generate(
 
     Example: actbench generate gpt-nano-gelu-s0 "The function returns" --temperature 0.8
     """
+    from actbench.evaluation.kinds import check_decoder
+    from actbench.store import find_run
+
+    decoder = check_decoder(find_run(run, runs))
+
     from actbench.data.tokens.tokenizer import drops_characters
     from actbench.evaluation.generation import complete
     from actbench.evaluation.load import load_on_device
-    from actbench.evaluation.zero_shot.scoring import Scorer, check_decoder
-    from actbench.store import find_run
+    from actbench.evaluation.zero_shot.scoring import Scorer
 
     if prompt.encode(errors="replace").decode() != prompt:
         raise BadInput(Problem("is not UTF-8", "PROMPT", hint="set the terminal's encoding to UTF-8"))
-    decoder = check_decoder(find_run(run, runs))
     scorer = Scorer(decoder, load_on_device(decoder), 1, literal_end_of_text)
     if decoder.recipe.corpus.source == "recall" and not set(prompt.split()) <= scorer.tokenizer.get_vocab().keys():
         numbers = f"numbers below {scorer.tokenizer.get_vocab_size()}"

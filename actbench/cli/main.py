@@ -34,7 +34,7 @@ from actbench.cli import (
 from actbench.cli.help import Group, Overview
 from actbench.cli.output import plain_output
 from actbench.errors import ActbenchError, BadInput, Problem, say
-from actbench.training.runtime.memory import keep_freed_memory, let_threads_sleep
+from actbench.training.runtime.memory import is_out_of_memory, keep_freed_memory, let_threads_sleep
 
 COMMANDS: dict[str, Callable[..., None] | typer.Typer] = {
     "init": init.init,
@@ -202,7 +202,7 @@ def main() -> None:
         if "home directory" in str(error):  # pathlib's words
             say("error: you have no home folder (set HOME, or ACTBENCH_CACHE to the folder for prepared data)")
             sys.exit(2)
-        if not isinstance(error, MemoryError) and not re.search("out of memory|can't allocate memory", str(error)):
+        if not is_out_of_memory(error):
             raise
         smaller = "--set batch.accumulate=4; in fine-tuning --set accumulate=16"
         say(f"error: out of memory: the batch does not fit (accumulate gradients: {smaller})")

@@ -115,6 +115,14 @@ def launcher_options(texts: list[str] | None, jobs: int | None) -> dict[str, str
     return {key: value for key, _, value in pairs} | ({} if jobs is None else {"jobs": str(jobs)})
 
 
+def find_runs_of_kind(references: list[str], folder: Path, check: Callable[[Run], object]) -> list[Run]:
+    """The runs that the references name, once each has passed a check of evaluation/kinds.py."""
+    runs = find_runs(references, folder)
+    for run in runs:
+        check(run)
+    return runs
+
+
 def find_runs(references: list[str], folder: Path) -> list[Run]:
     """The runs that the references name, each once."""
     from actbench.store import find_run

@@ -57,7 +57,7 @@ def activations(
     differences on [-3, 3]; by layer, they are between models. If a model in --coefficients has an odd number of
     entries, the last is the pooler's.
 
-    Example: actbench plot activations bert-nano-raf-s0 bert-nano-raf-s1 -o raf.svg
+    Example: actbench plot activations bert-nano-local-raf-s0 -o raf.svg
     """
     from actbench.report.figures import activations as figures
 
@@ -89,7 +89,7 @@ def curves(
 ) -> None:
     """Training and validation loss against tokens and against seconds.
 
-    Example: actbench plot curves bert-nano-gelu-s0 bert-nano-raf-s0 -o curves.svg
+    Example: actbench plot curves bert-nano-local-gelu-s0 bert-nano-local-raf-s0 -o curves.svg
     """
     from actbench.report.figures.results import plot_curves
 

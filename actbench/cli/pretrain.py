@@ -26,7 +26,7 @@ def pretrain(
 ) -> None:
     """Pre-train a model from a recipe.
 
-    Example: actbench pretrain --recipe nano/bert --set model.activation.name=raf --seed 1
+    Example: actbench pretrain --recipe nano/bert-local --set model.activation.name=raf
     """
     from actbench.config import load_recipe
     from actbench.training.plan import plan

@@ -18,26 +18,68 @@ if TYPE_CHECKING:
 
 app = typer.Typer(no_args_is_help=True, help="List, show and check recipes.")
 
+TO_START_FROM = {
+    "recipes": {
+        "nano/bert-local": "A BERT of 0.8 M parameters: minutes on a CPU",
+        "nano/gpt": "A LLaMA-style decoder of 0.5 M parameters: a minute on a CPU",
+        "femto/gpt-lasting": "The decoder that gives the verdict of try: two minutes on a CPU",
+        "polycom/moe-nano": "A small mixture of experts, for a CPU",
+        "ladder/13m": "A decoder of 13 M parameters, for a modest GPU",
+        "small/bert": "A BERT for some hours on a GPU",
+        "small/gpt": "A decoder of GPT-2 small's size, for some hours on a GPU",
+        "raft/paper/pretrain-bert-raf": "RAFT's BERT with rational functions, as published",
+        "polycom/dense-paper": "PolyCom's dense model, as published",
+        "polycom/moe-paper": "PolyCom's mixture of experts, as published",
+    },
+    "studies": {
+        "reproduce": "Both papers' claims on the loss, in ten minutes on two cores",
+        "league-long": "All built-in functions against GELU, each at its best rate",
+        "league-bert": "Five functions against GELU in a small BERT",
+        "ladder-lasting": "Five functions in decoders of two sizes",
+        "raft-local": "RAF against GELU in a small BERT, with GLUE's tasks",
+        "raft-published": "RAF swapped into BERT-base, with 100 examples of a task",
+        "raft/paper/glue-low": "RAFT's table of GLUE with few examples, for a cluster",
+        "polycom-claims-long": "PolyNorm and PolyReLU against SwiGLU in a small decoder",
+        "polycom-claims-moe": "PolyNorm against SwiGLU in a small mixture of experts",
+        "polycom-paper": "PolyCom's own runs, for a cluster",
+    },
+}
+
 
 @app.command("list")
-def list_(as_json: JsonOption = False) -> None:
-    """List the recipes and studies that come with actbench, by the name that --recipe and actbench study take.
+def list_(
+    show_all: Annotated[bool, typer.Option("--all", help="List all that come with actbench.")] = False,
+    as_json: JsonOption = False,
+) -> None:
+    """List recipes and studies to start from, by the name that --recipe and actbench study take.
 
     Example: actbench recipe list
     """
-    from actbench.config.shipped import shipped
-
-    files: dict[str, dict[str, str]] = {"recipes": {}, "studies": {}}
-    for name, path in shipped().items():
-        text = path.read_text(encoding="utf-8")
-        first_line = text.partition("\n")[0].lstrip("# ")
-        files["studies" if "\nexperiments:" in text else "recipes"][name] = re.split(r" \(|\. |\.?$", first_line)[0]
+    files = _all_summaries() if show_all or as_json else TO_START_FROM
     if as_json:
         print_json(files)
         return
     for kind, command in {"recipes": "actbench pretrain --recipe NAME", "studies": "actbench study run NAME"}.items():
         print_rows([kind, command], files[kind].items())
         print()
+    if not show_all:
+        print("--all lists the others too.")
+
+
+def _all_summaries() -> dict[str, dict[str, str]]:
+    """A study's summary is its title, and a recipe's the first sentence of its file."""
+    from actbench.config.reading.resolve import read_chain
+    from actbench.config.shipped import shipped
+
+    files: dict[str, dict[str, str]] = {"recipes": {}, "studies": {}}
+    for name, path in shipped().items():
+        keys = read_chain(path).data
+        if "experiments" in keys:
+            files["studies"][name] = keys["title"]
+        else:
+            first_line = path.read_text(encoding="utf-8").partition("\n")[0].lstrip("# ")
+            files["recipes"][name] = re.split(r" \(|\. |\.?$", first_line)[0]
+    return files
 
 
 @app.command()
@@ -50,7 +92,7 @@ def show(
 
     The size is computed without building the model and printed as comments, so the output is a valid recipe.
 
-    Example: actbench recipe show nano/bert --set model.activation.name=raf
+    Example: actbench recipe show nano/bert-local --set model.activation.name=raf
     """
     from actbench.config import dump, load_recipe
 

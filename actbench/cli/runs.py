@@ -86,7 +86,7 @@ def show(
 ) -> None:
     """Show one run: its state, results, and what it was made with.
 
-    Example: actbench runs show bert-nano-raf-s0
+    Example: actbench runs show bert-nano-local-raf-s0
     """
     from actbench.store import find_run
 
@@ -186,7 +186,7 @@ def export(
     Exports the named runs and those that match --where. With --to-hf, a pre-trained model or a fine-tuned classifier
     becomes a folder that transformers loads: configuration, weights, tokenizer and a model card.
 
-    Example: actbench runs export bert-nano-raf-s0 bert-nano-gelu-s0 -o pair.tar
+    Example: actbench runs export bert-nano-local-raf-s0 bert-nano-local-gelu-s0 -o pair.tar
     """
     from actbench.store import archive
 
@@ -255,7 +255,7 @@ def trust(
 ) -> None:
     """Allow the Python code in imported runs to run, so that their models can be loaded. Read it first.
 
-    Example: actbench runs trust bert-nano-softcube-s0
+    Example: actbench runs trust bert-nano-local-softcube-s0
     """
     from actbench.activations.custom.loading import UNTRUSTED_MARKER
 
@@ -298,7 +298,7 @@ def compare(
     Two runs cannot show that a difference is real. Over several seeds, actbench runs test tests the final results, and
     actbench compare says where a loss curve crosses the baseline's final loss.
 
-    Example: actbench runs compare bert-nano-gelu-s0 bert-nano-raf-s0
+    Example: actbench runs compare bert-nano-local-gelu-s0 bert-nano-local-raf-s0
     """
     from actbench.analysis.two_runs import compare as compare_runs
     from actbench.store import find_run

@@ -18,6 +18,7 @@ from actbench.data.tokens.special_tokens import record
 from actbench.data.tokens.tokenizer import encoder_specials, special_tokens
 from actbench.data.tokens.tokenizer import load as load_tokenizer
 from actbench.errors import BadInput, Problem
+from actbench.evaluation.kinds import check_keeps_weights, check_pretrained
 from actbench.messages import log
 from actbench.nn.bert import Bert, BertClassifier, BertSpans, Finetuned
 from actbench.nn.build import skeleton
@@ -147,29 +148,11 @@ def with_head(encoder: Bert | Gpt, recipe: Recipe, task: Task, seed: int) -> Fin
     return BertSpans(encoder, head) if isinstance(head, Spans) else BertClassifier(encoder, head)
 
 
-def check_pretrained(run: Run) -> None:
-    """Raises BadInput unless the run is a finished pre-training run."""
-    if run.kind != "pretrain":
-        raise BadInput(Problem(f"{run.id} is not a pre-training run", hint=f"it is a run of kind {run.kind}"))
-    if run.manifest is None:
-        raise BadInput(Problem(f"run {run.id} is not finished ({run.status})", hint="finish it with --resume"))
-
-
 def check_reads_text(run: Run) -> None:
     """Raises BadInput for a run whose tokens stand for no text."""
     if run.recipe.corpus.source == "recall":
         message = f"{run.id} was trained on associative recall, and cannot read a text"
         raise BadInput(Problem(message, hint="actbench runs show gives its validation_accuracy"))
-
-
-def check_keeps_weights(run: Run) -> None:
-    """Raises BadInput unless the run is a finished fine-tuning that keeps its weights."""
-    if run.kind != "finetune":
-        raise BadInput(Problem(f"{run.id} is not a fine-tuned run", hint="fine-tune it with --keep-weights"))
-    if run.manifest is None:
-        raise BadInput(Problem(f"run {run.id} is not finished ({run.status})", hint="the same command finishes it"))
-    if WEIGHTS not in run.manifest["files"]:
-        raise BadInput(Problem(f"run {run.id} keeps no weights", hint="fine-tune again with --keep-weights"))
 
 
 def _warn_of_updates(run: Run) -> None:

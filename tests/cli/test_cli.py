@@ -12,6 +12,7 @@ from typer.main import get_command
 from actbench import __version__
 from actbench.cli.main import app
 from actbench.cli.options import parse_seeds
+from actbench.cli.recipe import TO_START_FROM
 from actbench.config import load_recipe
 from actbench.errors import BadInput
 from actbench.study import load_study
@@ -171,6 +172,9 @@ def test_recipes_that_come_with_actbench_have_names_in_every_folder(actbench, tm
     names = only_object(actbench("recipe", "list", "--json", check=0).stdout)
     assert len(names["recipes"]) + len(names["studies"]) == len(list((ROOT / "recipes").rglob("*.yaml")))
     assert actbench("recipe", "check", *names["recipes"], check=0).stdout == f"{len(names['recipes'])} good\n"
+    few, every = (actbench("recipe", "list", *option, check=0).stdout for option in ([], ["--all"]))
+    assert "raft-cola" not in few and "Do RAFT's claims hold" in every
+    assert all(name in few and name in names[kind] for kind in names for name in TO_START_FROM[kind])
     assert len(load_study(Path("reproduce")).jobs) == 60
     assert "(did you mean 'nano/gpt'?)" in actbench("recipe", "show", "nano/gtp", check=2).stderr
     (tmp_path / "nano").mkdir()

@@ -142,8 +142,8 @@ def trained(tmp_path_factory, corpus_file):
 @pytest.mark.timeout(1800)  # some twenty commands a page
 @pytest.mark.parametrize("page", RUN)
 def test_commands_work_as_they_stand(actbench, trained, tmp_path, page):
-    for block in blocks(page, "python"):
-        if file := re.match(r"# (\w+\.py)\n", block):
+    for block in [*blocks(page, "python"), *blocks(page, "yaml")]:
+        if file := re.match(r"# (\w+\.(py|yaml))\n", block):
             (tmp_path / file[1]).write_text(block)
     copy_small_studies(tmp_path)
     if page.startswith("docs"):
@@ -260,6 +260,17 @@ def test_commands_on_studies_work_as_they_stand(actbench, tiny_recipe, tmp_path)
     for command in found:
         actbench(*cheaply(command, tmp_path), timeout=900, check=0)
     assert (tmp_path / "runs" / study["name"] / "report.html").exists()
+
+
+@pytest.mark.slow
+def test_the_examples_of_help_work_one_after_the_other(actbench, tmp_path):
+    write_readers_files(tmp_path)
+    for name in ("pretrain", "finetune glue", "eval perplexity", "plot activations", "runs show"):
+        command = get_command(app)
+        for word in name.split():
+            command = command.commands[word]
+        actbench(*cheaply(re.search("Example: (.*)", command.help)[1], tmp_path), check=0)
+    assert (tmp_path / "raf.svg").exists()
 
 
 def test_the_pages_commands_are_found():

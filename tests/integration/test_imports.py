@@ -142,6 +142,24 @@ def test_a_command_imports_nothing_that_it_does_not_need(tmp_path, tiny_recipe, 
     assert done.returncode == 0, done.stderr
 
 
+def test_a_wrong_kind_of_run_is_refused_before_torch_is_imported(tmp_path, decoder):
+    bert = fake_runs.pretrain(tmp_path / "runs")
+    tuned = fake_runs.finetune(tmp_path / "runs", bert)
+    refusals = {
+        f"finetune glue --from {decoder.folder}": "is not a pre-trained BERT",
+        f"eval zero-shot {bert.id} --tasks piqa": "needs a decoder",
+        f"generate {bert.id} word": "needs a decoder",
+        f"eval perplexity {tuned.id}": "is not a pre-training run",
+        f"analyze rank {tuned.id}": "is not a pre-training run",
+        f"eval transfer {bert.id} --task snli --data none": "is not a fine-tuned run",
+        f"eval predictions {bert.id} --data none": "is not a fine-tuned run",
+    }
+    code = [sys.executable, "-c", CODE.replace("not end.code", "end.code == 2"), json.dumps([["torch"], [*refusals]])]
+    done = subprocess.run(code, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert all(words in line for words, line in zip(refusals.values(), done.stderr.splitlines(), strict=True))
+
+
 def test_activations_and_tables_can_be_imported_without_torch():
     for module, heavy in (("activations", {"torch", "numpy"}), ("report.tables.differences", {"torch", "matplotlib"})):
         code = f"import sys, actbench.{module}; assert not {heavy} & set(sys.modules)"

@@ -16,7 +16,8 @@ from torch.nn import functional as F
 from actbench.data.corpus.end_marks import split_text
 from actbench.data.tokens.tokenizer import load, special_tokens
 from actbench.errors import BadInput, Problem, RunFailed
-from actbench.evaluation.load import TOKENIZER, check_pretrained, start_tokens
+from actbench.evaluation.kinds import check_decoder as check_decoder  # released here
+from actbench.evaluation.load import TOKENIZER, start_tokens
 from actbench.evaluation.text import end_marks_of
 from actbench.nn.gpt import Gpt
 from actbench.store import Run
@@ -174,12 +175,3 @@ def windows_of(request: Request, length: int) -> Iterator[tuple[tuple[int, ...],
     for start in range(0, len(continuation), length):
         end = min(start + length, len(continuation))
         yield tuple(text[end - length : end]), continuation[start:end]
-
-
-def check_decoder(run: Run) -> Run:
-    """Returns the run. Raises BadInput unless it is a finished pre-training run of a decoder."""
-    if run.kind == "pretrain" and run.info["recipe"]["model"]["family"] != "gpt":
-        hint = "give a run of family gpt; a BERT is fine-tuned: actbench finetune"
-        raise BadInput(Problem(f"{run.id} is a BERT, and this needs a decoder", hint=hint))
-    check_pretrained(run)
-    return run

@@ -19,7 +19,8 @@ from actbench.config.finetuning import (
 from actbench.config.schema import BertSection
 from actbench.data.tasks.base import TaskData, sample, shuffled
 from actbench.errors import BadInput, Problem, rewriting_problems
-from actbench.evaluation.load import WEIGHTS, check_pretrained, recipe_of
+from actbench.evaluation.kinds import check_encoder
+from actbench.evaluation.load import WEIGHTS, recipe_of
 from actbench.store import Run, identity_hash
 from actbench.store.writer import PlannedRun
 from actbench.training.compat import finetuning_folder, turns_clipping_off
@@ -112,10 +113,9 @@ def plan_finetuning(
     grid: FinetuneGrid | None = None,
 ) -> list[FinetunePlan]:
     """One plan for each task, point of the grid and seed. Raises BadInput if the parent or a task is unusable."""
-    check_pretrained(parent)
+    check_encoder(parent)
     model = recipe_of(parent).model
-    if not isinstance(model, BertSection):
-        raise BadInput(Problem(f"{parent.id} is not a pre-trained BERT", hint="fine-tuning starts from one"))
+    assert isinstance(model, BertSection)
     tasks = list(tasks)
     seeds = list(seeds)
     check_request(tasks, settings, model)

@@ -1,0 +1,39 @@
+"""Refuses a run of the wrong kind. Commands do that first, because this needs only its record, and no torch."""
+
+from actbench.errors import BadInput, Problem
+from actbench.store import Run
+from actbench.store.archive import WEIGHTS
+
+
+def check_pretrained(run: Run) -> None:
+    """Raises BadInput unless the run is a finished pre-training run."""
+    if run.kind != "pretrain":
+        raise BadInput(Problem(f"{run.id} is not a pre-training run", hint=f"it is a run of kind {run.kind}"))
+    if run.manifest is None:
+        raise BadInput(Problem(f"run {run.id} is not finished ({run.status})", hint="finish it with --resume"))
+
+
+def check_decoder(run: Run) -> Run:
+    """Returns the run. Raises BadInput unless it is a finished pre-training run of a decoder."""
+    if run.kind == "pretrain" and run.info["recipe"]["model"]["family"] != "gpt":
+        hint = "give a run of family gpt; a BERT is fine-tuned: actbench finetune"
+        raise BadInput(Problem(f"{run.id} is a BERT, and this needs a decoder", hint=hint))
+    check_pretrained(run)
+    return run
+
+
+def check_encoder(run: Run) -> None:
+    """Raises BadInput unless the run is a finished pre-training run of a BERT."""
+    check_pretrained(run)
+    if run.info["recipe"]["model"]["family"] != "bert":
+        raise BadInput(Problem(f"{run.id} is not a pre-trained BERT", hint="fine-tuning starts from one"))
+
+
+def check_keeps_weights(run: Run) -> None:
+    """Raises BadInput unless the run is a finished fine-tuning that keeps its weights."""
+    if run.kind != "finetune":
+        raise BadInput(Problem(f"{run.id} is not a fine-tuned run", hint="fine-tune it with --keep-weights"))
+    if run.manifest is None:
+        raise BadInput(Problem(f"run {run.id} is not finished ({run.status})", hint="the same command finishes it"))
+    if WEIGHTS not in run.manifest["files"]:
+        raise BadInput(Problem(f"run {run.id} keeps no weights", hint="fine-tune again with --keep-weights"))
