@@ -1,18 +1,19 @@
 """Every claim of RAFT and PolyCom with its verdict, from the stored rows and the tests that the studies state."""
 
-from dataclasses import replace
+from collections import Counter
 from functools import partial
 from typing import NamedTuple
 
+import ladder
 import league_tables
 import pandas as pd
-from costs import millions, seconds
-from study_tables import RESULTS, by_seed, difference_cell, family, worth_cell
+from costs import counts_of, millions, seconds
+from study_tables import DEEP_PAIRS, RESULTS, by_seed, difference_cell, family, worth_cell
 
-from actbench.analysis.cohorts import grouped
 from actbench.analysis.exchange import in_tokens
 from actbench.analysis.statistics import MARGIN, Difference
-from actbench.analysis.verdicts import ON_CLAIM, Direction, Policy, in_words
+from actbench.analysis.verdicts import ON_CLAIM, Policy, in_words
+from actbench.config.placement import activation_in_label
 from actbench.config.shipped import FOLDER
 from actbench.report.numbers import duration, fixed
 from actbench.study import load_study
@@ -21,117 +22,164 @@ OUT_OF_REACH = "out of reach at this size"
 TELLING_GAIN = 3  # points that pre-training must gain for a task to count, as the two studies of instruments state
 TWICE_AS_WIDE = ("model.d_model=128", "model.d_ff=512")  # in the study league-long-checks
 DENSE_STEPS, SHORTER_STEPS = 900, 600  # the budgets of the study polycom-claims
+NO_VERDICT = "no verdict"
+OF_MAIN_JOB = {"bert-femto-local": "femto/bert-local", "gpt-femto": "femto/gpt", "moe-femto": "femto/moe"}
+
+
+class Outcome(NamedTuple):
+    """What one study found on a claim, and in which model."""
+
+    ours: str
+    verdict: str
+    where: str
+    study: str
 
 
 class Row(NamedTuple):
+    """One claim of a paper, with every test of it."""
+
     claim: str
     published: str
-    ours: str
-    verdict: str
-    size: str
-    study: str
-    at_full_size: str = ""  # what to run at the paper's size and what that costs, for a claim that is out of reach
+    outcomes: list[Outcome]
+    remark: str = ""
+
+    @property
+    def verdict(self) -> str:
+        """The verdict of its only test, or how many of its tests have each."""
+        if len(self.outcomes) == 1:
+            return self.outcomes[0].verdict
+        counts = Counter(outcome.verdict for outcome in self.outcomes)
+        return ", ".join(f"{number} {verdict}" for verdict, number in counts.most_common())
 
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    papers = {"RAFT": _raft(), "PolyCom": _polycom()}
-    return {"the claim": _in_full(papers), "in our small models": _in_short(papers), "claim": _main_job()}
+    return {"the claim": _in_full({"RAFT": _raft(), "PolyCom": _polycom()}), "claim": _main_job()}
 
 
 def _in_full(papers: dict[str, list[Row]]) -> str:
-    text = "| verdict | the paper | ours [95 %] | our size | study |\n|---|---|---|---|---:|---|\n"
+    text = "| verdict | the paper | each test [95 %], with parameters × tokens a parameter |\n|---|---|---|---|\n"
     for paper, rows in papers.items():
-        text += f"| **[{paper}](results/{paper.lower()}.md)** | | | | | |\n"
+        text += f"| **[{paper}](results/{paper.lower()}.md)** | | | |\n"
         for row in rows:
-            study = f"[`{row.study}`](../recipes/studies/{row.study}.yaml)"
-            if row.at_full_size:
-                study += f". At the paper's size: {row.at_full_size}"
-            text += f"| {row.claim} | **{row.verdict}** | {row.published} | {row.ours} | {row.size} | {study} |\n"
+            lines = [_line(outcome, with_verdict=len(row.outcomes) > 1) for outcome in row.outcomes]
+            tests = "<br>".join(filter(None, [*lines, row.remark]))
+            text += f"| {row.claim} | **{row.verdict}** | {row.published} | {tests} |\n"
     return text
+
+
+def _line(outcome: Outcome, with_verdict: bool) -> str:
+    verdict = f" {outcome.verdict}" if with_verdict else ""
+    return f"{outcome.ours}{verdict}, [{outcome.where}](../recipes/studies/{outcome.study}.yaml)"
+
+
+def _size(recipe: str, *changes: str) -> str:
+    """Its parameters and its tokens for each, as in "0.43 M × 2.1"."""
+    counts = counts_of(recipe, *changes)
+    return f"{millions(recipe, *changes)} × {counts['tokens'] / counts['parameters']:.2g}"
 
 
 def _raft_at_full_size(table: str) -> str:
     study = f"raft/paper/{table}"
-    return f"[`{study}`](../recipes/{study}.yaml), {_cost_of_pair('raft/paper/pretrain-bert-raf')}"
+    return f"At full size: [`{study}`](../recipes/{study}.yaml), {_cost_of_pair('raft/paper/pretrain-bert-raf')}"
 
 
 def _cost_of_pair(recipe: str) -> str:
     return f"about {duration(2 * seconds(recipe, 'H100'))} on an H100"
 
 
-def _in_short(papers: dict[str, list[Row]]) -> str:
-    text = "| RAFT: RAF against GELU | PolyCom: against SwiGLU |\n|---|---|---|\n"
-    by_verdict = [grouped(rows, lambda row: row.verdict) for rows in papers.values()]
-    for verdict in ("supported", "refuted", "inconclusive", OUT_OF_REACH):
-        cells = ["; ".join(row.claim for row in of_paper.get(verdict, ())) for of_paper in by_verdict]
-        text += f"| **{verdict}** | {' | '.join(cells)} |\n"
-    return text
-
-
 def _main_job() -> str:
     """The claims of `make reproduce`."""
     study = load_study(FOLDER / "studies/reproduce.yaml").study
-    text = "| Δ loss [95 %] | verdict |\n|---|---:|---|\n"
+    text = "| parameters × tokens for each | Δ loss [95 %] | verdict |\n|---|---|---:|---|\n"
     for claim in study.claims:
         assert claim.model is not None
-        difference = _tested_alone(by_seed("reproduce", claim.model), claim.activation, claim.against or study.baseline)
-        text += f"| {claim.text} | {difference_cell(difference)} | {_verdict(difference, 'lower')} |\n"
+        found = _in_main_job(claim.model, claim.activation, claim.against or study.baseline)
+        text += f"| {claim.text} | {found.where} | {found.ours} | {found.verdict} |\n"
     return text
 
 
-def _raft() -> list[Row]:
-    row = partial(Row, size=millions("nano/bert-local"), study="raft-cola")
-    on_all = partial(row, study="raft-cola-check", at_full_size=_raft_at_full_size("glue-full"))
-    on_100 = partial(row, study="raft-instruments", at_full_size=_raft_at_full_size("glue-low"))
-    on_squad = partial(row, study="raft-instruments", at_full_size=_raft_at_full_size("squad"))
+def _in_main_job(model: str, name: str, rival: str) -> Outcome:
+    difference = _tested_alone(by_seed("reproduce", model), name, rival)
+    return _lower(difference, _size(OF_MAIN_JOB[model]), "reproduce")
 
-    loss = _tested_alone(by_seed("raft-cola", "bert-nano-local"), "raf", "gelu")
-    shapes = _tested_alone(_rising_shares(), "last", "others")
-    cola = _out_of_reach(_best_gain("raft-cola-check", "all"), "on CoLA, over six seeds")
-    few = _out_of_reach(_best_gain("raft-instruments", "100"), "on the best of eight tasks")
-    squad = _out_of_reach(_best_gain("raft-instruments", "3000"), "with 3,000 questions")
+
+def _raft() -> list[Row]:
+    def on_loss(study: str, model: str, where: str, table: str = "") -> Outcome:
+        losses = by_seed(table or study, model).rename(columns=activation_in_label)
+        return _lower(_tested_alone(losses, "raf", "gelu"), where, study)
+
+    def on_task(study: str, train_size: str, task: str) -> list[Outcome]:
+        return [_out_of_reach(_best_gain(study, train_size), task, nano, study)]
+
+    nano = _size("nano/bert-local")
+    losses = [
+        _in_main_job("bert-femto-local", "raf", "gelu"),
+        on_loss("league-bert", "bert-femto-local", _size("femto/bert-local")),
+        on_loss("raft-local", "bert-nano-local", nano),
+        on_loss("raft-cola", "bert-nano-local", nano),
+        on_loss("raft-claim", "bert-nano", f"{_size('nano/bert')}, stalls"),
+        on_loss("raft", "raft-bert-nano", f"{_size('raft/nano/pretrain-bert-gelu')}, stalls", table="raft-nano"),
+    ]
+    rising = difference_cell(_tested_alone(_rising_shares(), "last", "others"), 1)
+    shapes = Outcome(f"the last layer's rising share minus the others': {rising} points", NO_VERDICT, nano, "raft-cola")
+    cola = on_task("raft-cola-check", "all", "on CoLA, over six seeds")
+    few = on_task("raft-instruments", "100", "on the best of eight tasks")
+    squad = on_task("raft-instruments", "3000", "with 3,000 questions")
     return [
-        row("lower perplexity", "lower", *_lower(loss)),
-        row("shapes differ by layer (post hoc)", "they do", *_shapes_differ(shapes)),
-        on_all("higher on GLUE with all examples", "no verified figure", *cola),
-        on_100("higher on GLUE with 100 examples", "+5.71 points", *few),
-        on_squad("higher on SQuAD", "+2.05 points with all questions", *squad),
+        Row("RAF gives a BERT a lower loss than GELU", "lower", losses),
+        Row("shapes differ by layer", "they do", [shapes], "Our test stated the other sign; the paper claims none."),
+        Row("higher on GLUE with all examples", "no verified figure", cola, _raft_at_full_size("glue-full")),
+        Row("higher on GLUE with 100 examples", "+5.71 points", few, _raft_at_full_size("glue-low")),
+        Row("higher on SQuAD", "+2.05 points with all questions", squad, _raft_at_full_size("squad")),
     ]
 
 
 def _polycom() -> list[Row]:
-    row = partial(Row, size=millions("polycom/dense-quiet"), study="polycom-claims")
-    in_league = partial(Row, size=millions("femto/gpt-long"), study="league-long")
-    in_wider = partial(Row, size=millions("femto/gpt-long", *TWICE_AS_WIDE), study="league-long-checks")
-    in_mixture = partial(Row, size=millions("polycom/moe-quiet"), study="polycom-claims-moe")
-    in_fits = partial(row, size="small MLPs")
-    commands = "[three commands](results/polycom.md#zero-shot-accuracy)"
-    on_tasks = partial(row, at_full_size=f"{commands}, {_cost_of_pair('polycom/dense-paper')}")
-
+    where = (_size("polycom/dense-quiet"), "polycom-claims")
     losses = by_seed("polycom-claims", "polycom-dense-quiet")
     dense = partial(_tested_alone, losses)
-    tuned = league_tables.differences(league_tables.LEAGUE)
-    wider = league_tables.differences("gpt-long-128")
+    norm, relu = (
+        [*_in_decoders(name, "swiglu"), _lower(dense(name, "swiglu"), *where)] for name in ("poly_norm", "poly_relu")
+    )
     sparse = _tested_alone(by_seed("polycom-claims-moe", "polycom-moe-quiet"), "poly_norm", "swiglu")
-    rank = _tested_alone(_decoder_scores("rank"), "poly_norm", "swiglu")
-    slope = _tested_alone(_slopes(), "poly_relu", "relu")
-    return [
-        in_league("PolyNorm wins in a plain decoder", "−0.019 nats", *_lower(tuned["poly_norm", "swiglu"])),
-        in_wider("PolyNorm wins in one twice as wide", "−0.019 nats", *_lower(wider["poly_norm", "swiglu"])),
-        row("PolyNorm wins in a decoder with our start", "−0.019 nats", *_lower(dense("poly_norm", "swiglu"))),
-        row("it is worth more tokens there", "45 %", *_worth(losses)),
-        in_league("PolyReLU wins in a plain decoder", "−0.012 nats", *_lower(tuned["poly_relu", "swiglu"])),
-        row("PolyReLU wins in a decoder with our start", "−0.012 nats", *_lower(dense("poly_relu", "swiglu"))),
-        in_mixture("PolyNorm wins in a mixture of experts", "−0.014 nats", *_lower(sparse)),
-        on_tasks("higher zero-shot accuracy", "+1.21 points", *_out_of_reach(_gain_on_arc(), "on ARC-Easy")),
-        row("order 3 beats order 2", "chooses 3", *_lower(dense("poly_relu", "poly_relu (order=2)"))),
-        row("order 4 adds nothing", "chooses 3", *_no_worse(dense("poly_relu", "poly_relu (order=4)"))),
-        row("higher rank of weights, by our measure", "higher", *_higher(rank, "% of a random matrix's")),
-        in_fits(
-            "PolyReLU's fits improve faster than ReLU's", "a theorem", *_lower(slope, "in log-log slope", digits=1)
-        ),
+    mixtures = [
+        _in_main_job("moe-femto", "poly_norm", "swiglu"),
+        _lower(sparse, _size("polycom/moe-quiet"), "polycom-claims-moe"),
     ]
+    cost = _cost_of_pair("polycom/dense-paper")
+    at_full_size = f"At full size: [three commands](results/polycom.md#zero-shot-accuracy), {cost}"
+    zero_shot = _out_of_reach(_gain_on_arc(), "on ARC-Easy", *where)
+    ranks = difference_cell(_tested_alone(_decoder_scores("rank"), "poly_norm", "swiglu"), 1)
+    rank = Outcome(f"{ranks} % of a random matrix's", NO_VERDICT, *where)
+    fits = _lower(_tested_alone(_slopes(), "poly_relu", "relu"), "log-log slope in small MLPs", "polycom-claims")
+    return [
+        Row("PolyNorm beats SwiGLU, and so needs fewer tokens", "−0.019, or 45 % more tokens", norm, _worth(losses)),
+        Row("PolyReLU beats SwiGLU", "−0.012", relu),
+        Row("PolyNorm beats SwiGLU in a mixture of experts", "−0.014", mixtures),
+        Row("PolyNorm beats GELU", "lower", _in_decoders("poly_norm", "gelu")),
+        Row("PolyReLU beats GELU", "lower", _in_decoders("poly_relu", "gelu")),
+        Row("higher zero-shot accuracy", "+1.21 points", [zero_shot], at_full_size),
+        Row("order 3 beats order 2", "chooses 3", [_lower(dense("poly_relu", "poly_relu (order=2)"), *where)]),
+        Row("order 4 adds nothing", "chooses 3", [_no_worse(dense("poly_relu", "poly_relu (order=4)"), *where)]),
+        Row("higher rank of weights", "higher", [rank], "That depends on our own normalisation."),
+        Row("PolyReLU's fits improve faster than ReLU's", "a theorem", [fits]),
+    ]
+
+
+def _in_decoders(name: str, rival: str) -> list[Outcome]:
+    """The stated tests of this pair in the league, its checks, the short ladder and `make reproduce`."""
+    deep = dict(zip(DEEP_PAIRS, family(by_seed("league-deep", "gpt-deep"), DEEP_PAIRS), strict=True))
+    league = _size("femto/gpt-long")
+    models = [
+        (league_tables.differences(league_tables.LEAGUE), league, "league-long"),
+        (league_tables.differences("gpt-long-muon"), f"{league}, Muon", "league-long-checks"),
+        (league_tables.differences("gpt-long-128"), _size("femto/gpt-long", *TWICE_AS_WIDE), "league-long-checks"),
+        (deep, _size("femto/gpt-deep"), "league-deep"),
+        *((ladder.differences_on(rung), f"{_size(rung)}, Muon", "ladder") for rung in ladder.RUNGS),
+    ]
+    stated = [_lower(tests[name, rival], where, study) for tests, where, study in models if (name, rival) in tests]
+    return [*stated, _in_main_job("gpt-femto", name, rival)]
 
 
 def _tested_alone(values: pd.DataFrame, name: str, rival: str) -> Difference:
@@ -139,47 +187,30 @@ def _tested_alone(values: pd.DataFrame, name: str, rival: str) -> Difference:
     return difference
 
 
-def _verdict(difference: Difference, claimed: Direction) -> str:
-    return in_words(ON_CLAIM[difference.verdict(Policy(better=claimed))])
+def _lower(difference: Difference, where: str, study: str) -> Outcome:
+    """The outcome for the claim that a difference is below zero."""
+    verdict = ON_CLAIM[difference.verdict(Policy(better="lower"))]
+    return Outcome(difference_cell(difference), in_words(verdict), where, study)
 
 
-def _lower(difference: Difference, unit: str = "nats", digits: int = 3) -> tuple[str, str]:
-    """Our figure and the verdict, for the claim that a difference is below zero."""
-    widened = f", widened for {difference.tests} tests" if difference.tests > 1 else ""
-    return f"{difference_cell(difference, digits)} {unit}{widened}", _verdict(difference, "lower")
-
-
-def _higher(difference: Difference, unit: str) -> tuple[str, str]:
-    return f"{difference_cell(difference, 1)} {unit}", _verdict(difference, "higher")
-
-
-def _shapes_differ(difference: Difference) -> tuple[str, str]:
-    """The paper claims no direction, so either sign supports it. This is post hoc, since our study stated one."""
-    measure = "[the last layer's rising share](results/raft.md#what-do-the-functions-learn) minus the others'"
-    ours, as_stated = _higher(difference, "points")
-    if as_stated == "refuted":
-        return f"{measure}: {ours}. We had predicted the opposite sign", "supported"
-    return f"{measure}: {ours}", as_stated
-
-
-def _no_worse(difference: Difference) -> tuple[str, str]:
+def _no_worse(difference: Difference, where: str, study: str) -> Outcome:
     """As the study states it: the claim holds if the loss is level with the rival's, or better."""
-    ours, verdict = _lower(difference)
-    return ours, "supported" if replace(difference, margin=MARGIN).is_level else verdict
+    outcome = _lower(difference, where, study)
+    return outcome._replace(verdict="supported") if difference.verdict(Policy(margin=MARGIN)) == "level" else outcome
 
 
-def _worth(losses: pd.DataFrame) -> tuple[str, str]:
+def _worth(losses: pd.DataFrame) -> str:
     gains = losses["swiglu"] - losses["poly_norm"]
     costs = by_seed("polycom-claims", "polycom-dense-quiet-shorter")["swiglu"] - losses["swiglu"]
     difference = _tested_alone(losses, "poly_norm", "swiglu")
     worth = in_tokens(list(gains), list(costs), DENSE_STEPS / SHORTER_STEPS, difference)
-    return f"{worth_cell(worth)} %", _verdict(difference, "lower")  # both have the same test
+    return f"In tokens, the last is {worth_cell(worth)} %."
 
 
-def _out_of_reach(gain: float, where: str) -> tuple[str, str]:
+def _out_of_reach(gain: float, task: str, where: str, study: str) -> Outcome:
     """The evidence that a task does not tell a pre-trained model from an untrained one, and the verdict."""
-    assert gain < TELLING_GAIN, f"pre-training shows {where}, so the claim must be tested there"
-    return f"pre-training itself gains {fixed(1)(gain)} points {where}", OUT_OF_REACH
+    assert gain < TELLING_GAIN, f"pre-training shows {task}, so the claim must be tested there"
+    return Outcome(f"pre-training itself gains {fixed(1)(gain)} points {task}", OUT_OF_REACH, where, study)
 
 
 def _best_gain(study: str, train_size: str) -> float:

@@ -6,10 +6,13 @@ from actbench.config import load_recipe
 from actbench.config.shipped import FOLDER
 from actbench.nn.size import size
 from actbench.report.numbers import count, duration
+from actbench.training.runtime import footprint
+from actbench.trial import ladder, settings
 
 LARGE_RECIPES = ("small/bert", "small/gpt", "raft/paper/pretrain-bert-raf", "polycom/dense-paper", "polycom/moe-paper")
 BERT_VOCABULARY = 30522  # of the vocab.txt that RAFT's recipe names
 PEAK_TFLOPS, UTILISATION = {"A100": 312, "H100": 989}, 0.4  # as scaling-out.md states them
+MODEST_TFLOPS, MODEST_BYTES, RUNS_OF_RUNG = 25, 10 * 2**30, 18  # as try.md states them
 
 
 def tables() -> dict[str, str]:
@@ -22,7 +25,25 @@ def tables() -> dict[str, str]:
         cells = [f"`{name}`", count(counts["parameters"]) + active, count(counts["tokens"]), flops]
         times = [duration(seconds(name, card)) for card in PEAK_TFLOPS]
         text += f"| {' | '.join([*cells, *times])} |\n"
-    return {"pre-training": text}
+    return {"pre-training": text, "rung": _ladder()}
+
+
+def _ladder() -> str:
+    """Each rung's size, and for a GPU rung what one function against GELU takes on a modest card."""
+    text = "| recipe | parameters | tokens | GPU memory | GPU hours | disk | download |\n|---|---|" + "---:|" * 6 + "\n"
+    for rung, file in enumerate((settings.LONG_DECODERS["muon"], *settings.HIGHER_RUNGS), start=1):
+        recipe, counts = load_recipe(file), counts_of(str(file))
+        fetched = getattr(recipe.corpus, "max_tokens", None) or 0
+        disk = RUNS_OF_RUNG * footprint.STORED_BYTES * counts["parameters"] + ladder.PACKED_BYTES * fetched
+        memory, hours, download = "for a CPU", "", "none"
+        if rung > ladder.CPU_RUNGS:
+            needs = [footprint.memory_bytes(recipe, "bf16", pieces) for pieces in footprint.possible_pieces(recipe)]
+            memory = f"{max(need for need in needs if need <= MODEST_BYTES) / 2**30:.1f} GiB"
+            hours = f"{RUNS_OF_RUNG * counts['flops'] / (UTILISATION * MODEST_TFLOPS * 1e12) / 3600:.0f}"
+            download = f"{ladder.text_bytes(recipe, fetched) / 1e9:.1f} GB"
+        size_cells = f"{rung} | `{file}` | {count(counts['parameters'])} | {count(counts['tokens'])}"
+        text += f"| {size_cells} | {memory} | {hours} | {disk / 1e9:.2g} GB | {download} |\n"
+    return text
 
 
 @cache

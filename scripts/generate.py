@@ -11,9 +11,9 @@ import formula_tables
 import ladder
 import league_figure
 import league_tables
+import length
 import reference
 import study_tables
-import transfer
 
 DOCS = Path(__file__).parents[1] / "docs"
 WITH_TABLES = (
@@ -25,7 +25,7 @@ WITH_TABLES = (
     ladder,
     league_tables,
     study_tables,
-    transfer,
+    length,
 )
 
 
@@ -50,6 +50,6 @@ def pages() -> dict[Path, str]:
 if __name__ == "__main__":
     ladder.draw()
     league_figure.draw()
-    transfer.draw()
+    length.draw()
     for page, content in pages().items():
         page.write_text(content, encoding="utf-8")

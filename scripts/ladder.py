@@ -34,7 +34,7 @@ def tables() -> dict[str, str]:
 
 
 @cache
-def _differences(rung: str) -> dict[tuple[str, str], Difference]:
+def differences_on(rung: str) -> dict[tuple[str, str], Difference]:
     """A rung's eight tests, corrected together."""
     pairs = TO_GELU + TO_SWIGLU
     return dict(zip(pairs, family(by_seed("ladder", RUNGS[rung]), pairs, MARGIN), strict=True))
@@ -43,7 +43,7 @@ def _differences(rung: str) -> dict[tuple[str, str], Difference]:
 def _by_rung(pairs: list[tuple[str, str]]) -> str:
     text = f"| {' | '.join(map(millions, RUNGS))} |\n|---|{'---|' * len(RUNGS)}\n"
     for name, rival in pairs:
-        cells = [verdict_cell(_differences(rung)[name, rival]) for rung in RUNGS]
+        cells = [verdict_cell(differences_on(rung)[name, rival]) for rung in RUNGS]
         text += f"| {TITLES[name]} | {' | '.join(cells)} |\n"
     return text
 
@@ -67,7 +67,7 @@ def draw() -> None:
         axes.axhline(0, color=COLOURS["gelu"], label="GELU")
         for place, (name, title) in enumerate(TITLES.items(), start=-2):
             x = [size * APART**place for size in sizes]
-            differences = [_differences(rung)[name, "gelu"] for rung in RUNGS]
+            differences = [differences_on(rung)[name, "gelu"] for rung in RUNGS]
             means = np.array([difference.mean for difference in differences])
             lows, highs = zip(*(difference.interval for difference in differences), strict=True)
             axes.vlines(x, lows, highs, color=COLOURS[name])

@@ -16,6 +16,7 @@ RESULTS = Path(__file__).parents[1] / "docs" / "results"
 BESIDE_RAF = ["poly_relu", "poly_norm", "swiglu", "relu2"]  # in the study league-bert
 FULL_STEPS, SHORTER_STEPS = 800, 533  # the budgets of the study exchange
 CHECKED_STEPS = {"raf": 715, "poly_norm": 709}  # those of exchange-check
+DEEP_PAIRS = [("raf", "gelu"), ("poly_norm", "gelu"), ("swiglu", "gelu"), ("poly_norm", "swiglu")]  # of league-deep
 ATTENTIONS = ("softmax", "based", "rebased")
 
 
@@ -98,8 +99,7 @@ def _pair_table(losses: pd.DataFrame, pairs: list[tuple[str, str]], margin: floa
 
 
 def _deep() -> str:
-    pairs = [("raf", "gelu"), ("poly_norm", "gelu"), ("swiglu", "gelu"), ("poly_norm", "swiglu")]
-    first_study = _pair_table(by_seed("league-deep", "gpt-deep"), pairs, MARGIN)
+    first_study = _pair_table(by_seed("league-deep", "gpt-deep"), DEEP_PAIRS, MARGIN)
     (second_test,) = family(by_seed("league-deep-raf", "gpt-deep"), [("raf", "gelu")], MARGIN)
     return first_study + _pair_row("raf minus gelu, on ten new seeds", second_test)
 

@@ -1,4 +1,4 @@
-# The decoder of `actbench try --optimizer adamw`: the same model, at the rate that suits AdamW.
+# The first look of `actbench try --optimizer adamw`: the same model, at the rate that suits AdamW.
 extends: gpt-quiet.yaml
 name: gpt-quiet-adamw
 

@@ -1,4 +1,4 @@
-# Which activation should I use? Six functions on the three rungs of `try --ladder` that a CPU can climb:
+# How does a head start change with size? Six functions on the three short rungs that a CPU can climb:
 #   actbench study run ladder --jobs 2 --set 'corpus={source: files, files: [books]}'
 name: ladder
 title: Which differences hold from 0.16 to 0.92 M parameters?
