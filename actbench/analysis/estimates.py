@@ -52,7 +52,13 @@ def paired(differences: Sequence[float]) -> Estimate:
 
 
 def welch(treatment: Sequence[float], baseline: Sequence[float]) -> Estimate:
-    """Treatment minus baseline, for independent runs whose variances may differ (Welch 1947)."""
+    """Treatment minus baseline, for independent runs whose variances may differ (Welch 1947).
+
+    A few runs may agree by chance, and against many runs Welch's test believes them: two against ten give 10 % of
+    false verdicts. So with up to five runs on a side, the error is at least that of the pooled variance, and the
+    degrees of freedom are at most three times that side's, a factor found by simulation. Sides of equal size are
+    within both bounds anyway.
+    """
     mean = fmean(treatment) - fmean(baseline)
     n, m = len(treatment), len(baseline)
     if min(n, m) < 2:
@@ -61,7 +67,13 @@ def welch(treatment: Sequence[float], baseline: Sequence[float]) -> Estimate:
     if u + v == 0:
         return Estimate(mean)
     weight = u / (u + v)
-    return Estimate(mean, math.sqrt(u + v), 1 / (weight**2 / (n - 1) + (1 - weight) ** 2 / (m - 1)))
+    error = math.sqrt(u + v)
+    degrees = 1 / (weight**2 / (n - 1) + (1 - weight) ** 2 / (m - 1))
+    if min(n, m) <= 5:
+        pooled = (u * n * (n - 1) + v * m * (m - 1)) / (n + m - 2)
+        error = max(error, math.sqrt(pooled / n + pooled / m))
+        degrees = min(degrees, 3 * (min(n, m) - 1))
+    return Estimate(mean, error, degrees)
 
 
 def holm(p_values: Sequence[float | None]) -> list[float | None]:

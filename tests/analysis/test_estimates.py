@@ -8,13 +8,26 @@ from actbench.analysis.estimates import holm_corrected, paired, welch
 from actbench.analysis.statistics import corrected, t_test
 
 
-@pytest.mark.parametrize(("n", "m"), [(2, 2), (3, 11), (12, 4)])
+@pytest.mark.parametrize(("n", "m"), [(2, 2), (5, 5), (6, 11), (12, 7)])
 def test_welchs_test_is_scipys(n, m):
     random = np.random.default_rng(0)
     treatment, baseline = random.normal(3, 0.01, n).tolist(), random.normal(3, 0.002, m).tolist()
     estimate, expected = welch(treatment, baseline), stats.ttest_ind(treatment, baseline, equal_var=False)
     assert estimate.p_value == pytest.approx(expected.pvalue)
     assert estimate.interval() == pytest.approx(tuple(expected.confidence_interval()))
+
+
+@pytest.mark.parametrize(
+    ("n_variants", "noise", "gain", "low", "high"),
+    [(1, 1, 0, 0, 0.05), (5, 1, 0, 0, 0.05), (5, 3, 0, 0.02, 0.07), (1, 1, 3, 0.3, 1)],
+)
+def test_two_runs_against_ten_give_few_false_verdicts_and_can_show_a_gain(n_variants, noise, gain, low, high):
+    random = np.random.default_rng(0)
+    n_verdicts = 0
+    for baseline in random.normal(size=(600, 10)).tolist():
+        family = [welch(runs, baseline) for runs in random.normal(gain, noise, (n_variants, 2)).tolist()]
+        n_verdicts += any(p < 0.05 for p, _ in holm_corrected(family))
+    assert low <= n_verdicts / 600 <= high
 
 
 def test_a_family_is_corrected_as_in_a_study():
