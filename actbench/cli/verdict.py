@@ -33,7 +33,7 @@ def verdict(
 ) -> None:
     """Read the logs of your own trainer, and say which variant is better.
 
-    It reads text logs, the Trainer's trainer_state.json, Lightning's metrics.csv, and tables such as W&B's export.
+    It reads text logs, the files of the Trainer, Lightning and TensorBoard, and tables such as W&B's export.
 
     Example: actbench verdict logs/relu2 logs/mine
     """

@@ -7,7 +7,7 @@ from statistics import fmean
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.estimates import Estimate, Interval, holm_corrected, pair_up, paired, welch
-from actbench.analysis.verdicts import Direction, Policy, Verdict, decide
+from actbench.analysis.verdicts import ENOUGH_PAIRS, Direction, Policy, Verdict, decide
 from actbench.errors import BadInput, Problem
 from actbench.verdict.runs import Run
 from actbench.verdict.screening import counted
@@ -26,13 +26,15 @@ class Comparison:
     baseline_runs: list[Run]
     pairs: int
     estimate: Estimate
+    failures: Sequence[Run] = ()  # the runs of either side that diverged or crashed
     p: float | None = None  # this and the interval are corrected for all comparisons
     interval: Interval | None = None
 
     def verdict(self, better: Better) -> Verdict:
         """Unlike `try`, this has no margin, and two seeds will do: large runs are few, and small gains matter."""
         varying_seeds = min(len(self.runs), len(self.baseline_runs)) if self.interval else 1
-        return decide(self.interval, varying_seeds, Policy(fewest_seeds=2, better=better))
+        policy = Policy(fewest_seeds=2, better=better)
+        return decide(self.interval, varying_seeds, policy, has_failures=bool(self.failures))
 
     @property
     def time_ratio(self) -> float | None:
@@ -60,12 +62,15 @@ def by_seed(runs: Sequence[Run]) -> dict[str, float]:
 
 def compare(runs: Sequence[Run], baseline: str) -> list[Comparison]:
     """Compares the variants of each model with its baseline. A run that no test can use gets a fault."""
-    comparisons = []
+    comparisons: list[Comparison] = []
+    failed = grouped([run for run in runs if run.failure], lambda run: (run.model, run.variant))
     for model, of_model in grouped(counted(runs), lambda run: run.model).items():
         variants = grouped(of_model, lambda run: run.variant)
         baseline_runs = variants.pop(baseline, [])
         if baseline_runs and variants:
-            comparisons += [_test(of_variant, baseline_runs) for of_variant in variants.values()]
+            for variant, of_variant in variants.items():
+                failures = failed.get((model, variant), []) + failed.get((model, baseline), [])
+                comparisons.append(replace(_test(of_variant, baseline_runs), failures=failures))
         elif model:
             for run in of_model:
                 run.fault = f"{model} does not have both {baseline} and another variant"
@@ -78,12 +83,18 @@ def compare(runs: Sequence[Run], baseline: str) -> list[Comparison]:
     return [replace(each, p=p, interval=ends) for each, (p, ends) in zip(comparisons, corrections, strict=True)]
 
 
+def _is_worth_pairing(pairs: int, n: int, m: int) -> bool:
+    """Pairing gives up the runs that have no partner. Counts decide, since a choice by the values would bias p."""
+    if pairs >= ENOUGH_PAIRS:
+        return 2 * pairs > min(n, m)
+    return pairs >= 2 and 2 * pairs > (n + m) / 2
+
+
 def _test(runs: list[Run], baseline_runs: list[Run]) -> Comparison:
     values, baseline_values = by_seed(runs), by_seed(baseline_runs)
     differences = pair_up(values, baseline_values)
     seeds = differences.keys()
-    # Where only a few seeds match, pairing would throw most runs away.
-    if len(seeds) < 2 or 2 * len(seeds) <= min(len(values), len(baseline_values)):
+    if not _is_worth_pairing(len(seeds), len(values), len(baseline_values)):
         return Comparison(runs, baseline_runs, 0, welch(list(values.values()), list(baseline_values.values())))
     estimate = paired(list(differences.values()))
     partners = [run for run in baseline_runs if run.seed in seeds]

@@ -1,44 +1,74 @@
-"""Finds the logs in each variant's folder, and follows each log to the ends of its runs."""
+"""Finds the logs in each variant's folder, and tells runs from their earlier parts and from side files."""
 
 import math
 import os
 import re
-from collections import deque
+from bisect import bisect_left
+from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import chain, combinations, product
+from dataclasses import dataclass
+from itertools import chain, pairwise
 from pathlib import Path
-from statistics import median
 
+from actbench.analysis.cohorts import grouped
 from actbench.errors import MAX_NAMES, BadInput, Problem, did_you_mean
-from actbench.verdict.formats import Entry, format_of, read_entries
-from actbench.verdict.runs import DEFAULT_METRICS, TIMES, Run, aliases, first_of, no_metric, seed_in
+from actbench.verdict.curves import Log
+from actbench.verdict.formats import format_of, read_entries
+from actbench.verdict.names import first_of, is_held_out, means, name_of, no_metric, seed_in
+from actbench.verdict.runs import TIME_BUDGET, Run
 
-RECORDS = ("trainer_state.json", "metrics.csv")  # the other files in the folder of one describe the same run
+TRAINER_STATE = "trainer_state.json"
+FINAL_RESULTS = ("eval_results.json", "all_results.json")  # of the Trainer's evaluation after the training
 ROUNDING = 5.1e-5  # of a value that is printed with four decimals
-TIMED_STEPS = 1000  # the last steps, whose median stands in for a total time that is not logged
+KEPT_NAMES = 25 * MAX_NAMES  # for a hint; a model's samples would add names without end
 
-_DEFAULT_NAMES = {name for metric in DEFAULT_METRICS for name in aliases(metric)}
-_LOG_NAME = re.compile(r"([^.]+|.*\.(txt|log|out|err|jsonl?|csv|tsv|o?\d+))(\.gz|\.zst)?", re.IGNORECASE)
+_LOG_NAME = re.compile(r"([^.]+|.*\.(txt|log|out|err|jsonl?|csv|tsv|o?\d+|tfevents.*))(\.gz|\.zst)?", re.IGNORECASE)
+
+
+@dataclass
+class _Record:
+    """What one file holds of one run."""
+
+    path: Path
+    run: Run
+    subfolder: Path | None  # None directly in the variant's folder
+    has_training: bool = False
+    error: BadInput | None = None
+
+    @property
+    def owner(self) -> object:
+        """What the files of one run share: the seed, or else a subfolder."""
+        return self.run.seed or self.subfolder or self.run.source
+
+    @property
+    def pattern(self) -> str:
+        """The file's name without its numbers."""
+        return re.sub(r"[a-f]*\d[\da-f]*", "", self.path.name)
 
 
 def read_folders(folders: Sequence[Path], metrics: Sequence[str]) -> tuple[str, list[Run]]:
-    """Returns the first of the metrics that is logged, and all runs. Raises BadInput if none is."""
+    """Returns the first of the metrics that is logged, and all runs and side files. Raises BadInput if none is."""
     logs = {folder: _find_logs(folder) for folder in folders}
     variants = _variant_names(folders)
     names: set[str] = set()
+    errors: list[BadInput] = []
     for metric in metrics:
-        if metric != metrics[0] and names.isdisjoint(aliases(metric)):  # the first pass has not seen it
+        if metric != metrics[0] and not name_of(metric, names):  # the first pass has not seen it
             continue
         runs: list[Run] = []
         for folder, variant in zip(folders, variants, strict=True):
-            by_log = {path: _read_log(path, folder, variant, metric, names) for path in logs[folder]}
-            _mark_echoes(by_log)
-            runs += chain.from_iterable(by_log.values())
-        if any(run.step is not None for run in runs):
-            return metric, runs
-    for _ in read_entries(logs[folders[0]][0]):  # if the logs cannot be read, that is the error to report
-        pass
-    raise no_metric(metrics[0], names - {*aliases(metrics[0]), "step_seconds", "short_end"}, folders[0])
+            records: list[_Record] = []
+            for paths in logs[folder]:
+                records += _read_log(paths, folder, Log(str(paths[0]), variant, metric), names)
+            errors += [record.error for record in records if record.error]
+            runs += _runs_of(records)
+        if any(run.n_validations for run in runs):
+            spellings = [name for name in names if means(name, metric)]
+            return first_of(metrics, spellings) or metric, runs
+    if errors and not names:
+        raise errors[0]
+    unreadable = errors[0].problems if errors else []  # the metric may be in that file
+    raise BadInput([*unreadable, *no_metric(metrics[0], names, folders[0]).problems])
 
 
 def _variant_names(folders: Sequence[Path]) -> list[str]:
@@ -49,141 +79,154 @@ def _variant_names(folders: Sequence[Path]) -> list[str]:
     return names if len(set(names)) == len(names) else list(map(str, folders))
 
 
-def _find_logs(folder: Path) -> list[Path]:
+def _find_logs(folder: Path) -> list[list[Path]]:
     if not folder.exists():
         hint = did_you_mean(str(folder), map(str, folder.parent.glob("*")))
         raise BadInput(Problem("no such folder", str(folder), hint=hint))
-    logs = [folder] if folder.is_file() else list(_walk(folder))
+    logs = [[folder]] if folder.is_file() else list(_walk(folder))
     if not logs:
-        hint = f"they end in .txt, .log, .out or .jsonl, or are named {' or '.join(RECORDS)}"
+        hint = "they end in .txt, .log, .out, .json, .jsonl or .csv, or are TensorBoard's event files"
         raise BadInput(Problem("holds no logs", str(folder), hint=hint))
     return logs
 
 
-def _walk(folder: Path) -> Iterator[Path]:
+def _walk(folder: Path) -> Iterator[list[Path]]:
+    """Yields the files of each log. Only the Trainer's has two: its history, and then its final evaluation."""
     for root, subfolders, files in os.walk(folder, followlinks=True):
         # Each of the Trainer's checkpoints repeats the history so far, so only the latest counts.
         checkpoints = [name for name in subfolders if re.fullmatch(r"checkpoint-\d+", name)]
         checkpoints.sort(key=lambda name: -int(name.partition("-")[2]))
         subfolders[:] = sorted(name for name in subfolders if name not in checkpoints and not name.startswith("."))
-        candidates = [Path(root, parent, name) for parent in ("", *checkpoints) for name in RECORDS]
-        if record := next(filter(Path.is_file, candidates), None):
-            yield from sorted(record.parent.glob(f"{record.stem}*{record.suffix}"))  # with metrics-2.csv
+        states = [Path(root, parent, TRAINER_STATE) for parent in ("", *checkpoints)]
+        if state := next(filter(Path.is_file, states), None):
+            subfolders[:] = [name for name in subfolders if name not in ("runs", "wandb")]  # these repeat the history
+            final = first_of(FINAL_RESULTS, files)
+            yield [state, Path(root, final)] if final else [state]
             continue
+        if FINAL_RESULTS[0] in files and FINAL_RESULTS[1] in files:
+            files.remove(FINAL_RESULTS[1])
         for name in sorted(files, key=lambda name: (len(name), name)):  # a log comes before "log (copy)"
             if _LOG_NAME.fullmatch(name) and not name.startswith(".") and Path(root, name).is_file():
-                yield Path(root, name)
+                yield [Path(root, name)]
 
 
-def _read_log(path: Path, folder: Path, variant: str, metric: str, names: set[str]) -> list[Run]:
+def _read_log(paths: Sequence[Path], folder: Path, log: Log, names: set[str]) -> list[_Record]:
     """Returns the runs in a log, or one with a fault. Adds some of the names that it logs to `names`."""
-    log = _Log(str(path), variant, metric)
+    path = paths[0]
+    error: BadInput | None = None
     try:
         settings = path.with_name("hparams.yaml")  # Lightning's
         if settings.is_file():
-            log.seed = next((f"{entry['seed']:.0f}" for entry in read_entries(settings) if "seed" in entry), None)
-        for entry in read_entries(path):
+            seeds = (entry.numbers["seed"] for entry in read_entries(settings) if "seed" in entry.numbers)
+            log.seed = next(map("{:.0f}".format, seeds), None)
+        for entry in chain.from_iterable(map(read_entries, paths)):
             log.add(entry)
-            names.update(entry.keys() & _DEFAULT_NAMES)
-            if "step" in entry and len(names) < MAX_NAMES:
-                names.update(name for name, value in entry.items() if value % 1)
-    except BadInput as error:
-        return [Run(error.problems[0].where, variant, fault=error.problems[0].message)]
-    if len(log.runs) > 1:
-        for number, run in enumerate(log.runs, start=1):
+            for name, value in entry.numbers.items():
+                if value % 1 and len(names) < KEPT_NAMES * (1 + is_held_out(name)):
+                    names.add(name)
+        fault, last_loss = f"it has no {log.metric}", log.training_loss or 0
+        runs = log.runs or [Run(str(path), log.variant, seed=log.seed, later_loss=last_loss, fault=fault)]
+    except BadInput as unreadable:
+        error = BadInput(unreadable.problems)  # without the traceback, which holds the file's buffers
+        runs = [Run(error.problems[0].where, log.variant, fault=error.problems[0].message)]
+    if len(runs) > 1:
+        for number, run in enumerate(runs, start=1):
             run.source += f" (run {number})"
-    if len({run.seed for run in log.runs}) == 1:  # then a seed inside the log may be only its script's default
-        for run in log.runs:
+    if len({run.seed for run in runs}) == 1:  # then a seed inside the log may be only its script's default
+        for run in runs:
             run.seed = seed_in(str(path.relative_to(folder))) or run.seed
-    return log.runs or [Run(str(path), variant, fault=f"it has no {metric} at any step")]
+    subfolder = None if folder in (path, path.parent) else path.parent
+    return [_Record(path, run, subfolder, log.training_loss is not None, error) for run in runs]
 
 
-def _mark_echoes(by_log: dict[Path, list[Run]]) -> None:
-    """A run is often on record in two formats, with other digits: W&B has output.log and wandb-summary.json."""
-    summaries_last = sorted(by_log, key=lambda path: path.suffix == ".json" and path.name not in RECORDS)
-    for first, second in combinations(summaries_last, 2):
-        if format_of(first) == format_of(second):
+def _runs_of(records: Sequence[_Record]) -> list[Run]:
+    """Returns a variant's runs, among which all that is no run of its own is marked as a side file."""
+    for subfolder, together in grouped(records, lambda record: record.subfolder).items():
+        seeds = {record.run.seed for record in together} - {None}
+        if subfolder and len(seeds) == 1:  # it may stand only in config.json, or in the first job's log
+            for record in together:
+                record.run.seed = next(iter(seeds))
+    _mark_summaries(_measured(records))
+    for of_owner in grouped(_measured(records), lambda record: record.owner).values():
+        main_format = _main_format(of_owner)
+        for record in of_owner:
+            if format_of(record.path) != main_format:
+                _pass_over(record.run, "its run is on record in another format")
+        _join_parts([record.run for record in _measured(of_owner)])
+    _mark_echoes(_measured(records))
+    _mark_files_without_metric(records)
+    return [record.run for record in records]
+
+
+def _measured(records: Sequence[_Record]) -> list[_Record]:
+    return [record for record in records if not record.run.fault]
+
+
+def _pass_over(run: Run, reason: str) -> None:
+    run.is_side_file, run.fault = True, reason
+
+
+def _main_format(records: Sequence[_Record]) -> str:
+    """The format that has the Trainer's final evaluation, or else the most validations."""
+    n_validations = Counter({"table": 0, "events": 0, "text": 0, "json": 0})  # of equals, the first wins
+    for record in records:
+        if record.path.name in FINAL_RESULTS:
+            return "json"
+        n_validations[format_of(record.path)] += record.run.n_validations
+    return n_validations.most_common(1)[0][0]
+
+
+def _join_parts(runs: Sequence[Run]) -> None:
+    """A resumed run's log takes up near the end of the one before, whereas a repetition starts where that started."""
+    for earlier, later in pairwise(sorted(runs, key=lambda run: (run.end, run.start))):
+        if earlier.unit != later.unit or len({earlier.planned_steps, later.planned_steps} - {None}) > 1:
             continue
-        for run, echo in product(by_log[first], by_log[second]):
-            seeds = {run.seed, echo.seed} - {None}
-            if not run.fault and len(seeds) < 2 and abs(run.value - echo.value) < ROUNDING:
-                echo.fault = "it is a duplicate of a log in another format"
+        takes_up = later.start > earlier.start and 2 * later.start >= earlier.end
+        # Runs under a time budget that validate only once start and end a few steps apart.
+        is_peer = earlier.n_validations == 1 and math.isclose(earlier.end, later.end, rel_tol=TIME_BUDGET)
+        if takes_up and not is_peer and (earlier.seed or math.isfinite(earlier.value)):
+            _pass_over(earlier, "its run goes on in a later log")
+            later.seconds = None  # the clock may have started anew
+            later.is_finished |= earlier.is_finished and earlier.end == later.end
 
 
-class _Log:
-    """Takes a log's entries in their order, and keeps the end of each run. Some scripts log all seeds to one file."""
+def _mark_summaries(records: Sequence[_Record]) -> None:
+    """Beside logs of whole trainings, a file of another kind that states a value is a summary, or somebody's notes."""
+    curves = [record for record in records if record.has_training or record.run.is_curve]
+    patterns = {record.pattern for record in curves}
+    formats = {format_of(record.path) for record in curves}
+    owners = {record.owner for record in curves}
+    for record in records:
+        run = record.run
+        is_like_a_log = record.pattern in patterns or (run.unit and format_of(record.path) in formats)
+        stands_alone = (record.subfolder or seed_in(record.path.name)) and record.owner not in owners
+        if curves and not (is_like_a_log or stands_alone or record.path.name in FINAL_RESULTS):
+            _pass_over(run, "it states a value, but is no log of a training")
 
-    def __init__(self, source: str, variant: str, metric: str):
-        self.source, self.variant, self.metric = source, variant, metric
-        self.aliases = aliases(metric)
-        self.runs: list[Run] = []
-        self.seed: str | None = None
-        self.step: int | None = None
-        self.seconds: float | None = None
-        self.step_times: deque[float] = deque(maxlen=TIMED_STEPS)
-        self.first_step = 0  # at which the current run measured the metric
-        self.epoch = self.measured_epoch = 0.0
-        self.curve = 0  # a hash of the current run's measurements
-        self.history = 0  # a hash of all entries so far
-        self.has_steps = False  # on the metric's lines
 
-    def add(self, entry: Entry) -> None:
-        has_step = math.isfinite(entry.get("step", math.nan))
-        value = entry.get(first_of(self.aliases, entry))
-        self.epoch = entry.get("epoch", self.epoch)
-        if "seed" in entry:
-            self.seed = f"{entry['seed']:.0f}"
-        if has_step:
-            self.step = int(entry["step"])
-            self.history = hash((self.history, str(entry)))
-            self.seconds = entry.get(first_of(TIMES, entry), self.seconds)
-        if "step_seconds" in entry:
-            self.step_times.append(entry["step_seconds"])
-        if self.step is None or self._is_truncated(entry, value):
-            return
-        # llm.c prints the metric on a line of its own. In other logs such a line is something else, such as a summary.
-        if value is not None and (has_step or not self.has_steps):
-            if has_step and not self.has_steps:
-                self.runs, self.has_steps = [], True
-            self._measure(self.step, value)
-        if self.runs and self.step >= (self.runs[-1].step or 0):
-            run = self.runs[-1]
-            run.is_finished |= "stopped_early" in entry or "train_runtime" in entry
-            run.seconds = entry.get("train_runtime", run.seconds)  # the Trainer logs it after the last evaluation
-            if 0 < entry.get("max_steps", 0) < math.inf:
-                run.planned_steps = int(entry["max_steps"])
-            if not math.isfinite(entry.get("loss", entry.get("train_loss", 0))):
-                run.caution = f"is counted, but its training loss is not finite after its last {self.metric}"
+def _mark_echoes(records: Sequence[_Record]) -> None:
+    """Where neither a seed nor a folder ties a run's logs in two formats together, their last value does."""
+    main_format = _main_format(records)
+    originals = [record.run for record in records if format_of(record.path) == main_format]
+    originals = sorted((run for run in originals if math.isfinite(run.value)), key=lambda run: run.value)
+    for record in records:
+        echo = record.run
+        index = bisect_left(originals, echo.value - ROUNDING, key=lambda run: run.value)
+        if format_of(record.path) == main_format or index == len(originals):
+            continue
+        if abs(originals[index].value - echo.value) < ROUNDING and not (originals[index].seed and echo.seed):
+            _pass_over(echo, "its run is on record in another format")
 
-    def _measure(self, step: int, value: float) -> None:
-        if self.runs and 0 < step <= self.first_step and self.epoch >= self.measured_epoch + 1:
-            self.runs[-1].fault = "its steps begin anew in each epoch (log the steps since the start)"
-        elif self._starts_a_run(step):
-            self.runs.append(Run(self.source, self.variant, seed=self.seed))
-            self.first_step, self.curve = step, 0
-        self.measured_epoch = self.epoch
-        run = self.runs[-1]
-        if run.step is not None and step <= run.step:  # repeated after resuming, or in a summary
-            if step == run.step and value != run.value:
-                run.caution = f"has several values of {self.metric} at its last step, of which the first counts"
-            return
-        run.step, run.value, run.seconds = step, value, self.seconds
-        run.caution, run.is_finished = "", False
-        if self.seconds is None and self.step_times:
-            run.seconds = step * median(self.step_times)
-        self.curve = hash((self.curve, step, value))
-        # Two runs may agree in one rounded value by chance, but not in a whole curve.
-        run.fingerprint = self.curve if step > self.first_step else hash((self.curve, self.history, run.seed))
 
-    def _is_truncated(self, entry: Entry, value: float | None) -> bool:
-        """A process that is killed while it writes 3.2871 may leave 3.2. The value before shows how long they are."""
-        if not self.runs or entry.get("short_end", math.nan) != value:
-            return False
-        return round(self.runs[-1].value, 2) != self.runs[-1].value
-
-    def _starts_a_run(self, step: int) -> bool:
-        """A run that is resumed goes back too, but not to its start."""
-        if not self.runs:
-            return True
-        previous = self.runs[-1]
-        return step <= self.first_step and (step != previous.step or self.seed != previous.seed)
+def _mark_files_without_metric(records: Sequence[_Record]) -> None:
+    """Such a file is a run that broke off only if it looks like a log, and no other file has that run's result."""
+    if not _measured(records):  # then these files are all that explains why the variant is missing
+        return
+    patterns = {record.pattern for record in _measured(records)}
+    n_results = Counter(record.owner for record in _measured(records))
+    for record in records:
+        has_diverged = record.pattern in patterns and not math.isfinite(record.run.later_loss)
+        if record.run.n_validations or has_diverged:
+            continue
+        is_like_a_log = record.has_training or record.error or record.pattern in patterns
+        record.run.is_side_file = not is_like_a_log or n_results[record.owner] == 1

@@ -1,20 +1,37 @@
-"""What is kept of another trainer's run, and one spelling for the names and numbers that trainers log."""
+"""What is kept of a log's line and of another trainer's run, and how a table's numbers are spelled."""
 
+import math
 import re
-from collections.abc import Collection, Sequence
-from dataclasses import dataclass
-from functools import lru_cache
+from dataclasses import dataclass, field
+from typing import Literal
 
-from actbench.errors import BadInput, Problem, nearest
+from actbench.errors import BadInput, Problem
 
-DEFAULT_METRICS = ("val_loss", "val_loss_epoch", "final_val_loss", "val_bpb")  # the first that is logged counts
-TIMES = ("train_time", "total_train_time", "total_time", "train_runtime", "runtime", "seconds")  # since the start
-STEPS = ("train_global_step", "trainer_global_step", "global_step", "iter", "iteration", "step", "steps")
-SYNONYMS = {"training": "train", "tel": "val_loss", "trl": "train_loss"}  # the last two are llm.c's
-VALIDATION = ("val", "validation", "valid", "eval")
-SEED_IN_NAME = re.compile(r"(?<![a-z\d])(?:seed[-_= ]?|s)(\d+)(?![a-z\d])", re.IGNORECASE)
+MAX_QUOTE = 240  # characters of a line that are shown
+SAME_LENGTH = 0.02  # trainings whose steps or times differ by a smaller fraction are equally long
+TIME_BUDGET = 0.1  # by this fraction, the steps that fit into a fixed time may differ between runs
 
 _GROUPED_DIGITS = re.compile(r"[1-9]\d{0,2}([,.'’\s]\d{3})+")
+
+
+@dataclass
+class Entry:
+    """The numbers of one line, row, JSON object or TensorBoard step, by their canonical names."""
+
+    numbers: dict[str, float]
+    where: str
+    text: str = ""  # only a text log has this and what follows
+    step_seconds: float | None = None
+    is_stop: bool = False  # the trainer says that it stops early
+    short_end: float | None = None  # a number of at most two decimals, in which the file ends without a newline
+
+    def quote(self, name: str) -> str:
+        """Its place and its line, by which a reader can check that the right number was read."""
+        line = " ".join(self.text.split())
+        if not line or len(line) > MAX_QUOTE:
+            shown = [key for key in ("epoch", "step", name) if key in self.numbers]
+            line = ", ".join(f"{key} {self.numbers[key]:.9g}" for key in shown)
+        return f"{self.where}: {line}"
 
 
 @dataclass
@@ -25,49 +42,56 @@ class Run:
     variant: str = ""
     model: str = ""  # only runs of one model are compared
     seed: str | None = None
-    value: float = float("nan")
-    step: int | None = None  # at which `value` was measured
-    planned_steps: int | None = None
-    is_finished: bool = False  # its trainer says so, whatever its steps
     seconds: float | None = None
+
+    # Its last validation, and its first.
+    value: float = math.nan
+    line: str = ""
+    step: int | None = None
+    epoch: float | None = None
+    first_step: int | None = None
+    first_epoch: float | None = None
+    n_validations: int = 0
+
+    # What its log says after the last validation.
+    planned_steps: int | None = None
+    trained_steps: int | None = None
+    later_loss: float = 0.0  # the last training loss
+    later_metric: str = ""  # such as quantized_val_loss
+    is_finished: bool = False  # its trainer says so, whatever its steps
+
     fingerprint: int | None = None  # equal for two copies of a run
-    caution: str = ""
+    cautions: list[str] = field(default_factory=list)
     fault: str = ""  # why it is left out
+    failure: Literal["diverged", "crashed"] | None = None  # a fault that may be the variant's own
+    is_side_file: bool = False  # and so no run at all
+
+    @property
+    def start(self) -> float:
+        """The label of its first validation, in the unit of `end`."""
+        return (self.first_epoch if self.step is None else self.first_step) or 0
+
+    @property
+    def end(self) -> float:
+        """The step of its last validation, or else the epoch, or else 0."""
+        return (self.epoch if self.step is None else self.step) or 0
+
+    @property
+    def is_curve(self) -> bool:
+        """Whether it was also validated in the first half of its training."""
+        return self.end > 0 and self.start <= self.end / 2
+
+    @property
+    def unit(self) -> str:
+        """What `end` counts: "step", "epoch", or "" without a label."""
+        if self.step is not None:
+            return "step"
+        return "" if self.epoch is None else "epoch"
 
 
-@lru_cache(maxsize=1024)
-def canonical(name: str) -> str:
-    """One spelling for a name: "val/loss", "Val loss" and "val_loss" all become the last."""
-    words = re.findall(r"[^\W_]+", name.lower())
-    return "_".join(SYNONYMS.get(word, word) for word in words)
-
-
-def aliases(metric: str) -> list[str]:
-    """A metric's own name, and then what other trainers call it. A log that has two of them means two things."""
-    words = metric.split("_")
-    names = [metric]
-    for other in VALIDATION:
-        names.append("_".join(other if word in VALIDATION else word for word in words))
-    return names
-
-
-def seed_in(name: str) -> str | None:
-    """The seed in a run's name or path. In "seed1-s512" it is 1."""
-    matches = sorted(SEED_IN_NAME.finditer(name), key=lambda match: "seed" in match[0].lower())
-    return str(int(matches[-1][1])) if matches else None
-
-
-def first_of(names: Sequence[str], present: Collection[str]) -> str:
-    """The first of the names that is present, or ""."""
-    return next((name for name in names if name in present), "")
-
-
-def no_metric(metric: str, names: Collection[str], where: object) -> BadInput:
-    """The error for logs or a table that have these names, but not the metric."""
-    hint = "a log needs lines such as 'step 100 val_loss 3.28'"
-    if names:
-        hint = f"name the metric with --metric; {nearest(metric, names)}".rstrip("; ")
-    return BadInput(Problem(f"no run has {metric}", str(where), hint=hint))
+def show_label(label: float) -> str:
+    """A step or an epoch as text."""
+    return f"{round(label, 2):,.12g}"
 
 
 def parse_number(cell: str, where: str) -> float | None:

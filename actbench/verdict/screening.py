@@ -1,12 +1,13 @@
 """Decides which runs count. One that would distort a mean gets a fault, and a doubtful one a caution."""
 
 import math
+from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from statistics import median_low
+from statistics import median_low, mode
 
 from actbench.analysis.cohorts import grouped
-from actbench.verdict.runs import Run
+from actbench.verdict.runs import SAME_LENGTH, TIME_BUDGET, Run, show_label
 
 OUTLIER = 0.2  # of a variant's median. Seeds move a language model's loss by far less.
 
@@ -18,50 +19,102 @@ def counted(runs: Iterable[Run]) -> list[Run]:
 
 def screen(runs: Sequence[Run], *, is_table: bool) -> None:
     """Sets the runs' faults and cautions."""
-    originals: dict[int, Run] = {}
-    for run in counted(runs):
-        if not math.isfinite(run.value):
-            run.fault = f"it diverged to {run.value}"
-        elif run.fingerprint in originals:
-            run.fault = f"it is a duplicate, with the same numbers as {originals[run.fingerprint].source}"
-        elif run.fingerprint is not None:
-            originals[run.fingerprint] = run
-    n_ending_at = Counter(run.step for run in counted(runs))
-    for of_variant in grouped(counted(runs), lambda run: (run.model, run.variant)).values():
-        _screen_steps(of_variant, n_ending_at)
-        _screen_values(counted(of_variant))
-        _screen_seeds(counted(of_variant), is_table)
-
-
-def _screen_steps(runs: Sequence[Run], n_ending_at: Counter[int | None]) -> None:
-    """Leaves out the runs that end at another step than their variant does, unless their trainer ended them there."""
-
-    def rank(run: Run) -> tuple[bool, int, int]:
-        return run.is_finished or run.step == run.planned_steps, n_ending_at[run.step], run.step or 0
-
-    typical = max((run for run in runs if run.step is not None), key=rank, default=runs[0])
-    usual = typical.step or 0
-    if typical.planned_steps and not typical.is_finished and n_ending_at[typical.planned_steps]:
-        usual = typical.planned_steps  # even if only another variant got there
     for run in runs:
-        if run.step is None or (run.is_finished and run.planned_steps == typical.planned_steps):
+        if not math.isfinite(run.value) and not run.fault:
+            run.fault, run.failure = f"it diverged to {run.value}", "diverged"
+        elif not math.isfinite(run.later_loss):
+            run.fault, run.failure = f"its training loss diverged to {run.later_loss}", "diverged"
+    _screen_copies(counted(runs))
+    for (_, unit), alike in grouped(counted(runs), lambda run: (run.model, run.unit)).items():
+        ends = sorted(run.end for run in alike)
+        for of_variant in grouped(alike, lambda run: run.variant).values():
+            if unit:
+                _screen_plans(of_variant)
+                _screen_ends(counted(of_variant), ends)
+            else:
+                _screen_unlabelled(of_variant)
+    repeated = {(run.model, run.variant, run.seed) for run in counted(runs) if run.seed}
+    for run in runs:
+        if run.failure == "crashed" and (run.model, run.variant, run.seed) in repeated:
+            run.failure = None  # its seed has a result after all
+    for of_variant in grouped(counted(runs), lambda run: (run.model, run.variant)).values():
+        _screen_values(of_variant)
+        _screen_seeds(of_variant, is_table)
+
+
+def _screen_copies(runs: Sequence[Run]) -> None:
+    """A copied file keeps its variant or its seed. Runs that differ in both may only tie."""
+    originals: dict[int | None, Run] = {}
+    for run in runs:
+        original = originals.setdefault(run.fingerprint, run)
+        if original is run or run.fingerprint is None:
             continue
-        if run.step < usual and run.step != run.planned_steps:
-            run.fault = f"it is cut off at step {run.step:,} of {usual:,}"
-        elif run.step != usual:
-            run.fault = f"it has {run.step:,} steps, and the others of {run.variant} {usual:,}"
-        elif run.step < (run.planned_steps or 0):
-            run.caution = f"was last measured at step {run.step:,} of {run.planned_steps:,}, and may be cut off"
+        if run.variant != original.variant and len({run.seed, original.seed} - {None}) == 2:
+            run.cautions.append(f"is counted, but has the same numbers as {original.source}")
+        else:
+            run.fault = f"it is a duplicate, with the same numbers as {original.source}"
+
+
+def _screen_plans(runs: Sequence[Run]) -> None:
+    """A run that planned other steps than most of its variant is another experiment, such as a smoke test."""
+    plans = sorted((run.planned_steps for run in runs if run.planned_steps), reverse=True)
+    usual = mode(plans or [0])
+    for run in runs:
+        if run.planned_steps and run.planned_steps != usual:
+            run.fault = f"it has {run.planned_steps:,} steps, and the others of {run.variant} {usual:,}"
+
+
+def _screen_ends(runs: Sequence[Run], ends: Sequence[float]) -> None:
+    """Leaves out the runs that did not use their variant's budget. `ends` has those of all variants, in order."""
+
+    def n_near(end: float, fraction: float = 0) -> int:
+        return bisect_right(ends, end * (1 + fraction)) - bisect_left(ends, end * (1 - fraction))
+
+    # The furthest run shows the budget, unless no other comes near it.
+    typical = max(runs, key=lambda run: (run.end == run.planned_steps or n_near(run.end, TIME_BUDGET) > 1, run.end))
+    plan = typical.planned_steps or 0
+    is_plan_reached = plan > 0 and n_near(plan) > 0  # even if only by another variant
+    usual = plan if is_plan_reached and not typical.is_finished else typical.end
+    if is_plan_reached:
+        tolerance = 0.0
+    elif typical.is_finished or 2 * n_near(usual) > n_near(usual, TIME_BUDGET):
+        tolerance = SAME_LENGTH
+    else:  # the ends scatter, as under a time budget
+        tolerance = TIME_BUDGET
+    for run in runs:
+        has_same_time = math.isclose(run.seconds or math.nan, typical.seconds or math.nan, rel_tol=SAME_LENGTH)
+        has_same_end = math.isclose(run.end, usual, rel_tol=tolerance)
+        if run.is_finished or has_same_end or (has_same_time and not is_plan_reached):
+            _doubt_end(run)
+        elif run.end < usual:
+            run.fault = f"it is cut off at {run.unit} {show_label(run.end)} of {show_label(usual)}"
+        else:
+            run.fault = f"it has {show_label(run.end)} {run.unit}s, and the others of {run.variant} {show_label(usual)}"
+
+
+def _doubt_end(run: Run) -> None:
+    if run.step is None:
+        return
+    margin = run.step * (1 + SAME_LENGTH) + 1  # some trainers count from zero
+    if not run.is_finished and margin < (run.planned_steps or 0):
+        run.cautions.append(f"was last measured at step {run.step:,} of {run.planned_steps:,}, and may be cut off")
+    elif margin < (run.trained_steps or 0):
+        run.cautions.append(f"was last measured at step {run.step:,}, but trained on to step {run.trained_steps:,}")
+
+
+def _screen_unlabelled(runs: Sequence[Run]) -> None:
+    usual = max(run.n_validations for run in runs)
+    for run in runs:
+        if run.n_validations < usual:
+            run.cautions.append(f"has {run.n_validations} of {usual} validations, and may be cut off")
 
 
 def _screen_values(runs: Sequence[Run]) -> None:
     """Only names an outlier: to drop runs for their results would bias the test."""
-    if not runs:
-        return
     usual = median_low(run.value for run in runs)
     for run in runs:
         if abs(run.value - usual) > OUTLIER * abs(usual):
-            run.caution = f"is counted, but may have diverged: it ends at {run.value:g}, and the median is {usual:g}"
+            run.cautions.append(f"is counted, but may have diverged: it ends at {run.value:g}, the median at {usual:g}")
 
 
 def _screen_seeds(runs: Sequence[Run], is_table: bool) -> None:
@@ -71,9 +124,9 @@ def _screen_seeds(runs: Sequence[Run], is_table: bool) -> None:
         if run.seed is None or n_with_seed[run.seed] == 1:
             continue
         if len(n_with_seed) == 1:
-            run.caution = run.caution or "has the same seed as all of its variant, so the verdict holds for that seed"
+            run.cautions.append("has the same seed as all of its variant, so the verdict holds for that seed")
             run.seed = None
         elif is_table:
             run.fault = "several rows have its variant and seed (tell them apart, as in --by activation,lr)"
         else:
-            run.caution = run.caution or f"shares seed {run.seed} with another run, and their mean counts as one"
+            run.cautions.append(f"shares seed {run.seed} with another run, and their mean counts as one")

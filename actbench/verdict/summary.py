@@ -7,14 +7,14 @@ from statistics import fmean
 from typing import Any
 
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.statistics import ENOUGH_PAIRS
-from actbench.analysis.verdicts import in_words
+from actbench.analysis.verdicts import ENOUGH_PAIRS, in_words
 from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, nearest
 from actbench.report.numbers import fixed, join, p_value, value_range, with_interval
 from actbench.report.tables.table import Table, number, text
 from actbench.verdict.comparison import Better, Comparison, by_seed, compare, direction
 from actbench.verdict.logs import read_folders
-from actbench.verdict.runs import DEFAULT_METRICS, Run, canonical
+from actbench.verdict.names import DEFAULT_METRICS, TRAINING_LOSSES, canonical
+from actbench.verdict.runs import Run, show_label
 from actbench.verdict.screening import counted, screen
 from actbench.verdict.table import read_table
 
@@ -24,6 +24,7 @@ SENTENCES = {
     "worse": "{} is worse than {}",
     "not shown": "{} against {} is inconclusive",
     "too few seeds": "{} against {} has no interval, which takes two runs on each side and differences that vary",
+    "runs failed": "{} against {} has no verdict",
 }
 
 
@@ -36,12 +37,13 @@ class Summary:
     baseline: str
     runs: list[Run]
     comparisons: list[Comparison]
+    side_files: list[Run]
 
     def facts(self) -> dict[str, object]:
         """The JSON data of `actbench verdict --json`. What `try` has too, has its key."""
         return {
             "results": self._rows(),
-            "advice": list(map(self._sentence, self.comparisons)),
+            "advice": self._sentences(),
             "failed": {run.source: run.fault for run in self.runs if run.fault},
             "metric": self.metric,
             "better": self.better,
@@ -63,7 +65,7 @@ class Summary:
             columns.insert(0, text("model"))
         title = f"The last {self.metric} of each run, with 95 % intervals; {self.better} is better"
         table = Table.of("verdict", title, columns, self._rows(), self._notes())
-        return "\n".join([table.to_text(width), *map(self._sentence, self.comparisons)])
+        return "\n".join([table.to_text(width), *self._sentences()])
 
     def plot(self, path: Path) -> None:
         """Draws each difference with its interval."""
@@ -91,15 +93,23 @@ class Summary:
     def _notes(self) -> Iterator[str]:
         for label, runs in grouped(counted(self.runs), self._label).items():
             seeds = sorted({run.seed for run in runs if run.seed}, key=lambda seed: (len(seed), seed))
-            steps = f" at step {_steps(runs)}" if _steps(runs) else ""
-            sources = runs[0].source + (f" and {len(runs) - 1} more" if runs[1:] else "")
-            yield f"Read {label}{steps} from {sources}; seeds: {join(seeds) or 'unknown'}."
+            ends = f" at {_unit(runs)} {_ends(runs, _unit(runs))}" if _unit(runs) else ""
+            yield f"Read {label}{ends}; seeds: {join(seeds) or 'unknown'}. Its first run ends with {runs[0].line}"
+        if self.metric in TRAINING_LOSSES:
+            yield f"Most trainers mean their training loss by {self.metric}, not a validation."
+        if later := next((run for run in counted(self.runs) if run.later_metric), None):
+            yield f"{later.source} goes on to another metric, which --metric {later.later_metric} selects."
         for fault, runs in grouped(self.runs, lambda run: run.fault).items():
             if fault:
                 yield f"Left out {_sources(runs)}: {fault}."
-        for caution, runs in grouped(counted(self.runs), lambda run: run.caution).items():
-            if caution:
-                yield f"Note that {_sources(runs)} {caution}."
+        for reason, files in grouped(self.side_files, lambda run: run.fault).items():
+            yield f"Passed over {_sources(files)}: {reason}."
+        doubtful: dict[str, list[Run]] = {}
+        for run in counted(self.runs):
+            for caution in run.cautions:
+                doubtful.setdefault(caution, []).append(run)
+        for caution, runs in doubtful.items():
+            yield f"Note that {_sources(runs)} {caution}."
         tested = [each for each in self.comparisons if each.interval]
         if len(tested) > 1:
             yield f"The p-values and intervals are corrected for {len(tested)} tests by Holm's method."
@@ -109,18 +119,37 @@ class Summary:
                 "runs is normal, which so few cannot confirm."
             )
 
+    def _sentences(self) -> list[str]:
+        sentences = list(map(self._sentence, self.comparisons))
+        for runs in grouped(self.runs, lambda run: (run.model, run.variant)).values():
+            failures = [run for run in runs if run.failure]
+            if failures and not counted(runs):  # so it has no row
+                sentences.append(f"{self._label(runs[0])} has no verdict: {self._how_many_failed(failures)}.")
+        return sentences
+
+    def _how_many_failed(self, failures: Sequence[Run]) -> str:
+        clauses = []
+        for (variant, failure), failed in grouped(failures, lambda run: (run.variant, run.failure)).items():
+            total = sum((run.model, run.variant) == (failed[0].model, variant) for run in self.runs)
+            clauses.append(f"{len(failed)} of {total} runs of {variant} {failure}")
+        return join(clauses)
+
     def _sentence(self, comparison: Comparison) -> str:
         runs, baseline_runs = comparison.runs, comparison.baseline_runs
         sentence = SENTENCES[comparison.verdict(self.better)].format(self._label(runs[0]), self.baseline)
+        if comparison.failures:
+            return f"{sentence}: {self._how_many_failed(comparison.failures)}, and the rest may be the lucky ones."
         if comparison.interval and comparison.pairs:
             sentence += f", by a paired t-test over {comparison.pairs} seeds"
         elif comparison.interval:
             sentence += f", by Welch's test of {len(runs)} runs against {len(baseline_runs)}, without pairs"
-        if _steps(runs) and _steps(baseline_runs) and len({run.step for run in runs + baseline_runs} - {None}) > 1:
-            sentence += f". The steps are unequal: {_steps(runs)} against {_steps(baseline_runs)}"
+        unit = _unit(runs)
+        ends = {run.end for run in runs + baseline_runs if run.unit == unit}
+        if unit == _unit(baseline_runs) and len(ends) > 1:
+            sentence += f". The {unit}s are unequal: {_ends(runs, unit)} against {_ends(baseline_runs, unit)}"
         sides = {(runs[0].model, variant) for variant in (runs[0].variant, self.baseline)}
         left_out = [run for run in self.runs if run.fault and (run.model, run.variant) in sides]
-        if left_out:  # a variant looks better without the runs in which it diverged
+        if left_out:
             sentence += f". That is without the {len(left_out)} left out above"
         return f"{sentence}."
 
@@ -146,13 +175,15 @@ def summarise(
         baseline = "gelu" if is_table and "gelu" in variants else variants[0]
     if baseline not in variants:
         raise BadInput(Problem(f"no variant is called '{baseline}'", "--baseline", hint=nearest(baseline, variants)))
+    side_files = [run for run in runs if run.is_side_file]
+    runs = [run for run in runs if not run.is_side_file]
     screen(runs, is_table=is_table)
     faults = [Problem(run.fault, run.source) for run in runs if run.fault]
     comparisons = compare(runs, baseline)
     if not comparisons:
         message = f"a verdict needs runs of {baseline} and of another variant of the same model"
         raise BadInput([Problem(message), *faults])
-    return Summary(metric, better or direction(metric), baseline, runs, comparisons)
+    return Summary(metric, better or direction(metric), baseline, runs, comparisons, side_files)
 
 
 def _variant_facts(runs: Sequence[Run]) -> dict[str, Any]:
@@ -165,12 +196,16 @@ def _variant_facts(runs: Sequence[Run]) -> dict[str, Any]:
         "runs": [run.source for run in runs],
         "values": [run.value for run in runs],
         "steps": [run.step for run in runs],
+        "lines": [run.line for run in runs],
     }
 
 
-def _steps(runs: Sequence[Run]) -> str:
-    steps = [run.step for run in runs if run.step is not None]
-    return value_range(steps, "{:,}".format) if steps else ""
+def _unit(runs: Sequence[Run]) -> str:
+    return next((run.unit for run in runs if run.unit), "")
+
+
+def _ends(runs: Sequence[Run], unit: str) -> str:
+    return value_range([run.end for run in runs if run.unit == unit], show_label)
 
 
 def _sources(runs: Sequence[Run]) -> str:

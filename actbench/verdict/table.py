@@ -2,49 +2,57 @@
 
 import math
 import re
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
+from statistics import mode
 
 from actbench.analysis.cohorts import grouped
 from actbench.errors import BadInput, Problem, nearest
-from actbench.verdict.formats import read_cells
-from actbench.verdict.runs import (
+from actbench.verdict.formats import SPLIT_KEYS, format_of, read_cells
+from actbench.verdict.names import (
     SEED_IN_NAME,
+    SPLITS,
     STEPS,
     TIMES,
-    Run,
-    aliases,
     canonical,
     first_of,
+    means,
+    name_of,
     no_metric,
-    parse_count,
-    parse_number,
     seed_in,
 )
+from actbench.verdict.runs import Run, parse_count, parse_number
 
 Cells = dict[str, str]
 
 VARIANTS = ("activation", "variant", "group")
 NAMES = ("name", "run", "run_name")
 SEEDS = ("pretraining_seed", "seed", "random_seed")
+EPOCHS = ("epoch", "train_epoch", "trainer_epoch")
 MODELS = ("model", "task")
 SETTINGS = ("lr", "learning_rate", "batch_size", "weight_decay", "optimizer", "n_layer", "n_embd", "depth", "dataset")
-UNFINISHED = ("crashed", "failed", "killed", "running", "interrupted", "preempted", "diverged")
+PRECISIONS = ("precision", "dtype", "bf16", "fp16", "amp")
+DIVERGED = ("diverge", "nan")  # how a state begins
+CRASHED = ("crash", "fail", "error", "oom")
+UNFINISHED = ("killed", "running", "interrupted", "preempted", "cancel", "timeout")
+ENOUGH_DECIMALS = 4  # more of them vanish in the noise between seeds
 
 
 def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str | None) -> tuple[str, list[Run]]:
     """Returns the first of the metrics that is a column, and the runs. `by` has the columns that name a variant."""
-    if path.is_dir() or path.suffix in (".log", ".out"):
+    if path.is_dir() or path.suffix in (".log", ".out") or format_of(path) == "events":
         hint = "give a folder of logs for each variant, the baseline first, or one table of runs"
         raise BadInput(Problem("there is nothing to compare it with", str(path), hint=hint))
-    metric_names = [name for each in metrics for name in aliases(each)]
-    rows = {where: _canonical_cells(row, where, metric_names) for where, row in read_cells(path)}
+    rows = {where: _canonical_cells(row, where, metrics) for where, row in read_cells(path)}
     if not rows:
         raise BadInput(Problem("the table has no rows", str(path)))
     columns = list(dict.fromkeys(name for cells in rows.values() for name in cells))
     rows = {where: dict.fromkeys(columns, "") | cells for where, cells in rows.items()}
-    metric = first_of(metric_names, columns)
+    metric = first_of([name_of(each, columns) for each in metrics], columns)
     if not metric:
         raise no_metric(metrics[0], columns, f"{path}, whose first row must name the columns")
     naming = list(map(canonical, by.split(","))) if by else [_variant_column(list(rows.values()), baseline)]
@@ -52,7 +60,9 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
         if name not in columns:
             hint = f"name the column of the variants with --by; {nearest(name, columns)}".rstrip("; ")
             raise BadInput(Problem(f"no column {name}", str(path), hint=hint))
-    runs = [_run(where, cells, metric, naming) for where, cells in rows.items()]
+    seed_column = _seed_column(list(rows.values()))
+    runs = [_run(where, cells, metric, naming, seed_column) for where, cells in rows.items()]
+    runs = _ends_of_curves(runs, rows, metric) or runs
     # Names that mostly repeat, such as poly_2 and poly_3, are those of variants. Others end in their run's number.
     names = {(run.model, run.variant) for run in runs}
     if naming[-1] in NAMES and 2 * len(names) > len(runs):
@@ -64,17 +74,82 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
         raise BadInput(Problem("every run has another name", str(path), hint="name the variants' column with --by"))
     for of_variant in variants.values():
         _doubt_rows(of_variant, [rows[run.source] for run in of_variant], naming)
+    for of_model in grouped([run for run in runs if not run.fault], lambda run: run.model).values():
+        _doubt_precision(of_model, [rows[run.source] for run in of_model], metric, naming)
     return metric, runs
+
+
+def _nested(names: Sequence[str], cells: Cells) -> list[str]:
+    """The columns that have one of the names, also within a nested configuration, as training.seed has."""
+    endings = tuple(f"_{name}" for name in names)
+    return [column for column in cells if f"_{column}".endswith(endings)]
+
+
+def _seed_column(rows: Sequence[Cells]) -> str:
+    """Of several nested seeds, such as data.seed and training.seed, the one that varies most."""
+    varied = max(_nested(SEEDS, rows[0]), key=lambda name: len({cells[name] for cells in rows}), default="")
+    return first_of(SEEDS, rows[0]) or varied
+
+
+def _ends_of_curves(runs: Sequence[Run], rows: dict[str, Cells], metric: str) -> list[Run]:
+    """The last row of each run, if the table has a row for each epoch or step; else nothing."""
+    curves: dict[object, list[Run]] = {}
+    n_seen: Counter[object] = Counter()
+    for row in runs:
+        cells = rows[row.source]
+        run = replace(row, cautions=[])
+        with suppress(BadInput):
+            run.epoch = parse_number(cells.get(first_of(EPOCHS, cells), ""), run.source)
+        if cells[metric] or run.failure:  # other rows have only a training loss
+            owner = (run.model, run.variant, run.seed, cells.get(first_of(NAMES, cells)))
+            n_seen[owner, run.epoch, run.step] += 1  # an epoch that comes again is another run's
+            curves.setdefault((owner, n_seen[owner, run.epoch, run.step]), []).append(run)
+    ordered = [sorted(curve, key=lambda run: (run.epoch or 0, run.end)) for curve in curves.values()]
+    if not _are_curves(ordered):
+        return []
+    ends = [curve[-1] for curve in ordered]
+    for run in ends:
+        run.cautions.append(f"is the last of its run's rows, which are {run.unit or 'step'}s")
+    return ends
+
+
+def _are_curves(curves: Sequence[Sequence[Run]]) -> bool:
+    """Validations begin early and follow a schedule. The ends of runs that stop at different steps do not."""
+    intervals: list[tuple[float, float]] = []
+    for curve in curves:
+        if curve[0].seed or 2 * curve[0].end <= curve[-1].end:
+            intervals += [(earlier.end, later.end) for earlier, later in pairwise(curve)]
+    lengths = Counter(end - start for start, end in intervals)
+    n_even = max(lengths.values(), default=0)
+    n_shared = sum(count for count in Counter(intervals).values() if count > 1)
+    return 2 * max(n_even, n_shared) > max(len(intervals), len(curves))
 
 
 def _doubt_rows(runs: Sequence[Run], rows: Sequence[Cells], naming: Sequence[str]) -> None:
     """Names the rows of a variant that may not be independent repetitions of one training."""
-    varied = [name for name in SETTINGS if len({cells.get(name) for cells in rows}) > 1]
+    varied = [name for name in _nested(SETTINGS, rows[0]) if len({cells[name] for cells in rows}) > 1]
+    n_equal = Counter(tuple(cells.values()) for cells in rows)
     for run, cells in zip(runs, rows, strict=True):
         if varied:
-            run.caution = f"is of a variant with several settings (--by {','.join([*naming, *varied])} parts them)"
-        elif run.fingerprint is None and rows.count(cells) > 1:
-            run.caution = "is counted, but equals another row"
+            columns = ",".join([*naming, *varied])
+            run.cautions.append(f"is of a variant with several settings (--by {columns} parts them)")
+        elif run.fingerprint is None and n_equal[tuple(cells.values())] > 1:
+            run.cautions.append("is counted, but equals another row")
+
+
+def _doubt_precision(runs: Sequence[Run], rows: Sequence[Cells], metric: str, naming: Sequence[str]) -> None:
+    """Names the rows that were trained in another precision than most, and those whose result is rounded more."""
+    for name in _nested(PRECISIONS, rows[0]):
+        is_score = any(re.match(r"0[.,]\d", cells[name]) for cells in rows)  # as in precision and recall
+        usual = mode(cells[name] for cells in rows)
+        for run, cells in zip(runs, rows, strict=True):
+            if cells[name] != usual and not is_score and name not in naming:
+                run.cautions.append(f"is of another precision: its {name} is '{cells[name]}', not '{usual}'")
+    decimals = [len(cells[metric].replace(",", ".").partition(".")[2]) for cells in rows]
+    finest = min(max(decimals), ENOUGH_DECIMALS)
+    for run, n_decimals in zip(runs, decimals, strict=True):
+        if n_decimals < finest - 1 and math.isfinite(run.value):  # one decimal less is mostly a dropped zero
+            run.cautions.append(f"has fewer decimals of {metric} than other rows, and may have lost precision")
 
 
 def _canonical_cells(row: Cells, where: str, metrics: Sequence[str]) -> Cells:
@@ -84,11 +159,13 @@ def _canonical_cells(row: Cells, where: str, metrics: Sequence[str]) -> Cells:
     for heading, cell in row.items():
         name = canonical(re.sub(r"^(config|summary)[./]", "", heading))
         earlier = cells.get(name, "")  # under another spelling, as when a script has renamed val/loss to val_loss
-        if name in metrics and earlier and cell and earlier != cell:
+        if earlier and cell and earlier != cell and any(means(name, metric) for metric in metrics):
             message = f"two columns mean {name}, and have {earlier} and {cell}"
             raise BadInput(Problem(message, where, hint="rename or delete one of them"))
         cells[name] = cell or earlier
     cells.pop("", None)  # pandas' index
+    if "loss" in cells and SPLITS.get(cells.get(first_of(SPLIT_KEYS, cells), "").lower()) == "val":
+        cells.setdefault("val_loss", cells["loss"])
     if cells.get("kind") == "pretrain" and {"result", "baseline_run"} <= cells.keys():  # a report's runs.csv
         cells |= {"val_loss": cells["result"], "model": re.sub(r"(-[^-]+-s\d+)?-\w+$", "", cells["baseline_run"])}
     return cells
@@ -99,17 +176,18 @@ def _variant_column(rows: Sequence[Cells], baseline: str | None) -> str:
     values = {name: {cells[name] for cells in rows} for name in rows[0]}
     varied = [name for name in values if len(values[name]) > 1]
     with_baseline = [name for name in varied if baseline in values[name]]
-    return first_of([*VARIANTS, *with_baseline], with_baseline) or first_of(VARIANTS + NAMES, varied) or VARIANTS[0]
+    usual = [*VARIANTS, *_nested(["activation", "variant"], rows[0]), *NAMES]
+    return first_of([*VARIANTS, *with_baseline], with_baseline) or first_of(usual, varied) or VARIANTS[0]
 
 
-def _run(where: str, cells: Cells, metric: str, naming: Sequence[str]) -> Run:
+def _run(where: str, cells: Cells, metric: str, naming: Sequence[str], seed_column: str) -> Run:
     def cell(names: Sequence[str]) -> str:
         return cells.get(first_of(names, cells), "")
 
-    run = Run(where, step=parse_count(cell(STEPS), where))
+    run = Run(where, step=parse_count(cell(STEPS), where), line=f"{where}: {metric} {cells[metric]}")
     run.variant = ",".join(_without_seed(cells[name]) if name in NAMES else cells[name] for name in naming)
     run.model = " ".join(cells[name] for name in MODELS if cells.get(name) and name not in naming)
-    seed = cell(SEEDS).strip("-") or seed_in(cell(NAMES)) or ""
+    seed = cell([seed_column]).strip("-") or seed_in(cell(NAMES)) or ""
     run.seed = seed.removesuffix(".0") or None
     if run.seed or cell(NAMES):  # without either, two runs may have equal rows by chance
         run.fingerprint = hash(tuple(cells.values()))
@@ -119,7 +197,9 @@ def _run(where: str, cells: Cells, metric: str, naming: Sequence[str]) -> Run:
     value, state = parse_number(cells[metric], where), cell(("state", "status")).lower()
     run.value = math.nan if value is None else value
     run.is_finished = state == "finished"
-    if state.startswith(UNFINISHED):
+    if state.startswith(DIVERGED + CRASHED):
+        run.failure = "diverged" if state.startswith(DIVERGED) else "crashed"
+    if run.failure or state.startswith(UNFINISHED):
         run.fault = f"its state is '{state}'"
     elif value is None:
         run.fault = f"it has no {metric}"

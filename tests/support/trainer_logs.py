@@ -1,8 +1,29 @@
-"""Made-up logs in the formats of other trainers."""
+"""Made-up logs in the formats of other trainers, and the verdict that is right for them."""
 
+import json
+
+import pytest
+from scipy import stats
+
+from support.commands import command
+
+FOLDERS = ("logs/relu2", "logs/mine")
 LOSSES = {"relu2": [3.2812, 3.2871, 3.2768], "mine": [3.2791, 3.2853, 3.2744]}  # by seed
 MILLISECONDS = {"relu2": 50, "mine": 51}  # a step
 SPEEDRUN = "step:{step}/{steps} val_loss:{loss:.4f} val_acc:{accuracy:.4f} train_time:{ms}ms step_avg:{dt}ms\n"
+
+
+def verdict(*words):
+    """The JSON data, and its last row."""
+    facts = json.loads(command("verdict", *(words or FOLDERS), "--json").stdout)
+    return facts, facts["results"][-1]
+
+
+def assert_paired(row):
+    expected = stats.ttest_rel(LOSSES["mine"], LOSSES["relu2"])
+    assert (row["activation"], row["test"], row["pairs"], row["verdict"]) == ("mine", "paired", 3, "better")
+    assert row["values"] == LOSSES["mine"] and row["p"] == pytest.approx(expected.pvalue)
+    assert row["interval"] == pytest.approx(list(expected.confidence_interval()))
 
 
 def log(final_loss, template=SPEEDRUN, dt=50, steps=2000):

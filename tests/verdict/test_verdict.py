@@ -1,7 +1,6 @@
 """`actbench verdict` reads other trainers' logs and tables, and never averages a doubtful run silently."""
 
 import json
-import math
 import re
 import shutil
 import subprocess
@@ -18,9 +17,8 @@ from actbench.verdict.logs import read_folders
 from support import fake_runs
 from support.commands import command
 from support.paths import ROOT
-from support.trainer_logs import LOSSES, SPEEDRUN, log, write_examples
+from support.trainer_logs import FOLDERS, LOSSES, SPEEDRUN, assert_paired, log, verdict, write_examples
 
-FOLDERS = ("logs/relu2", "logs/mine")
 TABLE = ("results.csv", "--baseline", "relu2")
 HERE = Path()
 NANOGPT = "step {step}: train loss 1.1000, val loss {loss:.4f}\niter {step}: loss 1.2000, time {dt}.00ms, mfu 9.1%\n"
@@ -40,19 +38,6 @@ print("step:9000 val_loss:1.1111")
 @pytest.fixture(autouse=True)
 def in_a_new_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-
-
-def verdict(*words):
-    """The JSON data, and its last row."""
-    facts = json.loads(command("verdict", *(words or FOLDERS), "--json").stdout)
-    return facts, facts["results"][-1]
-
-
-def assert_paired(row):
-    expected = stats.ttest_rel(LOSSES["mine"], LOSSES["relu2"])
-    assert (row["activation"], row["test"], row["pairs"], row["verdict"]) == ("mine", "paired", 3, "better")
-    assert row["values"] == LOSSES["mine"] and row["p"] == pytest.approx(expected.pvalue)
-    assert row["interval"] == pytest.approx(list(expected.confidence_interval()))
 
 
 @pytest.mark.parametrize(
@@ -77,7 +62,7 @@ def test_text_logs_give_the_last_value_and_the_time(template, time_ratio):
 
 
 def test_source_code_and_summaries_are_no_results():
-    tail = f"val_loss:9.5\nbest: step:1500 val_loss:9.5\n{SCRIPT}"
+    tail = f"after_int8 stride:64 val_loss:9.5\nbest: step:1500 val_loss:9.5\n{SCRIPT}"
     write_examples(HERE, SPEEDRUN + 'A sample """\n', name="{seed}.log", head=SCRIPT + "Using seed={seed}\n", tail=tail)
     facts, row = verdict()
     assert_paired(row)
@@ -110,17 +95,14 @@ def test_runs_without_seeds_of_their_own_get_welchs_test(head):
         (log(3.3123).partition("step:2000")[0], "cut off at step 1,500 of 2,000"),
         (log(3.3123, NANOGPT).partition("step 1500")[0], "cut off at step 1,000 of 2,000"),
         (log(3.3123).rpartition("123 val_acc")[0], "cut off at step 1,500"),
-        (log(math.nan), "diverged"),
         (log(3.1, steps=4000), "has 4,000 steps"),
         (log(LOSSES["mine"][0]), "duplicate"),
-        (log(LOSSES["relu2"][0]), "duplicate"),
         (log(3.3), "no partner"),
         ("CUDA out of memory\n", "no val_loss"),
         ("\0" * 99, "damaged"),
-        ("".join(f"Epoch [{epoch}/2], Step [2000/2000], Val Loss: 3.{epoch}\n" for epoch in (1, 2)), "each epoch"),
         (log(3.4, steps=20) + "train_runtime: 1.5\n", "has 20 steps"),
     ],
-    ids=range(12),
+    ids=range(9),
 )
 def test_a_run_that_would_distort_the_mean_is_left_out_and_named(text, reason):
     write_examples(HERE)
@@ -135,13 +117,14 @@ def test_a_run_that_would_distort_the_mean_is_left_out_and_named(text, reason):
     ("name", "text", "note", "loss"),
     [
         ("seed2.txt", log(7.5), "may have diverged", 7.5),
-        ("seed2.txt", log(3.3) + "step:2000 val_loss:3.4\n", "the first counts", 3.3),
+        ("seed2.txt", log(3.3) + "step:2000 val_loss:3.4\n", "the last counts", 3.4),
         ("seed2-again.txt", log(3.2746), "their mean counts as one", 3.2745),
         ("seed2.txt", "step:1900/2000 val_loss:3.3\nstopping_early: time is up\n", "unequal: 1,900 to 2,000", 3.3),
         ("seed2.txt", "step 0 val_loss 9.25\nstep 2000 val_loss 3.25", "at step 2,000", 3.25),
-        ("seed2.txt", log(3.3, NANOGPT) + "iter 2100: loss nan\n", "not finite", 3.3),
+        ("seed2.txt", log(3.3, NANOGPT) + "iter 2100: loss 3.1\n", "trained on to step 2,100", 3.3),
+        ("seed2.txt", log(3.2812), "has the same numbers", 3.2812),
     ],
-    ids=range(6),
+    ids=range(7),
 )
 def test_a_doubtful_run_counts_with_a_note(name, text, note, loss):
     write_examples(HERE)
@@ -224,8 +207,8 @@ def test_a_tables_times_may_have_separators_of_thousands(rows):
 
 def test_a_tables_unfinished_runs_and_other_settings_are_left_out():
     more = {
-        "small,mine,1,3,crashed,4.0": "crashed",
-        "small,mine,1,4,finished,NaN": "diverged",
+        "small,mine,1,2,crashed,4.0": "crashed",
+        "small,mine,1,4,running,3.5": "running",
         "small,mine,1,5,finished,": "no val_loss",
         "small,mine,1,0,finished,3.2791": "duplicate",
         "small,mine,2,9,finished,3.4": "several rows",
@@ -300,7 +283,8 @@ def test_two_spellings_of_the_metric_complete_each_other_and_may_not_disagree():
 
 def test_the_keys_are_those_of_try():
     write_examples(HERE)
-    assert verdict()[1].keys() - ResultFacts.__annotations__.keys() == {"test", "time_ratio", "values", "steps"}
+    added = verdict()[1].keys() - ResultFacts.__annotations__.keys()
+    assert added == {"test", "time_ratio", "values", "steps", "lines"}
 
 
 def test_the_manual_shows_the_real_output():
