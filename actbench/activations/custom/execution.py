@@ -65,7 +65,25 @@ _watchers: list[tuple[set[Path], set[Path]]] = []  # the files read and the file
 def execute(file: Path) -> Execution:
     """Executes the file anew, and leaves the process as it was. Raises whatever the file raises."""
     path = absolute(file)
-    execution = Execution(f"{USER_MODULE}{next(_numbers)}", path, _project_folders(path))
+    folders = _project_folders(path)
+    try:
+        return _execute(path, folders)
+    except Exception:
+        # Beside shapes/shapes.py, `import shapes` means that module to a script, and the folder to a package's code.
+        hiding = [folder for folder in folders[:-1] if _hides_a_package(folder, folders[:-1])]
+        if not hiding:
+            raise
+        return _execute(path, [folder for folder in folders if folder not in hiding])
+
+
+def _hides_a_package(folder: Path, packages: list[Path]) -> bool:
+    """Whether the folder holds a module with its own name, or with that of a package above it."""
+    names = [package.name for package in packages if folder.is_relative_to(package)]
+    return any((folder / f"{name}.py").is_file() for name in names)
+
+
+def _execute(path: Path, folders: list[Path]) -> Execution:
+    execution = Execution(f"{USER_MODULE}{next(_numbers)}", path, folders)
     _executions[execution.package] = execution
     root = _package_root(path)
     package = ModuleType(execution.package)

@@ -55,6 +55,12 @@ PROJECTS = {  # the activation is 2 x; the last file holds the 2
         "src/pkg/nn/act.py": f"from ..util import K{USES_K}", "src/pkg/__init__.py": "", "src/pkg/nn/__init__.py": "",
         "src/pkg/util.py": "from pkg.constants import K", "src/pkg/constants.py": "K = 2",
     },
+    "a package with a module of its name": {
+        "pkg/pkg.py": f"from pkg.k import K{USES_K}", "pkg/__init__.py": "from pkg.pkg import f", "pkg/k.py": "K = 2",
+    },
+    "a neighbour with its folder's name": {
+        "pkg/act.py": f"from pkg import K{USES_K}", "pkg/__init__.py": "", "pkg/pkg.py": "K = 2",
+    },
     "a project without packages": {"own/act.py": f"from lib.util import K{USES_K}", "lib/util.py": "K = 2"},
     "an addition to the path": {
         "a/own/act.py": f"{HEAD}sys.path.insert(0, str(Path(__file__).parents[1] / 'lib'))\nfrom util import K{USES_K}",
