@@ -17,6 +17,7 @@ LAYER_INDICES = {"block_id", "block_idx", "block_index", "layer_i", "layer_id", 
 PER_LAYER = "per_layer"  # as the value of such an option: each layer receives its own index
 BLOCK = "replaces_block"  # not "block", which a user's activation may have as an option
 BLOCK_HINT = f"if it is a whole feed-forward block, give --block to try, or set model.activation.{BLOCK}=true"
+RESIZE = "resize_block"  # whether the defaults that size a block are replaced; without it, nn/width.py decides
 AS_RELEASED = "read_as_in_0_2"  # the option with which a stored run is loaded, if today's rules would change it
 
 
@@ -41,7 +42,7 @@ def is_plain(cls: type) -> bool:
 
 def for_constructor(options: Mapping[str, Any]) -> dict[str, Any]:
     """The options without those that are meant for actbench."""
-    return {key: value for key, value in in_layer(options, 0).items() if key not in (BLOCK, AS_RELEASED)}
+    return {key: value for key, value in in_layer(options, 0).items() if key not in (BLOCK, RESIZE, AS_RELEASED)}
 
 
 def with_width(cls: type, options: Mapping[str, Any], width: int | None) -> dict[str, Any]:

@@ -15,6 +15,7 @@ from pydantic.errors import PydanticUserError
 from actbench.activations.arguments import (
     AS_RELEASED,
     BLOCK,
+    RESIZE,
     WIDTH,
     Surroundings,
     in_layer,
@@ -24,6 +25,7 @@ from actbench.activations.arguments import (
     whole_number,
 )
 from actbench.activations.custom.blocks.arguments import block_arguments, is_config, with_sizes
+from actbench.activations.custom.blocks.sizing import size_settings
 from actbench.errors import BadInput, Problem, nearest
 
 if TYPE_CHECKING:
@@ -80,7 +82,7 @@ def options_model(cls: type, options: Mapping[str, Any] | None = None) -> type[B
     """
     try:
         if is_block(options or {}):
-            return _block_options_model(cls)
+            return _block_options_model(cls, frozenset(size_settings(cls, options or {}, "missing")))
         return _options_model(cls, frozenset(FOR_ACTBENCH.keys() & (options or {}).keys()))
     except (NameError, TypeError, PydanticUserError) as error:
         first_sentence = str(error).partition(". ")[0]
@@ -101,8 +103,8 @@ def _options_model(cls: Any, for_actbench: frozenset[str]) -> type[BaseModel]:
 
 
 @functools.cache
-def _block_options_model(cls: Any) -> type[BaseModel]:
-    """What the model provides to a block is not required."""
+def _block_options_model(cls: Any, sizes: frozenset[str]) -> type[BaseModel]:
+    """What the model provides to a block is not required, and nor are the `sizes` that it chooses."""
     if getattr(cls, "module_class", None) is None:
         raise BadInput(Problem("a block must be a plain nn.Module class, with its own matrices", key=BLOCK))
     try:
@@ -117,8 +119,9 @@ def _block_options_model(cls: Any) -> type[BaseModel]:
             fields[parameter.name] = (dict[str, Any], {})
         elif parameter.name in provided and default is ...:
             fields[parameter.name] = (Any, NOT_GIVEN)
-        elif parameter.name in provided or may_be_dropout:
+        elif parameter.name in provided or parameter.name in sizes or may_be_dropout:
             fields[parameter.name] = (annotation, NOT_GIVEN)
+    fields[RESIZE] = (bool, NOT_GIVEN)
     return create_model(f"{cls.__name__}Options", __config__=STRICT, **fields, **FOR_ACTBENCH)
 
 

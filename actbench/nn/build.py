@@ -13,6 +13,7 @@ from actbench.nn.gpt import Gpt
 from actbench.nn.heads import Pooler
 from actbench.nn.init import initialize
 from actbench.nn.moe.experts import ExpertActivations, MixtureOfExperts
+from actbench.nn.width import with_resized_blocks
 
 
 def build(config: BertSection | GptSection, vocab_size: int, length: int, seed: int) -> Bert | Gpt:
@@ -24,6 +25,7 @@ def build(config: BertSection | GptSection, vocab_size: int, length: int, seed: 
 
 def skeleton(config: BertSection | GptSection, vocab_size: int, length: int) -> Bert | Gpt:
     """The same model with arbitrary weights, for loading a state dict."""
+    config = with_resized_blocks(config)
     if isinstance(config, BertSection):
         return Bert(config, vocab_size, length)
     return Gpt(config, vocab_size, length)

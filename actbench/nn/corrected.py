@@ -1,7 +1,9 @@
-"""Tells where a user's code is built or trained otherwise than actbench 0.2 did, which misread some of it.
+"""Tells where a user's code is built or trained otherwise than in an earlier release.
 
-There a new run's code hash has the tag CORRECTED, so that a stored run is not taken for it. A stored run without the
-tag is loaded with the option AS_RELEASED. All other runs keep their names.
+There a new run's code hash has a tag, so that a stored run is not taken for it. All other runs keep their names.
+
+    CORRECTED   actbench 0.2 misread the code. A stored run without the tag is loaded with the option AS_RELEASED.
+    RESIZED     actbench 0.3 kept the defaults that give a block another size. So does a stored run without the tag.
 """
 
 import functools
@@ -9,23 +11,30 @@ from collections.abc import Mapping
 from typing import Any
 
 from actbench.activations import get
-from actbench.activations.arguments import AS_RELEASED, is_plain
+from actbench.activations.arguments import AS_RELEASED, RESIZE, is_plain
 from actbench.activations.custom.blocks.blueprint import observing
 from actbench.activations.custom.blocks.matrices import Matrix
-from actbench.activations.custom.sources import CORRECTED, TAG
+from actbench.activations.custom.sources import CORRECTED, RESIZED, TAG
 from actbench.config.placement import Spec, placement, with_layer_specs
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.errors import BadInput
 from actbench.nn.custom_block import CustomBlock
-from actbench.nn.width import matched_block
+from actbench.nn.width import matched_block, needs_resizing, with_resized_blocks
 
 
 def as_trained(model: BertSection | GptSection, code: Mapping[str, str]) -> BertSection | GptSection:
     """The model of a stored run that has these code hashes."""
-    if any(CORRECTED in digest.split(TAG) for digest in code.values()):
-        return model
-    misread = {spec.name for slot, spec in placement(model).items() if slot in code and is_corrected(model, spec)}
-    return with_layer_specs(model, lambda spec: _as_released(spec) if spec.name in misread else spec)
+    tags = TAG.join(code.values()).split(TAG)
+    if CORRECTED not in tags:
+        misread = {spec.name for slot, spec in placement(model).items() if slot in code and is_corrected(model, spec)}
+        model = with_layer_specs(model, lambda spec: _as_released(spec) if spec.name in misread else spec)
+    return with_resized_blocks(model, resize=RESIZED in tags)
+
+
+def correction_tags(model: BertSection | GptSection, spec: ActivationSpec) -> list[str]:
+    """The tags of this activation's code hash in a new run."""
+    applies = {CORRECTED: is_corrected(model, spec), RESIZED: needs_resizing(model, spec)}
+    return [tag for tag in applies if applies[tag]]
 
 
 def is_corrected(model: BertSection | GptSection, spec: ActivationSpec) -> bool:
@@ -46,6 +55,8 @@ def _as_released(spec: Spec) -> Spec:
 
 @functools.lru_cache  # a study asks for every run; `cls` is in the key because a user may edit the file
 def _is_corrected_block(model: BertSection | GptSection, spec: ActivationSpec, cls: type) -> bool:
+    if needs_resizing(model, spec) or RESIZE in spec.options:  # that has a tag of its own
+        spec = spec.model_copy(update={RESIZE: False})
     with observing():
         try:
             now = matched_block(model, spec)

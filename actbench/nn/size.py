@@ -16,7 +16,7 @@ from actbench.nn.attention import Attention
 from actbench.nn.build import activation_parameters, skeleton
 from actbench.nn.kernels import EXACT_KEYS, chunk_length
 from actbench.nn.moe.experts import ExpertActivations, ExpertLinear
-from actbench.nn.width import GELU, activation_classes, flops, matrices
+from actbench.nn.width import GELU, activation_classes, flops, matrices, with_resized_blocks
 
 GROWING = ("tokens.", "positions.", "head.decoder.")  # parameters that grow with the vocabulary or the length
 
@@ -104,5 +104,6 @@ def _attended(config: BertSection | GptSection, length: int) -> int:
 
 def _ffn_flops(config: BertSection | GptSection, model: nn.Module) -> float:
     """The forward FLOPs of all feed-forward blocks for a token, with their activations."""
-    blocks = Counter(zip(placement(config).values(), _widths(model), strict=False))  # a BERT's pooler comes last
+    specs = placement(with_resized_blocks(config)).values()
+    blocks = Counter(zip(specs, _widths(model), strict=False))  # a BERT's pooler comes last
     return sum(count * flops(config, spec, width) for (spec, width), count in blocks.items())

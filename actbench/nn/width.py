@@ -15,12 +15,14 @@ import torch
 from torch import nn
 
 from actbench import activations
-from actbench.activations.arguments import AS_RELEASED
+from actbench.activations.arguments import AS_RELEASED, LAYER_INDICES, RESIZE
 from actbench.activations.constructor import is_gated
 from actbench.activations.cost import flops_per_element
+from actbench.activations.custom.blocks.sizing import size_settings
 from actbench.activations.custom.faults import tables_of
 from actbench.activations.options import create_with
-from actbench.config.placement import POOLER, placement
+from actbench.config.model import ActivationOverride
+from actbench.config.placement import POOLER, Spec, placement, with_layer_specs
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.errors import BadInput, Problem
 from actbench.nn.block import make_feed_forward
@@ -86,6 +88,7 @@ def ffn_width(config: BertSection | GptSection, spec: ActivationSpec) -> int:
     """
     if config.ffn_width == "fixed":
         return config.d_ff
+    spec = _decided(config, spec)
     cost = parameters if config.ffn_width == "matched" else flops
     target = cost(config, GELU, config.d_ff)
     cls = activations.get(spec.name)
@@ -142,7 +145,49 @@ def block_tolerance(config: BertSection | GptSection) -> float:
 
 def matched_block(config: BertSection | GptSection, spec: ActivationSpec) -> CustomBlock:
     """A user's whole block, at the width that it has in this model. Raises BadInput."""
-    return cast(CustomBlock, make_feed_forward(config, spec, ffn_width(config, spec)))
+    return cast(CustomBlock, make_feed_forward(config, _decided(config, spec), ffn_width(config, spec)))
+
+
+def matched_parameters(config: BertSection | GptSection, spec: ActivationSpec) -> int:
+    """The parameters of one block, at the width that it has in this model. Raises BadInput."""
+    return parameters(config, _decided(config, spec), ffn_width(config, spec))
+
+
+def is_matched(config: BertSection | GptSection, spec: ActivationSpec) -> bool:
+    """Whether the block has the cost of GELU's in this model, within the `block_tolerance`. Raises BadInput."""
+    cost = parameters if config.ffn_width == "matched" else flops
+    ratio = cost(config, _decided(config, spec), ffn_width(config, spec)) / cost(config, GELU, config.d_ff)
+    return abs(ratio - 1) <= block_tolerance(config)
+
+
+def with_resized_blocks(config: BertSection | GptSection, resize: bool = True) -> BertSection | GptSection:
+    """The model with this value of the option RESIZE in each block that `needs_resizing`."""
+    return with_layer_specs(config, lambda spec: _decided(config, spec, resize))
+
+
+def _decided(config: BertSection | GptSection, spec: Spec, resize: bool = True) -> Spec:
+    in_slot = spec.spec if isinstance(spec, ActivationOverride) else spec
+    return spec.model_copy(update={RESIZE: resize}) if needs_resizing(config, in_slot) else spec
+
+
+def needs_resizing(config: BertSection | GptSection, spec: ActivationSpec) -> bool:
+    """Whether a user's block is matched only if its defaults are replaced, and its options leave that open."""
+    if not spec.is_block or config.ffn_width == "fixed" or spec.options.keys() & {RESIZE, AS_RELEASED}:
+        return False
+    in_first_layer = spec.model_copy(update=dict.fromkeys(LAYER_INDICES & spec.options.keys(), 0))  # it decides for all
+    try:
+        cls: type = activations.get(spec.name)
+        return _needs_resizing(config, in_first_layer, cls)
+    except BadInput:  # it is built as it is written, which reports any error
+        return False
+
+
+@functools.lru_cache
+def _needs_resizing(config: BertSection | GptSection, spec: ActivationSpec, cls: type) -> bool:
+    if size_settings(cls, spec.options, "option") or not size_settings(cls, spec.options, "default"):
+        return False
+    as_written, resized = (spec.model_copy(update={RESIZE: resize}) for resize in (False, True))
+    return not is_matched(config, as_written) and is_matched(config, resized)
 
 
 def excess_parameters(config: BertSection | GptSection, spec: ActivationSpec, width: int) -> float:

@@ -2,18 +2,26 @@
 
 import re
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 
 from torch import nn
 
+from actbench.activations.arguments import BLOCK_HINT, RESIZE
+from actbench.activations.custom.blocks.arguments import without_settings
 from actbench.activations.custom.blocks.behaviour import adds_input, dropout_rates, is_noisy
 from actbench.activations.custom.blocks.blueprint import Blueprint, observing
-from actbench.activations.custom.blocks.hints import option_against, option_for_size, residual_message
+from actbench.activations.custom.blocks.hints import option_against, option_for_inner_width, residual_message
 from actbench.activations.custom.blocks.matrices import drawn_biases, learns_from_zero
+from actbench.activations.custom.blocks.sizing import size_settings, size_values
 from actbench.activations.custom.faults import tables_of
+from actbench.activations.options import looks_like_block
 from actbench.config.placement import placement, short_name
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
+from actbench.errors import BadInput
 from actbench.nn.custom_block import CustomBlock
-from actbench.nn.width import GELU, block_tolerance, matched_block, parameters
+from actbench.nn.width import GELU, block_tolerance, is_matched, matched_block, matched_parameters, parameters
+
+WITHOUT_BIASES = "build its layers with bias=False, or name a block with biases in --against"
 
 
 def describe_blocks(model: BertSection | GptSection) -> list[str]:
@@ -34,6 +42,10 @@ def _description(model: BertSection | GptSection, spec: ActivationSpec) -> Itera
     name = short_name(spec.name)
     arguments = ", ".join(f"{key}={value!r}" for key, value in custom.blueprint.build().options.items())
     yield f"{name} is built as {name}({arguments})"
+    blueprint = custom.blueprint
+    if sizes := size_values(blueprint.cls, blueprint.options, blueprint.width, blueprint.model):
+        values = ", ".join(f"{setting}={value:g}" for setting, value in sizes.items())
+        yield f"  chosen for its size at a width of {blueprint.width}: {values}"
 
     drawn = custom.drawn_matrices()
     anew = [f"{matrix.parameter} ({role.rpartition('.')[2]})" for role, matrix in drawn.items()]
@@ -74,6 +86,13 @@ def feed_forward_has_biases(model: BertSection | GptSection) -> bool:
         return _has_biases(matched_block(model, spec).blueprint)
 
 
+def bias_remedy(model: BertSection | GptSection) -> str:
+    """What to type so that the user's block in the model's first layer has no biases."""
+    with observing():
+        option = option_against(matched_block(model, placement(model)["layers.0"]).blueprint, _has_biases)
+    return option or WITHOUT_BIASES
+
+
 def _has_biases(blueprint: Blueprint) -> bool:
     """Whether a layer with a matrix has one. It need not be an nn.Linear: GPT-2's is not."""
     block = blueprint.build()
@@ -100,13 +119,51 @@ def block_warnings(model: BertSection | GptSection, spec: ActivationSpec, custom
     target = parameters(model, GELU, model.d_ff)
     excess = _count(custom) / target - 1
     if model.ffn_width == "matched" and abs(excess) > block_tolerance(model):
-        hint = option_for_size(blueprint, target, block_tolerance(model)) or _other_d_ff(model, _count(custom))
+        hint = size_remedy(model, spec)
         share = f"{excess:.0%} more" if excess > 0 else f"{-excess:.0%} fewer"
         yield f"the sizes are not matched: a block with {spec.name} has {share} parameters than GELU's ({hint})"
 
 
-def _other_d_ff(model: BertSection | GptSection, size: int) -> str:
-    """The remedy for a block whose size no option changes: GELU's block gets that size."""
+def size_remedy(model: BertSection | GptSection, spec: ActivationSpec, *, may_set_d_ff: bool = True) -> str:
+    """What to type so that the block with this activation has the size of GELU's. Raises BadInput.
+
+    One value of model.d_ff does not suit models of several widths: then `may_set_d_ff` is false.
+    """
+    if model.ffn_width != "matched":
+        return "give --set model.ffn_width=matched"
+    with observing():
+        remedies = []
+        if is_matched(model, spec):  # but for rounding, which counts in a very small model
+            remedies.append("use a wider model")
+        elif not spec.is_block:
+            remedies.append(BLOCK_HINT if looks_like_block(spec.name, spec.options) else "give it fewer coefficients")
+        elif option := _option_for_size(model, spec):
+            return option
+        else:
+            remedies.append("let its constructor take `d_ff` and use exactly that inner width")
+        if may_set_d_ff and (d_ff := _matching_d_ff(model, spec)):
+            remedies.append(f"give GELU's block this size with --set model.d_ff={d_ff}")
+    return ", or ".join(remedies)
+
+
+def _option_for_size(model: BertSection | GptSection, spec: ActivationSpec) -> str:
+    """The change of a block's options that matches it at any width; "" if there is none."""
+    blueprint = matched_block(model, spec).blueprint
+    given = list(size_settings(blueprint.cls, spec.options, "option"))
+    opened = ActivationSpec(name=spec.name, **without_settings(spec.options, [*given, RESIZE]))
+    with suppress(BadInput):
+        if is_matched(model, opened):
+            # A run does not record an option that repeats a default.
+            names = given or size_settings(blueprint.cls, spec.options, "default")
+            return f"leave it to actbench to choose {' and '.join(names)}: give no option for its size"
+    return option_for_inner_width(blueprint)
+
+
+def _matching_d_ff(model: BertSection | GptSection, spec: ActivationSpec) -> int | None:
+    """The model.d_ff at which GELU's block has the size that this one has now, if they are then matched."""
     per_unit = parameters(model, GELU, 2) - parameters(model, GELU, 1)
-    d_ff = 1 + round((size - parameters(model, GELU, 1)) / per_unit)
-    return f"let its constructor take `d_ff`, or give GELU's block this size with --set model.d_ff={d_ff}"
+    d_ff = 1 + round((matched_parameters(model, spec) - parameters(model, GELU, 1)) / per_unit)
+    with suppress(BadInput):
+        if d_ff > 0 and d_ff != model.d_ff and is_matched(model.model_copy(update={"d_ff": d_ff}), spec):
+            return d_ff
+    return None

@@ -18,7 +18,7 @@ from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
 from actbench.activations import code_hash
-from actbench.activations.custom.sources import CORRECTED, TAG
+from actbench.activations.custom.sources import TAG
 from actbench.activations.registry import is_built_in
 from actbench.config import FinetuneSettings, Recipe
 from actbench.config.placement import POOLER, placement, short_name
@@ -67,12 +67,12 @@ def activation_tag(model: BertSection | GptSection) -> str:
 
 def code_hashes(recipe: Recipe, whole_file: bool = False) -> dict[str, str]:
     """Returns the `code_hash` of every slot whose activation does not ship with actbench."""
-    from actbench.nn.corrected import is_corrected  # it imports torch
+    from actbench.nn.corrected import correction_tags  # it imports torch
 
     hashes = {}
     for slot, spec in placement(recipe.model).items():
         if not is_built_in(spec.name) and (digest := code_hash(spec.name, whole_file, spec.options)):
-            hashes[slot] = f"{digest}{TAG}{CORRECTED}" if is_corrected(recipe.model, spec) else digest
+            hashes[slot] = TAG.join([digest, *correction_tags(recipe.model, spec)])
     return hashes
 
 

@@ -1,18 +1,24 @@
 """Refuses a trial whose options contradict each other, or whose activations cannot be compared."""
 
+from typing import Any
+
 from actbench.activations import code_hash
 from actbench.activations.custom.check import check
+from actbench.analysis.comparisons import sizes_differ
 from actbench.analysis.statistics import MAX_SEEDS
 from actbench.config.model import NO_FEED_FORWARD
-from actbench.config.placement import short_name
+from actbench.config.placement import placement, short_name
 from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import load
 from actbench.messages import log
+from actbench.nn.size import size
+from actbench.report.numbers import other_size
 from actbench.study.graph import Graph
-from actbench.training.block_notes import describe_blocks
+from actbench.training.block_notes import bias_remedy, describe_blocks, size_remedy
 from actbench.training.causality import sees_later_tokens
 from actbench.training.plan import Plan
 from actbench.trial.request import RUNG_KEYS, Trial
+from actbench.trial.scales import Scaled
 from actbench.trial.settings import HIGHER_RUNGS
 
 CHECKS = ("made", "shape", "repeatable", "state", "rows", "gradient", "nan")  # those that a comparison needs
@@ -20,13 +26,47 @@ MAX_SIZES = 4
 
 
 def check_trial(trial: Trial) -> None:
-    """Raises BadInput before anything trains. Says how each of the user's blocks was understood."""
+    """Raises BadInput before anything trains. Says how blocks were understood, and what can get no verdict."""
     _check_ladder(trial)
     _check_options(trial)
     _check_activations(trial)
-    for scaled in trial.scaled[0]:
+    for index in range(1 if trial.ladder else len(trial.settings)):  # a ladder may never reach its higher rungs
+        announce_setting(trial, index)
+
+
+def announce_setting(trial: Trial, index: int) -> None:
+    """Says how blocks are built in this setting's model, and what to type for all that can get no verdict there."""
+    setting = trial.settings[index]
+    if setting.recipe.model in [recipe.model for recipe in trial.recipes[:index]]:
+        return
+    for scaled in trial.scaled[index]:
         for line in describe_blocks(scaled.written.model):
             log.info(line)
+    baseline, *others = trial.scaled[index]
+    for scaled in others:
+        _warn_of_size(scaled, baseline, setting.title)
+        if index == 0 and scaled.has_biases and not baseline.has_biases:
+            reason = f"{scaled.activation} cannot be said to beat {baseline.activation}, since only it has biases"
+            log.warning(f"{reason} ({bias_remedy(scaled.written.model)})")
+
+
+def _warn_of_size(scaled: Scaled, baseline: Scaled, title: str) -> None:
+    ratio = _size(scaled)["parameters"] / _size(baseline)["parameters"]
+    if not sizes_differ(ratio):
+        return
+    cause = max(scaled, baseline, key=lambda each: abs(_size(each)["parameters_ratio_to_gelu"] - 1))
+    model = cause.written.model
+    remedy = size_remedy(model, placement(model)["layers.0"], may_set_d_ff=not title)
+    if cause is baseline:
+        remedy = f"for {baseline.activation}, {remedy}"
+    where = f" {title}" if title else ""
+    reason = f"its model has {other_size(ratio)} than {baseline.activation}'s"
+    log.warning(f"{scaled.activation} will get no verdict{where}: {reason} ({remedy})")
+
+
+def _size(scaled: Scaled) -> dict[str, Any]:
+    recipe = scaled.written
+    return size(recipe.model, recipe.tokenizer.vocab_size, recipe.batch.length)
 
 
 def check_finished_runs(graph: Graph) -> None:

@@ -138,7 +138,7 @@ def test_a_last_matrix_that_could_not_learn_from_zero_does_not_start_there(tiny_
     assert messages[0].endswith("--set model.init_outputs=scaled)")
 
 
-@pytest.mark.parametrize("name", ["Experts", "Rounds", "Textbook"])
+@pytest.mark.parametrize("name", ["Experts", "Rounds", "Textbook", "OtherNames", "Ratio"])
 def test_a_sound_block_gets_no_complaint(complaints, name):
     spec = block(name)
     assert complaints(spec) == []
@@ -148,11 +148,10 @@ def test_a_sound_block_gets_no_complaint(complaints, name):
 @pytest.mark.parametrize(
     ("name", "cause", "option"),
     [
-        ("OtherNames", "missing", 'n_mid="d_ff"'),
-        ("OtherDefaults", "does not work", 'n_in="d_model", n_mid="d_ff"'),
-        ("OtherKeys", "reads cfg.stream", 'cfg={"stream": "d_model", "neurons": "d_ff", "function": "gelu"}'),
+        ("Unused", "missing", "shards=2"),
+        ("OtherDefaults", "does not work", 'n_in="d_model"'),
+        ("OtherKeys", "reads cfg.stream", 'cfg={"stream": "d_model", "function": "gelu"}'),
         ("Kan", "does not work", 'sizes=["d_model", "d_ff", "d_model"]'),
-        ("Ratio", "sizes are not matched", "mult=2"),
         ("Skip", "residual path", "shortcut=False"),
         ("Masks", "random in training", "rate=0.0"),
         ("LayerDrop", "random in training", "rate=0.0"),

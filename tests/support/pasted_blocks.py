@@ -126,6 +126,11 @@ class OtherNames(Plain):
         super().__init__(n_in, n_mid)
 
 
+class Unused(Plain):
+    def __init__(self, dim, d_ff, shards: int):
+        super().__init__(dim, d_ff)
+
+
 class OtherDefaults(Plain):
     def __init__(self, n_in=100, n_mid=300):
         super().__init__(n_in, n_mid)

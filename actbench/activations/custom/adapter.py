@@ -188,6 +188,7 @@ def _wrap_block(original: type[nn.Module], name: str, options: Mapping[str, Any]
     body = {
         "__module__": original.__module__,
         "__init__": _constructor(original, parameters_of(original)),
+        "module_class": original,
         "call": call,
         "arguments": staticmethod(ONE_INPUT[1]),
         **dict.fromkeys(("whole_row", "noisy", "in_place"), True),  # a matrix of zeros would hide these from a test

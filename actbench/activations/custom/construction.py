@@ -15,8 +15,8 @@ from actbench.activations.arguments import (
     with_width,
 )
 from actbench.activations.context import seeded, widen
-from actbench.activations.custom.blocks.arguments import block_arguments
 from actbench.activations.custom.blocks.released import released_arguments
+from actbench.activations.custom.blocks.sizing import sized_arguments
 from actbench.activations.custom.execution import constants_to_fp32, file_sets_dtype, working_folder
 from actbench.activations.custom.isolation import DTYPE, isolated
 
@@ -49,7 +49,7 @@ def construct_as_written(
     elif AS_RELEASED in options:
         arguments = released_arguments(cls, for_constructor(options), width, model)
     else:
-        arguments = block_arguments(cls, for_constructor(options), width, model)
+        arguments = sized_arguments(cls, options, width, model)
     with isolated(working_folder(cls)) as changed_settings, seeded(model.seed):
         activation = _initialised_block(variant, arguments) if is_block(options) else variant(**arguments)
     if is_plain(cls) and "forward" in vars(activation):

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 TAG = "+"  # follows the hash of the kept code in a `code_hash`, before each further thing that the result depends on
 FP32 = "fp32"
-CORRECTED = "corrected"  # see nn/corrected.py
+CORRECTED, RESIZED = "corrected", "resized"  # see nn/corrected.py
 
 
 @dataclass(frozen=True)
@@ -92,7 +92,7 @@ def code_hash(name: str, whole_file: bool = False, options: Mapping[str, Any] | 
 
 def is_updated(name: str, recorded: str) -> bool:
     """Whether the installed code that a run's copy imports has changed since the run recorded this `code_hash`."""
-    hashes = [tag for tag in recorded.split(TAG)[1:] if tag not in (FP32, CORRECTED)]
+    hashes = [tag for tag in recorded.split(TAG)[1:] if tag not in (FP32, CORRECTED, RESIZED)]
     if not hashes:
         return False
     cls = get(name)

@@ -6,7 +6,11 @@ from typing import NamedTuple
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.analysis.verdicts import in_words
+from actbench.config.placement import placement
+from actbench.evaluation.load import recipe_of
+from actbench.nn.size import size
 from actbench.report.numbers import join, other_size, with_interval
+from actbench.training.block_notes import WITHOUT_BIASES, bias_remedy, size_remedy
 from actbench.trial.results.evidence import WINS, Trend, course, outlook, wins_everywhere
 from actbench.trial.results.result import Result
 from actbench.trial.results.table import DIGITS
@@ -100,9 +104,12 @@ def _after_failures(result: Result) -> str:
 
 
 def _lead_with_biases(result: Result, baseline: str) -> str:
+    remedy = WITHOUT_BIASES
+    if _is_block(result):
+        remedy = bias_remedy(recipe_of(result.variant.first).model)
     return (
         f"{result.label} is ahead of {baseline}, but only it has biases, and they alone can explain a lead. "
-        "Build its layers with bias=False, or name a block with biases in --against."
+        f"For a verdict, {remedy}."
     )
 
 
@@ -123,12 +130,17 @@ def _gain_by_scale(result: Result, baseline: str) -> str:
 
 
 def _sizes_differ(result: Result, baseline: str) -> str:
-    remedy = "If it is a whole feed-forward block, give --block. Otherwise change model.ffn_width or model.d_ff."
-    if _is_block(result):
-        remedy = "Change its inner width or model.d_ff, or let its constructor take `d_ff`, which is then matched."
+    recipe = recipe_of(result.variant.first)
+    model = recipe.model
+    to_gelu = size(model, recipe.tokenizer.vocab_size, recipe.batch.length)["parameters_ratio_to_gelu"]
+    baseline_to_gelu = to_gelu / (result.parameters_ratio or 1)
+    if model.ffn_width == "matched" and abs(baseline_to_gelu - 1) > abs(to_gelu - 1):
+        remedy = f"give --against gelu, or match {baseline} as the warning before the training says"
+    else:
+        remedy = size_remedy(model, placement(model)["layers.0"], may_set_d_ff=not result.setting)
     return (
         f"{result.label}'s model has {other_size(result.parameters_ratio)} than {baseline}'s, so a difference may be "
-        f"due to size. {remedy}"
+        f"due to size. For a verdict, {remedy}"
     )
 
 

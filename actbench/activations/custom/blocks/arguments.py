@@ -1,12 +1,12 @@
 """What the constructor of a block receives: the recipe's options, and the model's sizes under their usual names.
 
-Nothing can be observed before the constructor has run, so this file goes by names. A size reaches an argument of any
-other name by an option whose value is "d_model" or "d_ff".
+This file goes by names, and sizing.py observes the arguments that it leaves. In an option, the values "d_model" and
+"d_ff" stand for these sizes.
 """
 
 import dataclasses
 import inspect
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Any, get_type_hints
 
@@ -30,9 +30,11 @@ class Config:
 
     def __init__(self, offered: Mapping[str, Any]):
         self._offered = offered
+        self._lacking: dict[str, None] = {}
 
     def __getattr__(self, name: str) -> Any:
         if name not in vars(self).get("_offered", ()):  # a copy is asked before it has its attributes
+            vars(self).get("_lacking", {})[name] = None
             raise MissingField(f"the config has no field {name}", name=name)
         setattr(self, name, self._offered[name])
         return self._offered[name]
@@ -47,8 +49,12 @@ class Config:
         return getattr(self, name, default)
 
     def fields_read(self) -> dict[str, Any]:
-        """The fields that the block has asked for so far."""
+        """The fields that the block has read so far."""
         return {name: self._offered[name] for name in vars(self) if name in self._offered}
+
+    def fields_asked_for(self) -> dict[str, Any]:
+        """The `fields_read`, and None for each that the block has asked for in vain."""
+        return self.fields_read() | self._lacking
 
     def __repr__(self) -> str:
         return repr(self.fields_read())
@@ -82,6 +88,40 @@ def block_arguments(cls: type, options: Mapping[str, Any], width: int, model: Su
         elif (meaning := _meaning(parameter, parameters)) in offered:
             arguments[name] = offered[meaning]
     return arguments | given
+
+
+def missing_arguments(cls: type, arguments: Mapping[str, Any]) -> list[str]:
+    """The required arguments that are not among these."""
+    return [each.name for each in block_parameters(cls) if each.default is each.empty and each.name not in arguments]
+
+
+def missing_fields(cls: type, options: Mapping[str, Any], error: MissingField) -> list[str]:
+    """The settings that the error may be about, such as "config.ratio"."""
+    configs = [parameter.name for parameter in block_parameters(cls) if is_config(parameter)]
+    return [f"{name}.{error.name}" for name in configs if error.name not in options.get(name, {})]
+
+
+def has_setting(options: Mapping[str, Any], setting: str) -> bool:
+    """Whether the options give this argument or field."""
+    name, _, key = setting.partition(".")
+    return key in options.get(name, {}) if key else name in options
+
+
+def with_setting(options: Mapping[str, Any], setting: str, value: Any) -> dict[str, Any]:
+    """The options with this value for an argument, or for a field such as "config.ratio"."""
+    name, _, key = setting.partition(".")
+    if key:
+        value = {**options.get(name, {}), key: value}
+    return {**options, name: value}
+
+
+def without_settings(options: Mapping[str, Any], settings: Collection[str]) -> dict[str, Any]:
+    """The options without these arguments and fields."""
+    kept = {name: value for name, value in options.items() if name not in settings}
+    for name, value in kept.items():
+        if isinstance(value, dict):
+            kept[name] = {key: entry for key, entry in value.items() if f"{name}.{key}" not in settings}
+    return kept
 
 
 def _meaning(parameter: inspect.Parameter, parameters: list[inspect.Parameter]) -> str:

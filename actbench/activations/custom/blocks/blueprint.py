@@ -11,7 +11,7 @@ from torch import Tensor
 from actbench.activations.arguments import Surroundings
 from actbench.activations.base import Activation
 from actbench.activations.context import on_cpu
-from actbench.activations.custom.blocks.arguments import Config, block_parameters
+from actbench.activations.custom.blocks.arguments import Config, block_parameters, with_setting
 from actbench.activations.custom.construction import construct_custom
 from actbench.activations.custom.isolation import isolated, silenced
 
@@ -50,10 +50,7 @@ class Blueprint:
 
     def changed(self, setting: str, value: Any) -> Self:
         """The same call with an option that gives one of its `settings` this value."""
-        name, _, key = setting.partition(".")
-        if key:
-            value = {**self.options.get(name, {}), key: value}
-        return replace(self, options={**self.options, name: value})
+        return replace(self, options=with_setting(self.options, setting, value))
 
 
 @contextmanager

@@ -2,30 +2,32 @@
 
 import inspect
 import itertools
-import math
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from actbench.activations.arguments import Surroundings
+from actbench.activations.arguments import RESIZE, Surroundings
 from actbench.activations.base import Activation
 from actbench.activations.custom.blocks.arguments import (
     D_FF,
     D_MODEL,
     MissingField,
-    block_arguments,
     block_parameters,
     fields_of,
+    has_setting,
     is_config,
+    missing_arguments,
+    missing_fields,
+    without_settings,
 )
 from actbench.activations.custom.blocks.behaviour import adds_input, dropout_rates
 from actbench.activations.custom.blocks.blueprint import Blueprint, observing
+from actbench.activations.custom.blocks.sizing import INNER_WIDTH, WIDTH, size_settings, size_values, sized_arguments
 from actbench.activations.custom.faults import perturbed, tables_of
 from actbench.activations.validation import validate_options
 
-WIDTH, INNER_WIDTH = 48, 80  # at which options are tried: small, and unlike the numbers that code has in it
 SIZES = (D_MODEL, [D_MODEL, D_FF, D_MODEL])  # a KAN takes a list of widths
 EXAMPLES = (0.0, 2, "gelu", *SIZES, None, False)  # for a rate, a count, a function, sizes, and the rest
 MAX_ATTEMPTS = 400
@@ -44,8 +46,21 @@ def working_options(cls: type[Activation], options: Mapping[str, Any]) -> Mappin
         attempts = itertools.chain.from_iterable(map(_completions, _starts(blueprint)))
         for attempt in itertools.islice(attempts, MAX_ATTEMPTS):
             if attempt is not None:
-                return (_with_inner_width(attempt) or attempt).options
+                return _with_open_size(attempt, options).options
     return None
+
+
+def _with_open_size(completed: Blueprint, options: Mapping[str, Any]) -> Blueprint:
+    """The call without example values for its size, which would keep it from being matched."""
+    sizes = size_settings(completed.cls, completed.options, "option")
+    examples = [setting for setting in sizes if not has_setting(options, setting)]
+    opened = replace(completed, options=without_settings(completed.options, examples))
+    with suppress(Exception):
+        if _works(opened):
+            completed = opened
+    if size_values(completed.cls, {**completed.options, RESIZE: True}, completed.width, completed.model):
+        return completed
+    return _with_inner_width(completed) or completed
 
 
 def _starts(blueprint: Blueprint) -> Iterator[Blueprint]:
@@ -60,23 +75,27 @@ def _starts(blueprint: Blueprint) -> Iterator[Blueprint]:
 
 def _completions(blueprint: Blueprint) -> Iterator[Blueprint | None]:
     """Tries values for all that the call lacks. Yields each attempt that works, and None for each other."""
-    parameters = block_parameters(blueprint.cls)
     try:
-        given = block_arguments(blueprint.cls, blueprint.options, blueprint.width, blueprint.model)
-        missing = [each.name for each in parameters if each.default is each.empty and each.name not in given]
+        given = sized_arguments(blueprint.cls, blueprint.options, blueprint.width, blueprint.model)
+        missing = missing_arguments(blueprint.cls, given)
         if not missing:
             yield blueprint if _works(blueprint) else None
     except MissingField as error:
-        configs = [each.name for each in parameters if is_config(each)]
-        missing = [f"{name}.{error.name}" for name in configs if error.name not in blueprint.options.get(name, {})]
+        missing = missing_fields(blueprint.cls, blueprint.options, error)
     except Exception:  # a user's own code may raise anything
         missing = []
         yield None
     if missing:
-        for value in (*_values_in_file(blueprint.cls, missing[0]), *EXAMPLES):
+        for value in (*_values_in_file(blueprint.cls, missing[0]), *_examples(blueprint.cls, missing[0])):
             for attempt in _completions(blueprint.changed(missing[0], value)):
                 adds_dropout = attempt is not None and value in list(dropout_rates(attempt.build()))
                 yield None if adds_dropout else attempt
+
+
+def _examples(cls: type, setting: str) -> list[Any]:
+    """The EXAMPLES, but no rate for an argument that is annotated as a whole number."""
+    is_whole = any(each.name == setting and each.annotation in (int, "int") for each in block_parameters(cls))
+    return [value for value in EXAMPLES if not (is_whole and isinstance(value, float))]
 
 
 def _values_in_file(cls: type, setting: str) -> list[Any]:
@@ -120,33 +139,12 @@ def _with_inner_width(blueprint: Blueprint) -> Blueprint | None:
     return None
 
 
-def option_for_size(blueprint: Blueprint, target: int, tolerance: float) -> str:
-    """The option that gives the block `target` parameters, within a relative tolerance; "" if there is none."""
-
-    def count(shapes: dict[str, tuple[int, ...]]) -> int:
-        return sum(map(math.prod, shapes.values()))
-
-    with observing():
-        with suppress(Exception):  # it may work at one width only
-            if small := _with_inner_width(replace(blueprint, width=WIDTH, model=Surroundings(INNER_WIDTH))):
-                return to_type(blueprint.options, small.options)
-        shapes = _shapes(blueprint)
-        for setting, value in blueprint.settings().items():
-            for candidate in _scaled(value, target / count(shapes)):
-                attempt = blueprint.changed(setting, candidate)
-                with suppress(Exception):
-                    new_shapes = _shapes(attempt)
-                    is_matched = abs(count(new_shapes) / target - 1) <= tolerance
-                    if is_matched and new_shapes.keys() == shapes.keys() and _works(attempt):
-                        return to_type(blueprint.options, attempt.options)
+def option_for_inner_width(blueprint: Blueprint) -> str:
+    """The option that passes F to a block which has other widths too, and so is not sized unasked; "" if none does."""
+    with observing(), suppress(Exception):  # it may work at one width only
+        if small := _with_inner_width(replace(blueprint, width=WIDTH, model=Surroundings(INNER_WIDTH))):
+            return to_type(blueprint.options, small.options)
     return ""
-
-
-def _scaled(value: Any, factor: float) -> list[float]:
-    """Values for a setting that may be a ratio of widths, the roundest first."""
-    if type(value) not in (int, float):
-        return []
-    return [round(value * factor), round(value * factor, 3)]
 
 
 def option_against(blueprint: Blueprint, has_fault: Callable[[Blueprint], bool]) -> str:

@@ -1,0 +1,84 @@
+"""Blocks whose constructors set their size in various ways. Tests load this as a user's file."""
+
+import math
+
+import torch
+from torch import nn
+from torch.nn import functional as F
+
+
+class Gated(nn.Module):
+    def __init__(self, dim, neurons, with_bias=False):
+        super().__init__()
+        self.wi = nn.Linear(dim, 2 * neurons, bias=with_bias)
+        self.wo = nn.Linear(neurons, dim, bias=with_bias)
+
+    def forward(self, x):
+        return self.wo(F.glu(self.wi(x)))
+
+
+class Times(nn.Sequential):
+    def __init__(self, dim, times: int):
+        super().__init__(nn.Linear(dim, times * dim, bias=False), nn.ReLU(), nn.Linear(times * dim, dim, bias=False))
+
+
+class Growth(Gated):
+    def __init__(self, dim, growth: float = 4.0):
+        super().__init__(dim, int(growth * dim))
+
+
+class NearlyRight(Growth):
+    def __init__(self, dim, growth=2.67):
+        super().__init__(dim, growth)
+
+
+class Tiled(Gated):
+    def __init__(self, dim, growth=4, tile=128):
+        super().__init__(dim, tile * math.ceil(growth * dim / tile))
+
+
+class TwoThirds(Gated):
+    def __init__(self, dim, d_ff, tile, stretch):
+        super().__init__(dim, tile * math.ceil(stretch * (2 * d_ff // 3) / tile))
+
+
+class RequiredField(Times):
+    def __init__(self, config):
+        super().__init__(config.n_embd, config.times)
+
+
+class OptionalField(Times):
+    def __init__(self, config):
+        super().__init__(config.n_embd, getattr(config, "times", 2))
+
+
+class Fixed(Gated):
+    def __init__(self, dim):
+        super().__init__(dim, 2 * dim)
+
+
+class Stacked(nn.Module):
+    def __init__(self, dim, experts=8, neurons=16):
+        super().__init__()
+        self.wi = nn.Parameter(torch.randn(experts, dim, neurons))
+        self.wo = nn.Parameter(torch.randn(experts, neurons, dim))
+
+    def forward(self, x):
+        return ((x @ self.wi).relu() @ self.wo).sum(0, keepdim=True)
+
+
+class Bypass(Fixed):
+    def __init__(self, dim, rank=4):
+        super().__init__(dim)
+        self.bypass = Gated(dim, rank)
+
+    def forward(self, x):
+        return super().forward(x) + self.bypass(x)
+
+
+class Tree(Gated):
+    deepest = 0
+
+    def __init__(self, dim, depth=5):
+        Tree.deepest = max(Tree.deepest, depth)
+        super().__init__(dim, 2 ** min(depth, 10))

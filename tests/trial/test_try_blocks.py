@@ -1,0 +1,60 @@
+"""What can get no verdict is not trained without saying, first and last, what to type."""
+
+from dataclasses import replace
+
+import pytest
+
+from actbench import try_activations
+from actbench.messages import sent_to
+from actbench.trial.checks import check_trial
+from actbench.trial.request import Trial
+from actbench.trial.results.advice import _lead_with_biases, _sizes_differ
+from actbench.trial.settings import DECODERS
+from support.paths import ROOT
+from support.studies import Here
+
+FILE = ROOT / "tests/support/sized_blocks.py"
+
+
+def said_first(trial):
+    with sent_to((messages := []).append):
+        check_trial(trial)
+    return "\n".join(messages)
+
+
+def test_the_size_is_printed_for_each_width():
+    said = said_first(Trial((f"{FILE}:Gated",), block=True, sizes=2))
+    assert "width of 64: neurons=168" in said and "width of 128: neurons=344" in said
+    assert "no verdict" not in said
+
+
+@pytest.mark.parametrize(
+    ("trial", "change"),
+    [
+        (Trial((f"{FILE}:Fixed",), block=True), "model.d_ff=192"),
+        (Trial(("relu",), (f"{FILE}:Fixed",), block=True), "model.d_ff=192"),
+        (Trial(("swiglu",), changes=("model.ffn_width=fixed",)), "model.ffn_width=matched"),
+    ],
+)
+def test_the_warning_ends_with_a_change_that_ends_it(trial, change):
+    said = said_first(trial)
+    assert "will get no verdict" in said and said.endswith(f"--set {change})")
+    assert "no verdict" not in said_first(replace(trial, changes=(change,)))
+
+
+def test_a_ladder_is_not_told_to_set_what_it_refuses():
+    said = said_first(Trial((f"{FILE}:Fixed",), recipe=DECODERS["muon"], block=True, ladder=True))
+    assert "take `d_ff`" in said and "--set" not in said
+
+
+def test_the_last_lines_repeat_the_remedies(tiny_recipe, monkeypatch):
+    monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
+    blocks = (f"{FILE}:Growth(growth=4.0)", f"{FILE}:Gated(with_bias=True)")
+    recipe = tiny_recipe("gpt", budget={"steps": 1})
+    first = said_first(Trial(blocks, recipe=recipe, block=True))
+    summary = try_activations(blocks, against="gelu", block=True, recipe=recipe, seeds=2)
+    too_large, biased = (next(result for result in summary.results if result.text == text) for text in blocks)
+    assert too_large.standing == "other size"
+    assert "to choose growth" in first and "to choose growth" in _sizes_differ(too_large, "gelu")
+    assert "only it has biases" in first and first.endswith("give with_bias=False)")
+    assert "give with_bias=False" in _lead_with_biases(biased, "gelu")
