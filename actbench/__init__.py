@@ -101,6 +101,8 @@ def swap(
     sample: Any = None,
     where: str | Sequence[str] | None = None,
     fit: bool = True,
+    from_scratch: bool = False,
+    matched_scale: Mapping[str, float] | None = None,
     **options: Any,
 ) -> Swap:
     """Gives each feed-forward block of any model an `activation` of its own, in place: "raf", say, or "mine.py:Act".
@@ -108,15 +110,18 @@ def swap(
     `sample` is what the model is called with: a tensor, a tuple of arguments, or a dict of them by name. On the inputs
     that it gives each block, the coefficients are whitened and, with `fit`, start as near to the old function as they
     can. `where` chooses activations by name instead, as "*.mlp.act" does. `options` are the activation's, and a
-    starting value among them is kept.
+    starting value among them is kept. They may also follow its name, as in "raf(degrees=[3, 2])".
+
+    That suits a trained model. With `from_scratch`, nothing is fitted or whitened: the activation starts and learns as
+    in `try`, and may be gated if the blocks are. A `matched_scale` of {"input": k, "output": c} then makes it c f(k x).
 
     Returns what was replaced and how far the outputs moved. Raises BadInput, and leaves the model as it was, if there
-    is nothing to replace, the model fails on the sample, or the activation is unknown or gated. Warns if an adapter of
-    peft would be saved without the activations.
+    is nothing to replace, the model fails on the sample, or the activation is unknown or does not suit the blocks.
+    Warns if an adapter of peft would be saved without the activations, or if the blocks have a gate that `try` had not.
     """
     from actbench.activations.swapping import swap as swapping
 
-    return swapping.swap(model, activation, options, sample, where, fit)
+    return swapping.swap(model, activation, options, sample, where, fit, from_scratch, matched_scale)
 
 
 def parameter_groups(

@@ -3,17 +3,23 @@
 Shapes: F is the width an activation sees, (..., F) in and (..., F) out; G is the number of sets of coefficients.
 """
 
+import warnings
 from collections.abc import Callable, Mapping, Sequence
 from typing import Annotated, Any, ClassVar, Literal, NamedTuple, Self
 
 import torch
 from pydantic import Field
 from torch import Tensor, nn
+from torch.nn.parameter import is_lazy
 from torch.utils.checkpoint import checkpoint
 
 Sharing = Literal["layer", "channel"] | Annotated[int, Field(ge=1, le=65536)]
 LOW_PRECISION = (torch.bfloat16, torch.float16)
 PROBES = 8  # number of elements averaged to plot a row-wise function
+BUILT_ON_META = (
+    "this activation was constructed on the meta device, so to_empty leaves its coefficients uninitialised: "
+    "load them, or build it with actbench.activations.create"
+)
 
 
 class Scale(NamedTuple):
@@ -47,8 +53,8 @@ class Activation(nn.Module):
     compute: Callable[..., Tensor]  # the function itself: (..., F) -> (..., F)
     block_width: int | None = None  # F, where the activation was made for a certain width
     matched_scale: Scale = UNSCALED  # set by a recipe that matches scales; `compute` stays as it is written
-    # The values of its parameters and buffers, if `swap` has put it on the meta device, which keeps none.
-    values_off_meta: Mapping[str, Tensor] | None = None
+    # The values of its parameters and buffers, from before it went to the meta device, which keeps none.
+    values_off_meta: Mapping[str, Tensor] = {}
 
     def forward(self, *inputs: Tensor) -> Tensor:
         """(..., F) -> (..., F) in the inputs' dtype; computed in fp32, or wider if the inputs are."""
@@ -80,18 +86,27 @@ class Activation(nn.Module):
         return self.compute(*inputs)
 
     def _apply(self, fn: Callable[[Tensor], Tensor], recurse: bool = True) -> Self:
-        """Fills in `values_off_meta` when `to_empty` has given it memory, so that whatever is loaded later prevails.
+        """Keeps its values through the meta device and `to_empty`, since a model's own initialisation cannot know them.
 
-        torch has no hook for that moment. Its own RNN, and torchmetrics, override this method to follow such moves.
+        torch has no hook for these moments. Its own RNN, and torchmetrics, override this method to follow such moves.
         """
-        if self.values_off_meta is None:
-            return super()._apply(fn, recurse)
-        was_meta = {name for name, tensor in tensors_of(self).items() if tensor.is_meta}
+        before = {name: tensor.data for name, tensor in tensors_of(self).items() if not is_lazy(tensor)}
         super()._apply(fn, recurse)
-        for name, tensor in tensors_of(self).items():
-            if name in was_meta and not tensor.is_meta and name in self.values_off_meta:
-                _fill(tensor, self.values_off_meta[name])
+        for name, new in tensors_of(self).items():
+            if name in before:
+                self._carry_over(name, before[name], new)
         return self
+
+    def _carry_over(self, name: str, old: Tensor, new: Tensor) -> None:
+        if _has_memory(old) and new.is_meta:
+            self.values_off_meta = {**self.values_off_meta, name: old.cpu()}
+        elif _has_memory(old) and _has_memory(new) and new.data_ptr() != old.data_ptr():
+            _fill(new, old)
+        elif old.is_meta and not new.is_meta:
+            if name in self.values_off_meta:
+                _fill(new, self.values_off_meta[name])
+            else:
+                warnings.warn(BUILT_ON_META, stacklevel=1)
 
     @property
     def draws(self) -> bool:
@@ -192,6 +207,11 @@ class ElementwiseActivation(Activation):
 def tensors_of(module: nn.Module) -> dict[str, Tensor]:
     """Its parameters and buffers, by name."""
     return {**dict(module.named_parameters()), **dict(module.named_buffers())}
+
+
+def _has_memory(tensor: Tensor) -> bool:
+    """Whether it holds all its values itself, unlike a shard or a tensor on the meta device."""
+    return type(tensor) in (Tensor, nn.Parameter) and tensor.layout == torch.strided and not tensor.is_meta
 
 
 @torch.no_grad()

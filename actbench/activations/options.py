@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -23,6 +24,7 @@ from actbench.activations.custom.blocks.arguments import MissingField, is_config
 from actbench.activations.custom.faults import smoke_test, tables_of
 from actbench.activations.custom.isolation import isolated
 from actbench.activations.custom.loading import IMPORT_HINT, error_text
+from actbench.activations.notation import name_and_options
 from actbench.activations.registry import get, is_built_in, is_import_path
 from actbench.activations.validation import options_model, validate_options
 from actbench.errors import BadInput, Problem
@@ -30,23 +32,43 @@ from actbench.errors import BadInput, Problem
 if TYPE_CHECKING:
     from torch import Tensor
 
-    from actbench.activations.base import Activation
+    from actbench.activations.base import Activation, Scale
 
 SMALL_WIDTH = 4  # at which an activation is tried where the model's width is not known
 
 _PASSED: set[tuple[type[Activation], str, int]] = set()  # (class, options, width)
 
 
-def create(name: str, *, width: int | None = None, **options: Any) -> Activation:
+def create(
+    name: str, *, width: int | None = None, matched_scale: Mapping[str, float] | None = None, **options: Any
+) -> Activation:
     """A new activation module, for inputs (..., width) where the width is known.
+
+    Options may also follow the name, as in "raf(degrees=[3, 2])". A `matched_scale` of {"input": k, "output": c} makes
+    it c f(k x).
 
     Raises BadInput for an unknown name, an unknown option, a wrong value, or a width that does not suit the options.
     """
-    return create_with(name, options, width)
+    activation = create_with(*name_and_options(name, options), width)
+    if matched_scale is not None:
+        activation.matched_scale = scale_from(matched_scale)
+    return activation
+
+
+def scale_from(constants: Any) -> Scale:
+    """The scale that a user gives as {"input": k, "output": c}. Raises BadInput for anything else."""
+    from actbench.activations.base import Scale
+
+    with suppress(TypeError):
+        scale = Scale(**constants)
+        if all(0 < constant < math.inf for constant in scale):
+            return scale
+    hint = 'for c f(k x), give {"input": k, "output": c}, both positive'
+    raise BadInput(Problem(f"{constants!r} is not a scale", key="matched_scale", hint=hint))
 
 
 def create_with(name: str, options: Mapping[str, Any], width: int | None) -> Activation:
-    """Like `create`, for options of any names."""
+    """Like `create`, for a bare name, as a run or a checkpoint records it, and for options of any names."""
     import torch
 
     options = expand_single(name, options)

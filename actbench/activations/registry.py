@@ -83,7 +83,9 @@ def get(name: str) -> type[Activation]:
             raise BadInput(Problem(f"unknown activation '{name}'", hint=f"did you mean '{attribute.lower()}'?"))
         return loading.from_module(module, attribute)
     hint = did_you_mean(name, [*library.names(), *available()]) or nearest(name, available())
-    if ":" in name or name.endswith(".py"):
+    if name.endswith(")"):
+        hint = "here the name stands alone, and its options are given apart"
+    elif ":" in name or name.endswith(".py"):
         hint = loading.NAME_HINT
     elif name in ("based", "rebased"):
         hint = f"it replaces softmax in attention: set model.attention to {name}"

@@ -8,6 +8,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from actbench.activations.base import Activation, set_inner
+from actbench.activations.context import seeded
 from actbench.activations.functions.poly_norm import PolyNorm
 from actbench.activations.options import inner_activation
 from actbench.activations.registry import register
@@ -133,3 +134,32 @@ class PolyNormGLU(PolyNorm):
 
     def compute(self, gate: Tensor, value: Tensor) -> Tensor:  # type: ignore[override]
         return super().compute(gate) * value
+
+
+class GateOf(Activation):
+    """A gated activation as a function of its gate alone, for a block that multiplies by the value itself."""
+
+    inner: Activation
+
+    def __init__(self, gated: Activation):
+        super().__init__()
+        set_inner(self, gated)
+        for setting in ("name", "block_width", "lr_multiplier", "weight_decay"):
+            setattr(self, setting, getattr(gated, setting))
+
+    def compute(self, x: Tensor) -> Tensor:
+        return self.inner.compute(x, torch.ones_like(x))
+
+
+@torch.no_grad()
+def is_product(gated: Activation) -> bool:
+    """Whether f(g, v) = f(g, 1) v, on small and on large inputs. It changes the activation's coefficients."""
+    with seeded():
+        for parameter in gated.parameters():  # a term may start at zero
+            parameter.add_(0.1 * torch.rand_like(parameter))
+        sizes = torch.logspace(-1, 3, 16)[:, None]
+        gate, value = sizes * torch.randn(2, len(sizes), gated.block_width or 1)
+    with seeded():  # both get the same random numbers
+        product = GateOf(gated)(gate.clone()) * value
+    with seeded():
+        return torch.allclose(gated(gate, value), product, rtol=1e-3, atol=1e-5, equal_nan=True)

@@ -5,9 +5,10 @@ Begin with swap.py. It takes these steps, in this order:
     slots.py         finds the model's activations; inline.py explains what to change if it has none
     observation.py   runs the sample, to learn which inputs each of them gets
     start.py         fits the new activation to the old one on those inputs
+    scratch.py       or else, for a training from scratch, sees to it that the activation is as in `try`
     state.py         prepares it for training and saving, with coordinates.py (what learns) and record.py (what it is)
     ranks.py         gives every process of a distributed job the same start
-    checks.py        warns if the coefficients would not learn, or would not be saved
+    checks.py        warns if the coefficients would not learn, or would not be saved; bypass.py if a block skips them
 
 restoring.py goes the other way: from the records in a state dict to a model with the same activations.
 

@@ -1,17 +1,22 @@
-"""Warns, before training, of swapped activations that would not learn or that peft would not save."""
+"""Warns of swapped activations that would not learn, or that an adapter or a config would be saved without."""
 
 import json
 import warnings
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Any
 
 import torch
 from torch import nn
 
+from actbench.activations.base import UNSCALED
 from actbench.activations.swapping.adapters import end_loans
+from actbench.activations.swapping.bypass import watch_calls
 from actbench.activations.swapping.ranks import follow_buffers, is_distributed
 from actbench.activations.swapping.record import record_of
 from actbench.activations.swapping.slots import PEFT_COPY, Slot, ancestors
+
+# The keys under which the configs of transformers name the function of the feed-forward blocks.
+CONFIG_KEYS = ("hidden_activation", "hidden_act", "activation_function", "dense_act_fn", "activation")
 
 
 def check_adapter(model: nn.Module) -> bool:
@@ -50,9 +55,16 @@ def check_training(model: nn.Module) -> None:
         warnings.warn(message, stacklevel=1)
 
 
-def watch(model: nn.Module, slot: Slot) -> None:
+def watch(model: nn.Module, slots: Sequence[Slot]) -> None:
     """Checks the model when it is called. peft and DDP may come after the swap, and a Trainer never calls actbench."""
-    called = [module for module in ancestors(model, slot) if not isinstance(module, nn.ModuleList | nn.ModuleDict)]
+    for slot in slots:
+        watch_calls(model, slot)
+    holders = ancestors(model, slots[0])
+    for module in [holder for holder in holders if hasattr(holder, "save_pretrained")][-1:]:
+        if "swap_was_saved" not in vars(module):
+            module.register_state_dict_pre_hook(_check_config)
+        vars(module)["swap_was_saved"] = False
+    called = [module for module in holders if not isinstance(module, nn.ModuleList | nn.ModuleDict)]
     for module in called[:2]:  # peft calls the outermost one's `forward` directly, which skips its hooks
         if "swap_checked" not in vars(module):
             vars(module)["swap_checked"] = set()
@@ -73,3 +85,25 @@ def _before_call(module: Any, _: Any) -> None:
         follow_buffers(module)
     if torch.is_grad_enabled():
         check_training(module)
+
+
+def _check_config(model: Any, *_: Any) -> None:
+    """Warns once that the config names another function. It is not changed: the baseline's model may share it."""
+    if model.swap_was_saved:
+        return
+    model.swap_was_saved = True
+    config = getattr(model, "config", None)
+    key = next((key for key in CONFIG_KEYS if isinstance(getattr(config, key, None), str)), "")
+    named = getattr(config, key, None)
+    for path, module in model.named_modules():
+        record = record_of(module)
+        if record is None or PEFT_COPY.search(path):  # an adapter is saved without the config
+            continue
+        if record.name != named or record.options or record.scale != UNSCALED or list(module.parameters()):
+            entry = f" ({key}: {named})" if key else ""
+            message = (
+                f"the model's config still names the old activation{entry}, so from_pretrained and whatever else reads "
+                f"config.json will not compute the swapped '{record.name}': call actbench.restore after loading"
+            )
+            warnings.warn(message, stacklevel=1)
+            return

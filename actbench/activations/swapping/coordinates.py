@@ -3,6 +3,7 @@
 With a whitening basis, any optimiser takes whitened steps.
 """
 
+import functools
 import warnings
 from collections.abc import Mapping
 from typing import Any
@@ -86,13 +87,29 @@ def add_coordinates(activation: nn.Module, basis: Tensor | None) -> None:
         # torch's `parametrize` works by such a subclass too, but renames the key.
         delattr(owner, attribute)
         owner.register_buffer(attribute, torch.full_like(parameter, NO_VALUE))
-        owner.__class__ = type(type(owner).__name__, (type(owner),), {attribute: _coefficient(name)})
-        vars(owner)["swap_source"] = coordinates  # not as a submodule: the activation has them
+        cls: type = type(owner)
+        owner.__class__ = _with_coefficient(cls, name)
     activation.swap_coordinates = coordinates
+    _link(activation)
+    activation.register_forward_pre_hook(_link)
 
 
-def _coefficient(name: str) -> property:
-    return property(lambda owner: owner.swap_source()[name])
+@functools.cache  # blocks share a compiled graph only if their modules have the same classes
+def _with_coefficient(cls: type, name: str) -> type:
+    coefficient = property(lambda owner: owner.swap_source()[name])
+    return type(cls.__name__, (cls,), {name.rpartition(".")[2]: coefficient})
+
+
+def _link(activation: Any, *_: Any) -> None:
+    """Points the modules that have coefficients to the activation's coordinates, which are not their submodule.
+
+    Each call does it again, because a replica of DataParallel is made with the original's pointers.
+    """
+    if torch.compiler.is_compiling():
+        return
+    for name in activation.swap_coordinates.shapes:
+        owner = activation.get_submodule(name.rpartition(".")[0])
+        vars(owner)["swap_source"] = activation.swap_coordinates
 
 
 def coordinates_of(activation: nn.Module) -> Coordinates | None:

@@ -3,6 +3,7 @@
 Uncompiled, autograd keeps every intermediate result of a formula: for a RAF, 57 bytes an element.
 """
 
+import functools
 from collections.abc import Mapping
 from typing import Any
 
@@ -20,7 +21,13 @@ GPU_CHUNK = 1 << 24  # each chunk launches all the kernels again
 
 def recompute_in_backward(activation: Activation) -> None:
     """Changes a built-in activation that has coordinates. A user's own may not give the same result twice."""
-    activation.__class__ = type(type(activation).__name__, (_Recomputing, type(activation)), {})
+    cls: type = type(activation)
+    activation.__class__ = _recomputing(cls)
+
+
+@functools.cache  # blocks share a compiled graph only if their modules have the same classes
+def _recomputing(cls: type) -> type:
+    return type(cls.__name__, (_Recomputing, cls), {})
 
 
 class _Recomputing(Activation):

@@ -14,8 +14,9 @@ import torch
 from pydantic import BaseModel, ConfigDict
 from torch import Tensor
 
-from actbench.activations.base import Activation
-from actbench.activations.options import create
+from actbench.activations.base import UNSCALED, Activation, Scale
+from actbench.activations.functions.gated import GateOf
+from actbench.activations.options import create_with
 from actbench.activations.registry import is_import_path, source_file
 from actbench.errors import BadInput, Problem
 
@@ -34,17 +35,26 @@ class SwapRecord(BaseModel):
     options: dict[str, Any]
     fitted: dict[str, Any]
     width: int
+    # These are saved only where they differ from their defaults, so that earlier releases' tensors keep their shapes.
+    from_scratch: bool = False
+    scale: Scale = UNSCALED
 
     def build(self) -> Activation:
         """A new activation on the CPU. Raises BadInput as `create` does."""
         with fp32_by_default():
-            return create(self.name, width=self.width, **{**self.options, **self.fitted})
+            activation = create_with(self.name, {**self.options, **self.fitted}, self.width)
+        if activation.gated:
+            activation = GateOf(activation)
+        if self.scale != UNSCALED:
+            activation.matched_scale = self.scale
+        return activation
 
     def function(self) -> str:
         """What must be the same for a state dict to fit. A user's file may have moved."""
         options = {**self.options, **self.fitted}
         if self.fitted:
             del options["numerator"], options["denominator"], options["range"]
+        options |= self.model_dump(include={"from_scratch", "scale"}, exclude_defaults=True)
         return f"{self.name.rpartition(':')[2]} {json.dumps(options, sort_keys=True)}".removesuffix(" {}")
 
     def code(self) -> str | None:
@@ -60,8 +70,9 @@ class SwapRecord(BaseModel):
         if record.fitted:
             for key in ("numerator", "denominator"):  # their values have keys of their own, and differ between runs
                 record.fitted[key] = [0] * len(record.fitted[key])
-            length = len(record.model_dump_json(exclude={"fitted": {"range"}}).encode()) + RANGE_BYTES
-        text = record.model_dump_json().encode().ljust(length)
+            without_range = record.model_dump_json(exclude={"fitted": {"range"}}, exclude_defaults=True)
+            length = len(without_range.encode()) + RANGE_BYTES
+        text = record.model_dump_json(exclude_defaults=True).encode().ljust(length)
         bits = np.unpackbits(np.frombuffer(text, dtype=np.uint8))
         return 2 * torch.from_numpy(bits).float() - 1
 

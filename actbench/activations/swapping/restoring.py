@@ -53,7 +53,7 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_co
     with undone_on_error(model, activations):
         for slot, activation in activations.items():
             install(model, slot, activation)
-    watch(model, next(iter(activations)))
+    watch(model, list(activations))
     follow_adapters(model, activations)
 
 

@@ -19,7 +19,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
-from actbench.activations.base import Activation, tensors_of
+from actbench.activations.base import Activation
 from actbench.activations.swapping.coordinates import coordinates_of
 from actbench.activations.swapping.inline import lines_to_change
 from actbench.activations.swapping.sharding import Host
@@ -47,6 +47,7 @@ class Slot:
     parent: nn.Module
     attribute: str
     width: int | None = None
+    is_gated: bool = False  # the block has a second projection to F, by which it multiplies the activation's output
 
     def get(self) -> Any:
         """The module or function that is there now."""
@@ -68,6 +69,11 @@ class Slot:
         return has_convolution and not _matrices(neighbours)
 
     @property
+    def numbers(self) -> tuple[int, ...]:
+        """The numbers in its name: (3, 1) for "layers.3.experts.1.act"."""
+        return tuple(int(part) for part in self.name.split(".") if part.isdigit())
+
+    @property
     def is_set_aside(self) -> bool:
         """Whether peft calls a copy of it instead."""
         return "original_module" in self.name.split(".")
@@ -86,8 +92,6 @@ def slot_at(model: nn.Module, name: str) -> Slot:
 def install(model: nn.Module, slot: Slot, activation: Activation) -> None:
     """Puts the activation into the slot, and sees to it that torch's own Transformer layers call it."""
     device = device_of(model, slot)
-    if device.type == "meta":
-        activation.values_off_meta = {name: tensor.detach().clone() for name, tensor in tensors_of(activation).items()}
     coordinates = coordinates_of(activation)
     if coordinates is not None:
         coordinates.host = Host(model)
@@ -158,9 +162,9 @@ def all_slots(model: nn.Module) -> list[Slot]:
             continue
         siblings = list(children[name.rpartition(".")[0]].values()) if name else [parent]
         following = siblings[siblings.index(parent) + 1 :]
-        for path, width in _activations(model, parent, children[name], following):
+        for path, width, is_gated in _activations(model, parent, children[name], following):
             holder, _, attribute = path.rpartition(".")
-            slot = Slot(f"{name}.{path}".removeprefix("."), parent.get_submodule(holder), attribute, width)
+            slot = Slot(f"{name}.{path}".removeprefix("."), parent.get_submodule(holder), attribute, width, is_gated)
             slots.setdefault((id(slot.parent), attribute), slot)
     return list(slots.values())
 
@@ -192,7 +196,7 @@ def choose(model: nn.Module, slots: Sequence[Slot], where: str | Sequence[str] |
 
 def nothing_to_replace(model: nn.Module, reason: str) -> BadInput:
     """The error for a model that has no activation to replace, which most often calls its function inline."""
-    blocks = [part for part in model.modules() if _block_width(_matrices(part.children())) or _experts_width(part)]
+    blocks = [part for part in model.modules() if _block_width(_matrices(part.children())) or _experts(part)]
     return BadInput(f"nothing to replace: {reason}. {lines_to_change(blocks)}")
 
 
@@ -218,12 +222,14 @@ def on_cpu_in_fp64(function: Any) -> Function:
 
 def _activations(
     model: nn.Module, parent: nn.Module, children: dict[str, nn.Module], following: Sequence[nn.Module]
-) -> Iterator[tuple[str, int | None]]:
-    """Yields the path to each activation that `parent` calls, and the width of its block if it is in one."""
+) -> Iterator[tuple[str, int | None, bool]]:
+    """Yields the path to each activation that `parent` calls, its block's width if any, and whether that is gated."""
     matrices = _matrices(children.values())
     if len(matrices) == 1 and following:  # in BERT, the way back is in the next module
         matrices += _matrices(following[0].children())
-    width = _block_width(matrices) or _experts_width(parent)
+    of_block = matrices if _block_width(matrices) else _experts(parent)
+    width = _block_width(of_block)
+    is_gated = _has_gate(of_block) and not isinstance(parent, nn.Sequential)
     is_plain_mlp = len(matrices) > 1 and _count_matrices(parent) == _count_matrices(model) == len(matrices)
 
     candidates: dict[str, Any] = dict(children)
@@ -240,9 +246,9 @@ def _activations(
         if isinstance(copies, nn.ModuleDict):  # peft's wrapper must stay, since it saves what is inside
             for adapter in function.active_adapters:
                 if adapter in copies and _is_activation(copies[adapter], width):
-                    yield f"{attribute}.modules_to_save.{adapter}", width
+                    yield f"{attribute}.modules_to_save.{adapter}", width, is_gated
         elif _is_activation(function, width):
-            yield attribute, width
+            yield attribute, width, is_gated
 
 
 def _is_function(key: str, value: Any) -> bool:
@@ -297,10 +303,24 @@ def _block_width(matrices: Sequence[Matrix]) -> int | None:
     return max(widths)[1] if widths else None
 
 
-def _experts_width(parent: nn.Module) -> int | None:
-    """F, if the module has a block's matrices as parameters of its own, as experts have in a stack (E, ., .)."""
+def _has_gate(matrices: Sequence[Matrix]) -> bool:
+    """Whether a block's matrices lead from d to twice as many values as they lead back."""
+    width = _block_width(matrices)
+    if width is None:
+        return False
+    down = [matrix for matrix in matrices if matrix.inputs == width][-1]
+    up = Matrix(down.outputs, width)
+    if Matrix(down.outputs, 2 * width) in matrices:
+        return True
+    if up == down:  # attention may have four more of this shape
+        return matrices.count(up) % 4 == 3
+    return matrices.count(up) == 2 * matrices.count(down)
+
+
+def _experts(parent: nn.Module) -> list[Matrix]:
+    """A block's matrices, if the module has them as parameters of its own, as experts have in a stack (E, ., .)."""
     weights = [weight for weight in parent.parameters(recurse=False) if not is_lazy(weight) and weight.ndim > 1]
     stacks = [weight for weight in weights if weight.ndim == 3] or weights  # a stack's biases are (E, .)
     as_in_linear = [Matrix(weight.shape[-1], weight.shape[-2]) for weight in stacks]
     transposed = [Matrix(outputs, inputs) for inputs, outputs in as_in_linear]
-    return _block_width(as_in_linear) or _block_width(transposed)
+    return next(filter(_block_width, (as_in_linear, transposed)), [])

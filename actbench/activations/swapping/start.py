@@ -3,6 +3,7 @@
 import functools
 import math
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from typing import Any
 
 import numpy as np
@@ -26,6 +27,7 @@ HEADROOM = 2  # other batches, and training, give larger inputs than the sample 
 ITERATIONS = 40  # of a least-squares fit
 QUANTILES = 1024  # of the inputs, on which a RAF is refined
 NEAR_ENOUGH = 2e-3  # an error, relative to the outputs' standard deviation, that ends the search
+TOO_FAR = 0.02  # an error that is worth a range below the RADII, which growing inputs would soon leave
 
 
 def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]) -> dict[str, Any]:
@@ -36,15 +38,13 @@ def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]
     """
     target = _of_one_number(old, inputs)
     x = torch.cat([inputs.flatten(), HEADROOM * inputs.flatten()]).double()
-    y = target(x)
     form: dict[str, Any] = {"degrees": raf.degrees, "version": raf.version, "outside": options.get("outside", "linear")}
     intervals = [raf.range] if "range" in options else [(-radius, radius) for radius in RADII]
     best: dict[str, Any] = {}
     least_error = math.inf
     for interval in intervals:
-        values = target(torch.linspace(interval[0], interval[1], fitting.POINTS, dtype=torch.float64))
         try:
-            fit = _fit(values.numpy().tobytes(), raf.version, raf.degrees, interval)
+            fitted, fit_error = _fitted_on(interval, form, x, target)
         except ValueError as error:
             if best:
                 break
@@ -52,17 +52,35 @@ def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]
             raise BadInput(
                 Problem(f"cannot be fitted to the model's function: {error}", key="raf", hint=hint)
             ) from None
-        fitted: dict[str, Any] = {"numerator": fit.numerator, "denominator": fit.denominator, "range": interval}
-        candidate = create("raf", **form, **fitted).double().eval()
-        if relative_error(candidate(x), y) > NEAR_ENOUGH:
-            fitted |= _refined(candidate, x, target)
-        fit_error = relative_error(create("raf", **form, **fitted).eval()(x), y)
         if best and not fit_error < least_error:
             break
-        best, least_error = {**fitted, "outside": form["outside"]}, fit_error
+        best, least_error = fitted, fit_error
         if least_error <= NEAR_ENOUGH or interval[1] >= x.abs().max():
             break
-    return best
+
+    # An error that is small for the whole range can exceed all that a squared ReLU makes of small inputs.
+    reach = x.abs().max().item()
+    if least_error > TOO_FAR and 0 < reach <= RADII[0] / 2 and "range" not in options:
+        radius = 2.0 ** math.ceil(math.log2(reach))
+        with suppress(ValueError):
+            fitted, fit_error = _fitted_on((-radius, radius), form, x, target)
+            if fit_error < least_error:
+                best = fitted
+    return {**best, "outside": form["outside"]}
+
+
+def _fitted_on(
+    interval: tuple[float, float], form: Mapping[str, Any], x: Tensor, target: Function
+) -> tuple[dict[str, Any], float]:
+    """The options that fit a RAF of this form on the interval, and its error on inputs x (N,). Raises ValueError."""
+    values = target(torch.linspace(interval[0], interval[1], fitting.POINTS, dtype=torch.float64))
+    fit = _fit(values.numpy().tobytes(), form["version"], form["degrees"], interval)
+    fitted: dict[str, Any] = {"numerator": fit.numerator, "denominator": fit.denominator, "range": interval}
+    y = target(x)
+    candidate = create("raf", **form, **fitted).double().eval()
+    if relative_error(candidate(x), y) > NEAR_ENOUGH:
+        fitted |= _refined(candidate, x, target)
+    return fitted, relative_error(create("raf", **form, **fitted).eval()(x), y)
 
 
 def _refined(raf: Any, x: Tensor, target: Function) -> dict[str, list[float]]:

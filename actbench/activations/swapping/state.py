@@ -35,7 +35,9 @@ ROUNDING = 0.01  # the relative change of saved coefficients that a cast or an a
 def prepare(activation: Activation, record: SwapRecord, basis: Tensor | None) -> None:
     """Makes the activation learn in the coordinates of `basis`, and keep `record` in its state dict."""
     set_record(activation, record)
-    if trainable(activation) and not _clamps_in_place(record):
+    # Weight decay pulls coordinates towards the start, but in `try` it pulls the coefficients towards zero.
+    decays_to_zero = record.from_scratch and activation.weight_decay > 0
+    if trainable(activation) and not decays_to_zero and not _clamps_in_place(record):
         add_coordinates(activation, basis)
         if is_built_in(record.name):
             recompute_in_backward(activation)

@@ -9,11 +9,12 @@ import torch
 from torch import Tensor, nn
 
 from actbench.activations.arguments import BLOCK, is_block, open_indices, per_layer
-from actbench.activations.base import Activation
+from actbench.activations.base import UNSCALED, Activation, Scale
 from actbench.activations.constructor import is_gated
 from actbench.activations.distance import relative_error
 from actbench.activations.functions.rational import RAF
-from actbench.activations.options import expand_single
+from actbench.activations.notation import name_and_options
+from actbench.activations.options import expand_single, scale_from
 from actbench.activations.registry import get
 from actbench.activations.swapping.adapters import follow_adapters
 from actbench.activations.swapping.checks import check_adapter, check_training, watch
@@ -21,6 +22,7 @@ from actbench.activations.swapping.coordinates import coordinates_of, trainable
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
 from actbench.activations.swapping.ranks import share_start
 from actbench.activations.swapping.record import SwapRecord, fp32_by_default
+from actbench.activations.swapping.scratch import check_blocks, options_in_slot
 from actbench.activations.swapping.slots import (
     PROBE_WIDTH,
     Slot,
@@ -39,6 +41,16 @@ from actbench.errors import BadInput, Problem, first_line
 
 GATES = {"swiglu": "silu", "geglu": "gelu", "reglu": "relu", "poly_norm_glu": "poly_norm"}  # the functions in them
 WHITENED_LR = 1e-3  # as in `finetune`
+FROM_SCRATCH = "To train from scratch, with the start and the rate of `try`, swap with from_scratch=True."
+
+
+@dataclass(frozen=True)
+class Start:
+    """How the new activations start: fitted to the old ones or not, or else as in `try`, at this scale."""
+
+    fit: bool
+    from_scratch: bool
+    scale: Scale
 
 
 @dataclass(frozen=True)
@@ -66,6 +78,7 @@ class Swap:
     replaced: list[Replacement]
     kept: list[str]
     moved: float | None
+    for_trained_model: bool = False  # it has coefficients, and they were not set up as in `try`
 
     def __repr__(self) -> str:
         rows = [("where", "was", "width", "inputs", "error")]
@@ -83,6 +96,8 @@ class Swap:
             lines.append("How far the outputs moved is unknown: that takes a sample with a floating-point output.")
         else:
             lines.append(f"The outputs moved by {_percent(self.moved)} of their standard deviation.")
+        if self.for_trained_model:
+            lines.append(f"The coefficients are set up for a trained model. {FROM_SCRATCH}")
         return "\n".join(lines)
 
 
@@ -92,14 +107,20 @@ def _percent(fraction: float) -> str:
 
 def swap(
     model: nn.Module,
-    name: str,
+    text: str,
     options: Mapping[str, Any],
     sample: Any,
     where: str | Sequence[str] | None,
     fit: bool,
+    from_scratch: bool,
+    matched_scale: Mapping[str, float] | None,
 ) -> Swap:
     """See `actbench.swap`."""
-    _check(model, name, options)
+    _check_types(model, text)
+    name, options = name_and_options(text, options)
+    scale = UNSCALED if matched_scale is None else scale_from(matched_scale)
+    start = Start(fit and not from_scratch, from_scratch, scale)
+    _check_activation(name, options, start)
     with torch.inference_mode(False), torch.no_grad(), evaluating(model):
         slots = all_slots(model)
         chosen = choose(model, slots, where)
@@ -110,7 +131,12 @@ def swap(
             raise nothing_to_replace(model, f"the model has {unused}, but computes its blocks without them")
 
         with torch.device("cpu"), fp32_by_default():
-            built = [_build(slot, name, options, before.inputs.get(slot), fit, sample is not None) for slot in chosen]
+            if from_scratch:
+                check_blocks(name, options, chosen)
+            built = []
+            for slot in chosen:
+                of_slot = options_in_slot(name, options, slot, slots) if from_scratch else options
+                built.append(_build(slot, name, of_slot, before.inputs.get(slot), start, sample is not None))
         with undone_on_error(model, chosen):
             for slot, (activation, _) in zip(chosen, built, strict=True):
                 install(model, slot, activation)
@@ -118,11 +144,12 @@ def swap(
             check_adapter(model)  # a program may turn warnings into errors
     for slot in chosen:
         slot.get().train(slot.parent.training)
-    watch(model, chosen[0])
+    watch(model, chosen)
     follow_adapters(model, chosen)
 
     kept = [slot.name for slot in slots if slot not in chosen and not (slot.is_inside(slots) or slot.is_set_aside)]
-    return Swap(name, [replacement for _, replacement in built], kept, moved)
+    for_trained_model = bool(trainable(chosen[0].get())) and not from_scratch
+    return Swap(name, [replacement for _, replacement in built], kept, moved, for_trained_model)
 
 
 def _moved(model: nn.Module, name: str, sample: Any, before: Tensor | None) -> float | None:
@@ -136,27 +163,34 @@ def _moved(model: nn.Module, name: str, sample: Any, before: Tensor | None) -> f
     return None if after is None or before is None else relative_error(after, before)
 
 
-def _check(model: Any, name: Any, options: Mapping[str, Any]) -> None:
+def _check_types(model: Any, name: Any) -> None:
     if not isinstance(model, nn.Module):
         raise BadInput(f"the model must be a torch.nn.Module, not {type(model).__name__}")
     if not isinstance(name, str):
         hint = "such as 'raf' or 'mine.py:Act': a saved model finds it again by that name"
         raise BadInput(Problem(f"give the activation's name, not {name!r}", hint=hint))
+
+
+def _check_activation(name: str, options: Mapping[str, Any], start: Start) -> None:
     if "width" in options:
         raise BadInput(Problem("each block's own width is used", key="width", hint="leave it out"))
+    if is_block(options):
+        raise BadInput(Problem("a swap replaces activations, not whole blocks", key=BLOCK))
+    if start.from_scratch:
+        return
+    if start.scale != UNSCALED:
+        raise BadInput(Problem("is for a training from scratch", key="matched_scale", hint="add from_scratch=True"))
     if is_gated(get(name), options):
         gate = GATES.get(name) or options.get("inner") or "raf"
         hint = f"a gated block keeps its own product, so name the function of the gate alone, such as '{gate}'"
         raise BadInput(Problem(f"'{name}' is gated, and a swap cannot give a block a second input", hint=hint))
-    if is_block(options):
-        raise BadInput(Problem("a swap replaces activations, not whole blocks", key=BLOCK))
     defaults = [index.name for index in open_indices(get(name), options) if index.default is not index.empty]
     for key in (*defaults, *per_layer(options)):
         warnings.warn(f"every layer gets the same {key}: swap them one by one, with where= and {key}=", stacklevel=4)
 
 
 def _build(
-    slot: Slot, name: str, options: Mapping[str, Any], seen: Tensor | None, fit: bool, has_sample: bool
+    slot: Slot, name: str, options: Mapping[str, Any], seen: Tensor | None, start: Start, has_sample: bool
 ) -> tuple[Activation, Replacement]:
     """The slot's new activation, on the CPU. `seen` are the slot's inputs on the sample, (R, F)."""
     old = slot.get()
@@ -165,7 +199,15 @@ def _build(
         raise BadInput(Problem(f"the inputs of {slot.name} are not finite", key="sample"))
     outputs = on_cpu_in_fp64(old)(inputs.double()).float()
     width = inputs.shape[1]
-    record = SwapRecord(slot=slot.name, name=name, options=expand_single(name, options), fitted={}, width=width)
+    record = SwapRecord(
+        slot=slot.name,
+        name=name,
+        options=expand_single(name, options),
+        fitted={},
+        width=width,
+        from_scratch=start.from_scratch,
+        scale=start.scale,
+    )
     activation = record.build().eval()
     needs_channels = activation.whole_row or activation.differs_by_channel
     if needs_channels and slot.has_channels_first:
@@ -174,15 +216,16 @@ def _build(
     if needs_channels and seen is None and slot.width is None:
         raise BadInput(Problem(f"'{name}' needs the width of {slot.name}", hint="give a sample that reaches it"))
 
-    if fit and not STARTS & options.keys():
+    if start.fit and not STARTS & options.keys():
         if isinstance(activation, RAF):
             record.fitted = rational_like(old, inputs, activation, options)
             activation = record.build().eval()
         else:
             fit_coefficients(activation, inputs, outputs, started_by_options(record, activation))
     coefficients = list(trainable(activation).values())
-    prepare(activation, record, whitening_matrix(activation, coefficients, [inputs]) if coefficients else None)
-    if coefficients and has_sample:  # even if it did not reach this slot: another rank's may have
+    whitens = bool(coefficients) and not start.from_scratch
+    prepare(activation, record, whitening_matrix(activation, coefficients, [inputs]) if whitens else None)
+    if whitens and has_sample:  # even if it did not reach this slot: another rank's may have
         share_start(activation, record)
     error = relative_error(activation(inputs.clone()), outputs)
     extremes = None if seen is None else (seen.min().item(), seen.max().item())
@@ -200,11 +243,13 @@ def parameter_groups(
 ) -> list[dict[str, Any]]:
     """See `actbench.parameter_groups`."""
     check_training(model)
+    if activation_lr is None and lr > WHITENED_LR and any(map(_is_whitened, model.modules())):
+        slower = f"the coefficients learn at an activation_lr of {WHITENED_LR:g}, more slowly than the weights"
+        warnings.warn(f"{slower}, which suits a trained model. {FROM_SCRATCH}", stacklevel=3)
     settings: dict[nn.Parameter, tuple[str, float, float | None]] = {}  # name of the group, rate and weight decay
     for module in model.modules():
         if isinstance(module, Activation):
-            coordinates = coordinates_of(module)
-            rate = lr * module.lr_multiplier if coordinates is None or coordinates.basis is None else WHITENED_LR
+            rate = WHITENED_LR if _is_whitened(module) else lr * module.lr_multiplier
             for parameter in module.parameters():
                 setting = ("activation", rate if activation_lr is None else activation_lr, module.weight_decay)
                 settings.setdefault(parameter, setting)
@@ -221,3 +266,8 @@ def parameter_groups(
         group = {"name": name, "params": members[name, rate, decay], "lr": rate}
         groups.append(group if decay is None else {**group, "weight_decay": decay})
     return groups
+
+
+def _is_whitened(module: nn.Module) -> bool:
+    coordinates = coordinates_of(module)
+    return coordinates is not None and coordinates.basis is not None

@@ -1,0 +1,63 @@
+"""Reads NAME(option=...), in which a user names an activation together with its options.
+
+Only what a user types is read so. A run or a checkpoint records name and options apart, and whether its code may run is
+decided by the bare name.
+"""
+
+import ast
+import json
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from actbench.errors import BadInput, Problem
+
+RESERVED = ("matched_scale", "name")  # a recipe has these keys beside the options
+
+
+def split_activations(text: str) -> tuple[str, ...]:
+    """Splits "gelu,raf(degrees=[3, 2])" at the commas outside parentheses."""
+    names = [""]
+    for character in text:
+        if character == "," and names[-1].count("(") == names[-1].count(")"):
+            names.append("")
+        else:
+            names[-1] += character
+    return tuple(name.strip() for name in names)
+
+
+def name_and_options(text: str, others: Mapping[str, Any] | None = None) -> tuple[str, dict[str, Any]]:
+    """The name in "raf(degrees=[3, 2])" or "mine.py:MyAct", and its options together with the `others`.
+
+    Raises BadInput if the parentheses hold anything but options with literal values, or repeat one of the others.
+    """
+    name, options = _parse(text)
+    others = others or {}
+    for key in options:
+        if key in RESERVED:
+            raise BadInput(Problem(f"'{key}' is not an option of an activation", text))
+        if key in others:
+            raise BadInput(Problem(f"'{key}' is given twice", text, hint="leave one out"))
+    return name, {**options, **others}
+
+
+def _parse(text: str) -> tuple[str, dict[str, Any]]:
+    # A path may have parentheses too, as "mine (1).py:MyAct" has.
+    if "(" not in text or re.search(r"\.py:[\w.-]+$", text):
+        return text, {}
+    for bracket in re.finditer(r"\(", text):
+        with suppress(SyntaxError, ValueError, TypeError):
+            return text[: bracket.start()].rstrip(), _keywords(text[bracket.start() :])
+    raise BadInput(Problem("options are given as in 'raf(degrees=[3, 2])'", text, hint="text needs quotes"))
+
+
+def _keywords(arguments: str) -> dict[str, Any]:
+    """The values in "(a=1, b=(2, 3))" as a recipe has them: a tuple becomes a list."""
+    call = ast.parse(f"f{arguments}", mode="eval").body
+    if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name) or call.args:
+        raise ValueError(arguments)
+    options = {keyword.arg: ast.literal_eval(keyword.value) for keyword in call.keywords if keyword.arg}
+    if len(options) < len(call.keywords):
+        raise ValueError(arguments)
+    return dict(json.loads(json.dumps(options)))

@@ -1,0 +1,95 @@
+"""What a training from scratch needs to get the activation that `try` has trained, and the lines that ask for it.
+
+`try` gives a function of one input a plain block, and a gated function a gated one. A swap leaves a model's matrices
+alone, so it cannot turn one kind of block into the other.
+"""
+
+import json
+import warnings
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from actbench.activations.arguments import PER_LAYER, in_layer, is_block, open_indices, per_layer
+from actbench.activations.base import UNSCALED, Scale
+from actbench.activations.constructor import is_gated
+from actbench.activations.functions.gated import is_product
+from actbench.activations.notation import name_and_options
+from actbench.activations.options import example
+from actbench.activations.registry import get, is_built_in
+from actbench.activations.swapping.slots import PROBE_WIDTH, Slot
+from actbench.errors import BadInput, Problem
+
+PLAIN = "down(act(up(x)))"
+GATED = "down(act(gate(x)) * up(x))"
+OF_TWO_INPUTS = "down(act(gate(x), up(x)))"
+
+
+def training_lines(text: str, scale: Scale = UNSCALED) -> list[str]:
+    """The lines of Python that train an activation in a user's new `model`, at the rate `lr`, as `try` has trained it.
+
+    `text` names it as on the command line, and `scale` is that at which it has won. A whole block needs no lines: it is
+    the user's own module. Raises BadInput as `create` does.
+    """
+    name, options = name_and_options(text)
+    if is_block(options):
+        return []
+    quoted = json.dumps(text, ensure_ascii=False)
+    scaled = "" if scale == UNSCALED else f", matched_scale={json.dumps(scale._asdict())}"
+    swap = f"actbench.swap(model, {quoted}, from_scratch=True{scaled})"
+    optimizer = "optimizer = torch.optim.AdamW(actbench.parameter_groups(model, lr=lr))"
+    if not is_gated(get(name), options):
+        return [f"# in plain blocks, {PLAIN}, as in GPT-2 but not in LLaMA", swap, optimizer]
+    if _fits_a_gate(name, options):
+        return [f"# in gated blocks, {GATED}, as in LLaMA", swap, optimizer]
+    indices = "".join(f", {index.name}={index.name}" for index in open_indices(get(name), options))
+    create = f"act = actbench.activations.create({quoted}, width=d_ff{indices}{scaled})"
+    return [f"# one for each block, which must compute {OF_TWO_INPUTS}", create, optimizer]
+
+
+def check_blocks(name: str, options: Mapping[str, Any], slots: Sequence[Slot]) -> None:
+    """Raises BadInput if these blocks cannot compute the activation, and warns if they add a gate to it."""
+    if not is_gated(get(name), options):
+        if any(slot.is_gated for slot in slots):
+            warnings.warn(_gate_was_not_tried(name, options), stacklevel=4)
+        return
+    if not _fits_a_gate(name, options):
+        hint = f"write the block as {OF_TWO_INPUTS}, with an act from actbench.activations.create"
+        raise BadInput(Problem(f"'{name}' is not a function of the gate times the value", hint=hint))
+    for slot in slots:
+        if not slot.is_gated:
+            hint = f"write the block as {GATED}: two thirds of the width keep its size"
+            raise BadInput(Problem(f"'{name}' is gated, but no gate is found at {slot.name}", hint=hint))
+
+
+def _fits_a_gate(name: str, options: Mapping[str, Any]) -> bool:
+    return is_product(example(name, _numbered(name, options), PROBE_WIDTH))
+
+
+def _gate_was_not_tried(name: str, options: Mapping[str, Any]) -> str:
+    gated = "a function of (gate, value) that returns this product"
+    if is_built_in(name):
+        inner_options = f", inner_options={dict(options)}" if options else ""
+        gated = f'"glu(inner={name!r}{inner_options})"'
+    return (
+        f"try trains '{name}' in plain blocks, {PLAIN}, but this model's are gated, {GATED}, so its result may not "
+        f"hold here: make them plain and 1.5 times as wide, or give both try and swap {gated}"
+    )
+
+
+def options_in_slot(name: str, options: Mapping[str, Any], slot: Slot, slots: Sequence[Slot]) -> Mapping[str, Any]:
+    """The options, with the index of the slot's layer if the activation asks for it. `slots` are all of the model's."""
+    numbered = _numbered(name, options)
+    if not per_layer(numbered):
+        return options
+    blocks = [other for other in slots if other.width or other is slot]
+    # The first number in which the blocks' names differ counts the layers. A later one may count experts.
+    for depth in range(1, len(slot.numbers) + 1):
+        layers = sorted({block.numbers[:depth] for block in blocks if block.numbers})
+        if len(layers) > 1:
+            return in_layer(numbered, layers.index(slot.numbers[:depth]))
+    return in_layer(numbered, blocks.index(slot))
+
+
+def _numbered(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
+    indices = {index.name: PER_LAYER for index in open_indices(get(name), options)}
+    return {**options, **indices}

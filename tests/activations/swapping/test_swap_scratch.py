@@ -1,0 +1,137 @@
+"""The lines that a win prints give another model the activation that `try` has trained."""
+
+import json
+from pathlib import Path
+
+import pytest
+import torch
+from torch import nn
+
+import actbench
+from actbench.activations.base import Scale
+from actbench.activations.notation import name_and_options
+from actbench.activations.swapping.scratch import training_lines
+from actbench.activations.swapping.slots import all_slots
+from actbench.config import load_recipe
+from actbench.nn.build import build as build_ours
+from actbench.training.optimization.optimizer import make_optimizer
+from support.faults import refusal
+from support.foreign_models import TRANSFORMERS, Gpt, build, logits, train
+
+pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+
+MINE = """
+import torch
+
+class Deep(torch.nn.Module):
+    lr_multiplier = 3.0
+
+    def __init__(self, layer_idx=0):
+        super().__init__()
+        self.gain = torch.nn.Parameter(torch.tensor(1.0 + layer_idx))
+
+    def forward(self, x):
+        return self.gain * x.relu()
+
+class Decaying(Deep):
+    weight_decay = 0.5
+
+    def forward(self, gate, value):
+        return (self.gain * gate).tanh() * value
+
+class Shifted(Deep):
+    def forward(self, gate, value):
+        return gate.relu() * (value + self.gain - 1)
+"""
+
+
+@pytest.fixture(autouse=True)
+def users_file(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("mine.py").write_text(MINE)
+
+
+class Theirs(nn.Module):
+    """Somebody's block with the matrices of one of ours, and SiLU."""
+
+    def __init__(self, ours):
+        super().__init__()
+        self.gate, self.up, self.down, self.act = ours.gate, ours.up, ours.down, nn.SiLU()
+
+    def forward(self, x):
+        return self.down(self.act(self.gate(x)) * self.up(x) if self.gate else self.act(self.up(x)))
+
+
+@pytest.mark.parametrize(
+    ("text", "scale"),
+    [
+        ("raf", "as_written"),
+        ("poly_norm(order=2)", "matched"),
+        ("silu", "matched"),
+        ("geglu", "matched"),
+        ("glu(inner='raf')", "as_written"),
+        ("mine.py:Deep", "as_written"),
+        ("mine.py:Decaying", "matched"),
+    ],
+)
+def test_the_printed_lines_train_as_the_recipe_does(text, scale):
+    name, options = name_and_options(text)
+    changes = [f"model.activation={json.dumps({'name': name, **options})}", f"model.activation_scale={scale}"]
+    changes += ["optimizer={betas: [0.9, 0.999], weight_decay: 0.01}"]  # torch's defaults
+    recipe = load_recipe(Path("femto/gpt-quiet-adamw"), changes)
+    ours, theirs, fresh = (build_ours(recipe.model, 20, 8, seed=0).eval() for _ in range(3))
+    for layer in (*theirs.layers, *fresh.layers):
+        layer.feed_forward = Theirs(layer.feed_forward)
+    names = {"actbench": actbench, "torch": torch, "model": theirs, "lr": recipe.optimizer.lr}
+    exec("\n".join(training_lines(text, ours.layers[0].feed_forward.activation.matched_scale)), names)
+
+    tokens = torch.arange(16).view(2, 8)
+    for model, optimizer in ((ours, make_optimizer(ours, recipe.optimizer)), (theirs, names["optimizer"])):
+        model.double()  # Adam magnifies the rounding of small gradients
+        for _ in range(4):
+            nn.functional.cross_entropy(model(tokens).flatten(0, 1), tokens.flatten() + 1).backward()
+            optimizer.step()
+            optimizer.zero_grad()
+    torch.testing.assert_close(theirs(tokens), ours(tokens), atol=1e-5, rtol=0)
+    actbench.restore(fresh, theirs.state_dict(), trust_code=True).double().load_state_dict(theirs.state_dict())
+    torch.testing.assert_close(fresh(tokens), theirs(tokens))
+
+
+@pytest.mark.parametrize("kind", [*TRANSFORMERS, "by_hand"])
+def test_gated_blocks_are_told_from_plain_ones(kind):
+    is_gated = kind in ("llama", "qwen3", "modernbert", "gated_t5", "mixtral")
+    assert [slot.is_gated for slot in all_slots(build(kind)[0]) if slot.width] == [is_gated] * 2
+
+
+def test_a_plain_function_in_a_gated_block_is_named_as_try_would_train_it():
+    (warned, batch), (named, _) = build("llama"), build("llama")
+    with pytest.warns(UserWarning, match="this model's are gated") as caught:
+        actbench.swap(warned, "poly_norm(order=2)", from_scratch=True)
+    actbench.swap(named, str(caught[0].message).split('"')[1], from_scratch=True)
+    for model in (warned, named):
+        train(model, batch, torch.optim.SGD(actbench.parameter_groups(model, lr=0.01)))
+    torch.testing.assert_close(logits(named, batch), logits(warned, batch))
+
+
+@pytest.mark.parametrize("text", ["clamped_swiglu", "mine.py:Shifted"])
+def test_a_gate_that_is_no_product_is_created_and_not_swapped(text):
+    assert "activations.create" in refusal(actbench.swap, build("llama")[0], text, from_scratch=True)
+    names = {"actbench": actbench, "d_ff": 6, "layer_idx": 0}
+    exec(training_lines(text, Scale(2.0, 0.25))[1], names)
+    gate, value = torch.randn(2, 3, 6)
+    torch.testing.assert_close(names["act"](gate, value), actbench.activations.create(text)(2 * gate, value) / 4)
+
+
+def test_what_cannot_be_as_in_try_is_refused():
+    assert "no gate is found at blocks.0" in refusal(actbench.swap, Gpt(), "swiglu", from_scratch=True)
+    assert "add from_scratch" in refusal(actbench.swap, Gpt(), "silu", matched_scale={"input": 2, "output": 1})
+    for scale in ((2, 1), {"input": 2}, {"input": 0, "output": 1}):
+        assert "is not a scale" in refusal(actbench.swap, Gpt(), "silu", from_scratch=True, matched_scale=scale)
+
+
+def test_a_swap_for_a_trained_model_names_the_other_way():
+    model = Gpt()
+    assert "from_scratch" not in repr(actbench.swap(model, "prelu", from_scratch=True))
+    assert "from_scratch=True" in repr(actbench.swap(model, "prelu"))
+    with pytest.warns(UserWarning, match="more slowly than the weights.*from_scratch=True"):
+        actbench.parameter_groups(model, lr=0.01)
