@@ -1,6 +1,8 @@
 """A decoder that a user's code lets see later tokens fails, whenever that begins, and gets no verdict."""
 
 import pytest
+import torch
+from torch import nn
 
 from actbench import try_activations
 from actbench.activations.custom.check import check
@@ -9,6 +11,7 @@ from actbench.analysis.leaks import discredited
 from actbench.errors import Leaked
 from actbench.report.caveats import caveats
 from actbench.store import Run, list_runs
+from actbench.training.causality import sees_later_tokens
 from support.faults import refusal
 from support.pretraining import plan_run, the_run, train
 from support.studies import Here
@@ -71,6 +74,16 @@ def test_a_leak_fails_the_run_as_soon_as_it_shows(recipe, change, step):
         train(recipe, SHIFT, change)
     run = Run(the_run(recipe.parent / "runs"))
     assert (run.status, run.leaked, run.diverged) == ("failed", True, False)
+
+
+@pytest.mark.parametrize("training", [True, False])
+def test_the_model_is_tested_without_dropout_and_keeps_its_mode(training):
+    model = nn.Sequential(nn.Embedding(9, 9), nn.Dropout()).train(training)
+    modes = set()
+    model[1].register_forward_pre_hook(lambda dropout, _: modes.add(dropout.training))
+    assert not sees_later_tokens(model, torch.arange(6), vocab_size=9)
+    assert modes == {False}
+    assert {module.training for module in model.modules()} == {training}
 
 
 def test_looking_back_is_no_leak(recipe):

@@ -9,7 +9,6 @@ from typing import Any
 
 from torch import Tensor, nn
 
-from actbench.activations.swapping.bypass import watch_calls
 from actbench.activations.swapping.record import RECORD, read_record, record_of
 from actbench.activations.swapping.slots import PEFT_COPY, Function, Slot, device_of, install, slot_at
 from actbench.activations.swapping.state import rebuild, refuse_code
@@ -65,7 +64,6 @@ def _before_loading(model: Any, state: dict[str, Tensor], prefix: str, *_: Any) 
         saved_at = key.removesuffix(RECORD)
         activation = rebuild(record, state, saved_at)
         install(model, slot, activation.requires_grad_(_learns(model, slot)))
-        watch_calls(model, slot)
         for name in [name for name in state if name.startswith(saved_at)]:
             state[f"{prefix}{slot.name}.{name.removeprefix(saved_at)}"] = state.pop(name)
 
