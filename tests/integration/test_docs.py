@@ -163,7 +163,7 @@ def test_the_tutorial_leads_to_the_files_that_it_names(actbench, tmp_path):
     page = "docs/tutorial.md"
     function, script = blocks(page, "python")
     (tmp_path / "mine.py").write_text(function)
-    (tmp_path / "train.py").write_text(re.sub(r"max_steps=\d+", "max_steps=2", script))
+    (tmp_path / "train.py").write_text(re.sub(r"max_steps=\d+, warmup_steps=\d+", "max_steps=2", script))
     (tmp_path / "paper.yaml").write_text(*blocks(page, "yaml"))
     write_readers_files(tmp_path)
     actbench("study", "plan", "paper.yaml", check=0)
@@ -173,7 +173,7 @@ def test_the_tutorial_leads_to_the_files_that_it_names(actbench, tmp_path):
             subprocess.run([sys.executable, *command.split()[1:]], cwd=tmp_path, check=True)
         else:
             actbench(*cheaply(command, tmp_path), timeout=900, check=0)
-    assert "a paired t-test over 3 seeds" in actbench("verdict", "logs/gelu", "logs/x_gelu").stdout
+    assert "a paired t-test over 6 seeds" in actbench("verdict", "logs/gelu", "logs/raf").stdout
     named = re.findall(r"^\| `(.*)` \|", (ROOT / page).read_text(), re.MULTILINE)
     assert len(named) == 4 and all((tmp_path / "runs" / "paper" / name).exists() for name in named)
 

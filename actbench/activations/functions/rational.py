@@ -57,6 +57,8 @@ class RAF(ElementwiseActivation):
         "arXiv 2208.14111; after Molina et al. 2020, Padé Activation Units, ICLR, arXiv 1907.06732"
     )
     symbols: ClassVar = {"numerator": r"a_0, \dots, a_m", "denominator": r"b_1, \dots, b_n"}
+    # `range` as two tensors on the CPU, where layers differ in it: as numbers, each range would be compiled anew.
+    range_tensors: Sequence[Tensor] = ()
 
     def __init__(
         self,
@@ -116,7 +118,7 @@ class RAF(ElementwiseActivation):
         a = self.terms(numerator)
         b = self.terms(_magnitude(denominator) if self.version == "A" else denominator)
         if self.outside == "linear":
-            low, high = self.range
+            low, high = self._ends(x)
             inside = x.clamp(low, high)
             slope = torch.where(x > 0, self._slope(a, b, high), self._slope(a, b, low))
             return self._ratio(a, b, inside) + slope * (x - inside)
@@ -124,6 +126,11 @@ class RAF(ElementwiseActivation):
             limit = torch.finfo(x.dtype).max ** (0.9 / max(self.degrees))
             x = x.clamp(-limit, limit)
         return self._ratio(a, b, x)
+
+    def _ends(self, x: Tensor) -> Sequence[Any]:
+        if self.range_tensors and torch.compiler.is_compiling():
+            return [x.new_zeros(()) + end for end in self.range_tensors]  # a scalar on the CPU adds to any device's
+        return self.range
 
     def _ratio(self, a: Sequence[Tensor], b: Sequence[Tensor], x: Tensor) -> Tensor:
         """P(x) / Q(x); for version A, `b` are the magnitudes."""
@@ -144,7 +151,7 @@ class RAF(ElementwiseActivation):
         b = _magnitude(self.denominator) if self.version == "A" else self.denominator
         return self._slope(self.terms(self.numerator), self.terms(b), x)
 
-    def _slope(self, a: Sequence[Tensor], b: Sequence[Tensor], x: float) -> Tensor:
+    def _slope(self, a: Sequence[Tensor], b: Sequence[Tensor], x: Any) -> Tensor:
         """The derivative at an x that is not zero, by the quotient rule: () or (F,)."""
         inner = self._inner(b)
         t = abs(x) if self.version == "A" else x
@@ -152,8 +159,8 @@ class RAF(ElementwiseActivation):
         q = horner(inner, t)
         dp = horner(_derivative_terms(a), x)
         dq = horner(_derivative_terms(inner), t)
-        if self.version == "A" and x < 0:
-            dq = -dq
+        if self.version == "A":
+            dq = dq * (x / t)  # the sign of x
         elif self.version in "BCD":
             dq = torch.where(q >= 0, dq, -dq)
             q = self._offset + _magnitude(q)

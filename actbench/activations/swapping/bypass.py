@@ -11,16 +11,20 @@ from typing import Any
 import torch
 from torch import nn
 
-from actbench.activations.base import Activation
 from actbench.activations.swapping.slots import PEFT_COPY, Slot
 
 _THREAD = threading.local()  # DataParallel runs each replica in a thread
 _COMPILED: set[str] = set()  # the activations that a compiled graph computes, where no hook sees their calls
 
 
+def report_calls(activation: nn.Module, name: str) -> None:
+    """Makes a new activation note its calls for the blocks that watch it."""
+    vars(activation)["swap_name"] = name
+    activation.register_forward_pre_hook(_before_activation)
+
+
 def watch_calls(model: nn.Module, slot: Slot) -> None:
     """Watches the slot's new activation from its block and from the layer around that: either may be patched."""
-    slot.get().register_forward_pre_hook(_before_activation)
     path = PEFT_COPY.sub("", slot.name).split(".")
     for depth in range(len(path))[-2:]:
         module = model.get_submodule(".".join(path[:depth]))
@@ -35,15 +39,15 @@ def _before_block(block: nn.Module, inputs: Any) -> None:
 
 
 def _before_activation(activation: Any, inputs: Any) -> None:
-    _note_call(activation.name, torch.compiler.is_compiling())
+    _note_call(activation.swap_name, torch.compiler.is_compiling())
 
 
 def _after_block(block: Any, inputs: Any, output: Any) -> None:
     module = block
     for attribute in block.swap_path:
         module = _in_use(getattr(module, attribute, None))
-    if isinstance(module, Activation) and hasattr(module, "swap_record"):
-        _check_call(module.name, type(block).__name__)
+    if hasattr(module, "swap_name"):
+        _check_call(module.swap_name, type(block).__name__)
 
 
 def _in_use(module: Any) -> Any:

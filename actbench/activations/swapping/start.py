@@ -58,15 +58,26 @@ def rational_like(old: Any, inputs: Tensor, raf: RAF, options: Mapping[str, Any]
         if least_error <= NEAR_ENOUGH or interval[1] >= x.abs().max():
             break
 
-    # An error that is small for the whole range can exceed all that a squared ReLU makes of small inputs.
-    reach = x.abs().max().item()
-    if least_error > TOO_FAR and 0 < reach <= RADII[0] / 2 and "range" not in options:
-        radius = 2.0 ** math.ceil(math.log2(reach))
-        with suppress(ValueError):
-            fitted, fit_error = _fitted_on((-radius, radius), form, x, target)
-            if fit_error < least_error:
-                best = fitted
+    if "range" not in options:
+        best = _narrowed(best, form, inputs.flatten().double(), target)
     return {**best, "outside": form["outside"]}
+
+
+def _narrowed(fitted: dict[str, Any], form: Mapping[str, Any], x: Tensor, target: Function) -> dict[str, Any]:
+    """The fit or, if it is too far off on small inputs x (N,), one on just their range.
+
+    An error that is small for the whole range can exceed all that a squared ReLU makes of small inputs.
+    """
+    error = relative_error(create("raf", **form, **fitted).eval()(x), target(x))
+    reach = x.abs().max().item()
+    if error <= TOO_FAR or not 0 < reach < RADII[0]:
+        return fitted
+    radius = 2 ** (math.ceil(4 * math.log2(reach)) / 4)  # in steps, so that layers can share a fit
+    with suppress(ValueError):
+        narrower, its_error = _fitted_on((-radius, radius), form, x, target)
+        if its_error < error:
+            return narrower
+    return fitted
 
 
 def _fitted_on(

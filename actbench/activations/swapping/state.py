@@ -16,6 +16,7 @@ from torch import Tensor, nn
 
 from actbench.activations.base import Activation
 from actbench.activations.registry import is_built_in
+from actbench.activations.swapping.bypass import report_calls
 from actbench.activations.swapping.coordinates import (
     NO_VALUE,
     Coordinates,
@@ -41,6 +42,7 @@ def prepare(activation: Activation, record: SwapRecord, basis: Tensor | None) ->
         add_coordinates(activation, basis)
         if is_built_in(record.name):
             recompute_in_backward(activation)
+    report_calls(activation, record.name)
     activation.register_state_dict_post_hook(_after_saving)
     activation.register_load_state_dict_pre_hook(_before_loading)
 
@@ -69,9 +71,10 @@ def refuse_code(record: SwapRecord, remedy: str) -> None:
 def set_record(activation: nn.Module, record: SwapRecord) -> None:
     """Gives the activation the record, and the range in it, which depends on the sample."""
     vars(activation)["swap_record"] = record
-    if record.fitted:
-        vars(activation)["range"] = tuple(record.fitted["range"])
     with torch.inference_mode(False):
+        if record.fitted:
+            ends = vars(activation)["range"] = tuple(record.fitted["range"])
+            vars(activation)["range_tensors"] = [torch.tensor(end, dtype=torch.float32, device="cpu") for end in ends]
         signs = record.as_tensor()
         activation.register_buffer(RECORD, signs.to(getattr(activation, RECORD, signs).device))
 

@@ -20,6 +20,8 @@ from actbench.errors import BadInput
 from support.foreign_models import TRANSFORMERS, Gpt, build, logits, token_ids, train
 from support.paths import ROOT
 
+pytestmark = pytest.mark.filterwarnings("ignore:the model's config still names")
+
 MINE = """
 import torch
 from torch import nn

@@ -1,0 +1,150 @@
+"""What trainers do to a model after a swap either leaves its activations right, or gets a warning."""
+
+import importlib
+
+import pytest
+import torch
+from torch import nn
+from torch.nn import functional as F
+from torch.utils.checkpoint import checkpoint
+
+import actbench
+from actbench.activations import create, get
+from support.foreign_models import build
+
+pytestmark = pytest.mark.filterwarnings("error:.*activation:UserWarning")
+
+
+@pytest.fixture(autouse=True)
+def nothing_is_compiled():
+    torch.compiler.reset()
+
+
+class Mlp(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.gate, self.up, self.down, self.act = nn.Linear(4, 6), nn.Linear(4, 6), nn.Linear(6, 4), nn.SiLU()
+
+    def forward(self, x):
+        return self.down(self.act(self.gate(x)) * self.up(x))
+
+    def fused(self, x):
+        return self.down(F.silu(self.gate(x)) * self.up(x))
+
+
+class Layer(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.mlp = Mlp()
+
+    def forward(self, x):
+        return x + checkpoint(self.mlp, x, use_reentrant=False)
+
+
+def layers():
+    torch.manual_seed(0)
+    return nn.Sequential(Layer(), Layer(), Layer()), torch.randn(16, 4, requires_grad=True)
+
+
+@pytest.mark.parametrize("patched", ["block", "class", "layer"])
+def test_a_patched_forward_that_skips_the_activation_is_warned_of(patched, monkeypatch):
+    model, x = layers()
+    actbench.swap(model, "relu2")
+    model(x).sum().backward()
+    if patched == "class":
+        monkeypatch.setattr(Mlp, "forward", Mlp.fused)
+    else:
+        module = model[1].mlp if patched == "block" else model[1]
+        module.forward = model[1].mlp.fused
+    with pytest.warns(UserWarning, match="ran without calling its swapped activation 'relu2'"):
+        model(x)
+
+
+def test_a_compiled_model_that_skips_the_activation_is_warned_of(monkeypatch):
+    model, x = layers()
+    monkeypatch.setattr(Mlp, "forward", Mlp.fused)
+    actbench.swap(model, "relu2")
+    with pytest.warns(UserWarning, match="Mlp ran without calling"):
+        torch.compile(model, backend="eager", fullgraph=True)(x)
+
+
+@pytest.mark.parametrize("part", ["layer", "block", "forward"])
+def test_equal_blocks_share_one_compiled_graph(part):
+    model, x = layers()
+    actbench.swap(model, "prelu")
+    assert count_graphs(model, x, part) == 1
+
+
+def test_rafs_that_are_fitted_on_different_ranges_share_one_compiled_graph():
+    model, x = layers()
+    model[2].mlp.gate.weight.data *= 8
+    actbench.swap(model, "raf", sample=x)
+    assert model[0].mlp.act.range != model[2].mlp.act.range
+    assert count_graphs(model, 3 * x, "layer") == 1
+
+
+def count_graphs(model, x, part):
+    """Compiles that part of each layer, and checks that the model computes what it did."""
+    graphs = []
+
+    def backend(graph, inputs):
+        graphs.append(graph)
+        return graph
+
+    expected = model(x)
+    for layer in model:
+        if part == "forward":
+            layer.mlp.forward = torch.compile(layer.mlp.forward, backend=backend, fullgraph=True)
+        else:
+            module = layer if part == "layer" else layer.mlp
+            module.compile(backend=backend, fullgraph=True)
+    for _ in range(2):
+        torch.testing.assert_close(model(x), expected, rtol=1e-4, atol=1e-4)
+    return len(graphs)
+
+
+@pytest.mark.parametrize(("name", "from_scratch"), [("prelu", False), ("glu(inner='raf')", True)])
+def test_a_replica_of_data_parallel_uses_its_own_coefficients(name, from_scratch, monkeypatch):
+    replicating = importlib.import_module("torch.nn.parallel.replicate")
+    # Copies on the CPU stand in for those on a second GPU.
+    monkeypatch.setattr(replicating, "_broadcast_coalesced_reshape", lambda xs, *_, **__: [[x + 0 for x in xs]])
+    model, x = layers()
+    actbench.swap(model, name, from_scratch=from_scratch)
+    expected = model(x)
+    (replica,) = replicating.replicate(model, [1])
+    (offset,) = model[0].mlp.act.parameters()
+    offset.data += 1
+    with torch.no_grad():
+        assert torch.equal(replica(x), expected) and not torch.equal(model(x), expected)
+    replica(x).sum().backward()
+    assert offset.grad.any()
+
+
+@pytest.mark.parametrize("name", ["raf", "xielu", "glu(inner='poly_norm')"])
+@pytest.mark.parametrize(("built_on", "moved_to"), [("meta", "meta"), ("cpu", "meta"), ("cpu", "cpu")])
+def test_a_created_activation_keeps_its_start_through_to_empty(name, built_on, moved_to, monkeypatch):
+    monkeypatch.setattr(torch, "empty_like", lambda x, device: torch.full_like(x, torch.nan, device=device))
+    with torch.device(built_on):
+        model = nn.Sequential(create(name))
+    model.to(moved_to).to_empty(device="cpu")
+    torch.testing.assert_close(model[0].state_dict(), create(name).state_dict(), rtol=0, atol=0)
+
+
+def test_an_activation_that_never_had_values_says_so():
+    with torch.device("meta"):
+        activation = get("poly_norm")()
+    with pytest.warns(UserWarning, match="to_empty leaves its coefficients uninitialised"):
+        activation.to_empty(device="cpu")
+
+
+@pytest.mark.parametrize(("kind", "key"), [("llama", "hidden_act"), ("gpt2", "activation_function")])
+def test_a_config_that_names_the_old_function_is_warned_of_once(kind, key, tmp_path):
+    model, _ = build(kind)
+    actbench.swap(model, "relu2")
+    with pytest.warns(UserWarning, match=f"still names the old activation .{key}: "):
+        model.save_pretrained(tmp_path)
+    model.save_pretrained(tmp_path)
+
+    actbench.swap(model, "relu")
+    setattr(model.config, key, "relu")
+    model.save_pretrained(tmp_path)
