@@ -22,6 +22,7 @@ from torch.func import functional_call, grad, vmap
 from typing_extensions import TypedDict
 
 from actbench.activations import code_hash, create, get
+from actbench.activations.notation import name_and_options
 from actbench.config.approximation import ApproximationSection
 from actbench.errors import BadInput, Problem, nearest
 from actbench.messages import log
@@ -105,7 +106,7 @@ def check_request(request: ApproximationSection) -> None:
     problems = [Problem(f"unknown target '{name}'", "--targets", hint=nearest(name, list(TARGETS))) for name in unknown]
     for name in request.activations:
         try:
-            get(name)
+            get(name_and_options(name)[0])
         except BadInput as error:
             problems += [Problem(problem.message, "--activations", hint=problem.hint) for problem in error.problems]
     if len(set(request.sizes)) < 2:
@@ -171,17 +172,18 @@ def piecewise_bound(pieces: int) -> float:
 
 def _locate(target: str, activation: str, size: int, seeds: Sequence[int], runs: Path) -> tuple[Path, FitIdentity]:
     """Returns the path of a fit's file, and the identity that is hashed into its name."""
+    name, options = name_and_options(activation)
     identity: FitIdentity = {
         "kind": "approximation",
         "version": FORMAT,
         "target": target,
         "activation": activation,
-        "code": code_hash(activation),
+        "code": code_hash(name, options=options),
         "size": size,
         "seeds": list(seeds),
         "steps": STEPS,
     }
-    legacy = {**identity, "code": code_hash(activation, whole_file=True)}  # the hash used by earlier versions
+    legacy = {**identity, "code": code_hash(name, whole_file=True)}  # the hash used by earlier versions
     path = runs / "approximation" / f"{identity_hash(identity)}.json"
     legacy_path = path.with_stem(identity_hash(legacy))
     if legacy_path.exists() and not path.exists():
@@ -231,11 +233,12 @@ class Network(nn.Module):
 
     def __init__(self, activation: str, width: int, dimensions: int):
         super().__init__()
-        rows = width * (2 if get(activation).gated else 1)
+        module = create(activation, width=width)
+        rows = width * (2 if module.gated else 1)
         self.weights = nn.Parameter(torch.zeros(rows, dimensions))
         self.biases = nn.Parameter(torch.zeros(rows))
         self.out, self.constant = nn.Parameter(torch.zeros(width)), nn.Parameter(torch.zeros(()))
-        self.activation = create(activation, width=width)
+        self.activation = module
         self.double().eval()
         self.size = sum(p.numel() for p in self.parameters())
         first = rows * (dimensions + 1)

@@ -17,7 +17,7 @@ from actbench.analysis.labels import MAX_VALUE_LENGTH, label, labels, unique_lab
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, UNCLIPPED
 from actbench.config.identity import DATA_PATH_KEYS
-from actbench.config.placement import activation_in_label, short_name
+from actbench.config.placement import activation_in_label, as_label, short_name
 from actbench.errors import nearest
 from actbench.store import Run, identity_hash
 from actbench.store.index import flat
@@ -112,7 +112,7 @@ class Cohort:
         Returns None if `name` is the label of an unfinished variant. In a cohort that was not fine-tuned, a label
         with a tuning mode, such as "raf (tune=bitfit)", matches by its activation.
         """
-        exact = [variant for variant in self.variants if variant.label == name]
+        exact = [variant for variant in self.variants if variant.label == as_label(name)]
         candidates = exact or self._with_activation(name)
         return candidates[0] if len(candidates) == 1 else None
 

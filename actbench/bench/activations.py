@@ -20,9 +20,11 @@ from torch import Tensor, nn
 
 from actbench import activations
 from actbench.activations import Activation
+from actbench.activations.notation import name_and_options
 from actbench.bench.activation_peers import PEERS
 from actbench.bench.harness import CostRatios, Json, Results, Work, take_turns, unknown, with_quartiles
 from actbench.bench.training_step import FAMILIES, TrainingStep, hardware, small_recipe
+from actbench.config.placement import activation_spec
 from actbench.errors import BadInput, Problem
 from actbench.training.runtime.hardware import Hardware, compile_module
 from actbench.training.runtime.peak import DTYPES
@@ -121,7 +123,7 @@ def _invalid_values(
         if not re.fullmatch(r"0*[1-9]\d*x0*[1-9]\d*", shape):  # two numbers above zero
             yield Problem(f"'{shape}' is not a shape", "--shapes", hint="rows and width, as in 2048x3072")
     for name in names:
-        for _, message, hint in activations.option_problems(name, {}):
+        for _, message, hint in activations.option_problems(*name_and_options(name)):
             yield Problem(message, name, hint=hint)
 
 
@@ -204,7 +206,7 @@ def _measure_step(family: str, name: str, sequences: int, mode: str, rounds: int
     if family == "gpt":
         model["layout"] = "llama"
     baseline = small_recipe(family, sequences=sequences, activation={"name": "gelu"}, **model)
-    candidate = small_recipe(family, sequences=sequences, activation={"name": name}, **model)
+    candidate = small_recipe(family, sequences=sequences, activation=activation_spec(name).model_dump(), **model)
     steps = TrainingStep(baseline, machine), TrainingStep(candidate, machine)
     comparison = CostRatios(*take_turns(*steps, rounds=rounds, device=machine.device))
     about = {

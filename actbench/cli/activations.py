@@ -84,8 +84,9 @@ def show(
     Example: actbench activations show poly_norm --set order=2
     """
     from actbench.activations.describe import describe, graph
+    from actbench.activations.notation import name_and_options
 
-    options = _options(set_)
+    name, options = name_and_options(name, _options(set_))
     description = describe(name, options)
     x, y = (points.tolist() for points in graph(name, options))
     if as_json:
@@ -108,11 +109,13 @@ def check(
     from actbench.activations import available, get, source_file
     from actbench.activations.arguments import is_block, with_required_index
     from actbench.activations.custom.check import Verdict, check
+    from actbench.activations.notation import name_and_options
 
     given, results, failed = _options(set_), [], []
-    for activation in name or available():
+    for text in name or available():
         try:
-            options = with_required_index(get(activation), given)
+            activation, options = name_and_options(text, given)
+            options = with_required_index(get(activation), options)
             verdicts = check(activation, options)
             if source_file(activation) and all(verdict.status != "fail" for verdict in verdicts):
                 verdicts.append(_copy(activation, options))
@@ -121,15 +124,13 @@ def check(
                 raise
             verdicts = [Verdict("loads", "fail", str(error))]  # a broken plug-in, not requested by name
         if any(verdict.status == "fail" for verdict in verdicts):
-            failed.append(activation)
+            failed.append(text)
         elif not is_block(options):  # its matrices cannot be compared with GELU alone
             verdicts = [*verdicts, _speed(activation, options)]
-        results.append(
-            {"name": activation, "passed": activation not in failed, "verdicts": list(map(asdict, verdicts))}
-        )
+        results.append({"name": text, "passed": text not in failed, "verdicts": list(map(asdict, verdicts))})
         if not as_json:
             lines = [f"  {verdict.status}  {verdict.check:<12}{verdict.words}" for verdict in verdicts]
-            print("\n".join([activation, *lines]), flush=True)
+            print("\n".join([text, *lines]), flush=True)
     if as_json:
         print_json({"activations": results})
     if failed:
@@ -270,6 +271,7 @@ def fit(
     Example: actbench activations fit --target gelu --degrees 5,4 -o gelu54.json
     """
     from actbench.activations.functions.fitting import fit, function_of
+    from actbench.activations.notation import name_and_options
     from actbench.store.atomic import write_json
 
     m_n, interval = _pair("--degrees", degrees, int, "5,4"), _pair("--range", range_, float, "-3,3")
@@ -279,7 +281,7 @@ def fit(
         fitted = fit(function_of(target), version, m_n, interval, minimize)
     except ValueError as error:
         raise BadInput(Problem(str(error))) from None
-    name = target.rpartition(":")[2]
+    name = name_and_options(target)[0].rpartition(":")[2]
     title = f"{name} on [{interval[0]:g}, {interval[1]:g}] by a rational function, version {version}, degrees {m_n}"
     errors = f"largest error {fitted.max_error:.3e} at x = {fitted.at:.4f}, RMS error {fitted.rms_error:.3e}"
     if output is not None:

@@ -115,13 +115,14 @@ def approximation(
 
     Example: actbench analyze approximation --targets square --activations relu,poly_relu --sizes 16,32,64 --seeds 0-4
     """
+    from actbench.activations.notation import split_activations
     from actbench.analysis.approximation import check_request, fit_once
     from actbench.config.approximation import MAX_PARAMETERS, ApproximationSection
     from actbench.report.approximation import approximation_tables, plot_approximation
     from actbench.report.figures.drawing import figure_format
 
     def words(text: str) -> tuple[str, ...]:
-        return tuple(dict.fromkeys(word.strip() for word in text.split(",")))
+        return tuple(dict.fromkeys(split_activations(text)))
 
     figure_format(output)
     wrong = [word for word in words(sizes) if not word.isdecimal() or not 0 < int(word) <= MAX_PARAMETERS]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from statistics import mean, stdev
@@ -307,7 +308,7 @@ def _parent(options: Options) -> Run | ImportPlan:
     activation = options.activation
     if options.from_run.startswith(PREFIX):
         if activation is not None and not activation.lstrip().startswith("{"):
-            activation = f"{{name: {activation}}}"
+            activation = json.dumps({"name": activation.strip()}, ensure_ascii=False)
         changes = [] if activation is None else [f"model.activation={activation}"]
         plan = plan_checkpoint(options.from_run, changes, options.runs)
         if not isinstance(plan.recipe.model, BertSection):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -11,6 +12,7 @@ from actbench.activations import canonical, source_file
 from actbench.activations.arguments import per_layer
 from actbench.activations.custom.execution import COPY
 from actbench.activations.custom.sources import Sources, sources
+from actbench.activations.notation import name_and_options
 from actbench.activations.registry import is_import_path
 from actbench.config.model import (
     ActivationOverride,
@@ -32,6 +34,15 @@ POOLER = "pooler"
 POOLER_DEFAULT = ActivationSpec(name="tanh")  # BERT's
 
 Spec = TypeVar("Spec", ActivationSpec, ActivationOverride)
+
+
+def activation_spec(text: str) -> ActivationSpec:
+    """Parses "raf(degrees=[3, 2])" or "mine.py:MyAct" into a recipe's `model.activation`. Raises BadInput."""
+    name, options = name_and_options(text)
+    file = source_file(name)
+    if file is not None:
+        name = f"{file.resolve()}:{name.rpartition(':')[2]}"
+    return ActivationSpec(name=name, **options)
 
 
 def slot_names(family: str, n_layers: int) -> list[str]:
@@ -129,9 +140,19 @@ def short_name(activation: str) -> str:
     return name.rpartition(".")[2] if is_import_path(name) else name
 
 
+def as_label(text: str) -> str:
+    """The report label "raf (init=relu)" for "raf(init='relu')". A label or a bare name stays as it is."""
+    with suppress(BadInput):
+        name, options = name_and_options(text)
+        if options and text.startswith(f"{name}("):
+            settings = [f"{key}={value}" for key, value in sorted(options.items())]
+            return f"{short_name(name)} ({', '.join(settings)})"
+    return text
+
+
 def activation_in_label(label: str) -> str:
     """The activation's name in a report label such as "raf (tune=bitfit)" or "mine #1a2b"."""
-    return re.split(r" [(#]", label, maxsplit=1)[0]
+    return re.split(r" [(#]", as_label(label), maxsplit=1)[0]
 
 
 def user_files(recipe: Recipe) -> dict[str, Path | bytes]:
@@ -177,9 +198,10 @@ def with_copied_files(recipe: Recipe, copy: Callable[[str], Path]) -> Recipe:
 def find_copy(name: str, copy: Callable[[str], Path]) -> str:
     """One activation's recorded name, with the path that `copy` gives for its file.
 
-    Raises BadInput for an import path. No run records one, and importing it would run code that nobody has trusted.
+    Raises BadInput for an import path, and for parentheses, which could hide one. No run records either, and importing
+    it would run code that nobody has trusted.
     """
-    if is_import_path(name):
+    if is_import_path(name) or name_and_options(name)[0] != name:
         raise BadInput(Problem(f"the run's activation '{name}' is neither installed as a plug-in nor kept in the run"))
     file = source_file(name)
     return name if file is None else f"{copy(path_in_run(file))}:{short_name(name)}"

@@ -12,7 +12,7 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.exchange import ShorterRuns
 from actbench.analysis.grids import GRID_SEED
 from actbench.config import Recipe
-from actbench.config.placement import activation_in_label, short_name
+from actbench.config.placement import activation_in_label, as_label, short_name
 from actbench.data.hub import Unreachable
 from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.messages import Once, filtered, log, sent_to
@@ -253,7 +253,7 @@ def _baseline_nodes(nodes: Sequence[Node], baseline: str) -> list[Node]:
     """The nodes that have the baseline's label or, if there are none, its activation."""
     plans = [node.plan for node in nodes]
     labels = planned_labels((plan.recipe, plan.code if isinstance(plan, Plan) else None) for plan in plans)
-    labelled = [node for node, label in zip(nodes, labels, strict=True) if label == baseline]
+    labelled = [node for node, label in zip(nodes, labels, strict=True) if label == as_label(baseline)]
     return labelled or [node for node in nodes if node.activation == short_name(activation_in_label(baseline))]
 
 

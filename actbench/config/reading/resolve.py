@@ -12,6 +12,7 @@ from actbench.activations import expand
 from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection
 from actbench.config.placement import POOLER, is_scaled, placement, selected_slots, slot_names
 from actbench.config.reading import yaml_source
+from actbench.config.reading.brackets import with_options_as_keys
 from actbench.config.reading.layer_index import with_layer_indices
 from actbench.config.reading.problems import activation_problems, explain
 from actbench.config.reading.yaml_source import Source, children
@@ -186,6 +187,7 @@ def _keys(value: Any, key: str) -> Iterator[str]:
 
 def merge(base: Source, over: Source) -> Source:
     """`over` on top of `base`: mappings merge, also into a list by its indices; all else is replaced."""
+    base, over = with_options_as_keys(base), with_options_as_keys(over)  # so that they merge as any others do
     places = dict(base.places)
     data = _merge(base.data, over.data, "", places)
     numbers = {key: text for key, text in base.numbers.items() if key not in over.places}
