@@ -1,6 +1,5 @@
 """What `actbench try` is asked for: the activations, and the recipes in which they are compared."""
 
-import ast
 import json
 import re
 import shlex
@@ -11,13 +10,14 @@ from typing import Any
 
 from actbench.activations import canonical, source_file
 from actbench.activations.arguments import BLOCK
+from actbench.activations.notation import name_and_options
+from actbench.activations.notation import split_activations as split_activations  # released here
 from actbench.activations.options import looks_like_block
 from actbench.activations.registry import is_built_in
 from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
 from actbench.config import ActivationSpec, Recipe, load_recipe
 from actbench.config.placement import short_name
 from actbench.config.reading.resolve import Source, apply_overrides
-from actbench.errors import BadInput, Problem
 from actbench.store import identity_hash
 from actbench.store.index import flat
 from actbench.study.shorter import why_not_shortened
@@ -224,32 +224,10 @@ def _canonical(spec: ActivationSpec) -> tuple[str, dict[str, Any]]:
     return spec.name, canonical(spec.name, spec.options)
 
 
-def split_activations(text: str) -> tuple[str, ...]:
-    """Splits "gelu,raf(degrees=[3, 2])" at the commas outside parentheses."""
-    names = [""]
-    for character in text:
-        if character == "," and names[-1].count("(") == names[-1].count(")"):
-            names.append("")
-        else:
-            names[-1] += character
-    return tuple(name.strip() for name in names)
-
-
 def activation_spec(text: str) -> ActivationSpec:
     """Parses "raf(degrees=[3, 2])" or "mine.py:MyAct" into a recipe's `model.activation`. Raises BadInput."""
-    name, bracket, _ = text.partition("(")
-    options: dict[str, Any] = {}
-    if bracket:
-        try:
-            call = ast.parse(f"f({text[len(name) + 1 :]}", mode="eval").body
-            assert isinstance(call, ast.Call) and not call.args
-            options = {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}
-        except (SyntaxError, ValueError, AssertionError):
-            raise BadInput(Problem("options are given as in 'raf(degrees=[3, 2])'", text)) from None
+    name, options = name_and_options(text)
     file = source_file(name)
     if file is not None:
         name = f"{file.resolve()}:{name.rpartition(':')[2]}"
-    reserved = sorted(options.keys() & ActivationSpec.model_fields.keys())
-    if reserved:
-        raise BadInput(Problem(f"'{reserved[0]}' is not an option of an activation", text))
     return ActivationSpec(name=name, **options)

@@ -10,6 +10,7 @@ from pathlib import Path
 from types import ModuleType
 
 from actbench.activations import get
+from actbench.activations.notation import split_activations
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.errors import BadInput, Problem
 from actbench.files import RUNS, runs_folder, user_path
@@ -22,12 +23,12 @@ from actbench.study.node import Node
 from actbench.study.pairing import on_one_text, warn_of_other_device
 from actbench.study.run import STOPPED, Outcome, run_study
 from actbench.study.scheduler import Scheduler, TaskEnded
-from actbench.trial.checks import check_finished_runs, check_trial
+from actbench.trial.checks import announce_setting, check_finished_runs, check_trial
 from actbench.trial.defaults import with_default_recipe
 from actbench.trial.ladder import OWN_TEXT, lack_of_text, reach, rungs_begun, unsaved_study, without_losers
 from actbench.trial.lengths import announce_time, train_both_lengths
 from actbench.trial.plan import passes_over_text, write_study
-from actbench.trial.request import Trial, split_activations
+from actbench.trial.request import Trial
 from actbench.trial.results.comparison import trial_results
 from actbench.trial.results.summary import TrialSummary, tables_of
 from actbench.trial.results.table import row_in_words
@@ -184,6 +185,8 @@ def _climb(trial: Trial, machine: Machine, on_progress: OnProgress | None) -> Tr
     n_rungs, obstacle = reach(trial, machine)
     for rung in range(1, n_rungs + 1):
         trial = replace(trial, minutes=None, rungs=rung)
+        if rung > 1:
+            announce_setting(trial, rung - 1)
         summary = _train_rung(trial, machine.fitted_to(trial.recipes), on_progress)
         for result in summary.results:
             if result.setting == trial.settings[-1].title and not result.is_baseline:

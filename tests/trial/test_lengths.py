@@ -73,11 +73,12 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     again = command(*shlex.split(report["command"])[1:])
     assert "comes after" not in again.stderr and "[1/" not in again.stderr
     assert again.stdout.count("\nfirst look ") == again.stdout.count("\nlong runs ") == 2
-    assert "within ±0.005" in again.stdout
+    assert "within ±0.005" in again.stdout and list(report["training_lines"]) == ["relu"]
+    assert '\n  actbench.swap(model, "relu", from_scratch=True)\n' in again.stdout
 
     quick = try_activations(["relu", "silu"], against="gelu", quick=True)
     assert "beats" not in quick.to_text() and quick.advice[1].endswith(report["command"])
-    assert {row.model for row in quick.results} == {"tiny-gpt"}
+    assert {row.model for row in quick.results} == {"tiny-gpt"} and not quick.training_lines
 
 
 def test_only_what_diverges_or_is_far_behind_at_both_scales_gets_no_long_runs(known_losses):

@@ -1,5 +1,7 @@
 """The last sentence of the usual trial, which tells a lasting gain from a head start."""
 
+from dataclasses import replace
+
 from actbench.analysis.statistics import Difference
 from actbench.trial.results.advice import Commands, next_step
 from actbench.trial.results.evidence import WINS, lies_below
@@ -9,7 +11,9 @@ from actbench.trial.results.table import difference_cell
 
 def after_first_look(first: Result, baseline: str, commands: Commands) -> str:
     """For an activation without long runs. Nothing is recommended, since signs turn both ways with more training."""
-    if first.standing in ("failed runs", "other size"):
+    if first.standing == "other size":
+        return _without_length(first, baseline, commands)
+    if first.standing == "failed runs":
         return next_step(first, baseline, commands)
     if first.is_hopeless:
         behind = f"{first.label} is {_nats(first.to_written_baseline)} nats behind {baseline}, even at GELU's scale"
@@ -20,6 +24,8 @@ def after_first_look(first: Result, baseline: str, commands: Commands) -> str:
 def after_long_runs(first: Result, long: Result, baseline: str, commands: Commands) -> str:
     """What became of the first look, and what to do. Only the long runs decide that."""
     name = long.label
+    if long.standing == "other size":
+        return _without_length(long, baseline, commands)
     if long.standing in WINS:
         gain = long.to_written_baseline if long.is_used_scaled else long.as_written
         lasts = f"{name} has a lasting gain of {_nats(gain)} nats{_beside_first_look(first, long)}."
@@ -30,6 +36,11 @@ def after_long_runs(first: Result, long: Result, baseline: str, commands: Comman
         no_gain = f"{form}, {name} gains nothing beyond the margin over {baseline}"
         step = f"{no_gain}. Use it only if it is cheaper or simpler."
     return f"{_turn(first, long)}{step}"
+
+
+def _without_length(result: Result, baseline: str, commands: Commands) -> str:
+    """The advice for a trial of one model, which both lengths have."""
+    return next_step(replace(result, setting=""), baseline, commands)
 
 
 def _beside_first_look(first: Result, long: Result) -> str:

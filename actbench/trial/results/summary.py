@@ -10,12 +10,16 @@ from pathlib import Path
 
 import pandas as pd
 
+from actbench.activations.base import UNSCALED
+from actbench.activations.swapping.scratch import training_lines
+from actbench.analysis.cohorts import grouped
 from actbench.errors import plain
 from actbench.report.tables.table import Table, markdown
 from actbench.study.run import Outcome
 from actbench.trial.request import Trial
 from actbench.trial.results.advice import Conclusion
 from actbench.trial.results.conclusions import conclusions, worth_sentences
+from actbench.trial.results.evidence import WINS
 from actbench.trial.results.figure import plot_ladder, plot_thorough
 from actbench.trial.results.result import Result, ResultFacts
 from actbench.trial.results.table import lengths_table, tables, thorough_table
@@ -52,6 +56,18 @@ class TrialSummary:
         return worth_sentences(self.trial, self.results)
 
     @property
+    def training_lines(self) -> dict[str, list[str]]:
+        """For each winner, the Python that trains it in your own model as it was trained here. A block needs none."""
+        lines = {}
+        for text, rows in grouped(self.results, lambda result: result.text).items():
+            last = rows[-1]
+            has_verdict = len(rows) == len(self.trial.settings) or self.trial.has_first_look
+            wins = has_verdict and last not in self.first_look and all(row.standing in WINS for row in rows)
+            if wins and text in self.trial.asked_about and not self.trial.specs[text].is_block:
+                lines[last.label] = training_lines(text, last.scale if last.is_used_scaled else UNSCALED)
+        return lines
+
+    @property
     def report(self) -> Path | None:
         """The report's page; None if no run is finished."""
         return self.outcome.report
@@ -72,6 +88,7 @@ class TrialSummary:
             "results": _rows(self.results),
             "command": self.trial.command,
             "advice": self.advice,
+            "training_lines": self.training_lines,
         }
         if self.trial.has_trend:
             asked = [result for result in self.results if result.text in self._conclusions]
@@ -108,6 +125,8 @@ class TrialSummary:
             lines.append(f"Figure: {self.figure}")
         if self.next_rung:
             lines.append(self.next_rung)
+        for label, python in self.training_lines.items():
+            lines += ["", plain(f"To train {label} from scratch in your own model:"), *(f"  {each}" for each in python)]
         return "\n".join([*lines, "", *map(plain, [*self._caution, *self.worth, *self.advice])])
 
     def __repr__(self) -> str:
