@@ -143,7 +143,8 @@ def test_logged_ranks_leave_the_weights_unchanged_and_are_tabulated(tiny_recipe)
 
 def test_runs_and_formats_that_cannot_be_analysed_are_refused(tmp_path):
     unfinished = fake_runs.pretrain(tmp_path, finished=False)
-    tuned = fake_runs.finetune(tmp_path, fake_runs.pretrain(tmp_path, "raf"))
+    pretrained = fake_runs.pretrain(tmp_path, "raf")
+    tuned = fake_runs.finetune(tmp_path, pretrained)
     assert "not finished" in refusal(rank, run=[unfinished.id], runs=tmp_path)
     assert "not a pre-training run" in refusal(rank, run=[tuned.id], runs=tmp_path)
-    assert "a.gif" in refusal(rank, run=[tuned.id], runs=tmp_path, output=tmp_path / "a.gif")
+    assert "a.gif" in refusal(rank, run=[pretrained.id], runs=tmp_path, output=tmp_path / "a.gif")
