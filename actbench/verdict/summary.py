@@ -163,13 +163,13 @@ def summarise(
 ) -> Summary:
     """Reads one table, or a folder for each variant, and tests the runs. Raises BadInput if none can be compared."""
     is_table = len(paths) == 1
-    metrics = [canonical(metric)] if metric else []
+    metrics = [canonical(metric)] if metric else DEFAULT_METRICS
     if is_table:
-        metric, runs = read_table(paths[0], metrics or [*DEFAULT_METRICS, "loss"], baseline, by)
+        metric, runs = read_table(paths[0], metrics, baseline, by)
     elif by:
         raise BadInput(Problem("only a table has columns", "--by", hint="leave it out: each folder is a variant"))
     else:
-        metric, runs = read_folders(paths, metrics or DEFAULT_METRICS)
+        metric, runs = read_folders(paths, metrics)
     variants = list(grouped(runs, lambda run: run.variant))
     if baseline is None:
         baseline = "gelu" if is_table and "gelu" in variants else variants[0]

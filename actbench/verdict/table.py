@@ -14,12 +14,14 @@ from actbench.analysis.cohorts import grouped
 from actbench.errors import BadInput, Problem, nearest
 from actbench.verdict.formats import SPLIT_KEYS, format_of, read_cells
 from actbench.verdict.names import (
+    DEFAULT_METRICS,
     SEED_IN_NAME,
     SPLITS,
     STEPS,
     TIMES,
     canonical,
     first_of,
+    is_held_out,
     means,
     name_of,
     no_metric,
@@ -52,6 +54,8 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
         raise BadInput(Problem("the table has no rows", str(path)))
     columns = list(dict.fromkeys(name for cells in rows.values() for name in cells))
     rows = {where: dict.fromkeys(columns, "") | cells for where, cells in rows.items()}
+    if metrics == DEFAULT_METRICS and not any(map(is_held_out, columns)):
+        metrics = [*metrics, "loss"]  # beside a column such as val_ppl, this is the training loss
     metric = first_of([name_of(each, columns) for each in metrics], columns)
     if not metric:
         raise no_metric(metrics[0], columns, f"{path}, whose first row must name the columns")

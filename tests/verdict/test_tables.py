@@ -3,6 +3,7 @@
 import pytest
 from scipy import stats
 
+from support.commands import command
 from support.trainer_logs import LOSSES, assert_paired, verdict
 
 
@@ -30,6 +31,13 @@ def judge(tmp_path):
 )
 def test_each_seeds_last_validation_is_found(judge, header, template):
     assert_paired(judge(header, template)[1])
+
+
+def test_a_loss_beside_a_validations_column_is_not_the_default(tmp_path):
+    table = tmp_path / "runs.csv"
+    table.write_text("variant,loss,best_val_loss\nrelu2,2.5,3.2\nmine,2.4,3.3\n")
+    assert "best_val_loss" in command("verdict", table, check=2).stderr
+    assert verdict(table, "--metric", "loss")[1]["values"] == [2.4]
 
 
 def test_epochs_are_no_runs(judge):
