@@ -114,7 +114,7 @@ def _screen_values(runs: Sequence[Run]) -> None:
     usual = median_low(run.value for run in runs)
     for run in runs:
         if abs(run.value - usual) > OUTLIER * abs(usual):
-            run.cautions.append(f"is counted, but may have diverged: it ends at {run.value:g}, the median at {usual:g}")
+            run.cautions.append(f"ends at {run.value:g}, and the median at {usual:g}: either may have diverged")
 
 
 def _screen_seeds(runs: Sequence[Run], is_table: bool) -> None:

@@ -116,7 +116,7 @@ def test_a_run_that_would_distort_the_mean_is_left_out_and_named(text, reason):
 @pytest.mark.parametrize(
     ("name", "text", "note", "loss"),
     [
-        ("seed2.txt", log(7.5), "may have diverged", 7.5),
+        ("seed2.txt", log(7.5), "either may", 7.5),
         ("seed2.txt", log(3.3) + "step:2000 val_loss:3.4\n", "the last counts", 3.4),
         ("seed2-again.txt", log(3.2746), "their mean counts as one", 3.2745),
         ("seed2.txt", "step:1900/2000 val_loss:3.3\nstopping_early: time is up\n", "unequal: 1,900 to 2,000", 3.3),
