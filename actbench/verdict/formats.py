@@ -8,7 +8,7 @@ from pathlib import Path
 from actbench.data.file_formats import read_rows
 from actbench.errors import BadInput, Problem
 from actbench.files import open_bytes, open_text
-from actbench.verdict.names import SPLITS, STEPS, canonical, first_of, in_split
+from actbench.verdict.names import SPLITS, STEPS, canonical, first_of, in_split, under
 from actbench.verdict.runs import Entry, parse_count, parse_number
 from actbench.verdict.text import MAX_LINE, NUMBER, text_entries
 
@@ -24,15 +24,15 @@ _JSON_TOKEN = re.compile(
 
 def read_entries(path: Path) -> Iterator[Entry]:
     """Yields a log's entries. Raises BadInput for a file that cannot be read."""
-    readers = {"json": _json_entries, "table": _table_entries, "events": _event_entries, "text": text_entries}
-    return readers[format_of(path)](path)
+    readers = {"json": _json_entries, "jsonl": _json_entries, "table": _table_entries, "events": _event_entries}
+    return readers.get(format_of(path), text_entries)(path)
 
 
 def format_of(path: Path) -> str:
     """How a log is read, whether or not it is compressed."""
     suffixes = {suffix.lower() for suffix in path.suffixes}
     if suffixes & {".json", ".jsonl"}:
-        return "json"
+        return "jsonl" if ".jsonl" in suffixes else "json"  # beside a log.jsonl, a best.json is no later part of it
     if suffixes & {".csv", ".tsv"}:
         return "table"
     return "events" if ".tfevents" in suffixes else "text"
@@ -50,8 +50,9 @@ def _entry(numbers: dict[str, float], where: object, marks: Iterable[str]) -> En
     """An entry whose step is called so. If one of the marks names a split, its numbers get that name too."""
     if step := first_of(STEPS, numbers):
         numbers["step"] = numbers[step]
-    for mark in marks:
-        if split := SPLITS.get(mark.lower()):
+    for mark in map(str.lower, marks):
+        numbers = {under(mark, name): value for name, value in numbers.items()}
+        if split := SPLITS.get(mark):
             numbers = {in_split(name, split): value for name, value in numbers.items()} | numbers
     return Entry(numbers, str(where))
 
@@ -97,7 +98,8 @@ def _event_entries(path: Path) -> Iterator[Entry]:
         from tensorboard.util.tensor_util import make_ndarray
     except ImportError:
         message = "TensorBoard's event files are read with its library, which is not installed"
-        raise BadInput(Problem(message, str(path), hint="pip install tensorboard")) from None
+        hint = "install actbench with its extra [tensorboard], or: pip install tensorboard"
+        raise BadInput(Problem(message, str(path), hint=hint)) from None
     with open_bytes(path):  # names a file that cannot be read
         pass
     marks = [canonical(path.parent.name).removeprefix("loss_")]  # Keras and add_scalars have a folder for each split

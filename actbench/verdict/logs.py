@@ -19,6 +19,7 @@ from actbench.verdict.runs import TIME_BUDGET, Run
 
 TRAINER_STATE = "trainer_state.json"
 FINAL_RESULTS = ("eval_results.json", "all_results.json")  # of the Trainer's evaluation after the training
+COPIES_OF_HISTORY = ("runs", "wandb", "last-checkpoint")  # folders beside the Trainer's state
 ROUNDING = 5.1e-5  # of a value that is printed with four decimals
 KEPT_NAMES = 25 * MAX_NAMES  # for a hint; a model's samples would add names without end
 
@@ -99,7 +100,7 @@ def _walk(folder: Path) -> Iterator[list[Path]]:
         subfolders[:] = sorted(name for name in subfolders if name not in checkpoints and not name.startswith("."))
         states = [Path(root, parent, TRAINER_STATE) for parent in ("", *checkpoints)]
         if state := next(filter(Path.is_file, states), None):
-            subfolders[:] = [name for name in subfolders if name not in ("runs", "wandb")]  # these repeat the history
+            subfolders[:] = [name for name in subfolders if name not in COPIES_OF_HISTORY]
             final = first_of(FINAL_RESULTS, files)
             yield [state, Path(root, final)] if final else [state]
             continue
@@ -168,7 +169,7 @@ def _pass_over(run: Run, reason: str) -> None:
 
 def _main_format(records: Sequence[_Record]) -> str:
     """The format that has the Trainer's final evaluation, or else the most validations."""
-    n_validations = Counter({"table": 0, "events": 0, "text": 0, "json": 0})  # of equals, the first wins
+    n_validations = Counter({"table": 0, "events": 0, "text": 0, "jsonl": 0, "json": 0})  # of equals, the first wins
     for record in records:
         if record.path.name in FINAL_RESULTS:
             return "json"

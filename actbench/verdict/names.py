@@ -12,7 +12,7 @@ TRAINING_TIMES = ("train_runtime", "train_seconds")  # logged once, when the tra
 TIMES = ("train_time", "total_train_time", "total_time", *TRAINING_TIMES, "runtime", "seconds")  # since the start
 STEPS = ("train_global_step", "trainer_global_step", "global_step", "iter", "iteration", "step", "steps")
 SYNONYMS = {"training": "train", "tel": "val_loss", "trl": "train_loss"}  # the last two are llm.c's
-VALIDATION = ("val", "validation", "valid", "validate", "eval", "evaluation", "dev")
+VALIDATION = ("val", "validation", "valid", "vali", "validate", "eval", "evaluation", "dev")
 SPLITS = {"train": "train", "training": "train", "test": "test"} | dict.fromkeys(VALIDATION, "val")
 # These words leave a validation's meaning as it is. Any other, such as "best" or "quantized", makes another metric.
 FILLERS = frozenset({"final", "average", "avg", "mean", "lm", "value", "metrics", "set", "info", "is"})
@@ -40,6 +40,11 @@ def is_held_out(name: str) -> bool:
 def in_split(name: str, split: str) -> str:
     """The name of a number whose line or row is marked with a split. A name that has its own split keeps it."""
     return f"{split}_{name}" if split and words_of(name).isdisjoint(SPLITS) else name
+
+
+def under(mark: str, name: str) -> str:
+    """A mark may make a validation's name that of another metric. The Trainer logs eval_loss on a test set too."""
+    return f"{mark}_{name}" if mark == "best" or (mark == "test" and name.startswith("eval")) else name
 
 
 @lru_cache(maxsize=1024)

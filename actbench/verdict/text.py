@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from actbench.files import open_text
-from actbench.verdict.names import SPLITS, TIMES, canonical, in_split
+from actbench.verdict.names import SPLITS, TIMES, canonical, in_split, under
 from actbench.verdict.runs import Entry
 
 MAX_LINE = 1 << 16  # characters that are read at once
@@ -22,14 +22,17 @@ _BARE_STEP = re.compile(rf"^(?:[^a-z]{{0,40}}[\s\[])?({_COUNT})/ *({_COUNT})(?=[
 _EPOCH = re.compile(rf"{_NO_RATE}epoch(?:{_IS}|\[)(\d{{1,9}}(?:\.\d+)?)(?: ?/ *\d+)?")
 # A name may have several words, so that "best val loss" is not taken for "val loss".
 _NAME = r"(?<![\w/@-])_?[a-z][\w/@-]*+(?: [a-z][\w/@-]*+){0,3}?"
-_VALUE = re.compile(rf"({_NAME}){_IS}(?:tensor\(|np\.float\d\d\()?((?>{NUMBER}))(?: ?(ms|s|min|m|h))?(?!\w|[:,]\d)")
+_ALONE = r"(?!\w|[:,]\d| ?/ ?\d+\.\d)"  # not a clock's time, nor the first of two, as in "train / val loss 3.1 / 3.2"
+_VALUE = re.compile(rf"({_NAME}){_IS}(?:tensor\(|np\.float\d\d\()?((?>{NUMBER}))(?: ?(ms|s|min|m|h))?{_ALONE}")
+_ASIDE = re.compile(r" (?:at |after |for |@ ?|\()\|\)?(?= ?[:=])")  # what is left of the label in "loss at step 5: 3.2"
 _MARK = re.compile(rf"(?<![\w/.=-])(best|{'|'.join(SPLITS)})(?![\w/=-]|\.\w|['\"]:)")  # a word, not a path or a key
 _HEADING = re.compile(r"[a-z][a-z\d]*_\w+(?= [a-z])")
 _STEP_TIME = re.compile(r"(?:\btime|\bdt|\|):? +(\d+\.?\d*) ?ms\b")
 _SEED = re.compile(rf"\b(?:random_)?seed(?: set to)?{_IS}(\d{{1,15}})\b")
 _STOPPED = re.compile(r"stopping.early|early stopping(?! counter| patience)|time (budget|limit) reached")
+_DIVERGED = re.compile(r"error: .*\bnan\b|loss is (nan|inf)\b")
 _COLOUR = re.compile(r"\x1b\[[\d;]*[a-zA-Z]")
-_CODE = re.compile(r"""\s*+(#|(\S+ = )?(?!epoch\()[\w.]+\(|\S+ = \w?["'\[{]|(if|elif|assert|return) )""")
+_CODE = re.compile(r"""\s*+(#|(\S+ = )?(?!epoch\()[\w.]+\(|\S+ = \w?["'\[{]|(if|elif|except|assert|return) )""")
 
 
 def text_entries(path: Path) -> Iterator[Entry]:
@@ -74,7 +77,9 @@ def _parse(line: str, entry: Entry) -> None:
     if seed := _SEED.search(line):
         entry.numbers["seed"] = int(seed[1])
     entry.is_stop = bool(_STOPPED.search(line))
-    entry.numbers = _named_numbers(line, has_label=bool(step or epoch)) | entry.numbers
+    if _DIVERGED.search(line):  # many trainers stop rather than log such a loss
+        entry.numbers["loss"] = math.nan
+    entry.numbers = _named_numbers(_ASIDE.sub("", line), has_label=bool(step or epoch)) | entry.numbers
 
 
 def _named_numbers(line: str, has_label: bool) -> dict[str, float]:
@@ -88,15 +93,19 @@ def _named_numbers(line: str, has_label: bool) -> dict[str, float]:
         for mark in _MARK.findall(line, position, match.start()):
             if mark == "best":
                 heading = mark
-            else:
+            elif split != "test" or not mark.startswith("eval"):  # as in "test set evaluation"
                 split = SPLITS[mark]
         position = match.end()
-        name, value = canonical(f"{heading} {match[1]}"), float(match[2])
+        name, value = under(split, canonical(f"{heading} {match[1]}")), float(match[2])
         is_code = not has_label and " = " in line and (value.is_integer() or math.isinf(value))  # as in val_loss = 0
-        if is_code or name in ("step", "epoch"):
+        is_progress = line.startswith("%|", position)  # tqdm's bar
+        if is_code or is_progress or name in ("step", "epoch"):
             continue
         if name in TIMES:
             value *= SECONDS.get(match[3], 1)
+        *words, last_word = match[1].split()
+        if not (has_label or named or heading) and last_word.startswith("val_"):
+            heading = " ".join(words)  # "quantized val_loss 3.3 val_bpb 1.1" has two quantized numbers
         named.setdefault(name, value)
         marked.setdefault(in_split(name, split), value)
     # "eval | loss 3.1 | valid loss 3.2" names its splits itself.

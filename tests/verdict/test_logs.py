@@ -53,8 +53,15 @@ def write(name, text):
         ("Epoch 1/2\n9/9 - val_loss: 3.5\nEpoch 2/2", "9/9 - 2s - loss: 3.1 - val_loss: LOSS", ""),
         ("step 1 val_loss 4\nstep 2 val_loss 3.1", "step 3 val_loss LOSS", "Restored step 2, val_loss 3.1"),
         ("val loss 3.5", "val loss LOSS", "wrote out/eval/last.pt, loss 3.6"),
+        ("Eval loss at step 40: 3.5", "Eval loss at step 80: LOSS", ""),
+        ("Val loss (epoch 1): 3.5", "Val loss (epoch 2): LOSS", ""),
+        ("Epoch: 1 | Vali Loss: 3.5", "Epoch: 2 | Train Loss: 3.1 Vali Loss: LOSS Test Loss: 3.7", ""),
+        ("{'loss': 3.6}", "{'eval_loss': LOSS}", "Test results: {'eval_loss': 3.7}"),
+        ("val loss 3.5", "val loss LOSS", "Test set evaluation: loss 3.7"),
+        ("val loss 3.5", "val loss LOSS", "val loss:  50%|#####     | 10/20"),
+        ("Warning: loss is nan, skipping", "val loss LOSS", "except ValueError: pass_over(nan)"),
     ],
-    ids=range(13),
+    ids=range(20),
 )
 def test_the_last_validation_is_read_and_quoted(before, line, after):
     write("seedSEED.log", f"{before}\n{line}\n{after}")
@@ -76,8 +83,14 @@ def test_the_last_validation_is_read_and_quoted(before, line, after):
         {"job9.out": log(3.5, PLAIN), "job10.out": "step 2000: val loss 3.5\nstep 2020: val loss LOSS"},
         {"job1.out": "step 50: val loss 3.5", "job2.out": "step 100: val loss LOSS", "job3.out": "nothing to do"},
         {"a.log": "step 1 val_loss 4\nstep 9 val_loss LOSS", "notes.txt": "aim: val_loss 3.1", "pip.txt": "torch"},
+        {"result.json": '{"final": {"val_loss": LOSS}, "best": {"val_loss": 3.1}}'},
+        {"result.json": '{"val": {"eval_loss": LOSS}, "test": {"eval_loss": 3.7}}'},
+        {
+            "log.jsonl": '{"step": 1, "val_loss": 4}\n{"step": 9, "val_loss": LOSS}',
+            "best.json": '{"step": 9, "train_loss": 3.0, "val_loss": 3.1}',
+        },
     ],
-    ids=range(8),
+    ids=range(11),
 )
 def test_the_files_in_a_runs_folder_are_one_run(files):
     for name, text in files.items():
@@ -85,6 +98,19 @@ def test_the_files_in_a_runs_folder_are_one_run(files):
     facts, row = verdict()
     assert_paired(row)
     assert facts["failed"] == {}
+
+
+@pytest.mark.parametrize("heading", ["quantized", "12.5 after the EMA", "final_int8"])
+def test_a_lines_first_words_hold_for_all_its_numbers(heading):
+    write("seedSEED.log", f"step 9 val_loss:7.5 val_bpb:LOSS\n{heading} val_loss:7.7 val_bpb:3.5")
+    assert_paired(verdict(*FOLDERS, "--metric", "val_bpb")[1])
+
+
+def test_the_checkpoint_that_the_trainer_pushes_is_no_run():
+    write("runSEED/trainer_state.json", '[{"eval_loss": LOSS, "step": 100}]')
+    write("runSEED/last-checkpoint/trainer_state.json", '[{"eval_loss": 3.5SEED, "step": 99}]')
+    facts, row = verdict()
+    assert row["values"] == LOSSES["mine"] and facts["failed"] == {}
 
 
 def test_a_seed_may_stand_in_a_side_file():
@@ -125,8 +151,24 @@ def test_no_hint_offers_a_training_loss():
     assert "training loss" in str(verdict(*FOLDERS, "--metric", "lm_loss")[0]["notes"])
 
 
+@pytest.mark.parametrize("line", ["train / val loss = 3.1 / LOSS", "train/val loss: 3.1/LOSS"])
+def test_the_first_of_two_losses_is_not_taken_for_the_validation(line):
+    write("seedSEED.log", f"step 5 {line}")
+    assert "no number is marked" in command("verdict", *FOLDERS, check=2).stderr
+
+
 @pytest.mark.parametrize("variant", LOSSES)
-@pytest.mark.parametrize("text", [log(math.nan), log(3.3) + "step 2001 loss nan\n", "step 3 loss inf\n"], ids=range(3))
+@pytest.mark.parametrize(
+    "text",
+    [
+        log(math.nan),
+        log(3.3) + "step 2001 loss nan\n",
+        "step 3 loss inf\n",
+        "step 500 val_loss 4.5\nLoss is nan, stopping\n",
+        "step 500 val_loss 4.5\n[rank0]: RuntimeError: found NaN in the gradients\n",
+    ],
+    ids=range(5),
+)
 def test_a_diverged_run_of_either_side_prevents_a_verdict(variant, text):
     write_examples(Path())
     write("config.json", '{"lr": 0.1}')
@@ -160,7 +202,8 @@ def test_events_without_tensorboard_say_what_to_install(monkeypatch):
     write_events("", "eval/loss")
     write("seedSEED/config.json", '{"val_fraction": 0.1}')
     monkeypatch.setitem(sys.modules, "tensorboard.backend.event_processing.event_file_loader", None)
-    assert "pip install tensorboard" in command("verdict", *FOLDERS, check=2).stderr
+    message = command("verdict", *FOLDERS, check=2).stderr
+    assert "[tensorboard]" in message and "pip install tensorboard" in message
 
 
 def test_the_work_is_linear_in_the_number_of_files():
