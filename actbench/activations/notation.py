@@ -14,6 +14,7 @@ from typing import Any
 from actbench.errors import BadInput, Problem
 
 RESERVED = ("matched_scale", "name")  # a recipe has these keys beside the options
+WITH_INNER = ("glu", "polycom")  # their option `inner` names another activation
 
 
 def split_activations(text: str) -> tuple[str, ...]:
@@ -30,8 +31,20 @@ def split_activations(text: str) -> tuple[str, ...]:
 def name_and_options(text: str, others: Mapping[str, Any] | None = None) -> tuple[str, dict[str, Any]]:
     """The name in "raf(degrees=[3, 2])" or "mine.py:MyAct", and its options together with the `others`.
 
+    Those of an inner activation, as in "glu(inner='raf(degrees=[3, 2])')", become the option `inner_options`.
     Raises BadInput if the parentheses hold anything but options with literal values, or repeat one of the others.
     """
+    name, options = outer_name_and_options(text, others)
+    inner, apart = options.get("inner"), options.get("inner_options") or {}
+    if name in WITH_INNER and isinstance(inner, str) and isinstance(apart, Mapping):
+        options["inner"], inner_options = name_and_options(inner, apart)
+        if inner_options:
+            options["inner_options"] = inner_options
+    return name, options
+
+
+def outer_name_and_options(text: str, others: Mapping[str, Any] | None) -> tuple[str, dict[str, Any]]:
+    """Like `name_and_options`, but it reads no text among the options, which may be those of a stored run."""
     name, options = _parse(text)
     others = others or {}
     for key in options:

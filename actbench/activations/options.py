@@ -24,7 +24,7 @@ from actbench.activations.custom.blocks.arguments import MissingField, is_config
 from actbench.activations.custom.faults import smoke_test, tables_of
 from actbench.activations.custom.isolation import isolated
 from actbench.activations.custom.loading import IMPORT_HINT, error_text
-from actbench.activations.notation import name_and_options
+from actbench.activations.notation import name_and_options, outer_name_and_options
 from actbench.activations.registry import get, is_built_in, is_import_path
 from actbench.activations.validation import options_model, validate_options
 from actbench.errors import BadInput, Problem
@@ -71,6 +71,7 @@ def create_with(name: str, options: Mapping[str, Any], width: int | None) -> Act
     """Like `create`, for a bare name, as a run or a checkpoint records it, and for options of any names."""
     import torch
 
+    cls = get(name)  # first, because it refuses parentheses
     options = expand_single(name, options)
     device = torch.get_default_device()
     with on_cpu():  # the constructor may read tensor values, even if the model is on the meta device
@@ -80,15 +81,22 @@ def create_with(name: str, options: Mapping[str, Any], width: int | None) -> Act
             problems.append(Problem(message, key=full_key, hint=hint))
         if problems:
             raise BadInput(problems)
-        cls = get(name)
         try:
-            return construct(cls, validate_options(cls, options), width).to(device)
+            activation = construct(cls, validate_options(cls, options), width)
         except ValueError as error:
             raise BadInput(Problem(str(error), key=name)) from None
+        if any(parameter.is_meta for parameter in activation.parameters()):
+            hint = 'create or swap it after init_empty_weights has ended, or use torch.device("meta") instead'
+            raise BadInput(Problem("its coefficients lose their values as they are made", key=name, hint=hint))
+        return activation.to(device)
 
 
 def option_problems(name: str, options: Mapping[str, Any], width: int | None = None) -> list[tuple[str, str, str]]:
     """What is wrong with an activation's name and options, as (key, message, hint); empty when all is well."""
+    try:
+        name, options = outer_name_and_options(name, options)
+    except BadInput as error:
+        return [_key_message_and_hint(problem) for problem in error.problems]
     problems = _option_problems(name, options, width)
     lacks_option = any(problem.kind == "no option" and problem.key not in LAYER_INDICES for problem in problems)
     if problems and is_block(options):
@@ -189,6 +197,7 @@ def _key_message_and_hint(problem: Problem) -> tuple[str, str, str]:
 
 def expand(name: str, options: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Calls the activation's `expand` on the options. Raises BadInput."""
+    name, options = outer_name_and_options(name, options)
     try:
         return get(name).expand(options)
     except ValueError as error:
@@ -205,6 +214,7 @@ def expand_single(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
 
 def canonical(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
     """The options that differ from the activation's defaults. Raises BadInput as `get` does."""
+    name, options = outer_name_and_options(name, options)
     cls = get(name)
     try:
         checked = validate_options(cls, options)
@@ -217,6 +227,7 @@ def canonical(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
 
 def has_coefficients(name: str, options: Mapping[str, Any]) -> bool:
     """Whether the activation has anything to learn. Raises BadInput as `create` does."""
+    name, options = outer_name_and_options(name, options)
     if is_block(options):  # its parameters count as weights
         return False
     parameters = list(example(name, options, SMALL_WIDTH).parameters())

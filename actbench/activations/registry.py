@@ -67,6 +67,9 @@ def get(name: str) -> type[Activation]:
     from actbench.activations.functions import library
 
     _load_built_in()
+    if name.endswith(")") and name not in _registered:
+        hint = "here the name stands alone, without options in parentheses"
+        raise BadInput(Problem(f"unknown activation '{name}'", hint=hint))
     name = by_file(name)
     file = source_file(name)
     if file is not None:
@@ -83,9 +86,7 @@ def get(name: str) -> type[Activation]:
             raise BadInput(Problem(f"unknown activation '{name}'", hint=f"did you mean '{attribute.lower()}'?"))
         return loading.from_module(module, attribute)
     hint = did_you_mean(name, [*library.names(), *available()]) or nearest(name, available())
-    if name.endswith(")"):
-        hint = "here the name stands alone, and its options are given apart"
-    elif ":" in name or name.endswith(".py"):
+    if ":" in name or name.endswith(".py"):
         hint = loading.NAME_HINT
     elif name in ("based", "rebased"):
         hint = f"it replaces softmax in attention: set model.attention to {name}"

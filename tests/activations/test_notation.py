@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from actbench.activations import create
+from actbench.activations import canonical, create, expand, get, has_coefficients, option_problems
 from actbench.activations.notation import name_and_options
 from actbench.activations.swapping.record import SwapRecord
 from actbench.analysis.approximation import check_request, fit_once
@@ -51,6 +51,30 @@ def test_an_option_is_given_once():
     assert "'order' is given twice" in refusal(create, "poly_norm(order=2)", order=4)
 
 
+@pytest.mark.parametrize("function", [canonical, expand, has_coefficients, option_problems])
+def test_functions_of_a_name_and_options_take_them_in_parentheses(function):
+    assert function("poly_norm(order=2)", {"norm": "l2"}) == function("poly_norm", {"order": 2, "norm": "l2"})
+
+
+def test_wrong_parentheses_are_a_problem_of_the_name():
+    ((key, message, _),) = option_problems("raf(3)", {})
+    assert key == "name" and "options are given as in" in message
+
+
+def test_a_class_is_found_without_options(write):
+    assert "the name stands alone" in refusal(get, f"{write('def f(x, p=2): return x**p', 'mine.py')}:f(p=3)")
+
+
+@pytest.mark.parametrize("outer", ["glu", "polycom"])
+def test_an_inner_activation_takes_parentheses_too(outer):
+    apart = {"inner": "poly_norm", "inner_options": {"order": 2}}
+    assert name_and_options(f"{outer}(inner='poly_norm(order=2)')") == (outer, apart)
+    assert create(outer, inner="poly_norm(order=2)").inner.weight.shape == (2,)
+    changes = [f"model.activation.name={outer}", "model.activation.inner=poly_norm(order=2)"]
+    assert load_recipe(Path("femto/gpt"), changes).model.activation.options == apart
+    assert "given twice" in refusal(create, outer, inner="poly_norm(order=2)", inner_options={"order": 4})
+
+
 def test_a_recipe_has_the_options_as_keys(write):
     file = write("extends: femto/gpt\nmodel:\n  activation:\n    name: poly_norm(order=2, norm='l2')", "r.yaml")
     changes = ["model.activation.order=4", "model.activation_overrides=[{layers: 1, name: poly_relu(order=2)}]"]
@@ -91,3 +115,5 @@ def test_parentheses_do_not_hide_an_import_path_in_what_is_stored():
     name = "torch.nn:Softsign()"
     assert "nor kept in the run" in refusal(find_copy, name, Path)
     assert "unknown activation" in refusal(SwapRecord(slot="act", name=name, options={}, fitted={}, width=4).build)
+    record = SwapRecord(slot="act", name="glu", options={"inner": name}, fitted={}, width=4)
+    assert "unknown activation" in refusal(record.build)

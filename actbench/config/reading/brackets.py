@@ -28,11 +28,13 @@ def with_options_as_keys(source: Source) -> Source:
 
 
 def _with_brackets(source: Source) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yields the dotted key and the mapping of each activation that has a parenthesis in its name."""
+    """Yields the dotted key and the mapping of each activation that has a parenthesis in `name` or `inner`."""
     model = dict(children(source.data.get("model")))
     specs = {"model.activation": model.get("activation")}
     for index, override in children(model.get("activation_overrides")):
         specs[f"model.activation_overrides.{index}"] = override
     for key, spec in specs.items():
-        if isinstance(spec, dict) and isinstance(spec.get("name"), str) and "(" in spec["name"]:
+        if not isinstance(spec, dict) or not isinstance(spec.get("name"), str):
+            continue
+        if "(" in spec["name"] or "(" in str(spec.get("inner")):
             yield key, spec
