@@ -6,15 +6,30 @@ A block's hooks note that a call is due, and look afterwards whether it came. to
 
 import threading
 import warnings
+from collections.abc import Sequence
 from typing import Any
 
 import torch
 from torch import nn
 
-from actbench.activations.swapping.slots import PEFT_COPY, Slot
+from actbench.activations.swapping.slots import PEFT_COPY, Slot, some
+
+FUSED_KERNEL = (
+    "if a fused kernel computes the old function instead, as with use_liger_kernel, turn it off for the feed-forward "
+    "blocks"
+)
 
 _THREAD = threading.local()  # DataParallel runs each replica in a thread
 _COMPILED: set[str] = set()  # the activations that a compiled graph computes, where no hook sees their calls
+
+
+def check_bypassed(bypassed: Sequence[Slot], chosen: Sequence[Slot]) -> None:
+    """Warns of blocks that the swap leaves out, because they have run on the sample without calling any activation."""
+    swapped_blocks = {slot.parent for slot in chosen}
+    names = [slot.name for slot in bypassed if slot.parent not in swapped_blocks]
+    if names:
+        message = f"some blocks keep the old function, because they run without calling {some(names)}"
+        warnings.warn(f"{message}: {FUSED_KERNEL}", stacklevel=4)
 
 
 def report_calls(activation: nn.Module, name: str) -> None:
@@ -76,8 +91,4 @@ def _note_call(name: str, is_compiling: bool) -> None:
 @torch.compiler.assume_constant_result
 def _check_call(name: str, block: str) -> None:
     if vars(_THREAD).pop("is_due", False) and name not in _COMPILED:
-        message = (
-            f"{block} ran without calling its swapped activation '{name}': if a fused kernel computes the old function "
-            "instead, as with use_liger_kernel, turn it off for the feed-forward blocks"
-        )
-        warnings.warn(message, stacklevel=1)
+        warnings.warn(f"{block} ran without calling its swapped activation '{name}': {FUSED_KERNEL}", stacklevel=1)

@@ -3,17 +3,18 @@
 import json
 import warnings
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from typing import Any
 
 import torch
 from torch import nn
 
-from actbench.activations.base import UNSCALED
 from actbench.activations.swapping.adapters import end_loans
 from actbench.activations.swapping.bypass import watch_calls
 from actbench.activations.swapping.ranks import follow_buffers, is_distributed
-from actbench.activations.swapping.record import record_of
+from actbench.activations.swapping.record import RECORD, SwapRecord, read_record, record_of
 from actbench.activations.swapping.slots import PEFT_COPY, Slot, ancestors
+from actbench.errors import BadInput
 
 # The keys under which the configs of transformers name the function of the feed-forward blocks.
 CONFIG_KEYS = ("hidden_activation", "hidden_act", "activation_function", "dense_act_fn", "activation")
@@ -81,10 +82,29 @@ def _before_call(module: Any, _: Any) -> None:
         return
     module.swap_checked.add(situation)
     end_loans(module)  # where peft has wrapped the model, but no state dict was loaded
+    _check_values(module)
     if is_distributed():
         follow_buffers(module)
     if torch.is_grad_enabled():
         check_training(module)
+
+
+def _check_values(model: nn.Module) -> None:
+    """Warns if an activation has left the meta device without its values, which an unreadable record shows.
+
+    `from_pretrained` builds a model there, and assigns empty tensors in the place of those that the checkpoint lacks.
+    """
+    for module in model.modules():
+        record = record_of(module)
+        if record is None or not module.values_off_meta or not list(module.parameters()):
+            continue
+        try:
+            with suppress(RuntimeError):  # it has no memory to read: on the meta device, or under vmap
+                read_record(module.get_buffer(RECORD), record.slot)
+        except BadInput:
+            remedy = "swap after from_pretrained, and not in the model's constructor"
+            warnings.warn(f"the coefficients of the activation {record.slot} are uninitialised: {remedy}", stacklevel=1)
+            return
 
 
 def _check_config(model: Any, *_: Any) -> None:
@@ -99,7 +119,7 @@ def _check_config(model: Any, *_: Any) -> None:
         record = record_of(module)
         if record is None or PEFT_COPY.search(path):  # an adapter is saved without the config
             continue
-        if record.name != named or record.options or record.scale != UNSCALED or list(module.parameters()):
+        if list(module.parameters()) or not _computes(record, named):
             entry = f" ({key}: {named})" if key else ""
             message = (
                 f"the model's config still names the old activation{entry}, so from_pretrained and whatever else reads "
@@ -107,3 +127,14 @@ def _check_config(model: Any, *_: Any) -> None:
             )
             warnings.warn(message, stacklevel=1)
             return
+
+
+def _computes(record: SwapRecord, name: str | None) -> bool:
+    """Whether the activation is the function that a config calls `name`, as the gate of "swiglu" is "silu"."""
+    if name is None or not name.isidentifier():  # a config does not get to run a file
+        return False
+    named = SwapRecord(slot=record.slot, name=name, options={}, fitted={}, width=record.width)
+    with suppress(BadInput), torch.device("cpu"):
+        x = torch.linspace(-20, 20, 64 * record.width, dtype=torch.float32).view(64, -1)
+        return torch.allclose(record.build().eval()(x.clone()), named.build().eval()(x), atol=1e-5)
+    return False

@@ -17,6 +17,7 @@ from actbench.activations.notation import name_and_options
 from actbench.activations.options import expand_single, scale_from
 from actbench.activations.registry import get
 from actbench.activations.swapping.adapters import follow_adapters
+from actbench.activations.swapping.bypass import check_bypassed
 from actbench.activations.swapping.checks import check_adapter, check_training, watch
 from actbench.activations.swapping.coordinates import coordinates_of, trainable
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
@@ -129,6 +130,7 @@ def swap(
         if not chosen:
             unused = some([slot.name for slot in before.bypassed])
             raise nothing_to_replace(model, f"the model has {unused}, but computes its blocks without them")
+        check_bypassed(before.bypassed, chosen)
 
         with torch.device("cpu"), fp32_by_default():
             if from_scratch:

@@ -1,6 +1,8 @@
 """What trainers do to a model after a swap either leaves its activations right, or gets a warning."""
 
 import importlib
+import warnings
+from contextlib import nullcontext
 
 import pytest
 import torch
@@ -10,6 +12,7 @@ from torch.utils.checkpoint import checkpoint
 
 import actbench
 from actbench.activations import create, get
+from support.faults import refusal
 from support.foreign_models import build
 
 pytestmark = pytest.mark.filterwarnings("error:.*activation:UserWarning")
@@ -58,6 +61,19 @@ def test_a_patched_forward_that_skips_the_activation_is_warned_of(patched, monke
         module.forward = model[1].mlp.fused
     with pytest.warns(UserWarning, match="ran without calling its swapped activation 'relu2'"):
         model(x)
+
+
+def test_a_block_that_is_patched_before_the_swap_is_warned_of():
+    model, x = layers()
+    model[1].mlp.forward = model[1].mlp.fused
+    with pytest.warns(UserWarning, match="keep the old function.* 1.mlp.act"):
+        assert actbench.swap(model, "relu2", sample=x).kept == ["1.mlp.act"]
+
+
+def test_a_spare_activation_beside_the_one_in_use_is_no_patch():
+    model, x = layers()
+    model[1].mlp.spare = nn.ReLU()
+    assert actbench.swap(model, "relu2", sample=x).kept == ["1.mlp.spare"]
 
 
 def test_a_compiled_model_that_skips_the_activation_is_warned_of(monkeypatch):
@@ -135,6 +151,43 @@ def test_an_activation_that_never_had_values_says_so():
         activation = get("poly_norm")()
     with pytest.warns(UserWarning, match="to_empty leaves its coefficients uninitialised"):
         activation.to_empty(device="cpu")
+
+
+def test_an_activation_that_cannot_get_values_is_refused():
+    accelerate = pytest.importorskip("accelerate")
+    with accelerate.init_empty_weights():
+        assert "after init_empty_weights" in refusal(create, "raf")
+
+
+def test_coefficients_that_from_pretrained_does_not_find_are_warned_of(tmp_path, monkeypatch):
+    monkeypatch.setattr(torch, "empty_like", lambda x, device: torch.full_like(x, torch.nan, device=device))
+    plain, batch = build("gpt2")
+
+    class Swapped(type(plain)):
+        def __init__(self, config):
+            super().__init__(config)
+            actbench.swap(self, "raf", from_scratch=True)
+
+    swapped = Swapped(plain.config).eval()
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "the model's config still names")
+        swapped.save_pretrained(tmp_path / "swapped")
+        plain.save_pretrained(tmp_path / "plain")
+        whole, lacking = (Swapped.from_pretrained(tmp_path / name) for name in ("swapped", "plain"))
+    torch.testing.assert_close(whole(**batch).logits, swapped(**batch).logits)
+    with pytest.warns(UserWarning, match="transformer.h.0.mlp.act are uninitialised"):
+        lacking(**batch)
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "is_stale"),
+    [("llama", "swiglu", False), ("llama", "geglu", True), ("gpt2", "gelu_fast", False), ("gpt2", "gelu", True)],
+)
+def test_a_config_is_stale_only_if_its_function_differs(kind, name, is_stale, tmp_path):
+    model, _ = build(kind)
+    actbench.swap(model, name, from_scratch=True)
+    with pytest.warns(UserWarning, match="still names") if is_stale else nullcontext():
+        model.save_pretrained(tmp_path)
 
 
 @pytest.mark.parametrize(("kind", "key"), [("llama", "hidden_act"), ("gpt2", "activation_function")])
