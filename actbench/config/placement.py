@@ -144,9 +144,11 @@ def as_label(text: str) -> str:
     """The report label "raf (init=relu)" for "raf(init='relu')". A label or a bare name stays as it is."""
     with suppress(BadInput):
         name, options = name_and_options(text)
-        if options and text.startswith(f"{name}("):
+        if text.startswith(f"{name}("):
+            with suppress(BadInput):  # a user's activation may be named without its file
+                options = {key: options[key] for key in options.keys() & canonical(name, options)}
             settings = [f"{key}={value}" for key, value in sorted(options.items())]
-            return f"{short_name(name)} ({', '.join(settings)})"
+            return f"{short_name(name)} ({', '.join(settings)})" if settings else short_name(name)
     return text
 
 

@@ -89,6 +89,9 @@ class Condition:
         if types == {dict} and not text.startswith("{"):
             hint = nearest("", {f"{key}.{name}" for value in values for name in value})
             raise BadInput(Problem(f"'{key}' is a section: compare one of its keys", "--where", hint=hint))
+        if key in ("activation", "model.activation.name") and text.endswith(")"):
+            hint = "as in 'activation=poly_norm and model.activation.order=2'"
+            raise BadInput(Problem("an activation's options are keys of their own here", "--where", hint=hint))
         if self.sign != "!=":
             return
         never = f"'{key}' is never '{text}'"

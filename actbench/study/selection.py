@@ -44,7 +44,7 @@ def _names_by_kind(names: Collection[str], nodes: list[Node]) -> tuple[set[str],
     models = {node.model for node in nodes}
     tasks = {task for node in nodes for follow_up in node.follow_ups for task in follow_up.task_names}
     known = activations | models | tasks
-    wanted = set(map(short_name, names))
+    wanted = {name if name in known else short_name(activation_in_label(name)) for name in names}
     if wanted - known:
         message = "not the name of an activation, a recipe or a follow-up's task in this study"
         raise BadInput(Problem(message, f"--only {name}", hint=nearest(name, known)) for name in sorted(wanted - known))

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+import actbench
 from actbench.activations import canonical, create, expand, get, has_coefficients, option_problems
 from actbench.activations.notation import name_and_options
 from actbench.activations.swapping.record import SwapRecord
@@ -90,6 +91,17 @@ def test_a_study_and_a_comparison_find_their_baseline(write, tmp_path):
     assert [job.recipe.model.activation.options for job in jobs] == [{"order": 2}, {"order": 4}]
     (cohort,) = cohorts(fake_runs.pretrain(tmp_path, "raf", options={"init": init}) for init in ("relu", "silu"))
     assert cohort.find_variant("raf(init='silu')").label == "raf (init=silu)"
+
+
+def test_an_option_at_its_default_names_the_same_runs(tmp_path):
+    (cohort,) = cohorts(fake_runs.pretrain(tmp_path, "poly_norm", options=each) for each in ({}, {"order": 2}))
+    assert cohort.find_variant("poly_norm(order=3)").label == "poly_norm"
+    assert cohort.find_variant("poly_norm(order=2, norm='rms')").label == "poly_norm (order=2)"
+
+
+def test_a_filter_does_not_mistake_parentheses_for_another_name(tmp_path):
+    fake_runs.pretrain(tmp_path, "poly_norm", options={"order": 2})
+    assert "model.activation.order=2" in refusal(actbench.runs, "activation!='poly_norm(order=2)'", tmp_path)
 
 
 def test_commands_pass_a_required_option_on(write, capsys, tmp_path, monkeypatch):

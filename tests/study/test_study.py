@@ -131,6 +131,7 @@ def test_only_selects_runs_with_their_baselines_and_tuning_runs(study, tmp_path)
     graph = planned(study(searched, tuned, comparisons=[{"activation": "relu", "against": "silu"}]))
     for name, expected in {"silu": ["gelu", "silu"], "relu": ["gelu", "relu", "silu"]}.items():
         assert Counter(node.activation for node in select(graph, [name]).nodes) == dict.fromkeys(expected, 3)
+    assert select(graph, ["silu()"]).nodes == select(graph, ["silu"]).nodes
     (node,) = select(graph, ["mrpc"]).nodes
     assert [follow_up.task_names for follow_up in node.follow_ups] == [["mrpc"]]
     assert "did you mean 'relu'?" in refusal(select, graph, ["rellu"])
