@@ -25,6 +25,7 @@ TO_GELU = {  # at the first look and in the long runs, as written and at GELU's 
     "tanh": ((0.9, 0.5), (0, 0)),
     "elu": ((NAN, 0.01), (NAN, 0.01)),
     "selu": ((NAN, NAN), (0, 0)),
+    "raf": ((-0.02, -0.02), (-0.01, -0.01)),
 }
 
 
@@ -79,6 +80,12 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     quick = try_activations(["relu", "silu"], against="gelu", quick=True)
     assert "beats" not in quick.to_text() and quick.advice[1].endswith(report["command"])
     assert {row.model for row in quick.results} == {"tiny-gpt"} and not quick.training_lines
+
+
+def test_a_winners_lines_name_the_settings_of_its_coefficients(known_losses):
+    summary = try_activations(["raf", "relu"], against="gelu", changes=["optimizer.activation.lr=0.005"])
+    assert summary.training_lines["raf"][-1].endswith("{'activation': {'lr': 0.005}}")
+    assert summary.training_lines["relu"][-1].startswith("optimizer = ")
 
 
 def test_only_what_diverges_or_is_far_behind_at_both_scales_gets_no_long_runs(known_losses):

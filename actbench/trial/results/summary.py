@@ -64,7 +64,8 @@ class TrialSummary:
             has_verdict = len(rows) == len(self.trial.settings) or self.trial.has_first_look
             wins = has_verdict and last not in self.first_look and all(row.standing in WINS for row in rows)
             if wins and text in self.trial.asked_about and not self.trial.specs[text].is_block:
-                lines[last.label] = training_lines(text, last.scale if last.is_used_scaled else UNSCALED)
+                python = training_lines(text, last.scale if last.is_used_scaled else UNSCALED)
+                lines[last.label] = [*python, *_coefficient_settings(last)]
         return lines
 
     @property
@@ -168,6 +169,15 @@ class TrialSummary:
     @cached_property
     def _conclusions(self) -> dict[str, Conclusion]:
         return conclusions(self.trial, self.baseline, self._all_results, self.site)
+
+
+def _coefficient_settings(result: Result) -> list[str]:
+    """A line of comment if the recipe trained the coefficients in a way of its own, which the lines leave out."""
+    keys = {"activation", "activation_overrides"}
+    settings = result.recipe.optimizer.model_dump(include=keys, exclude_defaults=True)
+    if not settings or not result.variant.first.info["model"]["activation_parameters"]:
+        return []
+    return [f"# also give the groups named 'activation' what this trial's optimizer had: {settings}"]
 
 
 def _rows(results: Sequence[Result]) -> list[ResultFacts]:
