@@ -29,6 +29,9 @@ def inner_width(model):
     ("name", "width", "values"),
     [
         ("Times", 64, "times=4"),
+        ("ThreeTimes", 64, "times=4"),
+        ("RoundedUp", 64, "multiple_of=8"),
+        ("RoundedUp", 128, "multiple_of=8"),
         ("Gated", 64, "neurons=168"),
         ("Growth", 64, "growth=2.625"),
         ("Growth", 128, "growth=2.6875"),

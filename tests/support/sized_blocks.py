@@ -82,3 +82,37 @@ class Tree(Gated):
     def __init__(self, dim, depth=5):
         Tree.deepest = max(Tree.deepest, depth)
         super().__init__(dim, 2 ** min(depth, 10))
+
+
+class ThreeTimes(Times):
+    def __init__(self, dim, times=3):
+        super().__init__(dim, times)
+
+
+class RoundedUp(Gated):
+    def __init__(self, dim: int, hidden_dim: int, multiple_of: int = 256):
+        super().__init__(dim, multiple_of * math.ceil(hidden_dim / multiple_of))
+
+
+class OtherDefaults(Gated):
+    def __init__(self, n_in=100, neurons=300):
+        super().__init__(n_in, neurons)
+
+
+class Frozen(Gated):
+    def __init__(self, dim, neurons, in_part=False):
+        super().__init__(dim, neurons)
+        self.wi.requires_grad_(False)
+        self.wo.requires_grad_(in_part)
+
+
+class TwoSwitches(nn.Sequential):
+    def __init__(self, dim, d_ff, learns_slope=True, first_bias=True, last_bias=True):
+        function = nn.PReLU() if learns_slope else nn.ReLU()
+        super().__init__(nn.Linear(dim, d_ff, first_bias), function, nn.Linear(d_ff, dim, last_bias))
+
+
+class BiasedGate(nn.Sequential):
+    def __init__(self, dim, d_ff, gated=True):
+        first = nn.Linear(dim, 2 * d_ff if gated else d_ff, bias=gated)
+        super().__init__(first, nn.GLU() if gated else nn.ReLU(), nn.Linear(d_ff, dim, bias=False))

@@ -120,6 +120,16 @@ def test_own_code_elsewhere_on_the_path_comes_along(name, project, tiny_recipe, 
     del sys.modules["pkg"]
 
 
+def test_what_a_package_exports_from_a_module_of_its_name_is_trained(project, tiny_recipe, monkeypatch):
+    project(PROJECTS["a package with a module of its name"])
+    monkeypatch.syspath_prepend(Path.cwd())
+    try:
+        assert slope_of(train(tiny_recipe("gpt"), "model.activation.name=pkg:f", "budget.steps=1")) == 2
+    finally:
+        for module in ("pkg", "pkg.pkg", "pkg.k"):
+            sys.modules.pop(module, None)
+
+
 def test_own_code_elsewhere_on_the_path_that_is_imported_at_a_call_is_refused(project, tiny_recipe, monkeypatch):
     name = project({"act.py": "def f(x):\n  from late import K\n  return K * x", "src/late.py": "K = 2"})
     monkeypatch.syspath_prepend(Path.cwd() / "src")
