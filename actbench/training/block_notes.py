@@ -4,17 +4,19 @@ import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from torch import nn
-
 from actbench.activations.arguments import BLOCK_HINT, RESIZE
 from actbench.activations.custom.blocks.arguments import without_settings
-from actbench.activations.custom.blocks.behaviour import adds_input, dropout_rates, is_noisy
-from actbench.activations.custom.blocks.blueprint import Blueprint, observing
-from actbench.activations.custom.blocks.hints import option_against, option_for_inner_width, residual_message
+from actbench.activations.custom.blocks.behaviour import biased_layers, dropout_rates, is_noisy
+from actbench.activations.custom.blocks.blueprint import observing
+from actbench.activations.custom.blocks.hints import (
+    option_against,
+    option_against_biases,
+    option_for_inner_width,
+    why_not_comparable,
+)
 from actbench.activations.custom.blocks.matrices import drawn_biases, learns_from_zero
 from actbench.activations.custom.blocks.sizing import size_settings, size_values
-from actbench.activations.custom.faults import tables_of
-from actbench.activations.options import looks_like_block
+from actbench.activations.options import create_with, looks_like_block
 from actbench.config.placement import placement, short_name
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.errors import BadInput
@@ -32,6 +34,7 @@ def describe_blocks(model: BertSection | GptSection) -> list[str]:
             first_specs.setdefault(spec.name, spec)
     lines: list[str] = []
     for spec in first_specs.values():
+        create_with(spec.name, spec.options, model.d_model)  # for the error that names the option which it lacks
         with observing():
             lines += _description(model, spec)
     return lines
@@ -60,8 +63,8 @@ def _description(model: BertSection | GptSection, spec: ActivationSpec) -> Itera
         yield f"  switched off: its dropout of {rate:g}; every block gets model.dropout={model.dropout:g}"
     for rate in sorted(dropout_rates(custom.block).difference(custom.switched_off)):
         yield f"  left on, as its options ask: a dropout of {rate:g}, which the built-in block lacks"
-    if _has_biases(custom.blueprint) and not custom.blueprint.model.bias:
-        hint = option_against(custom.blueprint, _has_biases)
+    if biased_layers(custom.blueprint) and not custom.blueprint.model.bias:
+        hint = option_against_biases(custom.blueprint)
         yield "  it has biases, which the built-in block lacks" + (f" ({hint})" if hint else "")
 
     size = _count(custom)
@@ -83,21 +86,14 @@ def feed_forward_has_biases(model: BertSection | GptSection) -> bool:
     if not spec.is_block:
         return model.family != "gpt" or model.layout != "llama"
     with observing():
-        return _has_biases(matched_block(model, spec).blueprint)
+        return bool(biased_layers(matched_block(model, spec).blueprint))
 
 
 def bias_remedy(model: BertSection | GptSection) -> str:
     """What to type so that the user's block in the model's first layer has no biases."""
     with observing():
-        option = option_against(matched_block(model, placement(model)["layers.0"]).blueprint, _has_biases)
+        option = option_against_biases(matched_block(model, placement(model)["layers.0"]).blueprint)
     return option or WITHOUT_BIASES
-
-
-def _has_biases(blueprint: Blueprint) -> bool:
-    """Whether a layer with a matrix has one. It need not be an nn.Linear: GPT-2's is not."""
-    block = blueprint.build()
-    layers = [block.get_submodule(name.rpartition(".")[0]) for name in tables_of(block)]
-    return any(isinstance(getattr(layer, "bias", None), nn.Parameter) for layer in layers)
 
 
 def _count(custom: CustomBlock) -> int:
@@ -107,8 +103,8 @@ def _count(custom: CustomBlock) -> int:
 def block_warnings(model: BertSection | GptSection, spec: ActivationSpec, custom: CustomBlock) -> Iterator[str]:
     """Yields what would make a comparison with the block unfair, each with its remedy."""
     blueprint = custom.blueprint
-    if adds_input(blueprint):
-        yield f"{spec.name} {residual_message(blueprint)}"
+    if reason := why_not_comparable(blueprint):
+        yield f"{spec.name} {reason}"
     if is_noisy(blueprint):
         hint = option_against(blueprint, is_noisy) or "if that is a kind of dropout, take it out"
         yield f"{spec.name} is random in training, and the built-in block is not ({hint})"

@@ -19,9 +19,8 @@ from actbench.activations import registry
 from actbench.activations.arguments import BLOCK, is_block, with_required_index
 from actbench.activations.base import Activation
 from actbench.activations.constructor import is_gated, suitable_width
-from actbench.activations.custom.blocks.behaviour import adds_input
 from actbench.activations.custom.blocks.blueprint import Blueprint
-from actbench.activations.custom.blocks.hints import residual_message
+from actbench.activations.custom.blocks.hints import why_not_comparable
 from actbench.activations.custom.check_subject import Finding, Status, Subject, gradients_of, leaves_of, within
 from actbench.activations.custom.faults import (
     MIXES_TOKENS,
@@ -101,8 +100,8 @@ def check(name: str, options: Mapping[str, Any] | None = None, only: Collection[
 
 def _block_verdict(subject: Subject) -> Verdict:
     blueprint = Blueprint(subject.cls, subject.options, suitable_width(subject.cls, subject.options, 64))
-    if adds_input(blueprint):
-        return Verdict("block", "fail", f"it {residual_message(blueprint)}")
+    if reason := why_not_comparable(blueprint):
+        return Verdict("block", "fail", f"it {reason}")
     return Verdict("block", "note", "the curve, range and gradient of a whole block are not checked")
 
 

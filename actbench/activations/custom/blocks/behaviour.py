@@ -1,4 +1,4 @@
-"""Observes what a block does that the built-in one leaves to the model: dropout, and the residual path."""
+"""Observes how a block differs from the built-in one: dropout, the residual path, biases and frozen weights."""
 
 import functools
 from collections.abc import Callable, Collection, Sequence
@@ -38,6 +38,20 @@ class WithoutDropout(TorchFunctionMode):
 
     def skips(self, rate: float) -> bool:
         return rate in self.rates
+
+
+def is_frozen(blueprint: Blueprint) -> bool:
+    """Whether it has parameters and none of them can learn, as in code that is meant for inference."""
+    with observing():
+        learns = [parameter.requires_grad for parameter in blueprint.build().parameters()]
+    return bool(learns) and not any(learns)
+
+
+def biased_layers(blueprint: Blueprint) -> set[str]:
+    """The names of the layers with a matrix and a bias. They need not be an nn.Linear: GPT-2's are not."""
+    block = blueprint.build()
+    layers = {name.rpartition(".")[0] for name in tables_of(block)}
+    return {name for name in layers if isinstance(getattr(block.get_submodule(name), "bias", None), nn.Parameter)}
 
 
 def dropout_rates(block: Any) -> set[float]:

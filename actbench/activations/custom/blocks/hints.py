@@ -22,7 +22,7 @@ from actbench.activations.custom.blocks.arguments import (
     missing_fields,
     without_settings,
 )
-from actbench.activations.custom.blocks.behaviour import adds_input, dropout_rates
+from actbench.activations.custom.blocks.behaviour import adds_input, biased_layers, dropout_rates, is_frozen
 from actbench.activations.custom.blocks.blueprint import Blueprint, observing
 from actbench.activations.custom.blocks.sizing import INNER_WIDTH, WIDTH, size_settings, size_values, sized_arguments
 from actbench.activations.custom.faults import perturbed, tables_of
@@ -159,7 +159,29 @@ def option_against(blueprint: Blueprint, has_fault: Callable[[Blueprint], bool])
     return ""
 
 
-def residual_message(blueprint: Blueprint) -> str:
-    """Says what is wrong with a block that `adds_input`, and how to mend it."""
-    hint = option_against(blueprint, adds_input) or "take the sum, and any norm around it, out of its forward"
-    return f"adds its input to its output, and so does the model: the residual path would count twice ({hint})"
+def option_against_biases(blueprint: Blueprint) -> str:
+    """The switches that remove all biases and leave the matrices as they are; "" if there are none."""
+    current = blueprint
+    with observing():
+        for setting, value in blueprint.settings().items():
+            if isinstance(value, bool):
+                attempt = current.changed(setting, not value)
+                with suppress(Exception):
+                    has_fewer = biased_layers(attempt) < biased_layers(current)
+                    if has_fewer and _matrix_shapes(attempt) == _matrix_shapes(current) and _works(attempt):
+                        current = attempt
+        return "" if biased_layers(current) else to_type(blueprint.options, current.options)
+
+
+def _matrix_shapes(blueprint: Blueprint) -> list[tuple[int, ...]]:
+    return [tuple(table.shape) for table in tables_of(blueprint.build()).values()]
+
+
+def why_not_comparable(blueprint: Blueprint) -> str:
+    """Says what would make any verdict on the block meaningless, and how to mend it; "" if nothing would."""
+    if is_frozen(blueprint):
+        return "learns nothing, because all its parameters are frozen (build them with requires_grad=True)"
+    if adds_input(blueprint):
+        hint = option_against(blueprint, adds_input) or "take the sum, and any norm around it, out of its forward"
+        return f"adds its input to its output, and so does the model: the residual path would count twice ({hint})"
+    return ""
