@@ -5,7 +5,7 @@ from typing import Any
 from actbench.activations import code_hash
 from actbench.activations.custom.check import check
 from actbench.analysis.comparisons import sizes_differ
-from actbench.analysis.statistics import MAX_SEEDS
+from actbench.analysis.statistics import ENOUGH_PAIRS, MAX_SEEDS
 from actbench.config.model import NO_FEED_FORWARD
 from actbench.config.placement import placement, short_name
 from actbench.errors import BadInput, Problem
@@ -32,6 +32,8 @@ def check_trial(trial: Trial) -> None:
     _check_activations(trial)
     for index in range(1 if trial.ladder else len(trial.settings)):  # a ladder may never reach its higher rungs
         announce_setting(trial, index)
+    if trial.seeds < ENOUGH_PAIRS and not trial.ladder:  # a ladder has a warning of its own
+        log.warning(f"{trial.seeds} seeds are too few for a verdict (give --seeds {ENOUGH_PAIRS})")
 
 
 def announce_setting(trial: Trial, index: int) -> None:

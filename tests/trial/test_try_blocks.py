@@ -10,6 +10,7 @@ from actbench.trial.checks import check_trial
 from actbench.trial.request import Trial
 from actbench.trial.results.advice import _lead_with_biases, _sizes_differ
 from actbench.trial.settings import DECODERS
+from support.faults import refusal
 from support.paths import ROOT
 from support.studies import Here
 
@@ -45,6 +46,30 @@ def test_the_warning_ends_with_a_change_that_ends_it(trial, change):
 def test_a_ladder_is_not_told_to_set_what_it_refuses():
     said = said_first(Trial((f"{FILE}:Fixed",), recipe=DECODERS["muon"], block=True, ladder=True))
     assert "take `d_ff`" in said and "--set" not in said
+
+
+def test_too_few_seeds_are_named_before_the_training():
+    assert said_first(Trial(("relu",), seeds=5)).endswith("give --seeds 6)")
+    assert "--seeds" not in said_first(Trial(("relu",), seeds=6))
+
+
+def test_a_block_whose_default_is_another_width_is_told_the_option():
+    option = 'n_in="d_model"'
+    assert f"give {option})" in refusal(check_trial, Trial((f"{FILE}:OtherDefaults",), block=True))
+    assert "warning" not in said_first(Trial((f"{FILE}:OtherDefaults({option})",), block=True))
+
+
+def test_a_block_that_cannot_learn_at_all_is_refused():
+    assert "requires_grad=True" in refusal(check_trial, Trial((f"{FILE}:Frozen",), block=True))
+    assert "warning" not in said_first(Trial((f"{FILE}:Frozen(in_part=True)",), block=True))
+
+
+@pytest.mark.parametrize(
+    ("name", "remedy"),
+    [("TwoSwitches", "give first_bias=False, last_bias=False)"), ("BiasedGate", "with biases in --against)")],
+)
+def test_the_remedy_for_biases_removes_all_of_them_and_nothing_else(name, remedy):
+    assert said_first(Trial((f"{FILE}:{name}",), block=True)).endswith(remedy)
 
 
 def test_the_last_lines_repeat_the_remedies(tiny_recipe, monkeypatch):
