@@ -6,12 +6,12 @@ from pathlib import Path
 import claims
 import control_tables
 import costs
+import decoder
 import finetuning_tables
 import formula_tables
 import ladder
 import league_figure
 import league_tables
-import length
 import reference
 import study_tables
 
@@ -20,12 +20,12 @@ WITH_TABLES = (
     claims,
     control_tables,
     costs,
+    decoder,
     finetuning_tables,
     formula_tables,
     ladder,
     league_tables,
     study_tables,
-    length,
 )
 
 
@@ -50,6 +50,6 @@ def pages() -> dict[Path, str]:
 if __name__ == "__main__":
     ladder.draw()
     league_figure.draw()
-    length.draw()
+    decoder.draw()
     for page, content in pages().items():
         page.write_text(content, encoding="utf-8")
