@@ -8,15 +8,14 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
-from actbench.activations import canonical, source_file
+from actbench.activations import canonical
 from actbench.activations.arguments import BLOCK
-from actbench.activations.notation import name_and_options
 from actbench.activations.notation import split_activations as split_activations  # released here
 from actbench.activations.options import looks_like_block
 from actbench.activations.registry import is_built_in
 from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
 from actbench.config import ActivationSpec, Recipe, load_recipe
-from actbench.config.placement import short_name
+from actbench.config.placement import activation_spec, short_name
 from actbench.config.reading.resolve import Source, apply_overrides
 from actbench.store import identity_hash
 from actbench.store.index import flat
@@ -222,12 +221,3 @@ class Trial:
 def _canonical(spec: ActivationSpec) -> tuple[str, dict[str, Any]]:
     """An activation's name and the options that differ from its defaults."""
     return spec.name, canonical(spec.name, spec.options)
-
-
-def activation_spec(text: str) -> ActivationSpec:
-    """Parses "raf(degrees=[3, 2])" or "mine.py:MyAct" into a recipe's `model.activation`. Raises BadInput."""
-    name, options = name_and_options(text)
-    file = source_file(name)
-    if file is not None:
-        name = f"{file.resolve()}:{name.rpartition(':')[2]}"
-    return ActivationSpec(name=name, **options)
