@@ -4,6 +4,7 @@ from collections import Counter
 from functools import partial
 from typing import NamedTuple
 
+import decoder
 import ladder
 import league_tables
 import pandas as pd
@@ -168,10 +169,11 @@ def _polycom() -> list[Row]:
 
 
 def _in_decoders(name: str, rival: str) -> list[Outcome]:
-    """The stated tests of this pair in the league, its checks, the short ladder and `make reproduce`."""
+    """The stated tests of this pair in the long runs of try, the league, the short ladder and `make reproduce`."""
     deep = dict(zip(DEEP_PAIRS, family(by_seed("league-deep", "gpt-deep"), DEEP_PAIRS), strict=True))
     league = _size("femto/gpt-long")
     models = [
+        (decoder.stated_differences(), f"{_size('femto/gpt-lasting')}, Muon", "ladder-lasting"),
         (league_tables.differences(league_tables.LEAGUE), league, "league-long"),
         (league_tables.differences("gpt-long-muon"), f"{league}, Muon", "league-long-checks"),
         (league_tables.differences("gpt-long-128"), _size("femto/gpt-long", *TWICE_AS_WIDE), "league-long-checks"),

@@ -13,6 +13,10 @@ from actbench.report.numbers import count, fixed
 MARGIN = 0.005  # of the long runs, as their studies state it
 LENGTHS = {"first look": "gpt-quiet", "long runs": "gpt-lasting"}  # each one's model
 MARKERS = {"first look": ("o", "#bbbbbb"), "long runs": ("o", "#0072b2"), "published": ("x", "black")}
+STATED = [
+    *((name, "gelu") for name in ("poly_norm", "raf", "swiglu", "relu2")),
+    *((name, "swiglu") for name in ("poly_norm", "raf")),
+]
 AT_57M = "gongyisheng/pretrain"
 # The published differences against which the study `length` stated its test, by their source.
 OF_LENGTH = {
@@ -60,7 +64,25 @@ signed = fixed(3, "+")
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {"difference in nats": _by_length()}
+    return {
+        "published by": _by_source(),
+        "minus ReLU²": _by_function(),
+        "difference in nats": _by_length(),
+        "in the long runs of `try`": _of_five(),
+    }
+
+
+@cache
+def stated_differences() -> dict[tuple[str, str], Difference]:
+    """The six tests that the study ladder-lasting states for the long runs, corrected together."""
+    return dict(zip(STATED, family(by_seed("transfer-lasting", "gpt-lasting"), STATED, MARGIN), strict=True))
+
+
+def _of_five() -> str:
+    text = "| difference in nats [95 %] |\n|---|---|\n"
+    for (name, rival), difference in stated_differences().items():
+        text += f"| {TITLES[name]} minus {TITLES[rival]} | {verdict_cell(difference)} |\n"
+    return text
 
 
 @cache
