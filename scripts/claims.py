@@ -9,7 +9,7 @@ import ladder
 import league_tables
 import pandas as pd
 from costs import counts_of, millions, seconds
-from study_tables import DEEP_PAIRS, RESULTS, by_seed, difference_cell, family, worth_cell
+from study_tables import DEEP_PAIRS, RESULTS, by_seed, difference_cell, family, tested_alone, worth_cell
 
 from actbench.analysis.exchange import in_tokens
 from actbench.analysis.statistics import MARGIN, Difference
@@ -101,14 +101,14 @@ def _main_job() -> str:
 
 
 def _in_main_job(model: str, name: str, rival: str) -> Outcome:
-    difference = _tested_alone(by_seed("reproduce", model), name, rival)
+    difference = tested_alone(by_seed("reproduce", model), name, rival)
     return _lower(difference, _size(OF_MAIN_JOB[model]), "reproduce")
 
 
 def _raft() -> list[Row]:
     def on_loss(study: str, model: str, where: str, table: str = "") -> Outcome:
         losses = by_seed(table or study, model).rename(columns=activation_in_label)
-        return _lower(_tested_alone(losses, "raf", "gelu"), where, study)
+        return _lower(tested_alone(losses, "raf", "gelu"), where, study)
 
     def on_task(study: str, train_size: str, task: str) -> list[Outcome]:
         return [_out_of_reach(_best_gain(study, train_size), task, nano, study)]
@@ -122,7 +122,7 @@ def _raft() -> list[Row]:
         on_loss("raft-claim", "bert-nano", f"{_size('nano/bert')}, stalls"),
         on_loss("raft", "raft-bert-nano", f"{_size('raft/nano/pretrain-bert-gelu')}, stalls", table="raft-nano"),
     ]
-    rising = difference_cell(_tested_alone(_rising_shares(), "last", "others"), 1)
+    rising = difference_cell(tested_alone(_rising_shares(), "last", "others"), 1)
     shapes = Outcome(f"the last layer's rising share minus the others': {rising} points", NO_VERDICT, nano, "raft-cola")
     cola = on_task("raft-cola-check", "all", "on CoLA, over six seeds")
     few = on_task("raft-instruments", "100", "on the best of eight tasks")
@@ -139,11 +139,11 @@ def _raft() -> list[Row]:
 def _polycom() -> list[Row]:
     where = (_size("polycom/dense-quiet"), "polycom-claims")
     losses = by_seed("polycom-claims", "polycom-dense-quiet")
-    dense = partial(_tested_alone, losses)
+    dense = partial(tested_alone, losses)
     norm, relu = (
         [*_in_decoders(name, "swiglu"), _lower(dense(name, "swiglu"), *where)] for name in ("poly_norm", "poly_relu")
     )
-    sparse = _tested_alone(by_seed("polycom-claims-moe", "polycom-moe-quiet"), "poly_norm", "swiglu")
+    sparse = tested_alone(by_seed("polycom-claims-moe", "polycom-moe-quiet"), "poly_norm", "swiglu")
     mixtures = [
         _in_main_job("moe-femto", "poly_norm", "swiglu"),
         _lower(sparse, _size("polycom/moe-quiet"), "polycom-claims-moe"),
@@ -151,9 +151,9 @@ def _polycom() -> list[Row]:
     cost = _cost_of_pair("polycom/dense-paper")
     at_full_size = f"At full size: [three commands](results/polycom.md#zero-shot-accuracy), {cost}"
     zero_shot = _out_of_reach(_gain_on_arc(), "on ARC-Easy", *where)
-    ranks = difference_cell(_tested_alone(_decoder_scores("rank"), "poly_norm", "swiglu"), 1)
+    ranks = difference_cell(tested_alone(_decoder_scores("rank"), "poly_norm", "swiglu"), 1)
     rank = Outcome(f"{ranks} % of a random matrix's", NO_VERDICT, *where)
-    fits = _lower(_tested_alone(_slopes(), "poly_relu", "relu"), "log-log slope in small MLPs", "polycom-claims")
+    fits = _lower(tested_alone(_slopes(), "poly_relu", "relu"), "log-log slope in small MLPs", "polycom-claims")
     return [
         Row("PolyNorm beats SwiGLU, and so needs fewer tokens", "−0.019, or 45 % more tokens", norm, _worth(losses)),
         Row("PolyReLU beats SwiGLU", "−0.012", relu),
@@ -184,11 +184,6 @@ def _in_decoders(name: str, rival: str) -> list[Outcome]:
     return [*stated, _in_main_job("gpt-femto", name, rival)]
 
 
-def _tested_alone(values: pd.DataFrame, name: str, rival: str) -> Difference:
-    (difference,) = family(values, [(name, rival)])
-    return difference
-
-
 def _lower(difference: Difference, where: str, study: str) -> Outcome:
     """The outcome for the claim that a difference is below zero."""
     verdict = ON_CLAIM[difference.verdict(Policy(better="lower"))]
@@ -204,7 +199,7 @@ def _no_worse(difference: Difference, where: str, study: str) -> Outcome:
 def _worth(losses: pd.DataFrame) -> str:
     gains = losses["swiglu"] - losses["poly_norm"]
     costs = by_seed("polycom-claims", "polycom-dense-quiet-shorter")["swiglu"] - losses["swiglu"]
-    difference = _tested_alone(losses, "poly_norm", "swiglu")
+    difference = tested_alone(losses, "poly_norm", "swiglu")
     worth = in_tokens(list(gains), list(costs), DENSE_STEPS / SHORTER_STEPS, difference)
     return f"In tokens, the last is {worth_cell(worth)} %."
 

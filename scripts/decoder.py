@@ -4,7 +4,7 @@ from functools import cache
 
 import pandas as pd
 from matplotlib.figure import Figure
-from study_tables import RESULTS, by_seed, difference_cell, family, verdict_cell
+from study_tables import RESULTS, by_seed, difference_cell, family, tested_alone, verdict_cell
 
 from actbench.analysis.statistics import Difference
 from actbench.report.figures.drawing import MUTED, save, style
@@ -91,11 +91,6 @@ def published() -> pd.DataFrame:
     return pd.read_csv(RESULTS / "published-long.csv")
 
 
-def _alone(losses: pd.DataFrame, name: str, rival: str) -> Difference:
-    (difference,) = family(losses, [(name, rival)], MARGIN)
-    return difference
-
-
 def _by_source() -> str:
     means = by_seed("transfer-lasting", "gpt-lasting").mean()
     rows = published().copy()
@@ -142,7 +137,7 @@ def _by_function() -> str:
     at_57m = _losses_by_source().loc[AT_57M].dropna()
     text = "| unseen | the long runs of `try` [95 %] | at 57 M parameters |\n|---|---|---|---:|\n"
     for name in losses.mean().drop("relu2").sort_values().index:
-        ours = verdict_cell(_alone(losses, name, "relu2"))
+        ours = verdict_cell(tested_alone(losses, name, "relu2", MARGIN))
         theirs = signed(at_57m[name]) if name in at_57m else ""
         text += f"| {TITLES[name]} | {'yes' if name in UNSEEN else ''} | {ours} | {theirs} |\n"
     return text
@@ -155,7 +150,7 @@ def _of_length() -> pd.DataFrame:
     table = published().set_index(["source", "activation"]).loc[wanted].reset_index()
     table.index = table["activation"].map(TITLES) + " minus " + table["against"].map(TITLES)
     for length, model in LENGTHS.items():
-        tests = [_alone(by_seed("length", model), row.activation, row.against) for row in table.itertuples()]
+        tests = [tested_alone(by_seed("length", model), row.activation, row.against) for row in table.itertuples()]
         table[length] = [test.mean for test in tests]
         table[f"{length} in full"] = [difference_cell(test) for test in tests]
     return table

@@ -48,6 +48,12 @@ def family(losses: pd.DataFrame, pairs: list[tuple[str, str]], margin: float | N
     return [replace(difference, margin=margin) for difference in differences]
 
 
+def tested_alone(losses: pd.DataFrame, name: str, partner: str, margin: float | None = None) -> Difference:
+    """A difference that is corrected for no other test."""
+    (difference,) = family(losses, [(name, partner)], margin)
+    return difference
+
+
 def difference_cell(difference: Difference, digits: int = 3) -> str:
     """A difference with its interval. An end that rounds to zero keeps its sign."""
     assert difference.mean is not None and difference.interval is not None

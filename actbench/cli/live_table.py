@@ -1,6 +1,5 @@
 """The table that `actbench try` redraws on a terminal while it trains."""
 
-import logging
 import time
 from contextlib import ExitStack
 
@@ -10,7 +9,7 @@ from rich.text import Text
 
 from actbench.cli.output import terminal_width
 from actbench.errors import plain
-from actbench.messages import only_from
+from actbench.messages import NOTICE, only_from
 from actbench.trial.run import TrialProgress
 
 
@@ -27,7 +26,7 @@ class LiveTable(ExitStack):
         if is_first:
             self.began = time.monotonic()
             console = Console(stderr=True)
-            self.enter_context(only_from(logging.WARNING))
+            self.enter_context(only_from(NOTICE))
             self.enter_context(Live(get_renderable=self._screen, console=console, transient=True, refresh_per_second=1))
 
     def _screen(self) -> Text:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
 from actbench.config import Recipe
-from actbench.messages import log
+from actbench.messages import NOTICE, log
 from actbench.report.numbers import duration, join, plural
 from actbench.study.graph import Graph
 from actbench.study.node import Node
@@ -23,7 +23,7 @@ FIRST_LOOK, LONG_RUNS = 0, 1  # among the trial's settings
 Train = Callable[[Graph, Sequence[Node]], None]  # takes the part of the study so far, and its nodes that are new
 
 
-def train_both_lengths(trial: Trial, study: Graph, train: Train) -> Graph:
+def train_both_lengths(trial: Trial, study: Graph, machine: Machine, train: Train) -> Graph:
     """Trains stage by stage, and returns the part of the study that was needed."""
     part = replace(study, nodes=())
 
@@ -41,17 +41,20 @@ def train_both_lengths(trial: Trial, study: Graph, train: Train) -> Graph:
     if ruined := _hopeless(trial, rows):
         rows = stage(FIRST_LOOK, _rescaled(trial, FIRST_LOOK, ruined))
     stopped = _hopeless(trial, rows)
-    if trial.quick or stopped == trial.asked_about:
+    if trial.quick or (stopped and stopped == trial.asked_about):
         return part
     for line in first_look_in_words(list(rows.values()), study.study.baseline):
-        log.info(line)
+        log.log(NOTICE, line)
 
     going_on = [text for text in trial.specs if text not in stopped]
     rows = stage(LONG_RUNS, _as_written(trial, LONG_RUNS, going_on))
     asked = [text for text in trial.asked_about if text in going_on]
     if differing := [text for text in asked if text not in rows or rows[text].needs_scale_test]:
-        log.info(f"training {join(differing)} at GELU's scale too, to tell shape from scale")
-        stage(LONG_RUNS, _rescaled(trial, LONG_RUNS, differing))
+        rescaled = _rescaled(trial, LONG_RUNS, differing)
+        if seconds := seconds_by_first_setting(trial, _nodes(study, rescaled), machine):
+            why = f"to tell shape from scale: about {duration(seconds)} more"
+            log.log(NOTICE, f"training {join(differing)} at GELU's scale too, {why}")
+        stage(LONG_RUNS, rescaled)
     return part
 
 

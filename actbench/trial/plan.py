@@ -51,7 +51,7 @@ def write_study(trial: Trial, folder: Path) -> Path:
     study = {
         "name": folder.name,
         "title": f"Is {' or '.join(others)} better than {baseline}?",
-        "note": _disguises(trial.scaled[0]),
+        "note": f"{_first_look(trial)} {_disguises(trial.scaled[0])}".strip(),
         "baseline": label_among(trial.scaled[0][0].written, trial.scaled[0]),
         "margin": trial.margin,
         "comparisons": comparisons,
@@ -61,6 +61,15 @@ def write_study(trial: Trial, folder: Path) -> Path:
     without_aliases = json.loads(json.dumps(study))  # YAML would write a list that occurs twice as a reference
     write_text(folder / "study.yaml", yaml.safe_dump(without_aliases, sort_keys=False))
     return folder / "study.yaml"
+
+
+def _first_look(trial: Trial) -> str:
+    """A report tests both lengths alike, so it must say which of them counts."""
+    if not trial.has_first_look:
+        return ""
+    first, *long = (recipe.name for recipe in trial.recipes)
+    verdict = f"The verdict is that of {long[0]}." if long else "It gives no verdict."
+    return f"{first} is only a first look, where a lead may be a head start. {verdict}"
 
 
 def _disguises(scaled: Sequence[Scaled]) -> str:

@@ -160,7 +160,7 @@ def _train_in_stages(trial: Trial, file: Path, machine: Machine, on_progress: On
         warn_of_other_device(study)
     announce_time(trial, study, machine)
     _describe_models(trial, study)
-    needed = train_both_lengths(trial, study, partial(_train_nodes, trial, machine, on_progress))
+    needed = train_both_lengths(trial, study, machine, partial(_train_nodes, trial, machine, on_progress))
     outcome = run_study(needed, machine.open_launcher(machine.runs, study.folder))  # only the report is left to do
     results = trial_results(trial, needed)
     first_look = [result for result in results if result.setting == trial.settings[0].title]
@@ -267,7 +267,7 @@ def _describe_models(trial: Trial, graph: Graph) -> None:
         tokens = f", {count(recipe.total_steps * recipe.tokens_per_step)} tokens" if recipe.total_steps else ""
         log.info(f"{recipe.name}: {plural(recipe.model.n_layers, 'layer')} of width {recipe.model.d_model}{tokens}")
         if passes[recipe.name] > 1:
-            hint = f"{OWN_TEXT} trains on more"
+            hint = f"{OWN_TEXT} trains on more" if recipe.corpus.source == "builtin" else "give it more text"
             log.warning(f"{recipe.name} makes {passes[recipe.name]:.2f} passes over its text ({hint})")
 
 

@@ -142,12 +142,17 @@ def test_widened_intervals_are_not_simultaneous():
 
 
 def usual_trial(rng, seeds, written, matched, sd):
-    """The long runs of a function with these true differences. Its scale is tested only if the trial asks for that."""
+    """The long runs of a function with these true differences. Its scale is tested only if the trial asks for that.
+
+    `matched` is None for a function that is at GELU's scale as it is written. The same runs then decide both tests.
+    """
     noise = rng.normal(0, sd / math.sqrt(2), (3, seeds))
     as_written, at_scale = (
-        replace(difference(truth + own - noise[2]), margin=LASTING_MARGIN)
+        replace(difference((truth or 0) + own - noise[2]), margin=LASTING_MARGIN)
         for truth, own in zip((written, matched), noise, strict=False)
     )
+    if matched is None:
+        at_scale = as_written
     untested = {"at_matched_scale": None, "to_written_baseline": None, "matched_by_seed": {}, "is_scale_tested": False}
     evidence = Evidence(setting="", as_written=as_written, **untested)
     if not evidence.needs_scale_test:
@@ -170,6 +175,7 @@ def usual_advice(rng, written, matched, sd, follows_hints=True):
     [
         (0.005, 0.005, 0, 0.005),
         (0, 0, 0, 0.03),
+        (0, None, 0, ABOUT_5_PERCENT),
         (-0.02, 0, 0, ABOUT_5_PERCENT),  # its scale must not pass for shape
         (-0.005, -0.005, 0.85, 1),
         (-0.01, -0.01, 0.95, 1),
@@ -179,3 +185,5 @@ def test_the_usual_trial_finds_lasting_gains_and_seldom_any_other(written, match
     at_once = rates(usual_advice, written, matched, sd, False)["beats"]
     in_the_end = rates(usual_advice, written, matched, sd)["beats"]
     assert at_once <= most and least <= in_the_end <= most
+    if sd == 0.004 and least:  # the spread of the real long runs, where six seeds mostly find a gain
+        assert at_once > (0.95 if written == -0.01 else 0.45)

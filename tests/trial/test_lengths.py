@@ -2,11 +2,13 @@
 
 import json
 import shlex
+import shutil
 from collections import Counter
 from pathlib import Path
 from random import Random
 
 import pytest
+import yaml
 
 from actbench import try_activations
 from actbench.config import load_recipe
@@ -26,6 +28,8 @@ TO_GELU = {  # at the first look and in the long runs, as written and at GELU's 
     "elu": ((NAN, 0.01), (NAN, 0.01)),
     "selu": ((NAN, NAN), (0, 0)),
     "raf": ((-0.02, -0.02), (-0.01, -0.01)),
+    "mish": ((NAN, 0.01), (-0.01, -0.01)),
+    "relu2": ((0, 0), (0, -0.01)),
 }
 
 
@@ -55,7 +59,8 @@ def known_losses(tiny_recipe, write, monkeypatch):
     monkeypatch.setattr("actbench.study.run.write_report", lambda *arguments: None)
 
 
-def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(known_losses):
+def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(known_losses, monkeypatch):
+    monkeypatch.setattr("actbench.trial.results.result.SHORT", 0)
     done = command("try", "relu", "silu", "--against", "gelu", "--json")
     said = ["the verdict comes after", "[1/18]", "first look: relu minus gelu is +0.02", "pretrain long-"]
     assert sorted(said, key=done.stderr.index) == said
@@ -72,7 +77,7 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     assert Path(report["figure"]).read_text().count('<g id="ytick_') == 2 * 2
 
     again = command(*shlex.split(report["command"])[1:])
-    assert "comes after" not in again.stderr and "[1/" not in again.stderr
+    assert not any(words in again.stderr for words in ("comes after", "[1/", "scale too"))
     assert again.stdout.count("\nfirst look ") == again.stdout.count("\nlong runs ") == 2
     assert "within ±0.005" in again.stdout and list(report["training_lines"]) == ["relu"]
     assert '\n  actbench.swap(model, "relu", from_scratch=True)\n' in again.stdout
@@ -80,6 +85,31 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     quick = try_activations(["relu", "silu"], against="gelu", quick=True)
     assert "beats" not in quick.to_text() and quick.advice[1].endswith(report["command"])
     assert {row.model for row in quick.results} == {"tiny-gpt"} and not quick.training_lines
+    assert [row["verdict"] for row in quick.facts()["results"]] == ["baseline", "not shown", "not shown"]
+    notes = sorted(yaml.safe_load(file.read_text())["note"] for file in Path("runs").glob("try-*/study.yaml"))
+    assert [note.partition("a head start. ")[2] for note in notes] == [
+        "It gives no verdict.",
+        "The verdict is that of long.",
+    ]
+
+
+def test_a_win_names_a_divergence_at_the_first_look_and_long_runs_that_are_short(known_losses):
+    summary = try_activations("mish", against="gelu")
+    assert summary.advice[0].startswith("mish diverged in 6 of 6 runs at the first look. mish has a gain of 0.01")
+    assert "\nmish:\n" in summary.to_text() and "\nlong sees only" in summary.to_text()
+
+
+def test_a_baseline_is_rescaled_too_and_a_resumed_test_of_scale_says_its_time(known_losses):
+    summary = try_activations("relu", against="relu2")
+    assert summary.results[-1].standing == "leads as written"
+    assert trained()["relu2", True, True] == trained()["relu", True, True] == 6
+    shutil.rmtree(Path("runs", summary.results[-1].matched.ids[0]))
+    assert "to tell shape from scale: about" in command("try", "relu", "--against", "relu2").stderr
+
+
+def test_the_rivals_of_the_baseline_alone_get_long_runs(known_losses):
+    try_activations("gelu", against=["gelu", "relu"], seeds=2)
+    assert trained()["relu", True, False] == 2
 
 
 def test_a_winners_lines_name_the_settings_of_its_coefficients(known_losses):

@@ -271,11 +271,11 @@ def test_a_block_that_alone_has_biases_is_not_said_to_beat_the_baseline(result):
 @pytest.mark.parametrize(
     ("first", "long", "words"),
     [
-        (-0.05, (-0.02,), "lasting gain of 0.020 nats; the rest of its 0.050 at the first look was a head start"),
-        (-0.02, (-0.02,), "lasting gain of 0.020 nats. silu beats gelu"),
+        (-0.05, (-0.02,), "gain of 0.020 nats; the rest of its 0.050 at the first look was a head start"),
+        (-0.02, (-0.02,), "silu has a gain of 0.020 nats. silu beats gelu"),
         (-0.05, (0.02,), "0.050 nats at the first look was a head start: the long runs end at +0.020"),
         (-0.05, (-0.007, 0.01), "was at least in part a head start"),
-        (0.05, (0.007, 0.01), "At either scale, silu gains nothing beyond the margin"),
+        (0.05, (0.007, 0.01), "silu gains nothing beyond the margin over gelu, and may lose up to 0.018 nats"),
         (0.05, (0.02,), "silu starts slowly"),
     ],
 )
@@ -284,9 +284,16 @@ def test_the_last_sentence_tells_a_lasting_gain_from_a_head_start(result, first,
     assert words in after_long_runs(*rows, "gelu", COMMANDS)
 
 
-def test_advice_from_short_runs_says_that_they_are_short(result):
-    summary = TrialSummary(Trial(("silu",)), "gelu", [result(difference(-0.05), difference(-0.05))], Mock(failed={}))
-    assert "1.9 tokens a parameter, these runs are short" in summary.to_text()
+def test_a_function_that_loses_by_its_scale_alone_is_to_be_used_rescaled(result):
+    row = result(difference(0.05), difference(0.001))
+    assert after_long_runs(row, row, "gelu", COMMANDS).endswith("simpler; if you do, use 0.579 f(1.72x).")
+
+
+@pytest.mark.parametrize("thorough", [False, True])
+def test_advice_from_short_runs_says_that_they_are_short(result, thorough):
+    rows = [result(difference(-0.05), difference(-0.05), each) for each in SETTINGS[: 4 if thorough else 1]]
+    summary = TrialSummary(Trial(("silu",), recipe=DECODERS["muon"], thorough=thorough), "gelu", rows, Mock(failed={}))
+    assert "1.9 tokens a parameter, so a lead may be a head start. --recipe femto/gpt-lasting" in summary.to_text()
 
 
 def test_rungs_with_other_tokenizers_are_compared_by_the_byte(result):

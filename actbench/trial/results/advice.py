@@ -36,7 +36,7 @@ class Conclusion(NamedTuple):
 
 def next_step(result: Result, baseline: str, commands: Commands) -> str:
     """What to do with the activation."""
-    return _failures([result]) + _next_step(result, baseline, commands)
+    return failed_runs([result]) + _next_step(result, baseline, commands)
 
 
 def _next_step(result: Result, baseline: str, commands: Commands) -> str:
@@ -75,9 +75,7 @@ def _next_step(result: Result, baseline: str, commands: Commands) -> str:
         case "gain by scale":
             return _gain_by_scale(result, baseline)
         case "level":
-            how = f"; if you do, {result.scaling}" if result.scaling and written != "level" else ""
-            use = f"Use it only if it is cheaper or simpler{how}."
-            return f"{name} gains nothing beyond the margin over {baseline}.{_partly_matched([result])} {use}"
+            return without_gain(result, baseline)
         case "loses":
             return f"{_why_worse(result)} Or give it a second chance: {thorough}"
         case "undecided":
@@ -85,7 +83,22 @@ def _next_step(result: Result, baseline: str, commands: Commands) -> str:
             return f"{name} is {what}. {_how_to_decide([result], commands)}"
 
 
-def _failures(results: Sequence[Result]) -> str:
+def without_gain(result: Result, baseline: str) -> str:
+    """The advice where no form of the activation that was trained gains more than the margin."""
+    is_rescaled = result.is_scale_tested and result.scaling and result.written_verdict != "level"
+    used = result.to_written_baseline if is_rescaled else result.as_written
+    may_lose = ""
+    if used is not None and used.interval is not None and used.interval[1] > (used.margin or 0):
+        may_lose = f", and may lose up to {used.interval[1]:.3f} nats"
+    form = "" if result.is_scale_tested else "As written, "
+    how = f"; if you do, {result.scaling}" if is_rescaled else ""
+    return (
+        f"{form}{result.label} gains nothing beyond the margin over {baseline}{may_lose}.{_partly_matched([result])} "
+        f"Use it only if it is cheaper or simpler{how}."
+    )
+
+
+def failed_runs(results: Sequence[Result]) -> str:
     """A sentence for each activation and setting with failed runs. They stand before any advice."""
     text = ""
     for result in results:
@@ -185,7 +198,7 @@ def conclusion(results: Sequence[Result], baseline: str, commands: Commands) -> 
     if concluded is None:
         trend, sentence = _course(results, baseline)
         concluded = Conclusion(trend, f"{sentence} {_what_follows(trend, results, baseline, commands)}")
-    return concluded._replace(sentence=_failures(results) + concluded.sentence)
+    return concluded._replace(sentence=failed_runs(results) + concluded.sentence)
 
 
 def ladder_conclusion(
@@ -195,7 +208,7 @@ def ladder_conclusion(
     *lower, top = results
     if lower and top.rests_on_survivors:
         below = ladder_conclusion(lower, baseline, commands, has_failed_above=True)
-        return Conclusion(None, f"{_failures([top])}So that rung gives no verdict. {below.sentence}")
+        return Conclusion(None, f"{failed_runs([top])}So that rung gives no verdict. {below.sentence}")
     concluded = _without_course(results, baseline)
     if concluded is None:
         trend, sentence = None, f"{top.label} against {baseline} {top.setting}: {top.verdict(baseline)}."
@@ -206,7 +219,7 @@ def ladder_conclusion(
         elif lower and not has_failed_above:
             sentence += _after_ladder(trend, results, baseline, commands)
         concluded = Conclusion(trend, sentence)
-    return concluded._replace(sentence=_failures(results) + concluded.sentence)
+    return concluded._replace(sentence=failed_runs(results) + concluded.sentence)
 
 
 def _after_ladder(trend: Trend | None, results: Sequence[Result], baseline: str, commands: Commands) -> str:

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from actbench.analysis.statistics import Difference
-from actbench.trial.results.advice import Commands, next_step
+from actbench.trial.results.advice import Commands, failed_runs, next_step, without_gain
 from actbench.trial.results.evidence import WINS, lies_below
 from actbench.trial.results.result import Result
 from actbench.trial.results.table import difference_cell
@@ -23,19 +23,19 @@ def after_first_look(first: Result, baseline: str, commands: Commands) -> str:
 
 def after_long_runs(first: Result, long: Result, baseline: str, commands: Commands) -> str:
     """What became of the first look, and what to do. Only the long runs decide that."""
-    name = long.label
     if long.standing == "other size":
         return _without_length(long, baseline, commands)
-    if long.standing in WINS:
-        gain = long.to_written_baseline if long.is_used_scaled else long.as_written
-        lasts = f"{name} has a lasting gain of {_nats(gain)} nats{_beside_first_look(first, long)}."
-        return f"{lasts} {next_step(long, baseline, commands)}"
     step = next_step(long, baseline, commands)
-    if long.standing in ("level", "undecided") and long.rules_out_gain and not long.failures:
-        form = "At either scale" if long.is_scale_tested else "As written"
-        no_gain = f"{form}, {name} gains nothing beyond the margin over {baseline}"
-        step = f"{no_gain}. Use it only if it is cheaper or simpler."
-    return f"{_turn(first, long)}{step}"
+    if long.standing == "undecided" and long.rules_out_gain and not long.failures:
+        step = without_gain(long, baseline)
+    course = _gain(first, long) if long.standing in WINS else _turn(first, long)
+    return f"{failed_runs([first])}{course}{step}"
+
+
+def _gain(first: Result, long: Result) -> str:
+    gain = long.to_written_baseline if long.is_used_scaled else long.as_written
+    kind = "a gain" if long.is_short else "a lasting gain"  # --set can make the long runs short for their model
+    return f"{long.label} has {kind} of {_nats(gain)} nats{_beside_first_look(first, long)}. "
 
 
 def _without_length(result: Result, baseline: str, commands: Commands) -> str:

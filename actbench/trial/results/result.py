@@ -13,6 +13,8 @@ from actbench.report.numbers import other_size
 from actbench.report.tables.worth import WorthFacts, worth_facts
 from actbench.trial.results.evidence import VERDICTS, Evidence, seeds_to_decide
 
+SHORT = 10  # tokens a parameter: with fewer, a difference is often a head start
+
 
 class MatchedFacts(TypedDict):
     """An activation at GELU's scale, in a row of `actbench try --json`."""
@@ -80,6 +82,16 @@ class Result(Evidence):
     def label(self) -> str:
         """The activation's name in tables."""
         return self.variant.label
+
+    @property
+    def tokens_per_parameter(self) -> float:
+        """How long its runs are for the size of their model."""
+        return float(self.variant.first.summary["tokens"] / self.variant.parameters)
+
+    @property
+    def is_short(self) -> bool:
+        """Whether a lead in its runs may be a head start. A model that was trained before has no start to measure."""
+        return self.recipe.start is None and round(self.tokens_per_parameter, 1) < SHORT
 
     @property
     def is_unchanged_by_matching(self) -> bool:

@@ -19,13 +19,11 @@ from actbench.study.run import Outcome
 from actbench.trial.request import Trial
 from actbench.trial.results.advice import Conclusion
 from actbench.trial.results.conclusions import conclusions, worth_sentences
-from actbench.trial.results.evidence import WINS
+from actbench.trial.results.evidence import RUNS_FAILED, WINS
 from actbench.trial.results.figure import plot_ladder, plot_thorough
 from actbench.trial.results.result import Result, ResultFacts
 from actbench.trial.results.table import lengths_table, tables, thorough_table
 from actbench.trial.settings import DECODERS, LONG_DECODERS
-
-SHORT = 10  # tokens a parameter: with fewer, a difference is often a head start
 
 
 @dataclass(frozen=True)
@@ -86,7 +84,7 @@ class TrialSummary:
     def facts(self) -> dict[str, object]:
         """The JSON data of `actbench try --json`."""
         facts: dict[str, object] = {
-            "results": _rows(self.results),
+            "results": self._rows_with_verdicts(),
             "command": self.trial.command,
             "advice": self.advice,
             "training_lines": self.training_lines,
@@ -102,7 +100,7 @@ class TrialSummary:
 
     def to_frame(self) -> pd.DataFrame:
         """The rows of `facts` as a table of unrounded numbers. Nested keys are dotted, as in "matched.difference"."""
-        return pd.json_normalize(_rows(self.results))
+        return pd.json_normalize(self._rows_with_verdicts())
 
     def to_markdown(self) -> str:
         """The tables, what a difference is worth or whether it holds, and the command."""
@@ -149,19 +147,35 @@ class TrialSummary:
         plot(compared, self.baseline, self.trial.margin, folder / name)
         return replace(self, figure=folder / name)
 
+    def _rows_with_verdicts(self) -> list[ResultFacts]:
+        """A script reads its verdicts here, and a first look gives none."""
+        rows = _rows(self.results)
+        at_first_look = {result.model for result in self.first_look}
+        for row in rows:
+            if row["model"] in at_first_look and row["verdict"] != "baseline":
+                row["verdict"] = RUNS_FAILED if row["verdict"] == RUNS_FAILED else "not shown"
+                row["matched"]["verdict"] = "not shown"
+        return rows
+
+    @property
+    def _judged(self) -> list[Result]:
+        """The results that give verdicts."""
+        return [result for result in self.results if result not in self.first_look]
+
     @property
     def _all_results(self) -> list[Result]:
-        return [*self.first_look, *(result for result in self.results if result not in self.first_look)]
+        return [*self.first_look, *self._judged]
 
     @property
     def _caution(self) -> list[str]:
-        """A sentence if even the longest runs behind the advice are short."""
-        if self.trial.has_first_look or not self.results or self.results[0].recipe.start is not None:
+        """A sentence if the first model behind the advice trains briefly. Any others are variations of it."""
+        if not self._judged or not self._judged[0].is_short:
             return []
-        longest = max(each.variant.first.summary["tokens"] / each.variant.parameters for each in self.results)
-        if round(longest, 1) >= SHORT:
-            return []
-        return [f"With at most {longest:.2g} tokens a parameter, these runs are short: a lead may be a head start."]
+        first = self._judged[0]
+        length = f"{first.model} sees only {first.tokens_per_parameter:.2g} tokens a parameter"
+        longer = {DECODERS[kind]: LONG_DECODERS[kind] for kind in DECODERS}.get(self.trial.settings[0].file)
+        remedy = f" --recipe {longer} trains it for long." if longer and not self.trial.has_first_look else ""
+        return [f"{length}, so a lead may be a head start.{remedy}"]
 
     def _tables(self) -> list[Table]:
         return tables_of(self.trial, self.baseline, self._all_results, list(self.failed))

@@ -48,7 +48,7 @@ def lengths_table(results: Sequence[Result], baseline: str, margin: float, faile
     rows = []
     compared = [result for result in results if not result.is_baseline]
     for of_activation in grouped(compared, lambda result: result.text).values():
-        rows.append({"length": f"{of_activation[0].label}:", WRITTEN: "", MATCHED: "", "verdict": ""})
+        rows.append({"length": f"{of_activation[-1].label}:", WRITTEN: "", MATCHED: "", "verdict": ""})
         for result in of_activation:
             row = {**_row(result, baseline), "length": "long runs"}
             if result.setting == first_look:
@@ -64,7 +64,7 @@ def lengths_table(results: Sequence[Result], baseline: str, margin: float, faile
 
 def first_look_in_words(results: Sequence[Result], baseline: str) -> list[str]:
     """A line for each activation's short runs, and one on what they mean."""
-    compared = [result for result in results if not result.is_baseline]
+    compared = [result for result in results if not result.is_baseline and not result.failures]
     lines = [f"first look: {each.label} minus {baseline} is {difference_cell(each.as_written)}" for each in compared]
     return [*lines, "a first look shows who starts fast, and signs often turn: the long runs give the verdict"]
 
