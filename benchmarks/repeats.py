@@ -4,7 +4,7 @@
     python scripts/collect.py runs docs/results/repeats-runs.csv
 
 The long runs of `try` train on a quarter of the built-in text. They then make 3.2 passes, as its longest setting does
-over the whole. Tokenizer, held-out text and seeds are those of the study transfer-lasting, which makes 0.8 passes.
+over the whole. Tokenizer, held-out documents and seeds are those of the study transfer-lasting, which makes 0.8 passes.
 
 Stated before the runs: repeating does harm if it changes the difference of RAF or of PolyNorm to GELU. Each change is
 paired by seed, and corrected for the two. These two functions learn, so they have the most means to memorise.
