@@ -114,6 +114,7 @@ def _raft() -> list[Row]:
         return [_out_of_reach(_best_gain(study, train_size), task, nano, study)]
 
     nano = _size("nano/bert-local")
+    larger = pd.read_csv(RESULTS / "raft-text-losses.csv", index_col="seed").query("stated")
     losses = [
         _in_main_job("bert-femto-local", "raf", "gelu"),
         on_loss("league-bert", "bert-femto-local", _size("femto/bert-local")),
@@ -121,16 +122,23 @@ def _raft() -> list[Row]:
         on_loss("raft-cola", "bert-nano-local", nano),
         on_loss("raft-claim", "bert-nano", f"{_size('nano/bert')}, stalls"),
         on_loss("raft", "raft-bert-nano", f"{_size('raft/nano/pretrain-bert-gelu')}, stalls", table="raft-nano"),
+        _lower(tested_alone(larger, "raf", "gelu"), f"{_size('raft/mini/pretrain-bert-gelu')}, stalls", "raft-text"),
     ]
     rising = difference_cell(tested_alone(_rising_shares(), "last", "others"), 1)
     shapes = Outcome(f"the last layer's rising share minus the others': {rising} points", NO_VERDICT, nano, "raft-cola")
     cola = on_task("raft-cola-check", "all", "on CoLA, over six seeds")
     few = on_task("raft-instruments", "100", "on the best of eight tasks")
     squad = on_task("raft-instruments", "3000", "with 3,000 questions")
+    stated = [
+        _on_task("raft-cola-follow-ups", "cola", "RAF minus GELU on CoLA", "raf", "gelu"),
+        _on_task("raft-local-finetuning-runs", "sst2", "on a subset of SST-2", "raf", "gelu"),
+        _on_task("raft-local-finetuning-runs", "qqp", "on a subset of QQP", "raf", "gelu"),
+    ]
+    with_all = "<br>".join([*stated, _raft_at_full_size("glue-full")])
     return [
         Row("RAF gives a BERT a lower loss than GELU", "lower", losses),
         Row("shapes differ by layer", "they do", [shapes], "Our test stated the other sign; the paper claims none."),
-        Row("higher on GLUE with all examples", "no verified figure", cola, _raft_at_full_size("glue-full")),
+        Row("higher on GLUE with all examples", "no verified figure", cola, with_all),
         Row("higher on GLUE with 100 examples", "+5.71 points", few, _raft_at_full_size("glue-low")),
         Row("higher on SQuAD", "+2.05 points with all questions", squad, _raft_at_full_size("squad")),
     ]
@@ -151,20 +159,22 @@ def _polycom() -> list[Row]:
     cost = _cost_of_pair("polycom/dense-paper")
     at_full_size = f"At full size: [three commands](results/polycom.md#zero-shot-accuracy), {cost}"
     zero_shot = _out_of_reach(_gain_on_arc(), "on ARC-Easy", *where)
-    ranks = difference_cell(tested_alone(_decoder_scores("rank"), "poly_norm", "swiglu"), 1)
+    on_arc = _on_task("polycom-claims-follow-ups", "arc_easy", "PolyNorm minus SwiGLU on it", "poly_norm", "swiglu")
+    ranks = difference_cell(tested_alone(_scores("polycom-claims-follow-ups", "rank"), "poly_norm", "swiglu"), 1)
     rank = Outcome(f"{ranks} % of a random matrix's", NO_VERDICT, *where)
-    fits = _lower(tested_alone(_slopes(), "poly_relu", "relu"), "log-log slope in small MLPs", "polycom-claims")
+    slopes = difference_cell(tested_alone(_slopes(), "poly_relu", "relu"))
+    fits = Outcome(slopes, NO_VERDICT, "log-log slope in small MLPs", "polycom-claims")
     return [
         Row("PolyNorm beats SwiGLU, and so needs fewer tokens", "−0.019, or 45 % more tokens", norm, _worth(losses)),
         Row("PolyReLU beats SwiGLU", "−0.012", relu),
         Row("PolyNorm beats SwiGLU in a mixture of experts", "−0.014", mixtures),
         Row("PolyNorm beats GELU", "lower", _in_decoders("poly_norm", "gelu")),
         Row("PolyReLU beats GELU", "lower", _in_decoders("poly_relu", "gelu")),
-        Row("higher zero-shot accuracy", "+1.21 points", [zero_shot], at_full_size),
+        Row("higher zero-shot accuracy", "+1.21 points", [zero_shot], f"{on_arc}<br>{at_full_size}"),
         Row("order 3 beats order 2", "chooses 3", [_lower(dense("poly_relu", "poly_relu (order=2)"), *where)]),
         Row("order 4 adds nothing", "chooses 3", [_no_worse(dense("poly_relu", "poly_relu (order=4)"), *where)]),
         Row("higher rank of weights", "higher", [rank], "That depends on our own normalisation."),
-        Row("PolyReLU's fits improve faster than ReLU's", "a theorem", [fits]),
+        Row("PolyReLU's fits improve faster than ReLU's", "a theorem", [fits], "That only illustrates it."),
     ]
 
 
@@ -210,6 +220,13 @@ def _out_of_reach(gain: float, task: str, where: str, study: str) -> Outcome:
     return Outcome(f"pre-training itself gains {fixed(1)(gain)} points {task}", OUT_OF_REACH, where, study)
 
 
+def _on_task(table: str, task: str, title: str, name: str, rival: str) -> str:
+    """A test that a study stated for a task. It says nothing of the claim, since the task cannot tell."""
+    difference = tested_alone(_scores(table, task), name, rival)
+    verdict = in_words(difference.verdict(Policy(better="higher")))
+    return f"{title}: {difference_cell(difference, 1)} points, {verdict}"
+
+
 def _best_gain(study: str, train_size: str) -> float:
     """The most points that a BERT gains by pre-training, on any task with this many examples."""
     runs = pd.read_csv(RESULTS / f"{study}-follow-ups.csv").query("train_size == @train_size")
@@ -221,12 +238,12 @@ def _gain_on_arc() -> float:
     """The mean score of the twelve decoders that were compared, minus an untrained one's."""
     checked = pd.read_csv(RESULTS / "polycom-instruments-follow-ups.csv")
     untrained = 100 * checked.query("model == 'gpt-untrained' and task == 'arc_easy'")["score"].item()
-    return float(_decoder_scores("arc_easy").mean(axis=None) - untrained)
+    return float(_scores("polycom-claims-follow-ups", "arc_easy").mean(axis=None) - untrained)
 
 
-def _decoder_scores(task: str) -> pd.DataFrame:
+def _scores(table: str, task: str) -> pd.DataFrame:
     """Percent, with a row for each pre-training seed."""
-    runs = pd.read_csv(RESULTS / "polycom-claims-follow-ups.csv").query("task == @task")
+    runs = pd.read_csv(RESULTS / f"{table}.csv").query("task == @task")
     return 100 * runs.pivot_table(index="pretraining_seed", columns="activation", values="score")
 
 

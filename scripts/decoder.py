@@ -82,7 +82,8 @@ def _of_five() -> str:
     text = "| difference in nats [95 %] |\n|---|---|\n"
     for (name, rival), difference in stated_differences().items():
         text += f"| {TITLES[name]} minus {TITLES[rival]} | {verdict_cell(difference)} |\n"
-    return text
+    not_stated = tested_alone(by_seed("transfer-lasting", "gpt-lasting"), "poly_norm", "raf", MARGIN)
+    return f"{text}| PolyNorm minus RAF, tested alone and afterwards | {verdict_cell(not_stated)} |\n"
 
 
 @cache

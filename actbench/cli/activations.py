@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, TypeVar
 
 import typer
 
-from actbench.cli.options import JsonOption, Models, RunArgument, RunsOption, find_runs, shared_options
+from actbench.cli.options import JsonOption, Models, RunArgument, RunsOption, find_runs_of_kind, shared_options
 from actbench.cli.output import TableOutputOption, print_json, print_rows, readable, terminal_width, write_table
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.files import RUNS
@@ -178,6 +178,9 @@ def hinges(
 
     Example: actbench activations hinges bert-nano-local-gelu-s0 --count 4
     """
+    from actbench.evaluation.kinds import check_trained
+
+    (source,) = find_runs_of_kind([run], runs, check_trained)
     import torch
     import yaml
 
@@ -185,9 +188,7 @@ def hinges(
     from actbench.analysis.cohorts import grouped
     from actbench.analysis.curves import input_samples
     from actbench.config.placement import LAYER, recipe_slot
-    from actbench.store import find_run
 
-    source = find_run(run, runs)
     samples = input_samples(source)
     if not samples:
         problem = f"run {source.id} kept no sample of its activations' inputs"
@@ -241,9 +242,12 @@ def formula(
 
     Example: actbench activations formula runs/gpt-femto-raf-* -o found.py
     """
+    from actbench.evaluation.kinds import check_trained
+
+    sources = find_runs_of_kind(run, runs, check_trained)
     from actbench.report.formula import Formulas
 
-    formulas = Formulas(find_runs(run, runs))
+    formulas = Formulas(sources)
     if figure is not None:
         formulas.plot(figure)
         log.info(f"wrote {figure}")

@@ -71,7 +71,7 @@ def similarity(options: Options, corpus: CorpusOption = None, sequences: Sequenc
 def activity(options: Options, corpus: CorpusOption = None, sequences: SequencesOption = 256) -> None:
     """Dead units, gradient norms by layer, and, as FILE-histograms, the inputs and outputs of each activation.
 
-    Example: actbench analyze activity gpt-nano-relu-s0 gpt-nano-poly_relu-s0 -o activity.svg
+    Example: actbench analyze activity gpt-nano-gelu-s0 gpt-nano-poly_norm-s0 -o activity.svg
     """
     _analyze("activity", options, corpus, sequences)
 

@@ -32,7 +32,7 @@ def transfer(
 
     The result is stored as a run and reused.
 
-    Example: actbench eval transfer bert-nano-local-raf-s0-1a2b3c4d-mnli --task snli --data snli_1.0_test.txt
+    Example: actbench eval transfer runs/*-mnli-all-s0-???????? --task snli --data snli_1.0_test.txt
     """
     from actbench.evaluation.kinds import check_keeps_weights
 
@@ -62,7 +62,7 @@ def predictions(
 ) -> None:
     """Predict GLUE's unlabelled test sets with fine-tuned runs, in the leaderboard's file format; or your own rows.
 
-    Example: actbench eval predictions bert-nano-local-raf-s0-1a2b3c4d-cola --data GLUE -o submission
+    Example: actbench eval predictions runs/*-cola-all-s0-???????? --data GLUE -o submission
     """
     from actbench.evaluation.kinds import check_keeps_weights
 

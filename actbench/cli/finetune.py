@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
 import typer
 
-from actbench.cli.options import JsonOption, RunsOption, parse_seeds, shared_options
+from actbench.cli.options import JsonOption, RunsOption, check_start, parse_seeds, shared_options
 from actbench.cli.output import print_json, print_rows, readable
 from actbench.errors import BadInput, Problem, RunFailed, nearest
 from actbench.files import RUNS, user_path
@@ -85,13 +85,8 @@ class Options:
     def __post_init__(self) -> None:
         """Refuses a wrong kind of run before a command has imported torch."""
         from actbench.evaluation.kinds import check_encoder
-        from actbench.store import find_run
 
-        try:
-            parent = find_run(self.from_run, self.runs)
-        except BadInput:  # a published model, or a name that `_parent` reports with its hints
-            return
-        check_encoder(parent)
+        check_start(self.from_run, self.runs, check_encoder)
 
 
 @app.command()

@@ -13,7 +13,7 @@ import typer
 
 from actbench.errors import BadInput, Problem
 from actbench.files import RUNS, user_path, why_no_folder
-from actbench.messages import log
+from actbench.messages import log, muted
 
 if TYPE_CHECKING:
     from actbench.analysis.model_curves import ModelCurves
@@ -123,6 +123,17 @@ def find_runs_of_kind(references: list[str], folder: Path, check: Callable[[Run]
     return runs
 
 
+def check_start(reference: str, folder: Path, check: Callable[[Run], object]) -> None:
+    """Checks the run that `--from` names. A published model, and a name that is not found, are dealt with later."""
+    from actbench.store import find_run
+
+    try:
+        start = find_run(reference, folder)
+    except BadInput:
+        return
+    check(start)
+
+
 def find_runs(references: list[str], folder: Path) -> list[Run]:
     """The runs that the references name, each once."""
     from actbench.store import find_run
@@ -196,6 +207,13 @@ class Models:
         typer.Option(metavar="SLOT", help="Only this one, as in layers.0 (the first layer) or pooler."),
     ] = None
     runs: LookInOption = RUNS
+
+    def __post_init__(self) -> None:
+        """Refuses a wrong kind of run before a command has imported torch."""
+        from actbench.evaluation.kinds import check_trained
+
+        with muted():
+            find_runs_of_kind(self.run or [], self.runs, check_trained)
 
     def curves(self) -> list[ModelCurves]:
         """The curves of all models. Raises BadInput unless they are selected in exactly one way."""

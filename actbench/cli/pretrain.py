@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from actbench.cli.options import JsonOption, RecipeOption, RunsOption, SetOption
+from actbench.cli.options import JsonOption, RecipeOption, RunsOption, SetOption, check_start
 from actbench.cli.output import print_facts
 from actbench.files import RUNS
 
@@ -27,7 +27,17 @@ def pretrain(
     """Pre-train a model from a recipe.
 
     Example: actbench pretrain --recipe nano/bert-local --set model.activation.name=raf
+
+    Its twin with GELU: actbench pretrain --recipe nano/bert-local
+
+    A decoder: actbench pretrain --recipe nano/gpt
+
+    And its twin: actbench pretrain --recipe nano/gpt --set model.activation.name=poly_norm
     """
+    from actbench.evaluation.kinds import check_pretrained
+
+    if from_run is not None:
+        check_start(from_run, runs, check_pretrained)
     from actbench.config import load_recipe
     from actbench.training.plan import plan
 

@@ -188,6 +188,7 @@ def export(
 
     Example: actbench runs export bert-nano-local-raf-s0 bert-nano-local-gelu-s0 -o pair.tar
     """
+    from actbench.evaluation.kinds import check_trained
     from actbench.store import archive
 
     if (output is None) == (to_hf is None):
@@ -204,6 +205,7 @@ def export(
     if to_hf is not None:
         if len(chosen) != 1:
             raise BadInput(Problem(f"writes one run's model, not {len(chosen)}", "--to-hf"))
+        check_trained(chosen[0])
         from actbench.training.hf.export_model import export_model
 
         print_facts(export_model(chosen[0], to_hf), as_json=as_json)

@@ -5,6 +5,12 @@ from actbench.store import Run
 from actbench.store.archive import WEIGHTS
 
 
+def check_trained(run: Run) -> None:
+    """Raises BadInput for a run that only measures another, and so has no activations of its own."""
+    if not run.is_training:
+        raise BadInput(Problem(f"{run.id} has trained no model", hint=f"name its parent, {run.parent_id}"))
+
+
 def check_pretrained(run: Run) -> None:
     """Raises BadInput unless the run is a finished pre-training run."""
     if run.kind != "pretrain":

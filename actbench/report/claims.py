@@ -90,8 +90,9 @@ def _scope(claimed: Sequence[Comparison]) -> list[str]:
     """A sentence on how large the pre-trained models were and how long they trained: a verdict holds only there."""
     sizes = []
     for comparison in claimed:
-        if comparison.cohort.measure == "pretrain":
-            parameters, tokens = comparison.variant.parameters, comparison.variant.first.summary["tokens"]
+        run = comparison.variant.first.pretraining
+        if run.kind == "pretrain" and run.summary.get("tokens"):  # a published model was trained elsewhere
+            parameters, tokens = run.info["model"]["parameters"], run.summary["tokens"]
             sizes.append(f"{count(parameters)} parameters and {tokens / parameters:,.1f} tokens a parameter")
     return [f"Measured at {', and at '.join(dict.fromkeys(sizes))}."] if sizes else []
 

@@ -94,6 +94,7 @@ def _inconclusive(comparisons: Sequence[Comparison], baseline: str) -> Iterator[
     """Yields one sentence for all activations, tasks and texts that are inconclusive for the same reason."""
     is_tuned = any("finetune" in comparison.variant.first.info for comparison in comparisons)
     seeds = "pre-training seeds" if is_tuned else "seeds"
+    too_few = f"it takes {ENOUGH_PAIRS} {seeds} to tell"
     labels_by_place: dict[tuple[str, str, str], list[str]] = {}  # by task or text, partner and reason
     for comparison in comparisons:
         difference, partner = comparison.difference, comparison.partner
@@ -102,7 +103,7 @@ def _inconclusive(comparisons: Sequence[Comparison], baseline: str) -> Iterator[
         if difference is None or partner is None:
             against, reason = "", comparison.cohort.why_not_found(baseline)
         elif 0 < difference.pairs < ENOUGH_PAIRS:
-            against, reason = partner.label, f"it takes {ENOUGH_PAIRS} {seeds} to tell"
+            against, reason = partner.label, too_few
         else:
             against, reason = partner.label, difference.caution
         labels_by_place.setdefault((_task_or_text(comparison), against, reason), []).append(comparison.variant.label)
@@ -113,9 +114,12 @@ def _inconclusive(comparisons: Sequence[Comparison], baseline: str) -> Iterator[
 
     for (activations, against, reason), places in places_by_labels.items():
         where = join(place or "held-out text" for place in places) if any(places) else ""
-        outcome = f"difference to {against} is shown" if against else "comparison is possible"
         why = f" ({reason})" if reason else ""
-        yield f"{_no(where)} {outcome} for {activations}{why}."
+        if not against:
+            yield f"{_no(where)} comparison is possible for {activations}{why}."
+            continue
+        outcome = "has too few seeds" if reason == too_few else "is inconclusive"
+        yield f"{_on(where)}{'the' if where else 'The'} difference of {activations} to {against} {outcome}{why}."
 
 
 def _without_result(comparisons: Sequence[Comparison]) -> Iterator[str]:

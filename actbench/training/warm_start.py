@@ -27,6 +27,7 @@ from actbench.config.reading.yaml_source import Source
 from actbench.config.scale import with_inherited_scales
 from actbench.config.schema import ActivationOptimizer
 from actbench.errors import BadInput, Problem, rewriting_problems
+from actbench.evaluation.kinds import check_pretrained
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of
 from actbench.messages import log
 from actbench.nn.bert import Bert
@@ -67,8 +68,7 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
     Reports any differences. `changes` ("key=value") may override the activation, dropout or mask fraction. Raises
     BadInput if they contradict the parent, or if the recipe's sequences exceed the parent's positions.
     """
-    if parent.kind != "pretrain" or parent.manifest is None:
-        raise BadInput(Problem(f"{parent.id} is not a finished pre-training", "--from", hint="finish it with --resume"))
+    check_pretrained(parent)
     if parent.recipe.corpus.source == "recall":
         message = f"{parent.id} was trained on associative recall; only a model of text can be trained further"
         raise BadInput(Problem(message, "--from", hint="train it anew with a larger budget.steps"))

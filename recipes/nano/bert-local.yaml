@@ -1,5 +1,5 @@
-# nano/bert for comparing activations. Its attention starts local, which RAFT's does not, so it spends no time on the plateau
-# whose length is luck. It also predicts more tokens, in training and in validation, so that its loss is less noisy.
+# A BERT for comparing activations, which trains in minutes on a CPU. Its attention starts local, which RAFT's does not, so it
+# spends no time on the plateau whose length is luck. It predicts more tokens than nano/bert, so that its loss is less noisy.
 extends: bert.yaml
 name: bert-nano-local
 

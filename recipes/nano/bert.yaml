@@ -1,4 +1,4 @@
-# A BERT that learns within two minutes on two CPU cores. It shows the machinery, not the paper's results.
+# A BERT for two minutes on two CPU cores, which may stall at first. nano/bert-local compares activations better.
 # Unlike RAFT it clips gradients, and has no dropout and no decay on the coefficients: raft/nano/pretrain-bert-raf follows RAFT.
 name: bert-nano
 seed: 0

@@ -1,4 +1,4 @@
-# The league's BERT: half a minute on a CPU core. With short sequences and more masked tokens it soon learns to attend
+# A BERT that trains in half a minute on a CPU core. With short sequences and more masked tokens it soon learns to attend
 # to a token's neighbours; with long ones, luck decides when, and hides what the activation does.
 extends: bert.yaml
 name: bert-short

@@ -2,7 +2,7 @@
 #   actbench study run controls-quiet --jobs 2
 # docs/results/controls.md has the results. The seeds are those of transfer-quiet, with which it shares 30 runs.
 name: controls-quiet
-title: Can a verdict be trusted?
+title: Do the short runs of try see through a disguise, and order known functions?
 about: >-
   Two controls. A function in disguise, c f(k x), must be neither better nor worse than the function itself once both are at
   GELU's scale. And the twelve functions of Narang et al. 2021 (arXiv 2102.11972) should come out in the order that they have

@@ -2,7 +2,7 @@
 #   actbench study run controls --jobs 2
 # controls-quiet supersedes it.
 name: controls
-title: Can a verdict be trusted?
+title: Can a verdict of femto/gpt be trusted?
 about: >-
   Three controls. A function in disguise, c f(k x), must be neither better nor worse than the function itself once both are at
   GELU's scale. The identity and tanh must be worse than GELU, matched or not. And the twelve functions of Narang et al. 2021

@@ -3,6 +3,7 @@
 # docs/results/decoder.md has the result, and the source of the published differences.
 extends: transfer.yaml
 name: transfer-quiet
+title: Does the first look of try predict short runs at 17 M parameters?
 about: >-
   All 34 formulas that we took from vukrosic/parameter-golf (commit aa2ecae) are trained as written in the decoder of
   `actbench try`, and are compared with ReLU².

@@ -2,7 +2,7 @@
 #   actbench study run transfer --jobs 2
 # docs/results/decoder.md has the result, and the source of the published differences.
 name: transfer
-title: Does the small decoder predict the differences of one with 17 M parameters?
+title: Does femto/gpt predict short runs at 17 M parameters?
 about: >-
   All 34 formulas that we took from vukrosic/parameter-golf (commit aa2ecae) are trained as written in
   femto/gpt, whose recipe is not changed, and are compared with ReLU².

@@ -45,7 +45,7 @@ def test_level_needs_the_whole_interval_within_the_margin(tmp_path):
     assert findings(compare(runs, "gelu"))["bert-nano"] == [
         "relu is 0.011 nats worse than gelu.",
         "silu and tanh are level with gelu: within 0.01 nats of it.",
-        "No difference to gelu is shown for mish.",
+        "The difference of mish to gelu is inconclusive.",
     ]
     printed = command("runs", "test", "--runs", tmp_path, "--margin", 0.05, "--json").stdout
     assert "within 0.05 nats" in json.loads(printed)["verdicts"]["bert-nano"][0]

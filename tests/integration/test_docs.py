@@ -132,9 +132,10 @@ def trained(tmp_path_factory, corpus_file):
     """Tiny runs under the names that the manual uses."""
     folder = tmp_path_factory.mktemp("manual")
     models = [("bert", "gelu"), ("bert", "raf"), ("gpt", "gelu"), ("gpt", "poly_norm")]
+    names = {"bert": "bert-nano-local", "gpt": "gpt-nano"}
     for family, activation in models:
         sections = {"model": {"activation": {"name": activation}}, "logging": {"every_steps": 1, "ranks": True}}
-        train(write_recipe(folder, corpus_file, family, name=f"{family}-nano", **sections))
+        train(write_recipe(folder, corpus_file, family, name=names[family], **sections))
     return folder / "runs"
 
 
@@ -149,7 +150,7 @@ def test_commands_work_as_they_stand(actbench, trained, tmp_path, page):
     if page.startswith("docs"):
         shutil.copytree(trained, tmp_path / "runs")
     if page == "docs/runs.md":
-        actbench(*cheaply("actbench finetune probes --from bert-nano-raf-s0 --train-size 20", tmp_path), check=0)
+        actbench(*cheaply("actbench finetune probes --from bert-nano-local-raf-s0 --train-size 20", tmp_path), check=0)
     write_readers_files(tmp_path)
     for command in commands(page):
         # Compiling its eight models takes many minutes. test_activations.py tests the compiled kernels.
@@ -265,11 +266,15 @@ def test_commands_on_studies_work_as_they_stand(actbench, tiny_recipe, tmp_path)
 @pytest.mark.slow
 def test_the_examples_of_help_work_one_after_the_other(actbench, tmp_path):
     write_readers_files(tmp_path)
-    for name in ("pretrain", "finetune glue", "eval perplexity", "plot activations", "runs show"):
+    core = ("pretrain", "finetune glue", "eval perplexity", "plot activations")
+    on_their_runs = ("runs show", "runs compare", "runs export", "plot curves", "generate", "analyze activity")
+    for name in (*core, *on_their_runs):
         command = get_command(app)
         for word in name.split():
             command = command.commands[word]
-        actbench(*cheaply(re.search("Example: (.*)", command.help)[1], tmp_path), check=0)
+        for example in re.findall(r": (actbench .*)", command.help):
+            if "hf:" not in example:
+                actbench(*cheaply(example, tmp_path), check=0)
     assert (tmp_path / "raf.svg").exists()
 
 

@@ -145,7 +145,14 @@ def test_a_command_imports_nothing_that_it_does_not_need(tmp_path, tiny_recipe, 
 def test_a_wrong_kind_of_run_is_refused_before_torch_is_imported(tmp_path, decoder):
     bert = fake_runs.pretrain(tmp_path / "runs")
     tuned = fake_runs.finetune(tmp_path / "runs", bert)
+    measured = fake_runs.perplexity(tmp_path / "runs", bert)
     refusals = {
+        f"plot activations {measured.id}": "has trained no model",
+        f"activations shapes {measured.id}": "has trained no model",
+        f"activations hinges {measured.id}": "has trained no model",
+        f"activations formula {measured.id} -o found.py": "has trained no model",
+        f"runs export {measured.id} --to-hf model": "has trained no model",
+        f"pretrain --recipe nano/bert --from {tuned.id}": "is not a pre-training run",
         f"finetune glue --from {decoder.folder}": "is not a pre-trained BERT",
         f"eval zero-shot {bert.id} --tasks piqa": "needs a decoder",
         f"generate {bert.id} word": "needs a decoder",

@@ -90,9 +90,9 @@ def test_findings_state_each_significant_difference_and_why_others_are_not(tmp_p
     assert findings(compare(runs, "gelu"))["bert-nano"] == [
         "silu is 0.200 nats better than gelu.",
         "relu2 is 0.300 nats worse than gelu.",
-        "No difference to gelu is shown for mish and relu.",
-        "No difference to gelu is shown for raf (it takes 6 pre-training seeds to tell).",
-        "On cola (stand-in) and rte (stand-in), no difference to gelu is shown for mish "
+        "The difference of mish and relu to gelu is inconclusive.",
+        "The difference of raf to gelu has too few seeds (it takes 6 pre-training seeds to tell).",
+        "On cola (stand-in) and rte (stand-in), the difference of mish to gelu has too few seeds "
         "(it takes 6 pre-training seeds to tell).",
     ]
     assert findings(compare(runs[:1], "gelu")) == {"bert-nano": ["Only gelu was run: there is nothing to compare."]}

@@ -68,6 +68,9 @@ def test_a_card_says_that_not_supported_means_inconclusive(tmp_path):
     card = claim_text(Claim(text="RAF wins.", activation="raf"), family)
     assert card.verdict == "not supported" and card.word == "inconclusive"
     assert "nats. Measured at 434,856 parameters and 1.9 tokens a parameter." in card.brief
+    tuned = [fake_runs.finetune(tmp_path, run, "cola") for cohort in family.cohorts for run in cohort.runs]
+    on_task = claim_text(Claim(text="RAF wins.", activation="raf", task="cola"), compare(tuned, "gelu"))
+    assert "Measured at 434,856 parameters and 1.9 tokens a parameter." in on_task.brief
 
 
 def test_a_claims_rival_must_be_in_a_comparison(study_file, tiny_recipe):
@@ -86,7 +89,7 @@ def test_the_first_screen_has_the_learned_functions_in_place_of_what_the_figure_
     write_report(tmp_path, StudyText("Title", ""), runs, "gelu")
     page = (tmp_path / "report.html").read_text()
     assert 'aria-label="Learned activations"' in page and "better than gelu" not in page
-    assert page.index("is shown for relu") < page.index("<svg")
+    assert page.index("difference of relu to") < page.index("<svg")
     assert "better than gelu" in (tmp_path / "report.md").read_text()
 
 

@@ -291,7 +291,7 @@ def _columns(cohort: Cohort, kind: LossKind, reduction: str) -> list[Any]:
 
 def _why_not_drawable(run: Run, rows: Rows) -> Problem | None:
     if run.kind != "pretrain":
-        return Problem(f"run {run.id} is not a pre-training run", hint=f"it is a {run.kind} run")
+        return Problem(f"run {run.id} is not a pre-training run", hint=f"it is a run of kind {run.kind}")
     if not any(row["kind"] == "train" for row in rows):
         return Problem(f"run {run.id} has logged no losses yet", hint=f"it is {run.status}")
     return None

@@ -1,4 +1,4 @@
-# The vanilla model beside it.
+# RAFT's baseline with GELU, made small for two CPU cores.
 extends: pretrain-bert-raf.yaml
 
 model:
