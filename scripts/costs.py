@@ -34,7 +34,7 @@ def _ladder() -> str:
     for rung, file in enumerate((settings.LONG_DECODERS["muon"], *settings.HIGHER_RUNGS), start=1):
         recipe, counts = load_recipe(file), counts_of(str(file))
         fetched = getattr(recipe.corpus, "max_tokens", None) or 0
-        disk = RUNS_OF_RUNG * footprint.STORED_BYTES * counts["parameters"] + ladder.PACKED_BYTES * fetched
+        disk = RUNS_OF_RUNG * footprint.STORED_BYTES * counts["parameters"] + ladder.packing_bytes(recipe, fetched)
         memory, hours, download = "for a CPU", "", "none"
         if rung > ladder.CPU_RUNGS:
             needs = [footprint.memory_bytes(recipe, "bf16", pieces) for pieces in footprint.possible_pieces(recipe)]

@@ -18,6 +18,7 @@ from actbench.files import user_path
 from actbench.messages import log
 
 TIMEOUT_S = 10.0
+COMMIT = r"[0-9a-f]{40}"
 # Matched by name: depending on its version, the client raises its own errors, its HTTP library's or the system's.
 _NO_CONNECTION = {
     *("OfflineModeIsEnabled", "LocalEntryNotFoundError", "ConnectionError", "ConnectError"),
@@ -76,7 +77,7 @@ def hub_source(corpus: HubCorpus, marks: Sequence[str] = ()) -> Source:
     """
     reference = [corpus.dataset, corpus.revision]
     commit = corpus.revision or ""
-    if not re.fullmatch(r"[0-9a-f]{40}", commit):
+    if not re.fullmatch(COMMIT, commit):
         try:
             commit = _commit(corpus.dataset, corpus.revision)
             cache.remember(reference, commit, "hub")
@@ -90,6 +91,12 @@ def hub_source(corpus: HubCorpus, marks: Sequence[str] = ()) -> Source:
     key = corpus.model_dump(mode="json", exclude=how_it_is_used) | {"revision": commit}
     facts = key | {"revision_asked": corpus.revision}
     return Source(corpus.dataset, key, facts, partial(_documents, corpus, commit, marks), marks=marks)
+
+
+def was_opened(corpus: HubCorpus) -> bool:
+    """Whether this machine may have read the data set before. It asks the hub nothing."""
+    is_pinned = re.fullmatch(COMMIT, corpus.revision or "")
+    return bool(is_pinned or cache.recall([corpus.dataset, corpus.revision], "hub"))
 
 
 def _is_refusal(error: Exception) -> bool:

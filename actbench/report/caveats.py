@@ -237,9 +237,10 @@ def _unequal_dropout(compared: Sequence[Cohort]) -> Iterator[str]:
     """Yields a caveat where the runs' attention weights were dropped by different masks."""
 
     def drawn_by(run: Run) -> int:
-        """The number of processes whose fused kernels drew the masks; 0 if they were hashed."""
+        """The number of processes and pieces whose fused kernels drew the masks; 0 if they were hashed."""
         hardware = run.info["hardware"]
-        return hardware.get("devices", 1) * hardware.get("nodes", 1) if hardware.get("fused_dropout") else 0
+        parts = hardware.get("devices", 1) * hardware.get("nodes", 1) * hardware.get("pieces", 1)
+        return parts if hardware.get("fused_dropout") else 0
 
     with_dropout = [cohort for cohort in compared if cohort.runs[0].recipe.model.dropout]
     for cohort in with_dropout:
@@ -250,7 +251,7 @@ def _unequal_dropout(compared: Sequence[Cohort]) -> Iterator[str]:
     if names:
         yield (
             f"{join(names)}: the runs do not share attention's dropout masks, because only some used the fused kernel "
-            "or their numbers of GPUs differ. That adds noise to their differences, but favours no activation."
+            "or their numbers of GPUs or of pieces differ. That adds noise, but favours no activation."
         )
 
 

@@ -4,7 +4,7 @@ A pair has one text, one device and one precision (`analysis.cohorts.setup`). A 
 built-in text depends on the installed packages, and `auto` on the machine.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from actbench.analysis.cohorts import grouped
@@ -49,7 +49,7 @@ def _requiring(graph: Graph, texts: frozenset[str]) -> Graph:
 
 
 def warn_of_other_device(graph: Graph) -> None:
-    """Warns if this machine would train a model's missing runs on another device than its finished ones had."""
+    """Warns if this machine would train a model's missing runs on another device, or in another precision."""
     for model, plans in grouped(_plans(graph), lambda plan: plan.recipe.name).items():
         automatic = {Run(plan.folder): plan for plan in plans if plan.recipe.hardware.device == "auto"}
         used = {run.info["hardware"]["device"] for run in automatic if run.manifest}
@@ -58,6 +58,20 @@ def warn_of_other_device(graph: Graph) -> None:
             there, here = min(used - planned), min(planned)
             problem = f"{model} has finished runs from {there}, which cannot be paired with new ones from {here}"
             log.warning(f"{problem} (--set hardware.device={here} trains all of them here)")
+        else:
+            _warn_of_other_precision(model, plans)
+
+
+def _warn_of_other_precision(model: str, plans: Sequence[Plan]) -> None:
+    """One recipe gives bf16 on one GPU, and fp32 on another that lacks it."""
+    for of_recipe in grouped(plans, lambda plan: plan.recipe.hardware.precision).values():
+        runs = {Run(plan.folder): plan for plan in of_recipe}
+        used = {run.info["hardware"]["precision"] for run in runs if run.manifest}
+        planned = {plan.hardware.precision for run, plan in runs.items() if not run.manifest}
+        if planned and used - planned:
+            there, here = min(used - planned), min(planned)
+            problem = f"{model} has finished runs in {there}, which cannot be paired with new ones in {here}"
+            log.warning(f"{problem} (go on with the earlier device, or train all of them here with another --runs)")
 
 
 def _plans(graph: Graph) -> list[Plan]:

@@ -6,12 +6,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+import torch
+
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config import Recipe
 from actbench.data import cache
 from actbench.data.hub import Unreachable
+from actbench.data.tokens.packing import needs_download, prepare_recipe
 from actbench.errors import BadInput, Problem, RunFailed
-from actbench.messages import log, muted
+from actbench.messages import NOTICE, log, muted, only_from
 from actbench.report.numbers import count, duration
 from actbench.study.graph import Graph, open_study
 from actbench.study.tasks import plan_run
@@ -22,12 +25,12 @@ from actbench.trial import settings
 from actbench.trial.plan import write_study
 from actbench.trial.released import SHORT_CPU_RUNGS
 from actbench.trial.request import Trial
+from actbench.trial.results.comparison import trial_results
 from actbench.trial.results.result import Result
 from actbench.trial.timing import Machine, runs_of_setting, seconds_of_setting
 
 CPU_RUNGS = 2  # the higher ones would take a CPU weeks
 MAX_PASSES = 2.5  # over its text, for a long rung: the second reads the built-in text twice
-PACKED_BYTES = 4  # of a token in the cache: two, and as many again while the shards are joined
 OWN_TEXT = "--set 'corpus={source: files, files: [texts/*.txt]}'"
 
 
@@ -57,14 +60,15 @@ def reach(trial: Trial, machine: Machine) -> tuple[int, str]:
     """
     n_shipped = 1 + len(settings.rungs_above(trial.recipe))
     n_rungs, cost, obstacle = 0, Cost(), ""
+    going_on = trial  # without the losers of the rungs that are finished
     for rung in range(1, n_shipped + 1):
-        up_to_here = replace(trial, rungs=rung)
+        up_to_here, going_on = replace(trial, rungs=rung), replace(going_on, rungs=rung)
         obstacle = _not_asked_for(trial, rung, machine)
         if not obstacle:
             if rung > _cpu_rungs(trial):
                 log.warning(f"rung {rung} is made for a GPU but is untested on one, and its rate is not tuned")
             try:
-                cost = _with_top_rung(cost, up_to_here, machine)
+                cost = _with_top_rung(cost, up_to_here, going_on, machine)
                 obstacle = _lack_of_time(trial, cost.total_s)
                 if not obstacle and not cost.download_bytes:  # a download waits until its rung is reached
                     obstacle = lack_of_text(up_to_here, machine.runs)
@@ -78,6 +82,10 @@ def reach(trial: Trial, machine: Machine) -> tuple[int, str]:
         _check_disk(cost, rung, machine.runs)
         n_rungs = rung
         log.info(f"rung {rung}, {up_to_here.settings[-1].title}: {cost}")
+        if not cost.left_s:
+            going_on = without_losers(going_on, trial_results(going_on, unsaved_study(going_on, machine.runs)))
+            if not going_on.climbers:
+                break
     if not n_rungs:
         raise BadInput(Problem(obstacle, "--ladder"))
     log.info(f"climbing to rung {n_rungs} of {n_shipped}. {obstacle}".rstrip())
@@ -96,25 +104,32 @@ def unsaved_study(trial: Trial, runs: Path) -> Graph:
         return open_study(write_study(trial, Path(scratch) / trial.name), runs)
 
 
-def _with_top_rung(below: Cost, trial: Trial, machine: Machine) -> Cost:
-    """Adds the trial's top rung to the cost of those below it. Downloads nothing."""
+def _with_top_rung(below: Cost, trial: Trial, going_on: Trial, machine: Machine) -> Cost:
+    """Adds the trial's top rung to the cost of those below it. Only `going_on` trains there. Downloads nothing."""
     index, recipe = len(trial.settings) - 1, trial.recipes[-1]
     machine = machine.fitted_to([recipe])
     n_finished, fetched_tokens = 0, 0
-    is_new = index >= rungs_begun(trial, machine.runs)
-    if is_new and recipe.corpus.source == "hub" and not trial.sets("corpus"):
-        fetched_tokens = recipe.corpus.max_tokens or 0
-    else:
-        finished = unsaved_study(trial, machine.runs).finished()
+    if needs_download(recipe):
+        trained_tokens = (recipe.total_steps or 0) * recipe.tokens_per_step
+        fetched_tokens = getattr(recipe.corpus, "max_tokens", None) or trained_tokens
+    elif not below.download_bytes:  # planning the study would fetch the text of a lower rung
+        _prepare_text(recipe)
+        finished = unsaved_study(going_on, machine.runs).finished()
         n_finished = sum(run.recipe.name == recipe.name for run in finished)
-    n_left = runs_of_setting(trial, index) - n_finished
+    n_left = runs_of_setting(going_on, index) - n_finished
     return Cost(
         total_s=below.total_s + seconds_of_setting(trial, index, machine),
-        left_s=below.left_s + seconds_of_setting(trial, index, machine, n_finished),
+        left_s=below.left_s + seconds_of_setting(going_on, index, machine, n_finished),
         run_bytes=below.run_bytes + n_left * footprint.STORED_BYTES * footprint.parameters(recipe),
-        cache_bytes=below.cache_bytes + PACKED_BYTES * fetched_tokens,
+        cache_bytes=below.cache_bytes + packing_bytes(recipe, fetched_tokens),
         download_bytes=below.download_bytes + text_bytes(recipe, fetched_tokens),
     )
+
+
+def _prepare_text(recipe: Recipe) -> None:
+    """Packs the recipe's text on all cores. It says so only if that takes a while."""
+    with only_from(NOTICE):
+        prepare_recipe(recipe, jobs=torch.get_num_threads())
 
 
 def _check_disk(cost: Cost, rung: int, runs: Path) -> None:
@@ -134,6 +149,11 @@ def _check_disk(cost: Cost, rung: int, runs: Path) -> None:
 def text_bytes(recipe: Recipe, tokens: int) -> float:
     """About how much English text gives that many tokens, with the share that is held out."""
     return tokens * (2.5 if recipe.tokenizer.vocab_size < 1000 else 4.7)
+
+
+def packing_bytes(recipe: Recipe, tokens: int) -> float:
+    """The cache's peak: the text, two bytes a token in the shards, and as many again while these are joined."""
+    return text_bytes(recipe, tokens) + 4 * tokens
 
 
 def _size(n_bytes: float) -> str:
@@ -179,6 +199,7 @@ def lack_of_text(trial: Trial, runs: Path) -> str:
     needed = round((recipe.total_steps or 0) * recipe.tokens_per_step / passes)
     need = f"needs {count(needed)} tokens, or about {_size(text_bytes(recipe, needed))} of text"
     try:
+        _prepare_text(recipe)
         planned = plan_run(recipe, runs)
     except Unreachable:
         return f"{need}, and the hub cannot be reached. Give your own with {OWN_TEXT}, and all rungs train on it anew"

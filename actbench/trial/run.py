@@ -199,7 +199,8 @@ def _climb(trial: Trial, machine: Machine, on_progress: OnProgress | None) -> Tr
             obstacle = f"Rung {rung + 1} {lack}."
             break
     if rung < rungs_begun(trial, machine.runs):
-        obstacle = f"The report and the figure are those of an earlier, higher climb. {obstacle}".rstrip()
+        stale = "The report and the figure are those of an earlier, higher climb, with the code that it had."
+        obstacle = f"{stale} {obstacle}".rstrip()
     return replace(summary, trial=trial, next_rung=obstacle)
 
 

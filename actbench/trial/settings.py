@@ -103,7 +103,8 @@ def ladder_from(first: Setting, n_rungs: int) -> list[Setting]:
         # A rate that suits the first rung is too high for the top ones, so they keep their ratio to it.
         usual_rate = load_recipe(decoders["muon"] if follows_first else first.file).optimizer.lr
         rate = optimizer.lr / usual_rate * shipped.optimizer.lr
-        own = (f"optimizer.kind={kind}", f"optimizer.lr={rate:.3g}", f"name={shipped.name}{suffix}")
+        name = shipped.name + (suffix if follows_first else "")  # or either optimiser would train the same runs anew
+        own = (f"optimizer.kind={kind}", f"optimizer.lr={rate:.3g}", f"name={name}")
         at_least = max(first.recipe.batch.accumulate, shipped.batch.accumulate)
         rungs.append(_accumulating(Setting(file, (*first.changes, *own)), at_least))
     return [replace(rung, title=_title_of_rung(rung.recipe, first.recipe)) for rung in rungs]

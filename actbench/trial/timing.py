@@ -11,6 +11,8 @@ from functools import partial
 from pathlib import Path
 from statistics import fmean
 
+import torch
+
 from actbench.analysis.cohorts import grouped
 from actbench.config import Recipe, load_recipe
 from actbench.errors import BadInput, Problem, RunFailed
@@ -206,6 +208,8 @@ def _seconds_of_step(trial: Trial, index: int, machine: Machine) -> float:
     file = machine.runs / trial.name / "seconds-per-step.json"
     step_s = read_object(file) if file.exists() else {}
     where = choose(recipe.hardware).device if machine.is_local else "a cluster"
+    if where == "cuda":  # a notebook may get another card each day
+        where = torch.cuda.get_device_name()
     key = f"{recipe.name} on {where}, {machine.jobs} at a time"
     is_compiled = _is_compiled_for_its_length(recipe)
     if is_compiled:
@@ -214,8 +218,9 @@ def _seconds_of_step(trial: Trial, index: int, machine: Machine) -> float:
         changes, timed_steps = (*setting.changes, "validation.sequences=1"), TIMED_STEPS
         if trial.ladder and index > 0:
             changes, timed_steps = (*changes, *RUNG_TIMING), TIMED_RUNG_STEPS
-            if not trial.sets("corpus"):  # its own text may be a large download, and makes no step slower
-                changes += (f"corpus={trial.recipes[0].corpus.model_dump_json()}",)
+        if trial.ladder and recipe.corpus.source == "hub":  # that may be a large download, and makes no step slower
+            first = trial.recipes[0].corpus
+            changes += (f"corpus={'{source: builtin}' if first.source == 'hub' else first.model_dump_json()}",)
         alone = Trial(trial.activations, trial.against, setting.file, changes, block=trial.block)
         timed: Timed = ()
         if is_compiled:

@@ -1,6 +1,7 @@
 """`actbench try --ladder` climbs as far as its minutes and its text allow."""
 
 import json
+import runpy
 import shlex
 from dataclasses import replace
 from pathlib import Path
@@ -10,10 +11,11 @@ import pytest
 
 from actbench import try_activations
 from actbench.config import load_recipe
+from actbench.data.corpus.source import Document
 from actbench.evaluation.load import load
 from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
-from actbench.training.runtime.footprint import parameters
+from actbench.training.runtime.footprint import PROCESS_BYTES, parameters
 from actbench.training.runtime.hardware import has_compiler
 from actbench.trial import ladder, released, settings, timing
 from actbench.trial.defaults import with_default_recipe
@@ -21,6 +23,7 @@ from actbench.trial.request import Trial
 from actbench.trial.results.evidence import Evidence
 from support.commands import command
 from support.faults import refusal
+from support.paths import ROOT
 from support.studies import Here
 
 TANH = "gelu(approximate='tanh')"  # at GELU's scale as it is, so it is trained once
@@ -78,6 +81,18 @@ def test_a_download_is_announced_first_and_begins_when_its_rung_is_reached(tiny_
     assert finished_by_then == [4] and "the hub cannot be reached" in done.stdout
 
 
+def test_cached_tokens_and_the_baselines_runs_are_not_announced_again(tiny_ladder, write, corpus_file, monkeypatch):
+    write("{extends: gpt.yaml, name: rung-2, corpus: {source: hub, dataset: a/b, max_tokens: 20000}}", "2.yaml")
+    texts = corpus_file.read_text().splitlines()
+    monkeypatch.setattr("actbench.data.hub._commit", lambda *_: "a" * 40)
+    monkeypatch.setattr("actbench.data.hub._documents", lambda *_: (Document([text], None) for text in texts))
+    monkeypatch.setattr(timing, "_seconds_of_run", lambda *arguments: 600.0)
+    words = ["--against", "gelu", "--seeds", 2, "--jobs", 1, "--ladder", "--rungs", 2]
+    first, second = (command("try", name, *words).stderr for name in (TANH, "raf"))
+    assert "about 80" in first and "a download of up to" in first
+    assert "about 40" in second and "a download of up to" not in second
+
+
 def test_too_little_disk_is_refused_before_anything_trains(tiny_ladder, monkeypatch):
     monkeypatch.setattr(timing, "_seconds_of_run", lambda *arguments: 1.0)
     monkeypatch.setattr(ladder, "shutil", Mock(disk_usage=lambda folder: Mock(free=2e6)))
@@ -113,6 +128,8 @@ def test_a_loser_stays_behind_and_the_climb_ends_with_the_last_of_them(tiny_ladd
     assert try_activations("relu", **options).trial.rungs == 1 and not list(Path("runs").glob("rung-*"))
     both = try_activations(["relu", TANH], **options)
     assert [result.text for result in both.results if result.model == "rung-2"] == ["gelu", TANH]
+    again = command("try", "relu", TANH, "--against", "gelu", "--seeds", 2, "--ladder").stderr
+    assert again.count("parameters: finished") == 2 and "a verdict after" not in again.partition("rung 3")[0]
 
 
 def test_a_rung_that_cannot_be_trained_ends_the_climb_below_it(tiny_ladder, write):
@@ -153,6 +170,17 @@ def test_the_first_rungs_optimiser_and_rate_carry_over():
     changed = replace(SHIPPED, recipe=settings.LONG_DECODERS["adamw"], changes=("optimizer.lr=2e-3",))
     assert {recipe.optimizer.kind for recipe in changed.recipes} == {"adamw"}
     assert [recipe.optimizer.lr for recipe in changed.recipes] == [2e-3, 2e-3, 2e-4, 2e-4, 1.2e-4], "a fifth of each"
+    assert replace(changed, changes=()).recipes[2:] == SHIPPED.recipes[2:], "the GPU rungs' runs serve both"
+
+
+@pytest.mark.slow
+def test_the_fourth_rung_fits_a_modest_card_with_each_of_the_papers_functions():
+    counted_bytes = runpy.run_path(str(ROOT / "benchmarks/ladder_memory.py"))["counted_bytes"]
+    peaks = [
+        counted_bytes(load_recipe(Path("ladder/35m"), ["batch.accumulate=2", f"model.activation.name={name}"]))
+        for name in ("gelu", "raf", "poly_relu", "poly_norm", "swiglu")
+    ]
+    assert max(peaks) < min(1.3 * peaks[0], 10 * 2**30 - PROCESS_BYTES)
 
 
 @pytest.mark.slow

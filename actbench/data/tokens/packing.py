@@ -37,7 +37,7 @@ from actbench.data.corpus.documents import BLOCK, open_source, under_key
 from actbench.data.corpus.shards import ShardedCorpus
 from actbench.data.corpus.source import Source
 from actbench.data.facts import SetFacts, TokenFacts
-from actbench.data.hub import tokenizer_path
+from actbench.data.hub import tokenizer_path, was_opened
 from actbench.data.tokens import token_corpus
 from actbench.data.tokens import tokenizer as tokenizing
 from actbench.data.tokens.document_encoder import Encoder
@@ -132,17 +132,12 @@ def prepare(corpus: Corpus, settings: TokenizerSection, validation_fraction: flo
     """
     if isinstance(corpus, FilesCorpus) and token_corpus.has_token_files(corpus):
         return _open_token_files(corpus, settings, validation_fraction)
-    loaded = None  # the tokenizer, unless one is trained
-    if settings.file is not None:
-        loaded = tokenizing.load_checked(tokenizer_path(settings.file), settings)
+    loaded = _given_tokenizer(settings)
     parts = _open(corpus, tokenizing.end_marks(loaded), validation_fraction, jobs)
     for part in parts:
         for warning in part.source.split_warnings:
             log.warning(warning)
-    key = {
-        "tokenizer": _sha256(loaded.to_str()) if loaded else [settings.model_dump(mode="json"), shards.TOKENIZER_BYTES],
-        "validation_fraction": validation_fraction,
-    }
+    key = _key_of_tokens(loaded, settings, validation_fraction)
 
     def build(folder: Path, work: Path) -> dict[str, Any]:
         for part in parts:
@@ -153,6 +148,27 @@ def prepare(corpus: Corpus, settings: TokenizerSection, validation_fraction: flo
         return _write_splits(parts, trained, folder) | {"tokenizer_learnt_from": learnt_from}
 
     return _token_data(_fetch("tokens", parts, key, build, weighted=loaded is None and len(parts) > 1))
+
+
+def needs_download(recipe: Recipe) -> bool:
+    """Whether the recipe's text is on the hub, and its tokens are not in the cache. Raises BadInput as `prepare`."""
+    if not isinstance(recipe.corpus, HubCorpus):
+        return False
+    if not was_opened(recipe.corpus):
+        return True
+    loaded, fraction = _given_tokenizer(recipe.tokenizer), recipe.validation.fraction
+    parts = _open(recipe.corpus, tokenizing.end_marks(loaded), fraction)
+    return cache.open_entry(_folder("tokens", parts, _key_of_tokens(loaded, recipe.tokenizer, fraction))) is None
+
+
+def _given_tokenizer(settings: TokenizerSection) -> Tokenizer | None:
+    """None if one is to be trained."""
+    return None if settings.file is None else tokenizing.load_checked(tokenizer_path(settings.file), settings)
+
+
+def _key_of_tokens(given: Tokenizer | None, settings: TokenizerSection, validation_fraction: float) -> dict[str, Any]:
+    tokenizer = _sha256(given.to_str()) if given else [settings.model_dump(mode="json"), shards.TOKENIZER_BYTES]
+    return {"tokenizer": tokenizer, "validation_fraction": validation_fraction}
 
 
 def _token_data(entry: cache.Entry) -> TokenData:
@@ -265,16 +281,21 @@ def _open(corpus: Corpus, marks: Sequence[str], fraction: float = -math.inf, job
     return [open_part(corpus, "corpus", 1.0)]
 
 
-def _fetch(
-    kind: str, parts: list[ShardedCorpus], key: dict[str, Any], build: cache.Build, *, weighted: bool = False
-) -> cache.Entry:
-    """Returns the cache entry with the parts' tokens. Weights count only if a tokenizer is trained on a mixture."""
+def _folder(kind: str, parts: list[ShardedCorpus], key: dict[str, Any], *, weighted: bool = False) -> Path:
+    """Where the cache keeps the parts' tokens. Weights count only if a tokenizer is trained on a mixture."""
     listed = []
     for part in parts:
         weight = part.weight if weighted else None
         listed.append([part.source.key, part.source.marks, part.source.held_out, part.max_tokens, weight])
     key = {"format": CACHE_FORMAT, "parts": listed, "library": tokenizers.__version__, **key}
-    folder = cache.root() / kind / _sha256(key)[:32]
+    return cache.root() / kind / _sha256(key)[:32]
+
+
+def _fetch(
+    kind: str, parts: list[ShardedCorpus], key: dict[str, Any], build: cache.Build, *, weighted: bool = False
+) -> cache.Entry:
+    """Returns the cache entry with the parts' tokens."""
+    folder = _folder(kind, parts, key, weighted=weighted)
     title = f"tokens of {_name(parts)}"
     for number, part in enumerate(parts):
         part.folder = cache.work_folder(folder) / f"part-{number}"

@@ -4,19 +4,19 @@ The estimates leave the activation out, so both runs of a pair are split alike. 
 against counted tensors.
 """
 
-import os
-
 import torch
 
 from actbench.config import Recipe
 from actbench.nn.loss import MAX_LOGITS
 from actbench.nn.size import size, with_gelu
 from actbench.training.runtime.hardware import Hardware
+from actbench.training.runtime.memory import machine_bytes
 
 PARAMETER_BYTES = 20  # weight, gradient and two moments in fp32, and copies during a step
 STORED_BYTES = 16  # of a parameter on disk: the final weight, and the checkpoint's weight and two moments
 LOGIT_BYTES = 12  # the loss holds up to three copies of a chunk
 HEADROOM = 1.3  # for an activation that keeps more than GELU does
+MACHINE_SHARE = 0.75  # the rest is for the system, and for the attention scores that only a CPU keeps
 PROCESS_BYTES = 1 << 30  # Python, torch and the compiler; on a GPU, its context and the allocator's slack
 
 
@@ -41,10 +41,10 @@ def memory_bytes(recipe: Recipe, precision: str, pieces: int = 1) -> float:
 
 
 def device_bytes(device: str) -> int:
-    """All the memory of the GPU, or of the machine. What is free changes, and would split a pair's runs differently."""
+    """The memory of the GPU, or of the machine. What is free changes, and would split a pair's runs differently."""
     if device == "cuda":
         return int(torch.cuda.get_device_properties(0).total_memory)
-    return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    return int(MACHINE_SHARE * machine_bytes())
 
 
 def possible_pieces(recipe: Recipe) -> list[int]:

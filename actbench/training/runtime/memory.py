@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 STATUS = Path("/proc/self/status")  # Linux's; some sandboxes leave out a part of it
+OWN_GROUP, GROUPS = Path("/proc/self/cgroup"), Path("/sys/fs/cgroup")
 _TRIM_THRESHOLD, _MMAP_THRESHOLD = -1, -3  # glibc's malloc.h
 _WAITING = ("OMP_WAIT_POLICY", "GOMP_SPINCOUNT", "KMP_BLOCKTIME")  # each lets the user set the wait policy
 
@@ -47,7 +48,19 @@ def is_out_of_memory(error: BaseException) -> bool:
     """Whether an allocation has failed. Only CUDA's allocator has an error of its own; the others' words must tell."""
     if isinstance(error, MemoryError) or type(error).__name__ == "OutOfMemoryError":
         return True
-    return isinstance(error, RuntimeError) and bool(re.search("out of memory|can't allocate memory", str(error)))
+    words = "out of memory|can't allocate memory|ALLOC_FAILED"
+    return isinstance(error, RuntimeError) and bool(re.search(words, str(error)))
+
+
+def machine_bytes() -> int:
+    """The machine's memory, or the lower limit that a container or a Slurm job has by its control group."""
+    limits = [os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")]
+    if OWN_GROUP.exists():
+        group = Path(OWN_GROUP.read_text().rpartition(":")[2].strip().lstrip("/"))
+        for file in (GROUPS / folder / "memory.max" for folder in (group, *group.parents)):
+            if os.access(file, os.R_OK) and (limit := file.read_text().strip()).isdecimal():  # or else it is "max"
+                limits.append(int(limit))
+    return min(limits)
 
 
 def peak_memory_bytes(device: str) -> int:

@@ -116,7 +116,8 @@ class TrialSummary:
         adamw = {decoders["muon"]: decoders["adamw"] for decoders in (DECODERS, LONG_DECODERS)}.get(self.trial.recipe)
         if adamw and not self.trial.thorough and not self.trial.sets("optimizer"):
             with_adamw = replace(self.trial, recipe=adamw)
-            lines.append(f"This is with Muon. With AdamW the answer can differ: {with_adamw.command}")
+            subject = "This is" if self.trial.recipes[-1].optimizer.kind == "muon" else "The lower rungs are"
+            lines.append(f"{subject} with Muon. With AdamW the answer can differ: {with_adamw.command}")
         if self.site:
             lines.append(f"To run it as it ran here, append: {self.site}")
         lines.append(f"Report: {self.report}")

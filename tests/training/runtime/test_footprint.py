@@ -58,6 +58,15 @@ def test_a_small_device_gets_pieces_from_the_start_and_too_small_a_one_the_error
         train(recipe, runs="none")
 
 
+def test_a_limit_of_any_enclosing_control_group_counts(monkeypatch, tmp_path):
+    (tmp_path / "job/step").mkdir(parents=True)
+    for name, text in {"own": "0::/job/step", "job/memory.max": "4000", "job/step/memory.max": "max"}.items():
+        (tmp_path / name).write_text(f"{text}\n")
+    monkeypatch.setattr("actbench.training.runtime.memory.OWN_GROUP", tmp_path / "own")
+    monkeypatch.setattr("actbench.training.runtime.memory.GROUPS", tmp_path)
+    assert footprint.device_bytes("cpu") == 3000
+
+
 def test_both_sides_of_a_pair_are_split_alike(monkeypatch):
     monkeypatch.setattr(footprint, "device_bytes", lambda device: 10 * 2**30)
     recipes = [load_recipe(Path("ladder/35m"), [f"model.activation.name={name}"]) for name in ("gelu", "raf", "swiglu")]
