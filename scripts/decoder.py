@@ -1,10 +1,11 @@
 """The tables and the figure of results/decoder.md: the runs of `try` beside others' long trainings."""
 
 from functools import cache
+from itertools import combinations
 
 import pandas as pd
 from matplotlib.figure import Figure
-from study_tables import RESULTS, by_seed, difference_cell, family, tested_alone, verdict_cell
+from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, family, tested_alone, verdict_cell
 
 from actbench.analysis.statistics import Difference
 from actbench.report.figures.drawing import MUTED, save, style
@@ -17,6 +18,7 @@ STATED = [
     *((name, "gelu") for name in ("poly_norm", "raf", "swiglu", "relu2")),
     *((name, "swiglu") for name in ("poly_norm", "raf")),
 ]
+FIVE = ["gelu", "relu2", "swiglu", "raf", "poly_norm"]
 AT_57M = "gongyisheng/pretrain"
 # The published differences against which the study `length` stated its test, by their source.
 OF_LENGTH = {
@@ -69,6 +71,7 @@ def tables() -> dict[str, str]:
         "minus ReLU²": _by_function(),
         "difference in nats": _by_length(),
         "in the long runs of `try`": _of_five(),
+        "at two lengths": _doubled(),
     }
 
 
@@ -84,6 +87,18 @@ def _of_five() -> str:
         text += f"| {TITLES[name]} minus {TITLES[rival]} | {verdict_cell(difference)} |\n"
     not_stated = tested_alone(by_seed("transfer-lasting", "gpt-lasting"), "poly_norm", "raf", MARGIN)
     return f"{text}| PolyNorm minus RAF, tested alone and afterwards | {verdict_cell(not_stated)} |\n"
+
+
+def _doubled() -> str:
+    """The ten pairs of five functions, each tested alone, and how the differences to GELU change."""
+    usual, doubled = by_seed("transfer-lasting", "gpt-lasting"), by_seed("length-doubled", "gpt-doubled")
+    changes = changes_to_gelu(usual, doubled, FIVE[1:])
+    text = "| 2,800 steps [95 %] | 5,600 steps [95 %] | change [95 %] |\n|---|---|---|---:|\n"
+    for rival, name in combinations(FIVE, 2):
+        cells = [verdict_cell(tested_alone(losses, name, rival, MARGIN)) for losses in (usual, doubled)]
+        change = difference_cell(changes[name]) if rival == "gelu" else ""
+        text += f"| {TITLES[name]} minus {TITLES[rival]} | {' | '.join(cells)} | {change} |\n"
+    return text
 
 
 @cache

@@ -54,6 +54,13 @@ def tested_alone(losses: pd.DataFrame, name: str, partner: str, margin: float | 
     return difference
 
 
+def changes_to_gelu(first: pd.DataFrame, second: pd.DataFrame, names: list[str]) -> dict[str, Difference]:
+    """Each function's difference to GELU in the second setting minus that in the first, corrected together."""
+    gaps = [losses[names].sub(losses["gelu"], axis="index") for losses in (second, first)]
+    changes = [paired_difference(*(dict(gap[name]) for gap in gaps)) for name in names]
+    return dict(zip(names, corrected(changes), strict=True))
+
+
 def difference_cell(difference: Difference, digits: int = 3) -> str:
     """A difference with its interval. An end that rounds to zero keeps its sign."""
     assert difference.mean is not None and difference.interval is not None

@@ -69,6 +69,7 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
     BadInput if they contradict the parent, or if the recipe's sequences exceed the parent's positions.
     """
     check_pretrained(parent)
+    assert parent.manifest is not None  # it is finished
     if parent.recipe.corpus.source == "recall":
         message = f"{parent.id} was trained on associative recall; only a model of text can be trained further"
         raise BadInput(Problem(message, "--from", hint="train it anew with a larger budget.steps"))
