@@ -23,6 +23,7 @@ OUT_OF_REACH = "out of reach at this size"
 TELLING_GAIN = 3  # points that pre-training must gain for a task to count, as the two studies of instruments state
 TWICE_AS_WIDE = ("model.d_model=128", "model.d_ff=512")  # in the study league-long-checks
 DENSE_STEPS, SHORTER_STEPS = 900, 600  # the budgets of the study polycom-claims
+LONGER_STEPS = 6400  # of polycom-claims-long
 NO_VERDICT = "no verdict"
 OF_MAIN_JOB = {"bert-femto-local": "femto/bert-local", "gpt-femto": "femto/gpt", "moe-femto": "femto/moe"}
 
@@ -148,8 +149,15 @@ def _polycom() -> list[Row]:
     where = (_size("polycom/dense-quiet"), "polycom-claims")
     losses = by_seed("polycom-claims", "polycom-dense-quiet")
     dense = partial(tested_alone, losses)
+    longer = partial(tested_alone, by_seed("polycom-claims-long", "polycom-dense-long"))
+    where_longer = (_size("polycom/dense-quiet", f"budget.steps={LONGER_STEPS}"), "polycom-claims-long")
     norm, relu = (
-        [*_in_decoders(name, "swiglu"), _lower(dense(name, "swiglu"), *where)] for name in ("poly_norm", "poly_relu")
+        [
+            _lower(longer(name, "swiglu"), *where_longer),
+            *_in_decoders(name, "swiglu"),
+            _lower(dense(name, "swiglu"), *where),
+        ]
+        for name in ("poly_norm", "poly_relu")
     )
     sparse = tested_alone(by_seed("polycom-claims-moe", "polycom-moe-quiet"), "poly_norm", "swiglu")
     mixtures = [
