@@ -72,6 +72,7 @@ def tables() -> dict[str, str]:
         "difference in nats": _by_length(),
         "in the long runs of `try`": _of_five(),
         "at two lengths": _doubled(),
+        "with repeated text": _repeated(),
     }
 
 
@@ -99,6 +100,15 @@ def _doubled() -> str:
         change = difference_cell(changes[name]) if rival == "gelu" else ""
         text += f"| {TITLES[name]} minus {TITLES[rival]} | {' | '.join(cells)} | {change} |\n"
     return text
+
+
+def _repeated() -> str:
+    once, repeated = by_seed("transfer-lasting", "gpt-lasting"), by_seed("repeats", "gpt-repeating")
+    text = "| 0.8 passes [95 %] | 3.2 passes [95 %] | change [95 %] |\n|---|---|---|---:|\n"
+    for name, change in changes_to_gelu(once, repeated, ["raf", "poly_norm"]).items():
+        cells = [verdict_cell(tested_alone(losses, name, "gelu", MARGIN)) for losses in (once, repeated)]
+        text += f"| {TITLES[name]} minus GELU | {' | '.join(cells)} | {difference_cell(change)} |\n"
+    return f"{text}| GELU's loss | {once['gelu'].mean():.3f} | {repeated['gelu'].mean():.3f} | |\n"
 
 
 @cache
