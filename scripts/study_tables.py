@@ -56,8 +56,8 @@ def tested_alone(losses: pd.DataFrame, name: str, partner: str, margin: float | 
 
 def changes_to_gelu(first: pd.DataFrame, second: pd.DataFrame, names: list[str]) -> dict[str, Difference]:
     """Each function's difference to GELU in the second setting minus that in the first, corrected together."""
-    gaps = [losses[names].sub(losses["gelu"], axis="index") for losses in (second, first)]
-    changes = [paired_difference(*(dict(gap[name]) for gap in gaps)) for name in names]
+    before, after = (losses.sub(losses["gelu"], axis="index") for losses in (first, second))
+    changes = [paired_difference(dict(after[name]), dict(before[name])) for name in names]
     return dict(zip(names, corrected(changes), strict=True))
 
 
