@@ -82,7 +82,7 @@ def test_a_download_is_announced_first_and_begins_when_its_rung_is_reached(tiny_
 
 
 def test_cached_tokens_and_the_baselines_runs_are_not_announced_again(tiny_ladder, write, corpus_file, monkeypatch):
-    write("{extends: gpt.yaml, name: rung-2, corpus: {source: hub, dataset: a/b, max_tokens: 20000}}", "2.yaml")
+    write("{extends: gpt.yaml, name: rung-2, corpus: {source: hub, dataset: cached/text, max_tokens: 20000}}", "2.yaml")
     texts = corpus_file.read_text().splitlines()
     monkeypatch.setattr("actbench.data.hub._commit", lambda *_: "a" * 40)
     monkeypatch.setattr("actbench.data.hub._documents", lambda *_: (Document([text], None) for text in texts))

@@ -66,6 +66,8 @@ class Coordinates(nn.Module):
 
     def joined(self, offset: Tensor, origin: Tensor, basis: Tensor | None = None) -> Tensor:
         """The coefficients that these tensors give, in the order of `origin`."""
+        if offset.is_meta or (basis is not None and basis.is_meta):  # `from_pretrained` places them in any order
+            return origin.to("meta")
         offset = offset.to(origin.device)
         if basis is None:
             return origin + offset

@@ -179,6 +179,14 @@ def test_coefficients_that_from_pretrained_does_not_find_are_warned_of(tmp_path,
         lacking(**batch)
 
 
+def test_a_coefficient_can_be_read_while_its_offset_is_still_on_the_meta_device():
+    model, _ = build("gpt2")
+    actbench.swap(model, "raf", from_scratch=True)
+    activation = model.transformer.h[0].mlp.act
+    activation.swap_coordinates.offset = torch.nn.Parameter(activation.swap_coordinates.offset.to("meta"))
+    assert activation.numerator.is_meta and activation.numerator.shape == (6,)
+
+
 @pytest.mark.parametrize(
     ("kind", "name", "is_stale"),
     [("llama", "swiglu", False), ("llama", "geglu", True), ("gpt2", "gelu_fast", False), ("gpt2", "gelu", True)],
