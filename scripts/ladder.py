@@ -5,9 +5,9 @@ from functools import cache
 import numpy as np
 from costs import counts_of, millions
 from matplotlib.figure import Figure
-from study_tables import RESULTS, by_seed, difference_cell, family, verdict_cell
+from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, family, verdict_cell
 
-from actbench.analysis.statistics import MARGIN, Difference, corrected, paired_difference
+from actbench.analysis.statistics import MARGIN, Difference
 from actbench.report.figures.drawing import KNOWN_COLOURS, save, style
 
 RUNGS = {"femto/gpt-quiet": "gpt-quiet", "ladder/2": "ladder-2", "ladder/3": "ladder-3"}  # each recipe's model
@@ -51,10 +51,9 @@ def _by_rung(pairs: list[tuple[str, str]]) -> str:
 def _changes() -> str:
     """How each difference to GELU changes from the first rung to the last, paired by seed."""
     first, *_, last = (by_seed("ladder", model) for model in RUNGS.values())
-    changes = [paired_difference(dict(last[name] - last["gelu"]), dict(first[name] - first["gelu"])) for name in TITLES]
     text = "| on the third rung minus on the first [95 %] |\n|---|---:|\n"
-    for title, change in zip(TITLES.values(), corrected(changes), strict=True):
-        text += f"| {title} | {difference_cell(change)} |\n"
+    for name, change in changes_to_gelu(first, last, list(TITLES)).items():
+        text += f"| {TITLES[name]} | {difference_cell(change)} |\n"
     return text
 
 

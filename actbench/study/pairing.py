@@ -6,6 +6,7 @@ built-in text depends on the installed packages, and `auto` on the machine.
 
 from collections.abc import Collection, Sequence
 from dataclasses import replace
+from typing import Literal
 
 from actbench.analysis.cohorts import grouped
 from actbench.data.corpus.builtin import how_to_restore
@@ -51,11 +52,9 @@ def _requiring(graph: Graph, texts: frozenset[str]) -> Graph:
 def warn_of_other_device(graph: Graph) -> None:
     """Warns if this machine would train a model's missing runs on another device, or in another precision."""
     for model, plans in grouped(_plans(graph), lambda plan: plan.recipe.name).items():
-        automatic = {Run(plan.folder): plan for plan in plans if plan.recipe.hardware.device == "auto"}
-        used = {run.info["hardware"]["device"] for run in automatic if run.manifest}
-        planned = {plan.hardware.device for run, plan in automatic.items() if not run.manifest}
-        if planned and used - planned:
-            there, here = min(used - planned), min(planned)
+        automatic = [plan for plan in plans if plan.recipe.hardware.device == "auto"]
+        if devices := _there_and_here(automatic, "device"):
+            there, here = devices
             problem = f"{model} has finished runs from {there}, which cannot be paired with new ones from {here}"
             log.warning(f"{problem} (--set hardware.device={here} trains all of them here)")
         else:
@@ -65,13 +64,18 @@ def warn_of_other_device(graph: Graph) -> None:
 def _warn_of_other_precision(model: str, plans: Sequence[Plan]) -> None:
     """One recipe gives bf16 on one GPU, and fp32 on another that lacks it."""
     for of_recipe in grouped(plans, lambda plan: plan.recipe.hardware.precision).values():
-        runs = {Run(plan.folder): plan for plan in of_recipe}
-        used = {run.info["hardware"]["precision"] for run in runs if run.manifest}
-        planned = {plan.hardware.precision for run, plan in runs.items() if not run.manifest}
-        if planned and used - planned:
-            there, here = min(used - planned), min(planned)
+        if precisions := _there_and_here(of_recipe, "precision"):
+            there, here = precisions
             problem = f"{model} has finished runs in {there}, which cannot be paired with new ones in {here}"
             log.warning(f"{problem} (go on with the earlier device, or train all of them here with another --runs)")
+
+
+def _there_and_here(plans: Sequence[Plan], key: Literal["device", "precision"]) -> tuple[str, str] | None:
+    """A value that finished runs had and no missing run would get, and one that these would; None if there is none."""
+    runs = {Run(plan.folder): plan for plan in plans}
+    used = {run.info["hardware"][key] for run in runs if run.manifest}
+    planned = {getattr(plan.hardware, key) for run, plan in runs.items() if not run.manifest}
+    return (min(used - planned), min(planned)) if planned and used - planned else None
 
 
 def _plans(graph: Graph) -> list[Plan]:
