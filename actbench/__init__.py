@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from actbench.nn.gpt import Gpt
     from actbench.trial.run import try_activations
 
-__version__ = "0.4.0.dev0"
+__version__ = "0.4.0"
 __all__ = [
     "Run",
     "activations",
