@@ -6,6 +6,6 @@ name: ladder-430k
 model: {n_layers: 3, d_model: 96, d_ff: 384}
 batch: {sequences: 20, length: 96}
 budget: {steps: 3840}
-optimizer: {lr: 2e-2}          # tuned for this model in ladder/2, which trains for a seventh of the steps
+optimizer: {lr: 1e-2}          # GELU does worse at half and at twice this rate
 validation: {sequences: 1408, every_steps: 960}
 checkpoint: {every_steps: 960}
