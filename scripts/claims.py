@@ -4,7 +4,6 @@ from collections import Counter
 from functools import partial
 from typing import NamedTuple
 
-import decoder
 import ladder
 import league_tables
 import pandas as pd
@@ -187,16 +186,16 @@ def _polycom() -> list[Row]:
 
 
 def _in_decoders(name: str, rival: str) -> list[Outcome]:
-    """The stated tests of this pair in the long runs of try, the league, the short ladder and `make reproduce`."""
+    """The stated tests of this pair on the ladder, in the league, on the short ladder and in `make reproduce`."""
     deep = dict(zip(DEEP_PAIRS, family(by_seed("league-deep", "gpt-deep"), DEEP_PAIRS), strict=True))
     league = _size("femto/gpt-long")
     models = [
-        (decoder.stated_differences(), f"{_size('femto/gpt-lasting')}, Muon", "ladder-lasting"),
+        *((ladder.differences_on(rung), f"{_size(rung)}, Muon", "ladder-lasting") for rung in ladder.RUNGS),
         (league_tables.differences(league_tables.LEAGUE), league, "league-long"),
         (league_tables.differences("gpt-long-muon"), f"{league}, Muon", "league-long-checks"),
         (league_tables.differences("gpt-long-128"), _size("femto/gpt-long", *TWICE_AS_WIDE), "league-long-checks"),
         (deep, _size("femto/gpt-deep"), "league-deep"),
-        *((ladder.differences_on(rung), f"{_size(rung)}, Muon", "ladder") for rung in ladder.RUNGS),
+        *((ladder.differences_on_short(rung), f"{_size(rung)}, Muon", "ladder") for rung in ladder.SHORT_RUNGS),
     ]
     stated = [_lower(tests[name, rival], where, study) for tests, where, study in models if (name, rival) in tests]
     return [*stated, _in_main_job("gpt-femto", name, rival)]

@@ -5,19 +5,14 @@ from itertools import combinations
 
 import pandas as pd
 from matplotlib.figure import Figure
-from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, family, tested_alone, verdict_cell
+from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, tested_alone, verdict_cell
 
-from actbench.analysis.statistics import Difference
 from actbench.report.figures.drawing import MUTED, save, style
 from actbench.report.numbers import count, fixed
 
 MARGIN = 0.005  # of the long runs, as their studies state it
 LENGTHS = {"first look": "gpt-quiet", "long runs": "gpt-lasting"}  # each one's model
 MARKERS = {"first look": ("o", "#bbbbbb"), "long runs": ("o", "#0072b2"), "published": ("x", "black")}
-STATED = [
-    *((name, "gelu") for name in ("poly_norm", "raf", "swiglu", "relu2")),
-    *((name, "swiglu") for name in ("poly_norm", "raf")),
-]
 FIVE = ["gelu", "relu2", "swiglu", "raf", "poly_norm"]
 AT_57M = "gongyisheng/pretrain"
 # The published differences against which the study `length` stated its test, by their source.
@@ -70,24 +65,9 @@ def tables() -> dict[str, str]:
         "published by": _by_source(),
         "minus ReLU²": _by_function(),
         "difference in nats": _by_length(),
-        "in the long runs of `try`": _of_five(),
         "at two lengths": _doubled(),
         "with repeated text": _repeated(),
     }
-
-
-@cache
-def stated_differences() -> dict[tuple[str, str], Difference]:
-    """The six tests that the study ladder-lasting states for the long runs, corrected together."""
-    return dict(zip(STATED, family(by_seed("transfer-lasting", "gpt-lasting"), STATED, MARGIN), strict=True))
-
-
-def _of_five() -> str:
-    text = "| difference in nats [95 %] |\n|---|---|\n"
-    for (name, rival), difference in stated_differences().items():
-        text += f"| {TITLES[name]} minus {TITLES[rival]} | {verdict_cell(difference)} |\n"
-    not_stated = tested_alone(by_seed("transfer-lasting", "gpt-lasting"), "poly_norm", "raf", MARGIN)
-    return f"{text}| PolyNorm minus RAF, tested alone and afterwards | {verdict_cell(not_stated)} |\n"
 
 
 def _doubled() -> str:

@@ -1,58 +1,68 @@
-"""The ladder's tables and its figure, from results/ladder-runs.csv and the tests that its study states."""
+"""The ladder's tables and its figure, with the tests that the studies ladder-lasting and ladder state."""
 
 from functools import cache
 
 import numpy as np
+import pandas as pd
 from costs import counts_of, millions
+from decoder import MARGIN, TITLES
 from matplotlib.figure import Figure
-from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, family, verdict_cell
+from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, family, tested_alone, verdict_cell
 
-from actbench.analysis.statistics import MARGIN, Difference
+from actbench.analysis.statistics import Difference
 from actbench.report.figures.drawing import KNOWN_COLOURS, save, style
 
-RUNGS = {"femto/gpt-quiet": "gpt-quiet", "ladder/2": "ladder-2", "ladder/3": "ladder-3"}  # each recipe's model
-TITLES = {  # in the order of the figure's lines
-    "relu2": "ReLU²",
-    "poly_norm": "PolyNorm",
-    "muon_quadratic": "our quadratic",
-    "swiglu": "SwiGLU",
-    "raf": "RAF",
+# Each recipe's table of runs, and its model there.
+RUNGS = {
+    "femto/gpt-lasting": ("transfer-lasting", "gpt-lasting"),
+    "ladder/430k": ("ladder-lasting-higher-rate", "ladder-430k"),
 }
-TO_GELU = [(name, "gelu") for name in TITLES]
-TO_SWIGLU = [(name, "swiglu") for name in ("poly_norm", "muon_quadratic", "raf")]
-COLOURS = KNOWN_COLOURS | {"muon_quadratic": "#332288"}
+SHORT_RUNGS = {"femto/gpt-quiet": "gpt-quiet", "ladder/2": "ladder-2", "ladder/3": "ladder-3"}  # each recipe's model
+BESIDE_GELU = ["poly_norm", "raf", "swiglu", "relu2"]
+STATED = [*((name, "gelu") for name in BESIDE_GELU), ("poly_norm", "swiglu"), ("raf", "swiglu")]
+STATED_FOR_SHORT = [*STATED, ("muon_quadratic", "gelu"), ("muon_quadratic", "swiglu")]
 APART = 1.025  # the factor between neighbouring functions on the axis of sizes, so that their intervals do not overlap
+
+Tests = dict[tuple[str, str], Difference]
 
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {
-        "loss minus GELU's": _by_rung(TO_GELU),
-        "loss minus SwiGLU's": _by_rung(TO_SWIGLU),
-        "the difference to GELU": _changes(),
-    }
+    return {"in nats, after long runs": _by_rung(), "the difference to GELU": _changes()}
 
 
 @cache
-def differences_on(rung: str) -> dict[tuple[str, str], Difference]:
-    """A rung's eight tests, corrected together."""
-    pairs = TO_GELU + TO_SWIGLU
-    return dict(zip(pairs, family(by_seed("ladder", RUNGS[rung]), pairs, MARGIN), strict=True))
+def differences_on(rung: str) -> Tests:
+    """A rung's six tests, corrected together."""
+    return dict(zip(STATED, family(_losses(rung), STATED, MARGIN), strict=True))
 
 
-def _by_rung(pairs: list[tuple[str, str]]) -> str:
-    text = f"| {' | '.join(map(millions, RUNGS))} |\n|---|{'---|' * len(RUNGS)}\n"
-    for name, rival in pairs:
+@cache
+def differences_on_short(rung: str) -> Tests:
+    """The eight tests of a rung of short runs, corrected together."""
+    losses = by_seed("ladder", SHORT_RUNGS[rung])
+    return dict(zip(STATED_FOR_SHORT, family(losses, STATED_FOR_SHORT), strict=True))
+
+
+def _losses(rung: str) -> pd.DataFrame:
+    return by_seed(*RUNGS[rung])
+
+
+def _by_rung() -> str:
+    sizes = " | ".join(f"at {millions(rung)} parameters [95 %]" for rung in RUNGS)
+    text = f"| {sizes} |\n|---|{'---|' * len(RUNGS)}\n"
+    for name, rival in STATED:
         cells = [verdict_cell(differences_on(rung)[name, rival]) for rung in RUNGS]
-        text += f"| {TITLES[name]} | {' | '.join(cells)} |\n"
-    return text
+        text += f"| {TITLES[name]} minus {TITLES[rival]} | {' | '.join(cells)} |\n"
+    not_stated = [verdict_cell(tested_alone(_losses(rung), "poly_norm", "raf", MARGIN)) for rung in RUNGS]
+    return f"{text}| PolyNorm minus RAF, tested alone and afterwards | {' | '.join(not_stated)} |\n"
 
 
 def _changes() -> str:
-    """How each difference to GELU changes from the first rung to the last, paired by seed."""
-    first, *_, last = (by_seed("ladder", model) for model in RUNGS.values())
-    text = "| on the third rung minus on the first [95 %] |\n|---|---:|\n"
-    for name, change in changes_to_gelu(first, last, list(TITLES)).items():
+    """How each difference to GELU changes from the first rung to the second, paired by seed."""
+    first, second = map(_losses, RUNGS)
+    text = "| on the second rung minus on the first [95 %] |\n|---|---:|\n"
+    for name, change in changes_to_gelu(first, second, BESIDE_GELU).items():
         text += f"| {TITLES[name]} | {difference_cell(change)} |\n"
     return text
 
@@ -63,14 +73,14 @@ def draw() -> None:
     with style():
         figure = Figure(figsize=(6.4, 3.4), layout="constrained")
         axes = figure.subplots()
-        axes.axhline(0, color=COLOURS["gelu"], label="GELU")
-        for place, (name, title) in enumerate(TITLES.items(), start=-2):
-            x = [size * APART**place for size in sizes]
+        axes.axhline(0, color=KNOWN_COLOURS["gelu"], label="GELU")
+        for place, name in enumerate(BESIDE_GELU):
+            x = [size * APART ** (place - 1.5) for size in sizes]
             differences = [differences_on(rung)[name, "gelu"] for rung in RUNGS]
             means = np.array([difference.mean for difference in differences])
             lows, highs = zip(*(difference.interval for difference in differences), strict=True)
-            axes.vlines(x, lows, highs, color=COLOURS[name])
-            axes.plot(x, means, "o-", color=COLOURS[name], label=title)
+            axes.vlines(x, lows, highs, color=KNOWN_COLOURS[name])
+            axes.plot(x, means, "o-", color=KNOWN_COLOURS[name], label=TITLES[name])
         axes.set(xscale="log", xlabel="parameters", ylabel="loss minus GELU's in nats [95 %]\nlower is better")
         axes.set_xticks(sizes, [millions(rung) for rung in RUNGS])
         axes.minorticks_off()

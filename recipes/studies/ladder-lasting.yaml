@@ -1,5 +1,6 @@
 # Five functions on the two rungs of `try --ladder` that a CPU can climb:
 #   actbench study run ladder-lasting --jobs 2
+# With --set optimizer.lr=2e-2, the second rung trains at the first one's rate, which is twice its own.
 name: ladder-lasting
 title: Which lasting differences hold from 0.16 to 0.43 M parameters?
 about: >-

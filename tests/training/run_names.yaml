@@ -10,7 +10,7 @@ pretraining:
   femto/gpt-quiet-adamw: gpt-quiet-adamw-gelu-s0-e6dadc90
   femto/gpt: gpt-femto-gelu-s0-c460270d
   femto/moe: moe-femto-gelu-s0-12e3c003
-  ladder/430k: ladder-430k-gelu-s0-56eb3cc1
+  ladder/430k: ladder-430k-gelu-s0-fd443320
   ladder/13m: ladder-13m-gelu-s0-eb4b1850
   ladder/35m: ladder-35m-gelu-s0-963be03a
   ladder/110m: ladder-110m-gelu-s0-eb345890

@@ -169,7 +169,7 @@ def test_every_rung_is_larger_and_trains_as_long_for_its_size():
 def test_the_first_rungs_optimiser_and_rate_carry_over():
     changed = replace(SHIPPED, recipe=settings.LONG_DECODERS["adamw"], changes=("optimizer.lr=2e-3",))
     assert {recipe.optimizer.kind for recipe in changed.recipes} == {"adamw"}
-    assert [recipe.optimizer.lr for recipe in changed.recipes] == [2e-3, 2e-3, 2e-4, 2e-4, 1.2e-4], "a fifth of each"
+    assert [recipe.optimizer.lr for recipe in changed.recipes] == [2e-3, 1e-3, 2e-4, 2e-4, 1.2e-4], "a fifth of each"
     assert replace(changed, changes=()).recipes[2:] == SHIPPED.recipes[2:], "the GPU rungs' runs serve both"
 
 
