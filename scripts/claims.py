@@ -191,6 +191,7 @@ def _in_decoders(name: str, rival: str) -> list[Outcome]:
     league = _size("femto/gpt-long")
     models = [
         *((ladder.differences_on(rung), f"{_size(rung)}, Muon", "ladder-lasting") for rung in ladder.RUNGS),
+        (ladder.differences_at_twice_the_rate(), f"{_size('ladder/430k')}, Muon at twice its rate", "ladder-lasting"),
         (league_tables.differences(league_tables.LEAGUE), league, "league-long"),
         (league_tables.differences("gpt-long-muon"), f"{league}, Muon", "league-long-checks"),
         (league_tables.differences("gpt-long-128"), _size("femto/gpt-long", *TWICE_AS_WIDE), "league-long-checks"),

@@ -13,10 +13,7 @@ from actbench.analysis.statistics import Difference
 from actbench.report.figures.drawing import KNOWN_COLOURS, save, style
 
 # Each recipe's table of runs, and its model there.
-RUNGS = {
-    "femto/gpt-lasting": ("transfer-lasting", "gpt-lasting"),
-    "ladder/430k": ("ladder-lasting-higher-rate", "ladder-430k"),
-}
+RUNGS = {"femto/gpt-lasting": ("transfer-lasting", "gpt-lasting"), "ladder/430k": ("ladder-lasting", "ladder-430k")}
 SHORT_RUNGS = {"femto/gpt-quiet": "gpt-quiet", "ladder/2": "ladder-2", "ladder/3": "ladder-3"}  # each recipe's model
 BESIDE_GELU = ["poly_norm", "raf", "swiglu", "relu2"]
 STATED = [*((name, "gelu") for name in BESIDE_GELU), ("poly_norm", "swiglu"), ("raf", "swiglu")]
@@ -28,13 +25,24 @@ Tests = dict[tuple[str, str], Difference]
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {"in nats, after long runs": _by_rung(), "the difference to GELU": _changes()}
+    return {
+        "in nats, after long runs": _by_rung(),
+        "the difference to GELU": _changes(),
+        "on the second rung, in nats": _at_twice_the_rate(),
+    }
 
 
 @cache
 def differences_on(rung: str) -> Tests:
     """A rung's six tests, corrected together."""
     return dict(zip(STATED, family(_losses(rung), STATED, MARGIN), strict=True))
+
+
+@cache
+def differences_at_twice_the_rate() -> Tests:
+    """The same six tests on the second rung, at the first one's rate."""
+    losses = by_seed("ladder-lasting-higher-rate", "ladder-430k")
+    return dict(zip(STATED, family(losses, STATED, MARGIN), strict=True))
 
 
 @cache
@@ -56,6 +64,13 @@ def _by_rung() -> str:
         text += f"| {TITLES[name]} minus {TITLES[rival]} | {' | '.join(cells)} |\n"
     not_stated = [verdict_cell(tested_alone(_losses(rung), "poly_norm", "raf", MARGIN)) for rung in RUNGS]
     return f"{text}| PolyNorm minus RAF, tested alone and afterwards | {' | '.join(not_stated)} |\n"
+
+
+def _at_twice_the_rate() -> str:
+    text = "| at twice its rate [95 %] |\n|---|---|\n"
+    for (name, rival), difference in differences_at_twice_the_rate().items():
+        text += f"| {TITLES[name]} minus {TITLES[rival]} | {verdict_cell(difference)} |\n"
+    return text
 
 
 def _changes() -> str:
