@@ -35,14 +35,13 @@ def tables() -> dict[str, str]:
 @cache
 def differences_on(rung: str) -> Tests:
     """A rung's six tests, corrected together."""
-    return dict(zip(STATED, family(_losses(rung), STATED, MARGIN), strict=True))
+    return _stated_tests(_losses(rung))
 
 
 @cache
 def differences_at_twice_the_rate() -> Tests:
     """The same six tests on the second rung, at the first one's rate."""
-    losses = by_seed("ladder-lasting-higher-rate", "ladder-430k")
-    return dict(zip(STATED, family(losses, STATED, MARGIN), strict=True))
+    return _stated_tests(by_seed("ladder-lasting-higher-rate", "ladder-430k"))
 
 
 @cache
@@ -50,6 +49,10 @@ def differences_on_short(rung: str) -> Tests:
     """The eight tests of a rung of short runs, corrected together."""
     losses = by_seed("ladder", SHORT_RUNGS[rung])
     return dict(zip(STATED_FOR_SHORT, family(losses, STATED_FOR_SHORT), strict=True))
+
+
+def _stated_tests(losses: pd.DataFrame) -> Tests:
+    return dict(zip(STATED, family(losses, STATED, MARGIN), strict=True))
 
 
 def _losses(rung: str) -> pd.DataFrame:
