@@ -16,7 +16,8 @@ from actbench.data.corpus.overlap import trained_file
 from actbench.data.corpus.source import Source, unless_blank
 from actbench.data.tokens.batches import Sequences, cut
 from actbench.data.tokens.document_encoder import Encoder
-from actbench.data.tokens.packing import TOLERATED_UNKNOWN, prepare, unknown_share
+from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN, unknown_share
+from actbench.data.tokens.packing import prepare
 from actbench.data.tokens.token_corpus import checked_files, text_bytes
 from actbench.data.tokens.token_files import FileTokens, Packed
 from actbench.data.tokens.tokenizer import DROPS, drops_characters, end_marks, load

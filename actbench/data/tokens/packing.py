@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
-from itertools import accumulate, pairwise
+from itertools import accumulate, chain, islice, pairwise
 from pathlib import Path
 from typing import Any, NamedTuple, cast
 
@@ -33,7 +33,7 @@ from actbench.config.corpus import (
 from actbench.config.schema import Recipe, TokenizerSection
 from actbench.data import cache
 from actbench.data.corpus import shards
-from actbench.data.corpus.documents import BLOCK, open_source, under_key
+from actbench.data.corpus.documents import open_source, under_key
 from actbench.data.corpus.shards import ShardedCorpus
 from actbench.data.corpus.source import Source
 from actbench.data.facts import SetFacts, TokenFacts
@@ -41,6 +41,7 @@ from actbench.data.hub import tokenizer_path, was_opened
 from actbench.data.tokens import token_corpus
 from actbench.data.tokens import tokenizer as tokenizing
 from actbench.data.tokens.document_encoder import Encoder
+from actbench.data.tokens.information_loss import removed_marks, unknown_share, warn_of_packed_text
 from actbench.data.tokens.recall import pack_examples
 from actbench.data.tokens.token_files import FileTokens, Packed
 from actbench.data.tokens.tokenizer_training import train_and_tokenise
@@ -50,7 +51,7 @@ from actbench.messages import log, muted
 FORMAT = 1  # part of a run's identity: raise with every change that alters the tokens of all unchanged corpora
 CACHE_FORMAT = 7  # raise with every change that alters the tokens of some
 TOKENIZER_FILE = "tokenizer.json"
-TOLERATED_UNKNOWN = 0.01  # share of [UNK] among the tokens, above which the user is warned
+SAMPLE_BYTES = 16 << 20  # about this much of a text is searched for marks that the tokenizer removes
 SPLITS = ("train", "validation")
 
 
@@ -244,7 +245,8 @@ def _prepare_set(corpus: Corpus, tokenizer: Tokenizer) -> ValidationSet:
             part.read(tokenizer)
         sizes = _write_tokens(parts, tokenizer, folder / "text.bin")
         identity = {"text_sha256": _sha256([part.text_sha256() for part in parts]), **key}
-        return {"hash": _sha256(identity), **identity, **_total(sizes), **_token_facts(tokenizer, folder / "text.bin")}
+        lost = _token_facts(tokenizer, folder / "text.bin") | _marks_facts(parts, tokenizer)
+        return {"hash": _sha256(identity), **identity, **_total(sizes), **lost}
 
     entry = _fetch("texts", parts, key, build)
     return ValidationSet(np.memmap(entry.folder / "text.bin", entry.facts["dtype"], "r"), cast(SetFacts, entry.facts))
@@ -300,23 +302,13 @@ def _fetch(
     for number, part in enumerate(parts):
         part.folder = cache.work_folder(folder) / f"part-{number}"
     entry = cache.fetch(folder, build, title)
-    _warn_of_unknown_tokens(entry.facts, title)
+    warn_of_packed_text(entry.facts, title)
     # The entry may have been packed from the same text in other files, or with other weights.
     sources = [part.source.facts | {"weight": part.weight} for part in parts]
     corpus = {"source": "mixture", "parts": sources} if len(parts) > 1 else parts[0].source.facts
     for part, facts in zip(parts, entry.facts.get("parts", ()), strict=False):
         facts["weight"] = part.weight
     return replace(entry, facts=entry.facts | {"corpus": corpus})
-
-
-def _warn_of_unknown_tokens(facts: dict[str, Any], title: str) -> None:
-    """Warns once: of the training tokens, or else of the held-out ones."""
-    for key, subject in (("unknown", title), ("unknown_held_out", f"held-out {title}")):
-        share = facts.get(key, 0.0)
-        if share > TOLERATED_UNKNOWN:
-            hint = "without a tokenizer.file, raise tokenizer.vocab_size or set tokenizer.kind=byte_bpe"
-            log.warning(f"{subject}: {share:.1%} are unknown to the tokenizer ({hint})")
-            return
 
 
 def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path) -> dict[str, Any]:
@@ -335,6 +327,7 @@ def _write_splits(parts: list[ShardedCorpus], tokenizer: Tokenizer, folder: Path
         "hash": _sha256(identity),
         **_token_facts(tokenizer, folder / "train.bin"),
         "unknown_held_out": _token_facts(tokenizer, folder / "validation.bin")["unknown"],
+        **_marks_facts(parts, tokenizer),
         "vocabulary_size": tokenizing.vocabulary_size(tokenizer),
         "tokenizers_version": tokenizers.__version__,
         "empty_documents": sum(part.n_blank_documents for part in parts),
@@ -380,13 +373,14 @@ def _token_facts(tokenizer: Tokenizer, file: Path) -> dict[str, Any]:
     return {"dtype": dtype.name, "unknown": unknown_share(tokenizer, np.memmap(file, dtype, "r"))}
 
 
-def unknown_share(tokenizer: Tokenizer, tokens: np.ndarray) -> float:
-    """Returns the share of [UNK] among the tokens."""
-    unknown = tokenizer.token_to_id(tokenizing.encoder_specials(tokenizer).unknown)
-    count = 0
-    for start in range(0, len(tokens), BLOCK):
-        count += int((tokens[start : start + BLOCK] == unknown).sum())
-    return count / max(1, len(tokens))
+def _marks_facts(parts: list[ShardedCorpus], tokenizer: Tokenizer) -> dict[str, Any]:
+    """Looks for removed marks in a sample of each part, and returns those of the first part that has any."""
+    for part in parts:
+        stride = max(1, math.ceil(part.index["bytes"].sum() / SAMPLE_BYTES))
+        blocks = chain.from_iterable(islice(part.texts(), len(part.index)))
+        if marks := removed_marks(tokenizer, islice(blocks, 0, None, stride)):
+            return {"removed_marks": marks}
+    return {}
 
 
 def _total(sizes: list[dict[str, int]]) -> dict[str, int]:
