@@ -8,6 +8,7 @@ from typing import Any
 
 import torch
 from safetensors.torch import save_file
+from tokenizers import Tokenizer, normalizers, pre_tokenizers
 from torch import Tensor
 
 from actbench.activations import Activation, canonical, get
@@ -113,6 +114,7 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
         tokenizer.save_pretrained(work)
         # Version 4 of `transformers` knows these by their older names alone.
         _update(work / "tokenizer_config.json", tokenizer_class="PreTrainedTokenizerFast")
+        _update(work / "tokenizer_config.json", **_tokenizer_settings(tokenizer.backend_tokenizer))
         if layout_of(vars(section)) == "llama":
             _update(work / "config.json", rope_theta=config.rope_parameters["rope_theta"])
         contiguous = {name: tensor.detach().clone().contiguous() for name, tensor in tensors.items()}
@@ -131,6 +133,22 @@ def _set_special_tokens(config: Any, tokenizer: Any, run: Run) -> None:
     ends = special_tokens(load_tokenizer(run.file(TOKENIZER))).ends
     if len(ends) > 1:  # as in chat models
         config.eos_token_id = tokenizer.convert_tokens_to_ids(list(ends))
+
+
+def _tokenizer_settings(tokenizer: Tokenizer) -> dict[str, Any]:
+    """Returns what a model's own tokenizer class, such as BertTokenizerFast, must be told to read as this one does.
+
+    Such a class overrides these parts of tokenizer.json with its defaults: a cased BERT would lower-case its texts.
+    """
+    settings = {}
+    normalizer = tokenizer.normalizer
+    if isinstance(normalizer, normalizers.BertNormalizer):
+        settings["do_lower_case"] = normalizer.lowercase
+        settings["strip_accents"] = normalizer.strip_accents
+        settings["tokenize_chinese_chars"] = normalizer.handle_chinese_chars
+    if isinstance(tokenizer.pre_tokenizer, pre_tokenizers.ByteLevel):
+        settings["add_prefix_space"] = tokenizer.pre_tokenizer.add_prefix_space
+    return settings
 
 
 def _class_names(section: BertSection | GptSection, config: Any, *, is_classifier: bool) -> tuple[str, str]:
