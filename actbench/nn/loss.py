@@ -90,7 +90,8 @@ class _WithGradient(torch.autograd.Function):
         if torch.is_autocast_enabled(device):  # once for all parts
             weight = weight.to(torch.get_autocast_dtype(device))
         for rows, row_targets, d_rows in _chunks(hidden, weight, targets, into.hidden):
-            loss += part(rows, row_targets, weight, bias, 1 / len(targets), into._replace(hidden=d_rows))
+            # Not `+=`: torch 2.11 compiles a zero gradient for a result that was changed in place (pytorch#180642).
+            loss = loss + part(rows, row_targets, weight, bias, 1 / len(targets), into._replace(hidden=d_rows))
         ctx.save_for_backward(*into)
         return loss
 

@@ -33,6 +33,7 @@ from actbench.training.runtime.distributed import (
     average_unsharded_gradients,
     clip_gradients,
 )
+from actbench.training.runtime.gradient_check import disagreement, snapshot, take_reference
 from actbench.training.runtime.hardware import Hardware, compiler_error
 from actbench.training.runtime.loggers import Logger, enabled_loggers, log_row, open_loggers
 from actbench.training.runtime.memory import is_out_of_memory
@@ -71,6 +72,7 @@ class Loop(ABC):
         self.step, self.seconds = 0, 0.0  # of training, without validation
         self.start_up = 0.0  # seconds of each process's first step, which compiles; excluded from the budget
         self.pending_validation: Gradients | None = None  # the coefficients' gradients, while a validation is pending
+        self._checked_graph: tuple[int, int] | None = None
 
     @abstractmethod
     def describe(self) -> None:
@@ -182,8 +184,41 @@ class Loop(ABC):
 
     def compute_gradients(self, batches: list[Batch]) -> list[Batch]:
         """Computes the gradients of a step from its micro-batches, and returns the batch of each pass."""
-        self.compiled_if_possible(partial(self.forward_backward, batches))
+        passes = partial(self.forward_backward, batches)
+        if self.hardware.compiled and self._graph != self._checked_graph:
+            self._check_compiler(passes)
+        else:
+            self.compiled_if_possible(passes)
         return batches
+
+    @property
+    def _graph(self) -> tuple[int, int]:
+        """What makes the compiler start anew when it changes: the pieces, and how many groups of parameters learn."""
+        return self.module.pieces, sum(group["params"][0].requires_grad for group in self.optimizer.param_groups)
+
+    def _check_compiler(self, passes: Callable[[], object]) -> None:
+        """Runs the passes without the compiler and then with it. If their gradients differ, stops compiling."""
+        n_losses = len(self.module.losses)
+        restore_model = snapshot(self.model)
+        with torch.compiler.set_stance("force_eager"):
+            passes()
+        reference = take_reference(self.model, self.fabric.device)
+        self._forget_passes(n_losses)
+        restore_model()
+        if self.hardware.device == "cuda":  # the run's peak is that of its compiled steps
+            torch.cuda.reset_peak_memory_stats()
+
+        self.compiled_if_possible(passes)
+        if not self.hardware.compiled:
+            return
+        if reason := disagreement(self.model, reference, self.hardware.precision, self.world):
+            self._forget_passes(n_losses)
+            restore_model()
+            self._fall_back(f"{reason} (torch {torch.__version__})")
+            self.compiled_if_possible(passes)
+        # Matrices that start at zero hide all that comes before them, until they have taken a step.
+        if self.step > 0 or not any(self.world.all_gather(reference.has_zeros)):
+            self._checked_graph = self._graph
 
     @property
     def _first_pass(self) -> int:
@@ -244,7 +279,11 @@ class Loop(ABC):
         """Undoes passes that ended in an error; there were `n_losses` losses before them."""
         if self.hardware.strategy == "fsdp" and not abandon_sharded_passes(self.model):
             raise self._cannot_compile(reason)
-        if self.hardware.strategy == "ddp":  # its wrapper would wait for the missing gradients
+        self._forget_passes(n_losses)
+
+    def _forget_passes(self, n_losses: int) -> None:
+        """Drops the gradients and the losses of the passes since there were `n_losses` losses."""
+        if self.hardware.strategy == "ddp":  # its wrapper would wait for missing gradients, or regroup its sums
             del self.wrapped
             gc.collect()
             self.wrapped = self.fabric.setup_module(self.module, move_to_device=False)
@@ -252,9 +291,12 @@ class Loop(ABC):
         del self.module.losses[n_losses:]
 
     def _stop_compiling(self, reason: str) -> None:
-        """The precision stays, so that the run can be compared with one that was compiled."""
         if self.recipe.hardware.compile == "always":
             raise self._cannot_compile(reason)
+        self._fall_back(reason)
+
+    def _fall_back(self, reason: str) -> None:
+        """The precision stays, so that the run can be compared with one that was compiled."""
         self.hardware = replace(self.hardware, compiled=False, compile_failed=True)
         if self.world.is_rank_zero:
             log.warning(f"compiling failed, so training is uncompiled and slower: {reason}")

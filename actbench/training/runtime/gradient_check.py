@@ -1,0 +1,111 @@
+"""Checks the gradient of a compiled step against that of the same step without the compiler.
+
+A compiler can be wrong without any error. torch 2.11 gives no gradient to what comes before an autograd.Function that
+changes its result in place (pytorch/pytorch#180642), and a user's activation may be such a function.
+"""
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import torch
+from torch import Tensor, nn
+
+from actbench.training.runtime.distributed import World, local
+from actbench.training.runtime.hardware import seed_generators
+
+# By how much of its norm a parameter's two gradients may differ. Rounding alone does far less, but it can also send a
+# token to another expert, or put an input on the other side of a kink.
+TOLERANCE = {"fp32": 0.2, "bf16": 0.5}
+# The share of the whole gradient's norm that may be rounding. A parameter whose terms cancel has nothing else.
+ROUNDING = {"fp32": 1e-4, "bf16": 1e-2}
+NEGLIGIBLE = 1e-6  # the share below which a matrix may well have no gradient at all
+
+
+@dataclass(frozen=True)
+class Reference:
+    """The uncompiled gradients of a step by parameter name: this process's shards, on the CPU."""
+
+    gradients: dict[str, Tensor]
+    is_random: bool  # the step draws from torch's generator, from which compiled code draws other numbers
+
+    @property
+    def has_zeros(self) -> bool:
+        """Whether some parameter has no gradient yet, as is the case before a matrix that starts at zero."""
+        return any(gradient.numel() and not gradient.any() for gradient in self.gradients.values())
+
+
+def take_reference(model: nn.Module, device: torch.device) -> Reference:
+    """Copies the model's gradients. Call it right after the uncompiled passes."""
+    gradients = {}
+    for name, parameter in model.named_parameters():
+        if parameter.grad is not None:
+            gradients[name] = local(parameter.grad).to("cpu", copy=True)
+    return Reference(gradients, _has_drawn(device))
+
+
+def disagreement(model: nn.Module, reference: Reference, precision: str, world: World) -> str | None:
+    """Says how the model's gradients differ from the reference by more than rounding; None if they do not.
+
+    Every process must call it, and all get the same answer.
+    """
+    norms = torch.stack(world.all_gather(_norms(model, reference))).norm(dim=0)  # over the shards
+    is_random = any(world.all_gather(reference.is_random))
+    total = float(norms[:, 0].norm())
+    if not math.isfinite(total):  # the run diverges, with or without the compiler
+        return None
+    # Backwards, because a wrong gradient spoils those of all earlier layers.
+    rows = list(zip(model.named_parameters(), norms.tolist(), strict=True))
+    for (name, parameter), (uncompiled, compiled, difference) in reversed(rows):
+        if not math.isfinite(compiled):
+            return f"the compiled gradient of {name} is not finite"
+        if compiled == 0 and parameter.ndim >= 2 and uncompiled > NEGLIGIBLE * total:
+            return f"the compiled gradient of {name} is zero"
+        allowed = TOLERANCE[precision] * uncompiled + ROUNDING[precision] * total
+        if difference > allowed and not is_random:
+            return f"the compiled gradient of {name} is off by {difference:.2g}, at a norm of {uncompiled:.2g}"
+    return None
+
+
+def _norms(model: nn.Module, reference: Reference) -> Tensor:
+    """(parameters, 3): the norms of the reference, of the model's gradient, and of their difference."""
+    rows = []
+    none = torch.zeros(())
+    for name, parameter in model.named_parameters():
+        uncompiled = reference.gradients.get(name, none)
+        compiled = none if parameter.grad is None else local(parameter.grad).cpu()
+        rows.append(torch.stack([uncompiled.norm(), compiled.norm(), (compiled - uncompiled).norm()]))
+    return torch.stack(rows).double()
+
+
+def _has_drawn(device: torch.device) -> bool:
+    """Whether torch's generators have moved since the last forward pass seeded them. Seeds them again to find out."""
+
+    def states() -> list[Tensor]:
+        on_gpu = [torch.cuda.get_rng_state(device)] if device.type == "cuda" else []
+        return [torch.get_rng_state(), *on_gpu]
+
+    after_the_pass = states()
+    seed_generators(torch.initial_seed(), device)
+    return not all(map(torch.equal, after_the_pass, states()))
+
+
+def snapshot(model: nn.Module) -> Callable[[], None]:
+    """Returns a function that undoes what forward passes do to the model, such as updating running statistics."""
+    numbers = []  # counters and flags
+    buffers = []
+    for module in model.modules():
+        for name, value in vars(module).items():
+            if isinstance(value, int | float):
+                numbers.append((module, name, value))
+        for name, buffer in module.named_buffers(recurse=False):
+            buffers.append((module, name, buffer, buffer.detach().clone()))
+
+    @torch.no_grad()
+    def restore() -> None:
+        for module, name, value in numbers:
+            setattr(module, name, value)
+        for module, name, buffer, contents in buffers:
+            setattr(module, name, buffer.copy_(contents))
+
+    return restore
