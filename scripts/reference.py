@@ -47,6 +47,7 @@ RECIPE_KEYS: dict[str, type[BaseModel]] = {  # by heading
     "`logging`": schema.LoggingSection,
     "`checkpoint`": schema.CheckpointSection,
     "`hardware`": schema.HardwareSection,
+    "`finetuning`": schema.FinetuningSection,
 }
 STUDY_KEYS: dict[str, type[BaseModel]] = {
     "Top level": Study,

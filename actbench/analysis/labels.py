@@ -8,6 +8,7 @@ from collections.abc import Collection, Sequence
 from actbench.activations.arguments import BLOCK
 from actbench.analysis.grids import coefficients_learn, tuning_mode
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, FULL
+from actbench.config.model import Selector
 from actbench.config.placement import (
     POOLER,
     POOLER_DEFAULT,
@@ -16,7 +17,7 @@ from actbench.config.placement import (
     short_name,
     written_placement,
 )
-from actbench.config.schema import ActivationOptimizer, ActivationSpec, BertSection, GptSection, Selector
+from actbench.config.schema import ActivationOptimizer, ActivationSpec, BertSection, GptSection
 from actbench.store import Run, identity_hash
 
 MAX_VALUE_LENGTH = 16  # a value whose JSON has more characters than this is replaced by a hash

@@ -169,9 +169,9 @@ class ModelSection(Section):
     """`matched`: each block's activation f becomes c f(k x), [at GELU's scale](#matched-scale)"""
     attention: Literal["softmax", "based", "rebased"] = "softmax"
     """the function that turns scores into [attention weights](attention.md)"""
-    attention_start: Literal["random", "local"] = "random"
+    attention_start: Literal["random", "local", "local_and_matching"] = "random"
     """`local`: each head [starts by looking at a neighbour](#attention-that-starts-local); for a BERT with rotary
-    positions"""
+    positions. `local_and_matching`: half of them [look for equal tokens](#a-bert-that-compares-two-texts) instead"""
     init_std: PositiveFloat | Literal["small"] = 0.02
     """standard deviation of the initial weights; `small`: sqrt(2 / (5 `d_model`)), as in PolyCom's code"""
 
@@ -185,7 +185,7 @@ class ModelSection(Section):
 
     @model_validator(mode="after")
     def _can_start_local(self) -> ModelSection:
-        if self.attention_start != "local":
+        if self.attention_start == "random":
             return self
         d_head = self.d_model // self.n_heads
         if not isinstance(self, BertSection):
@@ -196,9 +196,12 @@ class ModelSection(Section):
             need = f"attention: softmax, not {self.attention}"
         elif d_head < MIN_LOCAL_HEAD:
             need = f"heads of width {MIN_LOCAL_HEAD} or more, and d_model / n_heads is {d_head}"
+        elif self.attention_start == "local_and_matching" and self.n_heads < 2:
+            need = "two heads or more"
         else:
             return self
-        raise ValueError(f"attention_start local needs {need} (attention_start: random switches it off)")
+        hint = "attention_start: random switches it off"
+        raise ValueError(f"attention_start {self.attention_start} needs {need} ({hint})")
 
     @property
     def has_feed_forward(self) -> bool:
@@ -241,6 +244,8 @@ class BertSection(ModelSection):
     """LayerNorm after the embeddings; RAFT's released code has none"""
     head_gelu: Literal["erf", "tanh"] = "erf"
     """GELU of the masked-language-model head: exact, or the formula with `tanh`"""
+    pooling: Literal["cls", "mean"] = "cls"
+    """what the pooler reads in fine-tuning: the state of `[CLS]`, as in BERT, or the mean over all tokens"""
 
     @property
     def rotary(self) -> bool:

@@ -1,4 +1,4 @@
-"""The keys of a recipe, one class per section; `model` is in model.py, `corpus` in corpus.py.
+"""The keys of a recipe, one class per section; `model`, `corpus` and `optimizer` have files of their own.
 
 A key's docstring is its description in the reference, which `make docs` writes. A key's name includes the unit unless
 it is obvious.
@@ -12,7 +12,6 @@ from pydantic import (
     BeforeValidator,
     Field,
     SerializerFunctionWrapHandler,
-    Strict,
     ValidationInfo,
     field_validator,
     model_serializer,
@@ -21,10 +20,26 @@ from pydantic import (
 
 from actbench.config.corpus import CheckpointCorpus, Corpus, PlainCorpus
 from actbench.config.identity import recipe_identity
-from actbench.config.model import NO_FEED_FORWARD, ActivationSpec, BertSection, GptSection, Model, Selector
-from actbench.config.section import Fraction, Integer, NonNegativeFloat, Positive, PositiveFloat, Section, Several
+from actbench.config.model import NO_FEED_FORWARD, ActivationSpec, BertSection, GptSection, Model
+from actbench.config.optimizer import (
+    ActivationOptimizer,
+    ActivationOptimizerOverride,
+    OptimizerSection,
+    ScheduleSection,
+)
+from actbench.config.section import Integer, Positive, PositiveFloat, Section
 
-__all__ = ["ActivationSpec", "BertSection", "GptSection", "Model", "Recipe"]
+__all__ = [
+    "ActivationOptimizer",
+    "ActivationOptimizerOverride",
+    "ActivationSpec",
+    "BertSection",
+    "GptSection",
+    "Model",
+    "OptimizerSection",
+    "Recipe",
+    "ScheduleSection",
+]
 
 
 class TokenizerSection(Section):
@@ -65,6 +80,9 @@ class BatchSection(Section):
     """equal-sized micro-batches per step, to save memory; another number draws other dropout masks"""
     separate_documents: bool = False
     """a GPT's token attends to its own document only; needs a `byte_bpe` tokenizer"""
+    echo_steps: Annotated[Integer, Field(ge=0)] = 0
+    """for this many first steps, a BERT's sequence is [a pair of texts](#a-bert-that-compares-two-texts), of which the
+    second repeats pieces of the first"""
 
     @model_validator(mode="after")
     def _micro_batches_are_equal(self) -> BatchSection:
@@ -82,104 +100,6 @@ class BudgetSection(Section):
     """training tokens"""
     minutes: PositiveFloat | None = None
     """minutes of training, without validation and the first step, which compiles"""
-
-
-class ActivationOptimizer(Section):
-    """How the activations' own coefficients learn."""
-
-    lr: PositiveFloat | None = None
-    """their learning rate"""
-    lr_multiplier: PositiveFloat | None = None
-    """or their rate relative to `optimizer.lr`; null: the activation's own, mostly 1"""
-    weight_decay: NonNegativeFloat | None = None
-    """null: the activation's own (not an `inner` one's), mostly 0"""
-    schedule: Literal["same", "constant"] = "same"
-    """`constant`: flat after the warm-up, as in RAFT"""
-    frozen: bool = False
-    """the coefficients are not trained"""
-    unfreeze_after: Positive | None = None
-    """steps for which they stay frozen"""
-    whiten: bool = False
-    """trains them in [whitened coordinates](#whitening-and-clipping-apart); on by default after a swap"""
-    clip_apart: bool = False
-    """clips their gradient by its own norm, apart from the weights'; on by default after a swap"""
-
-    @model_validator(mode="after")
-    def _no_contradiction(self) -> ActivationOptimizer:
-        for pair in ALTERNATIVES:
-            if all(getattr(self, key) for key in pair):
-                raise ValueError(f"give {' or '.join(pair)}, not both (null or false unsets an inherited key)")
-        return self
-
-
-ALTERNATIVES = (("lr", "lr_multiplier"), ("frozen", "unfreeze_after"))
-
-
-class ActivationOptimizerOverride(Selector, ActivationOptimizer):
-    """How the coefficients of some slots learn, where that differs; keys that are left out are inherited."""
-
-    @model_validator(mode="after")
-    def _not_empty(self) -> ActivationOptimizerOverride:
-        if not self.model_fields_set & set(ActivationOptimizer.model_fields):
-            raise ValueError(f"has no effect: give one of {', '.join(ActivationOptimizer.model_fields)}")
-        return self
-
-    def over(self, base: ActivationOptimizer) -> ActivationOptimizer:
-        """Returns `base` updated with this override; setting a key resets its partner in ALTERNATIVES."""
-        fields = ActivationOptimizer.model_fields
-        changes = {key: getattr(self, key) for key in fields if key in self.model_fields_set}
-        resets: dict[str, Any] = {}
-        for pair in ALTERNATIVES:
-            if changes.keys() & set(pair):
-                resets |= {key: fields[key].default for key in pair}
-        return base.model_copy(update=resets | changes)
-
-
-Beta = Annotated[float, Field(ge=0, lt=1)]
-
-
-class OptimizerSection(Section):
-    """AdamW (Loshchilov & Hutter 2019), alone or with Muon (Jordan et al. 2024)."""
-
-    kind: Literal["adamw", "muon"] = "adamw"
-    """`muon`: [Muon](#muon) for the matrices of the blocks, and AdamW for everything else"""
-    lr: PositiveFloat = 1e-3
-    """peak learning rate"""
-    muon_lr: PositiveFloat | None = None
-    """peak learning rate of Muon, whose steps are scaled to the size of AdamW's; null: `lr`"""
-    muon_momentum: Beta = 0.95
-    """with kind `muon`. A training of a few hundred steps does better with less"""
-    betas: Annotated[tuple[Beta, Beta], Strict(False)] = (0.9, 0.98)
-    """of AdamW"""
-    eps: PositiveFloat = 1e-8
-    """of AdamW"""
-    eps_before_bias_correction: bool = False
-    """adds `eps` before Adam's bias correction, as the AdamW of `transformers` 4 does; early steps are then smaller"""
-    weight_decay: NonNegativeFloat = 0.01
-    """of matrices"""
-    clip_norm: PositiveFloat | None = 1.0
-    """limit of the gradient's norm; null: none"""
-    activation: ActivationOptimizer = ActivationOptimizer()
-    """[the activations' own coefficients](#coefficients)"""
-    activation_overrides: Several[ActivationOptimizerOverride] = ()
-    """the same for some slots, where it differs"""
-
-    @model_validator(mode="after")
-    def _muon_lr_needs_muon(self) -> OptimizerSection:
-        if self.muon_lr is not None and self.kind != "muon":
-            raise ValueError("muon_lr: only with kind muon")
-        return self
-
-
-class ScheduleSection(Section):
-    """The learning rate over training."""
-
-    kind: Literal["linear", "cosine", "constant"] = "linear"
-    """its shape after a linear warm-up"""
-    warmup_fraction: Fraction = 0.01
-    """share of the budget"""
-    final_fraction: Fraction = 0.0
-    """share of the peak rate at the end"""
 
 
 def _files(value: Any) -> Any:
@@ -244,6 +164,15 @@ class HardwareSection(Section):
         return self.devices * self.nodes
 
 
+class FinetuningSection(Section):
+    """How a BERT that this recipe has pre-trained is fine-tuned."""
+
+    lr: PositiveFloat | None = None
+    """its learning rate, unless a fine-tuning gives one; null: RAFT's, which is too low for a small model"""
+    center_scores: bool = False
+    """the head for a score, such as STS-B's, starts at the mean of the training scores instead of at zero"""
+
+
 class StartSection(Section):
     """The finished run whose weights a training begins with, as `pretrain --from` writes it."""
 
@@ -299,6 +228,8 @@ class Recipe(Section):
     """[device, precision, compilation](#hardware)"""
     logging: LoggingSection = LoggingSection()
     """what is logged, and where"""
+    finetuning: FinetuningSection = FinetuningSection()
+    """[for a BERT's later fine-tunings](#a-bert-that-compares-two-texts)"""
     start: StartSection | None = None
     """written by `--from`: the folder (`run`) and hash (`weights`) of the run to start from"""
 
@@ -327,6 +258,10 @@ class Recipe(Section):
             raise ValueError("optimizer.kind muon needs whole matrices, which fsdp splits: use hardware.strategy ddp")
         if self.batch.separate_documents and self.model.family != "gpt":
             raise ValueError("batch.separate_documents needs a GPT: no token separates a BERT's documents")
+        if self.batch.echo_steps and self.model.family != "bert":
+            raise ValueError("batch.echo_steps needs a BERT: a decoder has no segments (0 switches it off)")
+        if self.finetuning != FinetuningSection() and self.model.family != "bert":
+            raise ValueError("finetuning needs a BERT: a decoder is not fine-tuned")
         return self
 
     @model_validator(mode="after")

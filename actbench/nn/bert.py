@@ -34,6 +34,7 @@ class Bert(nn.Module):
         width = widths(config)
         self.layers = nn.ModuleList(Block(config, specs[slot], width[slot], rotary) for slot in specs if slot != POOLER)
         self.final_norm = make_norm(config) if config.norm_placement == "pre" else None
+        self.pooling = config.pooling
         self.pooler = Pooler(D, specs[POOLER])
         self.head = MaskedLanguageModelHead(D, vocab_size, norm_eps=config.norm_eps, gelu=config.head_gelu)
         self.head.decoder.weight = self.tokens.weight
@@ -43,7 +44,7 @@ class Bert(nn.Module):
     ) -> Tensor:
         """Token ids (B, T) -> hidden states (B, T, D), or (B, M, D) of the positions `at` (B, M).
 
-        `real` (B, T) is True at real tokens, which come first, and False at padding, whose hidden states are undefined.
+        `real` (B, T) is True at real tokens, which come first, and False at padding, whose hidden states are zero.
         The last block leaves out positions that are not in `at`: no later block attends to them.
         """
         T = tokens.shape[1]
@@ -70,19 +71,36 @@ class Bert(nn.Module):
         x = tokens + segments if positions is None else tokens + positions + segments
         return self.dropout(self.norm(x))
 
-    def logits(self, tokens: Tensor) -> Tensor:
-        """Token ids (B, T) -> logits at every position (B, T, V)."""
-        return self.head.logits(self.encode(tokens))
+    def pooled(self, tokens: Tensor, segments: Tensor | None = None, real: Tensor | None = None) -> Tensor:
+        """The inputs of `encode` -> the pooler's output (B, D), one vector for each text or pair of texts."""
+        if self.pooling == "cls":
+            first = tokens.new_zeros(len(tokens), 1)
+            return self.pooler(self.encode(tokens, segments, real, at=first))
+        if real is None:
+            real = torch.ones_like(tokens, dtype=torch.bool)
+        hidden = self.encode(tokens, segments, real)  # zero at padding
+        mean = hidden.sum(1, keepdim=True) / real.sum(1).view(-1, 1, 1)
+        return self.pooler(mean)
 
-    def forward(self, tokens: Tensor, masked: Tensor | None = None, targets: Tensor | None = None) -> Tensor:
+    def logits(self, tokens: Tensor, segments: Tensor | None = None) -> Tensor:
+        """Token ids and segment ids (B, T) -> logits at every position (B, T, V)."""
+        return self.head.logits(self.encode(tokens, segments))
+
+    def forward(
+        self,
+        tokens: Tensor,
+        masked: Tensor | None = None,
+        targets: Tensor | None = None,
+        segments: Tensor | None = None,
+    ) -> Tensor:
         """Mean negative log-likelihood of the masked tokens, in nats.
 
         `tokens` (B, T) with masks, `masked` (B, M) their positions, `targets` (B, M) the original ids.
-        Without these, the logits (B, T, V).
+        Without these, the logits (B, T, V). `segments` (B, T) is 1 in a second text; None means 0 everywhere.
         """
         if masked is None or targets is None:
-            return self.logits(tokens)
-        return self.head(self.encode(tokens, at=masked).flatten(0, 1), targets.flatten())
+            return self.logits(tokens, segments)
+        return self.head(self.encode(tokens, segments, at=masked).flatten(0, 1), targets.flatten())
 
 
 class BertClassifier(nn.Module):
@@ -95,8 +113,7 @@ class BertClassifier(nn.Module):
 
     def forward(self, tokens: Tensor, segments: Tensor | None = None, attention: Tensor | None = None) -> Tensor:
         """Token ids, segment ids and the mask of real tokens (see Bert.encode), each (B, T) -> outputs (B, K)."""
-        first = tokens.new_zeros(len(tokens), 1)  # [CLS], all that the pooler looks at
-        return self.classifier(self.encoder.pooler(self.encoder.encode(tokens, segments, attention, first)))
+        return self.classifier(self.encoder.pooled(tokens, segments, attention))
 
 
 class BertSpans(nn.Module):

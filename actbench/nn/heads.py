@@ -50,7 +50,7 @@ class MaskedLanguageModelHead(LanguageModelHead):
 
 
 class Pooler(nn.Module):
-    """BERT's pooler: a dense layer and an activation, which is a slot, on the first token's state."""
+    """BERT's pooler: a dense layer and an activation, which is a slot, on the state that stands for a text."""
 
     def __init__(self, d_model: int, spec: ActivationSpec):
         super().__init__()
@@ -59,7 +59,7 @@ class Pooler(nn.Module):
         self.activation = activations.create(spec.name, width=d_model, **spec.options)
 
     def forward(self, hidden: Tensor) -> Tensor:
-        """(B, T, D) -> (B, D)."""
+        """(B, T, D) -> (B, D). It reads the first of the T states."""
         return self.activation(self.dense(hidden[:, 0]))
 
 

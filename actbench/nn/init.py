@@ -13,7 +13,8 @@ from actbench.activations import Activation
 from actbench.activations.custom.blocks.matrices import drawn_biases, learns_from_zero
 from actbench.config.placement import placement
 from actbench.config.schema import BertSection, GptSection
-from actbench.nn.attention import Attention
+from actbench.nn.attention_start import start_attention
+from actbench.nn.bert import Bert
 from actbench.nn.custom_block import CustomBlock
 from actbench.nn.moe.experts import ExpertLinear
 
@@ -21,7 +22,6 @@ FFN_IN = (".feed_forward.up", ".feed_forward.gate")
 FUSED = (*FFN_IN, "pooler.dense", "head.transform")  # layers that RAFT's code fuses with their activation
 RAFT_LAYERS = 12  # RAFT's code computes DeepNet's gain for this depth, whatever the model's
 RESIDUAL_OUTPUTS = (".attention.output", ".feed_forward.down")
-LOCAL_SCORE = 16.0  # that a head which starts local gives its neighbour, before the softmax
 
 
 @torch.no_grad()
@@ -32,7 +32,7 @@ def initialize(model: nn.Module, config: BertSection | GptSection, seed: int) ->
     GPT-2 and PolyCom, unless `init_outputs` says otherwise; each expert has weights with its own key. deepnet: Xavier
     with DeepNet's gain (8N)^(-1/4) on values, outputs and feed-forward. A BERT's `ffn_in_std` overrides the weights
     into its feed-forward blocks, or as `as_released` those of all linear layers (see `_released_std`).
-    Attention that starts local gets biases that are not zero (see `_start_local`).
+    A BERT's `attention_start` then changes its queries and keys (see attention_start.py).
     """
     authored: set[nn.Module] = set()  # the parts of activations, which initialise themselves
     for module in model.modules():
@@ -62,10 +62,8 @@ def initialize(model: nn.Module, config: BertSection | GptSection, seed: int) ->
                 _normal(module.weight, _linear_std(name, module.weight, config), f"{name}.weight", seed)
             if module.bias is not None:
                 module.bias.zero_()
-    if config.attention_start == "local":
-        for module in model.modules():
-            if isinstance(module, Attention):
-                _start_local(module)
+    if isinstance(model, Bert):
+        start_attention(model, config.attention_start)
 
 
 def initialize_head(head: nn.Module, config: BertSection, seed: int) -> None:
@@ -88,27 +86,6 @@ def _start_custom_block(custom: CustomBlock, name: str, config: BertSection | Gp
         _normal(weight, std, f"{name}.{role}.weight", seed)
     for bias in drawn_biases(custom.blueprint):
         block.get_parameter(bias).zero_()
-
-
-def _start_local(attention: Attention) -> None:
-    """Sets the biases of queries and keys so that the heads look at the offsets -1, +1, -2, +2, ... from a token.
-
-    Rotary positions turn a pair of channels by w t at position t. Give the query's bias the angle 0, and the key's the
-    angle -w d. The pair then adds cos(w (s - t - d)) to the score of the key at s, which is largest at s = t + d. The
-    faster half of the frequencies w is used: their cosines peak together nowhere else, and the others hardly turn.
-    """
-    assert attention.rotary is not None
-    H, C = attention.n_heads, attention.d_head
-    n_pairs = C // 4
-    length = math.sqrt(LOCAL_SCORE * math.sqrt(C) / n_pairs)  # of each pair's bias; scores are divided by sqrt(C)
-    queries, keys, _ = attention.qkv.bias.view(3, H, 2, C // 2)  # channel i is paired with channel i + C/2
-    for head in range(H):
-        distance = head // 2 + 1
-        offset = distance if head % 2 else -distance
-        angle = -offset * attention.rotary.frequency[:n_pairs]
-        queries[head, 0, :n_pairs] = length
-        keys[head, 0, :n_pairs] = length * angle.cos()
-        keys[head, 1, :n_pairs] = length * angle.sin()
 
 
 def _linear_std(name: str, weight: Tensor, config: BertSection | GptSection) -> float:

@@ -20,7 +20,13 @@ RECIPE_WITH_STEPS = Path("nano/gpt")  # which 0.1.0 means by a command with --st
 SHORT_RUNGS, SHORT_CPU_RUNGS = tuple(Path("ladder", name) for name in "2345"), 3
 COMMAND_FILE = "command.txt"  # in a trial's folder, unless 0.2.0 or an earlier release began it
 # What some stored trials lack, and so is no part of a name while it is at its default. Every new one belongs here.
-LATER_KEYS = (("model", "attention_start"), ("model", "recency_bias"), ("optimizer", "muon_momentum"))
+LATER_KEYS = (
+    ("model", "attention_start"),
+    ("model", "recency_bias"),
+    ("model", "pooling"),
+    ("batch", "echo_steps"),
+    ("optimizer", "muon_momentum"),
+)
 LATER_OPTIONS = ("block", "ladder", "has_first_look", "quick")
 
 
@@ -80,6 +86,7 @@ def without_later_keys(recipe: Recipe) -> str:
     """The recipe as YAML, without those of the LATER_KEYS that are at their defaults."""
     sections = recipe.model_dump(mode="json")
     changed = recipe.model_dump(exclude_defaults=True)
+    del sections["finetuning"]  # a trial fine-tunes nothing
     for section, key in LATER_KEYS:
         if key not in changed.get(section, {}):
             sections[section].pop(key, None)

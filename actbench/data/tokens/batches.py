@@ -20,6 +20,7 @@ from actbench.config.schema import Recipe
 from actbench.data.corpus.split import TOLERANCE
 from actbench.data.corpus.split_names import validation_files
 from actbench.data.keys import keyed_generator, keyed_generators
+from actbench.data.tokens.echo import with_echo
 from actbench.data.tokens.order import Computed, shuffled_index
 from actbench.data.tokens.packing import TokenData
 from actbench.data.tokens.token_files import FileTokens, Packed
@@ -66,7 +67,8 @@ class Masking:
 class MaskedSequences:
     """[CLS] tokens [SEP], with masks: {"tokens" (B, T), "masked" (B, M) positions, "targets" (B, M)}.
 
-    `offsets` are where sequences start in the packed tokens; with None, sequences are consecutive.
+    `offsets` are where sequences start in the packed tokens; with None, sequences are consecutive. If it `echoes`,
+    a sequence is a pair of texts (see echo.py), and a batch also has "segments" (B, T).
     """
 
     tokens: Packed
@@ -75,6 +77,7 @@ class MaskedSequences:
     sep_id: int
     masking: Masking
     offsets: np.ndarray | None = None
+    echoes: bool = False
 
     @property
     def starts(self) -> np.ndarray | range:
@@ -88,13 +91,17 @@ class MaskedSequences:
     def batch(self, samples: np.ndarray, keys: Sequence[Key]) -> Batch:
         """Returns the batch of those samples, each masked by its key."""
         original = _windows(self.tokens, self.starts, samples, self.length - 2)
+        batch = {}
+        if self.echoes:
+            original, segments = with_echo(original, keys, self.sep_id)
+            batch["segments"] = np.pad(segments, ((0, 0), (1, 1)), mode="edge")  # for [CLS] and the last [SEP]
         tokens = np.empty((len(samples), self.length), dtype=np.int64)
         masked, positions = self.masking.apply(original, keys)
         tokens[:, 0] = self.cls_id
         tokens[:, 1:-1] = masked
         tokens[:, -1] = self.sep_id
         targets = np.take_along_axis(original, positions, axis=1)
-        batch = {"tokens": tokens, "masked": positions + 1, "targets": targets}  # [CLS] shifts the positions by 1
+        batch |= {"tokens": tokens, "masked": positions + 1, "targets": targets}  # [CLS] shifts the positions by 1
         return {name: torch.from_numpy(values) for name, values in batch.items()}
 
 
@@ -251,15 +258,18 @@ def _part_too_small(part: int, message: str) -> BadInput:
 
 
 class TrainingStream:
-    """Endless batches. Batch number p holds samples p*B .. p*B + B - 1 of an order."""
+    """Endless batches. Batch number p holds samples p*B .. p*B + B - 1 of an order; the first `n_echoing` echo."""
 
-    def __init__(self, sequences: Sequences, batch_size: int, seed: int, order: Mixed | None = None):
+    def __init__(
+        self, sequences: Sequences, batch_size: int, seed: int, order: Mixed | None = None, n_echoing: int = 0
+    ):
         if len(sequences) < batch_size:
             message = f"the training text gives {len(sequences)} sequences, fewer than one batch of {batch_size}"
             raise BadInput(Problem(message, hint="use more text, shorter sequences or smaller batches"))
         self.sequences = sequences
         self.batch_size = batch_size
         self.seed = seed
+        self.n_echoing = n_echoing
         # Token files may hold billions of sequences, too many for Shuffled's table.
         shuffled = Computed if isinstance(sequences.tokens, FileTokens) else Shuffled
         self.order = order or shuffled(len(sequences), seed)
@@ -277,7 +287,11 @@ class TrainingStream:
         """Returns a batch by its number, in any order."""
         drawn = [self.order.at(number * self.batch_size + row) for row in self._rows]
         samples = np.array([sample for _, sample in drawn])
-        return self.sequences.batch(samples, [(self.seed, epoch, sample) for epoch, sample in drawn])
+        sequences = self.sequences
+        if number < self.n_echoing:
+            assert isinstance(sequences, MaskedSequences)
+            sequences = replace(sequences, echoes=True)
+        return sequences.batch(samples, [(self.seed, epoch, sample) for epoch, sample in drawn])
 
 
 def fixed_batches(sequences: Sequences, batch_size: int, limit: int | None = None) -> Iterator[Batch]:

@@ -12,7 +12,7 @@ from typing import IO, Any
 import numpy as np
 import torch
 from safetensors.torch import save_model
-from torch import Tensor
+from torch import Tensor, nn
 from torch.nn import functional as F
 
 from actbench.config import Recipe, schema
@@ -23,7 +23,7 @@ from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of, task_r
 from actbench.evaluation.predict import BATCH_SIZE, Scored, are_finite, encode_examples, predict, score_outputs
 from actbench.evaluation.text import warn_of_unknown
 from actbench.messages import Once, filtered, log
-from actbench.nn.bert import Finetuned
+from actbench.nn.bert import BertClassifier, Finetuned
 from actbench.nn.build import activation_parameters
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import replacing, write_bytes, write_json
@@ -119,6 +119,10 @@ class Finetuning(Loop):
         self.examples, self.selection = map(self.encode, plan.train_and_selection())
         self.order = lru_cache(maxsize=1)(partial(epoch_order, len(self.examples), plan.seed))  # by epoch
         model = with_head(load(plan.parent), plan.parent.recipe, plan.data.task, plan.seed)
+        if plan.data.task.kind == "regression" and plan.parent.recipe.finetuning.center_scores:
+            assert isinstance(model, BertClassifier)
+            # Otherwise the few steps on a hundred examples go into finding that mean.
+            nn.init.constant_(model.classifier.dense.bias, float(self.examples.labels.mean()))
         encoder = model.encoder
         self.initial_coefficients = coefficients(encoder)
         encoder.recompute = plan.settings.checkpoint_activations

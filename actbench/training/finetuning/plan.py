@@ -121,6 +121,9 @@ def plan_finetuning(
     check_request(tasks, settings, model)
     if turns_clipping_off(runs, settings):
         settings = settings.model_copy(update=UNCLIPPED)
+    recipe_lr = parent.recipe.finetuning.lr
+    if recipe_lr is not None and "lr" not in settings.model_fields_set:
+        settings = settings.model_copy(update={"lr": recipe_lr})
     plans = []
     swapped = has_swapped_activation(parent)
     for data in tasks:
