@@ -57,6 +57,9 @@ def compare(a: Run, b: Run) -> SideBySide:
     unfinished = [f"{run.id} is not finished ({run.status})" for run in (a, b) if run.manifest is None]
     mismatched = _mismatched_validation_sets(a, b)
     notes = [f"validation set {name} is another text in each" for name in mismatched]
+    length_a, length_b = _measured_length(a), _measured_length(b)
+    if length_a and length_b and length_a != length_b:
+        notes.append(f"their losses are of sequences of {length_a} and {length_b} tokens, and so not comparable")
     incomparable = tuple(f"validation_sets.{name}." for name in mismatched)
     results = _number_pairs(_results(a), _results(b))
     data_a, data_b = a.info["data"]["hash"], b.info["data"]["hash"]
@@ -152,6 +155,13 @@ def _mismatched_validation_sets(a: Run, b: Run) -> list[str]:
     sets_a = a.info["data"].get("validation_sets", {})
     sets_b = b.info["data"].get("validation_sets", {})
     return [name for name in sets_a if name in sets_b and sets_a[name]["hash"] != sets_b[name]["hash"]]
+
+
+def _measured_length(run: Run) -> int | None:
+    """Returns the tokens in each of the sequences that a finished run's loss was measured on, if it has such a loss."""
+    if run.manifest is None or run.measure not in ("pretrain", "evaluate"):
+        return None
+    return run.summary.get("length", run.recipe.batch.length)
 
 
 def _machine(run: Run) -> dict[str, object]:

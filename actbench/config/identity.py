@@ -24,7 +24,7 @@ DATA_PATH_KEYS: dict[str, Any] = {
     },
     "tokenizer": {"file"},
     "validation": {"sets"},
-    "start": {"run"},
+    "start": {"run", "positions"},  # the weights decide both
 }
 # Keys of `hardware` that change how a run is computed but affect its result only through rounding in sums.
 EXECUTION_KEYS = ("strategy", "devices", "nodes", "checkpoint_activations", "peak_tflops")

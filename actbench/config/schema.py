@@ -180,6 +180,8 @@ class StartSection(Section):
     """its folder"""
     weights: str
     """the sha256 of its weights"""
+    positions: Positive | None = None
+    """its context length, which the model keeps although `batch.length` is shorter"""
 
 
 class LoggingSection(Section):
@@ -231,7 +233,7 @@ class Recipe(Section):
     finetuning: FinetuningSection = FinetuningSection()
     """[for a BERT's later fine-tunings](#a-bert-that-compares-two-texts)"""
     start: StartSection | None = None
-    """written by `--from`: the folder (`run`) and hash (`weights`) of the run to start from"""
+    """written by `--from`: the folder (`run`), hash (`weights`) and `positions` of the run to start from"""
 
     @field_validator("budget")
     @classmethod
@@ -298,6 +300,12 @@ class Recipe(Section):
             if value:
                 raise ValueError(f"{key} is for a text, and corpus.source is recall")
         return self
+
+    @property
+    def context_length(self) -> int:
+        """The most tokens that the model reads at once: a sequence, or more if the run that it starts from did."""
+        inherited = self.start.positions if self.start else None
+        return max(self.batch.length, inherited or 0)
 
     @property
     def tokens_per_step(self) -> int:

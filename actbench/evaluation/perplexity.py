@@ -94,16 +94,49 @@ def perplexity_of(loss: float) -> float | None:
     return math.exp(loss) if loss < 700 else None
 
 
+def plan_perplexities(
+    parents: Sequence[Run],
+    files: Sequence[str] | None,
+    runs: Path,
+    literal_end: bool | None = None,
+    length: int | None = None,
+) -> list[Evaluation]:
+    """Plans to measure several runs, so that those which read one text read it in sequences of one length.
+
+    A longer sequence gives a lower perplexity, whatever the weights. Without `length`, it is the shortest of these
+    runs' own lengths. Raises BadInput as `plan_perplexity`.
+    """
+    plans = []
+    for parent in parents:
+        on_same_text = [run for run in parents if files or run.info["data"]["hash"] == parent.info["data"]["hash"]]
+        shared_length = min(_own_length(run, files) for run in on_same_text)
+        if length is None and shared_length < _own_length(parent, files):
+            log.info(f"{parent.id} is measured at a length of {shared_length} tokens, like the other runs")
+        plans.append(plan_perplexity(parent, files, runs, literal_end, length or shared_length))
+    return plans
+
+
+def _own_length(run: Run, files: Sequence[str] | None) -> int:
+    """Held-out documents are read as in validation, and any other text with all the context that the model has."""
+    return run.recipe.context_length if files else run.recipe.batch.length
+
+
 def plan_perplexity(
-    parent: Run, files: Sequence[str] | None, runs: Path, literal_end: bool | None = None
+    parent: Run, files: Sequence[str] | None, runs: Path, literal_end: bool | None = None, length: int | None = None
 ) -> Evaluation:
-    """Plans to measure a finished run on files or its held-out documents. Raises BadInput for what cannot be used."""
+    """Plans to measure a finished run on files or its held-out documents, in sequences of `length` tokens.
+
+    Raises BadInput for what cannot be used.
+    """
     check_pretrained(parent)
     if has_untrained_head(parent):
         message = f"{parent.id} was imported without a masked-LM head, and its new one is untrained"
         raise BadInput(Problem(message, hint="train it further first: actbench pretrain --from"))
-    text = Text(parent, tuple(files or ()), literal_end)
-    identity = {"measure": "perplexity", **text.identity}
+    if length is not None and length > parent.recipe.context_length:
+        message = f"{parent.id} has positions for {parent.recipe.context_length} tokens, not {length}"
+        raise BadInput(Problem(message, "--length"))
+    text = Text(parent, tuple(files or ()), literal_end, length or _own_length(parent, files))
+    identity = {"measure": "perplexity", **text.identity, **text.other_length}
     record: EvaluationFacts = {"kind": "evaluate", "data": text.record}
     measure = partial(_measure, text)
     return Evaluation(parent, "perplexity", runs, identity, record, measure, warn=text.warn_if_trained_on)
@@ -117,6 +150,7 @@ def _measure(text: Text, model: Bert | Gpt) -> Result:
     spaces) compare causal models across tokenizers; for masked ones they are None.
     Computed in fp32, so that it does not depend on the batch size or the machine's low precision.
     """
+    assert text.length is not None  # the plan has chosen it
     sequences, tokens = text.sequences()
     if len(sequences) < FEW_SEQUENCES:
         rest = f"the rest of its {len(tokens.ids):,} tokens is not scored"
@@ -144,6 +178,7 @@ def _measure(text: Text, model: Bert | Gpt) -> Result:
             "text": text.name,
             "loss": loss,
             "perplexity": perplexity_of(loss),
+            "length": text.length,
             "scored_tokens": scored_tokens,
             "text_tokens": len(tokens.ids),
             "bits_per_byte": bits_per_byte,

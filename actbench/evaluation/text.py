@@ -50,11 +50,13 @@ class Text:
     """The text `parent` is measured on: text files, or its own held-out documents where there are none.
 
     `literal_end` says whether an end-of-text token written out in the files is ordinary text; None: as in training.
+    `length` is the number of tokens in a sequence; None: as in training.
     """
 
     parent: Run
     files: tuple[str, ...]
     literal_end: bool | None = None
+    length: int | None = None
 
     @property
     def name(self) -> str:
@@ -77,8 +79,15 @@ class Text:
     @property
     def record(self) -> DataRecord:
         """The `data` section of run.json. Its hash also covers the parent's training data."""
-        trained_on = self.parent.info["data"]["hash"]
-        return {"hash": identity_hash({"parent": trained_on, "text": self.identity["text"]}), "text": self.name}
+        measured = {"parent": self.parent.info["data"]["hash"], "text": self.identity["text"], **self.other_length}
+        return {"hash": identity_hash(measured), "text": self.name}
+
+    @property
+    def other_length(self) -> dict[str, int]:
+        """The length as a part of an identity. It is left out where it is that of training, as a default is."""
+        if self.length is None or self.length == self.parent.recipe.batch.length:
+            return {}
+        return {"length": self.length}
 
     def sequences(self) -> tuple[Sequences, Tokens]:
         """Returns the text as sequences of the model's kind.
@@ -86,6 +95,8 @@ class Text:
         Raises BadInput if it is shorter than one sequence, or if the held-out documents changed since training.
         """
         recipe = recipe_of(self.parent)
+        if self.length is not None:
+            recipe = recipe.model_copy(update={"batch": recipe.batch.model_copy(update={"length": self.length})})
         tokens = self._tokens()
         sequences = cut(recipe, self.parent.file(TOKENIZER), tokens.ids)
         if len(sequences) == 0:

@@ -282,6 +282,7 @@ class Summary(TypedDict, total=False):
     text: str
     loss: Number
     perplexity: Number | None
+    length: int  # tokens in a sequence
     scored_tokens: int
     text_tokens: int
     bits_per_byte: Number | None

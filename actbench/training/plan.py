@@ -26,6 +26,7 @@ from actbench.store.schema import DataRecord, HardwareRecord, ModelSize, Origin,
 from actbench.training import compat
 from actbench.training.activation_checks import check_activations, check_copies
 from actbench.training.identity import code_hashes, name_prefix
+from actbench.training.positions import with_stored_positions
 from actbench.training.runtime.hardware import Hardware, choose
 from actbench.training.runtime.loggers import check_installed, enabled_loggers
 from actbench.training.zero_start import check_zero_start
@@ -147,6 +148,7 @@ def _plan(recipe: Recipe, runs: Path) -> Plan:
     _warn_of_overlaps(recipe, tokens, set_facts)
     code = code_hashes(recipe)
     folder = _find_folder(recipe, runs, tokens, set_facts, refusal)
+    recipe = with_stored_positions(recipe, folder)
 
     auto_compiled = hardware.compiled and recipe.hardware.compile == "auto"
     if auto_compiled and not _is_worth_compiling(recipe, hardware.device, folder):
@@ -165,7 +167,8 @@ def _plan(recipe: Recipe, runs: Path) -> Plan:
 
 def model_size(recipe: Recipe, vocab_size: int) -> ModelSize:
     """Returns the parameters and FLOPs of the recipe's model, as a run records them."""
-    return cast(ModelSize, size(recipe.model, vocab_size, recipe.batch.length))
+    flops = size(recipe.model, vocab_size, recipe.batch.length)["flops_per_token"]  # of the sequences in training
+    return cast(ModelSize, size(recipe.model, vocab_size, recipe.context_length) | {"flops_per_token": flops})
 
 
 def _warn_of_overlaps(recipe: Recipe, tokens: TokenData, set_facts: Mapping[str, SetFacts]) -> None:

@@ -122,7 +122,7 @@ class Pretraining(Loop):
         recipe = planned.recipe
         self.planned = planned
         planned.stream.take_part(world.rank, world.size)
-        model = build(recipe.model, planned.vocab_size, recipe.batch.length, recipe.seed)
+        model = build(recipe.model, planned.vocab_size, recipe.context_length, recipe.seed)
         load_initial_weights(model, recipe)
         model.recompute = recipe.hardware.checkpoint_activations
         self.initial_coefficients = coefficients(model)

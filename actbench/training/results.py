@@ -53,7 +53,7 @@ def save_results(
     """Writes the weights, and each activation's coefficients and `inputs`."""
     # A sharded model holds only this process's shard. The full weights come from the checkpoint and stay on the CPU.
     if planned.hardware.strategy == "fsdp" and (state := checkpoint.read(writer)) is not None:
-        model = skeleton(planned.recipe.model, planned.vocab_size, planned.recipe.batch.length)
+        model = skeleton(planned.recipe.model, planned.vocab_size, planned.recipe.context_length)
         model.load_state_dict(state["model"])
     with replacing(writer.folder / "model.safetensors") as temporary:
         save_model(model, str(temporary))

@@ -65,6 +65,8 @@ def find_parent(reference: str, runs: Path) -> Run:
 def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe:
     """The recipe in `path` with the parent's model and tokenizer in the place of its own.
 
+    The model keeps all of the parent's positions, however short the recipe's sequences are.
+
     Reports any differences. `changes` ("key=value") may override the activation, dropout or mask fraction. Raises
     BadInput if they contradict the parent, or if the recipe's sequences exceed the parent's positions.
     """
@@ -82,8 +84,9 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
     for name, section in inherited.items():
         if differences := list(_differences(file.data.get(name), section)):
             log.info(f"{path}: using the {name} of {parent.id}: {', '.join(differences)}")
-    start = {"run": str(parent.folder), "weights": parent.manifest["files"][WEIGHTS]}
-    source = apply_overrides(Source({**file.data, **inherited, "start": start}, file.places), changes)
+    weights = parent.manifest["files"][WEIGHTS]
+    inherited["start"] = {"run": str(parent.folder), "weights": weights, "positions": before.context_length}
+    source = apply_overrides(Source({**file.data, **inherited}, file.places), changes)
     requested = source.data["model"]
     if not isinstance(requested, dict):
         raise BadInput(Problem(f"cannot be changed: it comes from {parent.id}", source.place("model"), "model"))
@@ -104,11 +107,14 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
         recipe = recipe.model_copy(update={"model": with_inherited_scales(recipe.model, before.model)})
 
     problems += gate_problems(recipe, before)
-    if not recipe.model.rotary and recipe.batch.length > before.batch.length:
-        message = f"{parent.id} has positions for {before.batch.length} tokens, not {recipe.batch.length}"
+    if not recipe.model.rotary and recipe.batch.length > before.context_length:
+        message = f"{parent.id} has positions for {before.context_length} tokens, not {recipe.batch.length}"
         problems.append(Problem(message, source.place("batch.length"), "batch.length"))
     if problems:
         raise BadInput(problems)
+    if recipe.batch.length < before.context_length:
+        kept = f"the model keeps the {before.context_length} positions of {parent.id}"
+        log.info(f"{kept}; training and validation use the first {recipe.batch.length} (batch.length)")
     _warn(recipe, before, parent)
     swapped = placement(recipe.model) if has_swapped_activation(parent) else _swapped(recipe, before)
     recipe = _with_swap_defaults(recipe, swapped)
@@ -119,14 +125,15 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
 def _contradictions(
     source: Source, inherited: dict[str, dict[str, Any]], block_widths: set[int], parent: Run
 ) -> Iterator[Problem]:
-    """Yields a problem for each change to the model or the tokenizer that the parent's weights do not allow."""
+    """Yields a problem for each change to the inherited sections that the parent's weights do not allow."""
     model = inherited["model"]
     same_size: dict[str, Iterable[Any]] = {"d_ff": block_widths, "ffn_width": ["fixed"]}  # other ways to state it
     for key, value in source.data["model"].items():
         if key in model and key not in CHANGEABLE and value not in (model[key], *same_size.get(key, ())):
             yield Problem(f"{parent.id} has {model[key]}, not {value}", source.place(f"model.{key}"), f"model.{key}")
-    if source.data["tokenizer"] != inherited["tokenizer"]:
-        yield Problem(f"cannot be changed: it comes from {parent.id}", source.place("tokenizer"), "tokenizer")
+    for section in ("tokenizer", "start"):
+        if source.data[section] != inherited[section]:
+            yield Problem(f"cannot be changed: it comes from {parent.id}", source.place(section), section)
 
 
 def _warn(recipe: Recipe, before: Recipe, parent: Run) -> None:

@@ -27,7 +27,7 @@ def parent(tmp_path_factory):
 
 
 def initial_weights(recipe, parent):
-    model = build(recipe.model, parent.info["data"]["vocabulary_size"], recipe.batch.length, recipe.seed)
+    model = build(recipe.model, parent.info["data"]["vocabulary_size"], recipe.context_length, recipe.seed)
     load_initial_weights(model, recipe)
     return model.state_dict()
 
@@ -36,7 +36,6 @@ def test_training_begins_with_the_parents_weights_and_a_raf_near_its_gelu(parent
     messages, expected = [], load(parent).state_dict()
     with sent_to(messages.append):
         recipe = warm_start_recipe(tiny_recipe(model={"n_layers": 3}), [RAF], parent)
-    expected["positions.weight"] = expected["positions.weight"][:32]
     weights = initial_weights(recipe, parent)
     assert all(torch.equal(weights[name], tensor) for name, tensor in expected.items())
     assert "n_layers 2, not 3" in messages[0] and recipe.model.activation.options["range"] == [-8.0, 8.0]

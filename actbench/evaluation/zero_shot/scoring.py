@@ -40,7 +40,7 @@ class Scorer:
 
     def __init__(self, run: Run, model: Any, batch_size: int, literal_end: bool | None = None):
         """`model` is the run's; `literal_end` is as in Text. Raises BadInput as `check_decoder` does."""
-        self.length = check_decoder(run).recipe.batch.length
+        self.length = check_decoder(run).recipe.context_length
         self.model: Gpt = model.eval()
         self.batch_size = batch_size
         self.device = next(model.parameters()).device

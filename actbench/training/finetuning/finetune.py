@@ -69,7 +69,7 @@ def finetune(plans: Iterable[FinetunePlan]) -> Iterator[Run]:
 
 def _warn(plan: FinetunePlan) -> None:
     settings = plan.settings
-    length = plan.parent.recipe.batch.length
+    length = plan.parent.recipe.context_length
     check_activations(recipe_of(plan.parent))
     if "length" in settings.model_fields_set and settings.length > length:
         log.warning(f"length is {length}, not {settings.length}: {plan.parent.id} was pre-trained with no more")

@@ -88,11 +88,13 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     whole = load_any(run).eval()
     model = whole if isinstance(whole, Bert | Gpt) else whole.encoder  # without a classifier's head
     tokenizer = tokenizer_of(run)
-    if is_classifier:
-        tokenizer.model_max_length = min(settings_of(run).length, recipe.batch.length)
+    length = recipe.context_length
+    if section.rotary:  # no weights limit it, and an import shortens a long context only to bound its memory
+        length = max(length, origin_of(run).get("length", 0))
+    tokenizer.model_max_length = min(settings_of(run).length, length) if is_classifier else length
 
     width = widths(section)["layers.0"]  # which all layers have
-    config = write_config({**vars(section), "d_ff": width}, kind, len(model.tokens.weight), recipe.batch.length)
+    config = write_config({**vars(section), "d_ff": width}, kind, len(model.tokens.weight), length)
     _set_special_tokens(config, tokenizer, run)
     auto, base = _class_names(section, config, is_classifier=is_classifier)
     config.architectures = [base]
