@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from actbench.cli.options import CorpusOption, JsonOption, LiteralEndOption, RunsArgument, RunsOption, find_runs_of_kind
+from actbench.cli.options import PUBLISHED, CorpusOption, JsonOption, LiteralEndOption, RunsOption, find_runs_of_kind
 from actbench.cli.output import print_json, print_rows, readable
+from actbench.errors import BadInput, Problem
 from actbench.files import RUNS
 from actbench.messages import log
 
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
 
 app = typer.Typer(no_args_is_help=True, help="Measure finished runs.")
 
+RUN_OR_PUBLISHED = "folders, names, or name prefixes of runs; or hf: and a published model's folder or hub ID."
 PERPLEXITY = ("run", "text", "loss", "perplexity", "scored_tokens", "text_tokens", "bits_per_byte", "word_perplexity")
 
 
@@ -34,9 +37,7 @@ def transfer(
 
     Example: actbench eval transfer runs/*-mnli-all-s0-???????? --task snli --data snli_1.0_test.txt
     """
-    from actbench.evaluation.kinds import check_keeps_weights
-
-    parents = find_runs_of_kind(run, runs, check_keeps_weights)
+    parents = _fine_tuned(run, runs)
 
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.transfer import plan_transfer
@@ -64,9 +65,7 @@ def predictions(
 
     Example: actbench eval predictions runs/*-cola-all-s0-???????? --data GLUE -o submission
     """
-    from actbench.evaluation.kinds import check_keeps_weights
-
-    parents = find_runs_of_kind(run, runs, check_keeps_weights)
+    parents = _fine_tuned(run, runs)
 
     from actbench.evaluation.transfer import write_predictions
 
@@ -86,7 +85,7 @@ def predictions(
 
 @app.command("zero-shot")
 def zero_shot(
-    run: Annotated[list[str], typer.Argument(help="Decoders: folders, names, or name prefixes.")],
+    run: Annotated[list[str], typer.Argument(help=f"Decoders: {RUN_OR_PUBLISHED}")],
     tasks: Annotated[
         str, typer.Option(help="Comma-separated: piqa,arc_easy,sciq,boolq,lambada,blimp, or lm-evaluation-harness'.")
     ],
@@ -107,7 +106,7 @@ def zero_shot(
     """
     from actbench.evaluation.kinds import check_decoder
 
-    parents = find_runs_of_kind(run, runs, check_decoder)
+    parents = _runs_or_imports(run, runs, check_decoder)
 
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
@@ -130,7 +129,7 @@ def zero_shot(
 
 @app.command()
 def perplexity(
-    run: RunsArgument,
+    run: Annotated[list[str], typer.Argument(help=f"Models: {RUN_OR_PUBLISHED}")],
     corpus: CorpusOption = None,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
@@ -144,7 +143,11 @@ def perplexity(
     """
     from actbench.evaluation.kinds import check_pretrained
 
-    parents = find_runs_of_kind(run, runs, check_pretrained)
+    published = [reference for reference in run if reference.startswith(PUBLISHED)]
+    if published and not corpus:  # said before a download
+        message = "the text that it was trained on is not known"
+        raise BadInput(Problem(message, published[0], hint="name a text with --corpus"))
+    parents = _runs_or_imports(run, runs, check_pretrained)
 
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.perplexity import plan_perplexity
@@ -153,6 +156,32 @@ def perplexity(
     keys = ("run", "evaluation", *PERPLEXITY[1:])
     results = [{key: _facts(done).get(key) for key in keys} for done in evaluate(plans)]
     _print(results, PERPLEXITY, [[readable(key, result[key]) for key in PERPLEXITY] for result in results], as_json)
+
+
+def _runs_or_imports(references: list[str], folder: Path, check: Callable[[Run], object]) -> list[Run]:
+    """The runs that the references name. A published model becomes a run, as with `runs import-hf`."""
+    of_runs = [reference for reference in references if not reference.startswith(PUBLISHED)]
+    runs = find_runs_of_kind(of_runs, folder, check)  # first, so that no download is in vain
+    if len(of_runs) == len(references):
+        return runs
+
+    from actbench.training.hf.import_model import import_model, plan_checkpoint
+
+    plans = {each: plan_checkpoint(each, [], folder) for each in references if each not in of_runs}
+    imported = {reference: str(import_model(plan).folder) for reference, plan in plans.items()}
+    return find_runs_of_kind([imported.get(reference, reference) for reference in references], folder, check)
+
+
+def _fine_tuned(references: list[str], folder: Path) -> list[Run]:
+    """The fine-tuned runs that the references name. Raises BadInput for a published model."""
+    from actbench.evaluation.kinds import check_keeps_weights
+
+    for reference in references:
+        if reference.startswith(PUBLISHED):
+            message = "this needs a task's head, and actbench imports a published model without one"
+            hint = f"fine-tune it first: actbench finetune glue, squad or table, with --from {reference} --keep-weights"
+            raise BadInput(Problem(message, reference, hint=hint))
+    return find_runs_of_kind(references, folder, check_keeps_weights)
 
 
 def _facts(evaluation: Run) -> dict[str, object]:

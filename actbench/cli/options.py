@@ -7,7 +7,7 @@ import inspect
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, get_type_hints
 
 import typer
 
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from actbench.analysis.model_curves import ModelCurves
     from actbench.store import Run
 
+PUBLISHED = "hf:"  # as PREFIX in training/hf/import_model.py, which would import torch
+
 
 def shared_options(command: Callable[..., None]) -> Callable[..., None]:
     """Gives a command, whose first parameter is a dataclass, an option for each field of it.
@@ -26,7 +28,10 @@ def shared_options(command: Callable[..., None]) -> Callable[..., None]:
     They come after its own options and before its keyword-only ones, so adding an option does not shift the others.
     """
     options, *parameters = inspect.signature(command, eval_str=True).parameters.values()
-    fields = inspect.signature(options.annotation, eval_str=True).parameters
+    types = get_type_hints(options.annotation, include_extras=True)  # also of fields inherited from another module
+    fields = {}
+    for name, field in inspect.signature(options.annotation).parameters.items():
+        fields[name] = field.replace(annotation=types[name])
     required_first = sorted([*parameters, *fields.values()], key=lambda p: (p.kind, p.default is not p.empty))
     signature = inspect.Signature(required_first)
 

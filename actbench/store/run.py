@@ -318,6 +318,8 @@ def find_run(reference: str, root: Path) -> Run:
 
 def _hint(reference: str, ids: list[str], root: Path) -> str:
     """Suggests the closest of the IDs, or else lists the first few."""
+    if reference.startswith("hf:"):
+        return f"make this published model a run first: actbench runs import-hf {reference.removeprefix('hf:')}"
     if not ids:
         return f"there are no runs in {root}/"
     more = ", ..." if len(ids) > LISTED else ""
