@@ -8,7 +8,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+import numpy as np
 import torch
+from numpy.typing import NDArray
 from pydantic.json_schema import GenerateJsonSchema
 from torch import Tensor
 
@@ -75,11 +77,20 @@ class Description:
         return match[0] if match else self.source
 
 
+@dataclass(frozen=True)
+class Graph:
+    """A function and its derivative at the points `x`, each (POINTS,)."""
+
+    x: NDArray[np.float64]
+    y: NDArray[np.float64]
+    derivative: NDArray[np.float64]
+    gated: bool
+    whole_row: bool
+
+
 def describe(name: str, options: Mapping[str, Any] | None = None) -> Description:
     """Describes the activation `name` with these options. Raises BadInput as `create` does."""
-    if is_block(options or {}):
-        raise BadInput(Problem("a whole block has no formula or curve to show", key=name))
-    module = example(name, options or {}, WIDTH)
+    module = _example(name, options or {})
     cls = type(module)
     about, _, details = (cls.__doc__ or "").partition("\n\n")
     coefficients = []
@@ -104,6 +115,12 @@ def describe(name: str, options: Mapping[str, Any] | None = None) -> Description
     )
 
 
+def _example(name: str, options: Mapping[str, Any]) -> Activation:
+    if is_block(options):
+        raise BadInput(Problem("a whole block has no formula or curve to show", key=name))
+    return example(name, options, WIDTH)
+
+
 def _family(cls: type[Activation]) -> str:
     """Returns the first words of the docstring of the file that defines the class."""
     docstring = getattr(sys.modules.get(cls.__module__), "__doc__", "") or ""
@@ -116,6 +133,20 @@ def graph(name: str, options: Mapping[str, Any] | None = None) -> tuple[Tensor, 
     x = torch.linspace(-LIMIT, LIMIT, POINTS)
     module = example(name, options or {}, WIDTH).eval()
     return x, curve(module, x, normal_inputs())
+
+
+@torch.enable_grad()
+def graph_with_derivative(name: str, options: Mapping[str, Any]) -> Graph:
+    """Like `graph`, with the derivative that training would use. Raises BadInput as `create` does."""
+    module = _example(name, options).eval().requires_grad_(False)
+    x = torch.linspace(-LIMIT, LIMIT, POINTS, requires_grad=True)
+    y = curve(module, x, normal_inputs())
+    if y.requires_grad:
+        (derivative,) = torch.autograd.grad(y.sum(), x)  # each y depends on its own x alone
+    else:  # a user's `curve` need not be differentiable
+        (derivative,) = torch.gradient(y, spacing=(x.detach(),))
+    x_array, y_array, derivative_array = (values.detach().double().numpy() for values in (x, y, derivative))
+    return Graph(x_array, y_array, derivative_array, module.gated, module.whole_row)
 
 
 def normal_inputs() -> Tensor:

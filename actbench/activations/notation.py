@@ -11,10 +11,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
+from actbench.activations.registry import plain_name, refuse_formula
 from actbench.errors import BadInput, Problem
 
 RESERVED = ("matched_scale", "name")  # a recipe has these keys beside the options
 WITH_INNER = ("glu", "polycom")  # their option `inner` names another activation
+WITH_INIT = ("raf", "rbf")  # and so may their option `init`
 
 
 def split_activations(text: str) -> tuple[str, ...]:
@@ -31,8 +33,10 @@ def split_activations(text: str) -> tuple[str, ...]:
 def name_and_options(text: str, others: Mapping[str, Any] | None = None) -> tuple[str, dict[str, Any]]:
     """The name in "raf(degrees=[3, 2])" or "mine.py:MyAct", and its options together with the `others`.
 
-    Those of an inner activation, as in "glu(inner='raf(degrees=[3, 2])')", become the option `inner_options`.
-    Raises BadInput if the parentheses hold anything but options with literal values, or repeat one of the others.
+    The name is returned as it is registered: "raf" for "RAF".
+    The options of an inner activation, as in "glu(inner='raf(degrees=[3, 2])')", become the option `inner_options`.
+    Raises BadInput for a formula, and if the parentheses hold anything but options with literal values, or repeat one
+    of the others.
     """
     name, options = outer_name_and_options(text, others)
     inner, apart = options.get("inner"), options.get("inner_options") or {}
@@ -40,11 +44,20 @@ def name_and_options(text: str, others: Mapping[str, Any] | None = None) -> tupl
         options["inner"], inner_options = name_and_options(inner, apart)
         if inner_options:
             options["inner_options"] = inner_options
+    if name in WITH_INIT and isinstance(options.get("init"), str):
+        options["init"] = plain_name(options["init"])
     return name, options
+
+
+def with_plain_name(text: str) -> str:
+    """The text with its name as it is registered: "raf(degrees=[3, 2])" for "RAF(degrees=[3, 2])"."""
+    name = text.partition("(")[0].rstrip()
+    return plain_name(name) + text.removeprefix(name)
 
 
 def outer_name_and_options(text: str, others: Mapping[str, Any] | None) -> tuple[str, dict[str, Any]]:
     """Like `name_and_options`, but it reads no text among the options, which may be those of a stored run."""
+    refuse_formula(text)
     name, options = _parse(text)
     others = others or {}
     for key in options:
@@ -52,7 +65,7 @@ def outer_name_and_options(text: str, others: Mapping[str, Any] | None) -> tuple
             raise BadInput(Problem(f"'{key}' is not an option of an activation", text))
         if key in others:
             raise BadInput(Problem(f"'{key}' is given twice", text, hint="leave one out"))
-    return name, {**options, **others}
+    return plain_name(name), {**options, **others}
 
 
 def _parse(text: str) -> tuple[str, dict[str, Any]]:

@@ -17,6 +17,7 @@ from actbench.activations import functions
 from actbench.activations.custom import loading
 from actbench.activations.custom.execution import is_users_module
 from actbench.activations.custom.isolation import isolated
+from actbench.activations.spelling import formula_problem, is_formula, spelt_as
 from actbench.errors import BadInput, Problem, did_you_mean, nearest
 from actbench.files import user_path
 
@@ -58,15 +59,34 @@ def available() -> list[str]:
     return sorted({*_registered, *plugins().names})
 
 
+def plain_name(name: str) -> str:
+    """The registered name that `name` spells in another way: "poly_norm" for "PolyNorm". Any other stays as it is.
+
+    A name that is known as it is typed keeps its meaning: a plug-in's "RAF", and torch's "PReLU", which is not `prelu`.
+    """
+    from actbench.activations.functions import library
+
+    known = available()
+    return name if name in known or library.find(name) else spelt_as(name, known)
+
+
+def refuse_formula(text: str) -> None:
+    """Raises BadInput if the text is a formula. A plug-in may have any name, also one that looks like that."""
+    if is_formula(text) and plain_name(text) not in available():
+        raise BadInput(formula_problem(text))
+
+
 def get(name: str) -> type[Activation]:
     """The class known as `name`, or the one a user's file holds ("mine.py:MyAct" or "mine.py:my_name").
 
     The names of torch.nn and transformers are known too, and so is an import path such as "timm.layers:GELUTanh".
+    A registered name may be spelt as in a paper: "PolyNorm" is poly_norm.
     Raises BadInput, naming the nearest known activation, when there is none, and when a plug-in does not load.
     """
     from actbench.activations.functions import library
 
-    _load_built_in()
+    refuse_formula(name)
+    name = plain_name(name)
     if name.endswith(")") and name not in _registered:
         hint = "here the name stands alone, without options in parentheses"
         raise BadInput(Problem(f"unknown activation '{name}'", hint=hint))
@@ -100,6 +120,7 @@ def is_built_in(name: str) -> bool:
     """
     if is_import_path(name):
         return False
+    name = plain_name(name)
     cls = get(name)
     if name in _registered or name in plugins().names:
         return cls.__module__.startswith(f"{PACKAGE}.")

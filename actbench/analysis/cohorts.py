@@ -17,7 +17,7 @@ from actbench.analysis.labels import MAX_VALUE_LENGTH, label, labels, unique_lab
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, UNCLIPPED
 from actbench.config.identity import DATA_PATH_KEYS
-from actbench.config.placement import activation_in_label, as_label, short_name
+from actbench.config.placement import activation_in_label, as_label, short_name, spelt_as_in_runs
 from actbench.errors import nearest
 from actbench.store import Run, identity_hash
 from actbench.store.index import flat
@@ -112,6 +112,7 @@ class Cohort:
         Returns None if `name` is the label of an unfinished variant. In a cohort that was not fine-tuned, a label
         with a tuning mode, such as "raf (tune=bitfit)", matches by its activation.
         """
+        name = self._as_spelt_here(name)
         exact = [variant for variant in self.variants if variant.label == as_label(name)]
         candidates = exact or self._with_activation(name)
         return candidates[0] if len(candidates) == 1 else None
@@ -119,9 +120,14 @@ class Cohort:
     def why_not_found(self, name: str) -> str:
         """Returns the reason why `find_variant` returns None."""
         known = [variant.label for variant in self.variants]
-        if self._with_activation(name):
+        if self._with_activation(self._as_spelt_here(name)):
             return f"several variants of {name}: choose one of {', '.join(known)}"
         return f"no finished run with {name} here to compare with ({nearest(name, known)})"
+
+    def _as_spelt_here(self, name: str) -> str:
+        if name in self.unfinished:
+            return name
+        return spelt_as_in_runs(name, [variant.first.activation for variant in self.variants])
 
     def _with_activation(self, name: str) -> list[Variant]:
         if name in self.unfinished:

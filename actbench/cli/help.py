@@ -28,7 +28,7 @@ OVERVIEW = {
     "Work with results": {
         "runs": "List, share and remove runs; test their final results.",
         "compare": "See where a loss curve crosses GELU's final loss.",
-        "plot": "Draw loss curves and learned activations.",
+        "plot": "Draw activations, learned or not, and loss curves.",
         "bench": "Measure time and memory on this machine.",
     },
 }

@@ -169,7 +169,7 @@ def command(groups: Collection[str]) -> typer.Typer:
         no_args_is_help=True,
         pretty_exceptions_enable=False,
         rich_markup_mode=None,  # plain help: importing rich would double the start-up time
-        context_settings={"max_content_width": 120},
+        context_settings={"max_content_width": 120, "help_option_names": ["--help", "-h"]},
     )
     app.callback()(_root)
     for name, entry in COMMANDS.items():

@@ -5,6 +5,7 @@ from typing import Annotated
 
 from pydantic import Field, field_validator
 
+from actbench.activations.notation import with_plain_name
 from actbench.config.section import Positive, Section, Seed, Several
 
 MAX_PARAMETERS = 2000  # per network: fitting time is cubic in it
@@ -26,6 +27,11 @@ class ApproximationSection(Section):
     @classmethod
     def _once(cls, seeds: tuple[int, ...]) -> tuple[int, ...]:
         return tuple(dict.fromkeys(seeds))
+
+    @field_validator("activations")
+    @classmethod
+    def _with_plain_names(cls, activations: tuple[str, ...]) -> tuple[str, ...]:
+        return tuple(map(with_plain_name, activations))
 
     @property
     def combinations(self) -> list[tuple[str, str, int]]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -14,6 +14,7 @@ from actbench.activations.custom.execution import COPY
 from actbench.activations.custom.sources import Sources, sources
 from actbench.activations.notation import name_and_options
 from actbench.activations.registry import is_import_path
+from actbench.activations.spelling import spelt_as
 from actbench.config.model import (
     ActivationOverride,
     ActivationSpec,
@@ -142,14 +143,30 @@ def short_name(activation: str) -> str:
 
 def as_label(text: str) -> str:
     """The report label "raf (init=relu)" for "raf(init='relu')". A label or a bare name stays as it is."""
+    if not re.search(r"\S\(", text):  # a label has a space before its parenthesis
+        return text
     with suppress(BadInput):
         name, options = name_and_options(text)
-        if text.startswith(f"{name}("):
+        if not text.startswith(name):  # "PolyNorm" is a user's class here: see `spelt_as_in_runs`
+            name = text.partition("(")[0].rstrip()
+        else:
             with suppress(BadInput):  # a user's activation may be named without its file
                 options = {key: options[key] for key in options.keys() & canonical(name, options)}
+        if text.startswith(f"{name}("):
             settings = [f"{key}={value}" for key, value in sorted(options.items())]
             return f"{short_name(name)} ({', '.join(settings)})" if settings else short_name(name)
     return text
+
+
+def spelt_as_in_runs(label: str, activations: Collection[str]) -> str:
+    """The name or label as runs with these activations spell it: "raf (init=relu)" for "RAF (init=relu)".
+
+    A user's own activation is found only by its exact name, and then it is preferred to a built-in one.
+    """
+    name = re.split(r" *[(#]", label, maxsplit=1)[0]
+    if name in map(short_name, activations):
+        return label
+    return spelt_as(name, activations) + label.removeprefix(name)
 
 
 def activation_in_label(label: str) -> str:
@@ -201,7 +218,7 @@ def find_copy(name: str, copy: Callable[[str], Path]) -> str:
     """One activation's recorded name, with the path that `copy` gives for its file.
 
     Raises BadInput for an import path, and for parentheses, which could hide one. No run records either, and importing
-    it would run code that nobody has trusted.
+    it would run code that nobody has trusted. Nor is a missing plug-in's "RAF" taken for the built-in raf.
     """
     if is_import_path(name) or name_and_options(name)[0] != name:
         raise BadInput(Problem(f"the run's activation '{name}' is neither installed as a plug-in nor kept in the run"))

@@ -9,7 +9,7 @@ import json
 import operator
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, TypeGuard, get_args
 
@@ -27,6 +27,7 @@ WORD = r"[^\s()'\"=<>~!]+"
 CONDITION = re.compile(rf"""({WORD})\s*(!=|<=|>=|==|[=<>~])\s*('[^']*'|"[^"]*"|{WORD})""")
 WORDS = {"status": get_args(Status), "kind": get_args(Kind)}  # the only values of these keys
 TRUTH = {"true": "true", "yes": "true", "false": "false", "no": "false"}
+NAME_KEYS = ("activation", "model.activation.name", "model.activation.inner")  # their values name activations
 EQUALITY = ("=", "==", "!=")
 HINT = f"as in 'activation=raf and loss<4'; operators: {' '.join(OPERATORS)} ~"
 
@@ -76,7 +77,17 @@ class Condition:
         values = [record.value(self.key) for record in table]
         if self.sign != "~" and self.text is not None:
             self._check(self.text, [value for value in values if value is not None])
-        return {i for i, value in enumerate(values) if self.matches(value)}
+        condition = self._as_spelt_in({value for value in values if isinstance(value, str)})
+        return {i for i, value in enumerate(values) if condition.matches(value)}
+
+    def _as_spelt_in(self, values: set[str]) -> "Condition":
+        """The condition with an activation's name as the runs spell it, unless a run has it as it is typed."""
+        if self.key not in NAME_KEYS or self.text is None or self.text in map(in_file, values):
+            return self
+        from actbench.activations.spelling import spelt_as  # its package would slow down every list of runs
+
+        name = spelt_as(self.text, values)
+        return self if name == self.text else replace(self, typed=f"'{name}'")
 
     def _check(self, text: str, values: Sequence[Any]) -> None:
         """Refuses a value that the key cannot have. With != it would select every run, also for `runs rm`."""

@@ -6,10 +6,12 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import reduce
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config import FinetuneSettings, Recipe
+from actbench.config.placement import spelt_as_in_runs
+from actbench.config.reading.activation_names import with_name_as_key
 from actbench.config.reading.problems import find_key
 from actbench.config.reading.resolve import (
     Source,
@@ -20,6 +22,7 @@ from actbench.config.reading.resolve import (
     recipe_from,
     validate,
 )
+from actbench.config.section import Section
 from actbench.config.shipped import find_file
 from actbench.errors import BadInput, Problem, nearest, rewriting_problems
 from actbench.messages import NOTICE, log
@@ -29,6 +32,8 @@ from actbench.study.problems import Problems, study_problems
 from actbench.study.schema import Experiment, Study
 from actbench.training.hf.import_model import PREFIX, checkpoint_recipe, checkpoint_source
 from actbench.training.hf.pretrained import open_checkpoint
+
+S = TypeVar("S", bound=Section)
 
 ZERO_SHOT = "zero-shot"
 MANY_RUNS, MAX_RUNS = 2_000, 50_000  # recipes: one for each combination of the axes and the grid
@@ -107,6 +112,7 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
                 problems += error.problems
         warnings += _without_effect(recipe_changes, experiment, i + 1, keys_in_recipes)
     recipes = [[job.recipe for job in experiment] for experiment in jobs]
+    study = _with_names_of_runs(study, {recipe.model.activation_name for recipe in itertools.chain(*recipes)})
     if study.exchange_rate and len({recipe.seed for recipe in itertools.chain(*recipes)}) < ENOUGH_PAIRS:
         warnings.append(f"exchange_rate gives no figure with fewer than {ENOUGH_PAIRS} seeds")
     for key, message, hint in (*_pooling_problems(study, jobs), *study_problems(study, recipes)):
@@ -114,6 +120,23 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     if problems:
         raise BadInput(list(dict.fromkeys(problems)))
     return LoadedStudy(study, list(itertools.chain(*jobs)), tuple(warnings))
+
+
+def _with_names_of_runs(study: Study, activations: set[str]) -> Study:
+    """The study with the activations of its baseline, claims and comparisons spelt as its runs spell them."""
+
+    def respelt(section: S, *keys: str) -> S:
+        labels = {key: getattr(section, key) for key in keys}
+        changed = {key: spelt_as_in_runs(label, activations) for key, label in labels.items() if label is not None}
+        return section.model_copy(update=changed)
+
+    pair = ("activation", "against")
+    parts = {
+        "claim": study.claim and respelt(study.claim, *pair),
+        "claims": tuple(respelt(claim, *pair) for claim in study.claims),
+        "comparisons": tuple(respelt(comparison, *pair) for comparison in study.comparisons),
+    }
+    return respelt(study, "baseline").model_copy(update=parts)
 
 
 def _check_size(study: Study, source: Source) -> None:
@@ -167,7 +190,8 @@ def _without_effect(changes: Source, experiment: Experiment, number: int, in_rec
     varied: set[str] = set()  # an axis of whole sections varies the keys within them
     for name, values in listed.items():
         for value in values:
-            varied.update(key for key, _ in flat({name: value}))
+            change = with_name_as_key(override_source(name, value, ""))
+            varied.update(key for key, _ in flat(change.data))
     given = [key for key, _ in flat(changes.data)]
     for key in dict.fromkeys([*listed, *given]):
         name = f"--set {key}" if key in given else key

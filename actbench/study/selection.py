@@ -3,7 +3,7 @@
 from collections.abc import Collection
 from dataclasses import replace
 
-from actbench.config.placement import activation_in_label, short_name
+from actbench.config.placement import activation_in_label, short_name, spelt_as_in_runs
 from actbench.errors import BadInput, Problem, nearest
 from actbench.study.follow_ups import FollowUp
 from actbench.study.graph import Graph
@@ -44,7 +44,10 @@ def _names_by_kind(names: Collection[str], nodes: list[Node]) -> tuple[set[str],
     models = {node.model for node in nodes}
     tasks = {task for node in nodes for follow_up in node.follow_ups for task in follow_up.task_names}
     known = activations | models | tasks
-    wanted = {name if name in known else short_name(activation_in_label(name)) for name in names}
+    in_recipes = {node.plans[0].recipe.model.activation_name for node in nodes}
+    wanted = set()
+    for name in names:
+        wanted.add(name if name in known else short_name(activation_in_label(spelt_as_in_runs(name, in_recipes))))
     if wanted - known:
         message = "not the name of an activation, a recipe or a follow-up's task in this study"
         raise BadInput(Problem(message, f"--only {name}", hint=nearest(name, known)) for name in sorted(wanted - known))

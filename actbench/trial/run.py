@@ -10,7 +10,7 @@ from pathlib import Path
 from types import ModuleType
 
 from actbench.activations import get
-from actbench.activations.notation import split_activations
+from actbench.activations.notation import split_activations, with_plain_name
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.errors import BadInput, Problem
 from actbench.files import RUNS, runs_folder, user_path
@@ -218,11 +218,11 @@ def _train_rung(trial: Trial, machine: Machine, on_progress: OnProgress | None) 
 
 def _names(given: str | Sequence[str], argument: str) -> tuple[str, ...]:
     if isinstance(given, str):
-        return split_activations(given)
+        given = split_activations(given)
     if not isinstance(given, Sequence) or not given or not all(isinstance(name, str) for name in given):
         hint = "each run has a process of its own, so put a function into a file, and name it as 'mine.py:function'"
         raise BadInput(Problem("expected one name or more", argument, hint=hint))
-    return tuple(given)
+    return tuple(map(with_plain_name, given))
 
 
 def _site_options(launcher: str, options: Mapping[str, str], jobs: int | None, runs: Path) -> str:

@@ -6,6 +6,7 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
+from actbench.activations.spelling import spelt_as
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.verdicts import ENOUGH_PAIRS, in_words
 from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, nearest
@@ -173,6 +174,7 @@ def summarise(
     variants = list(grouped(runs, lambda run: run.variant))
     if baseline is None:
         baseline = "gelu" if is_table and "gelu" in variants else variants[0]
+    baseline = spelt_as(baseline, variants)
     if baseline not in variants:
         raise BadInput(Problem(f"no variant is called '{baseline}'", "--baseline", hint=nearest(baseline, variants)))
     side_files = [run for run in runs if run.is_side_file]

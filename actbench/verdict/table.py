@@ -10,6 +10,7 @@ from itertools import pairwise
 from pathlib import Path
 from statistics import mode
 
+from actbench.activations.spelling import spelt_as
 from actbench.analysis.cohorts import grouped
 from actbench.errors import BadInput, Problem, nearest
 from actbench.verdict.formats import SPLIT_KEYS, format_of, read_cells
@@ -180,6 +181,8 @@ def _variant_column(rows: Sequence[Cells], baseline: str | None) -> str:
     values = {name: {cells[name] for cells in rows} for name in rows[0]}
     varied = [name for name in values if len(values[name]) > 1]
     with_baseline = [name for name in varied if baseline in values[name]]
+    if baseline and not with_baseline:
+        with_baseline = [name for name in varied if spelt_as(baseline, values[name]) in values[name]]
     usual = [*VARIANTS, *_nested(["activation", "variant"], rows[0]), *NAMES]
     return first_of([*VARIANTS, *with_baseline], with_baseline) or first_of(usual, varied) or VARIANTS[0]
 

@@ -76,7 +76,7 @@ def test_runs_without_a_value_are_sorted_last(runs):
 
 def test_typing_mistakes_get_a_hint(runs):
     for options, code, hint in (
-        ("--where activation=RAF", 0, "none of 5 runs matches (did you mean 'raf'?)"),
+        ("--where activation=ref", 0, "none of 5 runs matches (did you mean 'raf'?)"),
         ("--where activation=mine.py:Cub", 0, "did you mean 'Cube'?"),
         ("--where seed=9", 0, "none of 5 runs matches\n"),
         ("--where optimizer.lrr>1", 2, "no run has a key 'optimizer.lrr' (did you mean 'optimizer.lr'?)"),

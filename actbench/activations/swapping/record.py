@@ -17,7 +17,7 @@ from torch import Tensor
 from actbench.activations.base import UNSCALED, Activation, Scale
 from actbench.activations.functions.gated import GateOf
 from actbench.activations.options import create_with
-from actbench.activations.registry import is_import_path, source_file
+from actbench.activations.registry import is_import_path, plain_name, source_file
 from actbench.errors import BadInput, Problem
 
 # A model without the activation has no use for this key, so torch and transformers show it to whoever loads one.
@@ -41,6 +41,8 @@ class SwapRecord(BaseModel):
 
     def build(self) -> Activation:
         """A new activation on the CPU. Raises BadInput as `create` does."""
+        if plain_name(self.name) != self.name:  # a plug-in's "PolyNorm" is not the built-in poly_norm
+            raise BadInput(Problem(f"unknown activation '{self.name}'", hint="install the plug-in that provides it"))
         with fp32_by_default():
             activation = create_with(self.name, {**self.options, **self.fitted}, self.width)
         if activation.gated:

@@ -102,14 +102,17 @@ def _data_path(loc: tuple[int | str, ...], data: Any, *, ends_in_key: bool) -> K
 
 
 def _nearest_key(path: Key, known: list[Key]) -> str:
-    """A hint for an unknown key: the closest sibling, else the closest key anywhere, else all siblings."""
-    siblings = [key[-1] for key in known if key[:-1] == path[:-1]]
-    if close := closest(path[-1], siblings):
-        return f"did you mean '{'.'.join([*path[:-1], close])}'?"
-    by_name = {key[-1]: key for key in reversed(known)}
-    if close := closest(path[-1], by_name):
-        return f"did you mean '{'.'.join(by_name[close])}'?"
-    return f"known here: {', '.join(siblings)}" if siblings else ""
+    """A hint for an unknown key: the closest key nearby, else the closest anywhere, else all siblings.
+
+    Nearby are its siblings, and the keys within them: the user may have left out a section, as in `activation`.
+    """
+    siblings = [key for key in known if key[:-1] == path[:-1]]
+    within_siblings = [key for key in known if key[:-1] in siblings]
+    for candidates in (siblings + within_siblings, known):
+        by_name = {key[-1]: key for key in reversed(candidates)}  # of several with one name, the first stays
+        if close := closest(path[-1], by_name):
+            return f"did you mean '{'.'.join(by_name[close])}'?"
+    return f"known here: {', '.join(key[-1] for key in siblings)}" if siblings else ""
 
 
 def find_key(name: str, section: type[BaseModel]) -> str:

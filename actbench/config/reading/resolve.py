@@ -9,10 +9,12 @@ import yaml
 from pydantic import BaseModel, ValidationError
 
 from actbench.activations import expand
+from actbench.activations.registry import plain_name
+from actbench.activations.spelling import folded
 from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection
 from actbench.config.placement import POOLER, is_scaled, placement, selected_slots, slot_names
 from actbench.config.reading import yaml_source
-from actbench.config.reading.brackets import with_options_as_keys
+from actbench.config.reading.activation_names import ACTIVATION, with_options_as_keys, with_plain_names
 from actbench.config.reading.layer_index import with_layer_indices
 from actbench.config.reading.problems import activation_problems, explain
 from actbench.config.reading.yaml_source import Source, children
@@ -137,7 +139,7 @@ def read_chain(path: Path, seen: tuple[Path, ...] = ()) -> Source:
     if file.resolve() in seen:
         raise BadInput(Problem(f"leads back to {parent}", place, "extends"))
     try:
-        return merge(read_chain(file, seen), source)
+        return _merge_as_spelt(read_chain(file, seen), source)  # listing recipes needs no torch
     except BadInput as error:
         if file.exists():
             raise
@@ -160,7 +162,7 @@ def apply_overrides(source: Source, overrides: Sequence[str], option: str = "--s
         except BadInput as error:
             problems.append(replace(error.problems[0], where=place, key=key))
             continue
-        changes = merge(changes, override_source(key, parsed.data["value"], place))
+        changes = _merge_as_spelt(changes, override_source(key, parsed.data["value"], place))
         for inner_key, spelling in parsed.numbers.items():  # "value", or "value.0" inside a list
             changes.numbers[key + inner_key.removeprefix("value")] = spelling
     if problems:
@@ -186,7 +188,14 @@ def _keys(value: Any, key: str) -> Iterator[str]:
 
 
 def merge(base: Source, over: Source) -> Source:
-    """`over` on top of `base`: mappings merge, also into a list by its indices; all else is replaced."""
+    """`over` on top of `base`: mappings merge, also into a list by its indices; all else is replaced.
+
+    In the result, activations have their registered names, and their options are keys.
+    """
+    return with_plain_names(_merge_as_spelt(base, over))
+
+
+def _merge_as_spelt(base: Source, over: Source) -> Source:
     base, over = with_options_as_keys(base), with_options_as_keys(over)  # so that they merge as any others do
     places = dict(base.places)
     data = _merge(base.data, over.data, "", places)
@@ -200,7 +209,7 @@ def _merge(base: Any, over: Any, path: str, places: dict[str, str]) -> Any:
         entries = {str(index): entry for index, entry in enumerate(base)}
         if over and over.keys() <= entries.keys():
             return list(_merge(entries, over, path, places).values())
-    if isinstance(base, dict) and isinstance(over, dict) and not (path and _changes_kind(base, over)):
+    if isinstance(base, dict) and isinstance(over, dict) and not (path and _changes_kind(base, over, path)):
         merged = dict(base)
         for key, value in over.items():
             merged[key] = _merge(base.get(key), value, f"{path}.{key}".lstrip("."), places)
@@ -212,8 +221,17 @@ def _merge(base: Any, over: Any, path: str, places: dict[str, str]) -> Any:
     return over
 
 
-def _changes_kind(base: dict[str, Any], over: dict[str, Any]) -> bool:
+def _changes_kind(base: dict[str, Any], over: dict[str, Any], path: str) -> bool:
+    if path.startswith(ACTIVATION) and _are_spellings(base.get("name"), over.get("name")):
+        base = {**base, "name": over["name"]}
     return any(base[key] != over[key] for key in KIND_KEYS if key in base and key in over)
+
+
+def _are_spellings(first: Any, second: Any) -> bool:
+    """Whether these are two different spellings of one activation's name, as raf and RAF are."""
+    if not (isinstance(first, str) and isinstance(second, str)) or first == second:
+        return False
+    return folded(first) == folded(second) and plain_name(first) == plain_name(second)  # only the latter needs torch
 
 
 def validate(source: Source, model: type[S]) -> S:

@@ -216,7 +216,7 @@ def _panel(title: str, curves: Sequence[tuple[str, str, SlotCurve]], start: str,
             dotted[key] = Line(start, MUTED if key in dotted else colour, X, curve.initial, style=":", width=1.1)
     learned = [Line(label, colour, X, curve.final, width=1.3) for label, colour, curve in curves]
     shown = dotted.values() if len(dotted) <= MAX_INITIAL_CURVES else ()
-    return LinePanel(title, "input", "", [*learned, *shown], ylim=ylim)
+    return LinePanel(title, "input x", "f(x)", [*learned, *shown], ylim=ylim)
 
 
 def _y_limits(models: Sequence[ModelCurves], slots: Sequence[str]) -> dict[str, AxisLimits]:

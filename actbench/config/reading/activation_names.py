@@ -1,0 +1,61 @@
+"""Lets a recipe, a study's axis and `--set` name an activation as a command does: `activation: RAF(init='relu')`."""
+
+import copy
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+from actbench.activations.notation import name_and_options
+from actbench.config.reading.yaml_source import Source, children
+from actbench.errors import BadInput
+
+ACTIVATION = "model.activation"
+
+
+def with_name_as_key(source: Source) -> Source:
+    """The source with `activation: raf` written out as `activation: {name: raf}`."""
+    model = source.data.get("model")
+    if not isinstance(model, dict) or not isinstance(model.get("activation"), str):
+        return source
+    model = {**model, "activation": {"name": model["activation"]}}
+    places = {**source.places, f"{ACTIVATION}.name": source.place(ACTIVATION)}
+    return Source({**source.data, "model": model}, places, source.numbers)
+
+
+def with_options_as_keys(source: Source) -> Source:
+    """The source with the options in each activation's name as keys beside that name. Raises BadInput."""
+    source = with_name_as_key(source)
+    has_options = any("(" in spec["name"] or "(" in str(spec.get("inner")) for _, spec in _activations(source))
+    return with_plain_names(source) if has_options else source
+
+
+def with_plain_names(source: Source) -> Source:
+    """The source with each activation's name as it is registered, and its options beside it. Raises BadInput.
+
+    It loads the activations, and so torch, if the source names one.
+    """
+    if not any(_activations(source)):
+        return source
+    source = Source({**source.data, "model": copy.deepcopy(source.data["model"])}, dict(source.places), source.numbers)
+    for key, spec in _activations(source):
+        place = source.place(f"{key}.name")
+        others = {option: value for option, value in spec.items() if option != "name"}
+        try:
+            name, options = name_and_options(spec["name"], others)
+        except BadInput as error:
+            raise BadInput(replace(error.problems[0], where=place, key=f"{key}.name")) from None
+        spec.update(name=name, **options)
+        for option in options.keys() - others.keys():
+            source.places.setdefault(f"{key}.{option}", place)
+    return source
+
+
+def _activations(source: Source) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yields the dotted key and the mapping of each activation that has a name."""
+    model = dict(children(source.data.get("model")))
+    specs = {ACTIVATION: model.get("activation")}
+    for index, override in children(model.get("activation_overrides")):
+        specs[f"model.activation_overrides.{index}"] = override
+    for key, spec in specs.items():
+        if isinstance(spec, dict) and isinstance(spec.get("name"), str):
+            yield key, spec

@@ -1,0 +1,53 @@
+"""The figure of activations as they are before any training: each function, and its derivative."""
+
+from collections.abc import Sequence
+from itertools import cycle
+from pathlib import Path
+from typing import Literal
+
+from actbench.activations import get
+from actbench.activations.arguments import with_required_index
+from actbench.activations.describe import Graph, graph_with_derivative
+from actbench.activations.notation import name_and_options, with_plain_name
+from actbench.config.placement import as_label, short_name
+from actbench.report.figures.drawing import Line, LinePanel, colours, figure_format, line_figure, save
+
+# Lines take these in turn: a RAF starts as GELU, and as a solid line would hide it.
+STYLES: tuple[Literal["-", "--", ":"], ...] = ("-", "--", ":")
+
+
+def plot_functions(texts: Sequence[str], path: Path) -> None:
+    """Draws activations, named as on the command line, on [-4, 4]. Raises BadInput as `create` and `save` do."""
+    figure_format(path)
+    graphs: dict[str, Graph] = {}
+    names: dict[str, str] = {}
+    for text in map(with_plain_name, texts):
+        names[text], options = name_and_options(text)
+        graphs[text] = graph_with_derivative(names[text], with_required_index(get(names[text]), options))
+    labels = _labels(graphs)
+    colour_of = colours((labels[text], names[text]) for text in graphs)
+    functions, derivatives = [], []
+    for (text, graph), style in zip(graphs.items(), cycle(STYLES)):
+        label = labels[text]
+        functions.append(Line(label, colour_of[label], graph.x, graph.y, style=style))
+        derivatives.append(Line(label, colour_of[label], graph.x, graph.derivative, style=style))
+    panels = [
+        LinePanel("Function", "input x", "f(x)", functions),
+        LinePanel("Derivative", "input x", "f′(x)", derivatives),
+    ]
+    save(line_figure(panels), path)
+
+
+def _labels(graphs: dict[str, Graph]) -> dict[str, str]:
+    """The legend's entries. One says what is held fixed where an output depends on more than one input."""
+    short = {text: short_name(text) if as_label(text) == text else as_label(text) for text in graphs}
+    labels = {}
+    for text, graph in graphs.items():
+        is_unique = list(short.values()).count(short[text]) == 1
+        parts = [short[text] if is_unique else text]
+        if graph.gated:
+            parts.append("value = 1")
+        if graph.whole_row:
+            parts.append("other inputs from N(0, 1)")
+        labels[text] = ", ".join(parts)
+    return labels
