@@ -27,7 +27,7 @@ from actbench.config.optimizer import (
     OptimizerSection,
     ScheduleSection,
 )
-from actbench.config.section import Integer, Positive, PositiveFloat, Section
+from actbench.config.section import Fraction, Integer, Positive, PositiveFloat, Section
 
 __all__ = [
     "ActivationOptimizer",
@@ -80,8 +80,8 @@ class BatchSection(Section):
     """equal-sized micro-batches per step, to save memory; another number draws other dropout masks"""
     separate_documents: bool = False
     """a GPT's token attends to its own document only; needs a `byte_bpe` tokenizer"""
-    echo_steps: Annotated[Integer, Field(ge=0)] = 0
-    """for this many first steps, a BERT's sequence is [a pair of texts](#a-bert-that-compares-two-texts), of which the
+    echo: Fraction = 0.0
+    """share of a BERT's training sequences that are [pairs of texts](#a-bert-that-compares-two-texts), of which the
     second repeats pieces of the first"""
 
     @model_validator(mode="after")
@@ -260,8 +260,8 @@ class Recipe(Section):
             raise ValueError("optimizer.kind muon needs whole matrices, which fsdp splits: use hardware.strategy ddp")
         if self.batch.separate_documents and self.model.family != "gpt":
             raise ValueError("batch.separate_documents needs a GPT: no token separates a BERT's documents")
-        if self.batch.echo_steps and self.model.family != "bert":
-            raise ValueError("batch.echo_steps needs a BERT: a decoder has no segments (0 switches it off)")
+        if self.batch.echo and self.model.family != "bert":
+            raise ValueError("batch.echo needs a BERT: a decoder has no segments (0 switches it off)")
         if self.finetuning != FinetuningSection() and self.model.family != "bert":
             raise ValueError("finetuning needs a BERT: a decoder is not fine-tuned")
         return self

@@ -159,8 +159,7 @@ def _plan(recipe: Recipe, runs: Path) -> Plan:
     if sequences.order:
         _warn_of_few_scored(len(sequences.validation), recipe, tokens)
     batch_size = recipe.batch.sequences // recipe.batch.accumulate
-    n_echoing = recipe.batch.echo_steps * recipe.batch.accumulate
-    stream = TrainingStream(sequences.train, batch_size, recipe.seed, sequences.order, n_echoing)
+    stream = TrainingStream(sequences.train, batch_size, recipe.seed, sequences.order)
     sets = {name: _validation_sequences(recipe, tokens, name, text) for name, text in texts.items()}
     return Plan(recipe, tokens, folder, model, hardware, stream, sequences.validation, sets, set_facts, code)
 

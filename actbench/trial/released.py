@@ -24,7 +24,7 @@ LATER_KEYS = (
     ("model", "attention_start"),
     ("model", "recency_bias"),
     ("model", "pooling"),
-    ("batch", "echo_steps"),
+    ("batch", "echo"),
     ("optimizer", "muon_momentum"),
 )
 LATER_OPTIONS = ("block", "ladder", "has_first_look", "quick")

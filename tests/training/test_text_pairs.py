@@ -69,7 +69,7 @@ def test_the_mean_is_over_real_tokens_and_cls_stays_the_default():
 def test_the_second_text_repeats_pieces_of_the_first_in_a_share_that_varies():
     length = 60
     text = np.tile(np.arange(length), (300, 1))  # a token is its position
-    pairs, segments = with_echo(text, [(row,) for row in range(300)], SEP)
+    pairs, segments = with_echo(text, [(row,) for row in range(300)], 1.0, SEP)
     shares = []
     for pair, segment in zip(pairs, segments, strict=True):
         (cut,) = np.flatnonzero(pair == SEP)
@@ -84,22 +84,23 @@ def test_the_second_text_repeats_pieces_of_the_first_in_a_share_that_varies():
     assert np.mean(shares) == pytest.approx(2 / 3, abs=0.05) and min(shares) == 0 and max(shares) == 1
 
 
-def test_only_the_first_steps_echo_and_validation_never(tiny_recipe):
-    plain = plan_run(tiny_recipe(batch={"accumulate": 2}))
-    echoing = plan_run(tiny_recipe(batch={"accumulate": 2, "echo_steps": 3}))
-    batch = echoing.stream.batch(5)
-    assert batch["segments"][:, 0].eq(0).all() and batch["segments"][:, -1].eq(1).all()
-    assert not torch.equal(batch["tokens"], plain.stream.batch(5)["tokens"])
-    torch.testing.assert_close(echoing.stream.batch(6), plain.stream.batch(6))
+def test_a_share_of_the_training_sequences_echoes_and_no_held_out_one(tiny_recipe):
+    plain = plan_run(tiny_recipe(batch={"sequences": 400}))
+    echoing = plan_run(tiny_recipe(batch={"sequences": 400, "echo": 0.25}))
+    batch, plain_batch = echoing.stream.batch(5), plain.stream.batch(5)
+    is_pair = batch["segments"][:, -1] == 1
+    assert is_pair.float().mean() == pytest.approx(0.25, abs=0.07) and not batch["segments"][:, 0].any()
+    assert torch.equal(batch["tokens"][~is_pair], plain_batch["tokens"][~is_pair])
+    assert not torch.equal(batch["targets"][is_pair], plain_batch["targets"][is_pair])
     torch.testing.assert_close(list(echoing.validation_batches()), list(plain.validation_batches()))
 
-    echoing.stream.take_part(1, 2)
-    torch.testing.assert_close(echoing.stream.batch(5), {name: rows[2:] for name, rows in batch.items()})
+    echoing.stream.take_part(1, 2)  # as the second of two processes
+    torch.testing.assert_close(echoing.stream.batch(5), {name: rows[200:] for name, rows in batch.items()})
 
 
-def test_the_echo_trains_the_second_segment_and_a_longer_budget_goes_on_from_its_middle(tiny_recipe):
+def test_the_echo_trains_the_second_segment_and_resumes_to_the_same_bits(tiny_recipe):
     constant = {"kind": "constant", "warmup_fraction": 0}
-    file = tiny_recipe(model=MATCHING, batch={"echo_steps": 3}, schedule=constant, optimizer={"weight_decay": 0})
+    file = tiny_recipe(model=MATCHING, batch={"echo": 0.5}, schedule=constant, optimizer={"weight_decay": 0})
     whole = train(file, "budget.steps=5", runs="whole")
     initial = build(whole.recipe.model, whole.info["data"]["vocabulary_size"], 32, seed=0)
     assert not torch.equal(load_any(whole).segments.weight[1], initial.segments.weight[1])
@@ -114,7 +115,7 @@ def test_the_echo_trains_the_second_segment_and_a_longer_budget_goes_on_from_its
 @pytest.mark.parametrize(
     ("recipe", "changes", "message"),
     [
-        ("nano/gpt", ["batch.echo_steps=5"], "batch.echo_steps needs a BERT"),
+        ("nano/gpt", ["batch.echo=0.5"], "batch.echo needs a BERT"),
         ("nano/gpt", ["finetuning.lr=1e-3"], "finetuning needs a BERT"),
         ("nano/bert", ["model.attention_start=local_and_matching", "model.n_heads=1"], "needs two heads"),
         ("nano/bert", ["model.attention_start=local_and_matching", "model.positions=learned"], "positions: rotary"),

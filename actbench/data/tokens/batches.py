@@ -67,8 +67,8 @@ class Masking:
 class MaskedSequences:
     """[CLS] tokens [SEP], with masks: {"tokens" (B, T), "masked" (B, M) positions, "targets" (B, M)}.
 
-    `offsets` are where sequences start in the packed tokens; with None, sequences are consecutive. If it `echoes`,
-    a sequence is a pair of texts (see echo.py), and a batch also has "segments" (B, T).
+    `offsets` are where sequences start in the packed tokens; with None, sequences are consecutive. With `echo`,
+    that share of the sequences are pairs of texts (see echo.py), and a batch also has "segments" (B, T).
     """
 
     tokens: Packed
@@ -77,7 +77,7 @@ class MaskedSequences:
     sep_id: int
     masking: Masking
     offsets: np.ndarray | None = None
-    echoes: bool = False
+    echo: float = 0.0
 
     @property
     def starts(self) -> np.ndarray | range:
@@ -92,8 +92,8 @@ class MaskedSequences:
         """Returns the batch of those samples, each masked by its key."""
         original = _windows(self.tokens, self.starts, samples, self.length - 2)
         batch = {}
-        if self.echoes:
-            original, segments = with_echo(original, keys, self.sep_id)
+        if self.echo:
+            original, segments = with_echo(original, keys, self.echo, self.sep_id)
             batch["segments"] = np.pad(segments, ((0, 0), (1, 1)), mode="edge")  # for [CLS] and the last [SEP]
         tokens = np.empty((len(samples), self.length), dtype=np.int64)
         masked, positions = self.masking.apply(original, keys)
@@ -258,18 +258,15 @@ def _part_too_small(part: int, message: str) -> BadInput:
 
 
 class TrainingStream:
-    """Endless batches. Batch number p holds samples p*B .. p*B + B - 1 of an order; the first `n_echoing` echo."""
+    """Endless batches. Batch number p holds samples p*B .. p*B + B - 1 of an order."""
 
-    def __init__(
-        self, sequences: Sequences, batch_size: int, seed: int, order: Mixed | None = None, n_echoing: int = 0
-    ):
+    def __init__(self, sequences: Sequences, batch_size: int, seed: int, order: Mixed | None = None):
         if len(sequences) < batch_size:
             message = f"the training text gives {len(sequences)} sequences, fewer than one batch of {batch_size}"
             raise BadInput(Problem(message, hint="use more text, shorter sequences or smaller batches"))
         self.sequences = sequences
         self.batch_size = batch_size
         self.seed = seed
-        self.n_echoing = n_echoing
         # Token files may hold billions of sequences, too many for Shuffled's table.
         shuffled = Computed if isinstance(sequences.tokens, FileTokens) else Shuffled
         self.order = order or shuffled(len(sequences), seed)
@@ -287,11 +284,7 @@ class TrainingStream:
         """Returns a batch by its number, in any order."""
         drawn = [self.order.at(number * self.batch_size + row) for row in self._rows]
         samples = np.array([sample for _, sample in drawn])
-        sequences = self.sequences
-        if number < self.n_echoing:
-            assert isinstance(sequences, MaskedSequences)
-            sequences = replace(sequences, echoes=True)
-        return sequences.batch(samples, [(self.seed, epoch, sample) for epoch, sample in drawn])
+        return self.sequences.batch(samples, [(self.seed, epoch, sample) for epoch, sample in drawn])
 
 
 def fixed_batches(sequences: Sequences, batch_size: int, limit: int | None = None) -> Iterator[Batch]:
@@ -329,6 +322,8 @@ def sequences_for(recipe: Recipe, data: TokenData) -> Split:
         length, pairs = recipe.batch.length, recipe.corpus.pairs
         return Split(RecallSequences(data.train, length, pairs), RecallSequences(data.validation, length, pairs))
     train = cut(recipe, data.tokenizer_file, data.train)
+    if isinstance(train, MaskedSequences):  # held-out text stays plain
+        train = replace(train, echo=recipe.batch.echo)
     validation = cut(recipe, data.tokenizer_file, data.validation)
     if "parts" not in data.facts:
         if len(validation) == 0:

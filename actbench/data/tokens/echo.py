@@ -15,15 +15,20 @@ from actbench.data.keys import keyed_generators
 SHORTEST_PIECE, LONGEST_PIECE = 3, 8  # tokens
 
 
-def with_echo(tokens: np.ndarray, keys: Sequence[tuple[object, ...]], sep_id: int) -> tuple[np.ndarray, np.ndarray]:
-    """Returns the tokens (B, T) as pairs, and their segments (B, T). A row's random numbers depend on its key alone.
+def with_echo(
+    tokens: np.ndarray, keys: Sequence[tuple[object, ...]], probability: float, sep_id: int
+) -> tuple[np.ndarray, np.ndarray]:
+    """Makes each row of the tokens (B, T) a pair with that probability. Returns them and their segments (B, T).
 
     [SEP] takes the place of a token in a row's middle third. Pieces of the text before it overwrite some of the rest.
+    A row's random numbers depend on its key alone.
     """
     T = tokens.shape[1]
     pairs = tokens.copy()
     segments = np.zeros_like(tokens)
     for row, random in enumerate(keyed_generators(("echo", *key) for key in keys)):
+        if random.random() >= probability:
+            continue
         cut = random.integers(T // 3, 2 * T // 3, endpoint=True)
         pairs[row, cut] = sep_id
         segments[row, cut + 1 :] = 1
