@@ -1,5 +1,6 @@
 """The table that `actbench try` redraws on a terminal while it trains."""
 
+import sys
 import time
 from contextlib import ExitStack
 
@@ -22,7 +23,7 @@ class LiveTable(ExitStack):
         """Takes the trial's newest state."""
         is_first = self.progress is None
         self.progress = progress
-        self.tables = "\n".join(table.to_text(terminal_width()) for table in progress.tables)
+        self.tables = "\n".join(table.to_text(terminal_width(sys.stderr)) for table in progress.tables)
         if is_first:
             self.began = time.monotonic()
             console = Console(stderr=True)

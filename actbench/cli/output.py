@@ -9,13 +9,15 @@ import json
 import shutil
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import zip_longest
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, TextIO
 
 import typer
 
 from actbench.errors import plain
 from actbench.messages import log
+from actbench.report.tables.layout import GAP, aligned, wrapped
 
 if TYPE_CHECKING:
     from actbench.report.tables.table import Table
@@ -80,9 +82,9 @@ def print_tables(
         print("\n".join(table.to_text(terminal_width()) for table in tables), end="")
 
 
-def terminal_width() -> int:
-    """The terminal's width; unlimited on a pipe, so nothing is truncated or wrapped."""
-    return shutil.get_terminal_size().columns if sys.stdout.isatty() else sys.maxsize
+def terminal_width(stream: TextIO | None = None) -> int:
+    """The width of the terminal that the stream, by default stdout, goes to; unlimited on a pipe, so nothing wraps."""
+    return shutil.get_terminal_size().columns if (stream or sys.stdout).isatty() else sys.maxsize
 
 
 def print_facts(facts: Mapping[str, Any], title: str = "", *, as_json: bool = False) -> None:
@@ -93,14 +95,18 @@ def print_facts(facts: Mapping[str, Any], title: str = "", *, as_json: bool = Fa
     if title:
         print(f"\n{title}")
     width = max(map(len, facts), default=0)
+    room = max(terminal_width() - width - len(GAP), 1)
     for name, value in facts.items():
-        print(f"{name.replace('_', ' '):<{width}}  {readable(name, value)}")
+        text = readable(name, value)
+        # A path or a run's name stays in one piece, so that it can be copied.
+        can_wrap = "\n" not in text and all(len(word) <= room for word in text.split())
+        lines = wrapped(text, room) if can_wrap else [text]
+        for label, line in zip_longest([name.replace("_", " ")], lines, fillvalue=""):
+            print(f"{label:<{width}}{GAP}{line}")
 
 
 def print_rows(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
     """Prints a table of texts."""
-    from actbench.report.tables.table import aligned
-
     print("\n".join(aligned(columns, rows, terminal_width())))
 
 

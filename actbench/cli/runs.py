@@ -2,15 +2,13 @@
 
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from actbench.cli.options import (
-    AllRunsArgument,
     JsonOption,
     LookInOption,
-    MarginOption,
     OptionalRunsArgument,
     RunArgument,
     RunsOption,
@@ -19,21 +17,16 @@ from actbench.cli.options import (
     find_runs,
     matching_runs,
     readable_runs,
-    runs_to_compare,
 )
-from actbench.cli.output import print_facts, print_json, print_rows, readable, terminal_width
-from actbench.errors import BadInput, Problem, RunFailed, nearest
+from actbench.cli.output import print_facts, print_json, print_rows, readable
+from actbench.cli.runs_compared import WHICH, compare, test
+from actbench.errors import BadInput, Problem, RunFailed
 from actbench.files import RUNS
 from actbench.messages import log
-
-if TYPE_CHECKING:
-    from actbench.analysis.two_runs import NumberPair
 
 app = typer.Typer(no_args_is_help=True, help="List and manage runs.")
 
 SHOWN = "run,kind,status,activation,loss,metric,score"
-MAX_STEPS = 10  # maximum number of validation losses printed when comparing two runs
-WHICH = Problem("which runs?", hint="give names, or --where with an expression, and not both")
 
 
 @app.command("list")
@@ -288,118 +281,5 @@ def import_hf(
     print_facts({"run": run.id, "folder": str(run.folder), **run.info["origin"], **run.summary}, as_json=as_json)
 
 
-@app.command()
-def compare(
-    a: RunArgument,
-    b: Annotated[str, typer.Argument(help="Run B.")],
-    runs: LookInOption = RUNS,
-    as_json: JsonOption = False,
-) -> None:
-    """Show two runs side by side: their recipes, data, machines and results, and whether they are a pair.
-
-    Two runs cannot show that a difference is real. Over several seeds, actbench runs test tests the final results, and
-    actbench compare says where a loss curve crosses the baseline's final loss.
-
-    Example: actbench runs compare bert-nano-local-gelu-s0 bert-nano-local-raf-s0
-    """
-    from actbench.analysis.two_runs import compare as compare_runs
-    from actbench.store import find_run
-
-    facts = compare_runs(find_run(a, runs), find_run(b, runs))
-    if as_json:
-        print_json(facts)
-        return
-    print(f"A  {facts['a']}\nB  {facts['b']}\n\n{facts['why']}")
-    data = facts["data"]
-    print("the same data" if data["same"] else f"other data: {data['a']}, {data['b']}")
-    for title, rows in {"recipe": facts["recipe"], "machine and software": facts["environment"]}.items():
-        if not rows:
-            print(f"\nthe same {title}")
-            continue
-        print()
-        print_rows([title, "A", "B"], [[row["key"], _cell(row["a"]), _cell(row["b"])] for row in rows])
-    losses = facts["validation"]
-    if len(losses) > MAX_STEPS:  # evenly spread, the last one included
-        losses = [losses[round((i + 1) * len(losses) / MAX_STEPS) - 1] for i in range(MAX_STEPS)]
-    for title, numbers in {"result": facts["results"], "validation loss at step": losses}.items():
-        if numbers:
-            print()
-            print_rows([title, "A", "B", "B − A"], map(_difference, numbers))
-
-
-def _cell(value: object) -> str:
-    from actbench.store.query import as_text
-
-    return "-" if value is None else as_text(value)
-
-
-def _difference(row: "NumberPair") -> list[str]:
-    a, b, difference = (readable(row["key"], value) for value in (row["a"], row["b"], abs(row["difference"])))
-    return [row["key"], a, b, f"{'−' if row['difference'] < 0 else '+'}{difference}"]
-
-
-@app.command()
-def test(
-    run: AllRunsArgument = None,
-    where: WhereOption = None,
-    baseline: Annotated[
-        str | None, typer.Option(help="The activation that the others are compared with.", show_default="gelu")
-    ] = None,
-    difference: Annotated[
-        float | None, typer.Option(help="Difference to detect: nats of loss, or score points.")
-    ] = None,
-    grid: Annotated[
-        str, typer.Option(metavar="KEYS", help="Fine-tuning settings chosen on the selection set, as in lr.")
-    ] = "",
-    power: Annotated[float, typer.Option(help="Statistical power, between 0.05 and 1.")] = 0.8,
-    margin: MarginOption = 0.01,
-    runs: RunsOption = RUNS,
-    as_json: JsonOption = False,
-) -> None:
-    """Test whether final losses and scores differ from a baseline's, paired by seed, and say how many seeds it takes.
-
-    For whole loss curves and their crossing, see actbench compare. For two single runs, see actbench runs compare.
-
-    Example: actbench runs test runs/gpt-nano-* --baseline gelu --difference 0.01
-    """
-    from actbench.config.finetuning import SquadGrid
-
-    settings = [key.strip() for key in grid.split(",") if key.strip()]
-    problems = []
-    if difference is not None and not 0 < difference < float("inf"):
-        problems.append(Problem(f"{difference:g} is not a positive number", "--difference", hint="as in 0.01"))
-    if not 0.05 < power < 1:
-        problems.append(Problem(f"{power:g} is not between 0.05 and 1", "--power", hint="as in 0.8"))
-    if run and where is not None:
-        problems.append(WHICH)
-    known = list(SquadGrid.model_fields)
-    unknown = [key for key in settings if key not in known]
-    problems += [Problem(f"'{key}' cannot be chosen", "--grid", hint=nearest(key, known)) for key in unknown]
-    if problems:
-        raise BadInput(problems)
-    from actbench.analysis.comparisons import compare as compare_with_baseline
-    from actbench.report.findings import findings
-    from actbench.report.tables.differences import result_tables
-
-    chosen = runs_to_compare(run, runs, where)
-    family = compare_with_baseline(chosen, baseline or "gelu", settings, margin=margin)
-    if not family.all:
-        message = f"there are no runs in {runs}/" if where is None else f"no run in {runs}/ matches '{where}'"
-        if any(run.manifest is not None for run in chosen):
-            message = "imported models and analyses have no result to compare"
-        elif chosen:
-            message = f"none of {len(chosen)} runs is finished"
-        raise BadInput(message)
-    if baseline is not None and not any(comparison.is_baseline for comparison in family.all):
-        raise BadInput(Problem(family.all[0].cohort.why_not_found(baseline), "--baseline"))
-    if difference is not None and family.on_tasks and (family.pretraining or family.evaluation):
-        message = "is ambiguous: the runs have both losses (nats) and task scores (points)"
-        raise BadInput(Problem(message, "--difference", hint="--where kind=pretrain, or finetune or evaluate"))
-    tables, sentences = result_tables(family, difference, power), findings(family)
-    if as_json:
-        facts = {"baseline": family.baseline, "comparisons": family.tested}
-        print_json({**facts, "tables": [table.to_json() for table in tables], "verdicts": sentences})
-        return
-    print("\n".join(table.to_text(terminal_width()) for table in tables))
-    for model, lines in sentences.items():
-        print("\n- ".join([model, *lines]))
+app.command()(compare)
+app.command()(test)

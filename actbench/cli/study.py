@@ -22,13 +22,14 @@ from actbench.cli.options import (
     shared_options,
 )
 from actbench.cli.output import print_json, print_rows, readable, terminal_width
-from actbench.errors import BadInput, Problem, RunFailed, plain
+from actbench.errors import BadInput, Problem, RunFailed
 from actbench.files import RUNS, user_path
 from actbench.messages import log
 from actbench.report.numbers import duration, plural
+from actbench.report.tables.layout import aligned
 
 if TYPE_CHECKING:
-    from rich.table import Table
+    from rich.text import Text
 
     from actbench.study import Changes, Graph
     from actbench.study.status import Progress
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 app = typer.Typer(no_args_is_help=True, help="Many runs as one experiment.")
 
 COLUMNS = ("run", "state", "done", "loss", "tokens/s", "left")
+NUMERIC = [column not in ("run", "state") for column in COLUMNS]
 STYLES = {"finished": "green", "running": "cyan", "failed": "red", "interrupted": "yellow"}
 URGENCY = {"running": 0, "failed": 1, "interrupted": 2}  # such models are listed first, in case not all rows fit
 ENDED = ("finished", "failed", "waiting")  # once nothing else is pending, a waiting follow-up has a failed parent
@@ -118,7 +120,7 @@ def run(
         opened,
         retry=retry,
         only=only or (),
-        on_verdicts=lambda table: log.info(f"\n{table.to_text(terminal_width())}"),
+        on_verdicts=lambda table: log.info(f"\n{table.to_text(terminal_width(sys.stderr))}"),
     )
     if study.as_json:
         print_json(outcome.facts())
@@ -237,25 +239,21 @@ def _watch(graph: Graph) -> list[Progress]:
     with Live(console=Console(file=sys.__stdout__), auto_refresh=False) as live:
         while True:
             groups = status_by_node(graph)
-            live.update(_table(groups), refresh=True)
+            live.update(_screen(groups, live.console.width), refresh=True)
             lines = list(chain(*groups))
             if all(line.state in ENDED for line in lines):
                 return lines
             sleep(REFRESH_S)
 
 
-def _table(groups: list[list[Progress]]) -> Table:
-    from rich.table import Table
+def _screen(groups: list[list[Progress]], width: int) -> Text:
     from rich.text import Text
 
-    table = Table(box=None, title=_state_counts(chain(*groups)), title_justify="left", title_style="", pad_edge=False)
-    for column in COLUMNS:
-        table.add_column(column, justify="left" if column in ("run", "state") else "right", no_wrap=True)
     urgent_first = sorted(groups, key=lambda group: min(URGENCY.get(line.state, len(URGENCY)) for line in group))
-    for line in chain(*urgent_first):
-        name, state, *rest = map(plain, _row(line))
-        table.add_row(Text(name), Text(state, STYLES.get(line.state, "dim")), *map(Text, rest))
-    return table
+    table = Text("\n".join(aligned(COLUMNS, map(_row, chain(*urgent_first)), width, NUMERIC)))
+    for state, style in STYLES.items():
+        table.highlight_regex(f"(?<=  ){state}(?=  )", style)
+    return Text(f"{_state_counts(chain(*groups))}\n") + table
 
 
 def _row(line: Progress) -> list[str]:

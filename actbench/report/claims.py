@@ -10,7 +10,18 @@ from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.statistics import ENOUGH_PAIRS, Difference
 from actbench.analysis.verdicts import in_words
 from actbench.report.findings import size_notes
-from actbench.report.numbers import count, join, p_value, plural, scale_of, with_interval
+from actbench.report.numbers import (
+    count,
+    digits_for,
+    fixed,
+    join,
+    p_value,
+    plural,
+    scale_of,
+    value_range,
+    with_interval,
+)
+from actbench.report.short_runs import LIMIT, is_short, tokens_per_parameter
 
 PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
 MEANING: dict[Verdict, str] = {
@@ -37,6 +48,8 @@ class ClaimText:
 
     `tested` is the claim in exact terms, and when it was stated if that was before the first run was finished.
     `brief` is the `meaning` with the measured difference in place of its first sentence, if there is just one.
+    `amount` is that difference, or the range of several. `cautions` are the sentences of the `meaning` that qualify
+    the verdict. `is_short` says that the verdict rests on runs in which a lead may be a head start.
     """
 
     text: str
@@ -46,11 +59,24 @@ class ClaimText:
     brief: str
     reasons: tuple[str, ...]
     data: dict[str, object]
+    amount: str
+    cautions: tuple[str, ...]
+    is_short: bool
 
     @property
     def word(self) -> str:
         """The verdict as people read it."""
         return in_words(self.verdict)
+
+    @property
+    def headline(self) -> str:
+        """The verdict as a heading, which names its limit."""
+        return f"{self.word.capitalize()} in short runs" if self.is_short else self.word.capitalize()
+
+    @property
+    def limit(self) -> str:
+        """The sentence that stands beside a verdict of short runs; empty for any other."""
+        return LIMIT if self.is_short else ""
 
 
 def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (), not_begun: int = 0) -> ClaimText:
@@ -63,15 +89,18 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
     partners = {comparison.against or family.baseline for comparison in claimed}
     than = f"than {' or '.join(sorted(partners)) or claim.against or family.baseline}{margin}"
     tested = f"Tested: {claim.activation} has a {claim.expected_direction} {what} {than}, in {models}."
+    is_judged = verdict != "cannot be judged"
+    in_short_runs = is_judged and any(is_short(comparison.variant.first) for comparison in claimed)
     data = {
         **claim.model_dump(mode="json"),
         "direction": claim.expected_direction,
         "verdict": verdict,
+        "short_runs": in_short_runs,
         "findings": [_facts(result) for result in results],
     }
     reasons = tuple(f"{result.model}: {in_words(result.verdict)}, {_reason(result, claim)}." for result in results)
     tested = f"{tested} {preregistration(claim, statements)}".rstrip()
-    cautions = [*_scope(claimed), *_within_margin(results), *size_notes(claimed)]
+    cautions = [*_within_margin(results), *size_notes(claimed)]
     if not statements:
         cautions.append("No record says that the claim was stated before the runs.")
     elif len(statements[-1].all_claims) > 1 and preregistered_at(claim, statements) is None:
@@ -79,11 +108,12 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
     missing = len(family.unfinished) + not_begun
     if missing:
         cautions.append(f"This leaves out {plural(missing, 'failed or unfinished run')} of the study. {PROVISIONAL}")
-    meaning = brief = " ".join([MEANING[verdict], *cautions])
+    meaning = brief = " ".join([MEANING[verdict], *_scope(claimed), *cautions])
     difference = results[0].difference
-    if len(results) == 1 and difference is not None and verdict != "cannot be judged":
-        brief = " ".join([_amount(difference, claim) + ".", *cautions])
-    return ClaimText(claim.text, tested, verdict, meaning, brief, reasons, data)
+    if len(results) == 1 and difference is not None and is_judged:
+        brief = " ".join([_amount(difference, claim) + ".", *_scope(claimed), *cautions])
+    amount = _amount_over_models(results, claim)
+    return ClaimText(claim.text, tested, verdict, meaning, brief, reasons, data, amount, (*cautions,), in_short_runs)
 
 
 def _scope(claimed: Sequence[Comparison]) -> list[str]:
@@ -91,9 +121,8 @@ def _scope(claimed: Sequence[Comparison]) -> list[str]:
     sizes = []
     for comparison in claimed:
         run = comparison.variant.first.pretraining
-        if run.kind == "pretrain" and run.summary.get("tokens"):  # a published model was trained elsewhere
-            parameters, tokens = run.info["model"]["parameters"], run.summary["tokens"]
-            sizes.append(f"{count(parameters)} parameters and {tokens / parameters:,.1f} tokens a parameter")
+        if length := tokens_per_parameter(run):
+            sizes.append(f"{count(run.info['model']['parameters'])} parameters and {length:,.1f} tokens a parameter")
     return [f"Measured at {', and at '.join(dict.fromkeys(sizes))}."] if sizes else []
 
 
@@ -109,6 +138,18 @@ def _within_margin(findings: Sequence[Finding]) -> list[str]:
 def _amount(difference: Difference, claim: Claim) -> str:
     scale = scale_of(claim.task)
     return f"{with_interval(difference.mean, difference.interval, scale.digits, '+')} {scale.unit}"
+
+
+def _amount_over_models(findings: Sequence[Finding], claim: Claim) -> str:
+    """The one difference with its interval, or the lowest and the highest of several; empty if there is none."""
+    differences = [finding.difference for finding in findings if finding.difference]
+    means = [difference.mean for difference in differences if difference.mean is not None]
+    if not means:
+        return ""
+    if len(differences) == 1:
+        return _amount(differences[0], claim)
+    scale = scale_of(claim.task)
+    return f"{value_range(means, fixed(digits_for(means, scale.digits), '+'))} {scale.unit}"
 
 
 def _facts(finding: Finding) -> FindingFacts:

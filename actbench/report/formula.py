@@ -143,7 +143,7 @@ class Formulas:
         for formula in self.families:
             fit = Line("fit", PALETTE[1], x.numpy(), formula.at(x).numpy(), width=1.8)
             title = f"{formula.family}: {_percent(formula.error)}"
-            panels.append(LinePanel(title, "input", "", [*learned, fit], inputs=[histogram]))
+            panels.append(LinePanel(title, "input", "output", [*learned, fit], inputs=[histogram]))
         save(line_figure(panels), path)
 
 

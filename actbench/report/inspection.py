@@ -94,8 +94,7 @@ def plot_by_depth(variants: Variants, colour_of: Colours, path: Path) -> None:
         ylim = (None if key in AUTOSCALED else 0.0, None)
         for matrix in matrices or [()]:
             lines = _lines_by_depth(seeds_of, key, matrix, colour_of)
-            heading, y_label = (matrix[0], title) if matrix else (title, "")
-            panels.append(LinePanel(heading, "layer", y_label, lines, integer_x=True, ylim=ylim))
+            panels.append(LinePanel(matrix[0] if matrix else "", "layer", title, lines, integer_x=True, ylim=ylim))
     save(line_figure(panels, per_row=len(matrices) or 2), path)
 
 
@@ -121,7 +120,7 @@ def plot_similarity(variants: Variants, colour_of: Colours, path: Path) -> None:
         depths = [str(depth) for depth in range(len(cosines))]
         maps.append(HeatMap(name, depths, depths, cosines))
     note = "0 is the first block's input; the others are the blocks' outputs. Mean cosine over all tokens."
-    save(heat_figure(maps, "cosine", 1.0, [note]), path)
+    save(heat_figure(maps, "cosine", 1.0, [note], axis_label="depth"), path)
 
 
 def plot_histograms(variants: Variants, colour_of: Colours, path: Path) -> None:

@@ -26,6 +26,7 @@ from actbench.report.claims import PROVISIONAL, ClaimText, claim_text, late_chan
 from actbench.report.findings import describe_runs, findings
 from actbench.report.numbers import plural
 from actbench.report.sections import Contents, Picture, Section
+from actbench.report.short_runs import HEAD_START, short_run_notes
 from actbench.report.tables.scores import unigram_notes
 from actbench.report.tables.table import Table, markdown
 from actbench.report.tables.verdicts import verdicts_table
@@ -69,6 +70,7 @@ class Report:
     title: str
     note: str
     claims: list[ClaimText]
+    short_runs: list[str]  # the limit of the findings, if they rest on short runs
     findings: dict[str, list[str]]  # by model
     findings_not_drawn: dict[str, list[str]]  # the page has these, and `learned` in the place of the others
     learned: Picture | None
@@ -98,7 +100,7 @@ def write_report(
     tried: Sequence[Sequence[Run]] = (),
     shorter: ShorterRuns | None = None,
 ) -> Table:
-    """Writes report.html, report.md with figures/*.svg, tables/*.csv and *.tex, and tables.json into `folder`.
+    """Writes report.html, report.md, figures/ (SVG, PDF), tables/ (CSV, LaTeX) and tables.json into `folder`.
 
     `chosen` are the keys of grid searches: fine-tuning settings (see analysis/grids.py), and recipe keys, whose tuning
     runs are `tried`. `fitted` are fits of smooth functions. `shorter` runs of the baseline tell what a difference is
@@ -118,6 +120,7 @@ def write_report(
         title=text.title,
         note=text.note,
         claims=[claim_text(claim, family, text.statements, text.not_begun) for claim in text.claims],
+        short_runs=short_run_notes(family.all),
         findings=findings(family),
         findings_not_drawn=findings(family, _on_first_screen(contents, text) if learned else ()),
         learned=learned,
@@ -139,7 +142,8 @@ def write_report(
     last = {"league": 1, "worth": 2}  # scripts find the others in tables.json by position
     tables.sort(key=lambda table: last.get(table.name, 0))
     figures = [item.file for item in report.items if isinstance(item, Picture) and not item.problem]
-    written = [*figures, *_write_tables(tables, folder)]
+    for_papers = [f"{file.removesuffix('.svg')}.pdf" for file in figures]
+    written = [*figures, *_write_tables(tables, folder), *for_papers]
     for file in _files_of_last_report(folder) - set(written):
         (folder / file).unlink(missing_ok=True)
     claims = [claim.data for claim in report.claims]
@@ -150,9 +154,10 @@ def write_report(
         "chosen": list(chosen),
         "claim": claims[0] if claims else None,
         "claims": claims,
-        "caveats": report.caveats,
+        "caveats": [*report.caveats, *report.short_runs],
         "files": written,
-        "tables": [table.to_json() for table in tables],
+        "tables": [table.to_json() for table in tables if not table.name.startswith("setup")],
+        "setup": [table.to_json() for table in tables if table.name.startswith("setup")],
     }
     write_json(folder / "tables.json", data)
     return verdicts_table(family, report.claims, text.not_begun, worth)
@@ -199,7 +204,7 @@ def _files_of_last_report(folder: Path) -> set[str]:
     """The tables and figures that tables.json lists. Any other file in the folder is the user's."""
     try:
         listed = json.loads((folder / "tables.json").read_bytes())["files"]
-        return {file for file in listed if re.fullmatch(r"(figures|tables)/[\w.-]+\.(svg|csv|tex)", file)}
+        return {file for file in listed if re.fullmatch(r"(figures|tables)/[\w.-]+\.(svg|pdf|csv|tex)", file)}
     except (OSError, ValueError, KeyError, TypeError):
         return set()
 
@@ -235,6 +240,7 @@ def _html(report: Report, folder: Path, colour_of: Mapping[str, str]) -> str:
     page = environment.get_template("page.html.jinja").render(
         report=report,
         colour_of=colour_of,
+        head_start=HEAD_START,
         styles=[asset(name) for name in STYLES],
         scripts=scripts,
         policy=" ".join(f"'sha256-{digest}'" for digest in digests),
@@ -246,11 +252,11 @@ def _markdown(report: Report) -> str:
     """The report as GitHub's Markdown, with links to its figures: a summary, then an appendix with everything else."""
     main, appendix = [f"# {markdown(report.title)}"], ["# Appendix"]
     for claim in report.claims:
-        main += [f"**Claim: {markdown(claim.text)}**", f"**{claim.word.capitalize()}.** {markdown(claim.meaning)}"]
+        meaning = markdown(f"{claim.meaning} {claim.limit}")
+        main += [f"**Claim: {markdown(claim.text)}**", f"**{claim.headline}.** {meaning}"]
         heading = "## Claim" if len(report.claims) == 1 else f"## Claim: {markdown(claim.text)}"
         appendix += [heading, _bullets([claim.tested, *claim.reasons])]
-    if report.note:
-        main.append(f"**{markdown(report.note)}**")
+    main += [f"**{markdown(note)}**" for note in (report.note, *report.short_runs) if note]
     main += [f"**{markdown(model)}**\n\n{_bullets(sentences)}" for model, sentences in report.findings.items()]
     main += [_item(picture) for picture in (report.overview, report.learned) if picture]
     if report.unigram_notes:

@@ -19,7 +19,7 @@ from actbench.config.placement import has_custom_block
 from actbench.errors import BadInput
 from actbench.report.approximation import approximation_tables, plot_approximation
 from actbench.report.figures.activations import plot_by_layer, plot_by_model, plot_shapes
-from actbench.report.figures.drawing import variant_colours
+from actbench.report.figures.drawing import also_as_pdf, variant_colours
 from actbench.report.figures.results import (
     loss_chart,
     plot_curves,
@@ -34,6 +34,7 @@ from actbench.report.tables.costs import cost_table, speedups_of_report
 from actbench.report.tables.differences import stated_differences, tables_by_kind
 from actbench.report.tables.grids import recipe_grid_table
 from actbench.report.tables.league import league_table
+from actbench.report.tables.setup import setup_tables
 from actbench.report.tables.table import Table
 from actbench.report.tables.worth import worth_table
 from actbench.store import Run, identity_hash
@@ -131,15 +132,17 @@ class Contents:
             Section("activations", "Learned activations", activations),
             Section("cost", "Speed and memory", [cost_table(family), speedups_of_report(models, family.baseline)]),
             Section("analyses", "Analyses", [*self._analyses(runs), *self._approximation(fitted)]),
+            Section("setup", "Set-up", setup_tables(family)),
             Section("runs", "Runs, data and environment", provenance_tables(runs, family.baseline, self.chosen)),
         ]
         return [section for section in map(_without_empty_tables, sections) if section.items]
 
     def _draw(self, name: str, title: str, caption: str, plot: Callable[[Path], None], detail: bool = False) -> Picture:
-        """Draws figures/`name`.svg; on BadInput the report shows the error instead."""
+        """Draws figures/`name`.svg and .pdf; on BadInput the report shows the error instead."""
         file, problem = f"figures/{name}.svg", ""
         try:
-            plot(self.folder / file)
+            with also_as_pdf():
+                plot(self.folder / file)
         except BadInput as error:
             problem = f"Not drawn: {error}"
         return Picture(file, title, caption, problem, detail=detail)

@@ -27,7 +27,7 @@ def test_a_power_law_gives_its_slope_over_seeds_without_exact_fits(tmp_path):
     assert rate["slope_interval_95"] == pytest.approx((-2 - half, -2 + half), rel=1e-5)
     assert approximation_tables(fits[2:])[0].rows[0].values["slope"] is None
     plot_approximation(fits, tmp_path / "a.svg")
-    assert "lower bound for relu" in (tmp_path / "a.svg").read_text(encoding="utf-8")
+    assert "lower bound for ReLU" in (tmp_path / "a.svg").read_text(encoding="utf-8")
 
 
 @pytest.mark.parametrize(("activation", "parameters"), [("relu", 13), ("poly_relu", 17), ("raf", 23), ("swiglu", 22)])

@@ -204,7 +204,7 @@ def test_screen_readers_get_ordered_headings_named_controls_and_working_links(pa
     controls = "[...document.querySelectorAll('button, [role], a, summary')]"
     assert page.execute_script(f"return {controls}.every((e) => (e.ariaLabel ?? e.textContent).trim())")
     links = page.execute_script("return [...document.querySelectorAll('nav a')].map((a) => a.getAttribute('href'))")
-    assert len(links) == 7 and all(page.find_elements("css selector", link) for link in links)
+    assert len(links) == 8 and all(page.find_elements("css selector", link) for link in links)
 
 
 def test_it_prints_light_with_nothing_folded_away(browser, report):

@@ -39,8 +39,8 @@ def test_losses_have_one_legend_entry_per_activation_even_of_odd_runs(tmp_path):
     runs.append(fake_runs.pretrain(tmp_path, "raf", finished=False))
     runs[-1].info["recipe"]["name"] = "$x^$ <b>\x01"
     plot_curves(runs, tmp_path / "c.svg")
-    odd = "$x^$ <b>\N{REPLACEMENT CHARACTER}: raf (seed 0, interrupted)"
-    assert {"bert-nano: gelu (2 runs)", odd, "tokens (thousands)"} <= set(words(tmp_path / "c.svg"))
+    odd = "$x^$ <b>\N{REPLACEMENT CHARACTER}: RAF (seed 0, interrupted)"
+    assert {"bert-nano: GELU (2 runs)", odd, "tokens (thousands)"} <= set(words(tmp_path / "c.svg"))
 
 
 def test_seeds_are_averaged_over_the_range_that_all_cover():
@@ -139,7 +139,7 @@ def test_a_small_map_shows_its_numbers_and_each_notes_activations_of_whole_rows(
     (distances,) = json.loads(capsys.readouterr().out)["maps"]
     texts = words(tmp_path / "f.svg")
     assert (f"{distances['values'][0][1]:.2f}" in texts) is (layers == 2) and f"Layer {layers}" in texts
-    assert "poly_norm: a value depends on its" in " ".join(texts)
+    assert "PolyNorm: a value depends on its" in " ".join(texts)
 
 
 def test_the_commands_read_their_options_and_write_their_files(run, tmp_path, actbench):

@@ -24,7 +24,7 @@ from actbench.store import list_runs
 from support import fake_runs
 from support.paths import TESTS
 
-PARTS = ["Losses", "Tasks and texts", "Learned activations", "Speed and memory", "Runs, data and environment"]
+PARTS = ["Losses", "Tasks and texts", "Learned activations", "Speed and memory", "Set-up", "Runs, data and environment"]
 TEXT = StudyText("A <b>bold</b> title\x1b", "<script>alert(1)</script>\n\nA & B", (Claim(text="t", activation="raf"),))
 
 
@@ -103,14 +103,15 @@ def test_the_markdown_is_short_before_its_appendix_and_links_every_figure(report
     assert re.findall(r"^## (.*)$", short, re.MULTILINE) == PARTS[:-1] and len(short.encode()) <= 6000
     assert "## Runs, data and environment" in appendix and "paired difference" not in short
     linked = re.findall(r"\]\((figures/[^)]+)\)", text)
-    assert {*linked} == {f"figures/{path.name}" for path in (reported / "figures").iterdir()}
+    assert {*linked} == {f"figures/{path.name}" for path in reported.glob("figures/*.svg")}
 
 
 def test_every_table_is_a_file_of_each_kind_and_traces_its_numbers_to_runs(reported):
     data = json.loads((reported / "tables.json").read_text(encoding="utf-8"))
     assert (data["title"], data["baseline"], data["claim"]["verdict"]) == (TEXT.title, "gelu", "cannot be judged")
-    assert len([*reported.glob("tables/*.csv")]) == len([*reported.glob("tables/*.tex")]) == len(data["tables"])
-    rows, runs = [row for table in data["tables"] for row in table["rows"]], list_runs(reported.parent)
+    tables = [*data["tables"], *data["setup"]]
+    assert len([*reported.glob("tables/*.csv")]) == len([*reported.glob("tables/*.tex")]) == len(tables)
+    rows, runs = [row for table in tables for row in table["rows"]], list_runs(reported.parent)
     assert all(row["runs"] and set(row["runs"]) <= {run.id for run in runs} for row in rows)
     assert {row["run"]: row["status"] for row in rows if "status" in row} == {run.id: run.status for run in runs}
 
@@ -150,5 +151,5 @@ def test_runs_with_their_own_rates_are_one_model_and_the_league_is_last_in_the_j
     runs = [fake_runs.pretrain(tmp_path, name, recipe={"optimizer": {"lr": lr}}) for name, lr in rates.items()]
     runs += [fake_runs.similarity(tmp_path, run) for run in runs[:2]]
     write_report(tmp_path, TEXT, runs, "gelu", ["optimizer.lr"])
-    assert len([*tmp_path.glob("figures/*adjacent*")]) == 1
+    assert len([*tmp_path.glob("figures/*adjacent*.svg")]) == 1
     assert json.loads((tmp_path / "tables.json").read_text())["tables"][-1]["title"].startswith("League")

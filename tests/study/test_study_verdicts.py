@@ -36,7 +36,7 @@ def test_a_higher_loss_is_worse_and_a_higher_score_is_better(tmp_path, monkeypat
     table = write_report(tmp_path / "report", text, runs, "gelu")
     verdicts = {row.values["result"]: row.values["verdict"] for row in table.rows}
     assert verdicts == {"validation loss": "worse", "sst2 (stand-in)": "better"}
-    assert "Claim: RAF wins. Refuted." in table.to_text()
+    assert re.search(r"RAF wins\. .* nats +refuted", table.to_text())
 
 
 def test_a_models_verdicts_come_before_the_next_model_trains(study_file, tiny_recipe):

@@ -60,7 +60,7 @@ def known_losses(tiny_recipe, write, monkeypatch):
 
 
 def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(known_losses, monkeypatch):
-    monkeypatch.setattr("actbench.trial.results.result.SHORT", 0)
+    monkeypatch.setattr("actbench.report.short_runs.SHORT", 0)
     done = command("try", "relu", "silu", "--against", "gelu", "--json")
     said = ["the verdict comes after", "[1/18]", "first look: relu minus gelu is +0.02", "pretrain long-"]
     assert sorted(said, key=done.stderr.index) == said

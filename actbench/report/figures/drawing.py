@@ -11,6 +11,7 @@ import itertools
 import math
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, NamedTuple
@@ -26,6 +27,7 @@ from matplotlib.ticker import MaxNLocator, NullFormatter
 from numpy.typing import NDArray
 
 from actbench.errors import BadInput, Problem, nearest, plain
+from actbench.report.spelling import spelled
 from actbench.store.atomic import write_bytes
 
 if TYPE_CHECKING:
@@ -65,6 +67,8 @@ CELL, LETTER = 0.3, 0.075  # widths of a heat map's cell and of a character, in 
 MAX_ANNOTATED = 16  # a heat map with more columns has small cells without numbers
 WHITE_TEXT_ABOVE = 0.6  # as a fraction of the colour scale
 
+_also_as_pdf = ContextVar("also_as_pdf", default=False)
+
 
 @contextlib.contextmanager
 def style() -> Iterator[None]:
@@ -83,11 +87,28 @@ def figure_format(path: Path, *, animated: bool = False) -> str:
     raise BadInput(Problem(problem, where=str(path), hint=nearest(suffix, known)))
 
 
+@contextlib.contextmanager
+def also_as_pdf() -> Iterator[None]:
+    """Within it, `save` writes a PDF beside each figure, which is quicker than drawing the figure again."""
+    token = _also_as_pdf.set(True)
+    try:
+        yield
+    finally:
+        _also_as_pdf.reset(token)
+
+
 def save(figure: Figure, path: Path) -> None:
     """Writes the figure in its suffix's format, atomically; the same figure gives the same bytes.
 
     Raises BadInput for a suffix other than svg, png or pdf, and so does every function that draws a figure.
     """
+    _write(figure, path)
+    if _also_as_pdf.get():
+        figure.set_layout_engine("none")  # keeps the layout that was just found
+        _write(figure, path.with_suffix(".pdf"))
+
+
+def _write(figure: Figure, path: Path) -> None:
     suffix = figure_format(path)
     path.parent.mkdir(parents=True, exist_ok=True)
     drawn = io.BytesIO()
@@ -181,7 +202,7 @@ def mean_line(label: str, colour: str, x: Array, seeds: Array, width: float = 1.
 
 @style()
 def line_figure(panels: Sequence[LinePanel], per_row: int | None = None) -> Figure:
-    """The panels in rows, with one legend of all lines above."""
+    """The panels in rows, with one legend of all lines above. Activations are spelled as in their papers."""
     per_row = min(per_row or _per_row(len(panels)), len(panels))
     rows, scale = math.ceil(len(panels) / per_row), PANEL_SCALE.get(len(panels), 1.0)
     named = [line for panel in panels for line in panel.lines if line.label]
@@ -192,34 +213,40 @@ def line_figure(panels: Sequence[LinePanel], per_row: int | None = None) -> Figu
     height = scale * PANEL[1] * rows + LEGEND_ROW * math.ceil(len(entries) / columns) + 0.1
     figure, axes = _axes(len(panels), per_row, width, height)
     for ax, panel in zip(axes, panels, strict=True):
-        ax.set_title(textwrap.fill(panel.title, int(scale * TITLE_LETTERS), break_on_hyphens=False))
+        ax.set_title(textwrap.fill(spelled(panel.title), int(scale * TITLE_LETTERS), break_on_hyphens=False))
         _draw_lines(ax, panel)
     handles = []
     for label, line in entries.items():
         colour = MUTED if label in mixed else line.colour
         marker = "o" if line.style == "none" else None
-        handles.append(Line2D([], [], color=colour, lw=line.width, ls=line.style, marker=marker, label=label))
+        handles.append(Line2D([], [], color=colour, lw=line.width, ls=line.style, marker=marker, label=spelled(label)))
     if handles:
         figure.legend(handles=handles, loc="outside upper left", ncols=columns)
     return figure
 
 
 @style()
-def heat_figure(maps: Sequence[HeatMap], measure: str, vmax: float, notes: Sequence[str] = ()) -> Figure:
-    """Draws the maps in a grid titled `measure`. The colour scale is clipped at `vmax`."""
+def heat_figure(
+    maps: Sequence[HeatMap], measure: str, vmax: float, notes: Sequence[str] = (), axis_label: str = ""
+) -> Figure:
+    """Draws the maps in a grid titled `measure`. The colour scale is clipped at `vmax`.
+
+    `axis_label` says what rows and columns are, where their own labels do not.
+    """
     per_row = _per_row(len(maps))
     columns, rows = max(len(heat.columns) for heat in maps), max(len(heat.rows) for heat in maps)
     cell = CELL if columns <= MAX_ANNOTATED else CELL / 2
     labels = LETTER * max(len(label) for heat in maps for label in (*heat.rows, *heat.columns))
     width = max(per_row * (cell * columns + labels + 0.3) + 0.9, 3.5)
-    lines = [line for note in notes for line in textwrap.wrap(note, int(width / 0.06))]
+    lines = [line for note in notes for line in textwrap.wrap(spelled(note), int(width / 0.06))]
     height = max(math.ceil(len(maps) / per_row) * (cell * rows + labels + 0.4), 2.0) + 0.15 * len(lines)
     figure, axes = _axes(len(maps), per_row, width, height)
     for ax, heat in zip(axes, maps, strict=True):
         _draw_heat(ax, heat, vmax)
+        ax.set(xlabel=axis_label, ylabel=axis_label)
     over = any(np.nanmax(heat.values, initial=0.0) > vmax for heat in maps)
     figure.colorbar(axes[0].images[0], ax=axes, extend="max" if over else "neither")
-    figure.suptitle(measure, x=0.01, ha="left", fontsize=8.5)
+    figure.suptitle(spelled(measure), x=0.01, ha="left", fontsize=8.5)
     figure.supxlabel("\n".join(lines), fontsize=7)
     return figure
 
@@ -258,16 +285,16 @@ def _draw_lines(axes: Axes, panel: LinePanel) -> None:
         heights = low - strip + strip * bins.y / (bins.y.max() or 1.0)
         axes.stairs(heights, bins.x, baseline=low - strip, fill=fill, color=bins.colour, alpha=0.4 if fill else 1)
         axes.set_ylim(low - 1.05 * strip, high)
-    axes.set(xlabel=panel.x_label, ylabel=panel.y_label)
+    axes.set(xlabel=spelled(panel.x_label), ylabel=spelled(panel.y_label))
 
 
 def _draw_heat(axes: Axes, heat: HeatMap, vmax: float) -> None:
     axes.imshow(heat.values, cmap="Blues", vmin=0, vmax=vmax)
-    axes.set_xticks(range(len(heat.columns)), heat.columns, rotation=90)
-    axes.set_yticks(range(len(heat.rows)), heat.rows)
+    axes.set_xticks(range(len(heat.columns)), list(map(spelled, heat.columns)), rotation=90)
+    axes.set_yticks(range(len(heat.rows)), list(map(spelled, heat.rows)))
     axes.grid(visible=False)
     axes.spines[:].set_visible(False)
-    axes.set_title(heat.title)
+    axes.set_title(spelled(heat.title))
     if len(heat.columns) <= MAX_ANNOTATED:
         for (row, column), value in np.ndenumerate(heat.values):
             if np.isfinite(value) and value != 0:

@@ -39,6 +39,7 @@ from actbench.report.figures.drawing import (
     variant_colours,
 )
 from actbench.report.numbers import scale_of, significant
+from actbench.report.spelling import spelled
 from actbench.store import Run
 from actbench.store.rows import Row
 
@@ -99,7 +100,7 @@ def plot_dots(dots: Sequence[Dot], x_label: str, path: Path) -> None:
         figure = Figure(figsize=(5.0 + 0.07 * longest, 0.8 + 0.25 * len(dots)), layout="constrained")
         axes = figure.subplots()
         _draw_intervals(axes, dots, colours((dot.label, dot.label) for dot in dots), SHORTEST_AXIS["nats"])
-        axes.set_xlabel(x_label)
+        axes.set_xlabel(spelled(x_label))
     save(figure, path)
 
 
@@ -130,8 +131,8 @@ def _draw_intervals(axes: Axes, dots: Sequence[Dot], colour_of: Mapping[str, str
         colour, errors = colour_of[label], [[mean - low], [high - mean]]
         fill = colour if filled else "white"
         axes.errorbar(mean, y, xerr=errors, color=colour, marker="o", markersize=5.5, capsize=2.5, markerfacecolor=fill)
-        axes.text(1.02, y, text, transform=axes.get_yaxis_transform(), va="center", fontsize=8.5)
-    axes.set_yticks(range(len(dots)), [dot.label for dot in dots], fontsize=9)
+        axes.text(1.02, y, spelled(text), transform=axes.get_yaxis_transform(), va="center", fontsize=8.5)
+    axes.set_yticks(range(len(dots)), [spelled(dot.label) for dot in dots], fontsize=9)
     axes.set(xlim=(-limit, limit), ylim=(len(dots) - 0.4, -0.6))
     axes.locator_params(axis="x", nbins=5)
     axes.grid(visible=False, axis="y")

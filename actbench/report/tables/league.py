@@ -10,6 +10,7 @@ from actbench.analysis.verdicts import in_words
 from actbench.errors import BadInput
 from actbench.report.findings import size_notes
 from actbench.report.numbers import join, p_value
+from actbench.report.short_runs import short_run_notes
 from actbench.report.tables.scores import MODEL, PAIR, pair_of, row_of
 from actbench.report.tables.table import Table, estimate, number, text, value_at
 
@@ -52,8 +53,9 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
     for cohort in cohorts:
         if cohort.unfinished:
             missing.append(f"{cohort.name}: no finished run of {join(sorted(cohort.unfinished))}.")
+    notes = [*short_run_notes(family.pretraining), *NOTES, *size_notes(family.pretraining), *missing]
     title = f"League: validation loss beside {family.baseline}"
-    return Table.of("league", title, columns, rows, [*NOTES, *size_notes(family.pretraining), *missing])
+    return Table.of("league", title, columns, rows, notes)
 
 
 def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str]) -> Iterator[dict[str, object]]:

@@ -6,43 +6,20 @@ import csv
 import io
 import json
 import re
-import textwrap
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cache
 from html import escape
-from itertools import zip_longest
 from pathlib import Path
 from typing import Any, TypedDict
 
 from actbench.errors import BadInput, Problem, nearest, plain
 from actbench.files import csv_cell
 from actbench.report.numbers import NOTHING, with_interval
+from actbench.report.tables.latex import latex_table
+from actbench.report.tables.layout import aligned, bullets, wrapped
 from actbench.store.index import flat
 
 Key = str | Callable[[Mapping[str, Any]], Any]
-
-GAP = "  "  # between columns on a terminal
-NARROW = 12  # characters: a column of text gets narrower than this only when the numbers have been wrapped too
-# Characters that are commands in LaTeX, and some that the fonts of pdfTeX lack.
-LATEX: dict[str, str | int | None] = {
-    "\\": r"\textbackslash{}",
-    **{character: f"\\{character}" for character in "{}$&#%_"},
-    "~": r"\textasciitilde{}",
-    "^": r"\textasciicircum{}",
-    "<": r"\textless{}",
-    ">": r"\textgreater{}",
-    "|": r"\textbar{}",
-    '"': "''",
-    "\N{MINUS SIGN}": "$-$",
-    "\N{EN DASH}": "--",
-    "\N{PLUS-MINUS SIGN}": r"$\pm$",
-    "\N{MULTIPLICATION SIGN}": r"$\times$",
-    "\N{GREEK CAPITAL LETTER DELTA}": r"$\Delta$",
-    "\N{GREEK SMALL LETTER TAU}": r"$\tau$",
-    "\N{RIGHTWARDS ARROW}": r"$\rightarrow$",
-    "\N{REPLACEMENT CHARACTER}": "?",
-}
 
 
 def value_at(row: Mapping[str, Any], key: Key) -> Any:
@@ -119,6 +96,7 @@ class Table:
     name: str
     detail: bool
     exported: tuple[Row, ...] = ()  # the rows of CSV and JSON, where those have more than are shown
+    followed_by: Table | None = None  # a second table that ends its text in a terminal
 
     @classmethod
     def of(
@@ -139,11 +117,11 @@ class Table:
         return cls(title, tuple(columns), tuple(formatted), tuple(notes), name, detail)
 
     def to_text(self, width: int = 120) -> str:
-        """The table for a terminal."""
+        """The table for a terminal. However narrow that is, nothing is left out."""
         numeric = [column.numeric for column in self.columns]
         lines = aligned([column.title for column in self.columns], (row.cells for row in self.rows), width, numeric)
-        notes = [textwrap.fill(f"- {plain(note)}", width, subsequent_indent="  ") for note in self.notes]
-        return _paragraphs([plain(self.title)], lines, notes)
+        text = _paragraphs(wrapped(plain(self.title), width), lines, bullets(self.notes, width))
+        return f"{text}\n{self.followed_by.to_text(width)}" if self.followed_by else text
 
     def to_json(self) -> TableData:
         """JSON data: each row's unrounded values, with the runs they come from."""
@@ -168,25 +146,10 @@ class Table:
         return plain("\n".join([*lines, "</table>", f"<ul>{notes}</ul>"]))
 
     def to_latex(self) -> str:
-        """A floating table with the rules of booktabs, the only package it needs."""
-        alignment = "".join("r" if column.numeric else "l" for column in self.columns)
-        lines = [
-            r"% \usepackage{booktabs}",
-            r"\begin{table}",
-            r"  \centering\small",
-            rf"  \caption{{{latex(self.title)}.}}",
-            rf"  \label{{tab:{self.name}}}",
-            rf"  \begin{{tabular}}{{@{{}}{alignment}@{{}}}}",
-            r"    \toprule",
-            _latex_row(column.title for column in self.columns),
-            r"    \midrule",
-            *(_latex_row(row.cells) for row in self.rows),
-            r"    \bottomrule",
-            r"  \end{tabular}",
-            *(rf"  \par\smallskip\footnotesize {latex(note)}" for note in self.notes),
-            r"\end{table}",
-        ]
-        return "\n".join(lines) + "\n"
+        """A floating table that fits a page. It needs booktabs, and graphicx for a narrow page."""
+        headers = [column.title for column in self.columns]
+        numeric = [column.numeric for column in self.columns]
+        return latex_table(self.name, self.title, headers, (row.cells for row in self.rows), numeric, self.notes)
 
     def to_csv(self) -> str:
         """The rows, unrounded. Nested values have dotted names, and a row's runs are in the last column."""
@@ -200,47 +163,6 @@ class Table:
         for row in rows:
             writer.writerow(csv_cell(row.get(header)) for header in [*headers, "runs"])
         return file.getvalue()
-
-
-def aligned(
-    headers: Sequence[str], rows: Iterable[Sequence[str]], width: int, numeric: Sequence[bool] = ()
-) -> Iterator[str]:
-    """The lines of a table in columns, `numeric` ones aligned right.
-
-    Where they are wider than `width`, cells are wrapped between words, and lines still too long are truncated.
-    """
-    clean = cache(lambda cell: plain(" ".join(cell.split())))  # most cells of a long table repeat
-    lines = [list(map(clean, cells)) for cells in (headers, *rows)]
-    widths = _widths(lines, width, numeric)
-    lines.insert(1, ["─" * size for size in widths])
-    formats = []
-    for size, is_numeric in zip_longest(widths, numeric):
-        formats.append(f"{{:>{size}}}" if is_numeric else f"{{:<{size}}}")
-    layout = GAP.join(formats)
-    for cells in lines:
-        for parts in zip_longest(*map(_wrapped, cells, widths), fillvalue=""):
-            line = layout.format(*parts).rstrip()
-            yield line if len(line) <= width else f"{line[: width - 1]}…"
-
-
-def _widths(lines: Sequence[Sequence[str]], width: int, numeric: Sequence[bool]) -> list[int]:
-    """Narrows the widest column, a character at a time, until the table fits or no column can be wrapped further."""
-    columns = list(map(set, zip(*lines, strict=True)))
-    widths = [max(map(len, column)) for column in columns]
-    longest_words = [max(map(len, " ".join(column).split(" "))) for column in columns]
-    numbers = {index for index, is_numeric in enumerate(numeric) if is_numeric}
-    gaps = len(GAP) * (len(widths) - 1)
-    while sum(widths) + gaps > width and widths != longest_words:
-        shrinkable = [index for index, size in enumerate(widths) if size > longest_words[index]]
-        # Text is wrapped before numbers are, so that an interval stays on one line.
-        roomy = [index for index in shrinkable if index not in numbers and widths[index] > NARROW]
-        widest = max(roomy or shrinkable, key=lambda index: (widths[index], index))
-        widths[widest] -= 1
-    return widths
-
-
-def _wrapped(cell: str, size: int) -> list[str]:
-    return [cell] if len(cell) <= size else textwrap.wrap(cell, size, break_on_hyphens=False)
 
 
 def table_text(path: Path) -> Callable[[Table], str]:
@@ -257,21 +179,8 @@ def markdown(text: str) -> str:
     return re.sub(r"([\\`*_\[\]<>#|~&$])", r"\\\1", plain(" ".join(text.split())))
 
 
-def latex(text: str) -> str:
-    """Escapes text for LaTeX and puts it on one line."""
-    return plain(" ".join(text.split())).translate(str.maketrans(LATEX))
-
-
 def _paragraphs(*paragraphs: Iterable[str]) -> str:
     return "\n\n".join(filter(None, map("\n".join, paragraphs))) + "\n"
-
-
-def _latex_row(cells: Iterable[str]) -> str:
-    # A bracket or star after a line's end would be read as that command's option.
-    texts = []
-    for text in map(latex, cells):
-        texts.append("{" + text + "}" if text.startswith(("[", "*")) else text)
-    return "    " + " & ".join(texts) + r" \\"
 
 
 def _flat(values: Mapping[str, object]) -> Iterator[tuple[str, Any]]:

@@ -1,13 +1,17 @@
-"""The table that `study run` prints at its end: each difference with its verdict, and the verdict on each claim."""
+"""The tables that `study run` prints at its end: each difference with its verdict, then the verdict on each claim."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from itertools import chain
 
+from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.exchange import Worth
 from actbench.analysis.verdicts import Policy, in_words
 from actbench.report.claims import PROVISIONAL, ClaimText
 from actbench.report.findings import size_notes
 from actbench.report.numbers import join, p_value, scale_of, with_interval
+from actbench.report.short_runs import HEAD_START, short_run_notes
 from actbench.report.tables.scores import ACTIVATION, MODEL, recall_accuracy, row_of, task_name
 from actbench.report.tables.table import Table, number, text
 from actbench.report.tables.worth import worth_sentence
@@ -21,12 +25,13 @@ UNTESTED = "not tested"  # a pretrained checkpoint has no pre-training seeds
 
 
 def verdicts_table(
-    family: Family, claims: Iterable[ClaimText], not_begun: int, worth: Mapping[Comparison, Worth]
+    family: Family, claims: Sequence[ClaimText], not_begun: int, worth: Mapping[Comparison, Worth]
 ) -> Table:
-    """A row for each paired difference, and a note for each claim. `not_begun` runs of the study are missing."""
+    """A row for each paired difference, followed by the table of claims. `not_begun` runs of the study are missing."""
     diverged = [run.id for run in family.unfinished if run.diverged]
     rows = []
-    for comparison in family.all:
+    by_cohort = grouped(family.all, lambda comparison: comparison.cohort)
+    for comparison in chain(*by_cohort.values()):
         estimate = family.checkpoint_estimates.get(comparison)
         difference = (estimate or comparison).difference
         if difference is None or comparison.partner is None:
@@ -54,7 +59,8 @@ def verdicts_table(
         number("p", show=p_value),
         text("verdict", show=in_words),
     ]
-    notes = [f"{CORRECTED} {PROVISIONAL}" if not_begun or family.unfinished else CORRECTED]
+    notes = short_run_notes(family.all)
+    notes.append(f"{CORRECTED} {PROVISIONAL}" if not_begun or family.unfinished else CORRECTED)
     if diverged:
         notes.append(f"The verdicts cover only the runs that survived. These diverged: {join(diverged)}.")
     notes += size_notes(family.all)
@@ -64,8 +70,30 @@ def verdicts_table(
             notes.append(f"{model} recalls {accuracy.mean:.1f} % of the held-out values.")
     for comparison, of_activation in worth.items():
         notes.append(worth_sentence(f"In {comparison.cohort.name}, {comparison.variant.label}", of_activation))
-    notes += [f"Claim: {claim.text} {claim.word.capitalize()}. {claim.meaning}" for claim in claims]
-    return Table.of("verdicts", TITLE, columns, rows, notes)
+    differences = Table.of("verdicts", TITLE, columns, rows, notes)
+    if not claims:
+        return differences
+    return replace(differences, followed_by=claims_table(claims)) if rows else claims_table(claims)
+
+
+def claims_table(claims: Sequence[ClaimText]) -> Table:
+    """A row for each claim: the difference, the verdict, and beside it the limit of short runs."""
+    rows = []
+    numbers: dict[str, list[str]] = {}  # of the claims that a note is about
+    for position, claim in enumerate(claims, start=1):
+        row = {"claim": f"{position}. {claim.text}", "difference": claim.amount or None, "verdict": claim.word}
+        rows.append(row | {"limit": HEAD_START if claim.is_short else ""})
+        reasons = claim.reasons if claim.verdict == "cannot be judged" else ()
+        for note in filter(None, (claim.limit, *reasons, *claim.cautions)):
+            numbers.setdefault(note, []).append(str(position))
+    columns = [text("claim"), number("Δ [95 %]", "difference"), text("verdict")]
+    if any(claim.is_short for claim in claims):
+        columns.append(text("limit"))
+    notes = []
+    for note, of_note in numbers.items():
+        which = f"Claim{'s' if len(of_note) > 1 else ''} {join(of_note)}"
+        notes.append(note if len(of_note) == len(claims) else f"{which}: {note}")
+    return Table.of("claims", "Claims", columns, rows, notes)
 
 
 def _result(comparison: Comparison) -> str:

@@ -12,6 +12,7 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.statistics import Difference
 from actbench.report.figures.drawing import MUTED, colours, save, style
 from actbench.report.numbers import count
+from actbench.report.spelling import spelled
 from actbench.trial.results.result import Result
 from actbench.trial.results.table import MATCHED, WRITTEN
 
@@ -29,7 +30,8 @@ def plot_thorough(results: Sequence[Result], baseline: str, margin: float, path:
         all_axes = figure.subplots(len(panels), 1, sharex=True, squeeze=False)[:, 0]
         for axes, of_activation in zip(all_axes, panels, strict=True):
             _draw_panel(axes, of_activation, margin)
-        all_axes[-1].set_xlabel(f"loss minus {baseline}'s, in nats per token, with 95 % interval; left is better")
+        difference = f"loss minus {spelled(baseline)}'s"
+        all_axes[-1].set_xlabel(f"{difference}, in nats per token, with 95 % interval; left is better")
         dots = [Line2D([], [], color=colour, marker="o", label=scale) for scale, colour in COLOURS.items()]
         figure.legend(handles=[*dots, Patch(color=LEVEL, label="level")], loc="outside upper center", ncols=3)
     save(figure, path)
@@ -44,7 +46,7 @@ def _draw_panel(axes: Axes, results: Sequence[Result], margin: float) -> None:
             axes.plot(0.0, row + OFFSET, "o", color=COLOURS[MATCHED], markersize=5)
         _draw_interval(axes, _matched(result), row + OFFSET, COLOURS[MATCHED])
     axes.set_yticks(range(len(results)), [result.setting for result in results])
-    axes.set(ylim=(len(results) - 0.5, -0.5), title=results[0].label)
+    axes.set(ylim=(len(results) - 0.5, -0.5), title=spelled(results[0].label))
     axes.grid(visible=False, axis="y")
 
 
@@ -89,8 +91,10 @@ def plot_ladder(results: Sequence[Result], baseline: str, margin: float, path: P
             axes.set(title=title, xscale="log", xlabel="parameters")
             axes.set_xticks(list(sizes.values()), [count(size) for size in sizes.values()])
             axes.minorticks_off()
-        written.set_ylabel(f"loss minus {baseline}'s in {unit} [95 %]\nlower is better")
-        dots = [Line2D([], [], color=colour_of[text], marker="o", label=lines[text][0].label) for text in lines]
+        written.set_ylabel(f"loss minus {spelled(baseline)}'s in {unit} [95 %]\nlower is better")
+        dots = []
+        for text, rungs in lines.items():
+            dots.append(Line2D([], [], color=colour_of[text], marker="o", label=spelled(rungs[0].label)))
         figure.legend(handles=[*dots, Patch(color=LEVEL, label="level")], loc="outside upper center", ncols=4)
     save(figure, path)
 

@@ -10,10 +10,9 @@ from actbench.analysis.statistics import Interval, Spread
 from actbench.analysis.verdicts import in_words
 from actbench.config import Recipe
 from actbench.report.numbers import other_size
+from actbench.report.short_runs import is_short
 from actbench.report.tables.worth import WorthFacts, worth_facts
 from actbench.trial.results.evidence import VERDICTS, Evidence, seeds_to_decide
-
-SHORT = 10  # tokens a parameter: with fewer, a difference is often a head start
 
 
 class MatchedFacts(TypedDict):
@@ -91,7 +90,7 @@ class Result(Evidence):
     @property
     def is_short(self) -> bool:
         """Whether a lead in its runs may be a head start. A model that was trained before has no start to measure."""
-        return self.recipe.start is None and round(self.tokens_per_parameter, 1) < SHORT
+        return is_short(self.variant.first)
 
     @property
     def is_unchanged_by_matching(self) -> bool:

@@ -14,6 +14,7 @@ from actbench.activations.base import UNSCALED
 from actbench.activations.swapping.scratch import training_lines
 from actbench.analysis.cohorts import grouped
 from actbench.errors import plain
+from actbench.report.short_runs import HEAD_START
 from actbench.report.tables.table import Table, markdown
 from actbench.study.run import Outcome
 from actbench.trial.request import Trial
@@ -176,7 +177,7 @@ class TrialSummary:
         length = f"{first.model} sees only {first.tokens_per_parameter:.2g} tokens a parameter"
         longer = {DECODERS[kind]: LONG_DECODERS[kind] for kind in DECODERS}.get(self.trial.settings[0].file)
         remedy = f" --recipe {longer} trains it for long." if longer and not self.trial.has_first_look else ""
-        return [f"{length}, so a lead may be a head start.{remedy}"]
+        return [f"{length}, so {HEAD_START}.{remedy}"]
 
     def _tables(self) -> list[Table]:
         return tables_of(self.trial, self.baseline, self._all_results, list(self.failed))

@@ -1,0 +1,214 @@
+"""Fits a table into a width without losing a character of it, for the terminal and for LaTeX.
+
+Three things make room. Cells wrap between words, and text does so before numbers. The leading columns, which name a
+row, become a heading above the rows that share them. Columns that still do not fit follow in another panel beneath.
+Of the layouts that fit, the one with the fewest lines is taken; a line with the rest of a number counts twice.
+"""
+
+import re
+import textwrap
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import cache, cached_property
+from itertools import compress, zip_longest
+from typing import NamedTuple
+
+from actbench.errors import plain
+
+GAP = "  "  # between columns
+INDENT = "  "  # of rows beneath a heading
+NARROW = 13  # characters, as in "too few seeds": text gets narrower only when the numbers have been wrapped too
+# What is read as one word: "[−0.03, −0.01]", "< 0.001", "± 0.004" and "12.3 M".
+UNBROKEN = re.compile(r"\[[^\[\]]{1,30}\]|[<>±] \d|\d (?:%|M|B|[KMG]iB|[mµ]?s|min|h|d)(?!\w)")
+NO_BREAK = "\N{NO-BREAK SPACE}"
+
+Cells = Sequence[str]
+
+
+class Row(NamedTuple):
+    """A row's lines of cells, and the lines of its heading. Adjacent rows may have the same heading."""
+
+    heading: list[str]
+    lines: list[Cells]
+
+
+@dataclass(frozen=True)
+class Panel:
+    """Some of a table's columns, side by side. The `head` has their titles."""
+
+    widths: list[int]
+    numeric: list[bool]
+    head: Row
+    rows: list[Row]
+
+    @property
+    def indent(self) -> str:
+        """What sets the rows off from their headings, if they have any."""
+        return INDENT if self.head.heading else ""
+
+    @property
+    def width(self) -> int:
+        """The characters in its longest line."""
+        headings = [len(line) for row in (self.head, *self.rows) for line in row.heading]
+        return max([len(self.indent) + _total(self.widths), *headings])
+
+    def height(self, rows: Sequence[Row]) -> int:
+        """The lines that these of its rows take, with the head, a rule and an empty line."""
+        return 2 + sum(len(row.heading) + len(row.lines) for row in headed_once([self.head, *rows]))
+
+
+def headed_once(rows: Iterable[Row]) -> Iterator[Row]:
+    """Yields the rows, each without its heading if the row before it has the same."""
+    above: list[str] = []
+    for row in rows:
+        yield Row([], row.lines) if row.heading == above else row
+        above = row.heading
+
+
+def panels(headers: Cells, rows: Iterable[Cells], width: int, numeric: Sequence[bool] = ()) -> list[Panel]:
+    """Returns the shortest layout of the table in which no line has more than `width` characters."""
+    clean = cache(lambda cell: plain(" ".join(cell.split())))  # most cells of a long table repeat
+    lines = [list(map(clean, cells)) for cells in (headers, *rows)]
+    numeric = list(numeric) or [False] * len(headers)
+    columns = []
+    for (title, *cells), is_numeric in zip(zip(*lines, strict=True), numeric, strict=True):
+        columns.append(_Column(title, cells, is_numeric, width))
+    widths = [column.widest for column in columns]
+    if _total(widths) <= width:
+        head, *body = (Row([], [cells]) for cells in lines)
+        return [Panel(widths, numeric, head, body)]
+    n_names = _count_names(columns)
+    n_texts = numeric.index(True) if any(numeric) else 0
+    layouts = []
+    for n_lifted in range(max(n_names, n_texts) + 1):
+        lifted, names, others = columns[:n_lifted], columns[n_lifted:n_names], columns[max(n_lifted, n_names) :]
+        room = width - len(INDENT) if lifted else width
+        for tight in (False, True):
+            groups = _side_by_side(names, others, room, tight)
+            if groups:
+                layouts.append([_panel(lifted, group, room, width) for group in groups])
+    return min(layouts, key=lambda layout: sum(map(_cost, layout)))
+
+
+def aligned(headers: Cells, rows: Iterable[Cells], width: int, numeric: Sequence[bool] = ()) -> Iterator[str]:
+    """The lines of a table for a terminal of this width, `numeric` columns aligned right."""
+    for number, panel in enumerate(panels(headers, rows, width, numeric)):
+        if number:
+            yield ""
+        formats = []
+        for size, is_numeric in zip(panel.widths, panel.numeric, strict=True):
+            formats.append(f"{{:>{size}}}" if is_numeric else f"{{:<{size}}}")
+        template = panel.indent + GAP.join(formats)
+        rule = Row([], [["─" * size for size in panel.widths]])
+        for row in (panel.head, rule, *headed_once(panel.rows)):
+            yield from row.heading
+            for cells in row.lines:
+                yield template.format(*cells).rstrip()
+
+
+def bullets(sentences: Iterable[str], width: int) -> Iterator[str]:
+    """The lines of a list, as beneath a table."""
+    for sentence in sentences:
+        yield from wrapped(f"- {plain(' '.join(sentence.split()))}", width, INDENT)
+
+
+def wrapped(text: str, width: int, indent: str = "") -> list[str]:
+    """Breaks text between words; only a word longer than the line is folded. Lines after the first are indented."""
+    if len(text) <= width:
+        return [text]
+    lines = textwrap.wrap(_with_unbroken_numbers(text), width, subsequent_indent=indent, break_on_hyphens=False)
+    return [line.replace(NO_BREAK, " ") for line in lines]
+
+
+@dataclass(frozen=True)
+class _Column:
+    title: str
+    cells: list[str]
+    numeric: bool
+    table_width: int
+
+    @cached_property
+    def widest(self) -> int:
+        """The width at which nothing wraps."""
+        return max(map(len, [self.title, *self.cells]))
+
+    @cached_property
+    def narrow(self) -> int:
+        """The least width at which it reads well: its title and its text may wrap, but no number."""
+        longest = max(map(len, self.cells), default=0)
+        return max(self.narrowest, longest if self.numeric else min(longest, NARROW))
+
+    @cached_property
+    def narrowest(self) -> int:
+        """The width of its longest word. A word that no line can hold is folded anyway, and asks for half a line."""
+        lengths = set()
+        for text in {self.title, *self.cells}:
+            lengths.update(map(len, _with_unbroken_numbers(text).split(" ")))
+        room = self.table_width - len(INDENT)
+        return max(length if length <= room else max(1, room // 2 - len(GAP)) for length in lengths)
+
+
+def _cost(panel: Panel) -> int:
+    """Its lines, and once more those that continue a number, since they are hard to read."""
+    continued = [cells for row in panel.rows for cells in row.lines[1:]]
+    return panel.height(panel.rows) + sum(any(compress(cells, panel.numeric)) for cells in continued)
+
+
+def _count_names(columns: Sequence[_Column]) -> int:
+    """The number of leading columns that it takes to tell the rows apart. Every panel repeats them."""
+    for count in range(1, len(columns)):
+        names = list(zip(*(column.cells for column in columns[:count]), strict=True))
+        if columns[count].numeric or len(set(names)) == len(names):
+            return count
+    return len(columns) - 1
+
+
+def _side_by_side(names: list[_Column], others: list[_Column], room: int, tight: bool) -> list[list[_Column]]:
+    """Fills panels with the `others` from left to right. Returns none if one of them has no room beside the `names`."""
+
+    def fits(columns: Sequence[_Column]) -> bool:
+        if tight and len(columns) == 1:
+            return True
+        return _total([column.narrowest if tight else column.narrow for column in columns]) <= room
+
+    groups = [list(names)]
+    for column in others:
+        if not fits([*names, column]):
+            return []
+        if not fits([*groups[-1], column]):
+            groups.append(list(names))
+        groups[-1].append(column)
+    return groups
+
+
+def _panel(lifted: Sequence[_Column], columns: Sequence[_Column], room: int, width: int) -> Panel:
+    """The `columns` in `room` characters, under headings of up to `width` that are made of the `lifted` ones."""
+    widths = _widths(columns, room)
+    wrap = cache(wrapped)
+    rows = []
+    for cells in zip(*([column.title, *column.cells] for column in (*lifted, *columns)), strict=True):
+        names = ", ".join(filter(None, cells[: len(lifted)]))
+        heading = wrap(names, width) if lifted else []
+        lines: list[Cells] = list(zip_longest(*map(wrap, cells[len(lifted) :], widths), fillvalue=""))
+        rows.append(Row(heading, list(filter(any, lines)) if lifted else lines))
+    return Panel(widths, [column.numeric for column in columns], rows[0], rows[1:])
+
+
+def _widths(columns: Sequence[_Column], room: int) -> list[int]:
+    """Narrows the widest column, a character at a time, until the columns fit."""
+    widths = [min(column.widest, max(1, room)) for column in columns]
+    for floors in ([column.narrow for column in columns], [column.narrowest for column in columns]):
+        while _total(widths) > room:
+            shrinkable = [index for index, floor in enumerate(floors) if widths[index] > floor]
+            if not shrinkable:
+                break
+            widths[max(shrinkable, key=lambda index: (widths[index], index))] -= 1
+    return widths
+
+
+def _total(widths: Sequence[int]) -> int:
+    return sum(widths) + len(GAP) * (len(widths) - 1)
+
+
+def _with_unbroken_numbers(text: str) -> str:
+    return UNBROKEN.sub(lambda match: match[0].replace(" ", NO_BREAK), text)

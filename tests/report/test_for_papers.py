@@ -1,0 +1,129 @@
+"""What a paper takes from a report: the set-up, tables that fit a page, figures as PDF, and the limit of short runs."""
+
+import csv
+import json
+import re
+import shutil
+import subprocess
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from actbench.analysis.claims import Claim, Statement
+from actbench.analysis.comparisons import compare
+from actbench.report.claims import claim_text
+from actbench.report.page import StudyText, write_report
+from actbench.report.short_runs import is_short, short_run_notes
+from actbench.report.tables.setup import setup_tables
+from actbench.report.tables.table import Table, number, text
+from actbench.report.tables.verdicts import verdicts_table
+from actbench.study import load_study
+from support import fake_runs
+
+CLAIM = Claim(text="ReLU² wins.", activation="relu2")
+
+
+@pytest.fixture(scope="module")
+def report(tmp_path_factory):
+    """A report on six short pairs of a model with a long name."""
+    root = tmp_path_factory.mktemp("runs")
+    losses = {"gelu": [5.0] * 6, "relu2": [4.9 + noise for noise in fake_runs.NOISE]}
+    runs = fake_runs.over_seeds(root, losses, name="an-encoder-of-my-lecture-notes", layers=3, steps=40)
+    write_report(root / "report", StudyText("Title", "", (CLAIM,)), runs, "gelu")
+    return root / "report"
+
+
+def test_the_limit_of_short_runs_stands_unfolded_beside_the_verdict(report):
+    page = (report / "report.html").read_text(encoding="utf-8")
+    unfolded = re.sub(r"<details.*?</details>", "", page, flags=re.DOTALL)
+    assert re.search(r'"claim supported short".*\n.*\n.*>Supported in short runs<.*may be a head start', unfolded)
+    assert "These runs have 0.38 in an-encoder" in unfolded
+    summary = (report / "report.md").read_text(encoding="utf-8").partition("# Appendix")[0]
+    assert re.search(r"\*\*Supported in short runs\.\*\* .*head start", summary) and "These runs have" in summary
+    claim = json.loads((report / "tables.json").read_text(encoding="utf-8"))["claim"]
+    assert (claim["verdict"], claim["short_runs"]) == ("supported", True)
+
+
+def test_long_runs_and_further_training_have_no_such_limit(tmp_path):
+    runs = fake_runs.pairs(tmp_path, layers=1, steps=5)
+    for run in runs:
+        run.summary["tokens"] = 10 * run.info["model"]["parameters"]
+    family = compare(runs, "gelu")
+    claim = claim_text(Claim(text="RAF wins.", activation="raf"), family)
+    assert claim.headline == "Supported" and not short_run_notes(family.all)
+    assert "head start" not in verdicts_table(family, [claim], 0, {}).to_text()
+    runs[0].summary["tokens"] //= 2
+    assert is_short(runs[0])
+    runs[0].info["recipe"]["start"] = {"run": "earlier"}
+    assert not is_short(runs[0])
+
+
+def test_the_main_job_ends_with_a_short_table_of_its_claims(tmp_path):
+    loaded = load_study(Path("reproduce"))
+    study, runs = loaded.study, []
+    for recipe in (job.recipe for job in loaded.jobs):
+        steps = {"moe-femto": 5, "gpt-femto": 10, "bert-femto-local": 15}[recipe.name]  # or they would be one model
+        activation = recipe.model.activation.name
+        runs.append(fake_runs.pretrain(tmp_path, activation, recipe.seed, name=recipe.name, layers=1, steps=steps))
+    stated = Statement(time=datetime.now(UTC), finished=0, baseline="gelu", claim=None, claims=study.claims)
+    family = compare(runs, "gelu", stated=study.comparisons)
+    claims = [claim_text(claim, family, [stated]) for claim in study.claims]
+    screen = verdicts_table(family, claims, 0, {}).to_text(80)
+    differences, last = screen.split("\nClaims\n")
+    assert max(map(len, screen.splitlines())) <= 80 and len(last.splitlines()) <= 22
+    assert len(re.findall(r"\] +(?:< )?0\.\d+  better$", differences, re.MULTILINE)) >= 9
+    for claim in claims:
+        assert re.search(rf"{re.escape(claim.text)}\s+{re.escape(claim.amount)} +{claim.word} .*head start", last)
+
+
+def test_the_set_up_names_shape_and_training_and_where_activations_differ(tmp_path):
+    def trained(activation, lr):
+        keys = {"optimizer": {"kind": "muon", "lr": lr}, "batch": {"sequences": 16, "length": 37}}
+        return fake_runs.pretrain(tmp_path, activation, layers=3, steps=10, recipe=keys)
+
+    runs = [trained("gelu", 0.002), trained("relu", 0.002), trained("silu", 0.004)]
+    for run in runs:
+        run.info["data"]["vocabulary_size"] = 1999  # fewer than the recipe asks for
+    runs.append(fake_runs.finetune(tmp_path, runs[0], "rte"))
+    pretraining, finetuning = setup_tables(compare(runs, "gelu", ["optimizer.lr"]))
+    cells = dict(row.cells for row in pretraining.rows)
+    expected = {"depth (layers)": "3", "width": "64", "context (tokens)": "37", "vocabulary": "1,999", "steps": "10"}
+    assert cells.items() >= expected.items() and "experts" not in cells
+    assert (cells["optimiser"], cells["peak learning rate"]) == ("Muon and AdamW", "0.002; 0.004 with silu")
+    rates = {row["activation"]: row["peak learning rate"] for row in csv.DictReader(pretraining.to_csv().splitlines())}
+    assert rates == {"gelu": "0.002", "relu": "0.002", "silu": "0.004"}
+    assert dict(row.cells for row in finetuning.rows).items() >= {("task", "rte"), ("training examples", "300")}
+
+
+def test_figures_are_pdf_too_and_only_what_a_paper_shows_is_respelled(report):
+    figures = sorted(report.glob("figures/*.svg"))
+    assert len(figures) == 3
+    for figure in figures:
+        assert figure.with_suffix(".pdf").read_bytes().startswith(b"%PDF")
+        drawing = figure.read_text(encoding="utf-8")
+        assert ">ReLU²" in drawing and "relu2" not in drawing
+    assert "ReLU$^2$ &" in (report / "tables/pretraining.tex").read_text(encoding="utf-8")
+    assert ",relu2," in (report / "tables/pretraining.csv").read_text(encoding="utf-8")
+    assert "| depth (layers) | 3 |" in (report / "report.md").read_text(encoding="utf-8")
+
+
+@pytest.mark.skipif(not shutil.which("pdflatex"), reason="needs pdflatex with booktabs (texlive-latex-recommended)")
+@pytest.mark.parametrize(
+    "preamble",
+    [
+        r"\documentclass{article}\usepackage{booktabs,graphicx}\setlength{\textwidth}{4in}",
+        r"\documentclass[twocolumn]{article}\usepackage{booktabs,graphicx}",
+        r"\documentclass{article}\usepackage{booktabs}\setlength{\textwidth}{5.5in}",
+    ],
+)
+def test_every_table_fits_a_page_under_pdflatex(report, tmp_path, preamble):
+    columns = [text("name"), *(number(f"column {n}", "value") for n in range(12))]
+    rows = [{"name": f"[swish_beta {n}] d_z λ & <5 %>", "value": "−1.2345 ± 0.0001"} for n in range(100)]
+    sources = [Table.of("large", "Wide and long", columns, rows, ["A note."]).to_latex()]
+    sources += [file.read_text(encoding="utf-8") for file in report.glob("tables/*.tex")]
+    document = [preamble, r"\begin{document}", *sources, r"\end{document}"]
+    (tmp_path / "paper.tex").write_text("\n".join(document), encoding="utf-8")
+    command = ["pdflatex", "-interaction=nonstopmode", "-draftmode", "paper.tex"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, errors="replace", check=False)
+    assert done.returncode == 0 and not re.search(r"Overfull \\hbox|Float too large", done.stdout), done.stdout
