@@ -37,7 +37,7 @@ def test_the_figure_names_its_axes_and_functions(write):
     write(CODE, "other.py")
     command("plot", "activations", "gelu", "PolyReLU(order=2)", "swiglu", "mine.py:f", "other.py:f", "-o", "f.svg")
     drawn = Path("f.svg").read_text(encoding="utf-8")
-    for text in ("input x", "f(x)", "f′(x)", " (order=2)", ", value = 1", "other.py:f"):
+    for text in ("input x", "f(x)", "f′(x)", "GELU", "PolyReLU (order=2)", "SwiGLU, value = 1", "other.py:f"):
         assert text in drawn
 
 
