@@ -28,12 +28,12 @@ DATA_PATH_KEYS: dict[str, Any] = {
 }
 # Keys of `hardware` that change how a run is computed but affect its result only through rounding in sums.
 EXECUTION_KEYS = ("strategy", "devices", "nodes", "checkpoint_activations", "peak_tflops")
+LEFT_OUT: dict[str, Any] = {"name": True, "logging": True, "hardware": set(EXECUTION_KEYS), **DATA_PATH_KEYS}
 
 
 def recipe_identity(recipe: Recipe) -> dict[str, Any]:
     """Returns the keys that decide the run's result and are not at their defaults, as JSON data."""
-    left_out = {"name": True, "logging": True, "hardware": set(EXECUTION_KEYS), **DATA_PATH_KEYS}
-    identity = recipe.model_dump(mode="json", exclude_defaults=True, exclude=left_out)
+    identity = recipe.model_dump(mode="json", exclude_defaults=True, exclude=LEFT_OUT)
     if not identity.get("hardware"):
         identity.pop("hardware", None)
 

@@ -3,6 +3,7 @@
 identity.py says what a new run is called. A stored run may have another name, for one of these reasons:
 
 - Its name hashes the whole file of a user's activation, or too little of it.
+- It saved its state more or less often. A name hashes `checkpoint.every_steps`, which changes no result.
 - It was trained on the built-in text of other package versions.
 - It is a fine-tuning whose name hashes settings without effect, or which did not clip its gradients.
 
@@ -27,8 +28,9 @@ from actbench.activations.custom.source_hash import definition_hash
 from actbench.activations.custom.sources import TAG
 from actbench.config import FinetuneSettings, Recipe
 from actbench.config.placement import path_in_run, placement, short_name, user_files
+from actbench.config.schema import CheckpointSection
 from actbench.errors import BadInput
-from actbench.store import Run
+from actbench.store import Run, RunWriter
 from actbench.store.run import subfolders
 from actbench.training.identity import (
     CodeHashes,
@@ -110,6 +112,40 @@ def run_names(
 
 
 def candidate_names(
+    recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None
+) -> list[str]:
+    """Returns the names under which the recipe's run may be stored, that of a new run first.
+
+    If none is taken, a stored run that differs only in how often it saves is this run, and the last name is its name.
+    """
+    names = _names_by_kept_code(recipe, runs, tokens, set_facts, code)
+    if any((runs / name).exists() for name in names):
+        return names
+    for every_steps in _saving_intervals(runs, name_prefix(recipe)):
+        if every_steps == recipe.checkpoint.every_steps:
+            continue
+        as_stored = recipe.model_copy(update={"checkpoint": CheckpointSection(every_steps=every_steps)})
+        for name in _names_by_kept_code(as_stored, runs, tokens, set_facts, code):
+            # Without a state, it would start anew and record an interval that its name does not have.
+            if Run(runs / name).manifest is not None or RunWriter(runs / name).checkpoint.exists():
+                return [*names, name]
+    return names
+
+
+def _saving_intervals(runs: Path, prefix: str) -> list[int]:
+    intervals = set()
+    for name in runs_with_prefix(runs, prefix):
+        with suppress(BadInput, KeyError):  # not begun, or damaged
+            intervals.add(_saving_interval(runs, name))
+    return sorted(intervals)
+
+
+@cache  # a study asks for every run, and a run's name fixes its interval
+def _saving_interval(runs: Path, name: str) -> int:
+    return Run(runs / name).recipe.checkpoint.every_steps
+
+
+def _names_by_kept_code(
     recipe: Recipe, runs: Path, tokens: TokenData, set_facts: Mapping[str, SetFacts], code: CodeHashes | None
 ) -> list[str]:
     """Returns the recipe's `run_names`, corrected by the code that the stored runs have kept.

@@ -2,13 +2,17 @@
 
 import json
 import shutil
+from contextlib import suppress
 from dataclasses import replace
 
+from actbench.config.identity import LEFT_OUT
+from actbench.config.placement import as_recorded
 from actbench.config.schema import BudgetSection, CheckpointSection
 from actbench.errors import BadInput
 from actbench.messages import log
 from actbench.store import Run, RunWriter, claim
 from actbench.store.atomic import write_text
+from actbench.store.index import flat
 from actbench.training import checkpoint
 from actbench.training.compat import has_wrong_mixture_weights, run_names, sibling_runs
 from actbench.training.loop import budget_used
@@ -41,9 +45,7 @@ def resume_shorter_run(planned: Plan) -> None:
         if state is not None:
             states.append((run, state))
     if not states:
-        others = [run.id for run in begun if run not in shorter]
-        why = f"{others[0]} differs in more than its budget, so there is " if others else ""
-        log.info(f"{why}nothing to resume: training from the start")
+        _say_why_not([run for run in begun if run not in shorter], planned)
         return
     run, state = max(states, key=lambda pair: pair[1]["step"])
     with claim(planned.folder) as writer:
@@ -54,6 +56,42 @@ def resume_shorter_run(planned: Plan) -> None:
     same_compilation = run.info["hardware"]["compiled"] == planned.hardware.compiled
     rounding = "" if same_compilation else " (only one of the two is compiled, which changes the rounding)"
     log.info(f"going on from step {state['step']} of {run.id}, which differs in its budget alone{rounding}")
+
+
+def _say_why_not(others: list[Run], planned: Plan) -> None:
+    """Names what keeps the nearest of the other runs from going on. A stopped one is likeliest to be meant."""
+    differences = {}
+    for run in others:
+        with suppress(BadInput):  # damaged, or of another version
+            differences[run.id] = _differences(run, planned)
+    comparable = [run for run in others if differences.get(run.id)]
+    if not comparable:
+        log.info("nothing to resume: training from the start")
+        return
+    stopped = [run for run in comparable if run.status == "interrupted"]
+    nearest = min(stopped or comparable, key=lambda run: len(differences[run.id]))
+    say = log.warning if stopped else log.info
+    say(f"nothing to resume: training from the start. {nearest.id} differs in {', '.join(differences[nearest.id])}")
+
+
+def _differences(run: Run, planned: Plan) -> list[str]:
+    """The keys that make a stored run another one than the planned run, as "optimizer.lr (0.001, now 0.002)"."""
+    left_out = LEFT_OUT | {"checkpoint": True}
+    stored = dict(flat(run.recipe.model_dump(mode="json", exclude=left_out)))
+    wanted = dict(flat(as_recorded(planned.recipe).model_dump(mode="json", exclude=left_out)))
+    differences = []
+    for key in stored | wanted:
+        if stored.get(key) != wanted.get(key):
+            differences.append(f"{key} ({json.dumps(stored.get(key))}, now {json.dumps(wanted.get(key))})")
+    if differences:
+        return differences
+    # A name also hashes what the recipe only points to.
+    contents = {
+        "its text or its tokenizer": run.info["data"]["hash"] != planned.tokens.hash,
+        "the code of its activation": run.info["code"] != planned.code,
+        "validation.sets": run.recipe.validation.sets != planned.recipe.validation.sets,
+    }
+    return [what for what, differs in contents.items() if differs]
 
 
 def _state(run: Run, planned: Plan) -> checkpoint.State | None:

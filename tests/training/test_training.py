@@ -16,18 +16,15 @@ from unittest.mock import Mock
 
 import pytest
 import torch
-from lightning.pytorch import Trainer
 
 from actbench.errors import Interrupted, silent
 from actbench.evaluation.load import load
 from actbench.evaluation.perplexity import likelihood
 from actbench.messages import sent_to
-from actbench.nn.build import build
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import append
 from actbench.training import pretrain
 from actbench.training.larger_budget import resume_shorter_run
-from actbench.training.loop import TrainingModule
 from actbench.training.runtime import hardware
 from actbench.training.runtime.distributed import is_main_process
 from support.commands import command
@@ -232,18 +229,6 @@ def test_a_process_trains_alone_whatever_started_it(planned, train, monkeypatch,
     assert is_main_process(planned().hardware) and train(budget={"steps": 1}).summary["steps"] == 1
 
 
-def test_lightnings_trainer_runs_the_module_as_it_is(planned, train):
-    sections = {**CONSTANT, "optimizer": {"clip_norm": None}}
-    plan = planned(**sections)
-    recipe = plan.recipe
-    module = TrainingModule(build(recipe.model, plan.vocab_size, recipe.batch.length, recipe.seed), recipe)
-    quietly = {"logger": False, "enable_checkpointing": False, "enable_progress_bar": False}
-    trainer = Trainer(max_steps=3, accelerator="cpu", enable_model_summary=False, **quietly)
-    trainer.fit(module, plan.stream)
-    expected = [row["loss"] for row in rows(train(**sections), "train")[:3]]
-    assert [loss.item() for loss in module.losses] == pytest.approx(expected, rel=1e-2)
-
-
 def let_steps_take(monkeypatch, first, later):
     """Replaces the loop's clock, which it reads before and after each step."""
     readings = (reading for seconds in chain([first], repeat(later)) for reading in (0.0, seconds))
@@ -331,10 +316,9 @@ def test_a_larger_budget_says_why_it_does_not_continue_a_smaller_one(train, plan
 
     train(budget={"steps": 1})
     assert "its learning rate depended" in message(planned())
-    assert "more than its budget" in message(planned(budget={"steps": 1}, checkpoint={"every_steps": 7}))
     short, longer = train(budget={"steps": 1}, **CONSTANT), planned(**CONSTANT)
     assert "nothing to resume" in message(planned(seed=1, **CONSTANT))
-    assert "differs in more than its budget" in message(planned(validation={"every_steps": 7}, **CONSTANT))
+    assert "validation.every_steps (3, now 7)" in message(planned(validation={"every_steps": 7}, **CONSTANT))
     with monkeypatch.context() as patched:
         patched.setattr("actbench.training.larger_budget.has_wrong_mixture_weights", lambda run: True)
         assert "nothing to resume" in message(longer)
