@@ -3,6 +3,7 @@
 From Python: `try_activations("mine.py:f")`, `runs()`, `Run(name).metrics()`, `load(name)` and
 `activations.create("raf")`.
 In a model of your own: `swap`, `parameter_groups`, `restore` and `plot_activations`.
+For Lightning's Trainer: `PretrainingModule(recipe)` and `PretrainingData(recipe)`.
 """
 
 from __future__ import annotations
@@ -26,10 +27,14 @@ if TYPE_CHECKING:
     from actbench.activations.swapping.swap import Swap
     from actbench.nn.bert import Bert, Finetuned
     from actbench.nn.gpt import Gpt
+    from actbench.training.trainer.data import PretrainingData
+    from actbench.training.trainer.pretraining import PretrainingModule
     from actbench.trial.run import try_activations
 
 __version__ = "0.4.0"
 __all__ = [
+    "PretrainingData",
+    "PretrainingModule",
     "Run",
     "activations",
     "load",
@@ -40,6 +45,12 @@ __all__ = [
     "swap",
     "try_activations",
 ]
+
+_LATE = {
+    "PretrainingData": "actbench.training.trainer.data",
+    "PretrainingModule": "actbench.training.trainer.pretraining",
+    "try_activations": "actbench.trial.run",
+}
 
 sys.meta_path.insert(0, Aliases())
 
@@ -160,9 +171,9 @@ def plot_activations(model: nn.Module, file: str | Path, *, sample: Any = None) 
 
 
 def __getattr__(name: str) -> Any:
-    """Imports these two when they are first used, so that `import actbench` stays quick."""
+    """Imports these when they are first used, so that `import actbench` stays quick."""
     if name == "activations":
         return importlib.import_module("actbench.activations")
-    if name == "try_activations":
-        return importlib.import_module("actbench.trial.run").try_activations
+    if name in _LATE:
+        return getattr(importlib.import_module(_LATE[name]), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

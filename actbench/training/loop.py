@@ -13,7 +13,6 @@ import torch
 from lightning.fabric import Fabric
 from torch import Tensor, nn
 
-from actbench.activations.whitening import whiten_gradients, whitened_step
 from actbench.config import Recipe
 from actbench.data.tokens.batches import Batch
 from actbench.errors import ActbenchError, BadInput, Diverged, Interrupted, Leaked, Problem, RunFailed
@@ -26,12 +25,9 @@ from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, gradients
 from actbench.training.divergence import watch_finite
 from actbench.training.module import TrainingModule
-from actbench.training.optimization.coefficients import clipped_together, measure_whitening
-from actbench.training.optimization.optimizer import set_eps, set_learning_rates, unfreeze
 from actbench.training.runtime.distributed import (
     abandon_sharded_passes,
     average_unsharded_gradients,
-    clip_gradients,
 )
 from actbench.training.runtime.gradient_check import disagreement, snapshot, take_reference
 from actbench.training.runtime.hardware import Hardware, compiler_error
@@ -66,13 +62,12 @@ class Loop(ABC):
             module.to(fabric.device)
         self.wrapped = fabric.setup_module(module, move_to_device=False)
         self.optimizer = module.configure_optimizers()
-        self.clipped = clipped_together(self.model, self.recipe.optimizer)
         # The weights whose gradients are sparse, which AdamW does not take. Only fine-tuning has one.
         self.sparse = [part.weight for part in self.model.modules() if isinstance(part, nn.Embedding) and part.sparse]
         self.step, self.seconds = 0, 0.0  # of training, without validation
         self.start_up = 0.0  # seconds of each process's first step, which compiles; excluded from the budget
         self.pending_validation: Gradients | None = None  # the coefficients' gradients, while a validation is pending
-        self._checked_graph: tuple[int, int] | None = None
+        self._checked_graph: object = None  # describes the last graph whose compiled gradient was checked
 
     @abstractmethod
     def describe(self) -> None:
@@ -137,29 +132,22 @@ class Loop(ABC):
     def run(self, stop: Stop) -> None:
         """Trains until the budget is used up. Raises Interrupted after a signal, with the state saved."""
         recipe = self.recipe
+        module = self.module
         optimizer = self.optimizer
         total_steps = self.recipe.total_steps
         self._validate_if_pending(stop)
         first_step = self.step + 1
         while self.progress < 1:
             began = time.perf_counter()
-            unfreeze(optimizer, self.step)
-            # The rate is that of the middle of the step, so that neither the first nor the last step has rate zero.
-            set_learning_rates(optimizer, recipe.schedule, self.progress + (0.5 / total_steps if total_steps else 0.0))
-            set_eps(optimizer, recipe.optimizer, self.step)
-
             batches = self.fabric.to_device(self.micro_batches(self.step))
-            measure_whitening(self.model, optimizer, self.step, batches[0], self._loss, self.world)
+            module.begin_step(optimizer, self.step, self.progress, batches[0], self.fabric.autocast)
             batches = self.compute_gradients(batches)
             may_validate = total_steps in (None, self.step + 1) or (self.step + 1) % recipe.validation.every_steps == 0
             coefficient_gradients = gradients(self.model) if may_validate else {}
-            whiten_gradients(optimizer)
-            grad_norms = [clip_gradients(part, recipe.optimizer.clip_norm or float("inf")) for part in self.clipped]
-            if not all(norm.isfinite() for norm in grad_norms):
+            grad_norm = module.clip(optimizer)
+            if grad_norm is None:
                 self._fail_step(batches)
-            with whitened_step(optimizer):
-                optimizer.step()
-            optimizer.zero_grad()
+            module.take_step(optimizer)
             self.step += 1
 
             # Synchronise the processes: their clocks differ, and a signal may reach only one of them.
@@ -167,7 +155,7 @@ class Loop(ABC):
             self.seconds += seconds[0]
             self.start_up += seconds[0] if self.step == first_step else 0.0
             if self._due(recipe.logging.every_steps):
-                self.log(grad_norms[0])
+                self.log(grad_norm)
             if self._due(recipe.validation.every_steps):
                 self.pending_validation = coefficient_gradients
             if self.hardware != self.recorded_hardware:
@@ -178,26 +166,23 @@ class Loop(ABC):
             if self.saves_regularly and self._due(recipe.checkpoint.every_steps):
                 self.save()
 
-    def _loss(self, batch: Batch) -> Tensor:
-        with self.fabric.autocast():
-            return self.module.compute_loss(self.model, batch)
-
     def compute_gradients(self, batches: list[Batch]) -> list[Batch]:
         """Computes the gradients of a step from its micro-batches, and returns the batch of each pass."""
         passes = partial(self.forward_backward, batches)
-        if self.hardware.compiled and self._graph != self._checked_graph:
-            self._check_compiler(passes)
-        else:
+        # The compiler starts anew with other pieces, other inputs, or more groups of parameters that learn.
+        n_learning = sum(group["params"][0].requires_grad for group in self.optimizer.param_groups)
+        graph = (self.module.pieces, list(batches[0]), n_learning)
+        if not self.hardware.compiled or graph == self._checked_graph:
             self.compiled_if_possible(passes)
+        elif self._check_compiler(passes):
+            self._checked_graph = graph
         return batches
 
-    @property
-    def _graph(self) -> tuple[int, int]:
-        """What makes the compiler start anew when it changes: the pieces, and how many groups of parameters learn."""
-        return self.module.pieces, sum(group["params"][0].requires_grad for group in self.optimizer.param_groups)
+    def _check_compiler(self, passes: Callable[[], object]) -> bool:
+        """Runs the passes without the compiler and then with it. If their gradients differ, stops compiling.
 
-    def _check_compiler(self, passes: Callable[[], object]) -> None:
-        """Runs the passes without the compiler and then with it. If their gradients differ, stops compiling."""
+        Returns False if the next step must be checked too.
+        """
         n_losses = len(self.module.losses)
         restore_model = snapshot(self.model)
         with torch.compiler.set_stance("force_eager"):
@@ -210,15 +195,14 @@ class Loop(ABC):
 
         self.compiled_if_possible(passes)
         if not self.hardware.compiled:
-            return
+            return True
         if reason := disagreement(self.model, reference, self.hardware.precision, self.world):
             self._forget_passes(n_losses)
             restore_model()
             self._fall_back(f"{reason} (torch {torch.__version__})")
             self.compiled_if_possible(passes)
         # Matrices that start at zero hide all that comes before them, until they have taken a step.
-        if self.step > 0 or not any(self.world.all_gather(reference.has_zeros)):
-            self._checked_graph = self._graph
+        return self.step > 0 or not any(self.world.all_gather(reference.has_zeros))
 
     @property
     def _first_pass(self) -> int:

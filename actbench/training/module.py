@@ -1,25 +1,46 @@
-"""The LightningModule around a model: its loss, its optimiser, and the seeds of each forward pass."""
+"""The LightningModule around a model. It holds the rules of a training step, each of them once:
+
+    begin_step      sets the learning rates, and unfreezes what is due
+    training_step   gives the loss of a micro-batch; the caller accumulates its gradient
+    clip            clips the gradients
+    take_step       updates the weights
+
+The commands call these from loop.py. Lightning's Trainer reaches them through the hooks at the end of the class.
+"""
 
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from functools import cached_property
 from typing import Any
 
 import lightning.pytorch as pl
 import torch
 from torch import Tensor, nn
+from torch.optim import Optimizer
 
+from actbench.activations.whitening import whiten_gradients, whitened_step
 from actbench.config import Recipe
-from actbench.data.tokens.batches import Batch
+from actbench.data.tokens.batches import Batch, TrainingStream
+from actbench.errors import Diverged
 from actbench.nn.dropout import set_keys
-from actbench.nn.moe.router import take_decisions, with_router_losses
-from actbench.training.optimization.optimizer import make_optimizer
-from actbench.training.runtime.distributed import (
-    World,
-)
+from actbench.nn.moe.router import ROUTER_LOSSES, take_decisions, with_router_losses
+from actbench.training.optimization.coefficients import clipped_together, measure_whitening
+from actbench.training.optimization.optimizer import make_optimizer, set_eps, set_learning_rates, unfreeze
+from actbench.training.runtime.distributed import World, clip_gradients
 from actbench.training.runtime.hardware import seed_generators
+from actbench.training.trainer.checks import check_loader, check_trainer, share_of_batch
+
+Autocast = Callable[[], AbstractContextManager[Any]]
+
+
+def own_loss(model: nn.Module, batch: Batch) -> Tensor:
+    """The loss that a language model computes itself, if its batch has targets."""
+    loss: Tensor = model(**batch)
+    return loss
 
 
 class TrainingModule(pl.LightningModule):
-    """Wraps a model and its recipe for this loop or Lightning's Trainer; `loss` defaults to the model's own.
+    """Trains any model by a recipe's optimiser, schedule, clipping and accumulation. `loss` defaults to its own.
 
     `losses` has a tensor for each micro-batch since the last log: the loss, then the routers' losses, if there are any.
     """
@@ -28,7 +49,7 @@ class TrainingModule(pl.LightningModule):
         self,
         model: nn.Module,
         recipe: Recipe,
-        loss: Callable[[Any, Batch], Tensor] = lambda model, batch: model(**batch),
+        loss: Callable[[Any, Batch], Tensor] = own_loss,
         world: World = World(),  # noqa: B008  # it is frozen
     ):
         super().__init__()
@@ -39,17 +60,48 @@ class TrainingModule(pl.LightningModule):
         self.losses: list[Tensor] = []
         self.expert_loads: list[Tensor] | None = None  # by router, of the whole step
         self.pieces = 1  # forward passes for each micro-batch, which is split if it does not fit into memory
+        self._earlier_batches = 0  # that the Trainer's index leaves out: it starts anew in each epoch
 
     def configure_optimizers(self) -> torch.optim.AdamW:
+        """AdamW, or Muon beside it, with the recipe's groups of parameters."""
         return make_optimizer(self.model, self.recipe.optimizer)
+
+    def begin_step(
+        self, optimizer: Optimizer, step: int, progress: float, batch: Batch, autocast: Autocast = nullcontext
+    ) -> None:
+        """Readies the optimiser for a step, given the budget's used share and the step's first micro-batch."""
+        unfreeze(optimizer, step)
+        # The rate is that of the middle of the step, so that neither the first nor the last step has rate zero.
+        half_a_step = 0.5 / self.recipe.total_steps if self.recipe.total_steps else 0.0
+        set_learning_rates(optimizer, self.recipe.schedule, progress + half_a_step)
+        set_eps(optimizer, self.recipe.optimizer, step)
+
+        def forward(sample: Batch) -> None:
+            with autocast():
+                self.compute_loss(self.model, sample)
+
+        measure_whitening(self.model, optimizer, step, batch, forward, self.world)
 
     def training_step(self, batch: Batch, batch_index: int) -> Tensor:
         """The loss of a micro-batch, with the routers' losses. `batch_index` counts from the start of training."""
-        self.seed_forward(batch_index)
+        self.seed_forward(self._earlier_batches + batch_index)
         loss = self.compute_loss(self.model, batch)
         total, router_losses = with_router_losses(loss, self.model, self.world.average, self.expert_loads)
         self.losses.append(torch.stack([loss.detach(), *router_losses]))
         return total
+
+    def clip(self, optimizer: Optimizer) -> Tensor | None:
+        """Clips the step's gradients. Returns the weights' norm before that, or None if a gradient is not finite."""
+        whiten_gradients(optimizer)
+        limit = self.recipe.optimizer.clip_norm or float("inf")
+        norms = [clip_gradients(part, limit) for part in self._clipped_together]
+        return norms[0] if all(norm.isfinite() for norm in norms) else None
+
+    def take_step(self, optimizer: Optimizer) -> None:
+        """Updates the weights by the clipped gradients, and clears those."""
+        with whitened_step(optimizer):
+            optimizer.step()
+        optimizer.zero_grad()
 
     def seed_forward(self, number: int) -> None:
         """Seeds dropout and torch's generator from the run's seed and the index of the forward pass."""
@@ -71,3 +123,89 @@ class TrainingModule(pl.LightningModule):
             loads.append([decision.load for decision in take_decisions(self.model).values()])
         self.expert_loads = [torch.stack(router_loads).mean(0) for router_loads in zip(*loads, strict=True)]
         self.world.average(self.expert_loads)
+
+    @cached_property
+    def _clipped_together(self) -> list[nn.Module]:
+        return clipped_together(self.model, self.recipe.optimizer)
+
+    # The hooks of Lightning's Trainer, in the order in which it calls them.
+
+    def setup(self, stage: str) -> None:
+        """Gives the Trainer the recipe's accumulation, unless it has its own. Refuses what it cannot follow."""
+        trainer = self.trainer
+        self.world = World(trainer.global_rank, trainer.world_size)
+        if stage == "fit":
+            if trainer.accumulate_grad_batches == 1:
+                trainer.accumulate_grad_batches = self.recipe.batch.accumulate
+            check_trainer(trainer, self.recipe)
+
+    def on_train_start(self) -> None:
+        """Readies the module for its first batch, also after a resume."""
+        self.losses.clear()
+        self._stop_at_budget()
+        loader = self.trainer.train_dataloader
+        check_loader(loader, self.recipe)
+        if isinstance(loader, TrainingStream):
+            share_of_batch(loader, self.trainer)
+
+    def on_before_batch_transfer(self, batch: Batch, dataloader_idx: int) -> Batch:
+        """Takes the batch that is due from a plan's bare stream, which would start anew after a resume."""
+        loader = self.trainer.train_dataloader
+        if self.trainer.training and isinstance(loader, TrainingStream):
+            return loader.batch(self._next_batch)
+        return batch
+
+    def on_train_batch_start(self, batch: Batch, batch_idx: int) -> None:
+        """Begins a step, if this is its first micro-batch."""
+        trainer = self.trainer
+        first = self._next_batch
+        self._earlier_batches = first - batch_idx
+        if self.losses:
+            return
+        autocast = trainer.precision_plugin.forward_context
+        self.begin_step(trainer.optimizers[0], self.global_step, self._progress, batch, autocast)
+        if self.recipe.looks_ahead:
+            numbers = range(first, first + trainer.accumulate_grad_batches)
+            batches = [trainer.train_dataloader.batch(number) for number in numbers]
+            with autocast():
+                self.measure_expert_loads(trainer.strategy.batch_to_device(batches), first)
+
+    def optimizer_step(
+        self, epoch: int, batch_idx: int, optimizer: Optimizer, optimizer_closure: Callable[[], Any]
+    ) -> None:
+        """Ends a step and logs it. Raises Diverged rather than take a step that is not finite."""
+        optimizer_closure()  # the forward and backward pass of the last micro-batch
+        grad_norm = self.clip(optimizer)
+        if grad_norm is None:
+            raise Diverged(f"the loss or its gradient is no longer finite at step {self.global_step + 1}")
+        self.take_step(optimizer)
+
+        loss, *router_losses = torch.stack(self.losses).mean(0)
+        self.losses.clear()
+        self.log("train_loss", loss, prog_bar=True, sync_dist=True)
+        self.log_dict(dict(zip(ROUTER_LOSSES, router_losses, strict=False)), sync_dist=True)
+        self.log_dict({"grad_norm": grad_norm, "lr": optimizer.param_groups[0]["lr"]})
+
+    def configure_gradient_clipping(
+        self, optimizer: Optimizer, gradient_clip_val: float | None = None, gradient_clip_algorithm: str | None = None
+    ) -> None:
+        """`clip` has applied the recipe's limit. This leaves to Lightning only another one, which the Trainer has."""
+        if gradient_clip_val != self.recipe.optimizer.clip_norm or gradient_clip_algorithm == "value":
+            super().configure_gradient_clipping(optimizer, gradient_clip_val, gradient_clip_algorithm)
+
+    def on_train_batch_end(self, outputs: Any, batch: Batch, batch_idx: int) -> None:
+        """Ends training once the recipe's budget is used up. The Trainer then validates a last time."""
+        self._stop_at_budget()
+
+    def _stop_at_budget(self) -> None:
+        if self._progress >= 1:
+            self.trainer.should_stop = True
+
+    @property
+    def _next_batch(self) -> int:
+        """The number of the Trainer's next micro-batch, from the start of training."""
+        return int(self.global_step * self.trainer.accumulate_grad_batches + len(self.losses))
+
+    @property
+    def _progress(self) -> float:
+        return float(self.global_step / self.recipe.total_steps)

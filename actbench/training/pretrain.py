@@ -24,7 +24,9 @@ from actbench.errors import BadInput, Diverged, Leaked, Problem, Say, redraws
 from actbench.evaluation.inspection.weight_rank import model_ranks
 from actbench.evaluation.perplexity import accuracy, likelihood
 from actbench.messages import log, muted, sent_to
+from actbench.nn.bert import Bert
 from actbench.nn.build import build
+from actbench.nn.gpt import Gpt
 from actbench.nn.moe.router import ROUTER_LOSSES, layer_statistics, model_statistics, watch_routers
 from actbench.store import Run, RunWriter, claim
 from actbench.store.rows import Clock, RouterLosses, RouterStatistics, Row, ValidationRow
@@ -113,6 +115,14 @@ def _finished(folder: Path, say: Say | None) -> Run:
     return Run(folder)
 
 
+def initial_model(recipe: Recipe, vocab_size: int) -> Bert | Gpt:
+    """The recipe's model before its first step: new, or with the weights of the run that it starts from."""
+    model = build(recipe.model, vocab_size, recipe.context_length, recipe.seed)
+    load_initial_weights(model, recipe)
+    model.recompute = recipe.hardware.checkpoint_activations
+    return model
+
+
 class Pretraining(Loop):
     """The language-model training loop. All ranks train, validate and synchronise; only rank 0 writes."""
 
@@ -122,9 +132,7 @@ class Pretraining(Loop):
         recipe = planned.recipe
         self.planned = planned
         planned.stream.take_part(world.rank, world.size)
-        model = build(recipe.model, planned.vocab_size, recipe.context_length, recipe.seed)
-        load_initial_weights(model, recipe)
-        model.recompute = recipe.hardware.checkpoint_activations
+        model = initial_model(recipe, planned.vocab_size)
         self.initial_coefficients = coefficients(model)
         self.block_lines = describe_blocks(recipe.model)
         names = {spec.name for spec in placement(recipe.model).values()}
