@@ -241,6 +241,10 @@ def _check_classifier(run: Run) -> None:
     hint = "its pre-trained run can be exported, and fine-tuned in transformers"
     if task_of(run).kind == "spans":
         raise BadInput(Problem(f"{run.id} answers questions, and only classifiers are exported", hint=hint))
+    assert isinstance(section, BertSection)  # no other model is fine-tuned
+    if section.pooling != "cls":
+        message = f"transformers has no classifier with {section.pooling} pooling: its pooler reads [CLS]"
+        raise BadInput(Problem(message, run.id, "model.pooling", hint))
     if layout_of(vars(section)) != "bert":
         raise BadInput(Problem("transformers has another classifier for rotary positions", run.id, hint=hint))
     if placement(section)[POOLER] != POOLER_DEFAULT:
