@@ -201,6 +201,7 @@ def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
     from actbench.analysis.aggregates import FinetuneResult, mean_over_tasks
     from actbench.analysis.cohorts import grouped
     from actbench.analysis.grids import choose
+    from actbench.evaluation.task_warnings import warn_of_results
     from actbench.store import Run
     from actbench.study.follow_ups import announce, check_data, plan_tuned_runs
 
@@ -234,6 +235,8 @@ def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
         print_json({"results": results, "over_tasks": over_tasks, **({"grid": tried} if grid.axes else {})})
     else:
         _print_scores(tasks, runs, over_tasks, choices)
+    for of_task in grouped(runs, lambda run: run.task).values():
+        warn_of_results(of_task)
     unfinished = [plan.run for plan in plans if plan.run.manifest is None]
     by_reason = grouped(unfinished, lambda run: "left to another process" if run.status == "running" else "failed")
     if lines := [f"{reason}: {', '.join(run.id for run in group)}" for reason, group in by_reason.items()]:

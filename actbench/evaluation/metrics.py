@@ -2,6 +2,7 @@
 
 import re
 import string
+import unicodedata
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
@@ -15,6 +16,8 @@ ROUNDING = 1e-5  # relative tolerance: 100 times the precision of fp32, since er
 BF16_ROUNDING = 2**-7  # relative tolerance: the largest gap between adjacent bf16 values
 ARTICLES = re.compile(r"\b(a|an|the)\b")
 NO_PUNCTUATION = str.maketrans("", "", string.punctuation)
+# The scripts that put no spaces between words, as the Unicode names of their letters begin.
+UNSPACED_SCRIPTS = ("CJK", "HIRAGANA", "KATAKANA", "HALFWIDTH KATAKANA", "THAI", "LAO", "KHMER", "MYANMAR", "TIBETAN")
 
 
 def score(task: Task, predictions: np.ndarray, labels: np.ndarray) -> Scores:
@@ -29,6 +32,13 @@ def score(task: Task, predictions: np.ndarray, labels: np.ndarray) -> Scores:
     if task.headline == MEAN:
         scores[MEAN] = sum(scores.values()) / len(scores)
     return scores
+
+
+def is_constant_answer(task: Task, predictions: np.ndarray, labels: np.ndarray) -> bool:
+    """Returns whether all predictions (N,) are one class, or one score up to rounding, although the labels differ."""
+    if task.kind == "regression":
+        return _is_constant(predictions) and not _is_constant(labels)
+    return len(np.unique(predictions)) == 1 and len(np.unique(labels)) > 1
 
 
 def _metric(name: str, predictions: np.ndarray, labels: np.ndarray) -> float:
@@ -112,6 +122,18 @@ def f1_v2(text: str, question: Question) -> float:
 def normalize(text: str) -> str:
     """Returns the text in lower case, without punctuation, articles and needless spaces."""
     return " ".join(ARTICLES.sub(" ", text.lower().translate(NO_PUNCTUATION)).split())
+
+
+def unspaced_share(questions: Sequence[Question]) -> float:
+    """Returns the share of the gold answers in a script without spaces, in which F1 cannot find the words."""
+    texts = []
+    for question in questions:
+        texts += [answer.text for answer in question.answers]
+    return sum(map(_is_unspaced, texts)) / max(1, len(texts))
+
+
+def _is_unspaced(text: str) -> bool:
+    return any(unicodedata.name(character, "").startswith(UNSPACED_SCRIPTS) for character in text)
 
 
 def _golds(question: Question) -> list[str]:

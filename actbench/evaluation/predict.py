@@ -24,7 +24,7 @@ from actbench.data.tasks.encoding import (
     windows_of,
 )
 from actbench.evaluation.load import TOKENIZER
-from actbench.evaluation.metrics import f1_v2, score, squad_v1, squad_v2
+from actbench.evaluation.metrics import f1_v2, is_constant_answer, score, squad_v1, squad_v2
 from actbench.nn.bert import Finetuned
 from actbench.store import Run
 
@@ -40,6 +40,7 @@ class Scored(NamedTuple):
     scores: dict[str, float]
     answers: Mapping[str, str] | None = None
     null_threshold: float | None = None
+    is_constant: bool = False  # every example got the same answer
 
 
 class Span(NamedTuple):
@@ -102,7 +103,9 @@ def score_outputs(
 ) -> Scored:
     """Scores a model's outputs. Without a `null_threshold`, SQuAD 2.0 uses the best one for these examples."""
     if not isinstance(examples, Windows):
-        return Scored(score(task, predicted_labels(task, outputs), examples.labels))
+        predictions = predicted_labels(task, outputs)
+        is_constant = is_constant_answer(task, predictions, examples.labels)
+        return Scored(score(task, predictions, examples.labels), is_constant=is_constant)
     assert isinstance(settings, SquadSettings)
     questions = examples.questions
     spans = best_spans(examples, outputs, settings.n_best_size, settings.max_answer_length)
@@ -113,7 +116,8 @@ def score_outputs(
         abstains = null_threshold is not None and span.null_margin > null_threshold
         answers[question.id] = "" if abstains else span.text
     official_scores = squad_v2 if task.name == "squad_v2" else squad_v1
-    return Scored(official_scores(questions, answers), answers, null_threshold)
+    never_answers = not any(answers.values()) and any(question.answers for question in questions)
+    return Scored(official_scores(questions, answers), answers, null_threshold, never_answers)
 
 
 def best_spans(windows: Windows, logits: Sequence[np.ndarray], n_best: int, max_length: int) -> list[Span]:

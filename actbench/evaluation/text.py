@@ -27,7 +27,7 @@ from actbench.messages import log, muted
 from actbench.store import Run, identity_hash
 from actbench.store.schema import DataRecord
 
-_load_once = lru_cache(maxsize=1)(load)  # each of a model's many fine-tunings looks for unknown tokens
+load_tokenizer_once = lru_cache(maxsize=1)(load)  # each of a model's many fine-tunings looks for unknown tokens
 
 
 class Tokens(NamedTuple):
@@ -152,13 +152,13 @@ class Text:
         source = self._source(self._marks)
         if not source.token_files:
             return self._from_texts(source)
-        tokenizer = _load_once(self.parent.file(TOKENIZER))
+        tokenizer = load_tokenizer_once(self.parent.file(TOKENIZER))
         hint = f"the tokenizer of {self.parent.id} must have made it"
         return self._decoded(FileTokens.of(checked_files(source, tokenizer, hint)))
 
     def _decoded(self, ids: FileTokens) -> Tokens:
         """Counts the bytes that token files stand for."""
-        return Tokens(ids, text_bytes(_load_once(self.parent.file(TOKENIZER)), ids), None)
+        return Tokens(ids, text_bytes(load_tokenizer_once(self.parent.file(TOKENIZER)), ids), None)
 
     def _from_texts(self, source: Source) -> Tokens:
         """Writes the tokens to an anonymous temporary file, so that the text need not fit in memory."""
@@ -220,12 +220,12 @@ def end_marks_of(run: Run, literal_end: bool | None) -> tuple[str, ...]:
     """Returns the strings that stand for the run's end-of-text token in a text; for `literal_end` see Text."""
     if literal_end is None:
         literal_end = reads_end_literally(run.recipe.corpus)
-    return () if literal_end else end_marks(_load_once(run.file(TOKENIZER)))
+    return () if literal_end else end_marks(load_tokenizer_once(run.file(TOKENIZER)))
 
 
 def warn_of_unknown(tokens: np.ndarray, name: str, run: Run) -> None:
     """Warns if the run's tokenizer maps many tokens of a text or task to [UNK], or may have skipped characters."""
-    tokenizer = _load_once(run.file(TOKENIZER))
+    tokenizer = load_tokenizer_once(run.file(TOKENIZER))
     if drops_characters(tokenizer):
         log.warning(f"the tokenizer of {run.id} {DROPS}")
     share = unknown_share(tokenizer, tokens)

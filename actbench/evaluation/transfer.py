@@ -19,6 +19,7 @@ from actbench.errors import BadInput, Problem, RunFailed, nearest
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.load import check_keeps_weights, load_on_device, settings_of, task_of, task_record
 from actbench.evaluation.predict import are_finite, encode_examples, predict, predicted_labels, score_outputs
+from actbench.evaluation.task_warnings import report_cuts, warn_of_constant, warn_of_texts
 from actbench.files import csv_cell
 from actbench.store import Run, identity_hash
 from actbench.store.atomic import check_new, new_folder, write_json, write_text
@@ -78,15 +79,19 @@ def plan_transfer(parent: Run, test: str, file: Path, runs: Path) -> Evaluation:
     task = replace(learned, name=f"{learned.name} to {test}")
 
     def measure(model: Any) -> Result:
-        encoded, outputs = _outputs(model, parent, examples)
+        encoded, outputs = _outputs(model, parent, examples, file.name)
         threshold = parent.summary.get("null_threshold")
-        scores, answers, _ = score_outputs(learned, settings_of(parent), encoded, outputs, threshold)
+        scores, answers, _, is_constant = score_outputs(learned, settings_of(parent), encoded, outputs, threshold)
         summary: Summary = {
             "task": task.name,
             "scores": {"test": scores},
             "headline": {"metric": task.headline, "value": scores[task.headline]},
             "examples": len(examples),
+            "truncated": {"test": encoded.cut.share},
+            "constant_answer": {"test": is_constant},
         }
+        if is_constant:
+            warn_of_constant(task.name, f"{parent.id} gives")
         return Result(summary, files={} if answers is None else {"predictions.json": answers})
 
     sha256 = facts["examples_sha256"]
@@ -135,7 +140,7 @@ def write_predictions(runs: Sequence[Run], data: Path, folder: Path) -> Predicti
     for run, tests in planned:
         model, task = load_on_device(run), task_of(run)
         for test in tests:
-            _, outputs = _outputs(model, run, test.examples)
+            _, outputs = _outputs(model, run, test.examples, data.name if are_tables else task.name)
             texts[test.file] = test.written(predicted_labels(task, outputs).astype(float).tolist())
             files.append({"file": test.file, "task": task.name, "run": run.id, "test": test.facts})
     folder = folder.resolve()  # before it is replaced: it may be the working folder
@@ -201,9 +206,13 @@ def _by_glue_task(runs: Sequence[Run]) -> dict[str, Run]:
     return by_task
 
 
-def _outputs(model: Any, run: Run, examples: Sequence[AnyExample]) -> tuple[EncodedExamples, list[np.ndarray]]:
+def _outputs(
+    model: Any, run: Run, examples: Sequence[AnyExample], name: str
+) -> tuple[EncodedExamples, list[np.ndarray]]:
     """Returns the examples as inputs of the run's model, and its outputs. Raises RunFailed if they are not finite."""
     encoded = encode_examples(run, settings_of(run), examples, cached=False)  # no other run could use them
+    warn_of_texts(name, run, examples, encoded)
+    report_cuts(name, run, settings_of(run), {"test": encoded})
     outputs = predict(model, encoded)
     if not are_finite(outputs):
         raise RunFailed(f"{run.id}: an output is not a number")

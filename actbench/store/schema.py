@@ -262,6 +262,9 @@ class Summary(TypedDict, total=False):
     # Of a task. Zero-shot scores are by metric, the others by evaluation set and metric: see `Run.scores`.
     task: str
     scores: dict[str, Scores] | Scores
+    # Of fine-tuning and of a transfer test.
+    truncated: Scores  # the share of the examples that are cut, by evaluation set; of a fine-tuning also "train"
+    constant_answer: dict[str, bool]  # by evaluation set: whether the model gives every example the same answer
     # Of fine-tuning.
     selection: Number | None
     epochs: int

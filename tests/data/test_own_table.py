@@ -206,7 +206,8 @@ def test_predictions_tests_and_exports_keep_the_labels(bert, tmp_path, labels):
 
     texts = [f"{word} 3" for word in WORDS.values()]
     (tmp_path / "new.csv").write_text("\n".join(["note", *texts]))
-    assert not command("eval", "predictions", run.folder, "--data", tmp_path / "new.csv", "-o", tmp_path / "out").stderr
+    done = command("eval", "predictions", run.folder, "--data", tmp_path / "new.csv", "-o", tmp_path / "out")
+    assert "submission" not in done.stderr and "tokens of new.csv: 25.0% are unknown" in done.stderr
     predicted = pandas.read_csv(tmp_path / "out" / f"{run.id}.csv")["prediction"].tolist()
     export_model(run, tmp_path / "model")
     pipeline = transformers.pipeline("text-classification", str(tmp_path / "model"), trust_remote_code=True)

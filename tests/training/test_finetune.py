@@ -106,11 +106,11 @@ def test_each_epoch_is_reported_until_the_run_no_longer_improves(encoder, tmp_pa
 def test_unknown_tokens_are_warned_of_once_and_the_tokenizer_is_read_once(encoder, tmp_path):
     chinese = replace(toy_data(), evaluation={"dev": [Example(f"the 河{'流' * i}", None, i % 2) for i in range(8)]})
     messages = []
-    text._load_once.cache_clear()
+    text.load_tokenizer_once.cache_clear()
     with sent_to(messages.append):
         list(training.finetune(plans(encoder, tmp_path, seeds=2, data=chinese)))
     assert sum("are unknown to the tokenizer" in message for message in messages) == 1
-    assert text._load_once.cache_info()[:2] == (1, 1), "a hit and a miss"
+    assert text.load_tokenizer_once.cache_info()[:2] == (1, 1), "a hit and a miss"
 
 
 def test_activation_checkpointing_saves_memory_and_changes_no_bit(encoder, tmp_path):
@@ -231,7 +231,7 @@ def test_each_task_and_seed_is_a_run_and_the_scores_are_averaged(glue):
     assert all(run["selection"] == run["headline"]["value"] and run["train_examples"] == 30 for run in runs)
     assert (average["tasks"], average["seeds"], average["subsets"]) == (["mnli", "stsb"], 2, ["mnli", "stsb"])
     table, messages = glue(**options)
-    assert messages == "", "nothing is trained twice"
+    assert "epoch" not in messages, "nothing is trained twice"
     assert "accuracy (dev_mismatched)" in table and "mean over 2 tasks" in table and "mnli (a subset of the" in table
 
 

@@ -38,12 +38,41 @@ class Layout:
 
 
 @dataclass(frozen=True)
+class Cut:
+    """What was lost by cutting to `length` tokens: the ends of `examples` examples, with `tokens` tokens in all."""
+
+    length: int
+    examples: int
+    of_examples: int
+    tokens: int
+    of_tokens: int
+    longest: int  # before it was cut
+
+    @property
+    def share(self) -> float:
+        """The share of the examples that are cut."""
+        return self.examples / max(1, self.of_examples)
+
+
+def _cut(full_lengths: np.ndarray, length: int) -> Cut:
+    lost = np.maximum(full_lengths - length, 0)  # (N,)
+    return Cut(
+        length=length,
+        examples=int(np.count_nonzero(lost)),
+        of_examples=len(lost),
+        tokens=int(lost.sum()),
+        of_tokens=int(full_lengths.sum()),
+        longest=int(full_lengths.max(initial=0)),
+    )
+
+
+@dataclass(frozen=True)
 class EncodedExamples:
     """N tokenised examples, one after the other without padding: example i is at offsets[i]:offsets[i + 1].
 
     `tokens` (int32) and `segments` (uint8, their types: 1 for a BERT's second text) are flat; `offsets` is (N + 1,)
     int64 and `labels` (N,) float32, or (N, 2) where a label is a span. No example is longer than `length`; `pad` is the
-    id of [PAD].
+    id of [PAD]. `cut` says what was lost of those that were longer.
     """
 
     tokens: np.ndarray
@@ -52,6 +81,7 @@ class EncodedExamples:
     labels: np.ndarray
     length: int
     pad: int
+    cut: Cut
 
     def __len__(self) -> int:
         return len(self.labels)
@@ -76,6 +106,13 @@ def encode(tokenizer_file: Path, examples: Sequence[Example], length: int) -> En
     for encoding in _encodings(tokenizer, texts, special=True):
         tokens.append(np.array(encoding.ids, dtype=np.int32))
         segments.append(np.array(encoding.type_ids, dtype=np.uint8))
+
+    # Only an example that fills the length may have been cut, so only those are tokenised a second time.
+    full_lengths = np.array([len(ids) for ids in tokens[1:]], dtype=np.int64)
+    filled = np.flatnonzero(full_lengths >= length)
+    tokenizer.no_truncation()
+    whole = _encodings(tokenizer, [texts[number] for number in filled], special=True)
+    full_lengths[filled] = [len(encoding) for encoding in whole]
     return EncodedExamples(
         tokens=np.concatenate(tokens),
         segments=np.concatenate(segments),
@@ -83,6 +120,7 @@ def encode(tokenizer_file: Path, examples: Sequence[Example], length: int) -> En
         labels=np.array([example.label for example in examples], dtype=np.float32),
         length=length,
         pad=layout.pad,
+        cut=_cut(full_lengths, length),
     )
 
 
@@ -97,7 +135,8 @@ class Windows(EncodedExamples):
     `labels` (W, 2) are the first and last token of the question's first answer; both are 0, [CLS], if the window does
     not contain all of it. `owners` (W,) are the windows' question indices. The context starts at position `texts` (W,)
     of a window, with context token `begins` (W,); the window's last token is [SEP]. `characters` has one (C, 2) array
-    per question: the start and end character offsets of each context token.
+    per question: the start and end character offsets of each context token. `cut` is that of the questions: the
+    windows leave out nothing of a context.
     """
 
     questions: tuple[Question, ...]
@@ -142,6 +181,7 @@ def windows_of(
                 labels.append((0, 0))
             positions.append((owner, len(head), begin))
     owners, starts, begins = np.array(positions, dtype=np.int64).T
+    query_lengths = np.array([len(queries[question.text][0]) for question in questions])
     return Windows(
         tokens=np.concatenate(tokens).astype(np.int32),
         segments=np.concatenate(segments).astype(np.uint8),
@@ -149,6 +189,7 @@ def windows_of(
         labels=np.array(labels, dtype=np.float32),
         length=length,
         pad=layout.pad,
+        cut=_cut(query_lengths, max_query_length),
         questions=tuple(questions),
         owners=owners,
         texts=starts,

@@ -21,8 +21,7 @@ from actbench.data.tokens.batches import Batch
 from actbench.errors import BadInput, Diverged, RunFailed
 from actbench.evaluation.load import TOKENIZER, WEIGHTS, load, recipe_of, task_record, with_head
 from actbench.evaluation.predict import BATCH_SIZE, Scored, are_finite, encode_examples, predict, score_outputs
-from actbench.evaluation.text import warn_of_unknown
-from actbench.messages import Once, filtered, log
+from actbench.messages import log
 from actbench.nn.bert import BertClassifier, Finetuned
 from actbench.nn.build import activation_parameters
 from actbench.store import Run, RunWriter, environment
@@ -30,10 +29,10 @@ from actbench.store.atomic import replacing, write_bytes, write_json
 from actbench.store.schema import Summary, data_record
 from actbench.store.writer import files_in
 from actbench.training import checkpoint
-from actbench.training.activation_checks import check_activations
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row, save_activations
 from actbench.training.finetuning.plan import HOW_TO_RESUME, FinetunePlan
 from actbench.training.finetuning.trainable import set_trainable
+from actbench.training.finetuning.warnings import Warnings
 from actbench.training.loop import Loop, TrainingModule
 from actbench.training.runtime.distributed import fabric_on
 from actbench.training.runtime.hardware import Hardware, choose, compile_for_any_shape, reset_compiler, warm_up_compiler
@@ -53,7 +52,7 @@ def finetune(plans: Iterable[FinetunePlan]) -> Iterator[Run]:
     by another process stops the rest. Raises Interrupted after a signal, with the current run's state saved.
     """
     parent = None  # of the last run that was compiled
-    once = Once()
+    warn = Warnings()
     for plan in plans:
         if plan.run.manifest is None:
             hardware = _hardware(plan)
@@ -61,25 +60,9 @@ def finetune(plans: Iterable[FinetunePlan]) -> Iterator[Run]:
                 parent = plan.parent.id
                 reset_compiler(plan.parent.recipe.model.n_layers)
             return_freed_memory()  # of the last model, before the next one is read
-            with filtered(once):
-                _warn(plan)
+            warn(plan)
             log.info(f"{plan.run.id}: {_finetune(plan, hardware)}")
         yield plan.run
-
-
-def _warn(plan: FinetunePlan) -> None:
-    settings = plan.settings
-    length = plan.parent.recipe.context_length
-    check_activations(recipe_of(plan.parent))
-    if "length" in settings.model_fields_set and settings.length > length:
-        log.warning(f"length is {length}, not {settings.length}: {plan.parent.id} was pre-trained with no more")
-    examples = next(iter(plan.data.evaluation.values()))  # the same for every seed
-    if plan.data.task.name == "squad":
-        count = sum(not question.answers for question in examples)
-        if count:
-            log.warning(f"{count:,} development questions have no answer and score 0 (SQuAD 2.0 is --version 2.0)")
-    tokens = encode_examples(plan.parent, settings, examples).tokens
-    warn_of_unknown(tokens, plan.data.task.name, plan.parent)
 
 
 def _finetune(plan: FinetunePlan, hardware: Hardware) -> str:
@@ -93,14 +76,17 @@ def _finetune(plan: FinetunePlan, hardware: Hardware) -> str:
             loop.train(checkpoint.read_if_usable(writer, as_started) if has_checkpoint else None)
 
     try:
-        headline = plan.write_once(train).summary["headline"]
+        summary = plan.write_once(train).summary
     except RunFailed as error:
         return f"failed: {error}"
     except BadInput as error:
         if plan.run.status in ("running", "finished"):  # another process had the lock
             return str(error)
         raise
-    return f"{headline['metric']} {headline['value']:.4f}"
+    headline = summary["headline"]
+    is_constant = any(summary.get("constant_answer", {}).values())
+    remark = " (the same answer to every example)" if is_constant else ""
+    return f"{headline['metric']} {headline['value']:.4f}{remark}"
 
 
 class Finetuning(Loop):
@@ -196,7 +182,7 @@ class Finetuning(Loop):
 
     def validate(self, coefficient_gradients: Gradients) -> None:
         """Records the epoch that ended, and keeps its weights if they are the best."""
-        scores, _, null_threshold = self._score(self.selection)
+        scores, _, null_threshold, _ = self._score(self.selection)
         loss = torch.stack(self.module.losses).cpu().double().mean().item()
         if not math.isfinite(loss):
             raise Diverged(f"the loss is no longer finite at step {self.step}")
@@ -271,6 +257,8 @@ class Finetuning(Loop):
             "task": data.task.name,
             "scores": {name: test.scores for name, test in tests.items()},
             "headline": {"metric": data.task.headline, "value": first.scores[data.task.headline]},
+            "truncated": {name: examples.cut.share for name, examples in {"train": self.examples, **encoded}.items()},
+            "constant_answer": {name: test.is_constant for name, test in tests.items()},
             "selection": self.best_score,
             "epochs": self.epochs,
             "best_epoch": self.best_epoch,

@@ -1,0 +1,84 @@
+"""What a task's score hides: text that the model never reads, an F1 that finds no words, and a constant answer."""
+
+import logging
+from collections.abc import Mapping, Sequence
+
+from actbench.config import FinetuneSettings
+from actbench.data.tasks.base import AnyExample, Question
+from actbench.data.tasks.encoding import EncodedExamples, Windows
+from actbench.data.tokens.information_loss import removed_marks, warn_of_marks
+from actbench.evaluation.load import TOKENIZER
+from actbench.evaluation.metrics import unspaced_share
+from actbench.evaluation.text import load_tokenizer_once, warn_of_unknown
+from actbench.messages import log
+from actbench.store import Run
+
+MANY_CUT = 0.05  # share of a set's examples. If fewer are cut, that is said without a warning
+TOLERATED_UNSPACED = 0.01  # share of the answers. SQuAD's own have a few Chinese names
+
+
+def warn_of_texts(name: str, run: Run, examples: Sequence[AnyExample], encoded: EncodedExamples) -> None:
+    """Warns of what the run's tokenizer loses of the examples, and of answers that F1 cannot split into words."""
+    warn_of_unknown(encoded.tokens, name, run)
+    texts = set()  # many questions share a context
+    for example in examples:
+        if isinstance(example, Question):
+            texts.update((example.text, example.context))
+        else:
+            texts.update((example.text_a, example.text_b or ""))
+    marks = removed_marks(load_tokenizer_once(run.file(TOKENIZER)), sorted(texts))
+    warn_of_marks(marks, name, "a cased model keeps them")
+    if isinstance(encoded, Windows) and (share := unspaced_share(encoded.questions)) > TOLERATED_UNSPACED:
+        log.warning(
+            f"{name}: {share:.0%} of the answers are in a script without spaces. F1 counts the words between spaces, "
+            "as SQuAD's does, so a partly right answer may score 0 (read exact_match, or score predictions.json)"
+        )
+
+
+def report_cuts(name: str, run: Run, settings: FinetuneSettings, sets: Mapping[str, EncodedExamples]) -> None:
+    """Says how many examples of each set are too long for the run's model, and how much of the text is lost."""
+    cuts = {set_name: encoded.cut for set_name, encoded in sets.items() if encoded.cut.examples}
+    if not cuts:
+        return
+    first, *_ = sets.values()
+    longest = max(cut.longest for cut in cuts.values())
+    if isinstance(first, Windows):
+        what = f"questions are cut to {first.cut.length} tokens"
+        hint = "--set max_query_length=N allows more, up to half of the length"
+    else:
+        what = f"examples are cut to {first.cut.length} tokens"
+        hint = _how_to_read_more(run, settings, longest)
+    counts = " and ".join(f"{cut.examples:,} of {cut.of_examples:,} {set_name}" for set_name, cut in cuts.items())
+    n_lost = sum(cut.tokens for cut in cuts.values())
+    n_tokens = sum(cut.of_tokens for cut in cuts.values())
+    are_many = any(cut.share >= MANY_CUT for cut in cuts.values())
+    message = f"{name}: {counts} {what}, which drops {n_lost / n_tokens:.1%} of the tokens ({hint})"
+    log.log(logging.WARNING if are_many else logging.INFO, message)
+
+
+def _how_to_read_more(run: Run, settings: FinetuneSettings, longest: int) -> str:
+    context = run.recipe.context_length
+    if settings.length >= context:
+        return f"the longest has {longest:,}, and the model was pre-trained with a batch.length of only {context}"
+    if longest <= context:
+        return f"fine-tuning with --set length={longest} reads all"
+    return f"the longest has {longest:,}; fine-tuning with --set length={context} reads as much as the model can"
+
+
+def warn_of_results(runs: Sequence[Run]) -> None:
+    """Warns of the scores of a task's finished runs that are those of a constant answer, or of cut examples."""
+    name = runs[0].summary["task"]
+    for set_name in runs[0].scores:
+        where = name if len(runs[0].scores) == 1 else f"{name} ({set_name})"
+        share = max(run.summary.get("truncated", {}).get(set_name, 0.0) for run in runs)
+        if share >= MANY_CUT:
+            log.warning(f"{where}: {share:.0%} of the scored examples were cut short")
+        n_constant = sum(run.summary.get("constant_answer", {}).get(set_name, False) for run in runs)
+        if n_constant:
+            who = "the model gives" if len(runs) == 1 else f"{n_constant} of {len(runs)} runs give"
+            warn_of_constant(where, who)
+
+
+def warn_of_constant(name: str, who_gives: str) -> None:
+    """Warns that a task's score says nothing about the model. `who_gives` is a subject and its verb."""
+    log.warning(f"{name}: {who_gives} every example the same answer, so the score is that of a constant")

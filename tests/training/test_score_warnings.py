@@ -1,0 +1,131 @@
+"""Fine-tuning says what it cuts, when F1 finds no words, and when a score is that of one constant answer."""
+
+import json
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from actbench.config import FinetuneSettings, SquadSettings
+from actbench.data.tasks.base import Answer, Example, Question
+from actbench.data.tasks.encoding import Cut
+from actbench.evaluation.metrics import is_constant_answer
+from actbench.evaluation.predict import encode_examples
+from actbench.evaluation.task_warnings import report_cuts, warn_of_texts
+from actbench.messages import sent_to
+from actbench.store import Run
+from actbench.training.finetuning.finetune import finetune
+from support.commands import command
+from support.toy_finetuning import CLASSES, SCORES, finetuned, plans, toy_data
+
+
+def words(count):
+    """A text of so many tokens."""
+    return "the " * count
+
+
+def said(function, *arguments):
+    with sent_to((messages := []).append):
+        function(*arguments)
+    return "\n".join(messages)
+
+
+def cuts_said(encoder, examples, settings):
+    return said(report_cuts, "toy", encoder, settings, {"dev": encode_examples(encoder, settings, examples)})
+
+
+def test_cut_examples_and_tokens_are_counted_with_the_special_tokens(encoder):
+    examples = [Example(words(3), None, 0), Example(words(14), None, 0), Example(words(15), None, 0)]
+    examples.append(Example(words(20), words(7), 1))
+    cut = encode_examples(encoder, FinetuneSettings(length=16), examples).cut
+    assert cut == Cut(length=16, examples=2, of_examples=4, tokens=1 + 14, of_tokens=5 + 16 + 17 + 30, longest=30)
+
+
+@pytest.mark.parametrize(
+    ("n_words", "length", "expected"),
+    [
+        (18, 16, "cut to 16 tokens, which drops 20.0% of the tokens (fine-tuning with --set length=20 reads all)"),
+        (38, 16, "the longest has 40; fine-tuning with --set length=32 reads as much as the model can"),
+        (38, 128, "cut to 32 tokens, which drops 20.0% of the tokens (the longest has 40, and the model was pre-"),
+    ],
+)
+def test_the_hint_names_a_length_that_the_model_has(encoder, n_words, length, expected):
+    assert expected in cuts_said(encoder, [Example(words(n_words), None, 0)], FinetuneSettings(length=length))
+
+
+def test_a_rare_cut_is_said_without_a_warning_and_no_cut_is_not(encoder):
+    short = [Example(words(30), None, 0)] * 99
+    assert cuts_said(encoder, short, FinetuneSettings()) == ""
+    assert cuts_said(encoder, [*short, Example(words(31), None, 0)], FinetuneSettings()).startswith("toy: 1 of 100")
+
+
+def test_a_long_question_is_cut_and_a_long_context_is_not(encoder):
+    questions = [Question("a", words(2), words(99), ()), Question("b", words(9), words(3), ())]
+    message = cuts_said(encoder, questions, SquadSettings(max_query_length=4))
+    assert message.startswith("warning: toy: 1 of 2 dev questions are cut to 4 tokens")
+
+
+def test_cuts_are_warned_of_once_before_training_and_recorded_in_each_run(encoder, tmp_path):
+    data = toy_data()
+    train = [replace(example, text_a=words(40)) for example in data.train]
+    data = replace(data, train=train, evaluation={"dev": [*data.evaluation["dev"][:15], *train[:5]]})
+    with sent_to((messages := []).append):
+        runs = list(finetune(plans(encoder, tmp_path, seeds=2, data=data)))
+    assert messages[0].startswith("warning: toy: 20 of 20 training and 5 of 20 dev examples are cut to 32 tokens")
+    assert sum("are cut" in message for message in messages) == 1
+    assert [run.summary["truncated"] for run in runs] == [{"train": 1.0, "dev": 0.25}] * 2
+
+
+@pytest.mark.parametrize(
+    ("task", "predictions", "labels", "expected"),
+    [
+        (CLASSES, [1, 1, 1], [0, 1, 1], True),
+        (CLASSES, [0, 0, 0], [0, 1, 1], True),
+        (CLASSES, [0, 1, 1], [0, 1, 1], False),
+        (CLASSES, [200, 201, 200], [0, 1, 1], False),  # as scores in bf16, these would differ by rounding alone
+        (CLASSES, [1, 1, 1], [1, 1, 1], False),
+        (SCORES, [2.7, 2.7000003, 2.7], [0.5, 3, 4], True),
+        (SCORES, [2.7, 2.71, 2.7], [0.5, 3, 4], False),
+    ],
+)
+def test_an_answer_is_constant_if_the_labels_differ_and_it_does_not(task, predictions, labels, expected):
+    assert is_constant_answer(task, np.array(predictions), np.array(labels)) is expected
+
+
+@pytest.mark.parametrize("task", [CLASSES, SCORES])
+def test_a_constant_answer_is_said_and_recorded_by_evaluation_set(encoder, tmp_path, task):
+    alike = [Example("the river", None, number % 2) for number in range(6)]
+    data = replace(toy_data(task), evaluation={"dev": alike, "one label": alike[::2]})
+    run = finetuned(encoder, tmp_path, (messages := []).append, data=data)
+    assert run.summary["constant_answer"] == {"dev": True, "one label": False}
+    assert messages[-1].endswith("(the same answer to every example)")
+
+
+def test_the_command_says_both_beside_the_scores_also_of_finished_runs_and_in_a_transfer(encoder, write):
+    rows = [f"{words(40)}{ending},{ending}" for ending in ("river", "stone") * 10]  # they differ in what is cut
+    file = write("\n".join(["text,label", *rows]), "long.csv")
+    arguments = ("--data", file, "--validation", file, "--epochs", 1, "--keep-weights", "--json")
+    for _ in ("trained", "finished already"):
+        done = command("finetune", "table", "--from", encoder.folder, *arguments)
+        assert "long: 100% of the scored examples were cut short" in done.stderr
+        assert "long: the model gives every example the same answer" in done.stderr
+    (result,) = json.loads(done.stdout)["results"]
+    done = command("eval", "transfer", result["run"], "--task", "table", "--data", file, "--json")
+    assert "20 of 20 test examples are cut" in done.stderr and "every example the same answer" in done.stderr
+    (test,) = json.loads(done.stdout)["results"]
+    assert Run(file.parent / "runs" / test["evaluation"]).summary["constant_answer"] == {"test": True}
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_warned"), [("长江", True), ("さくら", True), ("แมว", True), ("서울", False), ("river", False)]
+)
+def test_f1_says_that_it_finds_no_words_in_a_script_without_spaces(encoder, answer, is_warned):
+    questions = [Question("a", "the", answer, (Answer(answer, 0),))]
+    messages = said(warn_of_texts, "squad", encoder, questions, encode_examples(encoder, SquadSettings(), questions))
+    assert ("100% of the answers are in a script without spaces" in messages) == is_warned
+
+
+def test_marks_that_the_tokenizer_removes_from_a_task_are_warned_of(encoder):
+    examples = [Example("the river", "the résumé", 0)]
+    encoded = encode_examples(encoder, FinetuneSettings(), examples)
+    assert "é becomes e" in said(warn_of_texts, "toy", encoder, examples, encoded)
