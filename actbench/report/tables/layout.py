@@ -141,7 +141,7 @@ class _Column:
     @cached_property
     def narrowest(self) -> int:
         """The width of its longest word. A word that no line can hold is folded anyway, and asks for half a line."""
-        lengths = set()
+        lengths: set[int] = set()
         for text in {self.title, *self.cells}:
             lengths.update(map(len, _with_unbroken_numbers(text).split(" ")))
         room = self.table_width - len(INDENT)
