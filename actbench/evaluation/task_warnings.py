@@ -20,7 +20,7 @@ TOLERATED_UNSPACED = 0.01  # share of the answers. SQuAD's own have a few Chines
 def warn_of_texts(name: str, run: Run, examples: Sequence[AnyExample], encoded: EncodedExamples) -> None:
     """Warns of what the run's tokenizer loses of the examples, and of answers that F1 cannot split into words."""
     warn_of_unknown(encoded.tokens, name, run)
-    texts = set()  # many questions share a context
+    texts: set[str] = set()  # many questions share a context
     for example in examples:
         if isinstance(example, Question):
             texts.update((example.text, example.context))

@@ -142,7 +142,7 @@ def _tokenizer_settings(tokenizer: Tokenizer) -> dict[str, Any]:
 
     Such a class overrides these parts of tokenizer.json with its defaults: a cased BERT would lower-case its texts.
     """
-    settings = {}
+    settings: dict[str, Any] = {}
     normalizer = tokenizer.normalizer
     if isinstance(normalizer, normalizers.BertNormalizer):
         settings["do_lower_case"] = normalizer.lowercase
