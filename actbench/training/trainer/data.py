@@ -1,5 +1,6 @@
 """A recipe's text as a LightningDataModule: the batches of `actbench pretrain`, in the same order."""
 
+import warnings
 from collections.abc import Iterator
 from typing import Any
 
@@ -74,6 +75,8 @@ class PretrainingData(pl.LightningDataModule):
         trainer = self.trainer
         if trainer is None:
             return
+        # TrainingModule has that hook for a bare stream alone, and it leaves these batches as they are.
+        warnings.filterwarnings("ignore", "You have overridden `on_before_batch_transfer` in `LightningModule`")
         share_of_batch(self.planned.stream, trainer)
         if _is_whole_epoch(trainer.val_check_interval) and _is_whole_epoch(trainer.limit_train_batches):
             trainer.val_check_interval = self.recipe.validation.every_steps * self.recipe.batch.accumulate
