@@ -169,6 +169,8 @@ class FinetuningSection(Section):
 
     lr: PositiveFloat | None = None
     """its learning rate, unless a fine-tuning gives one; null: RAFT's, which is too low for a small model"""
+    length: Positive | None = None
+    """the most tokens of an example, where that is more than `batch.length`; needs rotary positions"""
     center_scores: bool = False
     """the head for a score, such as STS-B's, starts at the mean of the training scores instead of at zero"""
 
@@ -264,6 +266,9 @@ class Recipe(Section):
             raise ValueError("batch.echo needs a BERT: a decoder has no segments (0 switches it off)")
         if self.finetuning != FinetuningSection() and self.model.family != "bert":
             raise ValueError("finetuning needs a BERT: a decoder is not fine-tuned")
+        if self.finetuning_length > self.context_length and not self.model.rotary:
+            learned = f"only {self.context_length} are learned"
+            raise ValueError(f"finetuning.length needs model.positions rotary: {learned} (null unsets the key)")
         return self
 
     @model_validator(mode="after")
@@ -306,6 +311,11 @@ class Recipe(Section):
         """The most tokens that the model reads at once: a sequence, or more if the run that it starts from did."""
         inherited = self.start.positions if self.start else None
         return max(self.batch.length, inherited or 0)
+
+    @property
+    def finetuning_length(self) -> int:
+        """The most tokens of an example in fine-tuning. Rotary positions can go on beyond those of pre-training."""
+        return max(self.context_length, self.finetuning.length or 0)
 
     @property
     def tokens_per_step(self) -> int:

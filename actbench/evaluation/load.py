@@ -61,7 +61,7 @@ def tokenizer_of(run: Run) -> PreTrainedTokenizerFast:
     segments = ["token_type_ids"] if "cls" in specials else []
     return PreTrainedTokenizerFast(
         tokenizer_object=tokenizer,
-        model_max_length=run.recipe.context_length,
+        model_max_length=run.recipe.finetuning_length,
         model_input_names=["input_ids", *segments, "attention_mask"],
         **{f"{name}_token": token for name, token in specials.items()},
     )
@@ -114,7 +114,7 @@ def device_of(run: Run) -> str:
 def load(run: Run) -> Bert | Gpt:
     """Returns a pre-trained run's model. Raises BadInput for another run, and for weights that do not load."""
     check_pretrained(run)
-    model = skeleton(recipe_of(run).model, run.info["data"]["vocabulary_size"], run.recipe.context_length)
+    model = skeleton(recipe_of(run).model, run.info["data"]["vocabulary_size"], run.recipe.finetuning_length)
     _load_weights(model, run)
     return model
 

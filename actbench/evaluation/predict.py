@@ -54,7 +54,7 @@ def encode_examples(
     run: Run, settings: FinetuneSettings, examples: Sequence[Any], *, cached: bool = True
 ) -> EncodedExamples:
     """Returns the examples as inputs of the run's model; questions are cut into windows."""
-    tokenizer, length = run.file(TOKENIZER), min(settings.length, run.recipe.context_length)
+    tokenizer, length = run.file(TOKENIZER), min(settings.length, run.recipe.finetuning_length)
     if isinstance(settings, SquadSettings):
         cut = _windows_of if cached else windows_of
         return cut(tokenizer, tuple(examples), length, settings.max_query_length, settings.doc_stride)

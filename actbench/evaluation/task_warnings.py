@@ -57,9 +57,10 @@ def report_cuts(name: str, run: Run, settings: FinetuneSettings, sets: Mapping[s
 
 
 def _how_to_read_more(run: Run, settings: FinetuneSettings, longest: int) -> str:
-    context = run.recipe.context_length
+    context = run.recipe.finetuning_length
     if settings.length >= context:
-        return f"the longest has {longest:,}, and the model was pre-trained with a batch.length of only {context}"
+        key = "finetuning.length" if context > run.recipe.context_length else "batch.length"
+        return f"the longest has {longest:,}, and the model was pre-trained with a {key} of only {context}"
     if longest <= context:
         return f"fine-tuning with --set length={longest} reads all"
     return f"the longest has {longest:,}; fine-tuning with --set length={context} reads as much as the model can"

@@ -42,7 +42,7 @@ def _repeat_pieces(first: np.ndarray, second: np.ndarray, random: np.random.Gene
     share = np.sqrt(random.random())
     start = 0
     while start < len(second):
-        length = random.integers(SHORTEST_PIECE, LONGEST_PIECE, endpoint=True)
+        length = int(random.integers(SHORTEST_PIECE, LONGEST_PIECE, endpoint=True))
         length = min(length, len(first), len(second) - start)
         if random.random() < share:
             source = random.integers(len(first) - length, endpoint=True)

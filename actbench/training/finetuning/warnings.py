@@ -27,10 +27,10 @@ class Warnings:
 
 def _warn_of_model(plan: FinetunePlan) -> None:
     settings = plan.settings
-    length = plan.parent.recipe.context_length
+    length = plan.parent.recipe.finetuning_length
     check_activations(recipe_of(plan.parent))
     if "length" in settings.model_fields_set and settings.length > length:
-        log.warning(f"length is {length}, not {settings.length}: {plan.parent.id} was pre-trained with no more")
+        log.warning(f"length is {length}, not {settings.length}: {plan.parent.id} was pre-trained for no more")
 
 
 def _warn_of_examples(plan: FinetunePlan) -> None:

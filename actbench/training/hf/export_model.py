@@ -88,7 +88,7 @@ def export_model(run: Run, folder: Path) -> dict[str, Any]:
     whole = load_any(run).eval()
     model = whole if isinstance(whole, Bert | Gpt) else whole.encoder  # without a classifier's head
     tokenizer = tokenizer_of(run)
-    length = recipe.context_length
+    length = recipe.finetuning_length
     if section.rotary:  # no weights limit it, and an import shortens a long context only to bound its memory
         length = max(length, origin_of(run).get("length", 0))
     tokenizer.model_max_length = min(settings_of(run).length, length) if is_classifier else length
