@@ -20,6 +20,7 @@ app = typer.Typer(no_args_is_help=True, help="List, show and check recipes.")
 
 TO_START_FROM = {
     "recipes": {
+        "nano/bert-pairs": "A BERT that learns to compare two texts: minutes on a CPU",
         "nano/bert-local": "A BERT of 0.8 M parameters: minutes on a CPU",
         "nano/gpt": "A LLaMA-style decoder of 0.5 M parameters: a minute on a CPU",
         "femto/gpt-lasting": "The decoder that gives the verdict of try: two minutes on a CPU",

@@ -78,9 +78,9 @@ class FinetuneSettings(Section):
     """micro-batches per step; null: one on a GPU, on a CPU as many as keep memory low. Another number gives other
     dropout masks"""
     length: Annotated[Integer, Field(ge=8)] = 128
-    """tokens; at most as many as the model was pre-trained on"""
+    """tokens; at most as many as the model was pre-trained on, or as its recipe's `finetuning.length`"""
     lr: PositiveFloat = 5e-5
-    """peak learning rate of the weights"""
+    """peak learning rate of the weights; the recipe's `finetuning.lr` takes the place of this default"""
     activation_lr: PositiveFloat | None = None
     """of the activations' coefficients; null: 1e-3 if they are whitened, else `lr` times the activation's own
     multiplier, mostly 1"""
@@ -137,7 +137,7 @@ class SquadSettings(FinetuneSettings):
     length: Annotated[Integer, Field(ge=16)] = 384
     """tokens of a window; a longer text is read in several"""
     lr: PositiveFloat = 1e-4
-    """peak learning rate of the weights"""
+    """peak learning rate of the weights; the recipe's `finetuning.lr` takes the place of this default"""
     activation_lr: PositiveFloat | None = 5e-4
     """of the activations' coefficients"""
     max_query_length: Positive = 64

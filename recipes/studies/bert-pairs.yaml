@@ -1,5 +1,5 @@
 # Does the README's BERT learn STS-B, and does its pre-training show there?
-#   actbench study run studies/bert-pairs --jobs 2 --data glue=GLUE
+#   actbench study run bert-pairs --jobs 2 --data glue=GLUE
 #
 # Stated before the runs. The recipe aims at a Spearman correlation of 60 with 100 examples, and of 75 with all.
 # It was chosen on seed 0 and on the selection set; these seeds and the development set had no part in that.

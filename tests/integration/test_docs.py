@@ -91,7 +91,8 @@ def write_readers_files(folder):
     files = {f"{texts}/one.txt": [f"{text}\n" for text in sentences] for texts in ("papers", "books")}
     reviews = ["review,sentiment", *(f'"{text}",{("bad", "good")[i % 2]}' for i, text in enumerate(sentences))]
     files |= {"reviews.csv": reviews, "more-reviews.csv": reviews[:8]}
-    for task, rows in (("RTE", ["sentence1\tsentence2\tlabel", *rte]), ("CoLA", cola)):
+    stsb = ["sentence1\tsentence2\tscore", *(f"{text}\tBirds see it.\t{i % 6}.0" for i, text in enumerate(sentences))]
+    for task, rows in (("RTE", ["sentence1\tsentence2\tlabel", *rte]), ("CoLA", cola), ("STS-B", stsb)):
         files |= {f"GLUE/{task}/train.tsv": rows, f"GLUE/{task}/dev.tsv": rows[:8]}
     for path, rows in files.items():
         (folder / path).parent.mkdir(parents=True, exist_ok=True)
