@@ -49,6 +49,7 @@ def finetuning_row(run: Run) -> dict[str, object]:
         "selection": run.summary["selection"],
         "score": run.summary["headline"]["value"],
         "accuracy": scores.get("accuracy"),
+        "spearman": scores.get("spearman"),
         "moved": max(changes, default=None),
     }
 

@@ -19,6 +19,7 @@ pretraining:
   ladder/4: ladder-4-gelu-s0-499cfe2d
   ladder/5: ladder-5-gelu-s0-c1bfa1b2
   nano/bert-local: bert-nano-local-gelu-s0-3d370a8f
+  nano/bert-pairs: bert-pairs-gelu-s0-5273d3a9
   nano/bert: bert-nano-gelu-s0-68ab7f2f
   nano/gpt: gpt-nano-gelu-s0-dbcd0199
   pico/bert-short: bert-short-gelu-s0-96797127
@@ -87,7 +88,8 @@ defaults:
     model.activation.name: gelu, model.activation_overrides: [], model.ffn_width: matched, model.activation_scale: as_written,
     model.init_std: 0.02, model.family: bert, model.positions: learned, model.norm_placement: post, model.norm_eps: 1.0e-12,
     model.mask_fraction: 0.15, model.ffn_in_std: matched, model.embedding_norm: true, model.head_gelu: erf,
-    model.attention_start: random,
+    model.attention_start: random, model.pooling: cls, batch.echo: 0.0,
+    finetuning.lr: null, finetuning.length: null, finetuning.center_scores: false,
     corpus.source: builtin, tokenizer.kind: wordpiece, tokenizer.vocab_size: 8192, tokenizer.lowercase: true,
     tokenizer.file: null, batch.sequences: 64, batch.length: 128, batch.accumulate: 1, batch.separate_documents: false,
     budget.steps: 1, budget.tokens: null, budget.minutes: null, optimizer.kind: adamw, optimizer.lr: 0.001,

@@ -117,6 +117,7 @@ def test_the_echo_trains_the_second_segment_and_resumes_to_the_same_bits(tiny_re
     [
         ("nano/gpt", ["batch.echo=0.5"], "batch.echo needs a BERT"),
         ("nano/gpt", ["finetuning.lr=1e-3"], "finetuning needs a BERT"),
+        ("nano/bert", ["finetuning.length=65", "model.positions=learned"], "finetuning.length needs"),
         ("nano/bert", ["model.attention_start=local_and_matching", "model.n_heads=1"], "needs two heads"),
         ("nano/bert", ["model.attention_start=local_and_matching", "model.positions=learned"], "positions: rotary"),
     ],
@@ -128,7 +129,8 @@ def test_what_cannot_apply_is_refused_by_name(recipe, changes, message):
 @pytest.fixture(scope="module")
 def parent(tmp_path_factory, corpus_file):
     """A BERT whose recipe says how to fine-tune it."""
-    sections = {"budget": {"steps": 1}, "finetuning": {"lr": 7e-4, "center_scores": True}}
+    finetuning = {"lr": 7e-4, "length": 48, "center_scores": True}
+    sections = {"model": {"positions": "rotary"}, "budget": {"steps": 1}, "finetuning": finetuning}
     return train(write_recipe(tmp_path_factory.mktemp("parent"), corpus_file, **sections))
 
 
@@ -147,3 +149,12 @@ def test_a_head_for_scores_starts_at_their_mean_if_the_recipe_says_so(parent, en
     for run, start in ((parent, 40.5), (encoder, 0.0)):
         tuned = finetuned(run, tmp_path, data=data, keep_weights=True)
         assert load_any(tuned).classifier.dense.bias.item() == pytest.approx(start, abs=0.3)
+
+
+def test_fine_tuning_reads_as_many_tokens_as_the_recipe_says(parent, tmp_path):
+    data = toy_data()
+    long_ones = [replace(example, text_a=" ".join([example.text_a] * 40)) for example in data.train]
+    said = []
+    tuned = finetuned(parent, tmp_path, said.append, data=replace(data, train=long_ones), keep_weights=True)
+    assert "cut to 48 tokens" in " ".join(said) and "a finetuning.length of only 48" in " ".join(said)
+    assert load_any(tuned).encoder.length == 48 and parent.recipe.context_length == 32

@@ -16,7 +16,7 @@ SEGMENTS = (torch.arange(32) >= 20).long().expand(2, -1)
 
 def test_matching_heads_and_an_echo_are_exported_with_the_same_logits(tiny_recipe, tmp_path):
     model = {"positions": "rotary", "attention_start": "local_and_matching", "pooling": "mean"}
-    run = train(tiny_recipe(model=model, batch={"echo_steps": 2}, budget={"steps": 3}))
+    run = train(tiny_recipe(model=model, batch={"echo": 1.0}, budget={"steps": 3}))
     export_model(run, tmp_path / "copy")
     copy = transformers.AutoModelForMaskedLM.from_pretrained(tmp_path / "copy").eval()
     expected = load(run).eval().logits(IDS, SEGMENTS)
