@@ -20,7 +20,10 @@ if TYPE_CHECKING:
 app = typer.Typer(no_args_is_help=True, help="Measure finished runs.")
 
 RUN_OR_PUBLISHED = "folders, names, or name prefixes of runs; or hf: and a published model's folder or hub ID."
-PERPLEXITY = ("run", "text", "loss", "perplexity", "scored_tokens", "text_tokens", "bits_per_byte", "word_perplexity")
+PERPLEXITY = (
+    *("run", "text", "length", "loss", "perplexity"),
+    *("scored_tokens", "text_tokens", "bits_per_byte", "word_perplexity"),
+)
 
 
 @app.command()
@@ -134,6 +137,9 @@ def perplexity(
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
     literal_end_of_text: LiteralEndOption = None,
+    length: Annotated[
+        int | None, typer.Option(min=8, help="Tokens in a sequence; by default the most that all the models read.")
+    ] = None,
 ) -> None:
     """Perplexity on a run's held-out documents or any text, over whole sequences; for BERT at fixed masked tokens.
 
@@ -150,11 +156,14 @@ def perplexity(
     parents = _runs_or_imports(run, runs, check_pretrained)
 
     from actbench.evaluation.evaluate import evaluate
-    from actbench.evaluation.perplexity import plan_perplexity
+    from actbench.evaluation.perplexity import plan_perplexities
 
-    plans = [plan_perplexity(parent, corpus, runs, literal_end_of_text) for parent in parents]
+    plans = plan_perplexities(parents, corpus, runs, literal_end_of_text, length)
     keys = ("run", "evaluation", *PERPLEXITY[1:])
-    results = [{key: _facts(done).get(key) for key in keys} for done in evaluate(plans)]
+    results = []
+    for done in evaluate(plans):
+        facts = {"length": done.recipe.batch.length, **_facts(done)}  # a result that does not say has that of training
+        results.append({key: facts.get(key) for key in keys})
     _print(results, PERPLEXITY, [[readable(key, result[key]) for key in PERPLEXITY] for result in results], as_json)
 
 

@@ -100,7 +100,9 @@ class Text:
         tokens = self._tokens()
         sequences = cut(recipe, self.parent.file(TOKENIZER), tokens.ids)
         if len(sequences) == 0:
-            raise BadInput(Problem(f"{self.name}: shorter than one sequence of {recipe.batch.length} tokens"))
+            hint = "" if self.length is None else "actbench eval perplexity --length N reads shorter ones"
+            message = f"{self.name}: shorter than one sequence of {recipe.batch.length} tokens"
+            raise BadInput(Problem(message, hint=hint))
         return sequences, tokens
 
     def warn_if_trained_on(self) -> None:

@@ -100,6 +100,9 @@ def _state(run: Run, planned: Plan) -> checkpoint.State | None:
     if not writer.checkpoint.exists():
         log.info(f"{run.id} differs in its budget alone, but its checkpoint is gone")
         return None
+    if run.recipe.context_length != planned.recipe.context_length:
+        log.info(f"{run.id} differs in its budget alone, but it has not kept its parent's positions")
+        return None
     # The budget decides whether a run is worth compiling, so the two may differ in that.
     hardware = replace(planned.hardware, compiled=run.info["hardware"]["compiled"])
     state = checkpoint.read_if_usable(writer, hardware)

@@ -22,6 +22,7 @@ from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
 from actbench.training.warm_start import warm_start_recipe
 from support.checkpoints import LENGTH, WORDS, imported, reference, save
+from support.commands import command
 from support.faults import refusal
 from support.tiny import write_recipe
 
@@ -113,3 +114,11 @@ def test_runs_on_one_text_are_measured_at_the_shortest_length_or_a_given_one(fam
 
     held_out = evaluate(plan_perplexities([child, decoder], None, tmp_path))  # each has a text of its own
     assert [result.summary["length"] for result in held_out] == [SHORT, decoder.recipe.batch.length]
+
+
+def test_the_command_states_the_one_length(family, decoder, text, tmp_path):
+    words = ("eval", "perplexity", family[0].folder, decoder.folder, "--corpus", *text, "--runs", tmp_path)
+    assert "length" in command(*words).stdout.splitlines()[0].split()
+    for options, expected in (((), 32), (("--length", SHORT), SHORT)):
+        results = json.loads(command(*words, *options, "--json").stdout)["results"]
+        assert [result["length"] for result in results] == [expected] * 2
