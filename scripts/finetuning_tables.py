@@ -1,4 +1,4 @@
-"""The tables of RAF's scores on tasks in the manual, from the fine-tunings in results/."""
+"""The tables of scores on tasks in the manual, from the fine-tunings in results/."""
 
 import pandas as pd
 from study_tables import RESULTS
@@ -13,7 +13,21 @@ IN_OTHER_PRECISION = ("sst2", 2e-4)  # the task and rate whose runs had bf16, wh
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {"whitened": _whitened(), "BERT-base, not whitened": _not_whitened()}
+    return {"STS-B, Spearman": _sts_b(), "whitened": _whitened(), "BERT-base, not whitened": _not_whitened()}
+
+
+def _sts_b() -> str:
+    """The README's BERT with and without pre-training: the mean, and the range of the pre-training seeds' means."""
+    runs = pd.read_csv(RESULTS / "bert-pairs-follow-ups.csv")
+    text = "| 100 examples | all examples |\n|---|---:|---:|\n"
+    for model, title in (("bert-pairs", "`nano/bert-pairs`"), ("bert-untrained", "the same without pre-training")):
+        of_model = runs[runs["model"] == model]
+        by_seed = 100 * of_model.pivot_table(index="pretraining_seed", columns="train_size", values="spearman")
+        cells = [f"{scores.mean():.1f} ({scores.min():.0f} to {scores.max():.0f})" for _, scores in by_seed.items()]
+        text += f"| {title} | {' | '.join(cells)} |\n"
+    baselines = pd.read_csv(RESULTS / "glue-baselines.csv", index_col=["task", "baseline"])
+    counting = 100 * baselines.at[("stsb", "shared words"), "spearman"]
+    return text + f"| no model: the share of words that both sentences have | {counting:.1f} | {counting:.1f} |\n"
 
 
 def _runs(table: str, model: str) -> pd.DataFrame:

@@ -355,8 +355,8 @@ def test_the_index_of_studies_has_each_once():
     assert sorted(listed) == sorted(path.stem for path in ROOT.glob("recipes/studies/*.yaml"))
 
 
-def test_the_changelog_begins_with_this_version():
-    assert re.search("^## (.*)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[1] == __version__
+def test_the_changelogs_newest_release_is_this_version():
+    assert re.search("^## (?!Unreleased)(.*)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[1] == __version__
 
 
 def build_site(project, site):
