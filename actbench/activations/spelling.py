@@ -11,6 +11,7 @@ _WORD = re.compile(r"[a-z][\w-]+", re.ASCII | re.IGNORECASE)
 _OPTIONS = re.compile(r"(?<=[(,])\s*\w+\s*=[^()]*")  # "a=1, b=2" in "f(a=1, b=2)"
 _PARENTHESES = re.compile(r"\(.*\)")
 _VARIABLE = re.compile(r"(?<![A-Za-z_.:/'\"])[a-z](?![\w(.:])|^lambda\b", re.ASCII)  # a letter that stands alone
+_CALL_ON_VARIABLE = re.compile(r"\b[a-zA-Z]\.\w+\(\)|\([A-Z]\)")  # "x.sigmoid()" and "gelu(X)"
 _OPERATOR = re.compile(r"[*+^·×]| [-/] ")
 
 
@@ -31,7 +32,7 @@ def is_formula(text: str) -> bool:
     """Whether the text is an expression, as "x * sigmoid(x)" is, and neither a file nor a name with options."""
     if ".py" in text or _WORD.fullmatch(text):
         return False
-    has_variable = _VARIABLE.search(_OPTIONS.sub("", text))
+    has_variable = _VARIABLE.search(_OPTIONS.sub("", text)) or _CALL_ON_VARIABLE.search(text)
     has_operator = _OPERATOR.search(_PARENTHESES.sub("", text).partition("(")[0])
     return bool(has_variable or has_operator)
 

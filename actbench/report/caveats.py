@@ -3,10 +3,11 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
-from actbench.analysis.cohorts import Cohort, Variant
+from actbench.analysis.cohorts import Cohort, Variant, grouped
 from actbench.analysis.comparisons import cohorts_by_result, result_of, sizes_differ
 from actbench.analysis.labels import activation_label, without_attention, without_scale
 from actbench.config import Recipe
+from actbench.evaluation.metrics import MANY_CUT
 from actbench.report.numbers import fixed, join, plural, value_range
 from actbench.store import Run
 from actbench.training.compat import corrected_faults
@@ -32,6 +33,7 @@ def caveats(
         *_outdated(finished),
         *_pretraining([run for run in finished if run.measure == "pretrain"]),
         *_task_data(finished),
+        *_hollow_scores(finished),
         *_same_scores(compared),
         *_unmatched_sizes(compared, baseline),
         *_outputs_alone_matched(compared),
@@ -141,6 +143,22 @@ def _task_data(runs: Sequence[Run]) -> Iterator[str]:
             f"The score on {official} is that of the best epoch on the development set itself (protocol official). "
             "That inflates the score of every activation, and of the noisiest one most."
         )
+
+
+def _hollow_scores(runs: Sequence[Run]) -> Iterator[str]:
+    """Yields caveats on scores of texts that the model has not read to their end, and on those of constant answers."""
+    for task, of_task in grouped([run for run in runs if run.task], lambda run: run.task).items():
+        shares = []
+        for run in of_task:
+            shares += [share for name, share in run.summary.get("truncated", {}).items() if name != "train"]
+        if max(shares, default=0.0) >= MANY_CUT:
+            yield f"On {task}, {max(shares):.0%} of the scored examples are longer than a model reads, and were cut."
+        n_constant = sum(any(run.summary.get("constant_answer", {}).values()) for run in of_task)
+        if n_constant:
+            yield (
+                f"On {task}, every example gets the same answer in {n_constant} of {plural(len(of_task), 'run')}. "
+                "Such a score is that of a constant, and says nothing about the activation."
+            )
 
 
 def _tasks(runs: Iterable[Run]) -> str:

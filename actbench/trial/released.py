@@ -87,6 +87,8 @@ def without_later_keys(recipe: Recipe) -> str:
     sections = recipe.model_dump(mode="json")
     changed = recipe.model_dump(exclude_defaults=True)
     del sections["finetuning"]  # a trial fine-tunes nothing
+    if recipe.start is not None and recipe.start.positions is None:
+        del sections["start"]["positions"]
     for section, key in LATER_KEYS:
         if key not in changed.get(section, {}):
             sections[section].pop(key, None)

@@ -166,6 +166,7 @@ def test_commands_and_swap_take_the_spellings():
 def test_formulas_are_told_from_names():
     formulas = (
         "x**3 | x² | 2x | -x | max(0, x) | F.gelu(x) | x/(1+exp(-x)) | lambda t: t.relu() | gelu*relu | y = sin(u)"
+        " | x.sigmoid() | gelu(X)"
     )
     names = "gellu | my-x | a.py:f | a b/c.py:f(p=2) | m:f | m.f | raf(init=x) | raf(3) | raf(range=[-2*3, 6]) | runs/a"
     assert [text for text in formulas.split(" | ") if not is_formula(text)] == []

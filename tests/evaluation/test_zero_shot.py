@@ -14,7 +14,7 @@ from actbench.cli import evaluate as command
 from actbench.data.tasks import requests
 from actbench.evaluation.generation import complete
 from actbench.evaluation.load import load
-from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot, summarize
+from actbench.evaluation.zero_shot.accuracy import find_tasks, gives_one_answer, plan_zero_shot, summarize
 from actbench.evaluation.zero_shot.scoring import Request, Scorer, windows_of
 from actbench.report.caveats import caveats
 from actbench.report.tables.scores import task_name
@@ -136,6 +136,18 @@ def test_pairs_are_averaged_over_paradigms():
     assert summary["scores"] == {"acc": pytest.approx((0.75 + 0.5) / 2)}
     assert summary["paradigms"]["one"] == {"acc": 0.75, "standard_error": pytest.approx(0.25), "items": 4}
     assert summary["standard_errors"]["acc"] == pytest.approx(math.hypot(0.25, 0.5) / 2)
+
+
+def test_an_answer_is_constant_by_its_text_and_only_if_the_right_one_varies():
+    yes, no = requests.Request("Is it?", " yes"), requests.Request("Is it?", " no")
+    first, second = [(-1, False), (-2, False)], [(-2, False), (-1, False)]
+
+    def task(*items):
+        return requests.RequestTask("t", "choice", items, "acc", {})
+
+    varied = task(requests.Item("0", (yes, no), 0), requests.Item("1", (no, yes), 0))
+    assert gives_one_answer(varied, [first, second]) and not gives_one_answer(varied, [first, first])
+    assert not gives_one_answer(task(*[requests.Item("0", (yes, no), 0)] * 2), [first, first])
 
 
 def test_scores_of_different_metrics_are_no_pair_and_few_shot_ones_are_marked(tmp_path):

@@ -86,6 +86,7 @@ def test_the_set_up_names_shape_and_training_and_where_activations_differ(tmp_pa
     for run in runs:
         run.info["data"]["vocabulary_size"] = 1999  # fewer than the recipe asks for
     runs.append(fake_runs.finetune(tmp_path, runs[0], "rte"))
+    runs[-1].info["finetune"]["length"] = 128
     pretraining, finetuning = setup_tables(compare(runs, "gelu", ["optimizer.lr"]))
     cells = dict(row.cells for row in pretraining.rows)
     expected = {"depth (layers)": "3", "width": "64", "context (tokens)": "37", "vocabulary": "1,999", "steps": "10"}
@@ -94,6 +95,7 @@ def test_the_set_up_names_shape_and_training_and_where_activations_differ(tmp_pa
     rates = {row["activation"]: row["peak learning rate"] for row in csv.DictReader(pretraining.to_csv().splitlines())}
     assert rates == {"gelu": "0.002", "relu": "0.002", "silu": "0.004"}
     assert dict(row.cells for row in finetuning.rows).items() >= {("task", "rte"), ("training examples", "300")}
+    assert dict(row.cells for row in finetuning.rows)["context (tokens)"] == "37", "less than the setting allows"
 
 
 def test_figures_are_pdf_too_and_only_what_a_paper_shows_is_respelled(report):

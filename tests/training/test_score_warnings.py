@@ -13,6 +13,7 @@ from actbench.evaluation.metrics import is_constant_answer
 from actbench.evaluation.predict import encode_examples
 from actbench.evaluation.task_warnings import report_cuts, warn_of_texts
 from actbench.messages import sent_to
+from actbench.report.caveats import caveats
 from actbench.store import Run
 from actbench.training.finetuning.finetune import finetune
 from support.commands import command
@@ -74,6 +75,7 @@ def test_cuts_are_warned_of_once_before_training_and_recorded_in_each_run(encode
     assert messages[0].startswith("warning: toy: 20 of 20 training and 5 of 20 dev examples are cut to 32 tokens")
     assert sum("are cut" in message for message in messages) == 1
     assert [run.summary["truncated"] for run in runs] == [{"train": 1.0, "dev": 0.25}] * 2
+    assert any(caveat.startswith("On toy, 25% of the scored examples") for caveat in caveats(runs, "gelu"))
 
 
 @pytest.mark.parametrize(
@@ -99,6 +101,7 @@ def test_a_constant_answer_is_said_and_recorded_by_evaluation_set(encoder, tmp_p
     run = finetuned(encoder, tmp_path, (messages := []).append, data=data)
     assert run.summary["constant_answer"] == {"dev": True, "one label": False}
     assert messages[-1].endswith("(the same answer to every example)")
+    assert any(caveat.startswith("On toy, every example gets the same answer") for caveat in caveats([run], "gelu"))
 
 
 def test_the_command_says_both_beside_the_scores_also_of_finished_runs_and_in_a_transfer(encoder, write):

@@ -8,7 +8,7 @@ from unittest import mock
 import pytest
 import torch
 from lightning.pytorch import Callback, Trainer
-from lightning.pytorch.callbacks import EarlyStopping, ModelCheckpoint
+from lightning.pytorch.callbacks import EarlyStopping, GradientAccumulationScheduler, ModelCheckpoint
 from lightning.pytorch.loggers import CSVLogger
 from torch.multiprocessing import ProcessRaisedException
 from torch.utils.data import DataLoader
@@ -184,10 +184,23 @@ def test_a_loader_of_ones_own_has_new_dropout_masks_in_each_epoch(file):
         ([], {"gradient_clip_val": 5.0}, "optimizer.clip_norm is 0.2"),
         ([], {"gradient_clip_val": CLIP_NORM, "gradient_clip_algorithm": "value"}, "gradient_clip_algorithm"),
         ([], {"precision": "bf16-true"}, "Trainer(precision)"),
+        ([], {"limit_train_batches": 5}, "ends a step after 1 of"),
+        (["batch.accumulate=1"], {"callbacks": [GradientAccumulationScheduler({0: 4})]}, "ends a step after 4 of"),
     ],
 )
 def test_what_the_trainer_cannot_follow_is_refused_by_name(file, changes, arguments, named):
     assert named in refusal(fit, load_recipe(file, changes), **arguments)
+
+
+def test_a_checkpoint_from_within_a_step_is_refused(file, tmp_path):
+    saver = ModelCheckpoint(tmp_path, filename="{step}", save_top_k=-1)
+    fit(load_recipe(file), val_check_interval=5, callbacks=[saver], enable_checkpointing=True, max_steps=3)
+    assert "saved within a step" in refusal(fit, load_recipe(file), tmp_path / "step=2.ckpt")
+
+
+@pytest.mark.parametrize("kind", [PretrainingModule, PretrainingData])
+def test_a_recipes_name_gets_the_way_to_the_recipe(kind):
+    assert "load_recipe" in refusal(kind, "nano/gpt")
 
 
 def test_data_that_does_not_suit_the_recipe_is_refused_by_name(file):

@@ -20,6 +20,7 @@ from actbench.errors import BadInput, Problem, nearest
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.load import check_reads_text, start_tokens
 from actbench.evaluation.perplexity import perplexity_of
+from actbench.evaluation.task_warnings import warn_of_constant
 from actbench.evaluation.text import end_marks_of
 from actbench.evaluation.zero_shot.scoring import Scorer, check_decoder
 from actbench.evaluation.zero_shot.task_names import LOCAL, HarnessTask
@@ -30,6 +31,12 @@ from actbench.store import Run, identity_hash
 from actbench.store.schema import DataRecord, Summary, TaskRecord, data_record
 
 Score = tuple[float, bool]  # a continuation's log-likelihood, and whether greedy decoding gives it
+# By metric, what a continuation's log-likelihood is divided by.
+LENGTHS: dict[str, Callable[[str], int]] = {
+    "acc": lambda _: 1,
+    "acc_norm": len,
+    "acc_bytes": lambda text: len(text.encode()),
+}
 
 BATCH_SIZE = 32
 
@@ -143,6 +150,8 @@ def _measure(
             log.warning(f"the requests of {task.name} have {shots} examples each: this is not a zero-shot score")
         kind = task.kind
         summary, item_lines = _score_requests(task, scorer)
+        if "constant_answer" in summary:
+            warn_of_constant(task.name, f"{parent.id} gives")
         facts = task.facts
         files = {"items.jsonl": item_lines}
     task_record: TaskRecord = {
@@ -168,6 +177,8 @@ def _score_requests(task: RequestTask, scorer: Scorer) -> tuple[Summary, str]:
     summary["items"] = len(task.items)
     summary["cut_contexts"] = len(too_long) - n_split
     summary["split_continuations"] = n_split
+    if task.kind == "choice" and gives_one_answer(task, scores):
+        summary["constant_answer"] = {task.name: True}
     summary["headline"] = {"metric": task.headline, "value": cast(float, summary["scores"][task.headline])}
     lines = []
     for item, item_scores in zip(task.items, scores, strict=True):
@@ -183,9 +194,7 @@ def summarize(task: RequestTask, scores: Sequence[Sequence[Score]]) -> Summary:
     log-likelihoods by the continuation's length in characters, acc_bytes in UTF-8 bytes. Pair tasks report the mean
     over paradigms, and `paradigms`. Last-word tasks also report whole-word `perplexity`, None on overflow.
     """
-    lengths: dict[str, Callable[[str], int]] = {"acc": lambda _: 1}
-    if task.kind == "choice":
-        lengths |= {"acc_norm": len, "acc_bytes": lambda text: len(text.encode())}
+    lengths = LENGTHS if task.kind == "choice" else {"acc": LENGTHS["acc"]}
     accuracies: dict[str, float] = {}
     summary: Summary = {"scores": accuracies, "standard_errors": {}}
     for metric, length in lengths.items():
@@ -202,6 +211,16 @@ def summarize(task: RequestTask, scores: Sequence[Sequence[Score]]) -> Summary:
         log_likelihoods = [nats for nats, _ in chain.from_iterable(scores)]
         summary["perplexity"] = perplexity_of(-fmean(log_likelihoods))
     return summary
+
+
+def gives_one_answer(task: RequestTask, scores: Sequence[Sequence[Score]]) -> bool:
+    """Whether the likeliest continuation is always the same text, such as "yes", although the right one is not."""
+    length = LENGTHS[task.headline]
+    chosen, right = set(), set()
+    for item, item_scores in zip(task.items, scores, strict=True):
+        chosen.add(item.requests[_likeliest(item, item_scores, length)].continuation)
+        right.add(item.requests[item.gold].continuation)
+    return len(chosen) == 1 and len(right) > 1
 
 
 def _correct_by_group(

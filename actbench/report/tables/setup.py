@@ -2,6 +2,8 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
+from typing import Any
 
 from actbench.analysis.cohorts import Cohort, grouped
 from actbench.analysis.comparisons import Family
@@ -112,7 +114,7 @@ def _pretraining(run: Run) -> Settings:
     return {
         **_model(run),
         "tokenizer": recipe.tokenizer.file or TOKENIZERS[recipe.tokenizer.kind],
-        "starts from": recipe.start and recipe.start.run,
+        "starts from": recipe.start and Path(recipe.start.run).name,
         **_optimizer(recipe),
         "batch (sequences)": recipe.batch.sequences,
         "steps": run.summary["steps"],
@@ -165,5 +167,7 @@ def _optimizer(recipe: Recipe) -> Settings:
 
 
 def _finetuning(run: Run) -> Settings:
-    recorded: Mapping[str, object] = {**run.info["finetune"], "train_size": run.summary["train_examples"]}
+    recorded: dict[str, Any] = {**run.info["finetune"], "train_size": run.summary["train_examples"]}
+    if "length" in recorded:  # the setting is a limit, and the model may have a lower one
+        recorded["length"] = min(recorded["length"], run.recipe.finetuning_length)
     return {"task": run.task} | {name: recorded.get(key) for key, name in FINETUNING.items()}

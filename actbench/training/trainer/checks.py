@@ -16,6 +16,12 @@ from actbench.training.runtime.loggers import enabled_loggers
 PRECISIONS = {"fp32": "32-true", "bf16": "bf16-mixed"}  # a recipe's, and Lightning's names for them
 
 
+def check_is_recipe(recipe: object) -> None:
+    """Raises BadInput for a recipe's name or file in the place of the recipe."""
+    if not isinstance(recipe, Recipe):
+        _refuse("recipe", f"expected a Recipe, not {recipe!r}", "read it with actbench.config.load_recipe")
+
+
 def check_trainer(trainer: Trainer, recipe: Recipe) -> None:
     """Raises BadInput if no step of this Trainer could be a step of the recipe."""
     steps = budget_in_steps(recipe)
@@ -63,6 +69,24 @@ def check_agreement(trainer: Trainer, recipe: Recipe) -> None:
         _refuse("Trainer(gradient_clip_algorithm)", "is value, but optimizer.clip_norm clips the norm", hint)
     if trainer.precision not in PRECISIONS.values():
         _refuse("Trainer(precision)", f"{trainer.precision} is not supported", "use 32-true or bf16-mixed")
+
+
+def check_place_in_step(recipe: Recipe, batch_index: int, n_accumulated: int) -> None:
+    """Raises BadInput if the Trainer has resumed within a step, whose earlier gradients no checkpoint holds."""
+    accumulate = recipe.batch.accumulate
+    if batch_index % accumulate != n_accumulated:
+        message = f"this checkpoint was saved within a step of {accumulate} micro-batches (batch.accumulate)"
+        hint = f"save with ModelCheckpoint(every_n_train_steps), or make val_check_interval a multiple of {accumulate}"
+        _refuse("ckpt_path", message, hint)
+
+
+def check_whole_step(recipe: Recipe, n_accumulated: int) -> None:
+    """Raises BadInput if the Trainer ends a step after another number of micro-batches than the recipe's."""
+    accumulate = recipe.batch.accumulate
+    if n_accumulated != accumulate:
+        message = f"is {accumulate}, but the Trainer ends a step after {n_accumulated} of its micro-batches"
+        hint = f"make limit_train_batches a multiple of {accumulate}, and let no callback change the accumulation"
+        _refuse("batch.accumulate", message, hint)
 
 
 def check_same_data(of_data: Recipe, of_module: Recipe) -> None:

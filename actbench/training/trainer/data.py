@@ -12,7 +12,7 @@ from actbench.data.tokens.batches import Batch, TrainingStream, fixed_batches
 from actbench.files import runs_folder
 from actbench.messages import muted
 from actbench.training.plan import Plan, plan
-from actbench.training.trainer.checks import budget_in_steps, share_of_batch
+from actbench.training.trainer.checks import budget_in_steps, check_is_recipe, share_of_batch
 
 
 class TrainingBatches:
@@ -61,6 +61,7 @@ class PretrainingData(pl.LightningDataModule):
 
     def __init__(self, recipe: Recipe):
         super().__init__()
+        check_is_recipe(recipe)
         self.recipe = recipe
         self.steps = budget_in_steps(recipe)
 

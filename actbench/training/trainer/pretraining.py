@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from torch import nn
+from torch.optim import Optimizer
 
 from actbench.config import Recipe
 from actbench.config.reading.resolve import read_recorded
@@ -16,7 +17,10 @@ from actbench.training.pretrain import initial_model
 from actbench.training.trainer.checks import (
     check_agreement,
     check_frozen_coefficients,
+    check_is_recipe,
+    check_place_in_step,
     check_same_data,
+    check_whole_step,
     warn_of_unused_keys,
 )
 from actbench.training.trainer.data import PretrainingData
@@ -30,8 +34,9 @@ class PretrainingModule(TrainingModule):
     """
 
     def __init__(self, recipe: Recipe | Mapping[str, Any], vocab_size: int | None = None):
-        if not isinstance(recipe, Recipe):  # `load_from_checkpoint` gives it as it was saved
+        if isinstance(recipe, Mapping):  # `load_from_checkpoint` gives it as it was saved
             recipe = read_recorded(dict(recipe), "the checkpoint's recipe")
+        check_is_recipe(recipe)
         if vocab_size is None:
             tokens, _ = prepare_recipe(recipe)
             vocab_size = tokens.facts["vocabulary_size"]
@@ -58,6 +63,17 @@ class PretrainingModule(TrainingModule):
     def on_fit_start(self) -> None:
         """Raises BadInput if DDP, which is set up by now, cannot train the recipe."""
         check_frozen_coefficients(self.trainer, self.recipe)
+
+    def on_train_batch_start(self, batch: Batch, batch_idx: int) -> None:
+        """Raises BadInput after a resume from the middle of a step."""
+        if self.trainer.accumulate_grad_batches == self.recipe.batch.accumulate:
+            check_place_in_step(self.recipe, batch_idx, len(self.losses))
+        super().on_train_batch_start(batch, batch_idx)
+
+    def take_step(self, optimizer: Optimizer) -> None:
+        """Raises BadInput rather than take a step on a part of the recipe's batch, or on more."""
+        check_whole_step(self.recipe, len(self.losses))
+        super().take_step(optimizer)
 
     def validation_step(self, batch: Batch, batch_idx: int, dataloader_idx: int = 0) -> None:
         """Logs the mean loss by token: "validation_loss", and "validation_loss/NAME" for each of `validation.sets`."""
