@@ -21,7 +21,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from actbench.activations import source_file
 from actbench.activations.custom.source_hash import definition_hash
@@ -70,7 +70,8 @@ def on_other_texts(
     """Yields the recipe's runs that were begun on the built-in text of other package versions."""
     if recipe.corpus.source != "builtin" or recipe.tokenizer.file:
         return
-    for data_hash in sorted(_data_hashes(runs, name_prefix(recipe)) - {tokens.hash}):
+    data_hashes = {stored.data_hash for stored in _hashed_by_runs(runs, name_prefix(recipe))}
+    for data_hash in sorted(data_hashes - {tokens.hash}):
         for name in candidate_names(recipe, runs, replace(tokens, hash=data_hash), set_facts, code):
             if (runs / name / "run.json").exists():
                 yield Run(runs / name)
@@ -121,28 +122,14 @@ def candidate_names(
     names = _names_by_kept_code(recipe, runs, tokens, set_facts, code)
     if any((runs / name).exists() for name in names):
         return names
-    for every_steps in _saving_intervals(runs, name_prefix(recipe)):
-        if every_steps == recipe.checkpoint.every_steps:
-            continue
+    intervals = {stored.every_steps for stored in _hashed_by_runs(runs, name_prefix(recipe))}
+    for every_steps in sorted(intervals - {recipe.checkpoint.every_steps}):
         as_stored = recipe.model_copy(update={"checkpoint": CheckpointSection(every_steps=every_steps)})
         for name in _names_by_kept_code(as_stored, runs, tokens, set_facts, code):
             # Without a state, it would start anew and record an interval that its name does not have.
             if Run(runs / name).manifest is not None or RunWriter(runs / name).checkpoint.exists():
                 return [*names, name]
     return names
-
-
-def _saving_intervals(runs: Path, prefix: str) -> list[int]:
-    intervals = set()
-    for name in runs_with_prefix(runs, prefix):
-        with suppress(BadInput, KeyError):  # not begun, or damaged
-            intervals.add(_saving_interval(runs, name))
-    return sorted(intervals)
-
-
-@cache  # a study asks for every run, and a run's name fixes its interval
-def _saving_interval(runs: Path, name: str) -> int:
-    return Run(runs / name).recipe.checkpoint.every_steps
 
 
 def _names_by_kept_code(
@@ -230,17 +217,26 @@ def _prefix(name: str) -> str:
     return name.rpartition("-")[0]
 
 
-def _data_hashes(runs: Path, prefix: str) -> set[str]:
-    hashes = set()
+class _Hashed(NamedTuple):
+    """What a stored run's name hashes, although a run that differs in it can be the same run."""
+
+    data_hash: str
+    every_steps: int  # between checkpoints
+
+
+def _hashed_by_runs(runs: Path, prefix: str) -> list[_Hashed]:
+    found = []
     for name in runs_with_prefix(runs, prefix):
-        with suppress(BadInput):  # not begun, or damaged
-            hashes.add(_data_hash(runs, name))
-    return hashes
+        with suppress(BadInput, KeyError, ValueError):  # not begun, damaged, or of another version
+            found.append(_hashed_by(runs, name))
+    return found
 
 
-@cache  # a study asks for every run, and a run's name fixes its data
-def _data_hash(runs: Path, name: str) -> str:
-    return str(Run(runs / name).info["data"]["hash"])
+@cache  # a study asks for every run, and a run's name fixes both
+def _hashed_by(runs: Path, name: str) -> _Hashed:
+    info = Run(runs / name).info
+    saving = CheckpointSection.model_validate(info["recipe"].get("checkpoint", {}))
+    return _Hashed(str(info["data"]["hash"]), saving.every_steps)
 
 
 def finetuning_folder(runs: Path, name_without: Callable[[Collection[str]], str], unused: Collection[str]) -> Path:
