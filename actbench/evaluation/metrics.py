@@ -17,7 +17,6 @@ BF16_ROUNDING = 2**-7  # relative tolerance: the largest gap between adjacent bf
 ARTICLES = re.compile(r"\b(a|an|the)\b")
 NO_PUNCTUATION = str.maketrans("", "", string.punctuation)
 # The scripts that put no spaces between words, as the Unicode names of their letters begin.
-MANY_CUT = 0.05  # share of a set's examples. If fewer are cut, that is said without a warning
 UNSPACED_SCRIPTS = ("CJK", "HIRAGANA", "KATAKANA", "HALFWIDTH KATAKANA", "THAI", "LAO", "KHMER", "MYANMAR", "TIBETAN")
 
 

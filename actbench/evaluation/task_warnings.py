@@ -8,10 +8,11 @@ from actbench.data.tasks.base import AnyExample, Question
 from actbench.data.tasks.encoding import EncodedExamples, Windows
 from actbench.data.tokens.information_loss import removed_marks, warn_of_marks
 from actbench.evaluation.load import TOKENIZER
-from actbench.evaluation.metrics import MANY_CUT, unspaced_share
+from actbench.evaluation.metrics import unspaced_share
 from actbench.evaluation.text import load_tokenizer_once, warn_of_unknown
 from actbench.messages import log
 from actbench.store import Run
+from actbench.store.schema import MANY_CUT
 
 TOLERATED_UNSPACED = 0.01  # share of the answers. SQuAD's own have a few Chinese names
 

@@ -7,9 +7,9 @@ from actbench.analysis.cohorts import Cohort, Variant, grouped
 from actbench.analysis.comparisons import cohorts_by_result, result_of, sizes_differ
 from actbench.analysis.labels import activation_label, without_attention, without_scale
 from actbench.config import Recipe
-from actbench.evaluation.metrics import MANY_CUT
 from actbench.report.numbers import fixed, join, plural, value_range
 from actbench.store import Run
+from actbench.store.schema import MANY_CUT
 from actbench.training.compat import corrected_faults
 
 # The papers' smallest models and shortest training runs exceed these.

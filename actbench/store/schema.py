@@ -234,6 +234,9 @@ class SetLoss(TypedDict):
     perplexity: Number | None
 
 
+MANY_CUT = 0.05  # from this share of a set's examples on, a summary's `truncated` gets a warning
+
+
 class Summary(TypedDict, total=False):
     """A finished run's results. `KEYS_OF_MEASURE` says which of them each kind of run must have."""
 
