@@ -175,9 +175,11 @@ def _subset_size(run: Run) -> str:
 
 
 def _same_scores(compared: Sequence[Cohort]) -> Iterator[str]:
+    """Infers a constant answer from equal scores, for runs that have not recorded whether they give one."""
     scores: dict[str, list[float]] = {}
     for cohort in compared:
-        if cohort.measure == "finetune":
+        has_record = all("constant_answer" in run.summary for run in cohort.runs)
+        if cohort.measure == "finetune" and not has_record:
             scores.setdefault(str(cohort.task), []).extend(map(result_of, cohort.runs))
     constant = [f"on {task}" for task, values in scores.items() if len(values) > 2 and len(set(values)) == 1]
     if constant:

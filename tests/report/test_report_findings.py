@@ -160,6 +160,14 @@ def test_each_limitation_has_its_caveat(tmp_path):
     assert not any(word in " ".join(caveats(real, "gelu")) for word in ("same score", "stand-in"))
 
 
+def test_a_constant_answer_that_the_runs_recorded_has_one_caveat(tmp_path):
+    runs = [fake_runs.finetune(tmp_path, parent, score=0.5) for parent in pairs(tmp_path, seeds=2)]
+    for run in runs:
+        run.summary["constant_answer"] = {"dev": True}
+    text = " ".join(caveats(runs, "gelu"))
+    assert "the same answer in 4 of 4 runs" in text and "same score" not in text
+
+
 def test_provenance_has_each_runs_changes_to_the_baseline_its_hashes_and_its_machine(tmp_path):
     runs = [*pairs(tmp_path, seeds=1), fake_runs.pretrain(tmp_path, "raf", 5)]
     changes = [row.cells[-1] for row in runs_table(runs, "gelu").rows]
