@@ -14,6 +14,10 @@ claims:                        # stated before the runs; each is tested alone
 
 # One more test, stated before the runs too, and paired by seed: RAF's difference to GELU changes with the length.
 # The long runs give the manual's headline, whichever way they fall.
+#
+# Stated when three runs were finished, before any function was looked at: in the long runs, the learned shapes differ by
+# layer, in whatever way. Each function on [-3, 3] is standardised, so that scale and offset do not count. The statistic is the
+# share of the curves' variance that lies between the layers' means. Its p comes from all orders of the layers within each seed.
 
 experiments:
   - recipe: ../femto/bert-local.yaml
