@@ -1,29 +1,37 @@
-"""Scores answers that need no model on GLUE's development sets, for the manual to show beside a model's scores.
+"""Scores answers that need no model on GLUE and SQuAD, for the manual to show beside a model's scores.
 
-    python scripts/baselines.py GLUE docs/results/glue-baselines.csv
+    python scripts/baselines.py GLUE SQUAD docs/results/task-baselines.csv
 
 `constant` gives every example the commonest label of the training set. `shared words` judges a pair of texts by the
 share of its distinct words that both have; a class is chosen by the threshold that is most often right in training.
+On SQuAD it takes the sentence that has the most of the question's words, and answers with that sentence's longest
+stretch of other words. All scores are on the development sets.
 """
 
 import re
 import sys
 from collections.abc import Sequence
+from itertools import groupby
 from pathlib import Path
 
 import numpy as np
 import pandas as pd
 
-from actbench.data.tasks.base import Example, TaskData
+from actbench.data.tasks.base import Example, Question, TaskData
 from actbench.data.tasks.glue import GROUPS, load_glue
-from actbench.evaluation.metrics import score
+from actbench.data.tasks.squad import load_squad
+from actbench.evaluation.metrics import score, squad_v1
+
+
+def words_of(text: str) -> list[str]:
+    return re.findall(r"\w+", text.lower())
 
 
 def shared_words(examples: Sequence[Example]) -> np.ndarray:
     """The Jaccard index of each pair's words, (N,)."""
     shares = []
     for example in examples:
-        first, second = (set(re.findall(r"\w+", str(text).lower())) for text in (example.text_a, example.text_b))
+        first, second = (set(words_of(str(text))) for text in (example.text_a, example.text_b))
         shares.append(len(first & second) / max(1, len(first | second)))
     return np.array(shares)
 
@@ -66,7 +74,22 @@ def rows(data: TaskData[Example]) -> list[dict[str, object]]:
     return results
 
 
+def beside_shared_words(question: Question) -> str:
+    asked = set(words_of(question.text))
+    sentences = [words_of(sentence) for sentence in re.split(r"(?<=[.!?])\s+", question.context)]
+    sentence = max(sentences, key=lambda words: len(asked.intersection(words)))
+    stretches = [list(words) for is_asked, words in groupby(sentence, key=asked.__contains__) if not is_asked]
+    return " ".join(max(stretches, key=len, default=[]))
+
+
+def squad_row(data: TaskData[Question]) -> dict[str, object]:
+    (questions,) = data.evaluation.values()
+    scores = squad_v1(questions, {question.id: beside_shared_words(question) for question in questions})
+    return {"task": data.task.name, "subset": data.facts["subset"], "baseline": "shared words", "score": scores["f1"]}
+
+
 if __name__ == "__main__":
-    folder, table = map(Path, sys.argv[1:])
-    all_rows = [row for task in GROUPS["raft"] for row in rows(load_glue(task, folder))]
+    glue, squad, table = map(Path, sys.argv[1:])
+    all_rows = [row for task in GROUPS["raft"] for row in rows(load_glue(task, glue))]
+    all_rows.append(squad_row(load_squad("squad", squad)))
     pd.DataFrame(all_rows).to_csv(table, index=False, float_format="%.4f")

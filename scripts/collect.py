@@ -3,6 +3,7 @@
     python scripts/collect.py runs docs/results/rebased-runs.csv
 
 A second table, if one is named, gets the fine-tunings, zero-shot scores and ranks of the folder's pre-training runs.
+A table whose name ends in -curves.csv gets the functions that those runs have learned, and nothing else.
 Rows that the table has already stay, so a long study can be collected bit by bit, and from several machines.
 """
 
@@ -13,11 +14,13 @@ from statistics import fmean
 import pandas as pd
 
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.curves import slot_curves
+from actbench.analysis.curves import X, slot_curves
 from actbench.analysis.labels import labels
 from actbench.analysis.model_curves import IN_RANGE
 from actbench.store import FINDINGS, Run, list_runs
 from actbench.store.findings import RankFindings
+
+CURVE_STRIDE = 10  # of the points at which a curve is drawn, every tenth is kept: -3.0, -2.9, ..., 3.0
 
 
 def pretraining_row(run: Run, label: str) -> dict[str, object]:
@@ -43,6 +46,7 @@ def finetuning_row(run: Run) -> dict[str, object]:
         **_of_parent(run),
         "task": run.task,
         "train_size": run.info["finetune"]["train_size"] or "all",
+        "tune": run.info["finetune"]["tune"],
         "activation_lr": run.info["finetune"]["activation_lr"],
         "seed": run.info["finetune_seed"],
         "best_epoch": run.summary["best_epoch"],
@@ -66,6 +70,17 @@ def rank_row(run: Run) -> dict[str, object]:
     return {**_of_parent(run), "task": "rank", "score": fmean(of_random.values()), **of_random, "effective_rank": plain}
 
 
+def curve_rows(run: Run) -> list[dict[str, object]]:
+    """A row for each function that has learned, with its values on [-3, 3]."""
+    points = [f"{x:.1f}" for x in X[IN_RANGE][::CURVE_STRIDE]]
+    rows = []
+    for curve in slot_curves(run):
+        if curve.learnable:
+            values = curve.final[IN_RANGE][::CURVE_STRIDE].round(4)
+            rows.append({**_of_parent(run), "slot": curve.slot, **dict(zip(points, values, strict=True))})
+    return rows
+
+
 def _of_parent(run: Run) -> dict[str, object]:
     return {"run": run.id, "model": run.recipe.name, "activation": run.activation, "pretraining_seed": run.recipe.seed}
 
@@ -74,6 +89,9 @@ def collect(folder: Path, table: Path, follow_up_table: Path | None = None) -> N
     """Collects the pre-training runs or, if the folder has none, the fine-tunings of published models."""
     finished = [run for run in list_runs(folder) if run.status == "finished"]
     pretrained = [run for run in finished if run.measure == "pretrain"]
+    if table.name.endswith("-curves.csv"):
+        _add(pd.DataFrame(row for run in pretrained for row in curve_rows(run)), table, key=("run", "slot"))
+        return
     for of_model in grouped(pretrained, lambda run: run.recipe.name).values():
         _add(pd.DataFrame(map(pretraining_row, of_model, labels(of_model))), table)
     if not pretrained:
@@ -85,11 +103,11 @@ def collect(folder: Path, table: Path, follow_up_table: Path | None = None) -> N
         _add(pd.DataFrame(rows), follow_up_table)
 
 
-def _add(rows: pd.DataFrame, table: Path) -> None:
+def _add(rows: pd.DataFrame, table: Path, key: tuple[str, ...] = ("run",)) -> None:
     rows = rows.dropna(axis="columns", how="all")
     if table.exists():
-        rows = pd.concat([pd.read_csv(table), rows]).drop_duplicates("run")
-    rows.sort_values("run").to_csv(table, index=False, float_format="%.7g")
+        rows = pd.concat([pd.read_csv(table), rows]).drop_duplicates(list(key))
+    rows.sort_values(list(key)).to_csv(table, index=False, float_format="%.7g")
 
 
 if __name__ == "__main__":

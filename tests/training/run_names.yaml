@@ -20,6 +20,7 @@ pretraining:
   ladder/5: ladder-5-gelu-s0-c1bfa1b2
   nano/bert-local: bert-nano-local-gelu-s0-3d370a8f
   nano/bert-pairs: bert-pairs-gelu-s0-5273d3a9
+  nano/bert-pairs-long: bert-pairs-long-gelu-s0-dd48b915
   nano/bert: bert-nano-gelu-s0-68ab7f2f
   nano/gpt: gpt-nano-gelu-s0-dbcd0199
   pico/bert-short: bert-short-gelu-s0-96797127

@@ -1,0 +1,83 @@
+# Does RAF help a BERT on GLUE and SQuAD, as RAFT claims?
+#   actbench study run raft-tasks --jobs 2 --set 'corpus={source: files, files: [books]}' --data glue=GLUE --data squad=SQUAD
+#
+# All tests were stated before the runs. Their unit is the pre-training seed, whose fine-tunings are averaged, and each is a
+# paired t-test with a 95 % interval. There are three settings: GLUE with 100 examples, GLUE with all, and SQuAD with all.
+#
+# 1. A task counts in a setting if GELU's mean score is at least 3 points above the untrained model's, and above that of the
+#    commonest label. A setting's score is the mean of its tasks that count.
+# 2. A setting can tell a better pre-training from a worse one if GELU scores surely lower after a quarter of the steps.
+#    In a setting that cannot, a tie between RAF and GELU gets no verdict.
+# 3. RAF has a lower loss than GELU, and a higher score in each setting. Each of the four is tested alone. The mean of all
+#    eight tasks is given too. Its interval with 100 examples is held against the paper's +5.71, and SQuAD's against +2.05.
+# 4. RAF scores higher if it goes on learning in fine-tuning than if it is fixed. The three settings are corrected together.
+# 5. The learned shapes differ by layer, by the test that raft-length.yaml states.
+name: raft-tasks
+title: Does RAF help a BERT on tasks?
+about: >-
+  A BERT of 0.56 M parameters is pre-trained on 15 tokens a parameter with GELU and with RAF, each at its own rate, and is
+  fine-tuned on GLUE and SQuAD. Two controls with GELU show whether the tasks can tell: one has a quarter of the steps, and one
+  none. The model's start, its pooling and the echo in its text are actbench's, and not RAFT's.
+baseline: gelu
+comparisons:                   # whether the functions should go on learning
+  - {activation: raf (pooler raf init=tanh), against: 'raf (pooler raf init=tanh, tune=fixed-activation)'}
+
+claims:
+  - {text: A BERT reaches a lower loss with RAF than with GELU., activation: raf (pooler raf init=tanh), model: bert-pairs-long}
+  - {text: It then scores higher on SQuAD., activation: raf (pooler raf init=tanh), model: bert-pairs-long, task: squad}
+
+experiments:
+  - recipe: ../nano/bert-pairs-long.yaml
+    axes:
+      seed: &seeds [920, 921, 922, 923, 924, 925]
+      model:
+        - activation: {name: gelu}
+        - activation: {name: raf}
+          # RAFT has one in the pooler too. Ours starts as the tanh that it replaces, so that both models start alike.
+          activation_overrides: [{slot: pooler, name: raf, init: tanh}]
+    grid: &rates {optimizer.lr: [2.5e-3, 5e-3, 1e-2]}
+    extend_grid: true
+    follow_ups:
+      - &few
+        finetune: glue
+        tasks: &tasks [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
+        seeds: [0, 1, 2]
+        settings: {train_size: 100, precision: fp32}
+      - &all
+        finetune: glue
+        tasks: *tasks
+        seeds: [0]
+        settings: {epochs: 2, warmup_fraction: 0.1, precision: fp32}
+      - &squad
+        finetune: squad
+        seeds: [0]
+        settings: {epochs: 1, batch_size: 16, warmup_fraction: 0.1, precision: fp32}
+      - finetune: glue
+        tasks: *tasks
+        seeds: [0, 1, 2]
+        settings: {tune: fixed-activation, train_size: 100, precision: fp32}
+      - finetune: glue
+        tasks: *tasks
+        seeds: [0]
+        settings: {tune: fixed-activation, epochs: 2, warmup_fraction: 0.1, precision: fp32}
+      - finetune: squad
+        seeds: [0]
+        settings: {tune: fixed-activation, epochs: 1, batch_size: 16, warmup_fraction: 0.1, precision: fp32}
+
+  - recipe: ../nano/bert-pairs-long.yaml
+    axes:
+      name: [bert-pairs-quarter]
+      seed: *seeds
+      budget.steps: [1050]
+    grid: *rates
+    extend_grid: true
+    follow_ups: [*few, *all, *squad]
+
+  - recipe: ../nano/bert-pairs-long.yaml
+    axes:                      # one step that changes nothing
+      name: [bert-untrained]
+      seed: *seeds
+      budget.steps: [1]
+      optimizer.lr: [1e-12]
+      hardware.compile: [never]
+    follow_ups: [*few, *all, *squad]
