@@ -86,6 +86,10 @@ def test_a_bad_key_or_value_is_reported_at_its_line(write):
         assert str(the_problem(write(changed(old, new)))).startswith(f"r.yaml:{message}")
 
 
+def test_a_key_that_only_from_writes_is_not_suggested():
+    assert "start." not in str(refusal(load_recipe, Path("nano/gpt"), ["model.positions=learned"]))
+
+
 def test_all_problems_are_reported_at_once(write):
     text = changed("seed: 0", "sead: 0").replace("n_layers: 2", "n_layers: two").replace("init: relu", "init: rely")
     keys = {problem.key for problem in problems(write(text), "batch.length=1")}

@@ -106,6 +106,8 @@ def _nearest_key(path: Key, known: list[Key]) -> str:
 
     Nearby are its siblings, and the keys within them: the user may have left out a section, as in `activation`.
     """
+    if path[0] != "start":  # `--from` writes that section, so nobody means a key of it
+        known = [key for key in known if key[:-1] != ("start",)]
     siblings = [key for key in known if key[:-1] == path[:-1]]
     within_siblings = [key for key in known if key[:-1] in siblings]
     for candidates in (siblings + within_siblings, known):
