@@ -100,6 +100,14 @@ def test_too_little_disk_is_refused_before_anything_trains(tiny_ladder, monkeypa
     assert "2.0 MB are free" in message and "--rungs 1" in message and not list(Path("runs").glob("tiny-*"))
 
 
+def test_runs_and_tokens_that_fit_apart_are_refused_on_one_disk(monkeypatch, tmp_path):
+    monkeypatch.setenv("ACTBENCH_CACHE", str(tmp_path / "cache"))
+    monkeypatch.setattr(ladder, "shutil", Mock(disk_usage=lambda folder: Mock(free=5e6)))
+    ladder._check_disk(ladder.Cost(run_bytes=3e6, cache_bytes=2e6), 1, tmp_path / "runs")
+    message = refusal(ladder._check_disk, ladder.Cost(run_bytes=3e6, cache_bytes=3e6), 1, tmp_path / "runs")
+    assert "needs 6.0 MB of disk, and 5.0 MB are free" in message
+
+
 def test_a_rung_is_timed_compiled_if_it_trains_compiled(monkeypatch, tmp_path):
     def seconds(trial, *_):
         return [(None, 1.0 if trial.recipes[0].hardware.compile == "always" else 2.0)]

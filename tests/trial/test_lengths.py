@@ -30,6 +30,7 @@ TO_GELU = {  # at the first look and in the long runs, as written and at GELU's 
     "raf": ((-0.02, -0.02), (-0.01, -0.01)),
     "mish": ((NAN, 0.01), (-0.01, -0.01)),
     "relu2": ((0, 0), (0, -0.01)),
+    "softplus": ((0.03, -0.02), (0.03, -0.02)),
 }
 
 
@@ -105,6 +106,11 @@ def test_a_baseline_is_rescaled_too_and_a_resumed_test_of_scale_says_its_time(kn
     assert trained()["relu2", True, True] == trained()["relu", True, True] == 6
     shutil.rmtree(Path("runs", summary.results[-1].matched.ids[0]))
     assert "to tell shape from scale: about" in command("try", "relu", "--against", "relu2").stderr
+
+
+def test_a_function_that_wins_only_once_scaled_has_the_gain_of_its_scaled_form(known_losses):
+    (advice,) = try_activations("softplus", against="gelu").advice
+    assert advice.startswith("softplus has a gain of 0.020 nats once it is scaled.")
 
 
 def test_the_rivals_of_the_baseline_alone_get_long_runs(known_losses):

@@ -134,6 +134,14 @@ def test_first_halves_do_not_outvote_the_runs_that_were_resumed():
     assert verdict()[1]["values"] == LOSSES["mine"]
 
 
+def test_a_run_that_goes_back_to_a_checkpoint_counts_with_its_last_validation():
+    """Resumed with fewer steps, it ends before the step at which it was killed."""
+    write(
+        "seedSEED.log", "step 0: val loss 9.5\nstep 50: val loss 4.5\nstep 150: val loss 4.1\nstep 100: val loss LOSS"
+    )
+    assert verdict()[1]["values"] == LOSSES["mine"]
+
+
 def test_under_a_time_budget_a_slow_run_counts_and_a_killed_one_does_not():
     write("seedSEED.log", "step END loss 3.6\nval_bpb: LOSS\ntraining_seconds: 60.SEED")
     slow = Path("logs/mine/seed0.log")
