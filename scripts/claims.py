@@ -7,11 +7,12 @@ from typing import NamedTuple
 import ladder
 import league_tables
 import pandas as pd
+import raft_tables
 from costs import counts_of, millions, seconds
 from study_tables import DEEP_PAIRS, RESULTS, by_seed, difference_cell, family, tested_alone, worth_cell
 
 from actbench.analysis.exchange import in_tokens
-from actbench.analysis.statistics import MARGIN, Difference
+from actbench.analysis.statistics import CONFIDENCE, MARGIN, Difference
 from actbench.analysis.verdicts import ON_CLAIM, Policy, in_words
 from actbench.config.placement import activation_in_label
 from actbench.config.shipped import FOLDER
@@ -115,9 +116,13 @@ def _raft() -> list[Row]:
 
     nano = _size("nano/bert-local")
     larger = pd.read_csv(RESULTS / "raft-text-losses.csv", index_col="seed").query("stated")
+    femto = _size("femto/bert-local")
+    femto_long = _size("femto/bert-local", f"budget.steps={raft_tables.STEPS[raft_tables.LONG]}")
     losses = [
+        on_loss("raft-length", raft_tables.LONG, femto_long),
+        on_loss("raft-length", raft_tables.SHORT, femto),
         _in_main_job("bert-femto-local", "raf", "gelu"),
-        on_loss("league-bert", "bert-femto-local", _size("femto/bert-local")),
+        on_loss("league-bert", "bert-femto-local", femto),
         on_loss("raft-local", "bert-nano-local", nano),
         on_loss("raft-cola", "bert-nano-local", nano),
         on_loss("raft-claim", "bert-nano", f"{_size('nano/bert')}, stalls"),
@@ -125,7 +130,10 @@ def _raft() -> list[Row]:
         _lower(tested_alone(larger, "raf", "gelu"), f"{_size('raft/mini/pretrain-bert-gelu')}, stalls", "raft-text"),
     ]
     rising = difference_cell(tested_alone(_rising_shares(), "last", "others"), 1)
-    shapes = Outcome(f"the last layer's rising share minus the others': {rising} points", NO_VERDICT, nano, "raft-cola")
+    shapes = [
+        _by_layer("raft-length", raft_tables.LONG, femto_long),
+        Outcome(f"the last layer's rising share minus the others': {rising} points,", NO_VERDICT, nano, "raft-cola"),
+    ]
     cola = on_task("raft-cola-check", "all", "on CoLA, over six seeds")
     few = on_task("raft-instruments", "100", "on the best of eight tasks")
     squad = on_task("raft-instruments", "3000", "with 3,000 questions")
@@ -137,7 +145,7 @@ def _raft() -> list[Row]:
     with_all = "<br>".join([*stated, _raft_at_full_size("glue-full")])
     return [
         Row("RAF gives a BERT a lower loss than GELU", "lower", losses),
-        Row("shapes differ by layer", "they do", [shapes], "Our test stated the other sign; the paper claims none."),
+        Row("shapes differ by layer", "they do", shapes, "That one stated the other sign; the paper claims none."),
         Row("higher on GLUE with all examples", "no verified figure", cola, with_all),
         Row("higher on GLUE with 100 examples", "+5.71 points", few, _raft_at_full_size("glue-low")),
         Row("higher on SQuAD", "+2.05 points with all questions", squad, _raft_at_full_size("squad")),
@@ -206,6 +214,14 @@ def _lower(difference: Difference, where: str, study: str) -> Outcome:
     """The outcome for the claim that a difference is below zero."""
     verdict = ON_CLAIM[difference.verdict(Policy(better="lower"))]
     return Outcome(difference_cell(difference), in_words(verdict), where, study)
+
+
+def _by_layer(study: str, model: str, where: str) -> Outcome:
+    """The outcome for the claim that the learned shapes differ by layer, in whatever way."""
+    effect = raft_tables.layer_effect(raft_tables.learned_curves(study, model))
+    verdict = "supported" if effect.p_value < 1 - CONFIDENCE else "inconclusive"
+    ours = f"{100 * effect.share:.0f} % of their variance lies between the layers, p = {effect.p_value:.2g},"
+    return Outcome(ours, verdict, where, study)
 
 
 def _no_worse(difference: Difference, where: str, study: str) -> Outcome:

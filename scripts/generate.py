@@ -12,6 +12,7 @@ import formula_tables
 import ladder
 import league_figure
 import league_tables
+import raft_tables
 import reference
 import study_tables
 
@@ -25,6 +26,7 @@ WITH_TABLES = (
     formula_tables,
     ladder,
     league_tables,
+    raft_tables,
     study_tables,
 )
 

@@ -1,0 +1,59 @@
+"""The tables of the study raft-length: whether RAF's gain in a BERT lasts, and whether its shapes differ by layer."""
+
+from itertools import permutations, product
+from typing import NamedTuple
+
+import numpy as np
+import pandas as pd
+from costs import counts_of
+from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, tested_alone, verdict
+
+SHORT, LONG = "bert-femto-local", "bert-femto-long"
+STEPS = {SHORT: 600, LONG: 4200}
+
+
+class LayerEffect(NamedTuple):
+    """The share of the learned curves' variance that lies between the layers, and its p."""
+
+    share: float
+    p_value: float
+
+
+def tables() -> dict[str, str]:
+    """Each table without its first heading, by that heading."""
+    return {"steps of `femto/bert-local`": _length()}
+
+
+def _length() -> str:
+    losses = {model: by_seed("raft-length", model) for model in STEPS}
+    text = "| tokens a parameter | GELU's loss | RAF minus GELU [95 %] | verdict |\n|---:|---:|---:|---:|---|\n"
+    for model, steps in STEPS.items():
+        counts = counts_of("femto/bert-local", f"budget.steps={steps}")
+        difference = tested_alone(losses[model], "raf", "gelu")
+        cells = [f"{steps:,}", f"{counts['tokens'] / counts['parameters']:.2g}", f"{losses[model]['gelu'].mean():.3f}"]
+        text += f"| {' | '.join([*cells, difference_cell(difference), verdict(difference)])} |\n"
+    change = changes_to_gelu(losses[SHORT], losses[LONG], ["raf"])["raf"]
+    return text + f"| the change | | | {difference_cell(change)} | |\n"
+
+
+def learned_curves(study: str, model: str) -> np.ndarray:
+    """The functions of a model's layers at P points, for S seeds and L layers: (S, L, P)."""
+    rows = pd.read_csv(RESULTS / f"{study}-curves.csv").query("model == @model and slot != 'pooler'")
+    values = rows.sort_values(["pretraining_seed", "slot"]).loc[:, "-3.0":].to_numpy()
+    return values.reshape(rows["pretraining_seed"].nunique(), rows["slot"].nunique(), -1)
+
+
+def layer_effect(curves: np.ndarray) -> LayerEffect:
+    """Tests whether the shapes (S, L, P) differ by layer, against every order of the layers within each seed."""
+    shapes = (curves - curves.mean(-1, keepdims=True)) / curves.std(-1, keepdims=True)  # without offset and scale
+    deviations = shapes - shapes.mean((0, 1))
+    S, L, _ = deviations.shape
+
+    def between_layers(orders: tuple[tuple[int, ...], ...]) -> float:
+        layer_means = deviations[np.arange(S)[:, None], orders].mean(0)
+        return float(np.mean(layer_means**2) / np.mean(deviations**2))
+
+    # Ordering all seeds alike changes nothing, so the first keeps its order. The first of these is the true one.
+    in_order = tuple(range(L))
+    shares = [between_layers((in_order, *others)) for others in product(permutations(in_order), repeat=S - 1)]
+    return LayerEffect(shares[0], float(np.mean(np.array(shares) >= shares[0])))
