@@ -1,4 +1,4 @@
-"""Does repeated text change a verdict? Trains the runs behind docs/results/decoder.md#does-repeated-text-do-harm.
+"""Does repeated text change a verdict? Trains the runs of docs/results/repeats-runs.csv.
 
     python benchmarks/repeats.py runs
     python scripts/collect.py runs docs/results/repeats-runs.csv

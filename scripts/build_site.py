@@ -23,11 +23,14 @@ CONTENTS = {  # the pages by their part of the sidebar
         *("docs/verdict", "docs/python"),
         *("docs/text", "docs/recipes", "docs/studies", "docs/tasks", "docs/runs", "docs/attention", "docs/scaling-out"),
     ],
-    "Evidence": ["docs/results", "docs/statistics", "docs/speed", "recipes/raft/README", "recipes/polycom/README"],
-    "Experiments": [f"docs/results/{page.stem}" for page in sorted(ROOT.glob("docs/results/*.md"))],
+    "Evidence": [
+        *("docs/results", "docs/results/raft", "docs/results/polycom", "docs/statistics", "docs/speed"),
+        *("recipes/raft/README", "recipes/polycom/README"),
+    ],
     "Reference": [
         *("docs/reference/commands", "docs/reference/recipe-keys", "docs/reference/study-keys"),
         *("docs/reference/finetuning-settings", "docs/reference/python", "docs/reference/studies"),
+        "docs/reference/tests",
         *("docs/reference/own-code", "docs/reference/data-files", "docs/reference/models"),
         *("docs/activations", "runs/README", "docs/glossary"),
     ],

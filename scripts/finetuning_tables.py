@@ -3,7 +3,7 @@
 import pandas as pd
 from study_tables import RESULTS
 
-from actbench.analysis.statistics import paired_difference
+from actbench.analysis.statistics import Difference, paired_difference
 from actbench.report.numbers import fixed, mean_and_sd, mean_sd
 
 BERT_BASE = "bert-base-uncased"
@@ -13,7 +13,7 @@ IN_OTHER_PRECISION = ("sst2", 2e-4)  # the task and rate whose runs had bf16, wh
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {"STS-B, Spearman": _sts_b(), "whitened": _whitened(), "BERT-base, not whitened": _not_whitened()}
+    return {"STS-B, Spearman": _sts_b(), "whitened": _whitened()}
 
 
 def _sts_b() -> str:
@@ -69,19 +69,18 @@ def _whitened() -> str:
     return text
 
 
-def _not_whitened() -> str:
-    """BERT-base's scores at each rate of its RAFs that has all seeds."""
-    tasks = ["sst2", "stsb", "qnli"]
+def not_whitened() -> dict[str, Difference]:
+    """BERT-base's differences to GELU, at each rate of its RAFs that has all seeds."""
+    tasks = {"sst2": "SST-2", "stsb": "STS-B", "qnli": "a subset of QNLI"}
     runs = _runs("raft", BERT_BASE)
     gelu = _scores(runs.query("activation == 'gelu'"))
-    text = f"| SST-2 | Δ [95 %] | STS-B | Δ [95 %] | QNLI (a subset) | Δ [95 %] |\n|---|{'---:|' * 6}\n"
-    text += f"| GELU | {_cells(tasks, gelu)} |\n"
+    differences = {}
     for rate, at_rate in runs.query("activation == 'raf'").groupby("activation_lr"):
-        if len(at_rate) == len(tasks) * len(gelu):
-            title = f"RAF, learning at {rate:g}" if rate else "RAF, fixed"
-            cells = []
-            for task in tasks:
-                partner = None if (task, rate) == IN_OTHER_PRECISION else gelu
-                cells.append(_cells([task], _scores(at_rate), partner))
-            text += f"| {title} | {' | '.join(cells)} |\n"
-    return text
+        if len(at_rate) < len(tasks) * len(gelu):
+            continue
+        raf = f"RAF at a rate of {rate:g}" if rate else "fixed RAF"
+        for task, name in tasks.items():
+            if (task, rate) != IN_OTHER_PRECISION:
+                difference = paired_difference(dict(_scores(at_rate)[task]), dict(gelu[task]))
+                differences[f"{raf} minus GELU on {name}"] = difference
+    return differences

@@ -4,30 +4,27 @@ import re
 from pathlib import Path
 
 import claims
-import control_tables
 import costs
 import decoder
 import finetuning_tables
-import formula_tables
 import ladder
 import league_figure
-import league_tables
 import raft_tables
 import reference
+import stated_tests
 import study_tables
+import tuning_table
 
 DOCS = Path(__file__).parents[1] / "docs"
 WITH_TABLES = (
     claims,
-    control_tables,
     costs,
     decoder,
     finetuning_tables,
-    formula_tables,
     ladder,
-    league_tables,
     raft_tables,
     study_tables,
+    tuning_table,
 )
 
 
@@ -46,7 +43,7 @@ def pages() -> dict[Path, str]:
         texts[path] = text
     for heading in tables:
         assert written.count(heading) == 1, f"exactly one table of the manual must begin with '{heading}'"
-    return texts | reference.pages()
+    return texts | reference.pages() | {DOCS / "reference" / "tests.md": stated_tests.page()}
 
 
 if __name__ == "__main__":

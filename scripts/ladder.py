@@ -1,4 +1,4 @@
-"""The ladder's tables and its figure, with the tests that the studies ladder-lasting and ladder state."""
+"""The ladder's tests, table and figure, as the studies ladder-lasting and ladder state them."""
 
 from functools import cache
 
@@ -7,7 +7,7 @@ import pandas as pd
 from costs import counts_of, millions
 from decoder import MARGIN, TITLES
 from matplotlib.figure import Figure
-from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, family, tested_alone, verdict_cell
+from study_tables import RESULTS, by_seed, changes_to_gelu, family, tested_alone, verdict_cell
 
 from actbench.analysis.statistics import Difference
 from actbench.report.figures.drawing import KNOWN_COLOURS, save, style
@@ -25,11 +25,7 @@ Tests = dict[tuple[str, str], Difference]
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {
-        "in nats, after long runs": _by_rung(),
-        "the difference to GELU": _changes(),
-        "on the second rung, in nats": _at_twice_the_rate(),
-    }
+    return {"in nats, after long runs": _by_rung()}
 
 
 @cache
@@ -69,20 +65,10 @@ def _by_rung() -> str:
     return f"{text}| PolyNorm minus RAF, tested alone and afterwards | {' | '.join(not_stated)} |\n"
 
 
-def _at_twice_the_rate() -> str:
-    text = "| at twice its rate [95 %] |\n|---|---|\n"
-    for (name, rival), difference in differences_at_twice_the_rate().items():
-        text += f"| {TITLES[name]} minus {TITLES[rival]} | {verdict_cell(difference)} |\n"
-    return text
-
-
-def _changes() -> str:
+def changes() -> dict[str, Difference]:
     """How each difference to GELU changes from the first rung to the second, paired by seed."""
     first, second = map(_losses, RUNGS)
-    text = "| on the second rung minus on the first [95 %] |\n|---|---:|\n"
-    for name, change in changes_to_gelu(first, second, BESIDE_GELU).items():
-        text += f"| {TITLES[name]} | {difference_cell(change)} |\n"
-    return text
+    return changes_to_gelu(first, second, BESIDE_GELU)
 
 
 def draw() -> None:

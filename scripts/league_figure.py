@@ -2,7 +2,6 @@
 
 from pathlib import Path
 
-from control_tables import PUBLISHED as NARANG
 from league_tables import LEAGUE, checked_functions, differences, matched
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
@@ -10,6 +9,11 @@ from matplotlib.figure import Figure
 from actbench.analysis.statistics import Difference
 from actbench.report.figures.drawing import save, style
 
+# The final held-out losses of T5-base in Narang et al. 2021, arXiv 2102.11972, where bilinear is called LiGLU.
+NARANG = {
+    "swiglu": 1.789, "geglu": 1.792, "bilinear": 1.798, "reglu": 1.803, "glu": 1.814, "gelu": 1.838, "relu": 1.838,
+    "silu": 1.847, "softplus": 1.850, "sigmoid": 1.867, "elu": 1.932, "selu": 1.948,
+}  # fmt: skip
 # The training losses after 250 B tokens in Zhuo et al. 2025, as in recipes/polycom/README.md.
 POLYCOM = {"poly_norm": 2.1712, "poly_relu": 2.1779, "swiglu": 2.1902, "gelu": 2.2085, "relu": 2.2156}
 PAPERS = {  # the losses and the marker, by the legend's words

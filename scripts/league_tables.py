@@ -1,9 +1,9 @@
-"""The league's tables in the manual, from results/league-long-runs.csv and the tests that its two studies state."""
+"""The league's differences, from results/league-long-runs.csv and the tests that its two studies state."""
 
 from functools import cache
 
 import pandas as pd
-from study_tables import RESULTS, family, verdict_cell
+from study_tables import RESULTS, family
 
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.labels import MATCHED
@@ -14,17 +14,7 @@ from actbench.config.shipped import FOLDER
 Pair = tuple[str, str]  # the labels of an activation and of the one that it is compared with
 
 LEAGUE = "gpt-long"
-MODELS = {LEAGUE: "in the league", "gpt-long-128": "at twice the width", "gpt-long-muon": "with Muon"}
 NAMES = "model.activation.name"
-
-
-def tables() -> dict[str, str]:
-    """Each table without its first heading, by that heading."""
-    return {
-        "in the league": _league(),
-        "minus GELU": _by_model([(name, "gelu") for name in checked_functions()]),
-        "minus SwiGLU": _by_model(_stated_pairs(_study("league-long-checks"))),
-    }
 
 
 def matched(name: str) -> str:
@@ -34,13 +24,13 @@ def matched(name: str) -> str:
 
 def checked_functions() -> list[str]:
     """The functions that are also compared with GELU at twice the width and with Muon."""
-    return _functions(_study("league-long-checks")["experiments"][0])
+    return _functions(stated("league-long-checks")["experiments"][0])
 
 
 @cache
 def differences(model: str) -> dict[Pair, Difference]:
     """The stated differences in this model, each corrected within its family of tests."""
-    study = _study("league-long" if model == LEAGUE else "league-long-checks")
+    study = stated("league-long" if model == LEAGUE else "league-long-checks")
     losses = _at_best_rates(model).pivot(index="seed", columns="activation", values="validation_loss")
     assert losses.notna().all(axis=None), f"a function lacks a seed in {model}"
     results: dict[Pair, Difference] = {}
@@ -49,7 +39,8 @@ def differences(model: str) -> dict[Pair, Difference]:
     return results
 
 
-def _study(name: str) -> dict:
+def stated(name: str) -> dict:
+    """A shipped study's file."""
     return read_chain(FOLDER / "studies" / f"{name}.yaml").data
 
 
@@ -87,28 +78,3 @@ def _at_best_rates(model: str) -> pd.DataFrame:
         best[label] = by_rate.idxmin()
         assert by_rate.index.min() < best[label] < by_rate.index.max(), f"{label}'s rate is at the end of its grid"
     return paired[paired["lr"] == paired["activation"].map(best)]
-
-
-def _cell(model: str, pair: Pair) -> str:
-    difference = differences(model)[pair]
-    return verdict_cell(difference)
-
-
-def _league() -> str:
-    """The functions by their mean loss as written."""
-    runs = _at_best_rates(LEAGUE).groupby("activation")
-    losses, rates = runs["validation_loss"].mean(), runs["lr"].first().map("{:g}".format)
-    at_one_scale, at_both_scales = map(_functions, _study("league-long")["experiments"])
-    text = "| as written [95 %] | lr | at GELU's scale [95 %] | lr |\n|---|---|---:|---|---:|\n"
-    for name in sorted(["gelu", *at_one_scale, *at_both_scales], key=losses.get):
-        as_written = f"a loss of {losses[name]:.3f}" if name == "gelu" else _cell(LEAGUE, (name, "gelu"))
-        at_scale = _cell(LEAGUE, (matched(name), "gelu")) if name in at_both_scales else "the same runs"
-        text += f"| {name} | {as_written} | {rates[name]} | {at_scale} | {rates.get(matched(name), '')} |\n"
-    return text
-
-
-def _by_model(pairs: list[Pair]) -> str:
-    text = f"| {' | '.join(MODELS.values())} |\n|---|---|---|---|\n"
-    for name, partner in pairs:
-        text += f"| {name} | {' | '.join(_cell(model, (name, partner)) for model in MODELS)} |\n"
-    return text

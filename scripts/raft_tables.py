@@ -8,6 +8,8 @@ import pandas as pd
 from costs import counts_of
 from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, tested_alone, verdict
 
+from actbench.analysis.statistics import Difference
+
 SHORT, LONG = "bert-femto-local", "bert-femto-long"
 STEPS = {SHORT: 600, LONG: 4200}
 
@@ -32,8 +34,12 @@ def _length() -> str:
         difference = tested_alone(losses[model], "raf", "gelu")
         cells = [f"{steps:,}", f"{counts['tokens'] / counts['parameters']:.2g}", f"{losses[model]['gelu'].mean():.3f}"]
         text += f"| {' | '.join([*cells, difference_cell(difference), verdict(difference)])} |\n"
-    change = changes_to_gelu(losses[SHORT], losses[LONG], ["raf"])["raf"]
-    return text + f"| the change | | | {difference_cell(change)} | |\n"
+    return text + f"| the change | | | {difference_cell(change_with_length())} | |\n"
+
+
+def change_with_length() -> Difference:
+    """RAF's difference to GELU in the long runs minus that in the short ones, paired by seed."""
+    return changes_to_gelu(by_seed("raft-length", SHORT), by_seed("raft-length", LONG), ["raf"])["raf"]
 
 
 def learned_curves(study: str, model: str) -> np.ndarray:

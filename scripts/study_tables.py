@@ -1,35 +1,22 @@
-"""The tables of single studies in the manual, from the rows that collect.py has put into results/."""
+"""Reads the rows that collect.py has put into results/, tests their differences, and writes the tables on attention."""
 
 from dataclasses import replace
 from pathlib import Path
 
 import pandas as pd
 
-from actbench.analysis.exchange import Worth, in_tokens
 from actbench.analysis.grids import GRID_SEED
-from actbench.analysis.statistics import MARGIN, Difference, corrected, paired_difference
+from actbench.analysis.statistics import Difference, corrected, paired_difference
 from actbench.analysis.verdicts import in_words
-from actbench.config.placement import activation_in_label
 from actbench.report.numbers import fixed
 
 RESULTS = Path(__file__).parents[1] / "docs" / "results"
-BESIDE_RAF = ["poly_relu", "poly_norm", "swiglu", "relu2"]  # in the study league-bert
-FULL_STEPS, SHORTER_STEPS = 800, 533  # the budgets of the study exchange
-CHECKED_STEPS = {"raf": 715, "poly_norm": 709}  # those of exchange-check
-DEEP_PAIRS = [("raf", "gelu"), ("poly_norm", "gelu"), ("swiglu", "gelu"), ("poly_norm", "swiglu")]  # of league-deep
 ATTENTIONS = ("softmax", "based", "rebased")
 
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {
-        "in `femto/bert-local`": _to_gelu("league-bert", "bert-femto-local", [["raf"], BESIDE_RAF]),
-        "in `nano/bert-local`": _to_gelu("raft-local", "bert-nano-local", [["raf"]]),
-        "with six layers": _deep(),
-        "after 800 steps": _worth(),
-        "on recall": _recall(),
-        "on text": _language(),
-    }
+    return {"on recall": _recall(), "on text": _language()}
 
 
 def by_seed(table: str, model: str, column: str = "validation_loss") -> pd.DataFrame:
@@ -68,13 +55,6 @@ def difference_cell(difference: Difference, digits: int = 3) -> str:
     return f"{mean} [{low}, {high}]"
 
 
-def worth_cell(worth: Worth) -> str:
-    """How many more tokens the baseline needs, in percent, with the interval."""
-    assert worth.ratio and worth.at_least and worth.at_most
-    ratio, low, high = (fixed(0)(100 * (value - 1)) for value in (worth.ratio, worth.at_least, worth.at_most))
-    return f"{ratio} [{low}, {high}]"
-
-
 def verdict(difference: Difference) -> str:
     """The verdict in the manual's words."""
     return in_words(difference.loss_verdict)
@@ -83,20 +63,6 @@ def verdict(difference: Difference) -> str:
 def verdict_cell(difference: Difference) -> str:
     """`difference_cell`, followed by the verdict."""
     return f"{difference_cell(difference)} {verdict(difference)}"
-
-
-def _to_gelu(table: str, model: str, families: list[list[str]]) -> str:
-    """Each function at its own best rate, the lowest loss first. `families` are the tests as the study states them."""
-    losses = by_seed(table, model).rename(columns=activation_in_label)
-    rates = by_seed(table, model, "lr").rename(columns=activation_in_label).iloc[0]
-    cells = {"gelu": " | "}
-    for names in families:
-        for name, difference in zip(names, family(losses, [(name, "gelu") for name in names], MARGIN), strict=True):
-            cells[name] = f"{difference_cell(difference)} | {verdict(difference)}"
-    text = "| lr | loss | minus GELU's [95 %] | verdict |\n|---|---:|---:|---:|---|\n"
-    for name, loss in losses.mean().sort_values().items():
-        text += f"| {name} | {rates[name]:g} | {loss:.3f} | {cells[name]} |\n"
-    return text
 
 
 def _pair_row(title: str, difference: Difference) -> str:
@@ -108,26 +74,6 @@ def _pair_table(losses: pd.DataFrame, pairs: list[tuple[str, str]], margin: floa
     text = "| Δ loss [95 %] | verdict |\n|---|---:|---|\n"
     for (name, partner), difference in zip(pairs, family(losses, pairs, margin), strict=True):
         text += _pair_row(f"{name} minus {partner}", difference)
-    return text
-
-
-def _deep() -> str:
-    first_study = _pair_table(by_seed("league-deep", "gpt-deep"), DEEP_PAIRS, MARGIN)
-    (second_test,) = family(by_seed("league-deep-raf", "gpt-deep"), [("raf", "gelu")], MARGIN)
-    return first_study + _pair_row("raf minus gelu, on ten new seeds", second_test)
-
-
-def _worth() -> str:
-    full, shorter = by_seed("exchange", "gpt-femto"), by_seed("exchange", "gpt-femto-shorter")
-    costs = shorter["gelu"] - full["gelu"]
-    pairs = [(name, "gelu") for name in CHECKED_STEPS]
-    checks = family(by_seed("exchange-check", "gpt-femto"), pairs)
-    text = "| loss minus GELU's | more tokens, in % | steps in the check | loss then, minus GELU's after 800 |\n"
-    text += "|---|---:|---:|---:|---:|\n"
-    for (name, steps), difference, check in zip(CHECKED_STEPS.items(), family(full, pairs), checks, strict=True):
-        worth = in_tokens(list(full["gelu"] - full[name]), list(costs), FULL_STEPS / SHORTER_STEPS, difference)
-        cells = [name, difference_cell(difference), worth_cell(worth), str(steps), difference_cell(check)]
-        text += f"| {' | '.join(cells)} |\n"
     return text
 
 

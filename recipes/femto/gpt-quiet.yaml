@@ -1,4 +1,4 @@
-# The first look of `actbench try`, which a CPU core trains in 20 seconds. docs/results/decoder.md says how it was chosen.
+# The first look of `actbench try`, which a CPU core trains in 20 seconds. docs/results.md says how it was chosen.
 extends: gpt.yaml
 name: gpt-quiet
 

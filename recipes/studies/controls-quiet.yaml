@@ -1,6 +1,6 @@
 # Can a verdict be trusted? Cases whose answer is known, in the decoder of `actbench try`:
 #   actbench study run controls-quiet --jobs 2
-# docs/results/controls.md has the results. The seeds are those of transfer-quiet, with which it shares 30 runs.
+# docs/results.md has a result. The seeds are those of transfer-quiet, with which it shares 30 runs.
 name: controls-quiet
 title: Do the short runs of try see through a disguise, and order known functions?
 about: >-

@@ -1,6 +1,6 @@
 # No candidate of the study `formula` was shown to beat SwiGLU with Muon. Is one that was learned with Muon?
 #   actbench study run formula-muon --jobs 2 --set 'corpus={source: files, files: [books]}'
-# docs/results/ has the result, and says how to get the books.
+# docs/results.md says how to get the books.
 name: formula-muon
 title: Does a formula that was learned with Muon beat ReLU² and SwiGLU?
 about: >-

@@ -1,6 +1,6 @@
 # Does a fixed formula keep the gain of a learned function? The formulas were fitted on the built-in text, and are tested on books:
 #   actbench study run formula --jobs 2 --set 'corpus={source: files, files: [books]}'
-# docs/results/ has the result, and says how to get the books.
+# docs/results.md says how to get the books.
 name: formula
 title: Does a fixed formula keep the gain of a learned function?
 about: >-

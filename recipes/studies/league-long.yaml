@@ -1,6 +1,6 @@
 # Every built-in activation, as written and at GELU's scale, for 15 tokens a parameter: about 550 runs.
 #   actbench study run league-long --jobs 2 --set 'corpus={source: files, files: [books]}'
-# --only NAME trains one function and GELU. docs/results/ says how to get the books; without --set the text is the built-in one.
+# --only NAME trains one function and GELU. docs/results.md says how to get the books; without --set the text is the built-in one.
 name: league-long
 title: Which activation should I use, once scale and learning rate are accounted for?
 about: >-

@@ -1,6 +1,6 @@
 # Does the decoder of `actbench try` come closer to others' long trainings if it trains seven times as long?
 #   actbench study run length --jobs 2
-# docs/results/decoder.md has the result, and the sources of the published differences.
+# docs/results.md has the result, and the sources of the published differences.
 name: length
 title: How long must the decoder of try train?
 about: >-

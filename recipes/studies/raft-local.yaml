@@ -1,6 +1,6 @@
 # RAFT's claims in a nano BERT whose attention starts local, on real text and two of GLUE's tasks:
 #   actbench study run raft-local --jobs 2 --set 'corpus={source: files, files: [books]}' --data glue=GLUE
-# docs/results/ says how to get the books. Without --set the text is the built-in one; without --data GLUE is downloaded.
+# docs/results.md says how to get the books. Without --set the text is the built-in one; without --data GLUE is downloaded.
 name: raft-local
 title: Does RAF help a BERT that has no plateau, in pre-training and on GLUE's tasks?
 about: >-

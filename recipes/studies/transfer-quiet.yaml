@@ -1,6 +1,6 @@
 # Does the decoder of `actbench try` predict what others measured at 17 M parameters? 210 runs:
 #   actbench study run transfer-quiet --jobs 2
-# docs/results/decoder.md has the result, and the source of the published differences.
+# docs/results/published-17M.csv has the published differences, and their source.
 extends: transfer.yaml
 name: transfer-quiet
 title: Does the first look of try predict short runs at 17 M parameters?

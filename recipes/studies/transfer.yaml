@@ -1,6 +1,6 @@
 # Does femto/gpt predict what others measured at 17 M parameters? 210 runs:
 #   actbench study run transfer --jobs 2
-# docs/results/decoder.md has the result, and the source of the published differences.
+# docs/results/published-17M.csv has the published differences, and their source.
 name: transfer
 title: Does femto/gpt predict short runs at 17 M parameters?
 about: >-

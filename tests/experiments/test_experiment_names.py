@@ -1,4 +1,4 @@
-"""The shipped studies' own activations give the runs in docs/results/, by their released import paths too."""
+"""The shipped studies' own activations keep their runs' names, by their released import paths too."""
 
 import csv
 from pathlib import Path
@@ -11,7 +11,6 @@ from actbench.activations.custom.sources import sources
 from actbench.config.placement import short_name
 from actbench.study import Changes, load_study
 from actbench.training.identity import code_hashes, pretraining_identity, run_name
-from support.paths import ROOT
 
 # The texts of those runs: what to set, and the hash of their tokens. Another machine may have neither text.
 BUILT_IN = (), "ca2f91397599808f3769e179f089a8dfb710c0f8ab99b7f1b214a6eca7a9d24f"
@@ -27,14 +26,15 @@ TEXTS = {
 
 
 @pytest.mark.parametrize("study", TEXTS)
-def test_a_study_plans_the_runs_of_its_published_rows(study):
+def test_a_study_plans_the_runs_that_it_once_trained(study):
+    """run_names.csv has those of its first seed."""
     changes, data_hash = TEXTS[study]
-    with (ROOT / f"docs/results/{study}-runs.csv").open(encoding="utf-8") as file:
-        rows = list(csv.DictReader(file))
-    rates = {float(row["lr"]) for row in rows if "lr" in row}
+    with Path(__file__).with_name("run_names.csv").open(encoding="utf-8") as file:
+        rows = [row for row in csv.DictReader(file) if row["study"] == study]
+    rates = {float(row["lr"]) for row in rows if row["lr"]}
     published = {row["run"] for row in rows}
 
-    jobs = load_study(Path(study), Changes(changes)).jobs
+    jobs = [job for job in load_study(Path(study), Changes(changes)).jobs if job.recipe.seed == int(rows[0]["seed"])]
     assert any(job.recipe.model.activation.name.startswith("actbench.experiments.") for job in jobs)
     for job in jobs:
         recipes = [job.recipe]

@@ -1,0 +1,304 @@
+"""Every test that the manual's studies have stated, from the rows in results/, and the page that lists them."""
+
+from collections.abc import Iterator, Mapping
+from functools import cache
+from itertools import combinations
+from typing import NamedTuple
+
+import decoder
+import finetuning_tables
+import ladder
+import league_tables
+import pandas as pd
+import raft_tables
+from costs import counts_of
+from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, family, tested_alone, verdict
+
+from actbench.analysis.labels import MATCHED
+from actbench.analysis.statistics import CONFIDENCE, MARGIN, Difference
+from actbench.analysis.verdicts import Policy, in_words
+from actbench.config.placement import activation_in_label
+from actbench.report.numbers import fixed
+
+Pair = tuple[str, str]  # an activation, and the one that it is compared with
+
+BERT, DECODER, MIXTURE = "BERT", "decoder", "mixture of experts"
+NO_VERDICT = "no verdict"
+TELLING_GAIN = 3  # points that pre-training must gain for a task to count, as the studies of instruments state
+OF_MAIN_JOB = {  # the recipe and kind of each model of `make reproduce`
+    "bert-femto-local": ("femto/bert-local", BERT),
+    "gpt-femto": ("femto/gpt", DECODER),
+    "moe-femto": ("femto/moe", MIXTURE),
+}
+INTRODUCTION = """# Every stated test
+
+<!-- Written by `make docs` from the rows in docs/results/. Change scripts/stated_tests.py, not this page. -->
+
+The pages on [RAFT](../results/raft.md), [PolyCom](../results/polycom.md) and [which activation to use](../results.md) \
+show the tests with the most training. This table has all tests of their studies, whichever way they fell. \
+Those of [attention](../attention.md#does-a-kernel-replace-softmax) are on its page.
+
+A difference is one of held-out losses, in nats, unless it says otherwise. Each has six paired seeds or more, and its \
+interval is widened for the tests that its study stated with it. Only a study with a margin can find two losses \
+[level](../statistics.md#better-worse-level-or-inconclusive). The head of a study's file has its command.
+"""
+
+
+class Model(NamedTuple):
+    """What a test was made in. `table` is the file of its runs in results/."""
+
+    kind: str
+    remark: str
+    parameters: float
+    tokens_a_parameter: float
+    study: str
+    table: str
+
+    def test(self, subject: str, result: str, its_verdict: str) -> "Test":
+        return Test(subject, result, its_verdict, self)
+
+    def on_loss(self, differences: Mapping[Pair, Difference], subject: str = "{} minus {}") -> Iterator["Test"]:
+        for pair, difference in differences.items():
+            yield self.test(subject.format(*map(title, pair)), difference_cell(difference), verdict(difference))
+
+    def on_changes(self, changes: Mapping[str, Difference], when: str) -> Iterator["Test"]:
+        """Tests of whether a function's difference to GELU is another one here."""
+        for name, change in changes.items():
+            its_verdict = "changes" if change.is_significant else "inconclusive"
+            yield self.test(f"change of {title(name)} minus GELU {when}", difference_cell(change), its_verdict)
+
+    def on_score(self, subject: str, difference: Difference) -> "Test":
+        its_verdict = in_words(difference.verdict(Policy(better="higher")))
+        return self.test(subject, f"{difference_cell(difference, 1)} points", its_verdict)
+
+    def on_pretraining(self, task: str, gain: float) -> "Test":
+        """The evidence that a task does not tell a pre-trained model from an untrained one."""
+        assert gain < TELLING_GAIN, f"pre-training shows on {task}, so the claim must be tested there"
+        return self.test(f"gain of pre-training on {task}", f"{fixed(1, '+')(gain)} points", "does not count")
+
+
+class Test(NamedTuple):
+    """One stated test, in the manual's words."""
+
+    subject: str
+    result: str
+    verdict: str
+    model: Model
+
+
+def model(kind: str, recipe: str, study: str, *changes: str, remark: str = "", table: str = "") -> Model:
+    """A shipped recipe, with the changes that its study makes."""
+    counts = counts_of(recipe, *changes)
+    tokens_a_parameter = float(f"{counts['tokens'] / counts['parameters']:.2g}")
+    return Model(kind, remark, counts["parameters"], tokens_a_parameter, study, table or f"{study}-runs")
+
+
+def title(label: str) -> str:
+    """An activation as its paper spells it, where the manual has a spelling."""
+    name, is_matched, _ = label.partition(f" ({MATCHED})")
+    return decoder.TITLES.get(name, name) + (" at GELU's scale" if is_matched else "")
+
+
+def millions(parameters: float) -> str:
+    """Two digits, as in "0.43 M" and "110 M"; nothing for none."""
+    rounded = float(f"{parameters / 1e6:.2g}")
+    return f"{rounded:g} M" if rounded else ""
+
+
+@cache
+def all_tests() -> list[Test]:
+    return [*_in_berts(), *_on_tasks(), *_of_polycom(), *_in_the_league(), *_in_the_decoders_of_try(), *in_main_job()]
+
+
+def page() -> str:
+    text = "| test | difference [95 %] | verdict | model | parameters | tokens a parameter | source |\n"
+    text += "|---|---:|---|---|---:|---:|---|\n"
+    for subject, result, its_verdict, where in all_tests():
+        source = f"[{where.study}](../../recipes/studies/{where.study}.yaml), " if where.study else ""
+        kind = ", ".join(filter(None, (where.kind, where.remark)))
+        tokens = f"{where.tokens_a_parameter:g}" if where.tokens_a_parameter else ""
+        cells = [subject, result, its_verdict, kind, millions(where.parameters), tokens]
+        text += f"| {' | '.join(cells)} | {source}[runs](../results/{where.table}.csv) |\n"
+    return f"{INTRODUCTION}\n{text}"
+
+
+def in_main_job() -> Iterator[Test]:
+    """The claims of `make reproduce`, in their order."""
+    study = league_tables.stated("reproduce")
+    for claim in study["claims"]:
+        recipe, kind = OF_MAIN_JOB[claim["model"]]
+        pair = claim["activation"], claim.get("against", study["baseline"])
+        yield from model(kind, recipe, "reproduce").on_loss(_alone(by_seed("reproduce", claim["model"]), pair))
+
+
+def _alone(losses: pd.DataFrame, *pairs: Pair, margin: float | None = None) -> dict[Pair, Difference]:
+    return {pair: tested_alone(losses, *pair, margin) for pair in pairs}
+
+
+def _together(losses: pd.DataFrame, pairs: list[Pair], margin: float | None = None) -> dict[Pair, Difference]:
+    return dict(zip(pairs, family(losses, pairs, margin), strict=True))
+
+
+def _in_berts() -> Iterator[Test]:
+    def raf(table: str, name: str) -> dict[Pair, Difference]:
+        return _alone(by_seed(table, name).rename(columns=activation_in_label), ("raf", "gelu"))
+
+    long = model(BERT, "femto/bert-local", "raft-length", f"budget.steps={raft_tables.STEPS[raft_tables.LONG]}")
+    yield from long.on_loss(raf("raft-length", raft_tables.LONG))
+    yield from long.on_changes({"raf": raft_tables.change_with_length()}, "from the short runs")
+    effect = raft_tables.layer_effect(raft_tables.learned_curves("raft-length", raft_tables.LONG))
+    yield long._replace(table="raft-length-curves").test(
+        "variance of the shapes between the layers",
+        f"{100 * effect.share:.0f} %, p = {effect.p_value:.2g}",
+        "differs" if effect.p_value < 1 - CONFIDENCE else "inconclusive",
+    )
+    yield from model(BERT, "femto/bert-local", "raft-length").on_loss(raf("raft-length", raft_tables.SHORT))
+
+    league = model(BERT, "femto/bert-local", "league-bert")
+    losses = by_seed("league-bert", "bert-femto-local").rename(columns=activation_in_label)
+    others = [(name, "gelu") for name in ("poly_relu", "poly_norm", "swiglu", "relu2")]
+    yield from league.on_loss(_alone(losses, ("raf", "gelu")) | _together(losses, others, MARGIN))
+
+    for study in ("raft-local", "raft-cola"):
+        yield from model(BERT, "nano/bert-local", study).on_loss(raf(study, "bert-nano-local"))
+    rising = difference_cell(tested_alone(_rising_shares(), "last", "others"), 1)
+    yield model(BERT, "nano/bert-local", "raft-cola", table="raft-cola-shapes").test(
+        "share of [−3, 3] on which the last layer rises, minus the others'", f"{rising} points", "not as stated"
+    )
+
+    yield from model(BERT, "nano/bert", "raft-claim", remark="stalls").on_loss(raf("raft-claim", "bert-nano"))
+    as_released = model(BERT, "raft/nano/pretrain-bert-gelu", "raft", remark="stalls", table="raft-nano-runs")
+    yield from as_released.on_loss(raf("raft-nano", "raft-bert-nano"))
+    larger = model(BERT, "raft/mini/pretrain-bert-gelu", "raft-text", remark="stalls", table="raft-text-losses")
+    losses = pd.read_csv(RESULTS / "raft-text-losses.csv", index_col="seed").query("stated")
+    yield from larger.on_loss(_alone(losses, ("raf", "gelu")))
+
+
+def _on_tasks() -> Iterator[Test]:
+    for study, train_size, task in (
+        ("raft-instruments", "100", "the best of GLUE's tasks, with 100 examples"),
+        ("raft-instruments", "3000", "SQuAD, with 3,000 questions"),
+        ("raft-cola-check", "all", "CoLA, with all examples"),
+    ):
+        nano = model(BERT, "nano/bert-local", study, table=f"{study}-follow-ups")
+        yield nano.on_pretraining(task, _best_gain(study, train_size))
+    for study, table, task, name in (
+        ("raft-cola", "raft-cola-follow-ups", "cola", "CoLA"),
+        ("raft-local", "raft-local-finetuning-runs", "sst2", "a subset of SST-2"),
+        ("raft-local", "raft-local-finetuning-runs", "qqp", "a subset of QQP"),
+    ):
+        nano = model(BERT, "nano/bert-local", study, table=table)
+        yield nano.on_score(f"RAF minus GELU on {name}", tested_alone(_scores(table, task), "raf", "gelu"))
+    swapped = Model("BERT-base", "RAF swapped in, not whitened", 110e6, 0, "raft-published", "raft-runs")
+    for subject, difference in finetuning_tables.not_whitened().items():
+        yield swapped.on_score(subject, difference)
+
+
+def _of_polycom() -> Iterator[Test]:
+    against_swiglu = ("poly_norm", "swiglu"), ("poly_relu", "swiglu")
+    long = model(DECODER, "polycom/dense-quiet", "polycom-claims-long", "budget.steps=6400")
+    yield from long.on_loss(_alone(by_seed("polycom-claims-long", "polycom-dense-long"), *against_swiglu))
+
+    dense = model(DECODER, "polycom/dense-quiet", "polycom-claims")
+    losses = by_seed("polycom-claims", "polycom-dense-quiet")
+    yield from dense.on_loss(_alone(losses, *against_swiglu))
+    for order, margin in {2: None, 4: MARGIN}.items():
+        pair = "poly_relu", f"poly_relu (order={order})"
+        yield from dense.on_loss(_alone(losses, pair, margin=margin), f"PolyReLU of order 3 minus order {order}")
+
+    table = "polycom-claims-follow-ups"
+    scored = dense._replace(table=table)
+    yield scored.on_pretraining("ARC-Easy", _gain_on_arc())
+    on_arc = tested_alone(_scores(table, "arc_easy"), "poly_norm", "swiglu")
+    yield scored.on_score("PolyNorm minus SwiGLU on ARC-Easy", on_arc)
+    ranks = difference_cell(tested_alone(_scores(table, "rank"), "poly_norm", "swiglu"), 1)
+    yield scored.test("effective rank, PolyNorm minus SwiGLU", f"{ranks} % of a random matrix's", NO_VERDICT)
+    slopes = difference_cell(tested_alone(_slopes(), "poly_relu", "relu"))
+    networks = Model("network with one hidden layer", "", 0, 0, "polycom-claims", "polycom-claims-fits")
+    yield networks.test("slope of log error against log size, PolyReLU minus ReLU", slopes, NO_VERDICT)
+
+    sparse = by_seed("polycom-claims-moe", "polycom-moe-quiet")
+    yield from model(MIXTURE, "polycom/moe-quiet", "polycom-claims-moe").on_loss(_alone(sparse, against_swiglu[0]))
+
+
+def _in_the_league() -> Iterator[Test]:
+    recipe, checks, table = "femto/gpt-long", "league-long-checks", "league-long-runs"
+    models = {
+        league_tables.LEAGUE: model(DECODER, recipe, "league-long"),
+        "gpt-long-muon": model(DECODER, recipe, checks, remark="Muon", table=table),
+        "gpt-long-128": model(DECODER, recipe, checks, "model.d_model=128", "model.d_ff=512", table=table),
+    }
+    for name, where in models.items():
+        yield from where.on_loss(_lowest_first(league_tables.differences(name)))
+
+    pairs = [("raf", "gelu"), ("poly_norm", "gelu"), ("swiglu", "gelu"), ("poly_norm", "swiglu")]
+    deep = model(DECODER, "femto/gpt-deep", "league-deep", remark="six layers")
+    yield from deep.on_loss(_together(by_seed("league-deep", "gpt-deep"), pairs, MARGIN))
+    again = model(DECODER, "femto/gpt-deep", "league-deep-raf", remark="six layers, a second test")
+    yield from again.on_loss(_alone(by_seed("league-deep-raf", "gpt-deep"), pairs[0], margin=MARGIN))
+
+
+def _in_the_decoders_of_try() -> Iterator[Test]:
+    recipe = "femto/gpt-lasting"
+    usual = by_seed("transfer-lasting", "gpt-lasting")
+    first = model(DECODER, recipe, "ladder-lasting", remark="Muon", table="transfer-lasting-runs")
+    second = model(DECODER, "ladder/430k", "ladder-lasting", remark="Muon")
+    yield from first.on_loss(ladder.differences_on(recipe))
+    yield from second.on_loss(ladder.differences_on("ladder/430k"))
+    yield from second.on_changes(ladder.changes(), "from the smaller model")
+    faster = second._replace(remark="Muon at twice its rate", table="ladder-lasting-higher-rate-runs")
+    yield from faster.on_loss(ladder.differences_at_twice_the_rate())
+
+    doubled = model(DECODER, recipe, "length-doubled", "budget.steps=5600", remark="Muon")
+    losses = by_seed("length-doubled", "gpt-doubled")
+    pairs = [(name, rival) for rival, name in combinations(decoder.FIVE, 2)]
+    yield from doubled.on_loss(_alone(losses, *pairs, margin=decoder.MARGIN))
+    yield from doubled.on_changes(changes_to_gelu(usual, losses, decoder.FIVE[1:]), "from half as many steps")
+
+    repeating = first._replace(remark="Muon, 3.2 passes over its text", study="", table="repeats-runs")
+    changes = changes_to_gelu(usual, by_seed("repeats", "gpt-repeating"), ["raf", "poly_norm"])
+    yield from repeating.on_changes(changes, "from 0.8 passes")
+
+    against_relu2 = [(name, "relu2") for name in usual.columns.drop("relu2")]
+    differences = _alone(usual, *against_relu2, margin=decoder.MARGIN)
+    yield from first._replace(study="transfer-lasting").on_loss(_lowest_first(differences))
+
+    for rung in ladder.SHORT_RUNGS:
+        yield from model(DECODER, rung, "ladder", remark="Muon").on_loss(ladder.differences_on_short(rung))
+
+
+def _lowest_first(differences: Mapping[Pair, Difference]) -> dict[Pair, Difference]:
+    return dict(sorted(differences.items(), key=lambda item: item[1].mean or 0.0))
+
+
+def _best_gain(study: str, train_size: str) -> float:
+    """The most points that a BERT gains by pre-training, on any task with this many examples."""
+    runs = pd.read_csv(RESULTS / f"{study}-follow-ups.csv").query("train_size == @train_size")
+    scores = 100 * runs.pivot_table(index="task", columns="model", values="score")
+    return float((scores["bert-nano-local"] - scores["bert-untrained"]).max())
+
+
+def _gain_on_arc() -> float:
+    """The mean score of the twelve decoders that were compared, minus an untrained one's."""
+    checked = pd.read_csv(RESULTS / "polycom-instruments-follow-ups.csv")
+    untrained = 100 * checked.query("model == 'gpt-untrained' and task == 'arc_easy'")["score"].item()
+    return float(_scores("polycom-claims-follow-ups", "arc_easy").mean(axis=None) - untrained)
+
+
+def _scores(table: str, task: str) -> pd.DataFrame:
+    """Percent, with a row for each pre-training seed."""
+    runs = pd.read_csv(RESULTS / f"{table}.csv").query("task == @task")
+    return 100 * runs.pivot_table(index="pretraining_seed", columns="activation", values="score")
+
+
+def _rising_shares() -> pd.DataFrame:
+    """For each seed, the percentage of [-3, 3] on which the last layer's function rises, and the others' mean."""
+    shapes = pd.read_csv(RESULTS / "raft-cola-shapes.csv")
+    by_layer = 100 * shapes.pivot(index="runs", columns="slot", values="rises")
+    return pd.DataFrame({"last": by_layer.iloc[:, -1], "others": by_layer.iloc[:, :-1].mean(axis="columns")})
+
+
+def _slopes() -> pd.DataFrame:
+    """For each seed, how fast the error of a fit falls with the network's size, as a mean over the targets."""
+    fits = pd.read_csv(RESULTS / "polycom-claims-fits.csv", index_col="activation")
+    return fits.filter(like="slopes.").groupby("activation").mean().transpose()
