@@ -79,7 +79,8 @@ def beside_shared_words(question: Question) -> str:
     sentences = [words_of(sentence) for sentence in re.split(r"(?<=[.!?])\s+", question.context)]
     sentence = max(sentences, key=lambda words: len(asked.intersection(words)))
     stretches = [list(words) for is_asked, words in groupby(sentence, key=asked.__contains__) if not is_asked]
-    return " ".join(max(stretches, key=len, default=[]))
+    longest: list[str] = max(stretches, key=len, default=[])
+    return " ".join(longest)
 
 
 def squad_row(data: TaskData[Question]) -> dict[str, object]:

@@ -93,9 +93,10 @@ def _table(claims: list[Claim], *, with_others: bool) -> str:
 
 def _result(test: Test) -> str:
     if test.verdict == "does not count":
-        return f"pre-training itself gains only {test.result.removeprefix('+')}"
+        task = test.subject.removeprefix("gain of pre-training on ").partition(",")[0]
+        return f"pre-training itself gains only {test.result.removeprefix('+')} on {task}"
     if test.subject == SHAPES.subject:
-        return f"the layer explains {test.result}"
+        return test.result.replace("%,", "% of their variance is between layers,")
     return test.result
 
 

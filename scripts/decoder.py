@@ -52,7 +52,7 @@ UNSEEN = {
     "selu2": "SELU²",
     "softshrink2": "softshrink(0.5)²",
     "ASQU": "ASQU",
-    "muon_quadratic": "our quadratic",
+    "muon_quadratic": "`muon_quadratic`",
 }
 TITLES = IN_PILOT | UNSEEN
 
@@ -78,7 +78,7 @@ def _by_source() -> str:
         size = of_source["parameters"].iloc[0]
         text += f"| {source} | {'' if pd.isna(size) else count(int(size))} | {_errors(of_source)} |\n"
     unseen = rows[rows["activation"].isin(UNSEEN)]
-    return f"{text}| **all** | | {_errors(rows)} |\n| functions that no pilot had trained | | {_errors(unseen)} |\n"
+    return f"{text}| **all** | | {_errors(rows)} |\n| functions not used to choose the length | | {_errors(unseen)} |\n"
 
 
 def _errors(rows: pd.DataFrame) -> str:

@@ -30,17 +30,18 @@ OF_MAIN_JOB = {  # the recipe and kind of each model of `make reproduce`
     "gpt-femto": ("femto/gpt", DECODER),
     "moe-femto": ("femto/moe", MIXTURE),
 }
-INTRODUCTION = """# Every stated test
+INTRODUCTION = """# The stated tests
 
 <!-- Written by `make docs` from the rows in docs/results/. Change scripts/stated_tests.py, not this page. -->
 
 The pages on [RAFT](../results/raft.md), [PolyCom](../results/polycom.md) and [which activation to use](../results.md) \
-show the tests with the most training. This table has all tests of their studies, whichever way they fell. \
+show the tests with the most training. This table has all tests of their claims, whichever way they fell. \
 Those of [attention](../attention.md#does-a-kernel-replace-softmax) are on its page.
 
-A difference is one of held-out losses, in nats, unless it says otherwise. Each has six paired seeds or more, and its \
-interval is widened for the tests that its study stated with it. Only a study with a margin can find two losses \
-[level](../statistics.md#better-worse-level-or-inconclusive). The head of a study's file has its command.
+A difference is one of held-out losses, in nats, unless it says otherwise. Each interval has six paired seeds or more, and \
+is widened for the tests that its study stated with it. Only a study with a margin can find two losses \
+[level](../statistics.md#better-worse-level-or-inconclusive). The gains of pre-training in `raft-instruments` \
+rest on one pre-trained model. The head of a study's file has its command.
 """
 
 

@@ -1,6 +1,6 @@
 # PolyCom's claim on mixtures of experts, in one for two CPU cores:
 #   actbench study run polycom-claims-moe --jobs 2 --set 'corpus={source: files, files: [books]}'
-# docs/results/polycom.md has the result.
+# docs/reference/tests.md has the result.
 name: polycom-claims-moe
 title: Does PolyNorm beat SwiGLU in a small mixture of experts?
 about: >-

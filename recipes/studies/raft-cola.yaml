@@ -1,6 +1,6 @@
 # RAFT's claims that a BERT for two CPU cores can test:
 #   actbench study run raft-cola --jobs 2 --set 'corpus={source: files, files: [books]}' --data glue=GLUE
-# docs/results/raft.md has the results.
+# docs/reference/tests.md has the results.
 name: raft-cola
 title: Do RAFT's claims hold in a small BERT?
 about: >-
