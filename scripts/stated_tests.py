@@ -38,8 +38,8 @@ The pages on [RAFT](../results/raft.md), [PolyCom](../results/polycom.md) and [w
 show the tests with the most training. This table has all tests of their claims, whichever way they fell. \
 Those of [attention](../attention.md#does-a-kernel-replace-softmax) are on its page.
 
-A difference is one of held-out losses, in nats, unless it says otherwise. Each interval has six paired seeds or more, and \
-is widened for the tests that its study stated with it. Only a study with a margin can find two losses \
+A difference is one of held-out losses, in nats, unless it says otherwise. Each interval has six paired seeds or \
+more, and is widened for the tests that its study stated with it. Only a study with a margin can find two losses \
 [level](../statistics.md#better-worse-level-or-inconclusive). The gains of pre-training in `raft-instruments` \
 rest on one pre-trained model. The head of a study's file has its command.
 """
