@@ -7,7 +7,7 @@ import pandas as pd
 from costs import counts_of, millions
 from decoder import MARGIN, TITLES
 from matplotlib.figure import Figure
-from study_tables import RESULTS, by_seed, changes_to_gelu, family, tested_alone, verdict_cell
+from study_tables import RESULTS, by_seed, changes_to_gelu, tested_alone, tested_together, verdict_cell
 
 from actbench.analysis.statistics import Difference
 from actbench.report.figures.drawing import KNOWN_COLOURS, save, style
@@ -44,11 +44,11 @@ def differences_at_twice_the_rate() -> Tests:
 def differences_on_short(rung: str) -> Tests:
     """The eight tests of a rung of short runs, corrected together."""
     losses = by_seed("ladder", SHORT_RUNGS[rung])
-    return dict(zip(STATED_FOR_SHORT, family(losses, STATED_FOR_SHORT), strict=True))
+    return tested_together(losses, STATED_FOR_SHORT)
 
 
 def _stated_tests(losses: pd.DataFrame) -> Tests:
-    return dict(zip(STATED, family(losses, STATED, MARGIN), strict=True))
+    return tested_together(losses, STATED, MARGIN)
 
 
 def _losses(rung: str) -> pd.DataFrame:

@@ -3,15 +3,13 @@
 from functools import cache
 
 import pandas as pd
-from study_tables import RESULTS, family
+from study_tables import RESULTS, Pair, tested_together
 
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.labels import MATCHED
 from actbench.analysis.statistics import Difference
 from actbench.config.reading.resolve import read_chain
 from actbench.config.shipped import FOLDER
-
-Pair = tuple[str, str]  # the labels of an activation and of the one that it is compared with
 
 LEAGUE = "gpt-long"
 NAMES = "model.activation.name"
@@ -35,7 +33,7 @@ def differences(model: str) -> dict[Pair, Difference]:
     assert losses.notna().all(axis=None), f"a function lacks a seed in {model}"
     results: dict[Pair, Difference] = {}
     for pairs in _league_families(study) if model == LEAGUE else [_family_of_check(study)]:
-        results |= zip(pairs, family(losses, pairs, study["margin"]), strict=True)
+        results |= tested_together(losses, pairs, study["margin"])
     return results
 
 

@@ -12,15 +12,22 @@ import league_tables
 import pandas as pd
 import raft_tables
 from costs import counts_of
-from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, family, tested_alone, verdict
+from study_tables import (
+    RESULTS,
+    Pair,
+    by_seed,
+    changes_to_gelu,
+    difference_cell,
+    tested_alone,
+    tested_together,
+    verdict,
+)
 
 from actbench.analysis.labels import MATCHED
 from actbench.analysis.statistics import CONFIDENCE, MARGIN, Difference
 from actbench.analysis.verdicts import Policy, in_words
 from actbench.config.placement import activation_in_label
 from actbench.report.numbers import fixed
-
-Pair = tuple[str, str]  # an activation, and the one that it is compared with
 
 BERT, DECODER, MIXTURE = "BERT", "decoder", "mixture of experts"
 NO_VERDICT = "no verdict"
@@ -136,10 +143,6 @@ def _alone(losses: pd.DataFrame, *pairs: Pair, margin: float | None = None) -> d
     return {pair: tested_alone(losses, *pair, margin) for pair in pairs}
 
 
-def _together(losses: pd.DataFrame, pairs: list[Pair], margin: float | None = None) -> dict[Pair, Difference]:
-    return dict(zip(pairs, family(losses, pairs, margin), strict=True))
-
-
 def _in_berts() -> Iterator[Test]:
     def raf(table: str, name: str) -> dict[Pair, Difference]:
         return _alone(by_seed(table, name).rename(columns=activation_in_label), ("raf", "gelu"))
@@ -158,7 +161,7 @@ def _in_berts() -> Iterator[Test]:
     league = model(BERT, "femto/bert-local", "league-bert")
     losses = by_seed("league-bert", "bert-femto-local").rename(columns=activation_in_label)
     others = [(name, "gelu") for name in ("poly_relu", "poly_norm", "swiglu", "relu2")]
-    yield from league.on_loss(_alone(losses, ("raf", "gelu")) | _together(losses, others, MARGIN))
+    yield from league.on_loss(_alone(losses, ("raf", "gelu")) | tested_together(losses, others, MARGIN))
 
     for study in ("raft-local", "raft-cola"):
         yield from model(BERT, "nano/bert-local", study).on_loss(raf(study, "bert-nano-local"))
@@ -234,7 +237,7 @@ def _in_the_league() -> Iterator[Test]:
 
     pairs = [("raf", "gelu"), ("poly_norm", "gelu"), ("swiglu", "gelu"), ("poly_norm", "swiglu")]
     deep = model(DECODER, "femto/gpt-deep", "league-deep", remark="six layers")
-    yield from deep.on_loss(_together(by_seed("league-deep", "gpt-deep"), pairs, MARGIN))
+    yield from deep.on_loss(tested_together(by_seed("league-deep", "gpt-deep"), pairs, MARGIN))
     again = model(DECODER, "femto/gpt-deep", "league-deep-raf", remark="six layers, a second test")
     yield from again.on_loss(_alone(by_seed("league-deep-raf", "gpt-deep"), pairs[0], margin=MARGIN))
 

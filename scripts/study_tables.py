@@ -10,6 +10,8 @@ from actbench.analysis.statistics import Difference, corrected, paired_differenc
 from actbench.analysis.verdicts import in_words
 from actbench.report.numbers import fixed
 
+Pair = tuple[str, str]  # the labels of an activation and of the one that it is compared with
+
 RESULTS = Path(__file__).parents[1] / "docs" / "results"
 ATTENTIONS = ("softmax", "based", "rebased")
 
@@ -33,6 +35,11 @@ def family(losses: pd.DataFrame, pairs: list[tuple[str, str]], margin: float | N
     """
     differences = corrected([paired_difference(dict(losses[name]), dict(losses[partner])) for name, partner in pairs])
     return [replace(difference, margin=margin) for difference in differences]
+
+
+def tested_together(losses: pd.DataFrame, pairs: list[Pair], margin: float | None = None) -> dict[Pair, Difference]:
+    """The differences of one family of tests, by their pairs."""
+    return dict(zip(pairs, family(losses, pairs, margin), strict=True))
 
 
 def tested_alone(losses: pd.DataFrame, name: str, partner: str, margin: float | None = None) -> Difference:
