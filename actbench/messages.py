@@ -11,6 +11,7 @@ from actbench.errors import Say, say
 
 # Between INFO and WARNING: what a user should learn even while a study plans hundreds of runs, such as a slow step.
 NOTICE = 25
+WARNING = "warning: "  # begins the line of a warning
 
 Filter = Callable[[logging.LogRecord], bool]
 
@@ -23,7 +24,7 @@ class _Lines(logging.Handler):
         self.write = write
 
     def emit(self, record: logging.LogRecord) -> None:
-        prefix = "warning: " if record.levelno == logging.WARNING else ""
+        prefix = WARNING if record.levelno == logging.WARNING else ""
         self.write(prefix + record.getMessage())
 
 
@@ -45,6 +46,18 @@ def sent_to(write: Say | None) -> Iterator[None]:
         yield
     finally:
         log.handlers = handlers
+
+
+@contextmanager
+def noting_warnings(warnings: list[str]) -> Iterator[None]:
+    """Also appends the body's warnings to a list."""
+    handler = _Lines(lambda line: warnings.append(line.removeprefix(WARNING)))
+    handler.setLevel(logging.WARNING)
+    log.addHandler(handler)
+    try:
+        yield
+    finally:
+        log.removeHandler(handler)
 
 
 @contextmanager

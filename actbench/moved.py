@@ -27,13 +27,15 @@ MOVED = {
     "training.finetuning": "finetune trainable",
     "training.hf": "export_model import_model",
     "training.optimization": "optimizer",
-    "training.runtime": "distributed hardware loggers memory peak processes signals",
+    "training.runtime": "distributed hardware loggers peak processes signals",
 }
 ALIASES = {
     f"actbench.{folder.partition('.')[0]}.{module}": f"actbench.{folder}.{module}"
     for folder, modules in MOVED.items()
     for module in modules.split()
 }
+for released in ("training.memory", "training.runtime.memory"):
+    ALIASES[f"actbench.{released}"] = "actbench.training.runtime.machine"
 
 # All of `try` is in actbench.trial.
 OF_TRIAL = {

@@ -14,7 +14,7 @@ from torch import Tensor
 
 from actbench.bench.harness import take_turns
 from actbench.nn.kernels import Kernel, causal_attention, chunk_length
-from actbench.training.runtime.memory import keep_freed_memory
+from actbench.training.runtime.machine import keep_freed_memory
 
 LENGTHS = (512, 5120)
 HEADS, D_HEAD = 4, 16

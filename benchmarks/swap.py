@@ -17,7 +17,7 @@ from transformers import AutoModelForCausalLM
 
 import actbench
 from actbench.bench.harness import profiled
-from actbench.training.runtime.memory import keep_freed_memory
+from actbench.training.runtime.machine import keep_freed_memory
 
 BATCH = (4, 256)  # sequences and tokens
 ROUNDS = 2

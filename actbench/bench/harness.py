@@ -31,6 +31,7 @@ from actbench.report.tables.table import Table, markdown, number, text
 from actbench.store import environment
 from actbench.store.cuda import has_cuda
 from actbench.training.runtime.hardware import now
+from actbench.training.runtime.machine import cores
 from actbench.training.runtime.signals import interruptible
 
 Json = dict[str, Any]
@@ -189,7 +190,7 @@ class Results:
         machine = {
             **environment(),
             "gpu": torch.cuda.get_device_name() if has_cuda() else None,
-            "cores_used": len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count(),
+            "cores_used": cores(),
             "threads": torch.get_num_threads(),
             "load_average": round(load, 2),
             "date": datetime.now(UTC).isoformat(timespec="seconds"),

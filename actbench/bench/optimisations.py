@@ -21,7 +21,7 @@ from actbench.nn.bert import Bert
 from actbench.nn.dropout import Dropout
 from actbench.nn.loss import CrossEntropy, CrossEntropyChunk
 from actbench.nn.moe.experts import MixtureOfExperts
-from actbench.training.runtime.memory import keep_freed_memory
+from actbench.training.runtime.machine import keep_freed_memory
 
 LEGEND = (
     "Ratios are without / with an optimisation, so above 1 it helps. Time is the median over rounds [quartiles]. "

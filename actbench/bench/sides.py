@@ -20,7 +20,7 @@ from actbench.config.schema import Recipe, TokenizerSection
 from actbench.errors import RunFailed, first_line
 from actbench.messages import muted
 from actbench.store import Run
-from actbench.training.runtime.memory import keep_freed_memory, peak_memory_bytes
+from actbench.training.runtime.machine import keep_freed_memory, peak_memory_bytes
 
 
 class Turn(NamedTuple):

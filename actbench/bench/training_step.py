@@ -27,7 +27,7 @@ from actbench.store.cuda import has_cuda
 from actbench.training.optimization.optimizer import make_optimizer, unfreeze
 from actbench.training.plan import plan
 from actbench.training.runtime.hardware import Hardware, choose, compile_for_training, now
-from actbench.training.runtime.memory import peak_memory_bytes
+from actbench.training.runtime.machine import peak_memory_bytes
 from actbench.training.runtime.peak import Peak, measured_peak
 from actbench.training.runtime.signals import interruptible
 

@@ -27,18 +27,17 @@ def prepare(
 
     Example: actbench data prepare --recipe nano/bert-local --jobs 2
     """
-    import os
     import time
 
     from actbench.config import load_recipe
     from actbench.data.tokens.packing import prepare_recipe
+    from actbench.training.runtime.machine import cores
     from actbench.training.runtime.signals import interruptible
 
     loaded = load_recipe(recipe, overrides or [])
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     began = time.perf_counter()
     with interruptible("stopped; the same command resumes from the finished shards"):
-        corpus, texts = prepare_recipe(loaded, jobs or cores)
+        corpus, texts = prepare_recipe(loaded, jobs or cores())
     seconds, splits = time.perf_counter() - began, corpus.facts["splits"]
     is_text = "bytes" in splits["train"]  # of token files only the tokens are known
     size = sum(split["bytes"] for split in splits.values()) if is_text else None

@@ -34,7 +34,12 @@ from actbench.cli import (
 from actbench.cli.help import Group, Overview
 from actbench.cli.output import plain_output
 from actbench.errors import ActbenchError, BadInput, Problem, say
-from actbench.training.runtime.memory import is_out_of_memory, keep_freed_memory, let_threads_sleep
+from actbench.training.runtime.machine import (
+    is_out_of_memory,
+    keep_freed_memory,
+    keep_threads_within_quota,
+    let_threads_sleep,
+)
 
 COMMANDS: dict[str, Callable[..., None] | typer.Typer] = {
     "init": init.init,
@@ -187,6 +192,7 @@ app = command(COMMANDS)
 def main() -> None:
     """Runs the command: exit 0 done, 1 failed run, 2 bad input, 128 + n stopped by signal n."""
     keep_freed_memory()
+    keep_threads_within_quota()
     let_threads_sleep()
     group = next((word for word in sys.argv[1:] if not word.startswith("-")), "")
     try:

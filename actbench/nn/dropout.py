@@ -18,13 +18,16 @@ class Dropout(nn.Module):
     """
 
     key: Tensor
+    rank: Tensor
 
     def __init__(self, p: float):
         super().__init__()
         self.p = p
-        self.rank = 0  # each process has an equal slice of the batch; indices refer to the global batch
+        self.is_sliced = False  # whether it gets one of several equal slices of a batch; indices refer to the whole
         self.seed = 0  # of a kernel that draws the mask itself
         self.register_buffer("key", torch.zeros((), dtype=torch.int32), persistent=False)
+        # Which slice. An int would be a constant of compiled code, which would be compiled anew for each slice.
+        self.register_buffer("rank", torch.zeros((), dtype=torch.int32), persistent=False)
 
     @property
     def active(self) -> bool:
@@ -37,24 +40,26 @@ class Dropout(nn.Module):
             return x
         if first is None:
             number = torch.arange(x.numel(), dtype=torch.int32, device=x.device)
-            if self.rank:
-                number = number + _int32(self.rank * x.numel())
+            if self.is_sliced:
+                number = number + self.rank * _int32(x.numel())
         else:
             number = first[:, None] + torch.arange(x.shape[-1], dtype=torch.int32, device=x.device)
         is_kept = _hash(number ^ self.key) >= int(self.p * 2**32) - 2**31
         return torch.where(is_kept.view(x.shape), x * (1 / (1 - self.p)), 0)
 
 
-def set_keys(model: nn.Module, seed: int, step: int, rank: int = 0) -> None:
+def set_keys(model: nn.Module, seed: int, step: int, rank: int = 0, slices: int = 1) -> None:
     """Keys every Dropout in `model` by (seed, step, its name); `step` is the number of the micro-batch.
 
-    The process of that `rank` gets its slice of the global batch's masks.
+    Where processes or pieces take `slices` of the batch, the one of that `rank` gets its slice of the batch's masks.
     """
     for name, module in model.named_modules():
         if isinstance(module, Dropout):
             digest = hashlib.blake2b(f"{seed}/{step}/{name}".encode(), digest_size=4).digest()
             module.key.fill_(int.from_bytes(digest, "little", signed=True))
-            module.rank = rank
+            module.is_sliced = slices > 1 or rank > 0
+            if module.is_sliced:
+                module.rank.fill_(rank)
             module.seed = int.from_bytes(digest, "little") + rank
 
 

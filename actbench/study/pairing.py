@@ -4,18 +4,21 @@ A pair has one text, one device and one precision (`analysis.cohorts.setup`). A 
 built-in text depends on the installed packages, and `auto` on the machine.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from dataclasses import replace
-from typing import Literal
+
+from pydantic.main import IncEx
 
 from actbench.analysis.cohorts import grouped
 from actbench.data.corpus.builtin import how_to_restore
 from actbench.messages import log
 from actbench.report.numbers import plural
 from actbench.store import Run
+from actbench.study.follow_ups import FollowUp
 from actbench.study.graph import Graph
-from actbench.study.node import TunedNode
+from actbench.study.node import Node, TunedNode
 from actbench.study.selection import select
+from actbench.study.tasks import Task
 from actbench.training.plan import Plan
 
 
@@ -50,32 +53,41 @@ def _requiring(graph: Graph, texts: frozenset[str]) -> Graph:
 
 
 def warn_of_other_device(graph: Graph) -> None:
-    """Warns if this machine would train a model's missing runs on another device, or in another precision."""
+    """Warns if this machine would train a model's missing runs on another device than its finished ones had."""
     for model, plans in grouped(_plans(graph), lambda plan: plan.recipe.name).items():
-        automatic = [plan for plan in plans if plan.recipe.hardware.device == "auto"]
-        if devices := _there_and_here(automatic, "device"):
-            there, here = devices
+        runs = {Run(plan.folder): plan for plan in plans if plan.recipe.hardware.device == "auto"}
+        used = {run.info["hardware"]["device"] for run in runs if run.manifest}
+        planned = {plan.hardware.device for run, plan in runs.items() if not run.manifest}
+        if planned and used - planned:
+            there, here = min(used - planned), min(planned)
             problem = f"{model} has finished runs from {there}, which cannot be paired with new ones from {here}"
             log.warning(f"{problem} (--set hardware.device={here} trains all of them here)")
-        else:
-            _warn_of_other_precision(model, plans)
 
 
-def _warn_of_other_precision(model: str, plans: Sequence[Plan]) -> None:
-    """One recipe gives bf16 on one GPU, and fp32 on another that lacks it."""
-    for of_recipe in grouped(plans, lambda plan: plan.recipe.hardware.precision).values():
-        if precisions := _there_and_here(of_recipe, "precision"):
-            there, here = precisions
-            problem = f"{model} has finished runs in {there}, which cannot be paired with new ones in {here}"
-            log.warning(f"{problem} (go on with the earlier device, or train all of them here with another --runs)")
+class Partners:
+    """Gives each task a finished run of its kind, so that a study goes on in the precision that it began in."""
+
+    def __init__(self, graph: Graph):
+        self._by_kind: dict[tuple[str, FollowUp | None], str] = {}
+        for node in graph.nodes:
+            if node.best is None or node.run.manifest is None:
+                continue
+            model = _deciding_precision(node)
+            self._by_kind.setdefault((model, None), node.run.id)
+            for follow_up in node.follow_ups:
+                for run in graph.follow_up_runs(node, follow_up):
+                    if run.manifest is not None and run.kind == "finetune":
+                        self._by_kind.setdefault((model, follow_up), run.id)
+
+    def added_to(self, task: Task, node: Node) -> Task:
+        """The node's task with its partner, if it has one."""
+        return replace(task, partner=self._by_kind.get((_deciding_precision(node), task.follow_up), ""))
 
 
-def _there_and_here(plans: Sequence[Plan], key: Literal["device", "precision"]) -> tuple[str, str] | None:
-    """A value that finished runs had and no missing run would get, and one that these would; None if there is none."""
-    runs = {Run(plan.folder): plan for plan in plans}
-    used = {run.info["hardware"][key] for run in runs if run.manifest}
-    planned = {getattr(plan.hardware, key) for run, plan in runs.items() if not run.manifest}
-    return (min(used - planned), min(planned)) if planned and used - planned else None
+def _deciding_precision(node: Node) -> str:
+    """The model's name, and the keys by which one machine would choose another precision for it."""
+    keys: IncEx = {"name": True, "hardware": True, "budget": True, "model": {"d_model"}}
+    return node.plan.recipe.model_dump_json(include=keys)
 
 
 def _plans(graph: Graph) -> list[Plan]:

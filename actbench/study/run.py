@@ -90,7 +90,7 @@ def _run_study(
         warn_of_other_device(part)
     _statements(graph, finished, record=True)
     jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None
-    scheduler = Scheduler(part, retry, jobs, on_progress)
+    scheduler = Scheduler(part, retry, jobs, on_progress, study=graph)
     tasks = scheduler.first_tasks()
     log.info(f"finished runs: {finished}; tasks to do: {scheduler.total}")
 

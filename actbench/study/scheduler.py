@@ -7,10 +7,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from actbench.errors import BadInput
+from actbench.messages import log
 from actbench.report.numbers import duration
 from actbench.store import Run, claim
 from actbench.study.graph import Graph
 from actbench.study.node import Node
+from actbench.study.pairing import Partners
 from actbench.study.tasks import Task, TaskResult
 
 
@@ -36,7 +38,17 @@ class Scheduler:
     Runs with a grid wait for the tuning runs of all grids, so that they start in the study's order.
     """
 
-    def __init__(self, graph: Graph, retry: bool, jobs: int | None, on_progress: Callable[[TaskEnded], None]):
+    def __init__(
+        self,
+        graph: Graph,
+        retry: bool,
+        jobs: int | None,
+        on_progress: Callable[[TaskEnded], None],
+        study: Graph | None = None,
+    ):
+        """`study` is the whole, if `graph` has only a part of it."""
+        self.partners = Partners(study or graph)
+        self.warned: set[str] = set()
         self.graph, self.retry, self.on_progress = graph, retry, on_progress
         self.jobs = jobs  # tasks at a time; None on a cluster, whose queue decides
         self.began = time.monotonic()
@@ -65,6 +77,10 @@ class Scheduler:
         """Reports a task's result and returns the newly runnable tasks."""
         self.done += 1
         self.under_way -= set(task.run_ids)
+        for warning in result.warnings:
+            if warning not in self.warned:  # most runs of a study would give the same
+                self.warned.add(warning)
+                log.warning(warning)
         runs = [Run(self.graph.runs / run_id) for run_id in task.run_ids]
         has_failed = any(run.manifest is None for run in runs)
         if has_failed:
@@ -119,7 +135,7 @@ class Scheduler:
             for task in self.graph.next_tasks(node, retry=self.retry):
                 run_ids = tuple(run_id for run_id in task.run_ids if run_id not in self.submitted)
                 if run_ids:
-                    tasks.append(replace(task, run_ids=run_ids))
+                    tasks.append(self.partners.added_to(replace(task, run_ids=run_ids), node))
                     self.under_way |= set(run_ids)
                     self.submitted |= {run_id: _failed_at(self.graph.runs / run_id) for run_id in run_ids}
         return tasks

@@ -10,13 +10,14 @@ from pathlib import Path
 from actbench.config import Recipe
 from actbench.errors import ActbenchError, Interrupted, Problem, silent
 from actbench.evaluation.evaluate import Evaluation, evaluate
-from actbench.messages import NOTICE, log, muted, only_from
+from actbench.messages import NOTICE, log, muted, noting_warnings, only_from
 from actbench.store import Run
+from actbench.store.schema import HardwareRecord
 from actbench.study.follow_ups import FollowUp, plan_follow_up
 from actbench.training.finetuning.plan import FinetunePlan
 from actbench.training.hf.import_model import ImportPlan, import_model, plan_import
 from actbench.training.plan import Plan, plan
-from actbench.training.runtime.memory import keep_freed_memory
+from actbench.training.runtime.machine import keep_freed_memory
 
 MAX_REASON = 2000  # characters
 AGAIN = "again"
@@ -35,6 +36,7 @@ class Task:
     recipe: Recipe | None = None
     parent: str = ""
     follow_up: FollowUp | None = None
+    partner: str = ""  # a begun run that these will be compared with, so they train in its precision
 
 
 @dataclass(frozen=True)
@@ -44,6 +46,7 @@ class TaskResult:
     failure: str | None = None  # why it failed
     where: str = ""  # to read more, as in "see logs/pretrain.log"
     again: bool = False  # it did not fail, but its task must be submitted again
+    warnings: tuple[str, ...] = ()  # of a pre-training, for a user who does not see its log
 
     @property
     def reason(self) -> str:
@@ -75,13 +78,16 @@ def perform(task: Task, runs: Path) -> TaskResult:
     signal, with the state saved. A run's manifest records whether it succeeded.
     """
     keep_freed_memory()
+    warnings: list[str] = []
     while True:
         failure = None
         try:
+            partner = Run(runs / task.partner).info["hardware"] if task.partner else None
             if task.recipe is not None:
-                _pretrain(task.recipe, task.run_ids, runs)
+                with noting_warnings(warnings):
+                    _pretrain(task.recipe, task.run_ids, runs, partner)
             elif task.follow_up is not None:
-                _follow_up(task.follow_up, Run(runs / task.parent), task.run_ids, runs)
+                _follow_up(task.follow_up, Run(runs / task.parent), task.run_ids, runs, partner)
         except Interrupted:
             raise
         except ActbenchError as error:
@@ -98,11 +104,11 @@ def perform(task: Task, runs: Path) -> TaskResult:
                 time.sleep(POLL_S)
         unfinished = tuple(run_id for run_id in task.run_ids if Run(runs / run_id).status == "interrupted")
         if not unfinished or (failure is not None and not running):
-            return TaskResult(None if running else failure)
+            return TaskResult(None if running else failure, warnings=tuple(warnings))
         task = replace(task, run_ids=unfinished)
 
 
-def _pretrain(recipe: Recipe, run_ids: Sequence[str], runs: Path) -> None:
+def _pretrain(recipe: Recipe, run_ids: Sequence[str], runs: Path, partner: HardwareRecord | None) -> None:
     if recipe.corpus.source == "builtin":  # with a folder of its own, no run on another built-in text stands for it
         (runs / run_ids[0]).mkdir(parents=True, exist_ok=True)
     with muted():  # the study has reported its plans
@@ -117,10 +123,13 @@ def _pretrain(recipe: Recipe, run_ids: Sequence[str], runs: Path) -> None:
     else:
         from actbench.training.pretrain import pretrain
 
+        planned = replace(planned, hardware=planned.hardware.in_precision_of(partner))
         pretrain(planned, resume=True, say=silent)  # or each of a study's runs would say that a compiler is missing
 
 
-def _follow_up(follow_up: FollowUp, parent: Run, run_ids: Sequence[str], runs: Path) -> None:
+def _follow_up(
+    follow_up: FollowUp, parent: Run, run_ids: Sequence[str], runs: Path, partner: HardwareRecord | None
+) -> None:
     """Executes the follow-up's runs. A failure is recorded in the run's folder and does not stop the others."""
     from actbench.training.finetuning.finetune import finetune
 
@@ -130,7 +139,7 @@ def _follow_up(follow_up: FollowUp, parent: Run, run_ids: Sequence[str], runs: P
             "on this machine the follow-up gives other runs: it has different text or task data than the one that runs "
             "the study"
         )
-    for _ in finetune([planned for planned in plans if isinstance(planned, FinetunePlan)]):
+    for _ in finetune([planned for planned in plans if isinstance(planned, FinetunePlan)], partner):
         pass
     with only_from(logging.WARNING):
         for _ in evaluate([planned for planned in plans if isinstance(planned, Evaluation)]):

@@ -122,7 +122,8 @@ def _from_trainer(state: State) -> State:
 
 
 def hardware_as_started(writer: RunWriter, hardware: Hardware) -> Hardware:
-    """The hardware for a run that may have begun: it keeps its dropout and pieces, and does not compile in vain.
+    """The hardware for a run that may have begun: it keeps its precision, dropout and pieces, and does not compile
+    in vain.
 
     A small model that was started on Apple's GPU stays there, although a new run of it would take the CPU.
     """
@@ -134,8 +135,8 @@ def hardware_as_started(writer: RunWriter, hardware: Hardware) -> Hardware:
         hardware = replace(hardware, device="mps", precision=recorded["precision"], compiled=False)
     if writer.checkpoint.exists():
         hardware = replace(hardware, pieces=recorded.get("pieces", 1))
-    if writer.checkpoint.exists() and recorded["device"] == hardware.device == "cuda":
-        hardware = replace(hardware, precision=recorded["precision"])  # even if this card only emulates it
+    if writer.checkpoint.exists() or recorded.get("compile_failed"):
+        hardware = hardware.in_precision_of(recorded)  # even if this device only emulates it
     if recorded.get("compile_failed"):
         hardware = replace(hardware, compiled=False, compile_failed=True)
     if writer.checkpoint.exists() and not recorded.get("fused_dropout"):

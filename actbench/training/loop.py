@@ -18,6 +18,7 @@ from actbench.data.tokens.batches import Batch
 from actbench.errors import ActbenchError, BadInput, Diverged, Interrupted, Leaked, Problem, RunFailed
 from actbench.messages import log
 from actbench.nn.attention import use_fused_dropout
+from actbench.nn.moe.router import take_decisions
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import write_json
 from actbench.store.rows import Row
@@ -32,7 +33,7 @@ from actbench.training.runtime.distributed import (
 from actbench.training.runtime.gradient_check import disagreement, snapshot, take_reference
 from actbench.training.runtime.hardware import Hardware, compiler_error
 from actbench.training.runtime.loggers import Logger, enabled_loggers, log_row, open_loggers
-from actbench.training.runtime.memory import is_out_of_memory
+from actbench.training.runtime.machine import is_out_of_memory
 from actbench.training.runtime.signals import Stop, stoppable
 
 
@@ -272,6 +273,7 @@ class Loop(ABC):
             gc.collect()
             self.wrapped = self.fabric.setup_module(self.module, move_to_device=False)
         self.model.zero_grad()
+        take_decisions(self.model)  # those of a failed pass would keep all of its tensors alive
         del self.module.losses[n_losses:]
 
     def _stop_compiling(self, reason: str) -> None:

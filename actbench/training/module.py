@@ -107,7 +107,8 @@ class TrainingModule(pl.LightningModule):
         """Seeds dropout and torch's generator from the run's seed and the index of the forward pass."""
         number, piece = divmod(number, self.pieces)
         # Like a process, a piece gets its slice of the masks of the whole micro-batch.
-        set_keys(self.model, self.recipe.seed, number, self.world.rank * self.pieces + piece)
+        rank, slices = self.world.rank * self.pieces + piece, self.world.size * self.pieces
+        set_keys(self.model, self.recipe.seed, number, rank, slices)
         seed_generators(self.recipe.seed * 1_000_003 + number, next(self.parameters()).device)
 
     def measure_expert_loads(self, batches: Sequence[Batch], first: int) -> None:

@@ -42,8 +42,8 @@ from actbench.training.plan import Plan, plan
 from actbench.training.results import activation_inputs, describe_run, save_results, summary
 from actbench.training.runtime.distributed import World, connected, launch_variables
 from actbench.training.runtime.footprint import pieces_that_fit, possible_pieces
-from actbench.training.runtime.hardware import choose, compile_for_training, has_compiler
-from actbench.training.runtime.memory import is_out_of_memory, peak_memory_bytes
+from actbench.training.runtime.hardware import compile_for_training, has_compiler
+from actbench.training.runtime.machine import is_out_of_memory, peak_memory_bytes
 from actbench.training.runtime.prefetch import Prefetcher
 from actbench.training.runtime.processes import spawn
 from actbench.training.runtime.signals import Stop
@@ -67,7 +67,7 @@ def pretrain(planned: Plan, *, resume: bool, say: Say | None = None) -> Run:
     if planned.code not in (None, code_hashes(planned.recipe)):
         raise BadInput(Problem(f"the activation's code was edited after {folder.name} was planned", hint="start again"))
     if hardware.processes > 1 and not is_worker:
-        spawn(hardware, partial(_pretrain_in_worker, planned.recipe, folder.parent, resume))
+        spawn(hardware, partial(_pretrain_in_worker, planned.recipe, folder.parent, hardware.precision, resume))
         return Run(folder)
     planned = _as_started(planned)
     with connected(planned.recipe, planned.hardware) as (fabric, world), hardware.algorithms(), ExitStack() as lock:
@@ -85,15 +85,13 @@ def _as_started(planned: Plan) -> Plan:
     """The plan with micro-batches that fit this device or, if the run was started, with the choices that it had."""
     hardware = replace(planned.hardware, pieces=pieces_that_fit(planned.recipe, planned.hardware))
     hardware = checkpoint.hardware_as_started(RunWriter(planned.folder), hardware)
-    if hardware.compile_failed:  # it has the precision of a compiled run, which does not depend on the width
-        hardware = replace(hardware, precision=choose(planned.recipe.hardware).precision)
     return replace(planned, hardware=hardware)
 
 
-def _pretrain_in_worker(recipe: Recipe, runs: Path, resume: bool) -> None:
+def _pretrain_in_worker(recipe: Recipe, runs: Path, precision: str, resume: bool) -> None:
     with muted():
         planned = plan(recipe, runs)
-    pretrain(planned, resume=resume)
+    pretrain(replace(planned, hardware=replace(planned.hardware, precision=precision)), resume=resume)
 
 
 def _claim(planned: Plan, resume: bool, lock: ExitStack) -> bool:

@@ -6,8 +6,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-import torch
-
 from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config import Recipe
 from actbench.data import cache
@@ -21,6 +19,7 @@ from actbench.study.tasks import plan_run
 from actbench.training.plan import Plan
 from actbench.training.runtime import footprint
 from actbench.training.runtime.hardware import choose
+from actbench.training.runtime.machine import threads
 from actbench.trial import settings
 from actbench.trial.plan import write_study
 from actbench.trial.released import SHORT_CPU_RUNGS
@@ -129,7 +128,7 @@ def _with_top_rung(below: Cost, trial: Trial, going_on: Trial, machine: Machine)
 def _prepare_text(recipe: Recipe) -> None:
     """Packs the recipe's text on all cores. It says so only if that takes a while."""
     with only_from(NOTICE):
-        prepare_recipe(recipe, jobs=torch.get_num_threads())
+        prepare_recipe(recipe, jobs=threads())
 
 
 def _check_disk(cost: Cost, rung: int, runs: Path) -> None:

@@ -174,7 +174,9 @@ def _train_nodes(
     """Trains some of a study's nodes, and writes no report."""
     task_ended = log.info if on_progress is None else _Watcher(trial, graph, on_progress)
     jobs = machine.jobs if machine.is_local else None
-    scheduler = Scheduler(replace(graph, nodes=tuple(nodes)), retry=True, jobs=jobs, on_progress=task_ended)
+    scheduler = Scheduler(
+        replace(graph, nodes=tuple(nodes)), retry=True, jobs=jobs, on_progress=task_ended, study=graph
+    )
     launcher = machine.open_launcher(machine.runs, graph.folder)
     launchers.run_tasks(launcher, scheduler.first_tasks(), scheduler.ended, STOPPED)
 

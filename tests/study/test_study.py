@@ -10,6 +10,7 @@ import pytest
 
 from actbench.data.tasks.probes import build_probes
 from actbench.errors import Interrupted
+from actbench.messages import log, sent_to
 from actbench.store import Run, claim, list_runs
 from actbench.study import tasks
 from actbench.study.estimate import estimate
@@ -17,6 +18,7 @@ from actbench.study.launchers.local import LocalLauncher
 from actbench.study.scheduler import _summary
 from actbench.study.selection import select
 from actbench.study.tasks import TaskResult
+from actbench.training.runtime import hardware
 from support import fake_runs
 from support.commands import command
 from support.faults import full_disk, refusal
@@ -247,3 +249,34 @@ def test_progress_lines_say_how_long_is_left(study, no_report, tmp_path):
         carry_out(path, launcher, messages)
     endings = [message.partition("; ")[2] for message in messages if message.startswith("[")]
     assert endings == ["about 1.5 min left", "about 60 s left", "about 30 s left", ""]
+
+
+@pytest.mark.parametrize(("first", "second"), [("fp32", "bf16"), ("bf16", "fp32")])
+def test_a_study_goes_on_in_the_precision_that_it_began_in(
+    study, launcher, no_report, monkeypatch, tmp_path, first, second
+):
+    monkeypatch.setattr(hardware, "BF16_WIDTH", 0)
+    pair = experiment(follow_ups=[finetuning(tmp_path)])
+    pair["axes"]["hardware.precision"] = ["auto"]
+    path = study(pair)
+    monkeypatch.setattr(hardware, "bf16_is_faster", lambda device: first == "bf16")
+    carry_out(path, only=["gelu"])
+    monkeypatch.setattr(hardware, "bf16_is_faster", lambda device: second == "bf16")
+    carry_out(path, messages=(messages := []))
+    assert [run.info["hardware"]["precision"] for run in list_runs(launcher.runs)] == [first] * 4
+    assert f"warning: going on in {first} as before, although {second} would be faster here" in messages
+
+
+def test_a_warning_that_runs_give_in_their_logs_is_passed_on_once(study, launcher, no_report, monkeypatch):
+    def fit_and_warn(recipe, hardware):
+        log.warning("this is slow")
+        return 1
+
+    def in_its_log(job):
+        with sent_to(lambda line: None):
+            return Here.outcome(launcher, job)
+
+    monkeypatch.setattr("actbench.training.pretrain.pieces_that_fit", fit_and_warn)
+    launcher.outcome = in_its_log
+    carry_out(study(experiment()), launcher, messages=(messages := []))
+    assert messages.count("warning: this is slow") == 1

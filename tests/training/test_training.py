@@ -154,7 +154,7 @@ def test_a_run_does_not_resume_from_a_damaged_file_or_in_another_precision(plann
         path.write_bytes(content[: len(content) // 2])
         assert path.name in refusal(resume, plan)
         path.write_bytes(content)
-    assert "hardware.precision" in refusal(resume, replace(plan, hardware=replace(plan.hardware, precision="bf16")))
+    assert "hardware.compiled" in refusal(resume, replace(plan, hardware=replace(plan.hardware, compiled=True)))
 
 
 def test_a_run_is_saved_and_resumed_without_the_temporary_folder(stop, train, monkeypatch):

@@ -175,21 +175,20 @@ def test_a_diverged_run_is_counted_against_the_forms_that_rest_on_it(tiny_recipe
     assert silu.standing == standing
 
 
-@pytest.mark.parametrize(("key", "other"), [("device", "mps"), ("precision", "bf16")])
-def test_runs_from_two_devices_are_not_paired(tiny_recipe, monkeypatch, key, other):
+def test_runs_from_two_devices_are_not_paired(tiny_recipe, monkeypatch):
     recipe = tiny_recipe("gpt", budget={"steps": 1}, hardware={"device": "auto"})
     options = {"against": "gelu", "recipe": recipe, "seeds": 2}
     facts = Hardware.facts
     with monkeypatch.context() as patch:
-        patch.setattr(Hardware, "facts", lambda self: {**facts(self), key: other})
+        patch.setattr(Hardware, "facts", lambda self: {**facts(self), "device": "mps"})
         try_activations("gelu(approximate='tanh')", **options)
     _, file = plan_trial(Trial(("raf",), recipe=recipe, seeds=2), Machine(Path("runs"), None))
     messages = []
     with sent_to(messages.append):
         warn_of_other_device(open_study(file, Path("runs")))
-    assert f"{other}, which cannot be paired" in messages[-1]
+    assert "mps, which cannot be paired" in messages[-1]
     summary = try_activations("raf", **options)
-    assert "difference" not in summary.results[1].facts() and f"differ in hardware.{key}" in summary.advice[0]
+    assert "difference" not in summary.results[1].facts() and "differ in hardware.device" in summary.advice[0]
 
 
 def test_no_variant_stands_in_for_a_baseline_that_has_no_finished_run(tiny_recipe):

@@ -10,21 +10,19 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from itertools import takewhile
 from multiprocessing.connection import Connection
 from multiprocessing.context import ForkServerContext
 from pathlib import Path
 from typing import Any
-
-import torch
 
 from actbench.config import Recipe
 from actbench.config.section import Positive, Section
 from actbench.errors import Interrupted
 from actbench.store import identity_hash
 from actbench.study.tasks import Task, TaskResult, perform
-from actbench.training.runtime import footprint
+from actbench.training.runtime import footprint, machine
 from actbench.training.runtime.hardware import choose, use_threads
+from actbench.training.runtime.machine import visible_gpus
 from actbench.training.runtime.processes import fork_server
 from actbench.training.runtime.signals import leave_signals_to_parent
 
@@ -33,7 +31,6 @@ from actbench.training.runtime.signals import leave_signals_to_parent
 PRELOADED = ["actbench.training.pretrain", "actbench.training.finetuning.finetune", "actbench.study.tasks"]
 JOBS_PER_GPU = 4  # of models so small that their kernels leave it idle most of the time
 SMALL_FOR_GPU = 5_000_000  # parameters
-GPU_NAME = re.compile(r"\d+|(GPU|MIG)-.+")
 
 
 class Options(Section):
@@ -107,7 +104,7 @@ class LocalLauncher:
         devices = job.task.recipe.hardware.devices if job.task.recipe else 1
         job.gpus = sorted(visible_gpus(), key=lambda gpu: jobs_on[gpu])[:devices]
         job.pipe = self._context.Pipe(duplex=False)
-        threads = max(1, torch.get_num_threads() // self.jobs)
+        threads = max(1, machine.threads() // self.jobs)
         arguments = (job.pipe[1], job.task, self.runs, job.log, threads, job.gpus)
         job.process = self._context.Process(target=_work, args=arguments)
         self.running.append(job)  # before starting it, so that a signal here leaves no orphan
@@ -127,32 +124,26 @@ def log_name(task: Task) -> str:
 def default_jobs(recipes: Sequence[Recipe]) -> int:
     """How many runs of these recipes to train at once: one on each core or GPU, as far as memory allows.
 
-    Small models share a GPU. Raises BadInput if a recipe asks for a device that is missing.
+    Raises BadInput if a recipe asks for a device that is missing.
     """
-    devices = {choose(recipe.hardware, recipe.model.d_model).device for recipe in recipes}
-    if "mps" in devices:
+    return max(1, min(_runs_that_fit(recipe) for recipe in recipes))
+
+
+def _runs_that_fit(recipe: Recipe) -> int:
+    """A run has a process for each of its devices. Small models share a GPU."""
+    device = choose(recipe.hardware, recipe.model.d_model).device
+    if device == "mps":
         return 1
-    cores = torch.get_num_threads()
-    job_bytes = max(footprint.memory_bytes(recipe, "fp32") for recipe in recipes)
-    if "cuda" not in devices:
-        return max(1, min(cores, int(footprint.device_bytes("cpu") / job_bytes)))
-    gpus = len(visible_gpus())
-    if max(map(footprint.parameters, recipes)) > SMALL_FOR_GPU:
-        return gpus
-    on_each = min(JOBS_PER_GPU, cores // gpus, int(footprint.device_bytes("cuda") / job_bytes))
-    return gpus * max(1, on_each)
-
-
-def visible_gpus() -> list[str]:
-    """The machine's GPUs, or those that CUDA_VISIBLE_DEVICES names.
-
-    As in CUDA, the list ends before the first entry that is neither an index nor a UUID, such as -1 or NoDevFiles.
-    """
-    names = os.environ.get("CUDA_VISIBLE_DEVICES")
-    if names is None:
-        return [str(number) for number in range(torch.cuda.device_count())]
-    entries = [entry.strip() for entry in names.split(",")]
-    return list(takewhile(GPU_NAME.fullmatch, entries))
+    on_device = int(footprint.device_bytes(device) / footprint.memory_bytes(recipe, "fp32", device=device))
+    if device == "cpu":
+        processes = min(machine.threads(), on_device)
+    else:
+        gpus = len(visible_gpus())
+        sharing = JOBS_PER_GPU if footprint.parameters(recipe) <= SMALL_FOR_GPU else 1
+        on_each = max(1, min(sharing, machine.threads() // gpus, on_device))
+        in_main_memory = int(footprint.device_bytes("cpu") / footprint.host_bytes(recipe))
+        processes = min(gpus * on_each, in_main_memory)
+    return processes // recipe.hardware.devices
 
 
 def _work(sender: Connection, task: Task, runs: Path, log: Path | None, threads: int, gpus: list[str]) -> None:
@@ -166,6 +157,7 @@ def _work(sender: Connection, task: Task, runs: Path, log: Path | None, threads:
     if gpus:
         os.environ["CUDA_VISIBLE_DEVICES"] = ",".join(gpus)
     try:
-        sender.send(perform(task, runs))
+        result = perform(task, runs)
+        sender.send(result if log else replace(result, warnings=()))  # without a log, the user has seen them
     except Interrupted as error:
         raise SystemExit(error.exit_code) from None

@@ -29,6 +29,7 @@ from actbench.config.section import Integer, Positive, Section
 from actbench.errors import BadInput, Interrupted, Problem, RunFailed
 from actbench.study.tasks import Task, TaskResult, perform
 from actbench.training.runtime.hardware import use_threads
+from actbench.training.runtime.machine import cores
 from actbench.training.runtime.processes import imports_from_working_folder
 
 SBATCH_OPTIONS = (  # submitit's options, with the same names as in sbatch
@@ -124,7 +125,7 @@ class Work(Checkpointable):
 
         signal.signal(signal.SIGTERM, leave)  # until training installs its own handler
         signal.signal(signal.SIGUSR2, lambda number, frame: signal.raise_signal(signal.SIGTERM))
-        use_threads(int(os.environ.get("SLURM_CPUS_PER_TASK", 0)) or len(os.sched_getaffinity(0)))
+        use_threads(int(os.environ.get("SLURM_CPUS_PER_TASK", 0)) or cores())
         try:
             return perform(self.task, self.runs)
         except Interrupted as stopped:

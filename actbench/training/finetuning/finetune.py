@@ -26,7 +26,7 @@ from actbench.nn.bert import BertClassifier, Finetuned
 from actbench.nn.build import activation_parameters
 from actbench.store import Run, RunWriter, environment
 from actbench.store.atomic import replacing, write_bytes, write_json
-from actbench.store.schema import Summary, data_record
+from actbench.store.schema import HardwareRecord, Summary, data_record
 from actbench.store.writer import files_in
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, coefficients, coefficients_row, save_activations
@@ -36,7 +36,7 @@ from actbench.training.finetuning.warnings import Warnings
 from actbench.training.loop import Loop, TrainingModule
 from actbench.training.runtime.distributed import fabric_on
 from actbench.training.runtime.hardware import Hardware, choose, compile_for_any_shape, reset_compiler, warm_up_compiler
-from actbench.training.runtime.memory import return_freed_memory
+from actbench.training.runtime.machine import return_freed_memory
 from actbench.training.runtime.signals import Stop
 
 # The minimum steps and model width at which compiling pays off.
@@ -45,17 +45,18 @@ COMPILED_WIDTH = 256
 MICRO_BATCH = 2_000_000  # tokens x layers x width on a CPU, of which the backward pass keeps some 200 MB
 
 
-def finetune(plans: Iterable[FinetunePlan]) -> Iterator[Run]:
+def finetune(plans: Iterable[FinetunePlan], partner: HardwareRecord | None = None) -> Iterator[Run]:
     """Trains the planned runs in order and yields each; finished ones are skipped, interrupted ones resume.
 
     A run whose loss becomes non-finite is yielded unfinished, with the reason recorded. Neither that nor a run locked
     by another process stops the rest. Raises Interrupted after a signal, with the current run's state saved.
+    With the hardware of a `partner` that they will be compared with, the runs train in its precision.
     """
     parent = None  # of the last run that was compiled
     warn = Warnings()
     for plan in plans:
         if plan.run.manifest is None:
-            hardware = _hardware(plan)
+            hardware = _hardware(plan).in_precision_of(partner)
             if hardware.compiled and plan.parent.id != parent:
                 parent = plan.parent.id
                 reset_compiler(plan.parent.recipe.model.n_layers)

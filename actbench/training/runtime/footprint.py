@@ -4,19 +4,20 @@ The estimates leave the activation out, so both runs of a pair are split alike. 
 against counted tensors.
 """
 
-import torch
-
 from actbench.config import Recipe
 from actbench.nn.loss import MAX_LOGITS
 from actbench.nn.size import size, with_gelu
 from actbench.training.runtime.hardware import Hardware
-from actbench.training.runtime.memory import machine_bytes
+from actbench.training.runtime.machine import gpu_bytes, machine_bytes
 
 PARAMETER_BYTES = 20  # weight, gradient and two moments in fp32, and copies during a step
 STORED_BYTES = 16  # of a parameter on disk: the final weight, and the checkpoint's weight and two moments
 LOGIT_BYTES = 12  # the loss holds up to three copies of a chunk
+# For each attention score: a block keeps its probability, and with dropout a mask and a copy. While a block computes,
+# it also holds the scores before softmax and the hashes of dropout.
+KEPT_SCORE_BYTES, KEPT_DROPOUT_BYTES, PASSING_SCORE_BYTES = 6, 3, 24
 HEADROOM = 1.3  # for an activation that keeps more than GELU does
-MACHINE_SHARE = 0.75  # the rest is for the system, and for the attention scores that only a CPU keeps
+MACHINE_SHARE = 0.75  # the rest is for the system
 PROCESS_BYTES = 1 << 30  # Python, torch and the compiler; on a GPU, its context and the allocator's slack
 
 
@@ -25,8 +26,8 @@ def parameters(recipe: Recipe) -> int:
     return int(size(with_gelu(recipe.model), recipe.tokenizer.vocab_size, recipe.batch.length)["parameters"])
 
 
-def memory_bytes(recipe: Recipe, precision: str, pieces: int = 1) -> float:
-    """The peak memory of a process that trains uncompiled, with fused attention. Compiled, it needs less."""
+def memory_bytes(recipe: Recipe, precision: str, pieces: int = 1, device: str = "cuda") -> float:
+    """The peak memory of a process that trains uncompiled on that device. Compiled, it needs less."""
     model, batch = recipe.model, recipe.batch
     moe = getattr(model, "moe", None)
     inner_width = moe.top_k * (moe.d_expert + model.d_model) if moe else model.d_ff
@@ -36,14 +37,28 @@ def memory_bytes(recipe: Recipe, precision: str, pieces: int = 1) -> float:
     kept_blocks = 1 + model.n_layers / 10 if recipe.hardware.checkpoint_activations else model.n_layers
     tokens = batch.sequences // batch.accumulate // pieces * batch.length
     activations = HEADROOM * tokens * block_bytes * (kept_blocks + 1)  # one more for the backward pass
+    if _keeps_scores(recipe, device):
+        score_bytes = KEPT_SCORE_BYTES + (KEPT_DROPOUT_BYTES if model.dropout else 0)
+        activations += tokens * batch.length * model.n_heads * (kept_blocks * score_bytes + PASSING_SCORE_BYTES)
     logits = min(MAX_LOGITS, tokens * recipe.tokenizer.vocab_size)
     return PROCESS_BYTES + PARAMETER_BYTES * parameters(recipe) + LOGIT_BYTES * logits + activations
+
+
+def _keeps_scores(recipe: Recipe, device: str) -> bool:
+    """Whether attention stores a score for each pair of tokens. The fused kernel of a GPU does not."""
+    is_fused = device == "cuda" and not (recipe.hardware.deterministic and recipe.model.dropout)
+    return recipe.model.attention == "softmax" and not is_fused
+
+
+def host_bytes(recipe: Recipe) -> int:
+    """The main memory of a process that trains on a GPU. The model is built there, and checkpoints pass through it."""
+    return PROCESS_BYTES + STORED_BYTES * parameters(recipe)
 
 
 def device_bytes(device: str) -> int:
     """The memory of the GPU, or of the machine. What is free changes, and would split a pair's runs differently."""
     if device == "cuda":
-        return int(torch.cuda.get_device_properties(0).total_memory)
+        return gpu_bytes()
     return int(MACHINE_SHARE * machine_bytes())
 
 
@@ -61,4 +76,7 @@ def pieces_that_fit(recipe: Recipe, hardware: Hardware) -> int:
     """The fewest pieces with which the run should fit its device, or else as many as there can be."""
     *fewer, most = possible_pieces(recipe)
     available = device_bytes(hardware.device)
-    return next((pieces for pieces in fewer if memory_bytes(recipe, hardware.precision, pieces) <= available), most)
+    for pieces in fewer:
+        if memory_bytes(recipe, hardware.precision, pieces, hardware.device) <= available:
+            return pieces
+    return most

@@ -7,7 +7,7 @@ import shutil
 import time
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from importlib.util import find_spec
 from typing import Any, cast
 
@@ -16,6 +16,7 @@ from torch import nn
 
 from actbench.config.schema import HardwareSection, Recipe
 from actbench.errors import BadInput, Problem, first_line
+from actbench.messages import log
 from actbench.nn.bert import Bert, Finetuned
 from actbench.nn.block import Block
 from actbench.nn.gpt import Gpt
@@ -62,6 +63,13 @@ class Hardware:
     def facts(self) -> HardwareRecord:
         """JSON data for the run's record, without the values in LEFT_OUT."""
         return cast(HardwareRecord, {key: value for key, value in asdict(self).items() if LEFT_OUT.get(key) != value})
+
+    def in_precision_of(self, earlier: HardwareRecord | None) -> "Hardware":
+        """These choices with the precision of an earlier training, if that was on the same kind of device."""
+        if earlier is None or earlier["device"] != self.device or earlier["precision"] == self.precision:
+            return self
+        log.warning(f"going on in {earlier['precision']} as before, although {self.precision} would be faster here")
+        return replace(self, precision=earlier["precision"])
 
     def autocast(self) -> torch.autocast:
         """Matrix products in this precision."""

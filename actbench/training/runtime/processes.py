@@ -21,7 +21,7 @@ from pathlib import Path
 
 from actbench.errors import ActbenchError, BadInput, Interrupted, Problem, RunFailed
 from actbench.training.runtime.hardware import Hardware, use_threads
-from actbench.training.runtime.memory import keep_freed_memory
+from actbench.training.runtime.machine import keep_freed_memory
 from actbench.training.runtime.signals import STOPPING, leave_signals_to_parent, stoppable
 
 POLL_S = 0.2

@@ -1,5 +1,6 @@
 """A run fits its device by itself, and learns the same however its micro-batches are split."""
 
+import weakref
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,9 @@ import torch
 from actbench.activations import create
 from actbench.config import load_recipe
 from actbench.nn import recompute
+from actbench.nn.build import build
+from actbench.nn.dropout import Dropout, set_keys
+from actbench.nn.moe.router import Router
 from actbench.training.module import TrainingModule
 from actbench.training.runtime import footprint
 from actbench.training.runtime.hardware import Hardware
@@ -50,7 +54,7 @@ def test_a_run_that_runs_out_of_memory_goes_on_in_pieces(tiny_recipe, monkeypatc
 
 def test_a_small_device_gets_pieces_from_the_start_and_too_small_a_one_the_error(tiny_recipe, monkeypatch):
     recipe = tiny_recipe("gpt", **SHORT)
-    room = footprint.memory_bytes(load_recipe(recipe), "fp32", pieces=2)
+    room = footprint.memory_bytes(load_recipe(recipe), "fp32", pieces=2, device="cpu")
     monkeypatch.setattr(footprint, "device_bytes", lambda device: room)
     assert train(recipe).info["hardware"]["pieces"] == 2
     with_room_for(0, monkeypatch)
@@ -58,13 +62,55 @@ def test_a_small_device_gets_pieces_from_the_start_and_too_small_a_one_the_error
         train(recipe, runs="none")
 
 
-def test_a_limit_of_any_enclosing_control_group_counts(monkeypatch, tmp_path):
-    (tmp_path / "job/step").mkdir(parents=True)
-    for name, text in {"own": "0::/job/step", "job/memory.max": "4000", "job/step/memory.max": "max"}.items():
-        (tmp_path / name).write_text(f"{text}\n")
-    monkeypatch.setattr("actbench.training.runtime.memory.OWN_GROUP", tmp_path / "own")
-    monkeypatch.setattr("actbench.training.runtime.memory.GROUPS", tmp_path)
-    assert footprint.device_bytes("cpu") == 3000
+def test_a_failed_pass_leaves_no_tensors_with_the_routers(tiny_recipe, monkeypatch):
+    """They would take the room that the smaller pieces need."""
+    left_behind = []
+
+    def fail_once(self, batch, number):
+        if not left_behind:
+            self.compute_loss(self.model, batch)
+            routers = [part for part in self.model.modules() if isinstance(part, Router)]
+            left_behind.extend(weakref.ref(router.decision.probability) for router in routers)
+            raise torch.OutOfMemoryError("CUDA out of memory")
+        return training_step(self, batch, number)
+
+    def measure(self, batches, first):
+        alive.append(any(tensor() is not None for tensor in left_behind))
+        measure_expert_loads(self, batches, first)
+
+    alive = []
+    training_step, measure_expert_loads = TrainingModule.training_step, TrainingModule.measure_expert_loads
+    monkeypatch.setattr(TrainingModule, "training_step", fail_once)
+    monkeypatch.setattr(TrainingModule, "measure_expert_loads", measure)
+    train(tiny_recipe("gpt", **SHORT, model=EXPERTS))
+    assert left_behind and alive == [False] * 3
+
+
+def test_all_pieces_share_one_compiled_graph():
+    graphs = []
+    dropout = Dropout(0.5)
+    compiled = torch.compile(
+        dropout, backend=lambda graph, inputs: graphs.append(graph) or graph.forward, dynamic=False
+    )
+    pieces = []
+    for piece in range(4):
+        set_keys(dropout, seed=0, step=1, rank=piece, slices=4)
+        pieces.append(compiled(torch.ones(2, 8)))
+    set_keys(dropout, seed=0, step=1)
+    assert len(graphs) == 1 and torch.equal(torch.cat(pieces), dropout(torch.ones(8, 8)))
+
+
+def test_the_estimate_for_a_cpu_covers_the_attention_scores_that_it_keeps(tiny_recipe):
+    sections = {"batch": {"length": 512, "sequences": 2}, "model": {"dropout": 0.1}}
+    recipe = load_recipe(tiny_recipe("gpt", **sections))
+    kept = []
+    tokens = torch.zeros(2, 512, dtype=torch.int64)
+    with torch.autograd.graph.saved_tensors_hooks(lambda x: kept.append(x.nbytes) or x, lambda x: x):
+        build(recipe.model, recipe.tokenizer.vocab_size, 512, seed=0)(tokens, tokens)
+    on_gpu, on_cpu = (
+        footprint.memory_bytes(recipe, "fp32", device=device) - footprint.PROCESS_BYTES for device in ("cuda", "cpu")
+    )
+    assert on_gpu < sum(kept) < on_cpu
 
 
 def test_both_sides_of_a_pair_are_split_alike(monkeypatch):

@@ -28,7 +28,7 @@ from actbench.training.loop import Loop
 from actbench.training.optimization.optimizer import make_optimizer, unfreeze
 from actbench.training.pretrain import Pretraining, pretrain
 from actbench.training.results import describe_run
-from actbench.training.runtime import hardware, memory, peak
+from actbench.training.runtime import hardware, machine, peak
 from support.faults import refusal
 from support.model_sections import LENGTH, VOCABULARY, act, gpt_section, ids
 from support.pretraining import plan_run, results, train
@@ -202,18 +202,20 @@ def output(code):
 
 @on_linux
 def test_the_peak_memory_is_not_that_of_the_parent_process():
-    (child,) = output("from actbench.training.runtime.memory import peak_memory_bytes; print(peak_memory_bytes('cpu'))")
-    assert 0 < int(child) < memory.peak_memory_bytes("cpu") / 2
+    (child,) = output(
+        "from actbench.training.runtime.machine import peak_memory_bytes; print(peak_memory_bytes('cpu'))"
+    )
+    assert 0 < int(child) < machine.peak_memory_bytes("cpu") / 2
 
 
 def test_the_peak_memory_is_known_without_proc(tmp_path, monkeypatch):
-    monkeypatch.setattr(memory, "STATUS", tmp_path / "absent")
-    assert memory.peak_memory_bytes("cpu") > 1_000_000
+    monkeypatch.setattr(machine, "STATUS", tmp_path / "absent")
+    assert machine.peak_memory_bytes("cpu") > 1_000_000
 
 
 PAGE_FAULTS = """
 import resource
-from actbench.training.runtime.memory import keep_freed_memory
+from actbench.training.runtime.machine import keep_freed_memory
 for _ in range(2):
     before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
     for _ in range(12):
@@ -227,7 +229,7 @@ for _ in range(2):
 def test_freed_memory_is_kept_in_a_studys_processes_too(monkeypatch, tmp_path):
     returned, kept = map(int, output(PAGE_FAULTS))
     assert 4 * kept < returned
-    monkeypatch.setattr(memory, "ctypes", ctypes := Mock())
+    monkeypatch.setattr(machine, "ctypes", ctypes := Mock())
     perform(Task("nothing to do", ()), tmp_path)
     assert ctypes.CDLL().mallopt.called
 
@@ -245,7 +247,7 @@ def test_threads_sleep_while_they_wait_unless_the_user_says_otherwise(monkeypatc
     monkeypatch.delenv("OMP_WAIT_POLICY", raising=False)
     assert output(WAIT_POLICY)[-2:] == ["False", "passive"], "OpenMP reads it when torch is imported"
     monkeypatch.setenv("OMP_WAIT_POLICY", "active")
-    memory.let_threads_sleep()
+    machine.let_threads_sleep()
     assert os.environ["OMP_WAIT_POLICY"] == "active"
 
 

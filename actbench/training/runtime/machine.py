@@ -1,0 +1,161 @@
+"""What this process may use of the machine: cores, main memory and GPUs. Also sets how it uses threads and memory.
+
+A container or a Slurm job may have less than the machine, by the limits of its control groups ("cgroups"). Neither
+Python nor torch reads those. Importing this file does not import torch.
+"""
+
+import ctypes
+import math
+import os
+import re
+import resource
+import sys
+from collections.abc import Iterator
+from itertools import takewhile
+from pathlib import Path
+
+STATUS = Path("/proc/self/status")  # Linux's; some sandboxes leave out a part of it
+OWN_GROUP, GROUPS = Path("/proc/self/cgroup"), Path("/sys/fs/cgroup")
+GPU_NAME = re.compile(r"\d+|(GPU|MIG)-.+")
+_TRIM_THRESHOLD, _MMAP_THRESHOLD = -1, -3  # glibc's malloc.h
+_WAITING = ("OMP_WAIT_POLICY", "GOMP_SPINCOUNT", "KMP_BLOCKTIME")  # each lets the user set the wait policy
+
+
+def cores() -> int:
+    """How many processors this process may keep busy."""
+    allowed = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    return min([allowed, *_cpu_quotas()])
+
+
+def threads() -> int:
+    """How many threads all runs of a command have together: torch's number, which OMP_NUM_THREADS sets, or fewer."""
+    import torch
+
+    return min([torch.get_num_threads(), *_cpu_quotas()])
+
+
+def machine_bytes() -> int:
+    """The main memory that this process may use."""
+    limits = [os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")]
+    for folder in _control_groups("memory"):
+        limits += _numbers(folder / "memory.max")  # version 2 of control groups
+        limits += _numbers(folder / "memory.limit_in_bytes")  # version 1
+    return min(limits)
+
+
+def visible_gpus() -> list[str]:
+    """The machine's GPUs, or those that CUDA_VISIBLE_DEVICES names.
+
+    As in CUDA, the list ends before the first entry that is neither an index nor a UUID, such as -1 or NoDevFiles.
+    """
+    import torch
+
+    names = os.environ.get("CUDA_VISIBLE_DEVICES")
+    if names is None:
+        return [str(number) for number in range(torch.cuda.device_count())]
+    entries = [entry.strip() for entry in names.split(",")]
+    return list(takewhile(GPU_NAME.fullmatch, entries))
+
+
+def gpu_bytes() -> int:
+    """The memory of the first visible GPU."""
+    import torch
+
+    return int(torch.cuda.get_device_properties(0).total_memory)
+
+
+def _cpu_quotas() -> Iterator[int]:
+    """Each quota as a number of cores. A quota is the processor time that a group may have in a period."""
+    for folder in _control_groups("cpu"):
+        version_2 = _numbers(folder / "cpu.max")
+        version_1 = _numbers(folder / "cpu.cfs_quota_us") + _numbers(folder / "cpu.cfs_period_us")
+        match version_2 or version_1:
+            case [quota, period]:
+                yield math.ceil(quota / period)
+
+
+def _control_groups(controller: str) -> Iterator[Path]:
+    """The folders of this process's group and of all that enclose it. A container has only the outermost."""
+    for line in _text(OWN_GROUP).splitlines():
+        _number, controllers, path = line.split(":", 2)
+        # Version 1 has a tree for each set of controllers, such as "cpu,cpuacct". Version 2 has one, with no name.
+        if controllers and controller not in controllers.split(","):
+            continue
+        group = Path(path.lstrip("/"))
+        for tree in {controllers, controller} if controllers else {""}:
+            yield from (GROUPS / tree / folder for folder in (group, *group.parents))
+
+
+def _numbers(file: Path) -> list[int]:
+    """The numbers in a group's file. Where there is no limit, it has "max" or -1 in the place of one."""
+    return [int(word) for word in _text(file).split() if word.isdecimal()]
+
+
+def _text(file: Path) -> str:
+    try:
+        return file.read_text()
+    except OSError:
+        return ""
+
+
+def keep_threads_within_quota() -> None:
+    """Gives torch no more threads than a CPU quota lets run, unless the user has set their number.
+
+    torch starts one for each of the machine's cores, and the kernel would stop them all for most of each period.
+    Must be called before torch is imported.
+    """
+    if any(_cpu_quotas()):
+        os.environ.setdefault("OMP_NUM_THREADS", str(cores()))
+
+
+def let_threads_sleep() -> None:
+    """Makes waiting OpenMP threads sleep, unless the user has set a wait policy.
+
+    They spin by default. Where another program keeps one of two cores busy, a training step then took two to eight
+    times as long as with sleeping threads. On an idle machine, sleeping cost a fifth of the speed at most.
+    Must be called before torch is imported.
+    """
+    if not any(name in os.environ for name in _WAITING):
+        os.environ["OMP_WAIT_POLICY"] = "passive"
+
+
+def keep_freed_memory() -> None:
+    """Keeps the memory that a step frees for the next step. Changes this process alone, and only with glibc.
+
+    glibc returns each large tensor to the kernel at once. The first access to each page of the next tensor is then a
+    page fault: up to half of a step on a CPU.
+    """
+    if sys.platform != "linux":
+        return
+    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    if mallopt is not None:
+        mallopt(_MMAP_THRESHOLD, 1 << 30)
+        mallopt(_TRIM_THRESHOLD, 2**31 - 1)
+
+
+def return_freed_memory() -> None:
+    """Returns to the kernel what `keep_freed_memory` has kept so far."""
+    if sys.platform == "linux" and (trim := getattr(ctypes.CDLL(None), "malloc_trim", None)):
+        trim(0)
+
+
+def is_out_of_memory(error: BaseException) -> bool:
+    """Whether an allocation has failed. Only CUDA's allocator has an error of its own; the others' words must tell."""
+    if isinstance(error, MemoryError) or type(error).__name__ == "OutOfMemoryError":
+        return True
+    words = "out of memory|can't allocate memory|ALLOC_FAILED"
+    return isinstance(error, RuntimeError) and bool(re.search(words, str(error)))
+
+
+def peak_memory_bytes(device: str) -> int:
+    """Peak memory so far: allocated by torch's tensors on a GPU, otherwise used by this process."""
+    if device == "cuda":
+        import torch
+
+        return int(torch.cuda.max_memory_allocated())
+    lines = STATUS.read_text().splitlines() if STATUS.exists() else []
+    for line in lines:
+        if line.startswith("VmHWM:"):  # ru_maxrss would include the memory of the process that started this one
+            return int(line.split()[1]) * 1024
+    unit = 1 if sys.platform == "darwin" else 1024
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * unit
