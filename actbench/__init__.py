@@ -114,6 +114,7 @@ def swap(
     fit: bool = True,
     from_scratch: bool = False,
     matched_scale: Mapping[str, float] | None = None,
+    plain_blocks: bool = False,
     **options: Any,
 ) -> Swap:
     """Gives each feed-forward block of any model an `activation` of its own, in place: "raf", say, or "mine.py:Act".
@@ -123,16 +124,18 @@ def swap(
     can. `where` chooses activations by name instead, as "*.mlp.act" does. `options` are the activation's, and a
     starting value among them is kept. They may also follow its name, as in "raf(degrees=[3, 2])".
 
-    That suits a trained model. With `from_scratch`, nothing is fitted or whitened: the activation starts and learns as
-    in `try`, and may be gated if the blocks are. A `matched_scale` of {"input": k, "output": c} then makes it c f(k x).
+    That suits a trained model. With `from_scratch`, nothing is fitted or whitened: the activation starts as in `try`,
+    and may be gated if the blocks are. A `matched_scale` of {"input": k, "output": c} then makes it c f(k x).
+    `plain_blocks` first turns gated blocks, as LLaMA's, into plain ones of their size, in which `try` trains a function
+    of one input.
 
     Returns what was replaced and how far the outputs moved. Raises BadInput, and leaves the model as it was, if there
     is nothing to replace, the model fails on the sample, or the activation is unknown or does not suit the blocks.
-    Warns if an adapter of peft would be saved without the activations, or if the blocks have a gate that `try` had not.
+    Warns if an adapter of peft would be saved without the activations, or if the blocks differ from those of `try`.
     """
     from actbench.activations.swapping import swap as swapping
 
-    return swapping.swap(model, activation, options, sample, where, fit, from_scratch, matched_scale)
+    return swapping.swap(model, activation, options, sample, where, fit, from_scratch, matched_scale, plain_blocks)
 
 
 def parameter_groups(
@@ -152,7 +155,9 @@ def parameter_groups(
 def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], *, trust_code: bool = False) -> nn.Module:
     """Puts the swapped activations of a saved model into `model`, with their coefficients, and returns `model`.
 
-    `saved` is a folder that `save_pretrained` wrote, a .safetensors file or a state dict. No other weights are loaded.
+    `saved` is a folder that `save_pretrained` wrote, a .safetensors file or a state dict. No other weights are loaded,
+    except for those of blocks that were made plain, which are built again.
+
     Raises BadInput if it has no such activations, or, without `trust_code`, if one is named like "mine.py:Act". After
     any error, the model is as it was. An adapter's activations leave the base model once peft has loaded the adapter.
     """

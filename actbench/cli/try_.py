@@ -26,10 +26,17 @@ def try_(
     activations: Annotated[
         list[str], typer.Argument(help="Names, as in relu2 or 'raf(degrees=[3, 2])', or your own as mine.py:MyAct.")
     ],
+    quick: Annotated[bool, typer.Option("--quick", help="Stop after the first look, which gives no verdict.")] = False,
+    ladder: Annotated[
+        bool, typer.Option("--ladder", help="Train ever larger models, as far as --minutes or --rungs allow.")
+    ] = False,
+    recipe: Annotated[
+        Path | None,
+        typer.Option("--recipe", "-r", help="Train this recipe alone, at both scales, without a first look."),
+    ] = None,
     against: Annotated[
         str, typer.Option(help="Activations to compare with, comma-separated; the first is the baseline.")
     ] = "gelu,swiglu",
-    quick: Annotated[bool, typer.Option("--quick", help="Stop after the first look, which gives no verdict.")] = False,
     minutes: Annotated[
         float | None, typer.Option(min=0, help="Train as many steps, or rungs of a ladder, as fit into this time.")
     ] = None,
@@ -44,10 +51,10 @@ def try_(
     seeds: Annotated[int, typer.Option(min=2, help="Pairs of runs. With fewer than six nothing can be concluded.")] = 6,
     sizes: Annotated[int, typer.Option(min=1, max=4, help="Number of model sizes, doubling in width.")] = 1,
     thorough: Annotated[
-        bool, typer.Option("--thorough", help="Tune each rate; also train longer, wider and with the other optimiser.")
-    ] = False,
-    ladder: Annotated[
-        bool, typer.Option("--ladder", help="Train ever larger models, as far as --minutes or --rungs allow.")
+        bool,
+        typer.Option(
+            "--thorough", help="Repeat the long runs at tuned rates, longer, wider and with the other optimiser."
+        ),
     ] = False,
     rungs: Annotated[
         int | None, typer.Option(min=1, help="How many of the ladder's five sizes. Default without --minutes: 2.")
@@ -65,10 +72,6 @@ def try_(
     optimizer: Annotated[
         str | None, typer.Option(help="muon (default) or adamw: the same decoder, each at its own learning rate.")
     ] = None,
-    recipe: Annotated[
-        Path | None,
-        typer.Option("--recipe", "-r", help="Train this recipe alone, at both scales, without a first look."),
-    ] = None,
     changes: SetOption = None,
     jobs: Annotated[
         int | None,
@@ -81,6 +84,9 @@ def try_(
     as_json: JsonOption = False,
 ) -> None:
     """Train activations in pairs, briefly and then for long, and say which is better.
+
+    By default, a tiny decoder gives a first look, and then a verdict from long runs. --quick stops after the first
+    look. --ladder repeats the long runs in larger models. --recipe trains a model of your choice instead.
 
     Example: actbench try mine.py:SoftCube
     """

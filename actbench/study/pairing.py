@@ -7,8 +7,6 @@ built-in text depends on the installed packages, and `auto` on the machine.
 from collections.abc import Collection
 from dataclasses import replace
 
-from pydantic.main import IncEx
-
 from actbench.analysis.cohorts import grouped
 from actbench.data.corpus.builtin import how_to_restore
 from actbench.messages import log
@@ -86,8 +84,8 @@ class Partners:
 
 def _deciding_precision(node: Node) -> str:
     """The model's name, and the keys by which one machine would choose another precision for it."""
-    keys: IncEx = {"name": True, "hardware": True, "budget": True, "model": {"d_model"}}
-    return node.plan.recipe.model_dump_json(include=keys)
+    recipe = node.plan.recipe
+    return f"{recipe.name} {recipe.model.d_model} {recipe.budget} {recipe.hardware}"
 
 
 def _plans(graph: Graph) -> list[Plan]:

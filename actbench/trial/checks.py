@@ -17,6 +17,7 @@ from actbench.study.graph import Graph
 from actbench.training.block_notes import bias_remedy, describe_blocks, size_remedy
 from actbench.training.causality import sees_later_tokens
 from actbench.training.plan import Plan
+from actbench.trial.modes import LADDER, THOROUGH
 from actbench.trial.request import RUNG_KEYS, Trial
 from actbench.trial.scales import Scaled
 from actbench.trial.settings import HIGHER_RUNGS
@@ -30,9 +31,9 @@ def check_trial(trial: Trial) -> None:
     _check_ladder(trial)
     _check_options(trial)
     _check_activations(trial)
-    for index in range(1 if trial.ladder else len(trial.settings)):  # a ladder may never reach its higher rungs
+    for index in range(1 if trial.mode is LADDER else len(trial.settings)):  # a ladder may never reach its higher rungs
         announce_setting(trial, index)
-    if trial.seeds < ENOUGH_PAIRS and not trial.ladder:  # a ladder has a warning of its own
+    if trial.seeds < ENOUGH_PAIRS and trial.mode is not LADDER:  # a ladder has a warning of its own
         log.warning(f"{trial.seeds} seeds are too few for a verdict (give --seeds {ENOUGH_PAIRS})")
 
 
@@ -46,7 +47,9 @@ def announce_setting(trial: Trial, index: int) -> None:
             log.info(line)
     baseline, *others = trial.scaled[index]
     for scaled in others:
-        _warn_of_size(scaled, baseline, "" if trial.has_first_look else setting.title)  # both lengths have one model
+        _warn_of_size(
+            scaled, baseline, "" if trial.mode.has_first_look else setting.title
+        )  # both lengths have one model
         if index == 0 and scaled.has_biases and not baseline.has_biases:
             reason = f"{scaled.activation} cannot be said to beat {baseline.activation}, since only it has biases"
             log.warning(f"{reason} ({bias_remedy(scaled.written.model)})")
@@ -88,12 +91,10 @@ def check_finished_runs(graph: Graph) -> None:
 
 
 def _check_ladder(trial: Trial) -> None:
-    if not trial.ladder:
+    if trial.mode is not LADDER:
         if trial.rungs is not None:
             raise BadInput(Problem("counts the rungs of a ladder", "--rungs", hint="add --ladder"))
         return
-    if trial.thorough or trial.sizes > 1:
-        raise BadInput("--ladder, --thorough and --sizes all choose the models: give one of them")
     if not trial.can_climb:
         hint = f"leave out --recipe, and --set none of {', '.join(RUNG_KEYS)}; --sizes widens any recipe"
         raise BadInput(Problem("has recipes of its own", "--ladder", hint=hint))
@@ -110,9 +111,9 @@ def _check_options(trial: Trial) -> None:
         raise BadInput(Problem(f"{trial.against[0]} is the baseline itself", hint="--against names another baseline"))
     if sum((trial.minutes is not None, trial.steps is not None, trial.sets("budget"))) > 1:
         raise BadInput("--minutes, --steps and --set budget all set the training length: give one of them")
-    if trial.thorough and trial.minutes is not None:
+    if trial.mode is THOROUGH and trial.minutes is not None:
         raise BadInput(Problem("--thorough takes as long as it needs", "--minutes", hint="leave it out"))
-    if trial.thorough and trial.sizes > 1:
+    if trial.mode is THOROUGH and trial.sizes > 1:
         raise BadInput(Problem("--thorough has two sizes already", "--sizes", hint="leave it out"))
     if not trial.recipes[0].model.has_feed_forward:
         raise BadInput(Problem(NO_FEED_FORWARD, "--recipe", hint="a study with the axis model.attention compares it"))

@@ -1,4 +1,4 @@
-"""Which decoder a trial trains if it names no recipe, and for how long."""
+"""Resolves a command of `try` into one trial: its mode, its recipe and its margin."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -7,32 +7,50 @@ from actbench.config import load_recipe
 from actbench.errors import BadInput, Problem, nearest
 from actbench.messages import NOTICE, log
 from actbench.trial import released
+from actbench.trial.modes import LADDER, ONE_LENGTH, QUICK
 from actbench.trial.request import Trial
-from actbench.trial.settings import DECODERS, LONG_DECODERS, optimizer_of
+from actbench.trial.settings import DECODERS, optimizer_of, shipped_name
 
 DEFAULT_OPTIMIZER = "muon"
 
 
-def with_default_recipe(trial: Trial, optimizer: str | None, runs: Path) -> Trial:
-    """The trial with the decoder for that optimiser. Raises BadInput for an unknown one.
+def resolved(
+    asked: Trial, runs: Path, *, recipe: Path | None = None, optimizer: str | None = None, margin: float | None = None
+) -> Trial:
+    """The trial that these options mean. Raises BadInput if they contradict each other."""
+    if recipe and optimizer:
+        hint = f"with --recipe, give --set optimizer.kind={optimizer} and a rate that suits it"
+        raise BadInput(Problem("chooses one of try's own decoders", "--optimizer", hint=hint))
+    trial = _with_recipe(asked, recipe) if recipe else _with_default_recipe(asked, optimizer, runs)
+    if asked.quick and trial.mode is not QUICK:
+        hint = "leave out --recipe, --steps, --minutes, --set budget, --sizes, --thorough and --ladder"
+        raise BadInput(Problem("stops after the first look, which only the usual trial has", "--quick", hint=hint))
+    return replace(trial, margin=trial.default_margin if margin is None else margin)
 
-    Unless its options choose the length or the models, it has a first look and long runs.
-    """
-    trial = _with_decoder(trial, optimizer, runs)
-    if trial.ladder:
-        long_decoder = LONG_DECODERS[str(optimizer_of(trial.recipe))]
-        is_short = trial.can_climb and released.resumes_short_ladder(trial, runs, long_decoder)
-        return trial if is_short else replace(trial, recipe=long_decoder)
+
+def _with_recipe(trial: Trial, recipe: Path) -> Trial:
+    if trial.mode is not LADDER and (trial.steps is not None or trial.minutes is not None):
+        return replace(trial, recipe=recipe)  # by its name it would validate less often, and begun runs would be lost
+    return replace(trial, recipe=shipped_name(recipe))
+
+
+def _with_default_recipe(asked: Trial, optimizer: str | None, runs: Path) -> Trial:
+    """Unless its options choose the length or the models, the trial has a first look and long runs."""
+    trial = _with_short_decoder(asked, optimizer, runs)
+    kind = optimizer_of(trial.recipe)
     has_length = trial.steps is not None or trial.minutes is not None or trial.sets("budget")
-    has_models = trial.thorough or trial.sizes != 1
-    if has_length or has_models or trial.recipe not in DECODERS.values():
+    if kind is None or (has_length and trial.mode is not LADDER):  # a ladder's minutes are those of the whole climb
         return trial
-    if released.resumes_short_trial(trial, runs):
+    if trial.mode is ONE_LENGTH and trial.sizes == 1:
+        return trial if released.resumes_short_trial(trial, runs) else replace(trial, has_first_look=True)
+    decoder = trial.mode.decoders[kind]
+    if decoder == trial.recipe or released.resumes_from_short_runs(trial, runs, decoder):
         return trial
-    return replace(trial, has_first_look=True)
+    return replace(trial, recipe=decoder)
 
 
-def _with_decoder(trial: Trial, optimizer: str | None, runs: Path) -> Trial:
+def _with_short_decoder(trial: Trial, optimizer: str | None, runs: Path) -> Trial:
+    """The trial with the decoder for that optimiser, or with the recipe that its command has always meant."""
     if optimizer is not None:
         if optimizer.lower() not in DECODERS:
             raise BadInput(Problem(f"no optimiser '{optimizer}'", "--optimizer", hint=nearest(optimizer, DECODERS)))
@@ -41,7 +59,7 @@ def _with_decoder(trial: Trial, optimizer: str | None, runs: Path) -> Trial:
     fits_default = _is_valid(default)
     if fits_default:  # --set may name the other optimiser, which has another rate
         default = replace(trial, recipe=DECODERS[load_recipe(default.recipe, trial.changes).optimizer.kind])
-    if trial.ladder or trial.quick:
+    if trial.mode is LADDER or trial.quick:
         return default
     if trial.steps is not None or trial.sets("budget"):
         return released.with_recipe_for_steps(trial)

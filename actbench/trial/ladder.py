@@ -22,7 +22,6 @@ from actbench.training.runtime.hardware import choose
 from actbench.training.runtime.machine import threads
 from actbench.trial import settings
 from actbench.trial.plan import write_study
-from actbench.trial.released import SHORT_CPU_RUNGS
 from actbench.trial.request import Trial
 from actbench.trial.results.comparison import trial_results
 from actbench.trial.results.result import Result
@@ -164,7 +163,7 @@ def _is_short(trial: Trial) -> bool:
 
 
 def _cpu_rungs(trial: Trial) -> int:
-    return SHORT_CPU_RUNGS if _is_short(trial) else CPU_RUNGS
+    return settings.SHORT_CPU_RUNGS if _is_short(trial) else CPU_RUNGS
 
 
 def _warn_of_weak_ladder(trial: Trial) -> None:

@@ -11,6 +11,7 @@ from actbench.messages import NOTICE, log
 from actbench.report.numbers import duration, join, plural
 from actbench.study.graph import Graph
 from actbench.study.node import Node
+from actbench.trial.modes import QUICK
 from actbench.trial.request import Trial
 from actbench.trial.results.comparison import trial_results
 from actbench.trial.results.result import Result
@@ -41,7 +42,7 @@ def train_both_lengths(trial: Trial, study: Graph, machine: Machine, train: Trai
     if ruined := _hopeless(trial, rows):
         rows = stage(FIRST_LOOK, _rescaled(trial, FIRST_LOOK, ruined))
     stopped = _hopeless(trial, rows)
-    if trial.quick or (stopped and stopped == trial.asked_about):
+    if trial.mode is QUICK or (stopped and stopped == trial.asked_about):
         return part
     for line in first_look_in_words(list(rows.values()), study.study.baseline):
         log.log(NOTICE, line)
@@ -66,7 +67,7 @@ def announce_time(trial: Trial, study: Graph, machine: Machine) -> None:
 
     first_look_s = seconds(_as_written(trial, FIRST_LOOK, trial.specs))
     times = [f"the first look comes after about {duration(first_look_s)}"] if first_look_s else []
-    if not trial.quick:
+    if trial.mode is not QUICK:
         written = _as_written(trial, LONG_RUNS, trial.specs)
         least_s = first_look_s + seconds(written)
         most_s = first_look_s + seconds(written + _rescaled(trial, LONG_RUNS, trial.asked_about))

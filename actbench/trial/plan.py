@@ -27,7 +27,7 @@ def write_study(trial: Trial, folder: Path) -> Path:
     keeps_grid_rates = is_of_earlier_release(folder)  # or its finished runs would all be trained again
     if not keeps_grid_rates:
         write_text(folder / COMMAND_FILE, f"{trial.command}\n")
-    elif trial.thorough:
+    elif trial.mode.tunes_rates:
         hint = f"to train between them, remove {folder} and give --recipe {trial.recipe}"
         log.warning(f"this trial was begun at the rates of a coarse grid, which can fake a trend ({hint})")
     experiments, comparisons = [], []
@@ -35,7 +35,7 @@ def write_study(trial: Trial, folder: Path) -> Path:
         file = f"recipe-{number}.yaml"
         write_text(folder / file, dump(recipe))
         experiment: dict[str, object] = {"recipe": file}
-        if trial.thorough:
+        if trial.mode.tunes_rates:
             rates = [factor * recipe.optimizer.lr for factor in RATE_FACTORS]
             experiment |= {"grid": {RATE: rates}, "extend_grid": True, "interpolate_grid": not keeps_grid_rates}
         written = [trial.specs[each.activation].model_dump() for each in scaled]
@@ -45,7 +45,7 @@ def write_study(trial: Trial, folder: Path) -> Path:
         if matched:
             axes = {"seed": seeds, "model.activation": matched, "model.activation_scale": ["matched"]}
             experiments.append({**experiment, "axes": axes})
-        if not trial.has_first_look:  # which may never train the rescaled baseline
+        if not trial.mode.has_first_look:  # which may never train the rescaled baseline
             comparisons += [pair for pair in _matched_pairs(scaled) if pair not in comparisons]
     baseline, *others = trial.specs
     study = {
@@ -65,7 +65,7 @@ def write_study(trial: Trial, folder: Path) -> Path:
 
 def _first_look(trial: Trial) -> str:
     """A report tests both lengths alike, so it must say which of them counts."""
-    if not trial.has_first_look:
+    if not trial.mode.has_first_look:
         return ""
     first, *long = (recipe.name for recipe in trial.recipes)
     verdict = f"The verdict is that of {long[0]}." if long else "It gives no verdict."

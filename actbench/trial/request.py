@@ -3,7 +3,7 @@
 import json
 import re
 import shlex
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
@@ -17,20 +17,18 @@ from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
 from actbench.config import ActivationSpec, Recipe, load_recipe
 from actbench.config.placement import activation_spec, short_name
 from actbench.config.reading.resolve import Source, apply_overrides
-from actbench.store import identity_hash
+from actbench.errors import BadInput
 from actbench.store.index import flat
 from actbench.study.shorter import why_not_shortened
-from actbench.trial.released import LATER_OPTIONS, PLAIN_DECODER, without_later_keys
+from actbench.trial.modes import LADDER, ONE_LENGTH, QUICK, THOROUGH, USUAL, Mode
+from actbench.trial.names import digest
 from actbench.trial.scales import Scaled, at_both_scales
 from actbench.trial.settings import (
-    LONG_DECODERS,
+    PLAIN_DECODER,
     Setting,
     budget_of,
-    doubling_widths,
-    ladder_from,
+    is_long_decoder,
     optimizer_of,
-    two_lengths,
-    with_controls,
 )
 
 LASTING_MARGIN = 0.005  # nats: the gains that last through others' long trainings begin here
@@ -49,6 +47,8 @@ class Trial:
     user's `activations` are whole feed-forward blocks, and so are those of `against` that look like one. A
     `ladder` trains ever larger models by their own budgets: that many `rungs`, or as many as fit into `minutes`.
     The usual trial `has_first_look`: `recipe` gives that, and long runs follow unless it is `quick`.
+
+    Those four flags are part of a trial's name. All other code asks for its `mode`.
     """
 
     activations: tuple[str, ...]
@@ -69,6 +69,27 @@ class Trial:
     quick: bool = False
 
     @cached_property
+    def mode(self) -> Mode:
+        """What the flags amount to. Raises BadInput if they contradict each other."""
+        if self.ladder and (self.thorough or self.sizes > 1):
+            raise BadInput("--ladder, --thorough and --sizes all choose the models: give one of them")
+        if self.has_first_look:
+            return QUICK if self.quick else USUAL
+        if self.ladder:
+            return LADDER
+        return THOROUGH if self.thorough else ONE_LENGTH
+
+    def in_mode(self, mode: Mode) -> "Trial":
+        """The trial with the flags of another mode."""
+        return replace(
+            self,
+            has_first_look=mode.has_first_look,
+            quick=mode is QUICK,
+            thorough=mode is THOROUGH,
+            ladder=mode is LADDER,
+        )
+
+    @cached_property
     def specs(self) -> dict[str, ActivationSpec]:
         """The spec of each distinct activation, baseline first, keyed by its command-line text."""
         specs: dict[str, ActivationSpec] = {}
@@ -85,13 +106,7 @@ class Trial:
     def settings(self) -> list[Setting]:
         """The models in which the activations are compared. The first is the recipe as it is."""
         first = Setting(self.recipe, tuple(self._first_changes()))
-        if self.has_first_look:
-            return two_lengths(first)[:1] if self.quick else two_lengths(first)
-        if self.ladder:
-            return ladder_from(first, self.rungs or 1)
-        if self.thorough:
-            return with_controls(first)
-        return doubling_widths(first, self.sizes)
+        return self.mode.settings(first, self.rungs or self.sizes)
 
     @property
     def recipes(self) -> list[Recipe]:
@@ -113,19 +128,17 @@ class Trial:
     @property
     def has_exchange_rate(self) -> bool:
         """Whether the baseline also trains on a smaller budget, which tells what a difference is worth in tokens."""
-        if self.has_trend or self.has_first_look:
+        if self.mode is not ONE_LENGTH:
             return False
         return self.seeds >= ENOUGH_PAIRS and not why_not_shortened(self.recipes[0])
 
     @property
     def default_margin(self) -> float:
         """The margin without --margin. Differences are smaller after long runs."""
-        return LASTING_MARGIN if self.has_first_look or self.recipe in LONG_DECODERS.values() else MARGIN
-
-    @property
-    def has_trend(self) -> bool:
-        """Whether the trial ends with what becomes of a difference over its settings."""
-        return self.thorough or self.ladder
+        if self.mode.has_first_look:
+            return LASTING_MARGIN
+        changes = [change for change in self.changes if _key(change) != "name"]
+        return LASTING_MARGIN if is_long_decoder(load_recipe(self.recipe, changes)) else MARGIN
 
     @property
     def can_climb(self) -> bool:
@@ -153,32 +166,20 @@ class Trial:
 
     def sets(self, key: str) -> bool:
         """Whether `changes` set this key, or one within it."""
-        keys = (change.partition("=")[0].strip() for change in self.changes)
-        return any(f"{each}.".startswith(f"{key}.") for each in keys)
+        return any(f"{_key(change)}.".startswith(f"{key}.") for change in self.changes)
 
     @property
     def name(self) -> str:
         """The study's name, which is deterministic so that the same request resumes it."""
         names = "-".join(short_name(activation_spec(text).name) for text in self.activations)
-        # The margin affects no run, so it is left out. A new name would measure again how many steps fit in `minutes`.
-        # For the same reason, a key or an option that stored trials lack is left out while it is at its default.
         recipe = load_recipe(self.recipe, self._first_changes())
-        identity = {**asdict(self), "recipe": without_later_keys(recipe), "margin": None}
-        for option in LATER_OPTIONS:
-            if not identity[option]:
-                del identity[option]
-        # A ladder is one study, however far it is climbed.
-        del identity["rungs"], identity["last_rungs"]
-        if self.ladder:
-            del identity["minutes"]
-        digest = identity_hash(identity)
-        return f"try-{re.sub(r'[^a-z0-9_-]', '_', names.lower())[:46]}-{digest}"
+        return f"try-{re.sub(r'[^a-z0-9_-]', '_', names.lower())[:46]}-{digest(asdict(self), recipe)}"
 
     @property
     def command(self) -> str:
         """The command that reproduces the runs of a planned trial on any machine. It names no launcher or folder."""
         words = ["actbench", "try", *self.activations, "--against", ",".join(self.against)]
-        if self.has_first_look:
+        if self.mode.has_first_look:
             words += ["--optimizer", str(optimizer_of(self.recipe))]
         else:
             words += ["--recipe", str(self.recipe)]
@@ -190,12 +191,8 @@ class Trial:
             words += ["--steps", str(self.steps)]
         if self.margin != self.default_margin:
             words += ["--margin", f"{self.margin:g}"]
-        if self.quick:
-            words.append("--quick")
-        if self.thorough:
-            words.append("--thorough")
-        if self.ladder:
-            words.append("--ladder")
+        if self.mode.option:
+            words.append(self.mode.option)
         if self.rungs is not None:
             words += ["--rungs", str(self.rungs)]
         if self.block:
@@ -216,6 +213,10 @@ class Trial:
             return changes
         every_steps = max(MIN_STEPS_BETWEEN, self.steps // VALIDATIONS)
         return [f"validation.every_steps={every_steps}", *changes]  # first, so that the user's changes prevail
+
+
+def _key(change: str) -> str:
+    return change.partition("=")[0].strip()
 
 
 def _canonical(spec: ActivationSpec) -> tuple[str, dict[str, Any]]:

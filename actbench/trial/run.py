@@ -23,10 +23,12 @@ from actbench.study.node import Node
 from actbench.study.pairing import on_one_text, warn_of_other_device
 from actbench.study.run import STOPPED, Outcome, run_study
 from actbench.study.scheduler import Scheduler, TaskEnded
+from actbench.training.plan import Plan
 from actbench.trial.checks import announce_setting, check_finished_runs, check_trial
-from actbench.trial.defaults import with_default_recipe
+from actbench.trial.defaults import resolved
 from actbench.trial.ladder import OWN_TEXT, lack_of_text, reach, rungs_begun, unsaved_study, without_losers
 from actbench.trial.lengths import announce_time, train_both_lengths
+from actbench.trial.modes import LADDER, LADDER_PLOT
 from actbench.trial.plan import passes_over_text, write_study
 from actbench.trial.request import Trial
 from actbench.trial.results.comparison import trial_results
@@ -95,14 +97,7 @@ def try_activations(
         rungs=rungs,
     )
     runs = runs_folder(folder)
-    if recipe and optimizer:
-        hint = f"with --recipe, give --set optimizer.kind={optimizer} and a rate that suits it"
-        raise BadInput(Problem("chooses one of try's own decoders", "--optimizer", hint=hint))
-    trial = replace(trial, recipe=user_path(recipe)) if recipe else with_default_recipe(trial, optimizer, runs)
-    trial = replace(trial, margin=trial.default_margin if margin is None else margin)
-    if quick and not trial.has_first_look:
-        hint = "leave out --recipe, --steps, --minutes, --set budget, --sizes, --thorough and --ladder"
-        raise BadInput(Problem("stops after the first look, which only the usual trial has", "--quick", hint=hint))
+    trial = resolved(trial, runs, recipe=user_path(recipe) if recipe else None, optimizer=optimizer, margin=margin)
     options = dict(launcher_options or {})
     site = _site_options(launcher, options, jobs, runs)
     if jobs is not None:
@@ -110,9 +105,9 @@ def try_activations(
     machine = _machine(launcher, options, runs).fitted_to(trial.recipes)
 
     with _without_calling_script(trial):
-        if ladder:
+        if trial.mode is LADDER:
             return replace(_climb(trial, machine, on_progress), site=site)
-        if trial.has_first_look:
+        if trial.mode.has_first_look:
             summary = _train_in_stages(*plan_trial(trial, machine), machine, on_progress)
         else:
             summary = _train(*plan_trial(trial, machine), machine, on_progress)
@@ -142,7 +137,7 @@ def plan_trial(trial: Trial, machine: Machine) -> tuple[Trial, Path]:
 def _train(trial: Trial, file: Path, machine: Machine, on_progress: OnProgress | None) -> TrialSummary:
     graph = on_one_text(open_study(file, machine.runs))
     check_finished_runs(graph)
-    if trial.thorough:
+    if trial.mode.tunes_rates:
         time = duration(seconds_left(trial, graph, machine))
         extended = "and more if a grid of rates must be extended"
         log.info(f"this takes about {time} with {plural(machine.jobs, 'run')} at a time, {extended}")
@@ -215,7 +210,9 @@ def _train_rung(trial: Trial, machine: Machine, on_progress: OnProgress | None) 
     check_finished_runs(graph)
     _train_nodes(trial, machine, on_progress, graph, graph.nodes)
     outcome = Outcome(folder / "report.html", len(graph.finished()), graph.failed())
-    return TrialSummary(trial, graph.study.baseline, trial_results(trial, graph), outcome, figure=folder / "ladder.svg")
+    return TrialSummary(
+        trial, graph.study.baseline, trial_results(trial, graph), outcome, figure=folder / LADDER_PLOT.file
+    )
 
 
 def _names(given: str | Sequence[str], argument: str) -> tuple[str, ...]:
@@ -266,9 +263,16 @@ def _announce(trial: Trial, graph: Graph) -> None:
 
 def _describe_models(trial: Trial, graph: Graph) -> None:
     passes = passes_over_text(graph)
+    vocabularies = {node.model: node.plan.vocab_size for node in graph.nodes if isinstance(node.plan, Plan)}
     for recipe in trial.recipes:
-        tokens = f", {count(recipe.total_steps * recipe.tokens_per_step)} tokens" if recipe.total_steps else ""
-        log.info(f"{recipe.name}: {plural(recipe.model.n_layers, 'layer')} of width {recipe.model.d_model}{tokens}")
+        facts = [
+            f"{plural(recipe.model.n_layers, 'layer')} of width {recipe.model.d_model}",
+            f"a context of {recipe.batch.length:,} tokens",
+            f"a vocabulary of {vocabularies[recipe.name]:,}",
+        ]
+        if recipe.total_steps:
+            facts.append(f"trained on {count(recipe.total_steps * recipe.tokens_per_step)} tokens")
+        log.info(f"{recipe.name}: {', '.join(facts)}")
         if passes[recipe.name] > 1:
             hint = f"{OWN_TEXT} trains on more" if recipe.corpus.source == "builtin" else "give it more text"
             log.warning(f"{recipe.name} makes {passes[recipe.name]:.2f} passes over its text ({hint})")

@@ -9,11 +9,13 @@ from actbench.config import Recipe, load_recipe
 from actbench.errors import BadInput, Problem
 from actbench.report.numbers import count
 from actbench.training.runtime.footprint import parameters
-from actbench.trial.released import SHORT_RUNGS
 
 DECODERS = {"muon": Path("femto/gpt-quiet"), "adamw": Path("femto/gpt-quiet-adamw")}  # of `try`, by optimiser
 LONG_DECODERS = {"muon": Path("femto/gpt-lasting"), "adamw": Path("femto/gpt-lasting-adamw")}  # for its verdict
 HIGHER_RUNGS = tuple(Path("ladder", name) for name in ("430k", "13m", "35m", "110m"))  # the long runs are the first
+# The ladder that a command means which names the recipe of the first look. Three of its rungs are for a CPU.
+SHORT_RUNGS, SHORT_CPU_RUNGS = tuple(Path("ladder", name) for name in "2345"), 3
+PLAIN_DECODER = Path("femto/gpt")  # for changes that the DECODERS cannot take
 LONGER = 4  # times the tokens, in a thorough trial
 
 
@@ -43,6 +45,20 @@ def budget_of(steps: int) -> list[str]:
 def optimizer_of(decoder: Path) -> str | None:
     """The value of --optimizer that chooses this file; None if it is none of try's own decoders."""
     return next((kind for kind in DECODERS if decoder in (DECODERS[kind], LONG_DECODERS[kind])), None)
+
+
+def shipped_name(file: Path) -> Path:
+    """The name of try's own decoder if the file has the same recipe, as a copy has; otherwise the file."""
+    try:
+        recipe = load_recipe(file)
+    except BadInput:  # it may be complete only with --set
+        return file
+    return next((own for own in (*DECODERS.values(), *LONG_DECODERS.values()) if load_recipe(own) == recipe), file)
+
+
+def is_long_decoder(recipe: Recipe) -> bool:
+    """Whether the recipe is one of the LONG_DECODERS, or is made from one and has kept its name."""
+    return any(recipe.name == load_recipe(file).name for file in LONG_DECODERS.values())
 
 
 def two_lengths(first: Setting) -> list[Setting]:

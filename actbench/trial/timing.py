@@ -28,6 +28,7 @@ from actbench.study.shorter import SHORTER
 from actbench.study.tasks import Task, TaskResult
 from actbench.training.plan import Plan, is_long_enough_to_compile
 from actbench.training.runtime.hardware import choose
+from actbench.trial.modes import LADDER
 from actbench.trial.plan import write_study
 from actbench.trial.request import VALIDATIONS, Trial
 
@@ -216,9 +217,11 @@ def _seconds_of_step(trial: Trial, index: int, machine: Machine) -> float:
         key += ", compiled"
     if key not in step_s:
         changes, timed_steps = (*setting.changes, "validation.sequences=1"), TIMED_STEPS
-        if trial.ladder and index > 0:
+        if trial.mode is LADDER and index > 0:
             changes, timed_steps = (*changes, *RUNG_TIMING), TIMED_RUNG_STEPS
-        if trial.ladder and recipe.corpus.source == "hub":  # that may be a large download, and makes no step slower
+        if (
+            trial.mode is LADDER and recipe.corpus.source == "hub"
+        ):  # that may be a large download, and makes no step slower
             first = trial.recipes[0].corpus
             changes += (f"corpus={'{source: builtin}' if first.source == 'hub' else first.model_dump_json()}",)
         alone = Trial(trial.activations, trial.against, setting.file, changes, block=trial.block)

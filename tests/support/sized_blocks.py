@@ -1,5 +1,6 @@
 """Blocks whose constructors set their size in various ways. Tests load this as a user's file."""
 
+import dataclasses
 import math
 
 import torch
@@ -116,3 +117,22 @@ class BiasedGate(nn.Sequential):
     def __init__(self, dim, d_ff, gated=True):
         first = nn.Linear(dim, 2 * d_ff if gated else d_ff, bias=gated)
         super().__init__(first, nn.GLU() if gated else nn.ReLU(), nn.Linear(d_ff, dim, bias=False))
+
+
+def sequential(dim, expansion=2):
+    hidden = int(expansion * dim)
+    return nn.Sequential(nn.Linear(dim, hidden, bias=False), nn.Tanh(), nn.Linear(hidden, dim, bias=False))
+
+
+@dataclasses.dataclass
+class DerivingConfig:
+    d_model: int = 256
+    cells: int | None = None
+
+    def __post_init__(self):
+        self.cells = 3 * self.d_model
+
+
+class Derived(nn.Sequential):
+    def __init__(self, config: DerivingConfig):
+        super().__init__(*sequential(config.d_model, config.cells / config.d_model))

@@ -20,7 +20,7 @@ from actbench.store.index import flat
 from actbench.study import Study
 from actbench.training.compat import folder_of
 from actbench.training.finetuning.plan import FinetunePlan
-from actbench.trial.released import without_later_keys
+from actbench.trial.names import without_later_keys
 from actbench.trial.request import Trial
 
 PINNED = yaml.safe_load(Path(__file__).with_name("run_names.yaml").read_text(encoding="utf-8"))

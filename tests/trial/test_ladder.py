@@ -17,8 +17,8 @@ from actbench.training.plan import plan
 from actbench.training.pretrain import pretrain
 from actbench.training.runtime.footprint import PROCESS_BYTES, parameters
 from actbench.training.runtime.hardware import has_compiler
-from actbench.trial import ladder, released, settings, timing
-from actbench.trial.defaults import with_default_recipe
+from actbench.trial import ladder, settings, timing
+from actbench.trial.defaults import resolved
 from actbench.trial.request import Trial
 from actbench.trial.results.evidence import Evidence
 from support.commands import command
@@ -120,10 +120,10 @@ def test_a_rung_is_timed_compiled_if_it_trains_compiled(monkeypatch, tmp_path):
 
 def test_a_begun_ladder_of_short_runs_keeps_its_rungs(tmp_path):
     short = replace(SHIPPED, recipe=settings.DECODERS["muon"])
-    assert with_default_recipe(short, None, tmp_path) == SHIPPED
+    assert resolved(short, tmp_path) == replace(SHIPPED, margin=0.005)
     (tmp_path / short.name).mkdir()
     (tmp_path / short.name / "study.yaml").touch()
-    assert with_default_recipe(short, None, tmp_path).recipes[1:] == list(map(load_recipe, released.SHORT_RUNGS))
+    assert resolved(short, tmp_path).recipes[1:] == list(map(load_recipe, settings.SHORT_RUNGS))
     for asked, expected in {4: [4, 4, 4, 4, 8], 16: [16, 20, 12, 16, 16]}.items():
         recipes = replace(short, changes=(f"batch.accumulate={asked}",)).recipes
         assert [recipe.batch.accumulate for recipe in recipes] == expected
@@ -193,7 +193,7 @@ def test_the_fourth_rung_fits_a_modest_card_with_each_of_the_papers_functions():
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("file", [settings.HIGHER_RUNGS[0], *released.SHORT_RUNGS], ids=str)
+@pytest.mark.parametrize("file", [settings.HIGHER_RUNGS[0], *settings.SHORT_RUNGS], ids=str)
 def test_each_rung_takes_real_steps(file, tmp_path):
     """At its whole size and length, but with one sequence, and in fp32: a CPU may only emulate bf16."""
     changes = ["corpus={source: builtin}", "budget.steps=2", "batch.sequences=1", "batch.accumulate=1"]

@@ -121,7 +121,8 @@ def test_the_rivals_of_the_baseline_alone_get_long_runs(known_losses):
 def test_a_winners_lines_name_the_settings_of_its_coefficients(known_losses):
     summary = try_activations(["raf", "relu"], against="gelu", changes=["optimizer.activation.lr=0.005"])
     assert summary.training_lines["raf"][-1].endswith("{'activation': {'lr': 0.005}}")
-    assert summary.training_lines["relu"][-1].startswith("optimizer = ")
+    assert summary.training_lines["relu"][-1].endswith("(model, lr=lr))")
+    assert try_activations("raf", against="gelu").training_lines["raf"][-1].endswith("lr=lr, activation_lr=0.02))")
 
 
 def test_only_what_diverges_or_is_far_behind_at_both_scales_gets_no_long_runs(known_losses):

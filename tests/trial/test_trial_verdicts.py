@@ -13,12 +13,12 @@ from actbench.analysis.statistics import corrected, paired_difference
 from actbench.trial.request import Trial
 from actbench.trial.results import figure
 from actbench.trial.results.advice import Commands, conclusion, ladder_conclusion, next_step
-from actbench.trial.results.conclusions import conclusions
 from actbench.trial.results.evidence import Failures
 from actbench.trial.results.lasting import after_long_runs
 from actbench.trial.results.result import Result
+from actbench.trial.results.sentences import conclusions
 from actbench.trial.results.summary import TrialSummary
-from actbench.trial.results.table import tables, thorough_table
+from actbench.trial.results.table import tables, thorough_tables
 from actbench.trial.settings import DECODERS
 from support import fake_runs
 
@@ -90,7 +90,7 @@ def test_a_function_whose_scale_could_not_be_matched_is_not_blamed_for_its_shape
 
 def test_at_80_columns_an_interval_stays_on_its_line(result):
     row = result(difference(0.04), difference(0.004), SETTINGS[1])
-    for table in (*tables([row], "gelu", 0.01), thorough_table([row], "gelu", 0.01)):
+    for table in (*tables([row], "gelu", 0.01), *thorough_tables([row], "gelu", 0.01)):
         assert "+0.040 [+0.038, +0.042]  +0.004 [+0.002, +0.006]" in table.to_text(80)
 
 

@@ -83,3 +83,14 @@ def test_the_last_lines_repeat_the_remedies(tiny_recipe, monkeypatch):
     assert "to choose growth" in first and "to choose growth" in _sizes_differ(too_large, "gelu")
     assert "only it has biases" in first and first.endswith("give with_bias=False)")
     assert "give with_bias=False" in _lead_with_biases(biased, "gelu")
+
+
+def test_a_function_that_returns_a_block_is_sized_as_a_class_is():
+    said = said_first(Trial((f"{FILE}:sequential",), block=True))
+    assert "expansion=4" in said and "warning" not in said
+
+
+def test_a_field_that_a_config_would_derive_is_named():
+    option = 'config={"cells": "d_ff"}'
+    assert option in refusal(lambda: check_trial(Trial((f"{FILE}:Derived",), block=True)))
+    assert "warning" not in said_first(Trial((f"{FILE}:Derived({option})",), block=True))

@@ -1,14 +1,16 @@
 """Which decoder `actbench try` trains, and that released commands and trials keep theirs."""
 
 import shlex
+import shutil
 from pathlib import Path
 
 import pytest
 
 from actbench import try_activations
+from actbench.config.shipped import FOLDER
 from actbench.messages import sent_to
 from actbench.study import load_study
-from actbench.trial.defaults import with_default_recipe
+from actbench.trial.defaults import resolved
 from actbench.trial.released import COMMAND_FILE
 from actbench.trial.request import Trial
 from actbench.trial.run import plan_trial
@@ -31,6 +33,7 @@ def asked(monkeypatch, tmp_path):
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("actbench.trial.run.plan_trial", stop)
+    monkeypatch.setattr("actbench.trial.run._climb", stop)
     return trial_of
 
 
@@ -39,7 +42,9 @@ def asked(monkeypatch, tmp_path):
     [
         ("", "femto/gpt-quiet", None),
         ("--minutes 30", "femto/gpt-quiet", 30),
-        ("--thorough", "femto/gpt-quiet", None),
+        ("--thorough", "femto/gpt-lasting", None),
+        ("--thorough --optimizer adamw", "femto/gpt-lasting-adamw", None),
+        ("--thorough --optimizer muon --steps 900", "femto/gpt-quiet", None),
         ("--optimizer AdamW", "femto/gpt-quiet-adamw", None),
         ("--optimizer muon --steps 900", "femto/gpt-quiet", None),
         ("--set optimizer.kind=adamw", "femto/gpt-quiet-adamw", None),
@@ -113,5 +118,52 @@ def test_an_unfinished_trial_of_short_runs_goes_on_before_long_runs_begin(asked)
 def test_steps_alone_warn_of_the_other_model_and_optimiser(asked):
     messages = []
     with sent_to(messages.append):
-        with_default_recipe(Trial(("relu",), steps=9), None, Path("runs"))
+        resolved(Trial(("relu",), steps=9), Path("runs"))
     assert messages[0].startswith("warning: --steps alone also switches the model and the optimiser, to nano/gpt")
+
+
+@pytest.mark.parametrize(
+    ("words", "name", "margin"),
+    [
+        ("", "2511ec25", 0.005),
+        ("--quick", "0d535e84", 0.005),
+        ("--optimizer adamw", "1c8a0fe2", 0.005),
+        ("--set seed=6", "e196de32", 0.005),
+        ("--minutes 30", "da363da6", 0.01),
+        ("--steps 900", "052fb8cc", 0.01),
+        ("--optimizer muon --steps 900", "5c6b5b76", 0.01),
+        ("--sizes 2", "4139fc75", 0.01),
+        ("--recipe femto/gpt-lasting", "1e8fc30d", 0.005),
+        ("--recipe nano/bert --seeds 8", "1f2500e9", 0.01),
+        ("--thorough", "54b9a228", 0.01),
+        ("--thorough --optimizer adamw", "d20c44ca", 0.01),
+        ("--thorough --steps 900", "52e16f0c", 0.01),
+        ("--thorough --recipe femto/gpt-lasting", "d0da14c5", 0.005),
+        ("--thorough --recipe femto/gpt-quiet", "54b9a228", 0.01),
+        ("--ladder", "488b6e36", 0.005),
+        ("--ladder --rungs 3 --optimizer adamw", "f8c10969", 0.005),
+        ("--ladder --recipe femto/gpt-quiet", "b236d9ec", 0.01),
+        ("--set model.layout=gpt2", "6b4a213e", 0.01),
+        (f"--recipe {FOLDER}/femto/gpt-lasting.yaml --steps 900", "d99beb10", 0.005),
+    ],
+)
+def test_a_trial_that_0_4_0_began_goes_on_under_its_name(asked, words, name, margin):
+    folder = Path(f"runs/try-relu2-{name}")
+    folder.mkdir(parents=True)
+    (folder / "study.yaml").touch()
+    (folder / COMMAND_FILE).touch()
+    trial = asked(*words.split())
+    assert (trial.name, trial.margin) == (folder.name, margin)
+
+
+def test_a_recipe_means_the_same_however_it_is_named(asked):
+    shutil.copytree(FOLDER, "copies")
+    Path("mine.yaml").write_text("extends: femto/gpt-lasting\nseed: 6\n")
+    for file in (FOLDER / "femto/gpt-lasting.yaml", "copies/femto/gpt-lasting.yaml"):
+        for mode in ([], ["--ladder"], ["--thorough"]):
+            assert asked("--recipe", file, *mode) == asked("--recipe", "femto/gpt-lasting", *mode)
+    assert (
+        asked("--recipe", "mine.yaml").margin
+        == asked("--recipe", "femto/gpt-lasting", "--set", "name=x").margin
+        == 0.005
+    )

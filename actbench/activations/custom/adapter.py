@@ -21,6 +21,7 @@ from actbench.activations.arguments import AS_RELEASED, LAYER_INDICES, is_block,
 from actbench.activations.base import Activation, ElementwiseActivation
 from actbench.activations.context import on_cpu
 from actbench.activations.custom.construction import construct_custom
+from actbench.activations.custom.factories import class_of, is_factory
 from actbench.activations.custom.isolation import isolated
 from actbench.activations.validation import options_model
 
@@ -143,6 +144,8 @@ def _wrap_plain(original: Any, name: str) -> type[Plain]:
     body["name"] = name
     body["__module__"] = getattr(original, "__module__", None) or __name__
     body["__doc__"] = original.__doc__
+    if is_factory(original):
+        original = class_of(original, name)
     if not isinstance(original, type):
         return _wrap_function(original, name, body)
     if issubclass(original, Function):

@@ -12,5 +12,8 @@ Begin with swap.py. It takes these steps, in this order:
 
 restoring.py goes the other way: from the records in a state dict to a model with the same activations.
 
+From scratch, plain_blocks.py may first take the gates out of the blocks, and downstream.py observes what reaches their
+second matrix.
+
 Three files serve what comes after a swap: recomputing.py the backward pass, adapters.py peft, and sharding.py FSDP2.
 """

@@ -10,7 +10,7 @@ from typing import Any
 from torch import Tensor, nn
 
 from actbench.activations.swapping.record import RECORD, read_record, record_of
-from actbench.activations.swapping.slots import PEFT_COPY, Function, Slot, device_of, install, slot_at
+from actbench.activations.swapping.slots import PEFT_COPY, AsModule, Slot, device_of, install, slot_at
 from actbench.activations.swapping.state import rebuild, refuse_code
 
 ADAPTER_PREFIX = "base_model.model."  # of the keys in a saved adapter
@@ -26,7 +26,7 @@ def lend(activation: nn.Module, slot: Slot) -> None:
     """Notes in an adapter's activation which function of the base model it is about to displace."""
     old = slot.get()
     if not isinstance(old, nn.Module):
-        old = _AsModule(old)
+        old = AsModule(old)
     vars(activation)[DISPLACED] = vars(old).get(DISPLACED, old)  # not as a submodule, which would be saved
 
 
@@ -85,14 +85,3 @@ def _are_of_one_adapter(copy: str, weight: str) -> bool:
     """Compares the names of a copy and a weight, such as "act.modules_to_save.mine" and "up.lora_A.mine.weight"."""
     adapter = copy.partition(".modules_to_save.")[2].split(".")[0]
     return adapter in weight.split(".")[-2:]
-
-
-class _AsModule(nn.Module):
-    """A function such as F.gelu, for peft, which takes only modules."""
-
-    def __init__(self, function: Function):
-        super().__init__()
-        self.function = function
-
-    def forward(self, x: Tensor) -> Tensor:
-        return self.function(x)

@@ -11,9 +11,11 @@ from torch import nn
 FUNCTIONS = {"relu", "relu6", "leaky_relu", "gelu", "silu", "mish", "elu", "selu", "celu", "hardswish"}
 LIBRARIES = {"F", "torch", "functional", "nn.functional", "torch.nn.functional"}
 POWERS = {"square", "pow"}
-EXAMPLE = """A call such as F.gelu(x) cannot be replaced. Change two lines, so that self.act is the whole function:
+AS_IT_IS = "If a later line squares or scales the result, move that into self.act too."
+EXAMPLE = f"""A call such as F.gelu(x) cannot be replaced. Change two lines, so that self.act is the whole function:
   in __init__, add:  self.act = nn.GELU()
-  in forward, write: x = self.act(x)"""
+  in forward, write: x = self.act(x)
+{AS_IT_IS}"""
 
 
 def lines_to_change(blocks: Iterable[nn.Module]) -> str:
@@ -41,7 +43,7 @@ def _advice(cls: type[nn.Module]) -> str | None:
             return (
                 f"{place} calls {function} inline. Change two lines, so that self.act is the whole function:\n"
                 f"  in {cls.__name__}.__init__, add:  self.act = lambda x: {function}\n"
-                f"  in {cls.__name__}.forward, write: {changed}"
+                f"  in {cls.__name__}.forward, write: {changed}\n{AS_IT_IS}"
             )
     return None
 

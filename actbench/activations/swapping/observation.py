@@ -48,7 +48,7 @@ def evaluating(model: nn.Module) -> Iterator[None]:
 
 
 def observe(model: nn.Module, sample: Any, slots: Sequence[Slot]) -> Observation:
-    """Calls the model on the sample. Raises BadInput if that fails."""
+    """Records what the slots receive on the sample. Raises BadInput if the model fails on it."""
     recorders = {slot: _Recorder(slot.get()) for slot in slots}
     called: set[nn.Module] = set()
     with contextlib.ExitStack() as undo:
@@ -60,7 +60,7 @@ def observe(model: nn.Module, sample: Any, slots: Sequence[Slot]) -> Observation
             undo.callback(slot.set, slot.get())
             slot.set(recorder)
             undo.enter_context(slot.parent.register_forward_pre_hook(lambda module, _: called.add(module)))
-        output = _first_tensor(_call(model, sample))
+        output = _first_tensor(call(model, sample))
 
     inputs = {slot: _some_rows(torch.cat(recorder.rows)) for slot, recorder in recorders.items() if recorder.rows}
     bypassed = [slot for slot in slots if slot.parent in called and not recorders[slot].was_called]
@@ -101,7 +101,8 @@ def _some_rows(rows: Tensor) -> Tensor:
 
 
 @torch.no_grad()
-def _call(model: nn.Module, sample: Any) -> Any:
+def call(model: nn.Module, sample: Any) -> Any:
+    """Calls the model on the sample. Raises BadInput if that fails."""
     device = next(model.parameters(), torch.empty(0)).device
 
     def moved(value: Any) -> Any:

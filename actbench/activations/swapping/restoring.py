@@ -2,7 +2,7 @@
 
 import contextlib
 import warnings
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -10,15 +10,20 @@ import torch
 from safetensors import SafetensorError, safe_open
 from torch import Tensor, nn
 
+from actbench.activations.base import Activation
+from actbench.activations.distance import relative_error
 from actbench.activations.swapping.adapters import follow_adapters, is_of_adapter, lend
 from actbench.activations.swapping.checks import watch
 from actbench.activations.swapping.observation import evaluating
+from actbench.activations.swapping.plain_blocks import plain_as_saved
 from actbench.activations.swapping.record import RECORD, SwapRecord, read_record
 from actbench.activations.swapping.slots import PEFT_COPY, Slot, all_slots, install, undone_on_error
 from actbench.activations.swapping.state import rebuild, refuse_code
 from actbench.errors import BadInput, Problem
 from actbench.files import user_path
 
+LOAD_WEIGHTS = "after restore, load its weights with load_state_dict or safetensors.torch.load_model"
+OTHER_WEIGHTS = 0.2  # a relative error that no cast explains
 SEVERAL_ADAPTERS = (
     "the model has several adapters, and the activations go to the one that has the name under which they were "
     "trained: restore only the first adapter, into the base model, and load_adapter brings those of the others"
@@ -27,34 +32,57 @@ SEVERAL_ADAPTERS = (
 
 def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], trust_code: bool) -> None:
     """See `actbench.restore`."""
-    state = saved if isinstance(saved, Mapping) else _read_activations(user_path(saved))
-    prefixes = [key.removesuffix(RECORD) for key in state if key.endswith(RECORD)]
-    if not prefixes:
-        where = "" if isinstance(saved, Mapping) else str(saved)
-        hint = "save the model after actbench.swap; an adapter of peft holds only those in its modules_to_save"
-        for key, value in state.items():  # a training's checkpoint has the state dict beside the optimiser's
-            if isinstance(value, Mapping) and any(str(inner).endswith(RECORD) for inner in value):
-                hint = f"give the state dict that is inside it: checkpoint[{key!r}]"
-        raise BadInput(Problem("it holds no swapped activation", where, hint=hint))
+    is_folder = not isinstance(saved, Mapping) and user_path(saved).is_dir()
+    with contextlib.ExitStack() as stack:
+        state = saved if isinstance(saved, Mapping) else _Files(user_path(saved), stack)
+        prefixes = [key.removesuffix(RECORD) for key in state if key.endswith(RECORD)]
+        if not prefixes:
+            raise _nothing_to_restore(saved)
+        stack.enter_context(plain_as_saved(model, state, prefixes))
 
-    activations = {}
-    with evaluating(model), torch.device("cpu"), torch.inference_mode(False):
-        slots = all_slots(model)
-        for prefix in prefixes:
-            record = read_record(state[prefix + RECORD], prefix + RECORD)
-            if not trust_code:
-                refuse_code(record, "pass trust_code=True")
-            slot = _find_slot(slots, record, prefix.removesuffix("."))
-            activations[slot] = rebuild(record, state, prefix)
-            if is_of_adapter(prefix) and not PEFT_COPY.search(slot.name):
-                lend(activations[slot], slot)
-            elif is_of_adapter(prefix) and len(getattr(model, "peft_config", ())) > 1:
-                warnings.warn(SEVERAL_ADAPTERS, stacklevel=3)
-    with undone_on_error(model, activations):
-        for slot, activation in activations.items():
-            install(model, slot, activation)
+        activations: dict[Slot, Activation] = {}
+        with evaluating(model), torch.device("cpu"), torch.inference_mode(False):
+            slots = all_slots(model)
+            for prefix in prefixes:
+                record = read_record(state[prefix + RECORD], prefix + RECORD)
+                if not trust_code:
+                    refuse_code(record, "pass trust_code=True")
+                slot = _find_slot(slots, record, prefix.removesuffix("."))
+                if is_folder and not activations:
+                    _check_matrices(slot, state, prefix)
+                activations[slot] = rebuild(record, state, prefix)
+                if is_of_adapter(prefix) and not PEFT_COPY.search(slot.name):
+                    lend(activations[slot], slot)
+                elif is_of_adapter(prefix) and len(getattr(model, "peft_config", ())) > 1:
+                    warnings.warn(SEVERAL_ADAPTERS, stacklevel=3)
+        with undone_on_error(model, activations):
+            for slot, activation in activations.items():
+                install(model, slot, activation)
     watch(model, list(activations))
     follow_adapters(model, activations)
+
+
+def _nothing_to_restore(saved: str | Path | Mapping[str, Tensor]) -> BadInput:
+    hint = "save the model after actbench.swap; an adapter of peft holds only those in its modules_to_save"
+    if not isinstance(saved, Mapping):
+        return BadInput(Problem("it holds no swapped activation", str(saved), hint=hint))
+    for key, value in saved.items():  # a training's checkpoint has the state dict beside the optimiser's
+        if isinstance(value, Mapping) and any(str(inner).endswith(RECORD) for inner in value):
+            hint = f"give the state dict that is inside it: checkpoint[{key!r}]"
+    return BadInput(Problem("it holds no swapped activation", hint=hint))
+
+
+def _check_matrices(slot: Slot, state: Mapping[str, Tensor], prefix: str) -> None:
+    """Warns if the slot's block has other matrices than the folder, as one has that was built after the loading."""
+    saved_at = prefix.removesuffix(f"{slot.attribute}.")
+    for name, weight in slot.parent.named_parameters():
+        is_readable = type(weight) is nn.Parameter and weight.is_floating_point() and not weight.is_meta
+        if not is_readable or weight.ndim < 2 or saved_at + name not in state:
+            continue
+        saved = state[saved_at + name]
+        if saved.shape == weight.shape and relative_error(weight.detach().cpu().float(), saved.float()) > OTHER_WEIGHTS:
+            warnings.warn(f"{saved_at}{name} is not the saved matrix: {LOAD_WEIGHTS}", stacklevel=4)
+        return
 
 
 def _find_slot(slots: list[Slot], record: SwapRecord, key: str) -> Slot:
@@ -67,24 +95,34 @@ def _find_slot(slots: list[Slot], record: SwapRecord, key: str) -> Slot:
         ):
             if len(matches) == 1:
                 return matches[0]
-    raise BadInput(Problem(f"the model has no activation at {record.slot}", hint="build it as the saved one was built"))
+    hint = f"build it as the saved one was built; {LOAD_WEIGHTS}"
+    raise BadInput(Problem(f"the model has no activation at {record.slot}", hint=hint))
 
 
-def _read_activations(path: Path) -> dict[str, Tensor]:
-    """The tensors of the swapped activations in a .safetensors file, or in a folder that `save_pretrained` wrote."""
-    files = [path]
-    if path.is_dir():
-        files = list(path.glob("model.safetensors")) or sorted(path.glob("*.safetensors"))
-    hint = "give a folder that save_pretrained wrote, a .safetensors file, or a state dict"
-    if not files or not path.exists():
-        raise BadInput(Problem("no .safetensors file is there", str(path), hint=hint))
-    with contextlib.ExitStack() as open_files:
-        file_of: dict[str, Any] = {}
+class _Files(Mapping[str, Tensor]):
+    """The tensors in a .safetensors file, or in a folder that `save_pretrained` wrote. Each is read when it is used."""
+
+    def __init__(self, path: Path, open_files: contextlib.ExitStack):
+        files = [path]
+        if path.is_dir():
+            files = list(path.glob("model.safetensors")) or sorted(path.glob("*.safetensors"))
+        hint = "give a folder that save_pretrained wrote, a .safetensors file, or a state dict"
+        if not files or not path.exists():
+            raise BadInput(Problem("no .safetensors file is there", str(path), hint=hint))
+        self._file_of: dict[str, Any] = {}
         for file in files:
             try:
                 opened = open_files.enter_context(safe_open(file, "pt"))
             except (SafetensorError, OSError) as error:
                 raise BadInput(Problem(f"cannot be read: {error}", str(file), hint=hint)) from None
-            file_of |= dict.fromkeys(opened.keys(), opened)
-        prefixes = tuple(key.removesuffix(RECORD) for key in file_of if key.endswith(RECORD))
-        return {key: opened.get_tensor(key) for key, opened in file_of.items() if key.startswith(prefixes)}
+            self._file_of |= dict.fromkeys(opened.keys(), opened)
+
+    def __getitem__(self, key: str) -> Tensor:
+        tensor: Tensor = self._file_of[key].get_tensor(key)
+        return tensor
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._file_of)
+
+    def __len__(self) -> int:
+        return len(self._file_of)

@@ -1,7 +1,7 @@
 """What a training from scratch needs to get the activation that `try` has trained, and the lines that ask for it.
 
-`try` gives a function of one input a plain block, and a gated function a gated one. A swap leaves a model's matrices
-alone, so it cannot turn one kind of block into the other.
+`try` gives a function of one input a plain block, and a gated function a gated one. A swap can make a gated block
+plain (plain_blocks.py), but it gives no block a gate.
 """
 
 import json
@@ -24,11 +24,11 @@ GATED = "down(act(gate(x)) * up(x))"
 OF_TWO_INPUTS = "down(act(gate(x), up(x)))"
 
 
-def training_lines(text: str, scale: Scale = UNSCALED) -> list[str]:
+def training_lines(text: str, scale: Scale = UNSCALED, activation_lr: float | None = None) -> list[str]:
     """The lines of Python that train an activation in a user's new `model`, at the rate `lr`, as `try` has trained it.
 
-    `text` names it as on the command line, and `scale` is that at which it has won. A whole block needs no lines: it is
-    the user's own module. Raises BadInput as `create` does.
+    `text` names it as on the command line, and `scale` is that at which it has won. `activation_lr` was the rate of its
+    coefficients. A whole block needs no lines: it is the user's own module. Raises BadInput as `create` does.
     """
     name, options = name_and_options(text)
     if is_block(options):
@@ -36,9 +36,11 @@ def training_lines(text: str, scale: Scale = UNSCALED) -> list[str]:
     quoted = json.dumps(text, ensure_ascii=False)
     scaled = "" if scale == UNSCALED else f", matched_scale={json.dumps(scale._asdict())}"
     swap = f"actbench.swap(model, {quoted}, from_scratch=True{scaled})"
-    optimizer = "optimizer = torch.optim.AdamW(actbench.parameter_groups(model, lr=lr))"
+    rate = "" if activation_lr is None else f", activation_lr={activation_lr:g}"
+    optimizer = f"optimizer = torch.optim.AdamW(actbench.parameter_groups(model, lr=lr{rate}))"
     if not is_gated(get(name), options):
-        return [f"# in plain blocks, {PLAIN}, as in GPT-2 but not in LLaMA", swap, optimizer]
+        plain = f"actbench.swap(model, {quoted}, from_scratch=True, plain_blocks=True{scaled})"
+        return [f"# gated blocks, as LLaMA's, become plain ones of their size: {PLAIN}", plain, optimizer]
     if _fits_a_gate(name, options):
         return [f"# in gated blocks, {GATED}, as in LLaMA", swap, optimizer]
     indices = "".join(f", {index.name}={index.name}" for index in open_indices(get(name), options))
@@ -72,7 +74,7 @@ def _gate_was_not_tried(name: str, options: Mapping[str, Any]) -> str:
         gated = f'"glu(inner={name!r}{inner_options})"'
     return (
         f"try trains '{name}' in plain blocks, {PLAIN}, but this model's are gated, {GATED}, so its result may not "
-        f"hold here: make them plain and 1.5 times as wide, or give both try and swap {gated}"
+        f"hold here: add plain_blocks=True, or give both try and swap {gated}"
     )
 
 

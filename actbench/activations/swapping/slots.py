@@ -83,6 +83,17 @@ class Slot:
         return any(self.name.startswith(f"{other.name}.") for other in others)
 
 
+class AsModule(nn.Module):
+    """A function such as F.gelu, for a place that takes only modules."""
+
+    def __init__(self, function: Function):
+        super().__init__()
+        self.function = function
+
+    def forward(self, x: Tensor) -> Tensor:
+        return self.function(x)
+
+
 def slot_at(model: nn.Module, name: str) -> Slot:
     """The slot of the submodule that has this name."""
     parent, _, attribute = name.rpartition(".")
@@ -281,13 +292,24 @@ def _is_activation(function: Any, width: int | None) -> bool:
 
 
 def _matrices(modules: Iterable[nn.Module]) -> list[Matrix]:
-    """The linear layers among these modules: torch's and those like it, and GPT-2's, which has names of its own."""
-    matrices = []
-    for module in modules:
-        for names in (("in_features", "out_features"), ("nx", "nf")):
-            if all(hasattr(module, name) for name in names):
-                matrices.append(Matrix(*(getattr(module, name) for name in names)))
-    return matrices
+    """The linear layers among these modules."""
+    return [matrix for module in modules if (matrix := matrix_of(module))]
+
+
+def matrix_of(module: nn.Module) -> Matrix | None:
+    """The widths of a linear layer; None for any other module. One that does not state them is tried."""
+    for names in (("in_features", "out_features"), ("nx", "nf")):  # as torch's layer has them, and GPT-2's
+        if all(hasattr(module, name) for name in names):
+            return Matrix(*(getattr(module, name) for name in names))
+    weights = [weight for weight in module.parameters(recurse=False) if not is_lazy(weight) and weight.ndim > 1]
+    if len(weights) != 1 or weights[0].ndim != 2 or list(module.children()) or isinstance(module, nn.Embedding):
+        return None
+    rows, columns = weights[0].shape
+    for matrix in (Matrix(columns, rows), Matrix(rows, columns)):
+        with contextlib.suppress(Exception), torch.no_grad():  # most other modules fail on such an input
+            if module.forward(weights[0].new_zeros(1, 1, matrix.inputs)).shape == (1, 1, matrix.outputs):
+                return matrix
+    return None
 
 
 def _count_matrices(module: nn.Module) -> int:

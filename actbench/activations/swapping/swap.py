@@ -2,6 +2,7 @@
 
 import warnings
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any
 
@@ -20,7 +21,9 @@ from actbench.activations.swapping.adapters import follow_adapters
 from actbench.activations.swapping.bypass import check_bypassed
 from actbench.activations.swapping.checks import check_adapter, check_training, watch
 from actbench.activations.swapping.coordinates import coordinates_of, trainable
+from actbench.activations.swapping.downstream import check_downstream
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
+from actbench.activations.swapping.plain_blocks import made_plain
 from actbench.activations.swapping.ranks import share_start
 from actbench.activations.swapping.record import SwapRecord, fp32_by_default
 from actbench.activations.swapping.scratch import check_blocks, options_in_slot
@@ -42,7 +45,7 @@ from actbench.errors import BadInput, Problem, first_line
 
 GATES = {"swiglu": "silu", "geglu": "gelu", "reglu": "relu", "poly_norm_glu": "poly_norm"}  # the functions in them
 WHITENED_LR = 1e-3  # as in `finetune`
-FROM_SCRATCH = "To train from scratch, with the start and the rate of `try`, swap with from_scratch=True."
+FROM_SCRATCH = "To train from scratch, with the start of `try` and at the weights' rate, swap with from_scratch=True."
 
 
 @dataclass(frozen=True)
@@ -115,6 +118,7 @@ def swap(
     fit: bool,
     from_scratch: bool,
     matched_scale: Mapping[str, float] | None,
+    plain_blocks: bool = False,
 ) -> Swap:
     """See `actbench.swap`."""
     _check_types(model, text)
@@ -122,7 +126,11 @@ def swap(
     scale = UNSCALED if matched_scale is None else scale_from(matched_scale)
     start = Start(fit and not from_scratch, from_scratch, scale)
     _check_activation(name, options, start)
-    with torch.inference_mode(False), torch.no_grad(), evaluating(model):
+    if plain_blocks and (not from_scratch or is_gated(get(name), options)):
+        hint = "leave it out" if from_scratch else "add from_scratch=True"
+        raise BadInput(Problem("is for a new model, and a function of one input", key="plain_blocks", hint=hint))
+    blocks = made_plain(model, where) if plain_blocks else nullcontext(where)
+    with blocks as where, torch.inference_mode(False), torch.no_grad(), evaluating(model):
         slots = all_slots(model)
         chosen = choose(model, slots, where)
         before = Observation(None, {}, []) if sample is None else observe(model, sample, chosen)
@@ -131,6 +139,8 @@ def swap(
             unused = some([slot.name for slot in before.bypassed])
             raise nothing_to_replace(model, f"the model has {unused}, but computes its blocks without them")
         check_bypassed(before.bypassed, chosen)
+        if from_scratch:
+            check_downstream(model, chosen, sample)
 
         with torch.device("cpu"), fp32_by_default():
             if from_scratch:

@@ -10,20 +10,24 @@ from pathlib import Path
 
 import pandas as pd
 
+from actbench.activations.arguments import with_required_index
 from actbench.activations.base import UNSCALED
+from actbench.activations.options import example
+from actbench.activations.registry import get
 from actbench.activations.swapping.scratch import training_lines
+from actbench.activations.swapping.slots import PROBE_WIDTH
 from actbench.analysis.cohorts import grouped
+from actbench.config import ActivationSpec
 from actbench.errors import plain
 from actbench.report.short_runs import HEAD_START
 from actbench.report.tables.table import Table, markdown
 from actbench.study.run import Outcome
+from actbench.trial.modes import ONE_LENGTH, THOROUGH
 from actbench.trial.request import Trial
 from actbench.trial.results.advice import Conclusion
-from actbench.trial.results.conclusions import conclusions, worth_sentences
 from actbench.trial.results.evidence import RUNS_FAILED, WINS
-from actbench.trial.results.figure import plot_ladder, plot_thorough
 from actbench.trial.results.result import Result, ResultFacts
-from actbench.trial.results.table import lengths_table, tables, thorough_table
+from actbench.trial.results.sentences import conclusions, worth_sentences
 from actbench.trial.settings import DECODERS, LONG_DECODERS
 
 
@@ -60,10 +64,11 @@ class TrialSummary:
         lines = {}
         for text, rows in grouped(self.results, lambda result: result.text).items():
             last = rows[-1]
-            has_verdict = len(rows) == len(self.trial.settings) or self.trial.has_first_look
+            has_verdict = len(rows) == len(self.trial.settings) or self.trial.mode.has_first_look
             wins = has_verdict and last not in self.first_look and all(row.standing in WINS for row in rows)
             if wins and text in self.trial.asked_about and not self.trial.specs[text].is_block:
-                python = training_lines(text, last.scale if last.is_used_scaled else UNSCALED)
+                scale = last.scale if last.is_used_scaled else UNSCALED
+                python = training_lines(text, scale, _coefficients_rate(last, self.trial.specs[text]))
                 lines[last.label] = [*python, *_coefficient_settings(last)]
         return lines
 
@@ -90,12 +95,12 @@ class TrialSummary:
             "advice": self.advice,
             "training_lines": self.training_lines,
         }
-        if self.trial.has_trend:
+        if self.trial.mode.has_trend:
             asked = [result for result in self.results if result.text in self._conclusions]
             facts["trends"] = {result.label: self._conclusions[result.text].trend for result in asked}
-        if self.trial.has_first_look:
+        if self.trial.mode.has_first_look:
             facts["first_look"] = _rows(self.first_look)
-        if self.trial.ladder or self.trial.has_first_look:
+        if self.trial.mode.plot:
             facts["figure"] = self.figure and str(self.figure)
         return facts | self.outcome.facts()
 
@@ -106,7 +111,7 @@ class TrialSummary:
     def to_markdown(self) -> str:
         """The tables, what a difference is worth or whether it holds, and the command."""
         for_others = replace(self, site="")
-        sentences = for_others.advice if self.trial.has_trend or self.trial.has_first_look else self.worth
+        sentences = self.worth if self.trial.mode is ONE_LENGTH else for_others.advice
         paragraphs = [f"{markdown(sentence)}\n" for sentence in (*self._caution, *sentences)]
         return "\n".join([*(table.to_markdown() for table in self._tables()), *paragraphs, f"`{self.trial.command}`"])
 
@@ -115,7 +120,7 @@ class TrialSummary:
         lines = [table.to_text(width) for table in self._tables()]
         lines.append(f"To repeat it: {self.trial.command}")
         adamw = {decoders["muon"]: decoders["adamw"] for decoders in (DECODERS, LONG_DECODERS)}.get(self.trial.recipe)
-        if adamw and not self.trial.thorough and not self.trial.sets("optimizer"):
+        if adamw and self.trial.mode is not THOROUGH and not self.trial.sets("optimizer"):
             with_adamw = replace(self.trial, recipe=adamw)
             subject = "This is" if self.trial.recipes[-1].optimizer.kind == "muon" else "The lower rungs are"
             lines.append(f"{subject} with Muon. With AdamW the answer can differ: {with_adamw.command}")
@@ -141,13 +146,11 @@ class TrialSummary:
     def with_figure(self, folder: Path) -> TrialSummary:
         """Draws the differences over the settings into the folder, and returns the summary with the figure's path."""
         compared = [result for result in self._all_results if not result.is_baseline]
-        if not compared or not (self.trial.has_trend or self.trial.has_first_look):
+        plot = self.trial.mode.plot
+        if not compared or plot is None:
             return self
-        plot, name = plot_thorough, "thorough.svg" if self.trial.thorough else "lengths.svg"
-        if self.trial.ladder:
-            plot, name = plot_ladder, "ladder.svg"
-        plot(compared, self.baseline, self.trial.margin, folder / name)
-        return replace(self, figure=folder / name)
+        plot.draw(compared, self.baseline, self.trial.margin, folder / plot.file)
+        return replace(self, figure=folder / plot.file)
 
     def _rows_with_verdicts(self) -> list[ResultFacts]:
         """A script reads its verdicts here, and a first look gives none."""
@@ -176,7 +179,7 @@ class TrialSummary:
         first = self._judged[0]
         length = f"{first.model} sees only {first.tokens_per_parameter:.2g} tokens a parameter"
         longer = {DECODERS[kind]: LONG_DECODERS[kind] for kind in DECODERS}.get(self.trial.settings[0].file)
-        remedy = f" --recipe {longer} trains it for long." if longer and not self.trial.has_first_look else ""
+        remedy = f" --recipe {longer} trains it for long." if longer and not self.trial.mode.has_first_look else ""
         return [f"{length}, so {HEAD_START}.{remedy}"]
 
     def _tables(self) -> list[Table]:
@@ -185,6 +188,14 @@ class TrialSummary:
     @cached_property
     def _conclusions(self) -> dict[str, Conclusion]:
         return conclusions(self.trial, self.baseline, self._all_results, self.site)
+
+
+def _coefficients_rate(result: Result, spec: ActivationSpec) -> float | None:
+    """The learning rate that the activation's coefficients had; None if it has none, or --set has chosen theirs."""
+    if not result.variant.first.info["model"]["activation_parameters"] or _coefficient_settings(result):
+        return None
+    activation = example(spec.name, with_required_index(get(spec.name), spec.options), PROBE_WIDTH)
+    return result.recipe.optimizer.lr * activation.lr_multiplier
 
 
 def _coefficient_settings(result: Result) -> list[str]:
@@ -204,8 +215,4 @@ def _rows(results: Sequence[Result]) -> list[ResultFacts]:
 
 def tables_of(trial: Trial, baseline: str, results: list[Result], failed: Sequence[str] = ()) -> list[Table]:
     """The tables of these results, which need not be complete."""
-    if trial.has_first_look and results:
-        return [lengths_table(results, baseline, trial.margin, failed)]
-    if trial.thorough and results:
-        return [thorough_table(results, baseline, trial.margin, failed)]
-    return tables(results, baseline, trial.margin, failed)
+    return trial.mode.tables(results, baseline, trial.margin, failed) if results else []

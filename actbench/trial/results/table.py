@@ -29,7 +29,7 @@ def tables(results: Sequence[Result], baseline: str, margin: float, failed: Sequ
     return made
 
 
-def thorough_table(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str] = ()) -> Table:
+def thorough_tables(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str] = ()) -> list[Table]:
     """One table for all settings of a thorough trial, by activation."""
     rows = []
     compared = [result for result in results if not result.is_baseline]
@@ -39,10 +39,10 @@ def thorough_table(results: Sequence[Result], baseline: str, margin: float, fail
     columns = (text("setting"), number(WRITTEN), number(MATCHED), text("verdict"))
     rates = "In every setting each activation's learning rate was tuned with another seed. The report lists the rates."
     notes = [*_notes(results, baseline, margin, failed), rates]
-    return Table.of("try", f"Starting from {_title(results[0])}", columns, rows, notes)
+    return [Table.of("try", f"Starting from {_title(results[0])}", columns, rows, notes)]
 
 
-def lengths_table(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str] = ()) -> Table:
+def lengths_tables(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str] = ()) -> list[Table]:
     """One table for the first look and the long runs, by activation. Only the long runs have verdicts."""
     first_look = results[0].setting
     rows = []
@@ -59,7 +59,7 @@ def lengths_table(results: Sequence[Result], baseline: str, margin: float, faile
     lengths = join(f"{each.recipe.total_steps:,} steps {each.setting}" for each in firsts)
     scale = "GELU's scale is trained only where a difference needs explaining."
     notes = [f"Each model trains for {lengths}, at one learning rate. {scale}"]
-    return Table.of("try", _title(firsts[-1]), columns, rows, [*notes, *_notes(results, baseline, margin, failed)])
+    return [Table.of("try", _title(firsts[-1]), columns, rows, [*notes, *_notes(results, baseline, margin, failed)])]
 
 
 def first_look_in_words(results: Sequence[Result], baseline: str) -> list[str]:

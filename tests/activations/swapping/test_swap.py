@@ -355,7 +355,7 @@ class Squaring(Functional):
 
 @pytest.mark.parametrize("head", [nn.Identity(), nn.Tanh()])
 def test_the_error_for_an_inline_function_shows_the_two_lines_to_change(head):
-    first, added, changed = refusal(actbench.swap, nn.Sequential(Squaring(None), head), "silu").splitlines()
+    first, added, changed, _ = refusal(actbench.swap, nn.Sequential(Squaring(None), head), "silu").splitlines()
     assert f"test_swap.py:{Squaring.forward.__code__.co_firstlineno + 1} " in first
     assert added == "  in Squaring.__init__, add:  self.act = lambda x: F.leaky_relu(x, 0.5).square()"
     assert changed == "  in Squaring.forward, write: hidden = self.act(self.up(x))"

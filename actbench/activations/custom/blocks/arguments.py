@@ -101,6 +101,15 @@ def missing_fields(cls: type, options: Mapping[str, Any], error: MissingField) -
     return [f"{name}.{error.name}" for name in configs if error.name not in options.get(name, {})]
 
 
+def open_fields(cls: type) -> list[str]:
+    """The fields of its config whose default is None. The config's own code may fill them, but that is not run."""
+    settings = []
+    for parameter in filter(is_config, block_parameters(cls)):
+        defaults = fields_of(_annotation(cls, parameter))
+        settings += [f"{parameter.name}.{key}" for key, value in defaults.items() if value is None]
+    return settings
+
+
 def has_setting(options: Mapping[str, Any], setting: str) -> bool:
     """Whether the options give this argument or field."""
     name, _, key = setting.partition(".")

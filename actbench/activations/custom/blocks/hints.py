@@ -20,6 +20,7 @@ from actbench.activations.custom.blocks.arguments import (
     is_config,
     missing_arguments,
     missing_fields,
+    open_fields,
     without_settings,
 )
 from actbench.activations.custom.blocks.behaviour import adds_input, biased_layers, dropout_rates, is_frozen
@@ -67,7 +68,8 @@ def _starts(blueprint: Blueprint) -> Iterator[Blueprint]:
     """Yields the call as it is, and then with the model's sizes in one setting after another."""
     yield blueprint
     settings = [parameter.name for parameter in block_parameters(blueprint.cls) if not is_config(parameter)]
-    with suppress(Exception):  # the fields of a config are known only if the constructor works
+    settings += open_fields(blueprint.cls)
+    with suppress(Exception):  # which fields of a config it reads is known only if the constructor works
         settings = list(blueprint.settings())
     for setting, value in itertools.product(settings, SIZES):
         yield blueprint.changed(setting, value)

@@ -1,0 +1,94 @@
+"""Observes whether a block's second matrix gets the activation's output, or something else, such as its square.
+
+The activation's place gives known values t, and then -2 t. What reaches the matrix must be those values, or in a gated
+block their products with values that stay the same.
+"""
+
+import contextlib
+import warnings
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.overrides import TorchFunctionMode
+
+from actbench.activations.swapping.observation import call
+from actbench.activations.swapping.slots import AsModule, Slot, matrix_of
+
+PRODUCTS = {"linear", "matmul", "__matmul__", "mm", "addmm", "bmm", "baddbmm", "einsum"}
+FACTORS = (1.0, -2.0)  # which change no digit, even in 16 bits
+TOKENS = 3
+
+
+def check_downstream(model: nn.Module, slots: Sequence[Slot], sample: Any) -> None:
+    """Warns of each kind of block that changes its activation's output. Is silent where it cannot run one."""
+    first_of_kind = {type(slot.parent): slot for slot in reversed(slots) if slot.width}
+    for kind, slot in first_of_kind.items():
+        is_changed = False
+        with contextlib.suppress(Exception), torch.compiler.set_stance("force_eager"):  # a block may raise anything
+            is_changed = _is_changed(slot, _caller(model, slot, sample))
+        if is_changed:
+            message = (
+                f"{kind.__name__} changes the output of {slot.name} before its second matrix gets it, as a square, a "
+                "factor or a norm does, so it will not compute the function that try trained: remove that step"
+            )
+            warnings.warn(message, stacklevel=4)
+
+
+def _caller(model: nn.Module, slot: Slot, sample: Any) -> Callable[[], object]:
+    """Runs the model on the sample or, without one, the block alone."""
+    if sample is not None:
+        return lambda: call(model, sample)
+    block = slot.parent
+    weight = next(parameter for parameter in block.parameters() if parameter.ndim > 1)
+    matrices = [matrix for part in block.children() if (matrix := matrix_of(part))]
+    sizes = [matrix.inputs for matrix in matrices] or weight.shape[-2:]
+    d_model = next((size for size in sizes if size != slot.width), sizes[0])
+    x = torch.randn(1, TOKENS, d_model).to(weight)
+    return lambda: block(x)
+
+
+def _is_changed(slot: Slot, run: Callable[[], object]) -> bool:
+    first, second = (_Probe(factor).observe(slot, run) for factor in FACTORS)
+    if slot.is_gated:
+        matches = [torch.allclose(FACTORS[1] * a, b) for a, b in zip(first.operands, second.operands, strict=True)]
+    else:
+        matches = [torch.allclose(operand, second.given.to(operand)) for operand in second.operands]
+    return bool(matches) and not any(matches)
+
+
+class _Probe(TorchFunctionMode):
+    """Stands in for an activation, and keeps the inputs of later matrix products that have the size of its output."""
+
+    def __init__(self, factor: float):
+        super().__init__()
+        self.factor = factor
+        self.given = torch.empty(0)
+        self.operands: list[Tensor] = []
+
+    def observe(self, slot: Slot, run: Callable[[], object]) -> "_Probe":
+        old = slot.get()
+        slot.set(AsModule(self._give))
+        try:
+            with self:
+                run()
+        finally:
+            slot.set(old)
+        return self
+
+    def _give(self, x: Tensor) -> Tensor:
+        values = self.factor * torch.linspace(-2, 2, x.numel(), device=x.device).view(x.shape).to(x.dtype)
+        if not self.given.numel():  # several experts may share the slot
+            self.given = values.flatten().clone()
+        return values
+
+    def __torch_function__(
+        self, function: Any, types: Any, arguments: Sequence[Any] = (), options: Mapping[str, Any] | None = None
+    ) -> Any:
+        if self.given.numel() and getattr(function, "__name__", "") in PRODUCTS:
+            for operand in arguments:
+                is_like_it = isinstance(operand, Tensor) and operand.numel() == self.given.numel()
+                if is_like_it and not operand.requires_grad:  # gradients are off, so only a weight asks for one
+                    self.operands.append(operand.flatten().clone())
+        return function(*arguments, **(options or {}))
