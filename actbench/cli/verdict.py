@@ -12,10 +12,14 @@ from actbench.messages import log
 
 def verdict(
     paths: Annotated[
-        list[Path], typer.Argument(help="A folder of logs for each variant, or one table with a row for each run.")
+        list[Path],
+        typer.Argument(
+            help="A folder of logs for each variant, one with names like base_seed0.log, or a table of runs."
+        ),
     ],
     baseline: Annotated[
-        str | None, typer.Option(help="The variant to compare with. Default: the first, or a table's gelu.")
+        str | None,
+        typer.Option(help="The variant to compare with. Default: the first, or gelu in one table or folder."),
     ] = None,
     metric: Annotated[
         str | None, typer.Option(help="As the logs name it. Default: the validation loss, or else its bits per byte.")

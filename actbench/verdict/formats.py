@@ -13,6 +13,7 @@ from actbench.verdict.runs import Entry, parse_count, parse_number
 from actbench.verdict.text import MAX_LINE, NUMBER, text_entries
 
 SPLIT_KEYS = ("split", "mode", "phase", "stage", "event", "type")  # whose value may be "val"
+MAX_WAITING = 1000  # entries of JSON that are held until their object ends
 
 _JSON_TOKEN = re.compile(
     rf'"(?P<name>[^"]+)"\s*:\s*"?(?P<number>{NUMBER})"?\s*(?=[,}}])'
@@ -71,7 +72,32 @@ def _table_entries(path: Path) -> Iterator[Entry]:
 
 
 def _json_entries(path: Path) -> Iterator[Entry]:
-    """Yields the numbers between two braces. A JSON parser would hold the Trainer's whole history in memory."""
+    """Yields the numbers between two braces. A JSON parser would hold the Trainer's whole history in memory.
+
+    A nested object cuts the one around it into parts. These wait for its end, since its step may come last.
+    """
+    waiting: list[tuple[dict[str, float], list[str]]] = []
+    parts_by_depth: list[list[dict[str, float]]] = [[]]
+    for numbers, marks, brace in _json_parts(path):
+        if numbers:
+            waiting.append((numbers, marks))
+            parts_by_depth[-1].append(numbers)
+        if brace == "{":
+            parts_by_depth.append([])
+        elif len(parts_by_depth) > 1:
+            parts = parts_by_depth.pop()
+            steps = {name: part[name] for part in parts for name in STEPS if name in part}
+            for part in parts:
+                part |= steps
+        if len(parts_by_depth) == 1 or len(waiting) > MAX_WAITING:
+            yield from (_entry(numbers, path, marks) for numbers, marks in waiting)
+            waiting = []
+            parts_by_depth = [[] for _ in parts_by_depth]
+    yield from (_entry(numbers, path, marks) for numbers, marks in waiting)
+
+
+def _json_parts(path: Path) -> Iterator[tuple[dict[str, float], list[str], str]]:
+    """Yields each brace, after the numbers and the marks that have come since the one before."""
     numbers: dict[str, float] = {}
     marks: list[str] = []
     rest = ""
@@ -85,8 +111,7 @@ def _json_entries(path: Path) -> Iterator[Entry]:
                 elif token["split"]:
                     marks.append(token["split"])
                 else:
-                    if numbers:
-                        yield _entry(numbers, path, marks)
+                    yield numbers, marks, token[0][-1]
                     numbers, marks = {}, [token["parent"] or ""]
             rest = text[end:][-MAX_LINE:]
 

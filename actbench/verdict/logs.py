@@ -14,8 +14,19 @@ from actbench.analysis.cohorts import grouped
 from actbench.errors import MAX_NAMES, BadInput, Problem, did_you_mean
 from actbench.verdict.curves import Log
 from actbench.verdict.formats import format_of, read_entries
-from actbench.verdict.names import first_of, is_held_out, means, name_of, no_metric, seed_in
-from actbench.verdict.runs import TIME_BUDGET, Run
+from actbench.verdict.names import (
+    AGGREGATES,
+    canonical,
+    first_of,
+    is_held_out,
+    means,
+    name_of,
+    no_metric,
+    seed_in,
+    words_of,
+)
+from actbench.verdict.runs import SUMS_UP, TIME_BUDGET, Run
+from actbench.verdict.variants import Variants
 
 TRAINER_STATE = "trainer_state.json"
 FINAL_RESULTS = ("eval_results.json", "all_results.json")  # of the Trainer's evaluation after the training
@@ -44,22 +55,21 @@ class _Record:
     @property
     def pattern(self) -> str:
         """The file's name without its numbers."""
-        return re.sub(r"[a-f]*\d[\da-f]*", "", self.path.name)
+        return _without_numbers(self.path.name)
 
 
-def read_folders(folders: Sequence[Path], metrics: Sequence[str]) -> tuple[str, list[Run]]:
+def read_folders(variants: Variants, metrics: Sequence[str]) -> tuple[str, list[Run]]:
     """Returns the first of the metrics that is logged, and all runs and side files. Raises BadInput if none is."""
-    logs = {folder: _find_logs(folder) for folder in folders}
-    variants = _variant_names(folders)
+    logs = {variant: _logs_of(places) for variant, places in variants.items()}
     names: set[str] = set()
     errors: list[BadInput] = []
     for metric in metrics:
         if metric != metrics[0] and not name_of(metric, names):  # the first pass has not seen it
             continue
         runs: list[Run] = []
-        for folder, variant in zip(folders, variants, strict=True):
+        for variant, of_variant in logs.items():
             records: list[_Record] = []
-            for paths in logs[folder]:
+            for folder, paths in of_variant:
                 records += _read_log(paths, folder, Log(str(paths[0]), variant, metric), names)
             errors += [record.error for record in records if record.error]
             runs += _runs_of(records)
@@ -69,15 +79,18 @@ def read_folders(folders: Sequence[Path], metrics: Sequence[str]) -> tuple[str, 
     if errors and not names:
         raise errors[0]
     unreadable = errors[0].problems if errors else []  # the metric may be in that file
-    raise BadInput([*unreadable, *no_metric(metrics[0], names, folders[0]).problems])
+    raise BadInput([*unreadable, *no_metric(metrics[0], names, next(iter(variants.values()))[0]).problems])
 
 
-def _variant_names(folders: Sequence[Path]) -> list[str]:
-    """The folders' names, or their paths where two have one name."""
-    if len({folder.resolve() for folder in folders}) < len(folders):
-        raise BadInput(Problem("a folder is named twice", hint="give one for each variant"))
-    names = [folder.absolute().name for folder in folders]
-    return names if len(set(names)) == len(names) else list(map(str, folders))
+def _logs_of(places: Sequence[Path]) -> list[tuple[Path, list[Path]]]:
+    """The files of each log, and the variant's folder. A seed counts only in the part of a path below that."""
+    if len(places) == 1:
+        return [(places[0], paths) for paths in _find_logs(places[0])]
+    logs = []
+    for place in places:
+        of_run = [[place]] if place.is_file() and _LOG_NAME.fullmatch(place.name) else list(_walk(place))
+        logs += [(place.parent, paths) for paths in of_run]
+    return logs or [(places[0], paths) for paths in _find_logs(places[0])]
 
 
 def _find_logs(folder: Path) -> list[list[Path]]:
@@ -148,6 +161,7 @@ def _runs_of(records: Sequence[_Record]) -> list[Run]:
             for record in together:
                 record.run.seed = next(iter(seeds))
     _mark_summaries(_measured(records))
+    _mark_aggregates(_measured(records))
     for of_owner in grouped(_measured(records), lambda record: record.owner).values():
         main_format = _main_format(of_owner)
         for record in of_owner:
@@ -203,6 +217,34 @@ def _mark_summaries(records: Sequence[_Record]) -> None:
         stands_alone = (record.subfolder or seed_in(record.path.name)) and record.owner not in owners
         if curves and not (is_like_a_log or stands_alone or record.path.name in FINAL_RESULTS):
             _pass_over(run, "it states a value, but is no log of a training")
+
+
+def _mark_aggregates(records: Sequence[_Record]) -> None:
+    """Beside numbered runs, a file that is named otherwise may sum them up. Its words tell, or its value does."""
+    by_name = grouped(records, lambda record: _without_numbers(str(record.path)))
+    runs = [record.run for alike in by_name.values() if len(alike) > 1 for record in alike]
+    if not runs:
+        return
+    mean = sum(run.value for run in runs) / len(runs)
+    decimals = max(_decimals(run.value) for run in runs)
+    usual_words = set().union(*(words_of(canonical(run.line)) for run in runs))
+    for record, *alike in by_name.values():
+        run = record.run
+        if alike or run.seed:
+            continue
+        is_called_so = not AGGREGATES.isdisjoint(words_of(canonical(run.line)) - usual_words)
+        last_digit = 10 ** -max(decimals, _decimals(run.value))
+        is_their_mean = abs(run.value - mean) < last_digit and not record.has_training
+        if is_called_so or is_their_mean:
+            _pass_over(run, SUMS_UP)
+
+
+def _decimals(value: float) -> int:
+    return len(f"{value:.9g}".partition(".")[2])
+
+
+def _without_numbers(name: str) -> str:
+    return re.sub(r"[a-f]*\d[\da-f]*", "", name)
 
 
 def _mark_echoes(records: Sequence[_Record]) -> None:

@@ -16,6 +16,7 @@ VALIDATION = ("val", "validation", "valid", "vali", "validate", "eval", "evaluat
 SPLITS = {"train": "train", "training": "train", "test": "test"} | dict.fromkeys(VALIDATION, "val")
 # These words leave a validation's meaning as it is. Any other, such as "best" or "quantized", makes another metric.
 FILLERS = frozenset({"final", "average", "avg", "mean", "lm", "value", "metrics", "set", "info", "is"})
+AGGREGATES = frozenset({"mean", "means", "average", "avg", "median", "std", "sd", "summary", "aggregate", "overall"})
 SEED_IN_NAME = re.compile(r"(?<![a-z\d])(?:seed[-_= ]?|s)(\d+)(?![a-z\d])", re.IGNORECASE)
 
 

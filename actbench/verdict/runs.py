@@ -10,6 +10,7 @@ from actbench.errors import BadInput, Problem
 MAX_QUOTE = 240  # characters of a line that are shown
 SAME_LENGTH = 0.02  # trainings whose steps or times differ by a smaller fraction are equally long
 TIME_BUDGET = 0.1  # by this fraction, the steps that fit into a fixed time may differ between runs
+SUMS_UP = "it sums up other runs"  # why a file or a row is passed over
 
 _GROUPED_DIGITS = re.compile(r"[1-9]\d{0,2}([,.'’\s]\d{3})+")
 

@@ -18,6 +18,7 @@ from actbench.verdict.names import DEFAULT_METRICS, TRAINING_LOSSES, canonical
 from actbench.verdict.runs import Run, show_label
 from actbench.verdict.screening import counted, screen
 from actbench.verdict.table import read_table
+from actbench.verdict.variants import variants_in, variants_of
 
 DIGITS = 5
 SENTENCES = {
@@ -162,18 +163,19 @@ class Summary:
 def summarise(
     paths: Sequence[Path], *, baseline: str | None, metric: str | None, better: Better | None, by: str | None
 ) -> Summary:
-    """Reads one table, or a folder for each variant, and tests the runs. Raises BadInput if none can be compared."""
-    is_table = len(paths) == 1
+    """Reads one table, or the logs of each variant, and tests the runs. Raises BadInput if none can be compared."""
+    is_one_folder = len(paths) == 1 and paths[0].is_dir()
+    is_table = len(paths) == 1 and not is_one_folder
     metrics = [canonical(metric)] if metric else DEFAULT_METRICS
     if is_table:
         metric, runs = read_table(paths[0], metrics, baseline, by)
     elif by:
         raise BadInput(Problem("only a table has columns", "--by", hint="leave it out: each folder is a variant"))
     else:
-        metric, runs = read_folders(paths, metrics)
+        metric, runs = read_folders(variants_in(paths[0]) if is_one_folder else variants_of(paths), metrics)
     variants = list(grouped(runs, lambda run: run.variant))
     if baseline is None:
-        baseline = "gelu" if is_table and "gelu" in variants else variants[0]
+        baseline = "gelu" if len(paths) == 1 and "gelu" in variants else variants[0]
     baseline = spelt_as(baseline, variants)
     if baseline not in variants:
         raise BadInput(Problem(f"no variant is called '{baseline}'", "--baseline", hint=nearest(baseline, variants)))

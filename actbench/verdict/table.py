@@ -15,6 +15,7 @@ from actbench.analysis.cohorts import grouped
 from actbench.errors import BadInput, Problem, nearest
 from actbench.verdict.formats import SPLIT_KEYS, format_of, read_cells
 from actbench.verdict.names import (
+    AGGREGATES,
     DEFAULT_METRICS,
     SEED_IN_NAME,
     SPLITS,
@@ -28,7 +29,7 @@ from actbench.verdict.names import (
     no_metric,
     seed_in,
 )
-from actbench.verdict.runs import Run, parse_count, parse_number
+from actbench.verdict.runs import SUMS_UP, Run, parse_count, parse_number
 
 Cells = dict[str, str]
 
@@ -47,7 +48,7 @@ ENOUGH_DECIMALS = 4  # more of them vanish in the noise between seeds
 
 def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str | None) -> tuple[str, list[Run]]:
     """Returns the first of the metrics that is a column, and the runs. `by` has the columns that name a variant."""
-    if path.is_dir() or path.suffix in (".log", ".out") or format_of(path) == "events":
+    if path.suffix in (".log", ".out") or format_of(path) == "events":
         hint = "give a folder of logs for each variant, the baseline first, or one table of runs"
         raise BadInput(Problem("there is nothing to compare it with", str(path), hint=hint))
     rows = {where: _canonical_cells(row, where, metrics) for where, row in read_cells(path)}
@@ -206,7 +207,9 @@ def _run(where: str, cells: Cells, metric: str, naming: Sequence[str], seed_colu
     run.is_finished = state == "finished"
     if state.startswith(DIVERGED + CRASHED):
         run.failure = "diverged" if state.startswith(DIVERGED) else "crashed"
-    if run.failure or state.startswith(UNFINISHED):
+    if canonical(seed) in AGGREGATES:
+        run.is_side_file, run.fault = True, SUMS_UP
+    elif run.failure or state.startswith(UNFINISHED):
         run.fault = f"its state is '{state}'"
     elif value is None:
         run.fault = f"it has no {metric}"

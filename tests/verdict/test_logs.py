@@ -220,8 +220,52 @@ def test_the_work_is_linear_in_the_number_of_files():
             Path(f"{run}.log").write_text(f"step 1 val_loss {run}.125\n")
             Path(f"{run}.csv").write_text(f"step,val_loss\n1,{run}.125\n")
         with cProfile.Profile() as profile:
-            _, runs = logs.read_folders([Path()], ["val_loss"])
+            _, runs = logs.read_folders({"mine": [Path()]}, ["val_loss"])
         assert sum(not run.fault for run in runs) == n_runs
         return sum(function.callcount for function in profile.getstats())
 
     assert 5 * count_calls(20) > count_calls(80)
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("result.json", '{"val_loss": MEAN}'),
+        ("result.json", '{"val_loss_mean": 3.1}'),
+        ("median/result_0.json", '{"val_loss": 3.1}'),
+    ],
+)
+def test_a_file_that_sums_up_the_runs_is_no_run(name, text):
+    write("result_SEED.json", '{"seed": SEED, "val_loss": LOSS}')
+    for variant, losses in LOSSES.items():
+        path = Path("logs", variant, name)
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(text.replace("MEAN", f"{sum(losses) / 3:.4f}"))
+    facts, row = verdict()
+    assert_paired(row)
+    assert any("sums up other runs" in note for note in facts["notes"])
+
+
+def test_a_run_without_a_number_is_still_a_run():
+    write("result_SEED.json", '{"val_loss": LOSS}')
+    Path("logs/mine/result.json").write_text('{"val_loss": 3.2755}')
+    assert len(verdict()[1]["runs"]) == 4
+
+
+@pytest.mark.parametrize("name", ["{}_seed{}.log", "{}-s{}.txt", "{}_seed{}/train.log", "seed{1}_{0}.log"])
+def test_logs_in_one_folder_are_sorted_by_their_names(name):
+    for variant, losses in LOSSES.items():
+        for seed, loss in enumerate(losses):
+            path = Path("logs", name.format(variant, seed))
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(log(loss))
+    assert_paired(verdict("logs", "--baseline", "relu2")[1])
+    assert_paired(verdict(*sorted(Path("logs").glob("*relu2*")), *sorted(Path("logs").glob("*mine*")))[1])
+    assert_paired(verdict("logs/*relu2*", "logs/*mine*")[1])
+
+
+def test_a_step_counts_for_its_whole_object_wherever_it_stands():
+    write("seedSEED.json", '{"_step": 7, "eval/loss": LOSS, "_wandb": {"runtime": 9}, "train/global_step": 500}')
+    row = verdict()[1]
+    assert_paired(row)
+    assert row["steps"] == [500] * 3

@@ -83,3 +83,9 @@ def test_several_variants_are_corrected_by_holms_method(judge):
     assert alone.pvalue < 0.05 and row["verdict"] == "not shown"
     assert row["p"] == pytest.approx(2 * alone.pvalue)  # the second smallest of three
     assert row["interval"] == pytest.approx(list(alone.confidence_interval(0.975)))
+
+
+def test_a_row_of_means_is_no_run(judge):
+    facts, row = judge("activation,seed,val_loss", "{variant},{seed},{loss}", "relu2,Mean,3.2817", "mine,Mean,3.2796")
+    assert_paired(row)
+    assert any("sums up other runs" in note for note in facts["notes"])

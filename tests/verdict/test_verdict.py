@@ -313,7 +313,7 @@ def test_memory_does_not_grow_with_a_log(name, head, line, tail):
     for steps in (2000, 6000):
         Path(name).write_text(head + "".join(line.format(step + 1, "x" * 80) for step in range(steps)) + tail)
         tracemalloc.start()
-        _, (run,) = read_folders([Path(name)], ["val_loss"])
+        _, (run,) = read_folders({"mine": [Path(name)]}, ["val_loss"])
         peaks.append(tracemalloc.get_traced_memory()[1])
         tracemalloc.stop()
         assert (run.step, run.value) == (steps, 3.25)

@@ -1,0 +1,65 @@
+"""Decides which of the user's paths belong to which variant."""
+
+import glob
+import re
+from collections.abc import Sequence
+from pathlib import Path
+
+from actbench.analysis.cohorts import grouped
+from actbench.errors import BadInput, Problem
+from actbench.verdict.names import SEED_IN_NAME
+
+# The places of each variant's logs, by its name. A place is a folder or a file.
+Variants = dict[str, list[Path]]
+
+_ENDING = re.compile(r"\.(txt|log|out|err|jsonl?|csv|tsv)(\.gz|\.zst)?$", re.IGNORECASE)
+_RUN_NUMBER = re.compile(r"[-_ ](run)?\d+$")
+
+
+def variants_in(folder: Path) -> Variants:
+    """The variants of a folder whose entries are named as in base_seed0.log. Raises BadInput unless there are two."""
+    entries = sorted(path for path in folder.iterdir() if not path.name.startswith("."))
+    variants = _by_name([path for path in entries if _variant_in_name(path)])
+    if len(variants) < 2:
+        hint = "name its logs as in base_seed0.log, or give a folder for each variant, the baseline first"
+        raise BadInput(Problem("there is nothing to compare it with", str(folder), hint=hint))
+    return variants
+
+
+def variants_of(paths: Sequence[Path]) -> Variants:
+    """Each path is a variant, and so is each pattern, unless the paths are single runs, as a shell's pattern gives."""
+    if len({path.resolve() for path in paths}) < len(paths):
+        raise BadInput(Problem("a folder is named twice", hint="give one for each variant"))
+    # Folders such as rank_1 and rank_2 may be variants, so only the word "seed" makes one a run.
+    if all((path.is_file() or "seed" in path.name.lower()) and _variant_in_name(path) is not None for path in paths):
+        variants = _by_name(paths)
+        if 1 < len(variants) < len(paths):
+            return variants
+    places = [[path] if path.exists() else _matches(path) for path in paths]
+    names = [path.absolute().name if path.exists() else path.name.strip("*-_") for path in paths]
+    if len(set(names)) < len(names) or not all(names):
+        names = list(map(str, paths))
+    return dict(zip(names, places, strict=True))
+
+
+def _matches(pattern: Path) -> list[Path]:
+    """Without a match, the pattern itself is reported as missing."""
+    return sorted(map(Path, glob.glob(str(pattern)))) or [pattern]  # noqa: PTH207  # Path.glob takes no absolute one
+
+
+def _by_name(runs: Sequence[Path]) -> Variants:
+    by_place = grouped(runs, lambda path: path.parent / (_variant_in_name(path) or ""))
+    names = [place.absolute().name for place in by_place]
+    if len(set(names)) < len(names):
+        names = list(map(str, by_place))
+    return dict(zip(names, by_place.values(), strict=True))
+
+
+def _variant_in_name(run: Path) -> str | None:
+    """A run's name without its seed, or else without the number at its end; None if it has neither."""
+    name = _ENDING.sub("", run.name)
+    seeds = sorted(SEED_IN_NAME.finditer(name), key=lambda match: "seed" in match[0].lower())
+    number = seeds[-1] if seeds else _RUN_NUMBER.search(name)
+    if number is None:
+        return None
+    return (name[: number.start()].rstrip("-_. ") + name[number.end() :]).strip("-_. ")
