@@ -13,7 +13,6 @@ import raft_tables
 import reference
 import stated_tests
 import study_tables
-import tuning_table
 
 DOCS = Path(__file__).parents[1] / "docs"
 WITH_TABLES = (
@@ -24,7 +23,6 @@ WITH_TABLES = (
     ladder,
     raft_tables,
     study_tables,
-    tuning_table,
 )
 
 

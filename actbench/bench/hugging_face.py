@@ -63,7 +63,7 @@ def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, bf16_and_compile: bool
         bf16=bf16_and_compile,
         torch_compile=bf16_and_compile,
     )
-    return {"loss": final_loss(_train(gate, trainer))}
+    return {"loss": final_loss(_train(gate, trainer)), "precision": "bf16" if trainer.args.bf16 else "fp32"}
 
 
 def finetune(
@@ -96,7 +96,7 @@ def finetune(
     examples = encode(tokenizer, next(iter(data.evaluation.values())), settings.length)
     outputs = trainer.predict(_examples(examples, range(len(examples)), padding))
     scores = score(data.task, outputs.predictions.argmax(-1), examples.labels)
-    return {"loss": sum(losses) / len(losses), "score": scores[data.task.headline]}
+    return {"loss": sum(losses) / len(losses), "score": scores[data.task.headline], "precision": "fp32"}
 
 
 def pack(gate: Gate, *, folder: Path, text: Path, tokenizer: Path, steps: int) -> dict[str, Any]:

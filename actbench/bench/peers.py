@@ -57,13 +57,18 @@ class Peer:
     padding: Literal["max_length", "longest"] = "longest"
     large: bool = False
 
+    @property
+    def as_run(self) -> str:
+        """The title, with the precision that this machine gives a peer which chooses it as actbench does."""
+        return self.title.format(precision=hardware().precision)
+
 
 PEERS = (
     Peer("bert-hf-fp32", "Hugging Face Trainer, fp32", 5.0, "pretrain", "bert"),
     Peer("bert-hf-bf16", "the Trainer, bf16 + compile", 3.5, "pretrain", "bert", compiles=True),
     Peer("gpt-hf-fp32", "Hugging Face Trainer, fp32", 4.0, "pretrain", "gpt"),
     Peer("gpt-hf-bf16", "the Trainer, bf16 + compile", 2.3, "pretrain", "gpt", compiles=True),
-    Peer("gpt-loop", "plain loop, bf16 + compile", 1.8, "pretrain", "gpt", LOOP, compiles=True),
+    Peer("gpt-loop", "plain loop, {precision} + compile", 1.8, "pretrain", "gpt", LOOP, compiles=True),
     Peer("gpt-125m", "Hugging Face Trainer, fp32", 2.0, "pretrain", "gpt", large=True),
     Peer("gpt-125m", "the Trainer, bf16 + compile", 2.0, "pretrain", "gpt", compiles=True, large=True),
     Peer("glue-cola", "the Trainer, padded to 128", 4.0, "finetune", "cola", padding="max_length"),
@@ -90,11 +95,11 @@ def run(names: Sequence[str], *, rounds: int, glue: Path | None) -> Results:
         jobs = {}
         for peer in (peer for peer in PEERS if peer.name in names):
             if reason := _missing(peer, glue):
-                results.note("skipped", f"{peer.name}, {peer.title}: {reason}")
+                results.note("skipped", f"{peer.name}, {peer.as_run}: {reason}")
                 continue
             if peer.work == "finetune":
                 load_glue(peer.subject, glue)
-            jobs[f"{peer.name}, {peer.title}"] = partial(_measure, peer, Path(folder), glue, rounds)
+            jobs[f"{peer.name}, {peer.as_run}"] = partial(_measure, peer, Path(folder), glue, rounds)
         results.data["comparisons"] = comparisons = results.measure(jobs, lambda each: _row(each)["times faster"])
     results.table("actbench against its peers", [_row(each) for each in comparisons], LEGEND)
     return results
@@ -131,13 +136,14 @@ def _measure(peer: Peer, folder: Path, glue: Path | None, rounds: int) -> Json:
             "first_step_seconds": side.first_step_seconds,
             "peak_memory_bytes": side.memory_bytes,
             "loss": side.report.get("loss"),
+            "precision": side.report.get("precision"),
             "score": side.report.get("score"),
             "packed_tokens": side.report.get("tokens"),
         }
 
     return {
         "name": peer.name,
-        "against": peer.title,
+        "against": peer.as_run,
         "ratio": comparison.time_ratio,
         "quartiles": comparison.time_quartiles,
         "target": peer.target,
@@ -227,6 +233,7 @@ def _row(comparison: Json) -> dict[str, str]:
         "times faster": with_quartiles(comparison["ratio"], comparison["quartiles"]) + missed,
         "target": "–" if comparison["met"] is None else f"{comparison['target']:g}",
         "per second": f"{both('per_second', 1)} {comparison['unit']}",
+        "precision": " / ".join(comparison[side].get("precision") or "–" for side in ("actbench", "peer")),
         "loss": both("loss", 3),
         "score": both("score", 3),
         "peak GB": both("peak_memory_bytes", 2, 1e-9),

@@ -86,4 +86,4 @@ def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, **_: Any) -> dict[str,
         optimizer.zero_grad(set_to_none=True)
         losses.append(loss.detach())
         gate.step_done()
-    return {"loss": final_loss(torch.stack(losses).tolist())}
+    return {"loss": final_loss(torch.stack(losses).tolist()), "precision": hardware.precision}

@@ -85,7 +85,8 @@ def pretrain(gate: Gate, *, folder: Path, recipe: Recipe, **_: Any) -> dict[str,
 
     with gate.after_optimizer_steps(), muted():
         run = pretrain.pretrain(plan.plan(recipe, folder), resume=False)
-    return {"loss": final_loss([row["loss"] for row in run.metrics() if row["kind"] == "train"]), "run": run.folder}
+    losses = [row["loss"] for row in run.metrics() if row["kind"] == "train"]
+    return {"loss": final_loss(losses), "run": run.folder, "precision": run.info["hardware"]["precision"]}
 
 
 def finetune(
@@ -103,7 +104,11 @@ def finetune(
     if run.manifest is None:
         raise RunFailed(run.failure)
     losses = [row["loss"] for row in run.metrics() if row["kind"] == "epoch"]
-    return {"loss": losses[-1], "score": run.summary["headline"]["value"]}
+    return {
+        "loss": losses[-1],
+        "score": run.summary["headline"]["value"],
+        "precision": run.info["hardware"]["precision"],
+    }
 
 
 def pack(gate: Gate, *, folder: Path, text: Path, tokenizer: Path | int, steps: int = 1) -> dict[str, Any]:

@@ -246,6 +246,8 @@ def test_actbench_and_its_peer_do_the_same_work(monkeypatch, tmp_path, corpus_fi
     for comparison in comparisons:
         assert comparison["actbench"][key] == pytest.approx(comparison["peer"][key], abs=tolerance)
         assert comparison["ratio"] == 2, "the peer's time over actbench's"
+        assert (comparison["peer"]["precision"] == "bf16") == ("bf16" in comparison["against"])
+        assert name != "gpt-loop" or comparison["actbench"]["precision"] in comparison["against"]
 
 
 def test_the_large_comparison_asks_for_gpt2_smalls_size_and_runs_only_when_named(monkeypatch, tmp_path):

@@ -329,8 +329,8 @@ def test_troubleshooting_quotes_messages_that_the_code_has():
     code = "".join(file.read_text() for file in ROOT.glob("actbench/**/*.py"))
     table = (ROOT / "docs/install.md").read_text().partition("| you see")[2].partition("\n\n")[0]
     cells = [row.split("|")[1] for row in table.splitlines()[3:]]  # the first row's are torch's and the kernel's
-    phrases = re.split(r"`, `|`|\.\.\.|,|\b(?:N|cuda|precision bf16|fp32)\b", "".join(cells))
-    assert len(cells) > 8 and [phrase for phrase in phrases if phrase.strip() not in code] == []
+    phrases = re.split(r"`, `|`|\.\.\.|,|\b(?:N|cuda)\b", "".join(cells))
+    assert len(cells) > 6 and [phrase for phrase in phrases if phrase.strip() not in code] == []
 
 
 def test_the_run_folders_readme_names_every_file(trained):
