@@ -156,7 +156,7 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], *, trust
     """Puts the swapped activations of a saved model into `model`, with their coefficients, and returns `model`.
 
     `saved` is a folder that `save_pretrained` wrote, a .safetensors file or a state dict. No other weights are loaded,
-    except for those of blocks that were made plain, which are built again.
+    except that a gated block which was saved as a plain one is built again with its matrices.
 
     Raises BadInput if it has no such activations, or, without `trust_code`, if one is named like "mine.py:Act". After
     any error, the model is as it was. An adapter's activations leave the base model once peft has loaded the adapter.

@@ -5,10 +5,12 @@ built-in text depends on the installed packages, and `auto` on the machine.
 """
 
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import replace
 
 from actbench.analysis.cohorts import grouped
 from actbench.data.corpus.builtin import how_to_restore
+from actbench.errors import BadInput
 from actbench.messages import log
 from actbench.report.numbers import plural
 from actbench.store import Run
@@ -63,23 +65,31 @@ def warn_of_other_device(graph: Graph) -> None:
 
 
 class Partners:
-    """Gives each task a finished run of its kind, so that a study goes on in the precision that it began in."""
+    """Gives each task a begun run of its kind, so that a study goes on in the precision that it began in."""
 
     def __init__(self, graph: Graph):
-        self._by_kind: dict[tuple[str, FollowUp | None], str] = {}
+        self._by_kind: dict[tuple[str, FollowUp | None], Run] = {}
         for node in graph.nodes:
-            if node.best is None or node.run.manifest is None:
+            if node.best is None:
                 continue
             model = _deciding_precision(node)
-            self._by_kind.setdefault((model, None), node.run.id)
-            for follow_up in node.follow_ups:
+            self._offer(node.run, (model, None))
+            for follow_up in node.follow_ups if node.run.manifest else ():
                 for run in graph.follow_up_runs(node, follow_up):
-                    if run.manifest is not None and run.kind == "finetune":
-                        self._by_kind.setdefault((model, follow_up), run.id)
+                    self._offer(run, (model, follow_up))
+
+    def _offer(self, run: Run, kind: tuple[str, FollowUp | None]) -> None:
+        """Takes the first run that is finished, or else the first that is begun."""
+        earlier = self._by_kind.get(kind)
+        if earlier is None or (run.manifest and not earlier.manifest):
+            with suppress(BadInput):  # it is not begun
+                if "hardware" in run.info:
+                    self._by_kind[kind] = run
 
     def added_to(self, task: Task, node: Node) -> Task:
         """The node's task with its partner, if it has one."""
-        return replace(task, partner=self._by_kind.get((_deciding_precision(node), task.follow_up), ""))
+        partner = self._by_kind.get((_deciding_precision(node), task.follow_up))
+        return replace(task, partner=partner.id) if partner else task
 
 
 def _deciding_precision(node: Node) -> str:

@@ -21,17 +21,16 @@ def resolved(
     if recipe and optimizer:
         hint = f"with --recipe, give --set optimizer.kind={optimizer} and a rate that suits it"
         raise BadInput(Problem("chooses one of try's own decoders", "--optimizer", hint=hint))
-    trial = _with_recipe(asked, recipe) if recipe else _with_default_recipe(asked, optimizer, runs)
+    trial = _with_recipe(asked, recipe, runs) if recipe else _with_default_recipe(asked, optimizer, runs)
     if asked.quick and trial.mode is not QUICK:
         hint = "leave out --recipe, --steps, --minutes, --set budget, --sizes, --thorough and --ladder"
         raise BadInput(Problem("stops after the first look, which only the usual trial has", "--quick", hint=hint))
     return replace(trial, margin=trial.default_margin if margin is None else margin)
 
 
-def _with_recipe(trial: Trial, recipe: Path) -> Trial:
-    if trial.mode is not LADDER and (trial.steps is not None or trial.minutes is not None):
-        return replace(trial, recipe=recipe)  # by its name it would validate less often, and begun runs would be lost
-    return replace(trial, recipe=shipped_name(recipe))
+def _with_recipe(trial: Trial, recipe: Path, runs: Path) -> Trial:
+    typed, named = replace(trial, recipe=recipe), replace(trial, recipe=shipped_name(recipe))
+    return typed if typed != named and released.resumes_by_path(typed, runs) else named
 
 
 def _with_default_recipe(asked: Trial, optimizer: str | None, runs: Path) -> Trial:

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 
+from actbench.config import load_recipe
 from actbench.messages import NOTICE, log
 from actbench.trial.modes import LADDER, THOROUGH
 from actbench.trial.request import Trial
@@ -59,6 +60,14 @@ def resumes_from_short_runs(short: Trial, runs: Path, long_decoder: Path) -> boo
     hint = f"--recipe {long_decoder} begins one that trains for long"
     log.log(NOTICE, f"going on with {short.name}, a {kind} of short runs ({hint})")
     return True
+
+
+def resumes_by_path(typed: Trial, runs: Path) -> bool:
+    """Whether this trial, which names a decoder of try by its path, was begun with another interval of validation."""
+    planned = runs / typed.name / "recipe-0.yaml"
+    if not planned.exists() or (typed.steps is None and typed.minutes is None):
+        return False
+    return load_recipe(planned).validation != load_recipe(typed.recipe, typed.changes).validation
 
 
 def is_of_earlier_release(folder: Path) -> bool:

@@ -8,7 +8,7 @@ from pathlib import Path
 from actbench.data.file_formats import read_rows
 from actbench.errors import BadInput, Problem
 from actbench.files import open_bytes, open_text
-from actbench.verdict.names import SPLITS, STEPS, canonical, first_of, in_split, under
+from actbench.verdict.names import SPLITS, STEPS, canonical, first_of, in_split, is_aggregate_row, under
 from actbench.verdict.runs import Entry, parse_count, parse_number
 from actbench.verdict.text import MAX_LINE, NUMBER, text_entries
 
@@ -61,6 +61,9 @@ def _entry(numbers: dict[str, float], where: object, marks: Iterable[str]) -> En
 def _table_entries(path: Path) -> Iterator[Entry]:
     """Lightning's metrics.csv has a row for each step, whose cells are empty for what was not measured."""
     for where, row in read_cells(path):
+        cells = {canonical(heading): cell for heading, cell in row.items()}
+        if is_aggregate_row(cells.get("seed", ""), ""):
+            continue
         numbers: dict[str, float] = {}
         for heading, cell in row.items():
             name = canonical(heading)

@@ -32,6 +32,7 @@ TRAINER_STATE = "trainer_state.json"
 FINAL_RESULTS = ("eval_results.json", "all_results.json")  # of the Trainer's evaluation after the training
 COPIES_OF_HISTORY = ("runs", "wandb", "last-checkpoint")  # folders beside the Trainer's state
 ROUNDING = 5.1e-5  # of a value that is printed with four decimals
+FINE_DIGIT = 50  # values that differ by this many units of their last digit seldom hit their mean by chance
 KEPT_NAMES = 25 * MAX_NAMES  # for a hint; a model's samples would add names without end
 
 _LOG_NAME = re.compile(r"([^.]+|.*\.(txt|log|out|err|jsonl?|csv|tsv|o?\d+|tfevents.*))(\.gz|\.zst)?", re.IGNORECASE)
@@ -87,9 +88,10 @@ def _logs_of(places: Sequence[Path]) -> list[tuple[Path, list[Path]]]:
     if len(places) == 1:
         return [(places[0], paths) for paths in _find_logs(places[0])]
     logs = []
+    folder = Path(os.path.commonpath([place.parent for place in places]))
     for place in places:
         of_run = [[place]] if place.is_file() and _LOG_NAME.fullmatch(place.name) else list(_walk(place))
-        logs += [(place.parent, paths) for paths in of_run]
+        logs += [(folder, paths) for paths in of_run]
     return logs or [(places[0], paths) for paths in _find_logs(places[0])]
 
 
@@ -220,23 +222,27 @@ def _mark_summaries(records: Sequence[_Record]) -> None:
 
 
 def _mark_aggregates(records: Sequence[_Record]) -> None:
-    """Beside numbered runs, a file that is named otherwise may sum them up. Its words tell, or its value does."""
+    """A file that is named unlike the others may sum them up. Its words tell, or its value does."""
     by_name = grouped(records, lambda record: _without_numbers(str(record.path)))
-    runs = [record.run for alike in by_name.values() if len(alike) > 1 for record in alike]
-    if not runs:
-        return
-    mean = sum(run.value for run in runs) / len(runs)
-    decimals = max(_decimals(run.value) for run in runs)
-    usual_words = set().union(*(words_of(canonical(run.line)) for run in runs))
+    numbered = [record.run.value for alike in by_name.values() if len(alike) > 1 for record in alike]
+    n_with_word = Counter(word for record in records for word in words_of(canonical(record.run.line)))
+    rare_words = {word for word in AGGREGATES if 2 * n_with_word[word] < len(records)}
     for record, *alike in by_name.values():
         run = record.run
         if alike or run.seed:
             continue
-        is_called_so = not AGGREGATES.isdisjoint(words_of(canonical(run.line)) - usual_words)
-        last_digit = 10 ** -max(decimals, _decimals(run.value))
-        is_their_mean = abs(run.value - mean) < last_digit and not record.has_training
-        if is_called_so or is_their_mean:
+        is_called_so = not rare_words.isdisjoint(words_of(canonical(run.line)))
+        if is_called_so or (not record.has_training and _is_mean(run.value, numbered)):
             _pass_over(run, SUMS_UP)
+
+
+def _is_mean(value: float, values: Sequence[float]) -> bool:
+    """Whether it is their mean to the last digit, and has so many digits that this is hardly chance."""
+    if not values:
+        return False
+    last_digit: float = 10 ** -max(map(_decimals, (value, *values)))
+    is_fine = FINE_DIGIT * last_digit < max(values) - min(values)
+    return is_fine and abs(value - sum(values) / len(values)) <= last_digit / 2
 
 
 def _decimals(value: float) -> int:

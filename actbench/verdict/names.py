@@ -74,6 +74,12 @@ def seed_in(name: str) -> str | None:
     return str(int(matches[-1][1])) if matches else None
 
 
+def is_aggregate_row(seed: str, name: str) -> bool:
+    """Whether a table's row sums up others, by its cells for a seed and for a run's name, as "Mean (n=3)" does."""
+    last_word = canonical(name).rpartition("_")[2]
+    return last_word in AGGREGATES or not words_of(canonical(seed)).isdisjoint({"all", *AGGREGATES})
+
+
 def no_metric(metric: str, names: Collection[str], where: object) -> BadInput:
     """The error for logs or a table that have these names. It offers no training metric in place of a validation's."""
     if is_held_out(metric):

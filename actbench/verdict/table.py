@@ -15,7 +15,6 @@ from actbench.analysis.cohorts import grouped
 from actbench.errors import BadInput, Problem, nearest
 from actbench.verdict.formats import SPLIT_KEYS, format_of, read_cells
 from actbench.verdict.names import (
-    AGGREGATES,
     DEFAULT_METRICS,
     SEED_IN_NAME,
     SPLITS,
@@ -23,6 +22,7 @@ from actbench.verdict.names import (
     TIMES,
     canonical,
     first_of,
+    is_aggregate_row,
     is_held_out,
     means,
     name_of,
@@ -207,7 +207,7 @@ def _run(where: str, cells: Cells, metric: str, naming: Sequence[str], seed_colu
     run.is_finished = state == "finished"
     if state.startswith(DIVERGED + CRASHED):
         run.failure = "diverged" if state.startswith(DIVERGED) else "crashed"
-    if canonical(seed) in AGGREGATES:
+    if is_aggregate_row(seed, "" if seed else cell(NAMES)):
         run.is_side_file, run.fault = True, SUMS_UP
     elif run.failure or state.startswith(UNFINISHED):
         run.fault = f"its state is '{state}'"

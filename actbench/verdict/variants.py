@@ -17,11 +17,11 @@ _RUN_NUMBER = re.compile(r"[-_ ](run)?\d+$")
 
 
 def variants_in(folder: Path) -> Variants:
-    """The variants of a folder whose entries are named as in base_seed0.log. Raises BadInput unless there are two."""
+    """The variants of a folder whose entries are named as in base_seed0.log. Raises BadInput for other names."""
     entries = sorted(path for path in folder.iterdir() if not path.name.startswith("."))
     variants = _by_name([path for path in entries if _variant_in_name(path)])
-    if len(variants) < 2:
-        hint = "name its logs as in base_seed0.log, or give a folder for each variant, the baseline first"
+    if len(variants) < 2 or all(len(runs) == 1 for runs in variants.values()):
+        hint = f"give a folder or a pattern such as '{folder}/base_*' for each variant, the baseline first"
         raise BadInput(Problem("there is nothing to compare it with", str(folder), hint=hint))
     return variants
 

@@ -267,6 +267,18 @@ def test_a_study_goes_on_in_the_precision_that_it_began_in(
     assert f"warning: going on in {first} as before, although {second} would be faster here" in messages
 
 
+def test_a_run_that_is_only_begun_decides_the_precision_too(study, launcher, no_report, monkeypatch):
+    monkeypatch.setattr(hardware, "BF16_WIDTH", 0)
+    pair = experiment()
+    pair["axes"]["hardware.precision"] = ["auto"]
+    monkeypatch.setattr(hardware, "bf16_is_faster", lambda device: False)
+    with mock.patch("actbench.training.pretrain.Pretraining.finish", side_effect=RuntimeError("time is up")):
+        assert carry_out(study(pair), only=["gelu"]).failed
+    monkeypatch.setattr(hardware, "bf16_is_faster", lambda device: True)
+    carry_out(study(pair), retry=True)
+    assert [run.info["hardware"]["precision"] for run in list_runs(launcher.runs)] == ["fp32"] * 2
+
+
 def test_a_warning_that_runs_give_in_their_logs_is_passed_on_once(study, launcher, no_report, monkeypatch):
     def fit_and_warn(recipe, hardware):
         log.warning("this is slow")

@@ -144,7 +144,6 @@ def test_steps_alone_warn_of_the_other_model_and_optimiser(asked):
         ("--ladder --rungs 3 --optimizer adamw", "f8c10969", 0.005),
         ("--ladder --recipe femto/gpt-quiet", "b236d9ec", 0.01),
         ("--set model.layout=gpt2", "6b4a213e", 0.01),
-        (f"--recipe {FOLDER}/femto/gpt-lasting.yaml --steps 900", "d99beb10", 0.005),
     ],
 )
 def test_a_trial_that_0_4_0_began_goes_on_under_its_name(asked, words, name, margin):
@@ -160,10 +159,17 @@ def test_a_recipe_means_the_same_however_it_is_named(asked):
     shutil.copytree(FOLDER, "copies")
     Path("mine.yaml").write_text("extends: femto/gpt-lasting\nseed: 6\n")
     for file in (FOLDER / "femto/gpt-lasting.yaml", "copies/femto/gpt-lasting.yaml"):
-        for mode in ([], ["--ladder"], ["--thorough"]):
+        for mode in ([], ["--ladder"], ["--thorough"], ["--steps", 900]):
             assert asked("--recipe", file, *mode) == asked("--recipe", "femto/gpt-lasting", *mode)
     assert (
         asked("--recipe", "mine.yaml").margin
         == asked("--recipe", "femto/gpt-lasting", "--set", "name=x").margin
         == 0.005
     )
+
+
+def test_a_trial_that_0_4_0_began_by_a_decoders_path_keeps_its_validations(asked):
+    folder = Path("runs/try-relu2-d99beb10")
+    folder.mkdir(parents=True)
+    (folder / "recipe-0.yaml").write_text("extends: femto/gpt-lasting\nvalidation: {every_steps: 75}\n")
+    assert asked("--recipe", FOLDER / "femto/gpt-lasting.yaml", "--steps", 900).name == folder.name

@@ -246,10 +246,35 @@ def test_a_file_that_sums_up_the_runs_is_no_run(name, text):
     assert any("sums up other runs" in note for note in facts["notes"])
 
 
-def test_a_run_without_a_number_is_still_a_run():
-    write("result_SEED.json", '{"val_loss": LOSS}')
-    Path("logs/mine/result.json").write_text('{"val_loss": 3.2755}')
+def test_a_run_without_a_number_is_still_a_run_even_if_it_rounds_to_the_mean():
+    write("result_SEED.json", '{"val_loss": 3.3SEED}')
+    Path("logs/mine/result.json").write_text('{"val_loss": 3.31}')
+    Path("logs/mine/result_1.json").write_text('{"val_loss": 3.32}')
     assert len(verdict()[1]["runs"]) == 4
+
+
+def test_a_summary_beside_runs_without_numbers_is_no_run():
+    for variant, losses in LOSSES.items():
+        Path("logs", variant).mkdir(parents=True)
+        for name, loss in zip(("x", "y", "z", "summary"), (*losses, 3.1), strict=True):
+            Path("logs", variant, f"{name}.json").write_text(f'{{"val_loss": {loss}}}')
+    assert verdict()[1]["values"] == LOSSES["mine"]
+
+
+def test_a_last_row_with_the_mean_leaves_the_last_seed_alone():
+    for variant, losses in LOSSES.items():
+        Path("logs", variant).mkdir(parents=True)
+        rows = [f"{seed},{loss}" for seed, loss in enumerate(losses)]
+        Path("logs", variant, "results.csv").write_text("\n".join(["seed,val_loss", *rows, "mean,3.1\n"]))
+    assert_paired(verdict()[1])
+
+
+def test_a_pattern_finds_the_seeds_in_the_folders_that_it_spans():
+    for variant, losses in LOSSES.items():
+        for seed, loss in enumerate(losses):
+            Path(f"seed{seed}").mkdir(exist_ok=True)
+            Path(f"seed{seed}", variant).write_text(log(loss))
+    assert_paired(verdict("*/relu2", "*/mine")[1])
 
 
 @pytest.mark.parametrize("name", ["{}_seed{}.log", "{}-s{}.txt", "{}_seed{}/train.log", "seed{1}_{0}.log"])

@@ -85,7 +85,11 @@ def test_several_variants_are_corrected_by_holms_method(judge):
     assert row["interval"] == pytest.approx(list(alone.confidence_interval(0.975)))
 
 
-def test_a_row_of_means_is_no_run(judge):
-    facts, row = judge("activation,seed,val_loss", "{variant},{seed},{loss}", "relu2,Mean,3.2817", "mine,Mean,3.2796")
-    assert_paired(row)
-    assert any("sums up other runs" in note for note in facts["notes"])
+@pytest.mark.parametrize(
+    ("column", "cell"), [("seed", "Mean"), ("seed", "mean (n=3)"), ("seed", "all"), ("run", "std"), ("run", "mine avg")]
+)
+def test_a_row_that_sums_up_others_is_no_run(judge, column, cell):
+    facts, row = judge(
+        f"activation,{column},val_loss", "{variant},{seed},{loss}", f"relu2,{cell},3.1", f"mine,{cell},3"
+    )
+    assert row["values"] == LOSSES["mine"] and any("sums up other runs" in note for note in facts["notes"])

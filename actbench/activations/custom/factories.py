@@ -13,7 +13,7 @@ from actbench.activations.context import on_cpu
 from actbench.activations.custom.blocks.arguments import block_arguments
 from actbench.activations.custom.isolation import isolated, silenced
 
-SIZE = 8  # for every argument that needs a value
+SIZE = 64  # for every argument that needs a value
 
 
 def is_factory(function: Any) -> bool:

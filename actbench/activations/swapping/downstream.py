@@ -17,7 +17,7 @@ from actbench.activations.swapping.observation import call
 from actbench.activations.swapping.slots import AsModule, Slot, matrix_of
 
 PRODUCTS = {"linear", "matmul", "__matmul__", "mm", "addmm", "bmm", "baddbmm", "einsum"}
-FACTORS = (1.0, -2.0)  # which change no digit, even in 16 bits
+FACTORS = (1.0, -2.0)  # which change no digit, even in 16 bits, but for the smallest numbers
 TOKENS = 3
 
 
@@ -52,7 +52,8 @@ def _caller(model: nn.Module, slot: Slot, sample: Any) -> Callable[[], object]:
 def _is_changed(slot: Slot, run: Callable[[], object]) -> bool:
     first, second = (_Probe(factor).observe(slot, run) for factor in FACTORS)
     if slot.is_gated:
-        matches = [torch.allclose(FACTORS[1] * a, b) for a, b in zip(first.operands, second.operands, strict=True)]
+        pairs = zip(first.operands, second.operands, strict=True)
+        matches = [torch.allclose(FACTORS[1] * a, b, atol=torch.finfo(b.dtype).tiny) for a, b in pairs]
     else:
         matches = [torch.allclose(operand, second.given.to(operand)) for operand in second.operands]
     return bool(matches) and not any(matches)

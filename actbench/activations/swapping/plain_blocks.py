@@ -16,6 +16,7 @@ from actbench.activations.swapping.slots import Slot, all_slots, choose, matrix_
 from actbench.errors import BadInput, Problem
 
 UP, ACTIVATION, DOWN = "0", "1", "2"  # the names of a plain block's parts
+TOKENS = 16  # on which a block is observed: enough for a dropout to show
 BY_HAND = "build it as nn.Sequential(up, nn.GELU(), down), 1.5 times as wide, and leave out plain_blocks"
 
 
@@ -110,24 +111,34 @@ def _layers(slot: Slot) -> list[nn.Module]:
     is_ordinary = all(dict(layer.named_parameters()).keys() - {"bias"} == {"weight"} for layer in layers)
     if name and layers and is_ordinary and not has_other_parts and not list(block.parameters(recurse=False)):
         with contextlib.suppress(Exception):  # it may need further arguments
-            return _ending_with_down(block, layers, slot.width)
+            return _observed(slot, layers)
     message = f"{name or 'the model'} is more than a gate, a value and a way back, or cannot be called on its own"
     raise BadInput(Problem(message, key="plain_blocks", hint=BY_HAND))
 
 
-def _ending_with_down(block: nn.Module, layers: Sequence[nn.Module], width: int | None) -> list[nn.Module]:
-    """Calls the block, and returns its layers in the order of their calls. Raises unless the last gives its output."""
-    outputs: dict[nn.Module, Tensor] = {}
-    d_model = next((size for layer in layers if (size := _weight(layer).shape[1]) != width), width or 0)
-    x = _weight(layers[0]).new_ones(1, 2, d_model)
+def _observed(slot: Slot, layers: Sequence[nn.Module]) -> list[nn.Module]:
+    """The layers in the order of their calls. Raises unless the block is down(act(gate(x)) * up(x)) in training."""
+    calls: dict[nn.Module, tuple[Tensor, Tensor]] = {}
+
+    def note(layer: nn.Module, inputs: tuple[Tensor, ...], output: Tensor) -> None:
+        calls[layer] = inputs[0].clone(), output.clone()
+
+    sizes = [_weight(layer).shape[1] for layer in layers]
+    d_model = next((size for size in sizes if size != slot.width), sizes[0])
+    x = 2 * torch.randn(1, TOKENS, d_model).to(_weight(layers[0]))
     with contextlib.ExitStack() as hooks, torch.compiler.set_stance("force_eager"):
         for layer in layers:
-            hooks.enter_context(layer.register_forward_hook(lambda layer, _, y: outputs.update({layer: y})))
-        y = block(x)
-    *_, last = outputs.values()
-    if len(outputs) != len(layers) or not (y.is_meta or torch.equal(y, last)):
-        raise ValueError("it adds something to its output")
-    return list(outputs)
+            hooks.enter_context(layer.register_forward_hook(note))
+        y = slot.parent.train()(x)
+
+    *ups, (hidden, output) = calls.values()
+    halves = torch.cat([projected for _, projected in ups], dim=-1).chunk(2, dim=-1)
+    products = [slot.get()(gate.clone()) * value for gate, value in (halves, halves[::-1])]
+    if not x.is_meta:
+        has_product = any(torch.allclose(hidden, product, rtol=0.02) for product in products)
+        if not (has_product and torch.equal(y, output) and all(torch.equal(given, x) for given, _ in ups)):
+            raise ValueError("it has a further step, such as a norm, a dropout or a residual path")
+    return list(calls)
 
 
 def _weight(layer: nn.Module) -> Tensor:

@@ -305,6 +305,8 @@ def matrix_of(module: nn.Module) -> Matrix | None:
     if len(weights) != 1 or weights[0].ndim != 2 or list(module.children()) or isinstance(module, nn.Embedding):
         return None
     rows, columns = weights[0].shape
+    if 1 in (rows, columns):  # a scale for each channel, which broadcasting makes look like a layer
+        return None
     for matrix in (Matrix(columns, rows), Matrix(rows, columns)):
         with contextlib.suppress(Exception), torch.no_grad():  # most other modules fail on such an input
             if module.forward(weights[0].new_zeros(1, 1, matrix.inputs)).shape == (1, 1, matrix.outputs):

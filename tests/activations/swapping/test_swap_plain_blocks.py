@@ -103,7 +103,25 @@ def two(*arguments, **options):
 def test_linear_layers_of_ones_own_are_known_by_what_they_do():
     assert [each.width for each in actbench.swap(two(True), "geglu", from_scratch=True).replaced] == [20, 20]
     assert [each.width for each in actbench.swap(two(True), "raf", **PLAIN).replaced] == [30, 30]
-    assert "build it as nn.Sequential" in refusal(actbench.swap, two(True, adds_input=True), "raf", **PLAIN)
+
+
+def test_a_gated_block_with_a_further_step_is_not_made_plain():
+    steps = [lambda h: F.layer_norm(h, [20]), lambda h: F.dropout(h, 0.1)]
+    for model in (two(True, adds_input=True), *(two(True, step) for step in steps)):
+        assert "build it as nn.Sequential" in refusal(actbench.swap, model, "raf", **PLAIN)
+
+
+def test_a_scale_for_each_channel_is_no_linear_layer():
+    scale = Matrix(1, 20)
+    scale.forward = lambda x: x * scale.weight
+    model = nn.Sequential(nn.Linear(8, 20), scale, nn.GELU(), nn.Linear(20, 8))
+    assert [each.width for each in actbench.swap(model, "raf").replaced] == [20]
+
+
+def test_rounding_in_fp16_is_not_taken_for_a_further_step():
+    model = two(True)
+    nn.init.normal_(model[0].up.weight, std=1e-5)
+    assert actbench.swap(model.half(), "geglu", from_scratch=True).replaced
 
 
 @pytest.mark.parametrize("sample", [None, torch.ones(2, 8)])

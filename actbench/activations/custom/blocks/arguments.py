@@ -102,12 +102,16 @@ def missing_fields(cls: type, options: Mapping[str, Any], error: MissingField) -
 
 
 def open_fields(cls: type) -> list[str]:
-    """The fields of its config whose default is None. The config's own code may fill them, but that is not run."""
+    """The fields of its config whose default is None, 0 or -1. Its own code, which is not run, may fill them."""
     settings = []
     for parameter in filter(is_config, block_parameters(cls)):
         defaults = fields_of(_annotation(cls, parameter))
-        settings += [f"{parameter.name}.{key}" for key, value in defaults.items() if value is None]
+        settings += [f"{parameter.name}.{key}" for key, value in defaults.items() if _is_open(value)]
     return settings
+
+
+def _is_open(default: Any) -> bool:
+    return default is None or (type(default) is int and default <= 0)
 
 
 def has_setting(options: Mapping[str, Any], setting: str) -> bool:
