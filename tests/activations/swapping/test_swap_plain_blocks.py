@@ -114,7 +114,7 @@ def test_a_gated_block_with_a_further_step_is_not_made_plain():
 def test_a_scale_for_each_channel_is_no_linear_layer():
     scale = Matrix(1, 20)
     scale.forward = lambda x: x * scale.weight
-    model = nn.Sequential(nn.Linear(8, 20), scale, nn.GELU(), nn.Linear(20, 8))
+    model = nn.Sequential(nn.Embedding(5, 8), nn.Sequential(nn.Linear(8, 20), scale, nn.GELU(), nn.Linear(20, 8)))
     assert [each.width for each in actbench.swap(model, "raf").replaced] == [20]
 
 
