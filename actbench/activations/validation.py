@@ -106,8 +106,8 @@ def _options_model(cls: Any, for_actbench: frozenset[str]) -> type[BaseModel]:
 def _block_options_model(cls: Any, sizes: frozenset[str]) -> type[BaseModel]:
     """What the model provides to a block is not required, and nor are the `sizes` that it chooses."""
     if getattr(cls, "module_class", None) is None:
-        hint = "a function must return one when it is given sizes alone: give its other arguments defaults"
-        raise BadInput(Problem("a block must be a plain nn.Module, with its own matrices", key=BLOCK, hint=hint))
+        hint = "a function will do if it returns the module when it is given sizes alone"
+        raise BadInput(Problem("a block must be a plain nn.Module class, with its own matrices", key=BLOCK, hint=hint))
     try:
         fields = _fields(cls, get_type_hints(cls.__init__, include_extras=True))
     except NameError:  # it was pasted without the class of its config

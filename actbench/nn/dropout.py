@@ -59,7 +59,7 @@ def set_keys(model: nn.Module, seed: int, step: int, rank: int = 0, slices: int 
             module.key.fill_(int.from_bytes(digest, "little", signed=True))
             module.is_sliced = slices > 1 or rank > 0
             if module.is_sliced:
-                module.rank.fill_(rank)
+                module.rank.fill_(_int32(rank))
             module.seed = int.from_bytes(digest, "little") + rank
 
 

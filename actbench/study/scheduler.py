@@ -4,6 +4,7 @@ import math
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 
 from actbench.errors import BadInput
@@ -47,7 +48,7 @@ class Scheduler:
         study: Graph | None = None,
     ):
         """`study` is the whole, if `graph` has only a part of it."""
-        self.partners = Partners(study or graph)
+        self.study = study or graph
         self.warned: set[str] = set()
         self.graph, self.retry, self.on_progress = graph, retry, on_progress
         self.jobs = jobs  # tasks at a time; None on a cluster, whose queue decides
@@ -57,6 +58,11 @@ class Scheduler:
         self.tuning: set[str] = set()  # the tuning runs among them
         self.unrecorded: dict[str, str] = {}  # failure reasons not stored in a run's folder, by run id
         self.total = self.done = 0  # tasks
+
+    @cached_property
+    def partners(self) -> Partners:
+        """They are looked for once, and only if there is a task."""
+        return Partners(self.study)
 
     def first_tasks(self) -> list[Task]:
         """The tasks that are runnable at the start. Also counts those that will follow."""

@@ -13,7 +13,7 @@ from actbench.verdict.runs import Entry, parse_count, parse_number
 from actbench.verdict.text import MAX_LINE, NUMBER, text_entries
 
 SPLIT_KEYS = ("split", "mode", "phase", "stage", "event", "type")  # whose value may be "val"
-MAX_WAITING = 1000  # entries of JSON that are held until their object ends
+MAX_WAITING = 100  # entries of JSON that are held until their object ends
 
 _JSON_TOKEN = re.compile(
     rf'"(?P<name>[^"]+)"\s*:\s*"?(?P<number>{NUMBER})"?\s*(?=[,}}])'

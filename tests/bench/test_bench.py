@@ -100,7 +100,7 @@ def test_two_processes_take_turns(tmp_path):
     ],
 )
 def test_a_peers_target_counts_only_on_the_processor_that_it_was_set_for(monkeypatch, tmp_path, name, device, amx, met):
-    monkeypatch.setattr(peers, "hardware", lambda: SimpleNamespace(device=device))
+    monkeypatch.setattr(peers, "hardware", lambda: SimpleNamespace(device=device, precision="fp32"))
     monkeypatch.setattr(peers, "cpu_has", lambda capability: amx)
     monkeypatch.setattr(peers, "prepare", lambda *_: ({}, 1))
     equally_fast = harness.Measured([1.0, 1.0], 1)

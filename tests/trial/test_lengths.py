@@ -81,7 +81,7 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     assert not any(words in again.stderr for words in ("comes after", "[1/", "scale too"))
     assert again.stdout.count("\nfirst look ") == again.stdout.count("\nlong runs ") == 2
     assert "within ±0.005" in again.stdout and list(report["training_lines"]) == ["relu"]
-    assert '\n  actbench.swap(model, "relu", from_scratch=True)\n' in again.stdout
+    assert '\n  actbench.swap(model, "relu", from_scratch=True, plain_blocks=True)\n' in again.stdout
 
     quick = try_activations(["relu", "silu"], against="gelu", quick=True)
     assert "beats" not in quick.to_text() and quick.advice[1].endswith(report["command"])
@@ -122,7 +122,7 @@ def test_a_winners_lines_name_the_settings_of_its_coefficients(known_losses):
     summary = try_activations(["raf", "relu"], against="gelu", changes=["optimizer.activation.lr=0.005"])
     assert summary.training_lines["raf"][-1].endswith("{'activation': {'lr': 0.005}}")
     assert summary.training_lines["relu"][-1].endswith("(model, lr=lr))")
-    assert try_activations("raf", against="gelu").training_lines["raf"][-1].endswith("lr=lr, activation_lr=0.02))")
+    assert try_activations("raf", against="gelu").training_lines["raf"][-1].endswith("lr=lr, activation_lr=0.001))")
 
 
 def test_only_what_diverges_or_is_far_behind_at_both_scales_gets_no_long_runs(known_losses):
