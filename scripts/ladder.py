@@ -25,7 +25,7 @@ Tests = dict[tuple[str, str], Difference]
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {"in nats, after long runs": _by_rung()}
+    return {"in nats, after long runs": _by_rung(), "at a rate of 0.014": _at_lower_rate()}
 
 
 @cache
@@ -38,6 +38,19 @@ def differences_on(rung: str) -> Tests:
 def differences_at_twice_the_rate() -> Tests:
     """The same six tests on the second rung, at the first one's rate."""
     return _stated_tests(by_seed("ladder-lasting-higher-rate", "ladder-430k"))
+
+
+@cache
+def differences_at_lower_rate() -> Tests:
+    """The five tests of the study lasting-rate, corrected together."""
+    pairs = [pair for pair in STATED if "relu2" not in pair]
+    return tested_together(by_seed("lasting-rate", "gpt-lasting-lower-rate"), pairs, MARGIN)
+
+
+def gain_from_lower_rate() -> Difference:
+    """GELU's loss at 0.014 minus that at 0.02, on the seeds of that study."""
+    lower, usual = (by_seed("lasting-rate", model)["gelu"] for model in ("gpt-lasting-lower-rate", "gpt-lasting"))
+    return tested_alone(pd.DataFrame({"lower": lower, "usual": usual}), "lower", "usual", MARGIN)
 
 
 @cache
@@ -63,6 +76,15 @@ def _by_rung() -> str:
         text += f"| {TITLES[name]} minus {TITLES[rival]} | {' | '.join(cells)} |\n"
     not_stated = [verdict_cell(tested_alone(_losses(rung), "poly_norm", "raf", MARGIN)) for rung in RUNGS]
     return f"{text}| PolyNorm minus RAF, tested alone and afterwards | {' | '.join(not_stated)} |\n"
+
+
+def _at_lower_rate() -> str:
+    rows = {"GELU minus GELU at 0.02": gain_from_lower_rate()}
+    rows |= {
+        f"{TITLES[name]} minus {TITLES[rival]}": each for (name, rival), each in differences_at_lower_rate().items()
+    }
+    lines = [f"| {title} | {verdict_cell(difference)} |\n" for title, difference in rows.items()]
+    return "| in nats [95 %] |\n|---|---|\n" + "".join(lines)
 
 
 def changes() -> dict[str, Difference]:

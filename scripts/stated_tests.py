@@ -252,6 +252,8 @@ def _in_the_decoders_of_try() -> Iterator[Test]:
     yield from second.on_changes(ladder.changes(), "from the smaller model")
     faster = second._replace(remark="Muon at twice its rate", table="ladder-lasting-higher-rate-runs")
     yield from faster.on_loss(ladder.differences_at_twice_the_rate())
+    slower = first._replace(remark="Muon at a lower rate", study="lasting-rate", table="lasting-rate-runs")
+    yield from slower.on_loss(ladder.differences_at_lower_rate())
 
     doubled = model(DECODER, recipe, "length-doubled", "budget.steps=5600", remark="Muon")
     losses = by_seed("length-doubled", "gpt-doubled")

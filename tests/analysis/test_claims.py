@@ -72,7 +72,7 @@ def test_a_claim_that_cannot_be_judged_has_a_reason(runs, tmp_path):
 def graph_of(runs, folder, **changes):
     """A study whose runs are copies of `runs`."""
     study = Study(name="mine", title="t", experiments=[{"recipe": "r.yaml", "axes": {}}], **changes)
-    plans = [SimpleNamespace(folder=folder / run.id, recipe=run.info["recipe"]) for run in runs]
+    plans = [SimpleNamespace(folder=folder / run.id, recipe=run.recipe) for run in runs]
     return Graph(study, tuple(Node((plan,), ()) for plan in plans), folder)
 
 
