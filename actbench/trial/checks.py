@@ -47,9 +47,8 @@ def announce_setting(trial: Trial, index: int) -> None:
             log.info(line)
     baseline, *others = trial.scaled[index]
     for scaled in others:
-        _warn_of_size(
-            scaled, baseline, "" if trial.mode.has_first_look else setting.title
-        )  # both lengths have one model
+        title = "" if trial.mode.has_first_look else setting.title  # both lengths have one model
+        _warn_of_size(scaled, baseline, title)
         if index == 0 and scaled.has_biases and not baseline.has_biases:
             reason = f"{scaled.activation} cannot be said to beat {baseline.activation}, since only it has biases"
             log.warning(f"{reason} ({bias_remedy(scaled.written.model)})")

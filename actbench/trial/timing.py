@@ -219,9 +219,8 @@ def _seconds_of_step(trial: Trial, index: int, machine: Machine) -> float:
         changes, timed_steps = (*setting.changes, "validation.sequences=1"), TIMED_STEPS
         if trial.mode is LADDER and index > 0:
             changes, timed_steps = (*changes, *RUNG_TIMING), TIMED_RUNG_STEPS
-        if (
-            trial.mode is LADDER and recipe.corpus.source == "hub"
-        ):  # that may be a large download, and makes no step slower
+        # The hub's text may be a large download, and makes no step slower.
+        if trial.mode is LADDER and recipe.corpus.source == "hub":
             first = trial.recipes[0].corpus
             changes += (f"corpus={'{source: builtin}' if first.source == 'hub' else first.model_dump_json()}",)
         alone = Trial(trial.activations, trial.against, setting.file, changes, block=trial.block)

@@ -17,6 +17,7 @@ SPLITS = {"train": "train", "training": "train", "test": "test"} | dict.fromkeys
 # These words leave a validation's meaning as it is. Any other, such as "best" or "quantized", makes another metric.
 FILLERS = frozenset({"final", "average", "avg", "mean", "lm", "value", "metrics", "set", "info", "is"})
 AGGREGATES = frozenset({"mean", "means", "average", "avg", "median", "std", "sd", "summary", "aggregate", "overall"})
+RUN_NUMBER = re.compile(r"[-_ ](run)?\d+$")  # at the end of a run's name
 SEED_IN_NAME = re.compile(r"(?<![a-z\d])(?:seed[-_= ]?|s)(\d+)(?![a-z\d])", re.IGNORECASE)
 
 
@@ -68,10 +69,16 @@ def first_of(names: Sequence[str], present: Collection[str]) -> str:
     return next((name for name in names if name in present), "")
 
 
-def seed_in(name: str) -> str | None:
-    """The seed in a run's name or path. In "seed1-s512" it is 1."""
+def seed_match(name: str) -> re.Match[str] | None:
+    """Where a run's name or path has its seed. In "seed1-s512" that is "seed1"."""
     matches = sorted(SEED_IN_NAME.finditer(name), key=lambda match: "seed" in match[0].lower())
-    return str(int(matches[-1][1])) if matches else None
+    return matches[-1] if matches else None
+
+
+def seed_in(name: str) -> str | None:
+    """The seed in a run's name or path."""
+    match = seed_match(name)
+    return str(int(match[1])) if match else None
 
 
 def is_aggregate_row(seed: str, name: str) -> bool:

@@ -16,6 +16,7 @@ from actbench.errors import BadInput, Problem, nearest
 from actbench.verdict.formats import SPLIT_KEYS, format_of, read_cells
 from actbench.verdict.names import (
     DEFAULT_METRICS,
+    RUN_NUMBER,
     SEED_IN_NAME,
     SPLITS,
     STEPS,
@@ -74,7 +75,7 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
     if naming[-1] in NAMES and 2 * len(names) > len(runs):
         for run in runs:
             if not seed_in(rows[run.source][naming[-1]]):
-                run.variant = re.sub(r"[-_ ](run)?\d+$", "", run.variant)
+                run.variant = RUN_NUMBER.sub("", run.variant)
     variants = grouped(runs, lambda run: (run.model, run.variant))
     if not by and naming[0] in NAMES and len(variants) == len(runs) > 2:  # as with the names that W&B makes up
         raise BadInput(Problem("every run has another name", str(path), hint="name the variants' column with --by"))

@@ -7,13 +7,12 @@ from pathlib import Path
 
 from actbench.analysis.cohorts import grouped
 from actbench.errors import BadInput, Problem
-from actbench.verdict.names import SEED_IN_NAME
+from actbench.verdict.names import RUN_NUMBER, seed_match
 
 # The places of each variant's logs, by its name. A place is a folder or a file.
 Variants = dict[str, list[Path]]
 
 _ENDING = re.compile(r"\.(txt|log|out|err|jsonl?|csv|tsv)(\.gz|\.zst)?$", re.IGNORECASE)
-_RUN_NUMBER = re.compile(r"[-_ ](run)?\d+$")
 
 
 def variants_in(folder: Path) -> Variants:
@@ -58,8 +57,7 @@ def _by_name(runs: Sequence[Path]) -> Variants:
 def _variant_in_name(run: Path) -> str | None:
     """A run's name without its seed, or else without the number at its end; None if it has neither."""
     name = _ENDING.sub("", run.name)
-    seeds = sorted(SEED_IN_NAME.finditer(name), key=lambda match: "seed" in match[0].lower())
-    number = seeds[-1] if seeds else _RUN_NUMBER.search(name)
+    number = seed_match(name) or RUN_NUMBER.search(name)
     if number is None:
         return None
     return (name[: number.start()].rstrip("-_. ") + name[number.end() :]).strip("-_. ")

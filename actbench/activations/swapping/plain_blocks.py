@@ -12,7 +12,7 @@ import torch
 from torch import Tensor, nn
 
 from actbench.activations.swapping.observation import evaluating
-from actbench.activations.swapping.slots import Slot, all_slots, choose, matrix_of, slot_at
+from actbench.activations.swapping.slots import Slot, all_slots, choose, matrix_of, slot_at, undone_on_error
 from actbench.errors import BadInput, Problem
 
 UP, ACTIVATION, DOWN = "0", "1", "2"  # the names of a plain block's parts
@@ -64,13 +64,11 @@ def _is_one_place(first: str, second: str) -> bool:
 
 @contextlib.contextmanager
 def _installed(model: nn.Module, blocks: Mapping[str, nn.Module]) -> Iterator[None]:
-    with contextlib.ExitStack() as undo:
-        for name, block in blocks.items():
-            place = slot_at(model, name)
-            undo.callback(place.set, place.get())
+    by_place = {slot_at(model, name): block for name, block in blocks.items()}
+    with undone_on_error(model, by_place):
+        for place, block in by_place.items():
             place.set(block.train(place.get().training))
         yield
-        undo.pop_all()
 
 
 def _from_gated(slot: Slot) -> nn.Sequential:
