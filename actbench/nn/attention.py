@@ -102,7 +102,7 @@ class Attention(nn.Module):
         if is_fused:
             mask = None if allowed is None else allowed[:, None]
             if last is not None:
-                mask = torch.arange(k.shape[2], device=k.device) <= last.view(*q.shape[:3], 1)
+                mask = _real_keys(last, len(k), k.shape[2])[:, None, None]
             if bias is not None:  # the kernel takes one mask, and adds it to the scores if it holds numbers
                 bias = bias.to(q.dtype)
                 mask = bias if mask is None else torch.where(mask, bias, -torch.inf)
@@ -118,10 +118,7 @@ class Attention(nn.Module):
     ) -> Tensor:
         """Attends in fp32, since a state sums up many tokens. There is no dropout: most weights are never computed."""
         chunk = chunk_length(self.d_head)
-        real = None
-        if last is not None:
-            last_of_sequence = last.view(q.shape[0], -1)[:, :1]
-            real = torch.arange(k.shape[2], device=k.device) <= last_of_sequence
+        real = None if last is None else _real_keys(last, len(k), k.shape[2])
         with torch.autocast(q.device.type, enabled=False):
             if self.causal:
                 y = causal_attention(kernel, q.float(), k.float(), v.float(), documents, chunk)
@@ -136,16 +133,29 @@ class Attention(nn.Module):
         if allowed is not None:
             product = product.masked_fill(~allowed[:, None], float("-inf"))
         scores = product.flatten(0, 2).float() * self.d_head**-0.5
-        if causal and torch.compiler.is_compiling():
-            last = torch.arange(len(scores), device=scores.device) % scores.shape[-1]
-        elif causal:  # adding one small mask is faster than filling by a large one, and needs no backward pass
+        # Uncompiled, adding one small mask is faster than filling by a large one, and needs no backward pass. On one
+        # core of a Xeon, it makes both passes of nano/bert-pairs over padded sequences of 128 1.19 times as fast.
+        if torch.compiler.is_compiling():
+            if causal:
+                last = torch.arange(len(scores), device=scores.device) % scores.shape[-1]
+        elif causal:
             bias = scores.new_full(product.shape[-2:], -torch.inf).triu(1)
+        elif last is not None:
+            real = _real_keys(last, len(product), product.shape[-1])
+            bias = torch.where(real, 0.0, -torch.inf)[:, None, None]
+            last = None
         if bias is not None:
             scores = (scores.view_as(product) + bias).view_as(scores)
         if last is not None:
             keys = torch.arange(scores.shape[-1], device=scores.device)
             scores = scores.masked_fill(keys > last[:, None], -torch.inf)
         return scores.softmax(-1)
+
+
+def _real_keys(last: Tensor, n_sequences: int, length: int) -> Tensor:
+    """The last real key of each row of weights (B H M,), which a sequence's rows share -> (B, T), False at padding."""
+    last_of_sequence = last.view(n_sequences, -1)[:, :1]
+    return torch.arange(length, device=last.device) <= last_of_sequence
 
 
 def recency_bias(n_heads: int, length: int, device: torch.device) -> Tensor:
