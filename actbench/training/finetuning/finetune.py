@@ -207,7 +207,7 @@ class Finetuning(Loop):
         remaining = (time.perf_counter() - self.began) / self.epochs * (epochs - self.epochs)
         name = self.plan.run.id.removeprefix(f"{self.plan.parent.id}-")  # output of parallel --jobs interleaves
         progress = f"epoch {self.epochs:>2} of {epochs}  loss {loss:.4f}  {metric} {score:.4f}"
-        log.info(f"  {name}  {progress}  about {remaining:.0f} s left")
+        log.info(f"  {name}  {progress}  {remaining:.0f} s left")
 
     @property
     def best_weights(self) -> dict[str, Tensor]:
