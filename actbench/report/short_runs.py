@@ -37,4 +37,4 @@ def short_run_notes(comparisons: Iterable[Comparison]) -> list[str]:
     if not lengths:
         return []
     models = [f"{value_range(of_model, '{:.2g}'.format)} in {model}" for model, of_model in lengths.items()]
-    return [f"{LIMIT} These runs have {join(models)}."]
+    return [f"{LIMIT} Tokens a parameter here: {join(models)}."]
