@@ -3,10 +3,12 @@
 import shlex
 import shutil
 from pathlib import Path
+from typing import get_args
 
 import pytest
 
 from actbench import try_activations
+from actbench.config.optimizer import OptimizerSection
 from actbench.config.shipped import FOLDER
 from actbench.messages import sent_to
 from actbench.study import load_study
@@ -14,6 +16,7 @@ from actbench.trial.defaults import resolved
 from actbench.trial.released import COMMAND_FILE
 from actbench.trial.request import Trial
 from actbench.trial.run import plan_trial
+from actbench.trial.settings import DECODERS, LONG_DECODERS
 from actbench.trial.timing import Machine
 from support.commands import command
 from support.faults import refusal
@@ -173,3 +176,8 @@ def test_a_trial_that_0_4_0_began_by_a_decoders_path_keeps_its_validations(asked
     folder.mkdir(parents=True)
     (folder / "recipe-0.yaml").write_text("extends: femto/gpt-lasting\nvalidation: {every_steps: 75}\n")
     assert asked("--recipe", FOLDER / "femto/gpt-lasting.yaml", "--steps", 900).name == folder.name
+
+
+def test_every_optimiser_has_a_short_and_a_long_decoder():
+    kinds = get_args(OptimizerSection.model_fields["kind"].annotation)
+    assert set(kinds) == set(DECODERS) == set(LONG_DECODERS)
