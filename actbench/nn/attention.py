@@ -102,7 +102,7 @@ class Attention(nn.Module):
         if is_fused:
             mask = None if allowed is None else allowed[:, None]
             if last is not None:
-                mask = _real_keys(last, len(k), k.shape[2])[:, None, None]
+                mask = _real_keys(last, k.shape[0], k.shape[2])[:, None, None]
             if bias is not None:  # the kernel takes one mask, and adds it to the scores if it holds numbers
                 bias = bias.to(q.dtype)
                 mask = bias if mask is None else torch.where(mask, bias, -torch.inf)
@@ -118,7 +118,7 @@ class Attention(nn.Module):
     ) -> Tensor:
         """Attends in fp32, since a state sums up many tokens. There is no dropout: most weights are never computed."""
         chunk = chunk_length(self.d_head)
-        real = None if last is None else _real_keys(last, len(k), k.shape[2])
+        real = None if last is None else _real_keys(last, k.shape[0], k.shape[2])
         with torch.autocast(q.device.type, enabled=False):
             if self.causal:
                 y = causal_attention(kernel, q.float(), k.float(), v.float(), documents, chunk)
@@ -141,7 +141,7 @@ class Attention(nn.Module):
         elif causal:
             bias = scores.new_full(product.shape[-2:], -torch.inf).triu(1)
         elif last is not None:
-            real = _real_keys(last, len(product), product.shape[-1])
+            real = _real_keys(last, product.shape[0], product.shape[-1])
             bias = torch.where(real, 0.0, -torch.inf)[:, None, None]
             last = None
         if bias is not None:
