@@ -40,7 +40,8 @@ def test_the_limit_of_short_runs_stands_unfolded_beside_the_verdict(report):
     assert re.search(r'"claim supported short".*\n.*\n.*>Supported in short runs<.*may be a head start', unfolded)
     assert "Tokens a parameter here: 0.38 in an-encoder" in unfolded
     summary = (report / "report.md").read_text(encoding="utf-8").partition("# Appendix")[0]
-    assert re.search(r"\*\*Supported in short runs\.\*\* .*head start", summary) and "Tokens a parameter" in summary
+    assert re.search(r"\*\*Supported in short runs\.\*\* .*head start", summary)
+    assert "Tokens a parameter here:" in summary
     claim = json.loads((report / "tables.json").read_text(encoding="utf-8"))["claim"]
     assert (claim["verdict"], claim["short_runs"]) == ("supported", True)
 
