@@ -187,16 +187,24 @@ def plan(
             ]
         )
     print_rows(["run", "state", "runs", "tokens", "min", "disk", "time"], rows)
-    hours = total["hours"]
-    time = "unknown time"
-    if hours is not None:
-        time = f"about {hours:,.1f} hours" if hours >= 1 else f"about {plural(round(60 * hours), 'minute')}"
+    time = _training_time(total["hours"])
     print(
         f"\n{plural(total['runs'], 'run')}, {total['finished']} of them finished. To do: {total['tokens']:,} tokens, "
         f"{time}, {readable('disk_bytes', total['disk_bytes'])} of disk."
     )
     for sentence in total["basis"]:
         print(f"- {sentence}")
+
+
+def _training_time(hours: float | None) -> str:
+    if hours is None:
+        return "unknown time"
+    if hours >= 1:
+        return f"about {hours:,.1f} hours"
+    minutes = 60 * hours
+    if 0 < minutes < 1:  # starting and compiling, which the estimate leaves out, may take longer
+        return "under a minute of training"
+    return f"about {plural(round(minutes), 'minute')}"
 
 
 @app.command()

@@ -122,7 +122,8 @@ def _scope(claimed: Sequence[Comparison]) -> list[str]:
     for comparison in claimed:
         run = comparison.variant.first.pretraining
         if length := tokens_per_parameter(run):
-            sizes.append(f"{count(run.info['model']['parameters'])} parameters and {length:,.1f} tokens a parameter")
+            tokens = f"{length:.2g}" if length < 1 else f"{length:,.1f}"
+            sizes.append(f"{count(run.info['model']['parameters'])} parameters and {tokens} tokens a parameter")
     return [f"Measured at {', and at '.join(dict.fromkeys(sizes))}."] if sizes else []
 
 

@@ -55,6 +55,14 @@ def test_a_plan_goes_by_what_like_runs_took_on_this_machine(path):
     assert estimate(study)["parts"][3]["seconds"] is None
 
 
+@pytest.mark.parametrize(
+    ("minutes", "time"), [(0.2, "under a minute of training"), (0.6, "about 1 minute,"), (45.0, "about 1.5 hours")]
+)
+def test_a_plan_says_its_time_in_a_fitting_unit(study_file, tiny_recipe, minutes, time):
+    tiny_recipe("bert", budget={"steps": None, "minutes": minutes})  # of each of the two runs
+    assert time in command("study", "plan", study_file()).stdout
+
+
 def test_budgets_in_minutes_pass_in_parallel(study_file, tiny_recipe):
     tiny_recipe("bert", budget={"steps": None, "minutes": 30.0})
     assert [estimate(planned(study_file()), jobs)["hours"] for jobs in (1, 2)] == [1, 0.5]

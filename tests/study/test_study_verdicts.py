@@ -71,6 +71,8 @@ def test_a_card_says_that_not_supported_means_inconclusive(tmp_path):
     tuned = [fake_runs.finetune(tmp_path, run, "cola") for cohort in family.cohorts for run in cohort.runs]
     on_task = claim_text(Claim(text="RAF wins.", activation="raf", task="cola"), compare(tuned, "gelu"))
     assert "Measured at 434,856 parameters and 1.9 tokens a parameter." in on_task.brief
+    very_short = compare(fake_runs.over_seeds(tmp_path / "short", losses, steps=4), "gelu")
+    assert "and 0.038 tokens a parameter." in claim_text(Claim(text="RAF wins.", activation="raf"), very_short).brief
 
 
 def test_a_claims_rival_must_be_in_a_comparison(study_file, tiny_recipe):
