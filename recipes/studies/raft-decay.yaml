@@ -6,6 +6,9 @@ about: >-
   RAFT keeps the rate of the coefficients constant, while that of the weights decays to zero. Here the BERT of the study
   raft-tasks is also trained with both decaying, on the same seeds and at the same peak rates.
 baseline: gelu
+comparisons:                   # the decaying rate against the constant one
+  - activation: raf (pooler raf init=tanh, lr=0.005)
+    against: raf (pooler raf init=tanh, lr=0.005, schedule=constant)
 
 # Stated when three pairs of raft-tasks were finished, and before any run with a decaying rate. In those pairs RAF fell behind
 # GELU in the last steps.
