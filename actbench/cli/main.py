@@ -33,7 +33,7 @@ from actbench.cli import (
 )
 from actbench.cli.help import Group, Overview
 from actbench.cli.output import plain_output
-from actbench.errors import ActbenchError, BadInput, Problem, say
+from actbench.errors import ActbenchError, BadInput, Interrupted, Problem, say
 from actbench.training.runtime.machine import (
     is_out_of_memory,
     keep_freed_memory,
@@ -198,6 +198,9 @@ def main() -> None:
     try:
         with plain_output():
             command(COMMANDS if "_ACTBENCH_COMPLETE" in os.environ else [group])()
+    except Interrupted as stopped:
+        say(str(stopped))
+        sys.exit(stopped.exit_code)
     except ActbenchError as error:
         say(f"error: {error}" if "\n" not in str(error) else f"errors:\n{error}")
         sys.exit(error.exit_code)

@@ -111,9 +111,9 @@ def print_rows(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
 
 
 def readable(name: str, value: Any) -> str:
-    """Formats a value for display: bytes in MiB, counts with separators, others to four decimals or three digits.
+    """Formats a value for display: bytes in MiB, seconds to a tenth, and counts with separators.
 
-    A custom activation is shown without its file's path.
+    Other numbers get four decimals or three digits. A custom activation is shown without its file's path.
     """
     if isinstance(value, str):
         return value.rpartition(":")[2] if name == "activation" else value
@@ -123,6 +123,8 @@ def readable(name: str, value: Any) -> str:
         return {True: "yes", False: "no", None: "-"}[value]
     if isinstance(value, int):
         return f"{value:,}"
+    if name == "seconds" and isinstance(value, float) and value >= 0.1:
+        return f"{value:,.1f}"
     if isinstance(value, float) and 0 < abs(value) < 0.01:
         return f"{value:.3g}"
     if isinstance(value, float):

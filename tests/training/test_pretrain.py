@@ -2,6 +2,7 @@
 
 import json
 import math
+import re
 import signal
 from types import SimpleNamespace
 
@@ -42,7 +43,9 @@ def test_a_run_is_locked_while_it_trains_and_ctrl_c_ends_it_with_130(actbench, t
         assert Run(the_run(tmp_path / "runs")).status == "running"
     finally:
         process.send_signal(signal.SIGINT)
-    assert process.wait(60) == 130 and "--resume" in process.communicate()[1]
+    assert process.wait(60) == 130
+    last_line = process.communicate()[1].splitlines()[-1]
+    assert last_line.startswith("stopped at step") and "--resume" in last_line
 
 
 def test_a_finished_run_is_verified_and_not_trained_again(actbench, tiny_recipe, tmp_path):
@@ -58,6 +61,7 @@ def test_a_finished_run_is_verified_and_not_trained_again(actbench, tiny_recipe,
     again = actbench("pretrain", "-r", recipe, "--json", check=0)
     assert json.loads(again.stdout) == first and "finished" in again.stderr
     assert stamps == {path: path.stat().st_mtime_ns for path in stamps}
+    assert re.search(r"^seconds +\d+\.\d$", actbench("pretrain", "-r", recipe, check=0).stdout, re.MULTILINE)
     actbench("recipe", "check", folder / "recipe.yaml", check=0)
     actbench("runs", "show", folder.name, "--verify", check=0)
     weights = folder / "model.safetensors"
