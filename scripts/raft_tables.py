@@ -8,6 +8,7 @@ import pandas as pd
 from costs import counts_of
 from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, tested_alone, verdict
 
+from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import Difference
 
 SHORT, LONG = "bert-femto-local", "bert-femto-long"
@@ -44,7 +45,8 @@ def change_with_length() -> Difference:
 
 def learned_curves(study: str, model: str) -> np.ndarray:
     """The functions of a model's layers at P points, for S seeds and L layers: (S, L, P)."""
-    rows = pd.read_csv(RESULTS / f"{study}-curves.csv").query("model == @model and slot != 'pooler'")
+    rows = pd.read_csv(RESULTS / f"{study}-curves.csv")
+    rows = rows[(rows["model"] == model) & (rows["slot"] != "pooler") & (rows["pretraining_seed"] != GRID_SEED)]
     values = rows.sort_values(["pretraining_seed", "slot"]).loc[:, "-3.0":].to_numpy()
     return values.reshape(rows["pretraining_seed"].nunique(), rows["slot"].nunique(), -1)
 

@@ -79,6 +79,15 @@ class Model(NamedTuple):
         its_verdict = in_words(difference.verdict(Policy(better="higher")))
         return self.test(subject, f"{difference_cell(difference, 1)} points", its_verdict)
 
+    def on_shapes(self, name: str) -> "Test":
+        """The test of whether the functions that the study's model of this name has learned differ by layer."""
+        effect = raft_tables.layer_effect(raft_tables.learned_curves(self.study, name))
+        return self._replace(table=f"{self.study}-curves").test(
+            "variance of the shapes between the layers",
+            f"{100 * effect.share:.0f} %, p = {effect.p_value:.2g}",
+            "differs" if effect.p_value < 1 - CONFIDENCE else "inconclusive",
+        )
+
     def on_pretraining(self, task: str, gain: float) -> "Test":
         """The evidence that a task does not tell a pre-trained model from an untrained one."""
         assert gain < TELLING_GAIN, f"pre-training shows on {task}, so the claim must be tested there"
@@ -150,13 +159,12 @@ def _in_berts() -> Iterator[Test]:
     long = model(BERT, "femto/bert-local", "raft-length", f"budget.steps={raft_tables.STEPS[raft_tables.LONG]}")
     yield from long.on_loss(raf("raft-length", raft_tables.LONG))
     yield from long.on_changes({"raf": raft_tables.change_with_length()}, "from the short runs")
-    effect = raft_tables.layer_effect(raft_tables.learned_curves("raft-length", raft_tables.LONG))
-    yield long._replace(table="raft-length-curves").test(
-        "variance of the shapes between the layers",
-        f"{100 * effect.share:.0f} %, p = {effect.p_value:.2g}",
-        "differs" if effect.p_value < 1 - CONFIDENCE else "inconclusive",
-    )
+    yield long.on_shapes(raft_tables.LONG)
     yield from model(BERT, "femto/bert-local", "raft-length").on_loss(raf("raft-length", raft_tables.SHORT))
+
+    for_tasks = model(BERT, "nano/bert-pairs-long", "raft-tasks")
+    yield from for_tasks.on_loss(raf("raft-tasks", "bert-pairs-long"))
+    yield for_tasks.on_shapes("bert-pairs-long")
 
     league = model(BERT, "femto/bert-local", "league-bert")
     losses = by_seed("league-bert", "bert-femto-local").rename(columns=activation_in_label)
