@@ -36,7 +36,8 @@ built in:
     length, polycom-ablations, polycom-claims-long, polycom-claims-moe, polycom-claims, polycom-dense, polycom-instruments,
     polycom-moe, polycom-paper, polycom-small, polycom-text-nano, polycom-text, raft-claim, raft-coefficients, raft-cola-check,
     raft-cola, raft-distilbert, raft-instruments, raft-local, raft-published, raft-text-two-cores, raft-text, raft, rebased-language,
-    rebased-paper, rebased, reproduce, transfer-lasting, transfer-longer, transfer-quiet, transfer]
+    rebased-paper, rebased, reproduce, transfer-lasting, transfer-longer, transfer-quiet, transfer, nano/bert-pairs-long,
+    nano/bert-pairs, bert-pairs, lasting-rate, raft-decay, raft-length, raft-tasks]
   sigmoid: []
   silu: []
   softplus: [beta]
@@ -51,19 +52,20 @@ keys:
     activation_whiten, activation_clip_apart, weight_decay, activation_weight_decay, warmup_fraction, clip_norm, eps, eps_before_bias_correction,
     patience, precision, compile, logger, checkpoint_activations]
   Recipe: [name, seed, model, corpus, tokenizer, batch, budget, optimizer, schedule, validation, checkpoint, hardware, logging,
-    start]
-  Recipe.batch: [sequences, length, accumulate, separate_documents]
+    start, finetuning]
+  Recipe.batch: [sequences, length, accumulate, separate_documents, echo]
   Recipe.budget: [steps, tokens, minutes]
   Recipe.checkpoint: [every_steps]
   Recipe.corpus: [source, files, text_field, max_tokens, literal_end_of_text, dataset, subset, split, revision, streaming,
     max_documents, parts, pairs, examples, checkpoint]
   Recipe.corpus.parts: [source, weight, files, text_field, max_tokens, literal_end_of_text, dataset, subset, split, revision,
     streaming, max_documents]
+  Recipe.finetuning: [lr, length, center_scores]
   Recipe.hardware: [device, precision, compile, deterministic, strategy, devices, nodes, checkpoint_activations, peak_tflops]
   Recipe.logging: [every_steps, ranks, tensorboard, trackio, wandb, mlflow]
   Recipe.model: [n_layers, d_model, n_heads, d_ff, dropout, activation, activation_overrides, ffn_width, activation_scale,
     attention, attention_start, init_std, family, positions, norm_placement, norm_eps, mask_fraction, ffn_in_std, embedding_norm,
-    head_gelu, layout, n_kv_heads, qk_norm, recency_bias, moe, rope_theta, tie_embeddings, init_outputs]
+    head_gelu, layout, n_kv_heads, qk_norm, recency_bias, moe, rope_theta, tie_embeddings, init_outputs, pooling]
   Recipe.model.activation: [name, matched_scale]
   Recipe.model.activation.matched_scale: [input, output]
   Recipe.model.activation_overrides: [layers, slot, name, matched_scale]
@@ -75,7 +77,7 @@ keys:
   Recipe.optimizer.activation_overrides: [lr, lr_multiplier, weight_decay, schedule, frozen, unfreeze_after, whiten, clip_apart,
     layers, slot]
   Recipe.schedule: [kind, warmup_fraction, final_fraction]
-  Recipe.start: [run, weights]
+  Recipe.start: [run, weights, positions]
   Recipe.tokenizer: [kind, vocab_size, lowercase, file]
   Recipe.validation: [fraction, sequences, every_steps, sets]
   SquadSettings: [train_size, tune, protocol, keep_weights, epochs, batch_size, accumulate, length, lr, activation_lr, activation_whiten,
@@ -124,7 +126,7 @@ options:
   actbench data prepare: [--recipe, -r, --set, --jobs, --json]
   actbench data rm: [--json]
   actbench eval: []
-  actbench eval perplexity: [--corpus, --runs, --json, --literal-end-of-text, --no-literal-end-of-text]
+  actbench eval perplexity: [--corpus, --runs, --json, --literal-end-of-text, --no-literal-end-of-text, --length]
   actbench eval predictions: [--data, --out, -o, --runs, --json]
   actbench eval transfer: [--task, --data, --runs, --json]
   actbench eval zero-shot: [--tasks, --data, --limit, --batch-size, --runs, --json, --literal-end-of-text, --no-literal-end-of-text]
@@ -187,7 +189,7 @@ parameters:
     activation_lr, activation_whiten, activation_clip_apart, weight_decay, activation_weight_decay, warmup_fraction, clip_norm,
     eps, eps_before_bias_correction, patience, precision, compile, logger, checkpoint_activations]
   actbench.config:Recipe: [name, seed, model, corpus, tokenizer, batch, budget, optimizer, schedule, validation, checkpoint,
-    hardware, logging, start]
+    hardware, logging, start, finetuning]
   actbench.config:SquadSettings: [train_size, tune, protocol, keep_weights, epochs, batch_size, accumulate, length, lr, activation_lr,
     activation_whiten, activation_clip_apart, weight_decay, activation_weight_decay, warmup_fraction, clip_norm, eps, eps_before_bias_correction,
     patience, precision, compile, logger, checkpoint_activations, max_query_length, doc_stride, n_best_size, max_answer_length]
@@ -217,6 +219,8 @@ parameters:
   actbench.training.loop:TrainingModule: [model, recipe, loss, world]
   actbench.training.plan:plan: [recipe, runs, say]
   actbench.training.pretrain:pretrain: [planned, resume, say]
+  actbench:PretrainingData: [recipe]
+  actbench:PretrainingModule: [recipe, vocab_size]
   actbench:Run: [name, folder]
   actbench:activations: []
   actbench:load: [run, folder]
@@ -224,7 +228,7 @@ parameters:
   actbench:plot_activations: [model, file, sample]
   actbench:restore: [model, saved, trust_code]
   actbench:runs: [where, folder]
-  actbench:swap: [model, activation, sample, where, fit, from_scratch, matched_scale]
+  actbench:swap: [model, activation, sample, where, fit, from_scratch, matched_scale, plain_blocks]
   actbench:try_activations: [activations, against, minutes, steps, seeds, sizes, quick, thorough, ladder, rungs, block, margin,
     optimizer, recipe, changes, jobs, launcher, launcher_options, folder, on_progress]
 positions:
@@ -263,6 +267,8 @@ positions:
   actbench.training.loop:TrainingModule: [model, recipe, loss, world]
   actbench.training.plan:plan: [recipe, runs, say]
   actbench.training.pretrain:pretrain: [planned]
+  actbench:PretrainingData: [recipe]
+  actbench:PretrainingModule: [recipe, vocab_size]
   actbench:Run: [name, folder]
   actbench:load: [run, folder]
   actbench:parameter_groups: [model, lr]
