@@ -23,7 +23,7 @@ class Claim(NamedTuple):
 
     @property
     def best_test(self) -> Test:
-        """The one with the most tokens a parameter; of equals the larger model, and then the one with AdamW."""
+        """The one with the most tokens a parameter; of equals the larger model, then one with AdamW, then the first."""
 
         def training(test: Test) -> tuple[float, float, bool]:
             return test.model.tokens_a_parameter, test.model.parameters, "Muon" not in test.model.remark
@@ -34,19 +34,14 @@ class Claim(NamedTuple):
 RAF_ON_LOSS = Claim("RAF gives a BERT a lower loss than GELU", "lower", "RAF minus GELU", BERT)
 SHAPES = Claim("RAF's shapes differ by layer", "they do", "variance of the shapes between the layers", BERT)
 RAF_ON_GLUE = Claim(
-    "RAF scores higher on GLUE with 100 examples",
-    "+5.71 points",
-    "gain of pre-training on the best of GLUE's tasks, with 100 examples",
-    BERT,
+    "RAF scores higher on GLUE with 100 examples", "+5.71 points", "RAF minus GELU on GLUE with 100 examples", BERT
 )
-RAF_ON_SQUAD = Claim(
-    "RAF scores higher on SQuAD", "+2.05 points", "gain of pre-training on SQuAD, with 3,000 questions", BERT
-)
+RAF_ON_SQUAD = Claim("RAF scores higher on SQuAD", "+2.05 points", "RAF minus GELU on SQuAD", BERT)
 RAFT = [
     RAF_ON_LOSS,
     SHAPES,
     RAF_ON_GLUE,
-    Claim("and with all examples", "no verified figure", "gain of pre-training on CoLA, with all examples", BERT),
+    Claim("and with all examples", "no verified figure", "RAF minus GELU on GLUE with all examples", BERT),
     RAF_ON_SQUAD,
 ]
 
@@ -93,7 +88,7 @@ def _table(claims: list[Claim], *, with_others: bool) -> str:
 
 def _result(test: Test) -> str:
     if test.verdict == "does not count":
-        task = test.subject.removeprefix("gain of pre-training on ").partition(",")[0]
+        task = test.subject.removeprefix("gain of pre-training on ")
         return f"pre-training itself gains only {test.result.removeprefix('+')} on {task}"
     if test.subject == SHAPES.subject:
         return test.result.replace("%,", "% of their variance is between layers,")

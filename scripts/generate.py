@@ -10,6 +10,7 @@ import finetuning_tables
 import ladder
 import league_figure
 import raft_tables
+import raft_task_tables
 import reference
 import stated_tests
 import study_tables
@@ -22,6 +23,7 @@ WITH_TABLES = (
     finetuning_tables,
     ladder,
     raft_tables,
+    raft_task_tables,
     study_tables,
 )
 

@@ -11,7 +11,9 @@ import ladder
 import league_tables
 import pandas as pd
 import raft_tables
+import raft_task_tables
 from costs import counts_of
+from raft_task_tables import TELLING_GAIN
 from study_tables import (
     RESULTS,
     Pair,
@@ -31,7 +33,6 @@ from actbench.report.numbers import fixed
 
 BERT, DECODER, MIXTURE = "BERT", "decoder", "mixture of experts"
 NO_VERDICT = "no verdict"
-TELLING_GAIN = 3  # points that pre-training must gain for a task to count, as the studies of instruments state
 OF_MAIN_JOB = {  # the recipe and kind of each model of `make reproduce`
     "bert-femto-local": ("femto/bert-local", BERT),
     "gpt-femto": ("femto/gpt", DECODER),
@@ -47,8 +48,9 @@ Those of [attention](../attention.md#does-a-kernel-replace-softmax) are on its p
 
 A difference is one of held-out losses, in nats, unless it says otherwise. Each interval has six paired seeds or \
 more, and is widened for the tests that its study stated with it. Only a study with a margin can find two losses \
-[level](../statistics.md#better-worse-level-or-inconclusive). The gains of pre-training in `raft-instruments` \
-rest on one pre-trained model. The head of a study's file has its command.
+[level](../statistics.md#better-worse-level-or-inconclusive). In `raft-tasks`, GLUE means \
+[the tasks that count](../results/raft.md#does-it-help-on-tasks), unless a row says otherwise. The gains of \
+pre-training in `raft-instruments` rest on one pre-trained model. The head of a study's file has its command.
 """
 
 
@@ -163,8 +165,8 @@ def _in_berts() -> Iterator[Test]:
     yield from model(BERT, "femto/bert-local", "raft-length").on_loss(raf("raft-length", raft_tables.SHORT))
 
     for_tasks = model(BERT, "nano/bert-pairs-long", "raft-tasks")
-    yield from for_tasks.on_loss(raf("raft-tasks", "bert-pairs-long"))
-    yield for_tasks.on_shapes("bert-pairs-long")
+    yield from for_tasks.on_loss(raf("raft-tasks", raft_task_tables.MODEL))
+    yield for_tasks.on_shapes(raft_task_tables.MODEL)
 
     league = model(BERT, "femto/bert-local", "league-bert")
     losses = by_seed("league-bert", "bert-femto-local").rename(columns=activation_in_label)
@@ -187,6 +189,20 @@ def _in_berts() -> Iterator[Test]:
 
 
 def _on_tasks() -> Iterator[Test]:
+    learns = model(BERT, "nano/bert-pairs-long", "raft-tasks", table="raft-tasks-follow-ups")
+    for setting, learning_on in raft_task_tables.learning_minus_fixed().items():
+        control = learns.on_score(
+            f"a quarter of the pre-training minus all of it, on {setting.title}",
+            setting.that_counts.against_gelu("quarter"),
+        )
+        assert control.verdict == "worse", f"{setting.title} cannot tell a worse pre-training, so a tie has no verdict"
+        yield control
+        subject = f"RAF minus GELU on {setting.title}"
+        yield learns.on_score(subject, setting.that_counts.against_gelu("raf"))
+        if setting.that_counts != setting:
+            yield learns._replace(remark="on all eight tasks").on_score(subject, setting.against_gelu("raf"))
+        yield learns.on_score(f"RAF minus fixed RAF on {setting.title}", learning_on)
+
     for study, train_size, task in (
         ("raft-instruments", "100", "the best of GLUE's tasks, with 100 examples"),
         ("raft-instruments", "3000", "SQuAD, with 3,000 questions"),
