@@ -1,21 +1,24 @@
 """Scores answers that need no model on GLUE and SQuAD, for the manual to show beside a model's scores.
 
-    python scripts/baselines.py GLUE SQUAD docs/results/task-baselines.csv
+    python scripts/baselines.py RUN/tokenizer.json GLUE SQUAD docs/results/task-baselines.csv
 
-`constant` gives every example the commonest label of the training set. `shared words` judges a pair of texts by the
-share of its distinct words that both have; a class is chosen by the threshold that is most often right in training.
+RUN is the folder of the README's BERT. `constant` gives every example the commonest label of the training set.
+`overlap` judges a pair of texts by how many of their distinct words or tokens they share. Of six ways to measure that,
+it takes the best on the training set, and for a class the threshold that is most often right there.
 On SQuAD it takes the sentence that has the most of the question's words, and answers with that sentence's longest
 stretch of other words. All scores are on the development sets.
 """
 
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import groupby
+from operator import itemgetter
 from pathlib import Path
 
 import numpy as np
 import pandas as pd
+from tokenizers import Tokenizer
 
 from actbench.data.tasks.base import Example, Question, TaskData
 from actbench.data.tasks.glue import GROUPS, load_glue
@@ -27,13 +30,22 @@ def words_of(text: str) -> list[str]:
     return re.findall(r"\w+", text.lower())
 
 
-def shared_words(examples: Sequence[Example]) -> np.ndarray:
-    """The Jaccard index of each pair's words, (N,)."""
-    shares = []
+def overlaps(examples: Sequence[Example], tokenizer: Tokenizer) -> np.ndarray:
+    """For words and for tokens, the share of each text that the other has too, and the Jaccard index, (6, N)."""
+
+    def tokens_of(text: str) -> list[str]:
+        return list(tokenizer.encode(text, add_special_tokens=False).tokens)
+
+    def shares(first: set[str], second: set[str]) -> list[float]:
+        return [len(first & second) / max(1, len(whole)) for whole in (first, second, first | second)]
+
+    by_example = []
     for example in examples:
-        first, second = (set(words_of(str(text))) for text in (example.text_a, example.text_b))
-        shares.append(len(first & second) / max(1, len(first | second)))
-    return np.array(shares)
+        first, second = str(example.text_a), str(example.text_b)
+        of_words = shares(set(words_of(first)), set(words_of(second)))
+        of_tokens = shares(set(tokens_of(first)), set(tokens_of(second)))
+        by_example.append(of_words + of_tokens)
+    return np.array(by_example).T
 
 
 def labels_of(examples: Sequence[Example]) -> np.ndarray:
@@ -45,9 +57,8 @@ def commonest(labels: np.ndarray) -> float:
     return float(values[counts.argmax()])
 
 
-def by_threshold(data: TaskData[Example], examples: Sequence[Example]) -> np.ndarray:
-    """Gives the examples on each side of a threshold the commonest label of the training examples there."""
-    shares, labels = shared_words(data.train), labels_of(data.train)
+def classifier(shares: np.ndarray, labels: np.ndarray) -> Callable[[np.ndarray], np.ndarray]:
+    """Gives the shares on each side of a threshold the commonest label of the training examples there."""
     rules = []
     for threshold in np.unique(shares)[1:]:
         is_above = shares >= threshold
@@ -55,17 +66,27 @@ def by_threshold(data: TaskData[Example], examples: Sequence[Example]) -> np.nda
         accuracy = np.mean(np.where(is_above, above, below) == labels)
         rules.append((accuracy, threshold, above, below))
     _, threshold, above, below = max(rules)
-    return np.where(shared_words(examples) >= threshold, above, below)
+    return lambda new_shares: np.where(new_shares >= threshold, above, below)
 
 
-def rows(data: TaskData[Example]) -> list[dict[str, object]]:
+def by_overlap(data: TaskData[Example], examples: Sequence[Example], tokenizer: Tokenizer) -> np.ndarray:
+    """The answers to `examples` of the measure that scores best on the training set."""
+    labels = labels_of(data.train)
+    candidates = []
+    for in_training, in_examples in zip(overlaps(data.train, tokenizer), overlaps(examples, tokenizer), strict=True):
+        answer = np.asarray if data.task.kind == "regression" else classifier(in_training, labels)
+        training_score = score(data.task, answer(in_training), labels)[data.task.headline]
+        candidates.append((training_score, answer(in_examples)))
+    _, answers = max(candidates, key=itemgetter(0))
+    return answers
+
+
+def rows(data: TaskData[Example], tokenizer: Tokenizer) -> list[dict[str, object]]:
     """A row for each baseline that applies, on the task's first development set."""
     examples, *_ = data.evaluation.values()
     answers = {"constant": np.full(len(examples), commonest(labels_of(data.train)))}
-    if data.task.kind == "regression":
-        answers["shared words"] = shared_words(examples)
-    elif examples[0].text_b is not None:
-        answers["shared words"] = by_threshold(data, examples)
+    if examples[0].text_b is not None:
+        answers["overlap"] = by_overlap(data, examples, tokenizer)
     results = []
     for baseline, predictions in answers.items():
         scores = score(data.task, predictions, labels_of(examples))
@@ -86,11 +107,12 @@ def beside_shared_words(question: Question) -> str:
 def squad_row(data: TaskData[Question]) -> dict[str, object]:
     (questions,) = data.evaluation.values()
     scores = squad_v1(questions, {question.id: beside_shared_words(question) for question in questions})
-    return {"task": data.task.name, "subset": data.facts["subset"], "baseline": "shared words", "score": scores["f1"]}
+    return {"task": data.task.name, "subset": data.facts["subset"], "baseline": "overlap", "score": scores["f1"]}
 
 
 if __name__ == "__main__":
-    glue, squad, table = map(Path, sys.argv[1:])
-    all_rows = [row for task in GROUPS["raft"] for row in rows(load_glue(task, glue))]
+    tokenizer_file, glue, squad, table = map(Path, sys.argv[1:])
+    its_tokenizer = Tokenizer.from_file(str(tokenizer_file))
+    all_rows = [row for task in GROUPS["raft"] for row in rows(load_glue(task, glue), its_tokenizer)]
     all_rows.append(squad_row(load_squad("squad", squad)))
     pd.DataFrame(all_rows).to_csv(table, index=False, float_format="%.4f")

@@ -16,6 +16,7 @@ class Claim(NamedTuple):
     published: str
     subject: str
     kind: str
+    remark: str = ""  # what the verdict alone would hide
 
     @property
     def tests(self) -> list[Test]:
@@ -23,7 +24,7 @@ class Claim(NamedTuple):
 
     @property
     def best_test(self) -> Test:
-        """The one with the most tokens a parameter; of equals the larger model, then one with AdamW, then the first."""
+        """The one with the most tokens a parameter; of equals the larger model, and then the one with AdamW."""
 
         def training(test: Test) -> tuple[float, float, bool]:
             return test.model.tokens_a_parameter, test.model.parameters, "Muon" not in test.model.remark
@@ -32,9 +33,19 @@ class Claim(NamedTuple):
 
 
 RAF_ON_LOSS = Claim("RAF gives a BERT a lower loss than GELU", "lower", "RAF minus GELU", BERT)
-SHAPES = Claim("RAF's shapes differ by layer", "they do", "variance of the shapes between the layers", BERT)
+SHAPES = Claim(
+    "RAF's shapes differ by layer",
+    "they do",
+    "variance of the shapes between the layers",
+    BERT,
+    "inconclusive in a larger BERT",
+)
 RAF_ON_GLUE = Claim(
-    "RAF scores higher on GLUE with 100 examples", "+5.71 points", "RAF minus GELU on GLUE with 100 examples", BERT
+    "RAF scores higher on GLUE with 100 examples",
+    "+5.71 points",
+    "RAF minus GELU on GLUE with 100 examples",
+    BERT,
+    "the paper's gain is ruled out",
 )
 RAF_ON_SQUAD = Claim("RAF scores higher on SQuAD", "+2.05 points", "RAF minus GELU on SQuAD", BERT)
 RAFT = [
@@ -79,7 +90,8 @@ def _table(claims: list[Claim], *, with_others: bool) -> str:
     text = f"| {' | '.join(headings)} |\n|{'---|' * (1 + len(headings))}\n"
     for claim in claims:
         test = claim.best_test
-        cells = [claim.text, claim.published, _result(test), _verdict(test), millions(test.model.parameters)]
+        its_verdict = f"{_verdict(test)}; {claim.remark}" if claim.remark else _verdict(test)
+        cells = [claim.text, claim.published, _result(test), its_verdict, millions(test.model.parameters)]
         if with_others:
             cells += [f"{test.model.tokens_a_parameter:g}", _tally(claim.tests)]
         text += f"| {' | '.join(cells)} |\n"
@@ -89,7 +101,7 @@ def _table(claims: list[Claim], *, with_others: bool) -> str:
 def _result(test: Test) -> str:
     if test.verdict == "does not count":
         task = test.subject.removeprefix("gain of pre-training on ")
-        return f"pre-training itself gains only {test.result.removeprefix('+')} on {task}"
+        return f"not measurable: pre-training itself gains only {test.result.removeprefix('+')} on {task}"
     if test.subject == SHAPES.subject:
         return test.result.replace("%,", "% of their variance is between layers,")
     return test.result

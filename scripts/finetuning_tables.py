@@ -26,8 +26,8 @@ def _sts_b() -> str:
         cells = [f"{scores.mean():.1f} ({scores.min():.0f} to {scores.max():.0f})" for _, scores in by_seed.items()]
         text += f"| {title} | {' | '.join(cells)} |\n"
     baselines = pd.read_csv(RESULTS / "task-baselines.csv", index_col=["task", "baseline"])
-    counting = 100 * baselines.at[("stsb", "shared words"), "spearman"]
-    return text + f"| no model: the share of words that both sentences have | {counting:.1f} | {counting:.1f} |\n"
+    counting = 100 * baselines.at[("stsb", "overlap"), "spearman"]
+    return text + f"| no model: the share of tokens that both sentences have | {counting:.1f} | {counting:.1f} |\n"
 
 
 def _runs(table: str, model: str) -> pd.DataFrame:

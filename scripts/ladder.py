@@ -75,7 +75,7 @@ def _by_rung() -> str:
         cells = [verdict_cell(differences_on(rung)[name, rival]) for rung in RUNGS]
         text += f"| {TITLES[name]} minus {TITLES[rival]} | {' | '.join(cells)} |\n"
     not_stated = [verdict_cell(tested_alone(_losses(rung), "poly_norm", "raf", MARGIN)) for rung in RUNGS]
-    return f"{text}| PolyNorm minus RAF, tested alone and afterwards | {' | '.join(not_stated)} |\n"
+    return f"{text}| PolyNorm minus RAF (post hoc, uncorrected) | {' | '.join(not_stated)} |\n"
 
 
 def _at_lower_rate() -> str:

@@ -59,7 +59,8 @@ class Setting(NamedTuple):
         """The setting without the tasks on which pre-training does not show."""
         scores = self.by_task
         gains = scores["gelu"] - scores["untrained"] >= TELLING_GAIN
-        beats_a_constant = scores["gelu"] > _baselines()["constant"].reindex(scores.index).fillna(0)
+        constant = _baselines()["constant"].reindex(scores.index).fillna(0)  # SQuAD has no constant answer
+        beats_a_constant = scores["gelu"] > constant
         return self._replace(tasks=tuple(task for task in self.tasks if gains[task] and beats_a_constant[task]))
 
     def against_gelu(self, variant: str) -> Difference:
@@ -113,7 +114,7 @@ def _tests() -> str:
 
 
 def _tasks() -> str:
-    headings = ["a constant answer", "shared words", "untrained", "the control", "GELU", "RAF", "fixed RAF"]
+    headings = ["a constant answer", "overlap", "untrained", "the control", "GELU", "RAF", "fixed RAF"]
     text = f"| {' | '.join(headings)} | counts |\n|---|{'---:|' * len(headings)}---|\n"
     for setting in SETTINGS:
         scores = _baselines().reindex(setting.tasks).join(setting.by_task[list(VARIANTS.values())])

@@ -42,12 +42,13 @@ INTRODUCTION = """# The stated tests
 
 <!-- Written by `make docs` from the rows in docs/results/. Change scripts/stated_tests.py, not this page. -->
 
-The pages on [RAFT](../results/raft.md), [PolyCom](../results/polycom.md) and [which activation to use](../results.md) \
-show the tests with the most training. This table has all tests of their claims, whichever way they fell. \
+This table has all stated tests of the claims on [RAFT](../results/raft.md), [PolyCom](../results/polycom.md) and \
+[which activation to use](../results.md), whichever way they fell. \
 Those of [attention](../attention.md#does-a-kernel-replace-softmax) are on its page.
 
 A difference is one of held-out losses, in nats, unless it says otherwise. Each interval has six paired seeds or \
-more, and is widened for the tests that its study stated with it. Only a study with a margin can find two losses \
+more, and is widened for the tests that its study stated with it. So runs that two studies share can have two \
+intervals. Only a study with a margin can find two losses \
 [level](../statistics.md#better-worse-level-or-inconclusive). In `raft-tasks`, GLUE means \
 [the tasks that count](../results/raft.md#does-it-help-on-tasks), unless a row says otherwise. The gains of \
 pre-training in `raft-instruments` rest on one pre-trained model. The head of a study's file has its command.
@@ -200,7 +201,7 @@ def _on_tasks() -> Iterator[Test]:
         subject = f"RAF minus GELU on {setting.title}"
         yield learns.on_score(subject, setting.that_counts.against_gelu("raf"))
         if setting.that_counts != setting:
-            yield learns._replace(remark="on all eight tasks").on_score(subject, setting.against_gelu("raf"))
+            yield learns.on_score(f"{subject}, over all eight tasks", setting.against_gelu("raf"))
         yield learns.on_score(f"RAF minus fixed RAF on {setting.title}", learning_on)
 
     for study, train_size, task in (
