@@ -45,7 +45,7 @@ RAF_ON_GLUE = Claim(
     "+5.71 points",
     "RAF minus GELU on GLUE with 100 examples",
     BERT,
-    "the paper's gain is ruled out",
+    "the paper's gain is ruled out at our size",
 )
 RAF_ON_SQUAD = Claim("RAF scores higher on SQuAD", "+2.05 points", "RAF minus GELU on SQuAD", BERT)
 RAFT = [

@@ -1,5 +1,6 @@
 """The tables of the study raft-tasks: whether RAF helps a BERT on GLUE and SQuAD. The study's file states the tests."""
 
+from collections.abc import Sequence
 from functools import cache
 from typing import NamedTuple
 
@@ -100,7 +101,7 @@ def _baselines() -> pd.DataFrame:
 
 def _tests() -> str:
     counted = [setting.that_counts for setting in SETTINGS]
-    rows = {
+    rows: dict[str, Sequence[Difference | None]] = {
         "**RAF minus GELU**": [setting.against_gelu("raf") for setting in counted],
         "the same over all eight tasks": [FEW.against_gelu("raf"), ALL.against_gelu("raf"), None],
         "RAF minus fixed RAF": list(learning_minus_fixed().values()),
