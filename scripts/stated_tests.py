@@ -168,6 +168,7 @@ def _in_berts() -> Iterator[Test]:
     for_tasks = model(BERT, "nano/bert-pairs-long", "raft-tasks")
     yield from for_tasks.on_loss(raf("raft-tasks", raft_task_tables.MODEL))
     yield for_tasks.on_shapes(raft_task_tables.MODEL)
+    yield from _with_a_decaying_rate()
 
     league = model(BERT, "femto/bert-local", "league-bert")
     losses = by_seed("league-bert", "bert-femto-local").rename(columns=activation_in_label)
@@ -187,6 +188,16 @@ def _in_berts() -> Iterator[Test]:
     larger = model(BERT, "raft/mini/pretrain-bert-gelu", "raft-text", remark="stalls", table="raft-text-losses")
     losses = pd.read_csv(RESULTS / "raft-text-losses.csv", index_col="seed").query("stated")
     yield from larger.on_loss(_alone(losses, ("raf", "gelu")))
+
+
+def _with_a_decaying_rate() -> Iterator[Test]:
+    decaying = "raf (pooler raf init=tanh, lr=0.005)"
+    constant = "raf (pooler raf init=tanh, lr=0.005, schedule=constant)"
+    losses = by_seed("raft-decay", raft_task_tables.MODEL)
+    differences = tested_together(losses, [(decaying, constant), (decaying, "gelu")])
+    bert = model(BERT, "nano/bert-pairs-long", "raft-decay")
+    for partner, difference in zip(("RAF with a constant one", "GELU"), differences.values(), strict=True):
+        yield bert.test(f"RAF with a decaying rate minus {partner}", difference_cell(difference), verdict(difference))
 
 
 def _on_tasks() -> Iterator[Test]:
