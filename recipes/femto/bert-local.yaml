@@ -1,4 +1,4 @@
-# The BERT of `make reproduce`, which a CPU core trains in half a minute. Its attention starts local, which RAFT's does not.
+# A BERT that a CPU core trains in half a minute. Its attention starts local, which RAFT's does not.
 # It was chosen on seeds 10 to 13: of three pairs of batch size and rate, it gave GELU the lowest loss, and RAF's
 # differences to GELU the smallest spread.
 extends: bert.yaml

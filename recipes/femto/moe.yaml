@@ -1,4 +1,4 @@
-# The mixture of experts of `make reproduce`, which a CPU core trains in about 10 seconds. It has AdamW, as PolyCom has.
+# A mixture of experts that a CPU core trains in about 10 seconds. It has AdamW, as PolyCom has.
 # Its attention prefers recent tokens and its output matrices start at zero. That start is ours, and makes pairs less noisy.
 extends: gpt-quiet-adamw.yaml
 name: moe-femto

@@ -1,0 +1,8 @@
+# The BERT of `make reproduce`: femto/bert-local for seven times the steps, and compiled.
+extends: bert-local.yaml
+name: bert-findings
+
+budget: {steps: 4200}
+validation: {every_steps: 840}
+checkpoint: {every_steps: 840}
+hardware: {compile: auto}
