@@ -4,7 +4,9 @@ from collections import Counter
 from typing import NamedTuple
 
 from league_tables import stated
-from stated_tests import BERT, DECODER, MIXTURE, NO_VERDICT, Test, all_tests, in_main_job, millions
+from stated_tests import BERT, DECODER, MIXTURE, NO_VERDICT, Test, all_tests, in_main_job
+
+from actbench.report.numbers import millions
 
 ON_CLAIM = {"better": "supported", "differs": "supported", "worse": "refuted", "does not count": NO_VERDICT}
 

@@ -16,11 +16,10 @@ import pandas as pd
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.curves import X, slot_curves
 from actbench.analysis.labels import labels
+from actbench.analysis.layer_shapes import POINTS
 from actbench.analysis.model_curves import IN_RANGE
 from actbench.store import FINDINGS, Run, list_runs
 from actbench.store.findings import RankFindings
-
-CURVE_STRIDE = 10  # of the points at which a curve is drawn, every tenth is kept: -3.0, -2.9, ..., 3.0
 
 
 def pretraining_row(run: Run, label: str) -> dict[str, object]:
@@ -31,10 +30,12 @@ def pretraining_row(run: Run, label: str) -> dict[str, object]:
         "activation": label,
         "seed": run.seed,
         "lr": run.recipe.optimizer.lr,
+        "parameters": run.info["model"]["parameters"],
+        "steps": run.summary["steps"],
         "validation_loss": run.summary["validation_loss"],
         "validation_accuracy": run.summary.get("validation_accuracy"),
         "precision": run.info["hardware"]["precision"],
-        "processor": run.info["environment"]["processor"],
+        "processor": run.info["environment"].get("processor"),
     }
 
 
@@ -72,11 +73,11 @@ def rank_row(run: Run) -> dict[str, object]:
 
 def curve_rows(run: Run) -> list[dict[str, object]]:
     """A row for each function that has learned, with its values on [-3, 3]."""
-    points = [f"{x:.1f}" for x in X[IN_RANGE][::CURVE_STRIDE]]
+    points = [f"{x:.1f}" for x in X[POINTS]]
     rows = []
     for curve in slot_curves(run):
         if curve.learnable:
-            values = curve.final[IN_RANGE][::CURVE_STRIDE].round(4)
+            values = curve.final[POINTS].round(4)
             rows.append({**_of_parent(run), "slot": curve.slot, **dict(zip(points, values, strict=True))})
     return rows
 
@@ -107,7 +108,7 @@ def _add(rows: pd.DataFrame, table: Path, key: tuple[str, ...] = ("run",)) -> No
     rows = rows.dropna(axis="columns", how="all")
     if table.exists():
         rows = pd.concat([pd.read_csv(table), rows]).drop_duplicates(list(key))
-    rows.sort_values(list(key)).to_csv(table, index=False, float_format="%.7g")
+    rows.sort_values(list(key)).to_csv(table, index=False, float_format="%.10g")
 
 
 if __name__ == "__main__":

@@ -1,8 +1,5 @@
 """The tables of the study raft-length: whether RAF's gain in a BERT lasts, and whether its shapes differ by layer."""
 
-from itertools import permutations, product
-from typing import NamedTuple
-
 import numpy as np
 import pandas as pd
 from costs import counts_of
@@ -13,13 +10,6 @@ from actbench.analysis.statistics import Difference
 
 SHORT, LONG = "bert-femto-local", "bert-femto-long"
 STEPS = {SHORT: 600, LONG: 4200}
-
-
-class LayerEffect(NamedTuple):
-    """The share of the learned curves' variance that lies between the layers, and its p."""
-
-    share: float
-    p_value: float
 
 
 def tables() -> dict[str, str]:
@@ -49,19 +39,3 @@ def learned_curves(study: str, model: str) -> np.ndarray:
     rows = rows[(rows["model"] == model) & (rows["slot"] != "pooler") & (rows["pretraining_seed"] != GRID_SEED)]
     values = rows.sort_values(["pretraining_seed", "slot"]).loc[:, "-3.0":].to_numpy()
     return values.reshape(rows["pretraining_seed"].nunique(), rows["slot"].nunique(), -1)
-
-
-def layer_effect(curves: np.ndarray) -> LayerEffect:
-    """Tests whether the shapes (S, L, P) differ by layer, against every order of the layers within each seed."""
-    shapes = (curves - curves.mean(-1, keepdims=True)) / curves.std(-1, keepdims=True)  # without offset and scale
-    deviations = shapes - shapes.mean((0, 1))
-    S, L, _ = deviations.shape
-
-    def between_layers(orders: tuple[tuple[int, ...], ...]) -> float:
-        layer_means = deviations[np.arange(S)[:, None], orders].mean(0)
-        return float(np.mean(layer_means**2) / np.mean(deviations**2))
-
-    # Ordering all seeds alike changes nothing, so the first keeps its order. The first of these is the true one.
-    in_order = tuple(range(L))
-    shares = [between_layers((in_order, *others)) for others in product(permutations(in_order), repeat=S - 1)]
-    return LayerEffect(shares[0], float(np.mean(np.array(shares) >= shares[0])))

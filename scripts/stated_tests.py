@@ -26,10 +26,11 @@ from study_tables import (
 )
 
 from actbench.analysis.labels import MATCHED
-from actbench.analysis.statistics import CONFIDENCE, MARGIN, Difference
+from actbench.analysis.layer_shapes import layer_effect
+from actbench.analysis.statistics import MARGIN, Difference
 from actbench.analysis.verdicts import Policy, in_words
 from actbench.config.placement import activation_in_label
-from actbench.report.numbers import fixed
+from actbench.report.numbers import fixed, millions
 
 BERT, DECODER, MIXTURE = "BERT", "decoder", "mixture of experts"
 NO_VERDICT = "no verdict"
@@ -84,11 +85,11 @@ class Model(NamedTuple):
 
     def on_shapes(self, name: str) -> "Test":
         """The test of whether the functions that the study's model of this name has learned differ by layer."""
-        effect = raft_tables.layer_effect(raft_tables.learned_curves(self.study, name))
+        effect = layer_effect(raft_tables.learned_curves(self.study, name))
         return self._replace(table=f"{self.study}-curves").test(
             "variance of the shapes between the layers",
             f"{100 * effect.share:.0f} %, p = {effect.p_value:.2g}",
-            "differs" if effect.p_value < 1 - CONFIDENCE else "inconclusive",
+            "differs" if effect.is_significant else "inconclusive",
         )
 
     def on_pretraining(self, task: str, gain: float) -> "Test":
@@ -119,12 +120,6 @@ def title(label: str) -> str:
     return decoder.TITLES.get(name, name) + (" at GELU's scale" if is_matched else "")
 
 
-def millions(parameters: float) -> str:
-    """Two digits, as in "0.43 M" and "110 M"; nothing for none."""
-    rounded = float(f"{parameters / 1e6:.2g}")
-    return f"{rounded:g} M" if rounded else ""
-
-
 @cache
 def all_tests() -> list[Test]:
     return [*_in_berts(), *_on_tasks(), *_of_polycom(), *_in_the_league(), *_in_the_decoders_of_try(), *in_main_job()]
@@ -137,7 +132,8 @@ def page() -> str:
         source = f"[{where.study}](../../recipes/studies/{where.study}.yaml), " if where.study else ""
         kind = ", ".join(filter(None, (where.kind, where.remark)))
         tokens = f"{where.tokens_a_parameter:g}" if where.tokens_a_parameter else ""
-        cells = [subject, result, its_verdict, kind, millions(where.parameters), tokens]
+        parameters = millions(where.parameters) if where.parameters else ""
+        cells = [subject, result, its_verdict, kind, parameters, tokens]
         text += f"| {' | '.join(cells)} | {source}[runs](../results/{where.table}.csv) |\n"
     return f"{INTRODUCTION}\n{text}"
 

@@ -2,7 +2,7 @@
 
 A claim is one-sided: in every model it is about, the activation's result is lower (or higher) than its rival's by
 more than a margin. Stated before the runs, it is a family of tests of its own; stated later, its paired t-test is
-corrected together with the model's other comparisons.
+corrected together with the model's other comparisons. A claim about shapes has no rival: see layer_shapes.py.
 """
 
 from collections.abc import Iterator, Sequence
@@ -10,18 +10,24 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Annotated, Literal, NamedTuple, get_args
 
-from pydantic import AwareDatetime, Field
+from pydantic import AwareDatetime, BeforeValidator, Field
 
 from actbench.analysis.cohorts import Cohort
 from actbench.analysis.comparisons import Comparison, Family, PlannedComparison
 from actbench.analysis.estimates import Estimate, Interval, holm_corrected
+from actbench.analysis.layer_shapes import LayerEffect, layer_curves, layer_effect
 from actbench.analysis.statistics import Difference
-from actbench.analysis.verdicts import ON_CLAIM, Policy, decide
+from actbench.analysis.verdicts import ENOUGH_PAIRS, ON_CLAIM, Policy, decide
 from actbench.analysis.verdicts import ClaimVerdict as Verdict
 from actbench.config.section import NonNegativeFloat, Section, Several
-from actbench.errors import nearest
+from actbench.errors import BadInput, nearest
 
 Test = tuple[float | None, Interval | None]  # a corrected p, and the interval that agrees with it
+
+
+def _as_text(figure: object) -> object:
+    """YAML reads -0.019 as a number. It is shown as our own differences are, with its sign."""
+    return f"{figure:+}".replace("-", "\N{MINUS SIGN}") if type(figure) in (int, float) else figure
 
 
 class Claim(Section):
@@ -41,6 +47,11 @@ class Claim(Section):
     """than the rival; null: lower for a loss, higher for a score"""
     margin: NonNegativeFloat = 0.0
     """the minimum difference, in nats or points"""
+    about: Literal["result", "shapes"] = "result"
+    """`result`: the loss or the score. `shapes`: the functions learned in pre-training
+    [differ by layer](statistics.md#shapes-by-layer); that takes no `against`, `task`, `direction` or `margin`"""
+    paper: Annotated[str, BeforeValidator(_as_text)] = ""
+    """the published difference, as a number or in words; it is shown beside yours, and is not tested"""
 
     @property
     def expected_direction(self) -> Literal["lower", "higher"]:
@@ -53,13 +64,13 @@ class Claim(Section):
         return Policy(better=self.expected_direction, judges_survivors=True)
 
     def spelled_out(self) -> "Claim":
-        """Returns the claim with its direction stated, so that both spellings of it compare equal."""
-        return self.model_copy(update={"direction": self.expected_direction})
+        """Returns the claim with its direction stated and without the paper's figure, so that equal tests are equal."""
+        return self.model_copy(update={"direction": self.expected_direction, "paper": ""})
 
     def is_about(self, comparison: Comparison) -> bool:
         """Whether this is the claim's activation against its rival, in one of the claim's models."""
         cohort = comparison.cohort
-        if cohort.text is not None or not _covers(self, cohort):
+        if self.about == "shapes" or cohort.text is not None or not _covers(self, cohort):
             return False
         if cohort.find_variant(self.activation) is not comparison.variant:
             return False
@@ -74,6 +85,7 @@ class Statement(Section):
     time: AwareDatetime
     finished: Annotated[int, Field(ge=0)]
     baseline: str
+    baselines: dict[str, str] = Field(default_factory=dict)
     claim: Claim | None = None
     claims: Several[Claim] = ()
     comparisons: Several[PlannedComparison] = ()
@@ -87,7 +99,8 @@ class Statement(Section):
     def parts(self) -> dict[str, object]:
         """Returns its parts, normalised so that equivalent spellings compare equal; None for a missing part."""
         pairs = sorted((pair.activation, pair.against) for pair in self.comparisons)
-        return {"claim": self.all_claims or None, "comparisons": pairs or None, "baseline": self.baseline}
+        baselines = (self.baseline, self.baselines)
+        return {"claim": self.all_claims or None, "comparisons": pairs or None, "baseline": baselines}
 
 
 class Change(NamedTuple):
@@ -103,6 +116,7 @@ class Finding(NamedTuple):
     """The verdict of one model's runs on the claim.
 
     `p_value` is that of the paired t-test against the margin, adjusted by Holm's method; None without a test.
+    A claim about shapes has an `effect` and its p, and no `difference`.
     """
 
     model: str
@@ -110,6 +124,7 @@ class Finding(NamedTuple):
     difference: Difference | None = None
     p_value: float | None = None
     why: str = ""  # the reason that it cannot be judged
+    effect: LayerEffect | None = None
 
 
 def changes(statements: Sequence[Statement]) -> Iterator[Change]:
@@ -157,7 +172,7 @@ def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
     if not covered:
         finding = Finding(claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, list(cohorts)))
         return finding.verdict, (finding,)
-    claimed = {comparison.cohort: comparison for comparison in family.all if claim.is_about(comparison)}
+    claimed = {comparison.cohort: comparison for comparison in evidence(claim, family)}
     tests = _tests(claim, family)
     findings = []
     for cohort in covered:
@@ -170,8 +185,20 @@ def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
     for cohort in family.without_results:
         if _covers(claim, cohort):
             findings.append(Finding(cohort.name, "cannot be judged", why="none of its runs is finished"))
-    worst = min((finding.verdict for finding in findings), key=get_args(Verdict).index)
-    return worst, tuple(findings)
+    return worst_verdict(findings), tuple(findings)
+
+
+def worst_verdict(findings: Sequence[Finding]) -> Verdict:
+    """A claim holds only if it holds in every model."""
+    return min((finding.verdict for finding in findings), key=get_args(Verdict).index)
+
+
+def evidence(claim: Claim, family: Family) -> list[Comparison]:
+    """Returns the comparison of each model that the claim rests on. For shapes, only its variant counts."""
+    if claim.about == "result":
+        return [comparison for comparison in family.all if claim.is_about(comparison)]
+    covered = [comparison for comparison in family.pretraining if _covers(claim, comparison.cohort)]
+    return [each for each in covered if each.variant is each.cohort.find_variant(claim.activation)]
 
 
 def _tests(claim: Claim, family: Family) -> dict[Comparison, Test]:
@@ -211,12 +238,30 @@ def _why_no_comparison(claim: Claim, cohorts: Sequence[Cohort]) -> str:
 
 def _finding(claim: Claim, comparison: Comparison, family: Family, test: Test) -> Finding:
     model, difference = comparison.cohort.name, comparison.difference
+    if claim.about == "shapes":
+        try:
+            return on_shapes(model, layer_effect(layer_curves(comparison.variant.runs.values())))
+        except BadInput as error:
+            return Finding(model, "cannot be judged", why=str(error))
     if difference is None:
-        missing = comparison.cohort.why_not_found(family.baseline)
+        missing = comparison.cohort.why_not_found(family.baseline_of(comparison.cohort))
         why = "it is the baseline itself" if comparison.is_baseline else missing
         return Finding(model, "cannot be judged", why=why)
+    return on_difference(claim, model, difference, test)
+
+
+def on_shapes(model: str, effect: LayerEffect) -> Finding:
+    """The verdict on shapes that differ by layer. The test cannot show that they are equal, so it refutes nothing."""
+    if effect.seeds < ENOUGH_PAIRS:
+        return Finding(model, "cannot be judged", why=f"it takes {ENOUGH_PAIRS} seeds, and has {effect.seeds}")
+    verdict: Verdict = "supported" if effect.is_significant else "not supported"
+    return Finding(model, verdict, p_value=effect.p_value, effect=effect)
+
+
+def on_difference(claim: Claim, model: str, difference: Difference, test: Test) -> Finding:
+    """The verdict on a difference, whose `test` is against the claim's margin."""
     p, interval = test
-    verdict = ON_CLAIM[decide(interval, difference.pairs, claim.policy, has_failures=bool(family.unfinished))]
+    verdict = ON_CLAIM[decide(interval, difference.pairs, claim.policy)]
     if p is None or verdict == "cannot be judged":
         return Finding(model, "cannot be judged", difference, p, difference.caution)
     return Finding(model, verdict, difference, p)

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Literal
 
+from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped, seed_key
 from actbench.analysis.labels import usual_partner, without_scale
 from actbench.analysis.leaks import discredited
@@ -73,7 +74,7 @@ class Comparison:
 class Family:
     """All comparisons with `baseline`, plus the `stated` pairs."""
 
-    baseline: str
+    baseline: Baseline
     cohorts: Sequence[Cohort]  # those with a result, including pretrained checkpoints
     pretraining: tuple[Comparison, ...]
     finetuning: tuple[Comparison, ...]
@@ -85,6 +86,10 @@ class Family:
     without_results: Sequence[Cohort]  # training cohorts with no finished run
     chosen: Sequence[str]  # settings chosen by grid search on the selection set
     claim_of: Callable[[Comparison], Hashable]  # the claim about it that was stated before the runs, or None
+
+    def baseline_of(self, cohort: Cohort) -> str:
+        """The name or label of the cohort's baseline."""
+        return baseline_in(cohort, self.baseline)
 
     @property
     def all(self) -> tuple[Comparison, ...]:
@@ -138,7 +143,7 @@ class Family:
 
 def compare(
     runs: Sequence[Run],
-    baseline: str,
+    baseline: Baseline,
     chosen: Sequence[str] = (),
     stated: Sequence[PlannedComparison] = (),
     margin: float = MARGIN,
@@ -158,11 +163,11 @@ def compare(
         comparisons: list[Comparison] = []
         for cohort in comparable:
             if cohort.measure == measure:
-                comparisons += _to_baseline(cohort, baseline)
+                comparisons += _to_baseline(cohort, baseline_in(cohort, baseline))
         return tuple(comparisons)
 
     def of_pair(pair: PlannedComparison) -> list[Comparison]:
-        comparisons = [_stated(cohort, pair, baseline) for cohort in comparable]
+        comparisons = [_stated(cohort, pair, baseline_in(cohort, baseline)) for cohort in comparable]
         return [comparison for comparison in comparisons if comparison is not None]
 
     family = Family(

@@ -115,7 +115,7 @@ def test(
         raise BadInput(problems)
     from actbench.analysis.comparisons import compare as compare_with_baseline
     from actbench.report.findings import findings
-    from actbench.report.short_runs import short_run_notes
+    from actbench.report.short_runs import length_notes
     from actbench.report.tables.differences import result_tables
 
     chosen = runs_to_compare(run, runs, where)
@@ -140,5 +140,5 @@ def test(
     print("\n".join(table.to_text(terminal_width()) for table in tables))
     for model, lines in sentences.items():
         print("\n".join([model, *bullets(lines, terminal_width())]))
-    for note in short_run_notes(family.all):
+    for note in length_notes(family.all):
         print("\n".join(["", *wrapped(note, terminal_width())]))

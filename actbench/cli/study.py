@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from itertools import chain
 from pathlib import Path
 from time import sleep
@@ -31,7 +31,7 @@ from actbench.report.tables.layout import aligned
 if TYPE_CHECKING:
     from rich.text import Text
 
-    from actbench.study import Changes, Graph
+    from actbench.study import Changes, Graph, Outcome
     from actbench.study.status import Progress
 
 app = typer.Typer(no_args_is_help=True, help="Many runs as one experiment.")
@@ -53,7 +53,7 @@ OnlyOption = Annotated[
 class Options:
     """A study file, its overrides, and the locations of its runs and data."""
 
-    file: Annotated[Path, typer.Argument(help="A study file, or one that comes with actbench, as in reproduce.")]
+    file: Annotated[Path, typer.Argument(help="A study file, or one that comes with actbench, as in findings.")]
     runs: RunsOption = RUNS
     as_json: JsonOption = False
     keys: Annotated[
@@ -103,7 +103,7 @@ def run(
 ) -> None:
     """Train a study's runs and their follow-ups, write the report, and print the verdicts. Finished runs are skipped.
 
-    Example: actbench study run reproduce --jobs 2
+    Example: actbench study run findings --jobs 2
     """
     from actbench.store import Run
     from actbench.study import load_study, plan_graph, run_study
@@ -125,14 +125,23 @@ def run(
     if study.as_json:
         print_json(outcome.facts())
     else:
-        done = plural(outcome.finished, "finished run")
-        log.info(f"{done}, {len(outcome.failed)} failed; report: {outcome.report or 'none'}")
-        if outcome.verdicts is not None and outcome.verdicts.rows:
-            print(f"\n{outcome.verdicts.to_text(terminal_width())}", end="")
+        _print_outcome(outcome)
     if outcome.failed:
         diverged = all(Run(study.runs / name).diverged for name in outcome.failed)  # and would again
         again = "" if retry or diverged else "\n--retry tries failed runs again"
         raise RunFailed("\n".join(f"{name}: {reason}" for name, reason in outcome.failed.items()) + again)
+
+
+def _print_outcome(outcome: Outcome) -> None:
+    """The report's path comes just before the last table, so that both are on the last screen."""
+    table = outcome.verdicts
+    if table is not None and table.followed_by is not None:
+        print(f"\n{replace(table, followed_by=None).to_text(terminal_width())}", flush=True)
+        table = table.followed_by
+    done = plural(outcome.finished, "finished run")
+    log.info(f"{done}, {len(outcome.failed)} failed; report: {outcome.report or 'none'}")
+    if table is not None and table.rows:
+        print(f"\n{table.to_text(terminal_width())}", end="")
 
 
 @app.command()
@@ -140,7 +149,7 @@ def run(
 def report(study: Options) -> None:
     """Write a report of the finished runs.
 
-    Example: actbench study report reproduce
+    Example: actbench study report findings
     """
     from actbench.study import report_study
 
@@ -164,7 +173,7 @@ def plan(
 ) -> None:
     """Show a study's runs, and how many tokens, hours and bytes they will take on this machine. Trains nothing.
 
-    Example: actbench study plan reproduce --jobs 2
+    Example: actbench study plan findings --jobs 2
     """
     from actbench.study.estimate import estimate
 
@@ -217,7 +226,7 @@ def status(
 ) -> None:
     """Show which runs of a study are finished, running, failed or to do.
 
-    Example: actbench study status reproduce --watch
+    Example: actbench study status findings --watch
     """
     from actbench.study.status import status as read_status
 

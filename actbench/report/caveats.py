@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
+from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import Cohort, Variant, grouped
 from actbench.analysis.comparisons import cohorts_by_result, result_of, sizes_differ
 from actbench.analysis.labels import activation_label, without_attention, without_scale
@@ -18,7 +19,7 @@ INCOMPARABLE = "cannot be compared with published ones"
 
 
 def caveats(
-    runs: Sequence[Run], baseline: str, chosen: Sequence[str] = (), tuning_runs: Sequence[Run] = ()
+    runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str] = (), tuning_runs: Sequence[Run] = ()
 ) -> list[str]:
     """Returns caveats on missing runs, small scale, stand-in data and unequal treatment.
 
@@ -46,7 +47,12 @@ def caveats(
     ]
 
 
-def _two_baselines(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
+def _two_baselines(compared: Sequence[Cohort], baseline: Baseline) -> Iterator[str]:
+    for name, cohorts in grouped(compared, lambda cohort: baseline_in(cohort, baseline)).items():
+        yield from _other_partners(cohorts, name)
+
+
+def _other_partners(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
     labels = {variant.label for cohort in compared for variant in cohort.variants}
     for label in sorted(labels - {baseline}):
         if baseline in labels and without_scale(label) == baseline:
@@ -189,9 +195,9 @@ def _same_scores(compared: Sequence[Cohort]) -> Iterator[str]:
         )
 
 
-def _unmatched_sizes(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
+def _unmatched_sizes(compared: Sequence[Cohort], baseline: Baseline) -> Iterator[str]:
     for cohort in compared:
-        partner = cohort.find_variant(baseline)
+        partner = cohort.find_variant(baseline_in(cohort, baseline))
         if cohort.measure != "pretrain" or partner is None:
             continue
         uneven = []
@@ -201,8 +207,8 @@ def _unmatched_sizes(compared: Sequence[Cohort], baseline: str) -> Iterator[str]
                 uneven.append(f"{variant.label} {fixed(1, '+')(100 * (ratio - 1))} %")
         if uneven:
             yield (
-                f"{cohort.name}: sizes are not matched. Parameters relative to {baseline}: {join(uneven)}. "
-                "Differences may be due to size."
+                f"{cohort.name}: sizes are not matched. Parameters relative to {baseline_in(cohort, baseline)}: "
+                f"{join(uneven)}. Differences may be due to size."
             )
 
 
@@ -305,7 +311,7 @@ def _untuned(compared: Sequence[Cohort], tuning_runs: Sequence[Run]) -> Iterator
             )
 
 
-def _unequal_searches(compared: Sequence[Cohort], baseline: str) -> Iterator[str]:
+def _unequal_searches(compared: Sequence[Cohort], baseline: Baseline) -> Iterator[str]:
     """Yields a caveat where a variant's settings were chosen among more points than the baseline's."""
 
     def points(variant: Variant | None) -> int:
@@ -315,7 +321,7 @@ def _unequal_searches(compared: Sequence[Cohort], baseline: str) -> Iterator[str
 
     uneven: dict[tuple[str, str], list[str]] = {}
     for cohort in compared:
-        baseline_points = points(cohort.find_variant(baseline))
+        baseline_points = points(cohort.find_variant(baseline_in(cohort, baseline)))
         for variant in cohort.variants:
             if 0 < baseline_points < points(variant):
                 between = plural(baseline_points, "point"), f"{variant.label} among {points(variant)}"

@@ -3,10 +3,22 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC
-from typing import TypedDict
+from typing import NamedTuple, TypedDict
 
-from actbench.analysis.claims import Change, Claim, Finding, Statement, Verdict, changes, judge, preregistered_at
+from actbench.analysis.claims import (
+    Change,
+    Claim,
+    Finding,
+    Statement,
+    Verdict,
+    changes,
+    evidence,
+    judge,
+    preregistered_at,
+    worst_verdict,
+)
 from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.layer_shapes import LayerEffect
 from actbench.analysis.statistics import ENOUGH_PAIRS, Difference
 from actbench.analysis.verdicts import in_words
 from actbench.report.findings import size_notes
@@ -15,13 +27,14 @@ from actbench.report.numbers import (
     digits_for,
     fixed,
     join,
+    millions,
     p_value,
     plural,
     scale_of,
     value_range,
     with_interval,
 )
-from actbench.report.short_runs import LIMIT, is_short, tokens_per_parameter
+from actbench.report.short_runs import Training, is_short, tokens_per_parameter, training_of
 
 PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
 MEANING: dict[Verdict, str] = {
@@ -30,6 +43,7 @@ MEANING: dict[Verdict, str] = {
     "refuted": "At this size and length of training, the runs contradict the claim.",
     "cannot be judged": "These runs cannot tell.",
 }
+SHAPES_DIFFER = "The layers' shapes differ significantly."
 
 
 class FindingFacts(TypedDict):
@@ -40,6 +54,18 @@ class FindingFacts(TypedDict):
     mean: float | None
     p_value: float | None
     why: str
+    share_between_layers: float | None
+
+
+class ClaimRow(NamedTuple):
+    """A claim's cells in the table with which a study ends. What is not known is empty."""
+
+    claim: str
+    paper: str
+    ours: str
+    verdict: str
+    parameters: str
+    steps: str
 
 
 @dataclass(frozen=True)
@@ -48,8 +74,7 @@ class ClaimText:
 
     `tested` is the claim in exact terms, and when it was stated if that was before the first run was finished.
     `brief` is the `meaning` with the measured difference in place of its first sentence, if there is just one.
-    `amount` is that difference, or the range of several. `cautions` are the sentences of the `meaning` that qualify
-    the verdict. `is_short` says that the verdict rests on runs in which a lead may be a head start.
+    `cautions` are the sentences of the `meaning` that qualify the verdict.
     """
 
     text: str
@@ -59,36 +84,19 @@ class ClaimText:
     brief: str
     reasons: tuple[str, ...]
     data: dict[str, object]
-    amount: str
+    row: ClaimRow
     cautions: tuple[str, ...]
-    is_short: bool
 
     @property
     def word(self) -> str:
         """The verdict as people read it."""
         return in_words(self.verdict)
 
-    @property
-    def headline(self) -> str:
-        """The verdict as a heading, which names its limit."""
-        return f"{self.word.capitalize()} in short runs" if self.is_short else self.word.capitalize()
-
-    @property
-    def limit(self) -> str:
-        """The sentence that stands beside a verdict of short runs; empty for any other."""
-        return LIMIT if self.is_short else ""
-
 
 def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (), not_begun: int = 0) -> ClaimText:
     """The verdict on a claim, in words. `statements` tell when it was stated, if that is known."""
     verdict, results = judge(claim, family)
-    what = "validation loss after pre-training" if claim.task is None else f"score on {claim.task}"
-    margin = f" by more than {claim.margin:g} {scale_of(claim.task).unit}" if claim.margin else ""
-    models = "every model" if claim.model is None else claim.model
-    claimed = [comparison for comparison in family.all if claim.is_about(comparison)]
-    partners = {comparison.against or family.baseline for comparison in claimed}
-    than = f"than {' or '.join(sorted(partners)) or claim.against or family.baseline}{margin}"
-    tested = f"Tested: {claim.activation} has a {claim.expected_direction} {what} {than}, in {models}."
+    claimed = evidence(claim, family)
     is_judged = verdict != "cannot be judged"
     in_short_runs = is_judged and any(is_short(comparison.variant.first) for comparison in claimed)
     data = {
@@ -99,8 +107,8 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
         "findings": [_facts(result) for result in results],
     }
     reasons = tuple(f"{result.model}: {in_words(result.verdict)}, {_reason(result, claim)}." for result in results)
-    tested = f"{tested} {preregistration(claim, statements)}".rstrip()
-    cautions = [*_within_margin(results), *size_notes(claimed)]
+    tested = f"{_tested(claim, claimed, family)} {preregistration(claim, statements)}".rstrip()
+    cautions = [*_within_margin(results), *size_notes(list(filter(claim.is_about, claimed)))]
     if not statements:
         cautions.append("No record says that the claim was stated before the runs.")
     elif len(statements[-1].all_claims) > 1 and preregistered_at(claim, statements) is None:
@@ -108,12 +116,38 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
     missing = len(family.unfinished) + not_begun
     if missing:
         cautions.append(f"This leaves out {plural(missing, 'failed or unfinished run')} of the study. {PROVISIONAL}")
-    meaning = brief = " ".join([MEANING[verdict], *_scope(claimed), *cautions])
-    difference = results[0].difference
-    if len(results) == 1 and difference is not None and is_judged:
-        brief = " ".join([_amount(difference, claim) + ".", *_scope(claimed), *cautions])
-    amount = _amount_over_models(results, claim)
-    return ClaimText(claim.text, tested, verdict, meaning, brief, reasons, data, amount, (*cautions,), in_short_runs)
+    trainings = [training_of(comparison.variant.first) for comparison in claimed]
+    row = claim_row(claim, results, list(filter(None, trainings)))
+    published = [f"The paper: {claim.paper}."] if claim.paper else []
+    context = [*published, *_scope(claimed), *cautions]
+    opening = SHAPES_DIFFER if (claim.about, verdict) == ("shapes", "supported") else MEANING[verdict]
+    meaning = brief = " ".join([opening, *context])
+    if len(results) == 1 and is_judged:
+        brief = " ".join([f"{row.ours}.", *context])
+    return ClaimText(claim.text, tested, verdict, meaning, brief, reasons, data, row, tuple(cautions))
+
+
+def claim_row(claim: Claim, findings: Sequence[Finding], trainings: Sequence[Training]) -> ClaimRow:
+    """The claim's cells. Several models give ranges."""
+    parameters = steps = ""
+    if trainings:
+        parameters = value_range([training.parameters for training in trainings], millions)
+        steps = value_range([training.steps for training in trainings])
+    verdict = in_words(worst_verdict(findings))
+    return ClaimRow(claim.text, claim.paper, _amount_over_models(findings, claim), verdict, parameters, steps)
+
+
+def _tested(claim: Claim, claimed: Sequence[Comparison], family: Family) -> str:
+    """The claim in exact terms."""
+    models = "every model" if claim.model is None else claim.model
+    if claim.about == "shapes":
+        shapes = f"the functions that {claim.activation} learns on [−3, 3], without their offset and scale,"
+        return f"Tested: {shapes} differ by layer, in {models}."
+    what = "validation loss after pre-training" if claim.task is None else f"score on {claim.task}"
+    margin = f" by more than {claim.margin:g} {scale_of(claim.task).unit}" if claim.margin else ""
+    partners = {comparison.against or family.baseline_of(comparison.cohort) for comparison in claimed}
+    than = f"than {' or '.join(sorted(partners)) or claim.against or family.baseline}{margin}"
+    return f"Tested: {claim.activation} has a {claim.expected_direction} {what} {than}, in {models}."
 
 
 def _scope(claimed: Sequence[Comparison]) -> list[str]:
@@ -123,7 +157,8 @@ def _scope(claimed: Sequence[Comparison]) -> list[str]:
         run = comparison.variant.first.pretraining
         if length := tokens_per_parameter(run):
             tokens = f"{length:.2g}" if length < 1 else f"{length:,.1f}"
-            sizes.append(f"{count(run.info['model']['parameters'])} parameters and {tokens} tokens a parameter")
+            parameters, steps = count(run.info["model"]["parameters"]), plural(run.summary["steps"], "step")
+            sizes.append(f"{parameters} parameters after {steps} ({tokens} tokens a parameter)")
     return [f"Measured at {', and at '.join(dict.fromkeys(sizes))}."] if sizes else []
 
 
@@ -141,8 +176,19 @@ def _amount(difference: Difference, claim: Claim) -> str:
     return f"{with_interval(difference.mean, difference.interval, scale.digits, '+')} {scale.unit}"
 
 
+def _share(effects: Sequence[LayerEffect]) -> str:
+    return f"{value_range([100 * effect.share for effect in effects], fixed(0))} % of their variance"
+
+
+def _p(value: float) -> str:
+    return f"p = {p_value(value)}".replace("= <", "<")
+
+
 def _amount_over_models(findings: Sequence[Finding], claim: Claim) -> str:
     """The one difference with its interval, or the lowest and the highest of several; empty if there is none."""
+    effects = [finding.effect for finding in findings if finding.effect]
+    if effects:
+        return f"{_share(effects)}, {_p(max(effect.p_value for effect in effects))}"
     differences = [finding.difference for finding in findings if finding.difference]
     means = [difference.mean for difference in differences if difference.mean is not None]
     if not means:
@@ -160,6 +206,7 @@ def _facts(finding: Finding) -> FindingFacts:
         "mean": finding.difference.mean if finding.difference else None,
         "p_value": finding.p_value,
         "why": finding.why,
+        "share_between_layers": finding.effect.share if finding.effect else None,
     }
 
 
@@ -188,7 +235,10 @@ def _late(change: Change) -> str:
 
 
 def _reason(finding: Finding, claim: Claim) -> str:
-    difference = finding.difference
+    difference, effect = finding.difference, finding.effect
+    if effect:
+        share = f"{_share([effect])} is between layers, over {plural(effect.seeds, 'seed')}"
+        return f"{share}; permutation test of the layers within each seed, {_p(effect.p_value)}"
     if difference is None or difference.mean is None:
         return finding.why
     over = f"{_amount(difference, claim)} over {plural(difference.pairs, 'seed')}"
@@ -197,6 +247,5 @@ def _reason(finding: Finding, claim: Claim) -> str:
     if finding.why or finding.p_value is None:
         return f"{over}; {finding.why}"
     against = f" against the margin of {claim.margin:g}" if claim.margin else ""
-    p = f"p = {p_value(finding.p_value)}".replace("= <", "<")
     correction = f" after Holm's correction for {difference.tests} comparisons" if difference.tests > 1 else ""
-    return f"{over}; paired t-test{against}, {p}{correction}"
+    return f"{over}; paired t-test{against}, {_p(finding.p_value)}{correction}"

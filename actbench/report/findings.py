@@ -25,8 +25,9 @@ def findings(family: Family, shown: Collection[Comparison] = ()) -> dict[str, li
     untested = family.checkpoint_estimates
     by_model = {}
     for model, comparisons in grouped(family.all, lambda comparison: comparison.cohort.name).items():
+        baseline = family.baseline_of(comparisons[0].cohort)
         tested = [comparison for comparison in comparisons if comparison not in untested and comparison not in shown]
-        sentences = [*_significant(tested), *_level(tested), *_inconclusive(tested, family.baseline)]
+        sentences = [*_significant(tested), *_level(tested), *_inconclusive(tested, baseline)]
         estimates = [_estimate(untested[comparison]) for comparison in comparisons if comparison in untested]
         if estimates:
             sentences += [*estimates, ONE_CHECKPOINT]
@@ -34,7 +35,7 @@ def findings(family: Family, shown: Collection[Comparison] = ()) -> dict[str, li
         if sentences:
             by_model[model] = sentences
         elif all(comparison.is_baseline for comparison in comparisons):
-            by_model[model] = [f"Only {family.baseline} was run: there is nothing to compare."]
+            by_model[model] = [f"Only {baseline} was run: there is nothing to compare."]
     return by_model
 
 

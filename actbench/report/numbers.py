@@ -98,6 +98,12 @@ def count(value: float) -> str:
     return f"{value:,.0f}"
 
 
+def millions(parameters: float) -> str:
+    """Formats a model's size with two digits, as in "0.43 M" or "110 M"."""
+    rounded = float(f"{parameters / 1e6:.2g}")
+    return f"{rounded:,g} M"
+
+
 def other_size(parameters_ratio: float | None) -> str:
     """Formats the ratio of two models' sizes, as in "68.0 % more parameters"."""
     excess = (parameters_ratio or 1) - 1

@@ -14,6 +14,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
 from actbench.analysis.approximation import StoredFits
+from actbench.analysis.baselines import Baseline
 from actbench.analysis.claims import Claim, Statement, preregistered_at
 from actbench.analysis.cohorts import ANALYSIS, seed_key
 from actbench.analysis.comparisons import Comparison, Family, PlannedComparison, compare
@@ -26,7 +27,7 @@ from actbench.report.claims import PROVISIONAL, ClaimText, claim_text, late_chan
 from actbench.report.findings import describe_runs, findings
 from actbench.report.numbers import plural
 from actbench.report.sections import Contents, Picture, Section
-from actbench.report.short_runs import HEAD_START, short_run_notes
+from actbench.report.short_runs import length_notes
 from actbench.report.tables.scores import unigram_notes
 from actbench.report.tables.table import Table, markdown
 from actbench.report.tables.verdicts import verdicts_table
@@ -70,7 +71,7 @@ class Report:
     title: str
     note: str
     claims: list[ClaimText]
-    short_runs: list[str]  # the limit of the findings, if they rest on short runs
+    lengths: list[str]  # the steps behind the findings, and the limit that they set
     findings: dict[str, list[str]]  # by model
     findings_not_drawn: dict[str, list[str]]  # the page has these, and `learned` in the place of the others
     learned: Picture | None
@@ -94,7 +95,7 @@ def write_report(
     folder: Path,
     text: StudyText,
     runs: Sequence[Run],
-    baseline: str,
+    baseline: Baseline,
     chosen: Sequence[str] = (),
     fitted: StoredFits | None = None,
     tried: Sequence[Sequence[Run]] = (),
@@ -120,7 +121,7 @@ def write_report(
         title=text.title,
         note=text.note,
         claims=[claim_text(claim, family, text.statements, text.not_begun) for claim in text.claims],
-        short_runs=short_run_notes(family.all),
+        lengths=length_notes(family.all),
         findings=findings(family),
         findings_not_drawn=findings(family, _on_first_screen(contents, text) if learned else ()),
         learned=learned,
@@ -150,11 +151,12 @@ def write_report(
     data = {
         "title": text.title,
         "about": text.about,
-        "baseline": baseline,
+        "baseline": baseline if isinstance(baseline, str) else baseline.usual,
+        "baselines": {cohort.name: family.baseline_of(cohort) for cohort in family.cohorts},
         "chosen": list(chosen),
         "claim": claims[0] if claims else None,
         "claims": claims,
-        "caveats": [*report.caveats, *report.short_runs],
+        "caveats": [*report.caveats, *report.lengths],
         "files": written,
         "tables": [table.to_json() for table in tables if not table.name.startswith("setup")],
         "setup": [table.to_json() for table in tables if table.name.startswith("setup")],
@@ -240,7 +242,6 @@ def _html(report: Report, folder: Path, colour_of: Mapping[str, str]) -> str:
     page = environment.get_template("page.html.jinja").render(
         report=report,
         colour_of=colour_of,
-        head_start=HEAD_START,
         styles=[asset(name) for name in STYLES],
         scripts=scripts,
         policy=" ".join(f"'sha256-{digest}'" for digest in digests),
@@ -252,11 +253,10 @@ def _markdown(report: Report) -> str:
     """The report as GitHub's Markdown, with links to its figures: a summary, then an appendix with everything else."""
     main, appendix = [f"# {markdown(report.title)}"], ["# Appendix"]
     for claim in report.claims:
-        meaning = markdown(f"{claim.meaning} {claim.limit}")
-        main += [f"**Claim: {markdown(claim.text)}**", f"**{claim.headline}.** {meaning}"]
+        main += [f"**Claim: {markdown(claim.text)}**", f"**{claim.word.capitalize()}.** {markdown(claim.meaning)}"]
         heading = "## Claim" if len(report.claims) == 1 else f"## Claim: {markdown(claim.text)}"
         appendix += [heading, _bullets([claim.tested, *claim.reasons])]
-    main += [f"**{markdown(note)}**" for note in (report.note, *report.short_runs) if note]
+    main += [f"**{markdown(note)}**" for note in (report.note, *report.lengths) if note]
     main += [f"**{markdown(model)}**\n\n{_bullets(sentences)}" for model, sentences in report.findings.items()]
     main += [_item(picture) for picture in (report.overview, report.learned) if picture]
     if report.unigram_notes:

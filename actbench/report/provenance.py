@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Literal, TypedDict, get_args
 
+from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import ANALYSIS, cohorts, seed_key
 from actbench.analysis.comparisons import has_result, result_of
 from actbench.analysis.labels import labels
@@ -27,13 +28,13 @@ class RecipeChange(TypedDict):
     run: object
 
 
-def provenance_tables(runs: Sequence[Run], baseline: str, chosen: Sequence[str]) -> list[Table]:
+def provenance_tables(runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str]) -> list[Table]:
     """The tables of the runs, of their hashes, and of their data and machines."""
     facts = [facts_table(part, runs) for part in get_args(Part)]
     return [runs_table(runs, baseline, chosen), hashes_table(runs), *facts]
 
 
-def runs_table(runs: Sequence[Run], baseline: str, chosen: Sequence[str] = ()) -> Table:
+def runs_table(runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str] = ()) -> Table:
     """Every run, finished or not, its result, and how its recipe differs from the baseline run's of the same seeds."""
     partners = _partners(runs, baseline, chosen)
     rows = [_run_row(run, activation, partners.get(run.id)) for run, activation in zip(runs, labels(runs), strict=True)]
@@ -85,11 +86,11 @@ def facts_table(name: Part, runs: Sequence[Run]) -> Table:
     return Table.of(name, name.capitalize(), [text("fact"), text("value"), number_of_runs], rows, detail=True)
 
 
-def _partners(runs: Sequence[Run], baseline: str, chosen: Sequence[str]) -> dict[str, Run | None]:
+def _partners(runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str]) -> dict[str, Run | None]:
     """Returns, by each run's ID, the baseline's run with the same seeds."""
     partners: dict[str, Run | None] = {}
     for cohort in cohorts(runs, chosen):
-        partner = cohort.find_variant(baseline)
+        partner = cohort.find_variant(baseline_in(cohort, baseline))
         if partner is None:
             continue
         for variant in cohort.variants:

@@ -126,7 +126,7 @@ class Contents:
             activations += self._activations(cohort)
         sections = [
             Section("league", "League", [league_table(family, recipe_keys)]),
-            Section("worth", "Worth in tokens", [worth_table(worth, family.baseline)]),
+            Section("worth", "Worth in tokens", [worth_table(worth, str(family.baseline))]),
             Section("loss", "Losses", [*losses, *loss_tables]),
             Section("tasks", "Tasks and texts", tasks_and_texts),
             Section("activations", "Learned activations", activations),
@@ -174,7 +174,7 @@ class Contents:
         paired = [comparison for comparison in of_model if comparison.difference and comparison.difference.pairs]
         if not paired:
             return
-        title = f"{cohort.name}: difference to {self.family.baseline} over training"
+        title = f"{cohort.name}: difference to {self.family.baseline_of(cohort)} over training"
         caption = (
             "Lines: training loss on the same batches, smoothed; dots: validation loss. Both are means over the pairs, "
             "and a band goes from the lowest pair to the highest. Below zero is better."
@@ -184,7 +184,7 @@ class Contents:
 
     def _results(self, comparisons: Sequence[Comparison], tables: Sequence[Table]) -> Iterator[Table | Picture]:
         """The tables of one kind of result, with the figure of its differences and its performance profiles."""
-        baseline = self.family.baseline
+        baseline = str(self.family.baseline)
         results, *details = tables
         yield results
         if comparisons is not self.headline and _has_differences(comparisons):

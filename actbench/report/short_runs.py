@@ -1,14 +1,31 @@
-"""When runs are too short for their verdict to be trusted in longer training, and the words for that limit."""
+"""How long runs were trained, and the limit that this sets to their verdict.
+
+No length is known to be enough: in a narrow BERT, a lead at 30 tokens a parameter can still be a head start.
+"""
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from actbench.analysis.comparisons import Comparison
+from actbench.analysis.verdicts import LIMIT
 from actbench.report.numbers import join, value_range
 from actbench.store import Run
 
-SHORT = 10  # tokens a parameter: with fewer, a difference is often a head start
-HEAD_START = "a lead may be a head start"
-LIMIT = f"Below {SHORT} tokens a parameter, {HEAD_START} that longer training does not keep."
+SHORT = 10  # tokens a parameter
+
+
+class Training(NamedTuple):
+    """The size of a model, and the length of its pre-training."""
+
+    parameters: int
+    steps: int
+
+
+def training_of(run: Run) -> Training | None:
+    """How the run's model was pre-trained; None for a published model, trained elsewhere."""
+    if tokens_per_parameter(run) is None:
+        return None
+    return Training(run.pretraining.info["model"]["parameters"], run.pretraining.summary["steps"])
 
 
 def tokens_per_parameter(run: Run) -> float | None:
@@ -20,21 +37,21 @@ def tokens_per_parameter(run: Run) -> float | None:
 
 
 def is_short(run: Run) -> bool:
-    """Whether a lead of the run may be a head start. A model that was trained before has no start to measure."""
+    """Whether a new model saw fewer than SHORT tokens a parameter. Scripts read it; no verdict depends on it."""
     length = tokens_per_parameter(run)
     if length is None or run.pretraining.info["recipe"].get("start"):
         return False
     return round(length, 1) < SHORT
 
 
-def short_run_notes(comparisons: Iterable[Comparison]) -> list[str]:
-    """One note that names the models whose differences come from short runs; none if there are no such models."""
-    lengths: dict[str, list[float]] = {}  # by model
+def length_notes(comparisons: Iterable[Comparison]) -> list[str]:
+    """One note that names the steps behind the differences; none if no model was pre-trained here."""
+    steps: dict[str, list[int]] = {}  # by model
     for comparison in comparisons:
-        run = comparison.variant.first
-        if comparison.difference and is_short(run):
-            lengths.setdefault(comparison.cohort.name, []).append(tokens_per_parameter(run) or 0.0)
-    if not lengths:
+        training = training_of(comparison.variant.first)
+        if comparison.difference and training:
+            steps.setdefault(comparison.cohort.name, []).append(training.steps)
+    if not steps:
         return []
-    models = [f"{value_range(of_model, '{:.2g}'.format)} in {model}" for model, of_model in lengths.items()]
-    return [f"{LIMIT} Tokens a parameter here: {join(models)}."]
+    models = [f"{value_range(of_model)} steps of {model}" for model, of_model in steps.items()]
+    return [f"Measured after {join(models)}. {LIMIT}"]

@@ -132,6 +132,7 @@ def _with_names_of_runs(study: Study, activations: set[str]) -> Study:
 
     pair = ("activation", "against")
     parts = {
+        "baselines": {model: spelt_as_in_runs(label, activations) for model, label in study.baselines.items()},
         "claim": study.claim and respelt(study.claim, *pair),
         "claims": tuple(respelt(claim, *pair) for claim in study.claims),
         "comparisons": tuple(respelt(comparison, *pair) for comparison in study.comparisons),

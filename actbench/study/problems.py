@@ -5,9 +5,11 @@ Each key alone has passed schema.py. A function here checks one part of the file
 """
 
 import itertools
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
+from actbench.activations import has_coefficients
 from actbench.analysis.claims import Claim
 from actbench.analysis.labels import activation_label, usual_partner, with_attention
 from actbench.analysis.statistics import ENOUGH_PAIRS
@@ -92,26 +94,50 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
         yield from _grid_problems(experiment, key)
         for j, follow_up in enumerate(experiment.follow_ups):
             yield from _follow_up_problems(follow_up, f"{key}.follow_ups.{j}", recipes[i])
-        # The baseline may be in another experiment, if that trains one of the same models.
-        models = {recipe.name for recipe in recipes[i]}
-        if models and models.isdisjoint(runs.models_with(study.baseline)):
-            message = f"no run of experiment {i + 1} has the baseline's activation, '{study.baseline}'"
-            yield key, message, runs.suggest(study.baseline, models)
+        yield from _missing_baseline(study, i, {recipe.name for recipe in recipes[i]}, runs)
 
+    if not re.fullmatch(r"stated[a-z0-9._-]{0,62}\.json", study.record):  # any other might be a file of the report
+        yield "record", f"'{study.record}' is no name for it", "write stated-NAME.json, in lower case"
     if study.exchange_rate:
         yield from _exchange_rate_problems(all_recipes)
+        if study.baselines:
+            yield "exchange_rate", "needs one baseline for all models", "leave it or 'baselines' out"
     if study.approximation is not None:
         yield from _approximation_problems(study.approximation)
     if not all_recipes:  # every activation would seem to be missing
         return
 
+    if wrong := list(_baselines_problems(study, runs)):
+        yield from wrong
+        return  # every claim would seem to lack its pairs
     yield from _comparison_problems(study, runs)
     yield from _conflicting_claims(study)
     for key, claim in _claims_by_key(study):
-        yield from _claim_problems(claim, key, study.baseline, runs)
-        yield from _unknown_rival(claim, key, study)
-        yield from _too_few_pairs(claim, key, study.baseline, runs)
-        yield from _unknown_task(claim, key, _tasks(study, recipes))
+        yield from _claim_problems(claim, key, study, runs)
+        yield from _too_few_pairs(claim, key, study, runs)
+        if claim.about == "shapes":
+            yield from _shapes_problems(claim, key, all_recipes)
+        else:
+            yield from _unknown_rival(claim, key, study)
+            yield from _unknown_task(claim, key, _tasks(study, recipes))
+
+
+def _baselines_problems(study: Study, runs: _PlannedRuns) -> Problems:
+    for model, baseline in study.baselines.items():
+        if model not in runs.models:
+            yield f"baselines.{model}", f"no run has the model '{model}'", nearest(model, runs.models)
+        elif not runs.seeds(model, baseline):
+            yield f"baselines.{model}", f"no run of {model} has '{baseline}'", runs.suggest(baseline, [model])
+
+
+def _missing_baseline(study: Study, i: int, models: set[str], runs: _PlannedRuns) -> Problems:
+    """Finds an experiment without its baseline. That may be in another one, which trains one of the same models."""
+    if study.baselines.keys() - runs.models:  # a misspelt model is the mistake, and has its own message
+        return
+    others = models - study.baselines.keys()
+    if others and others.isdisjoint(runs.models_with(study.baseline)):
+        message = f"no run of experiment {i + 1} has the baseline's activation, '{study.baseline}'"
+        yield f"experiments.{i}", message, runs.suggest(study.baseline, others)
 
 
 def _keys_set_twice(experiment: Experiment, key: str) -> Problems:
@@ -212,8 +238,9 @@ def _comparison_problems(study: Study, runs: _PlannedRuns) -> Problems:
                 yield f"{key}.{side}", message, runs.suggest(name, runs.models)
 
         common_models = set(runs.models_with(first)) & set(runs.models_with(second))
-        if both_are_trained and _is_compared_anyway(first, second, study.baseline, runs.labels):
-            message = f"'{study.baseline}' is the baseline, which every activation is compared with anyway"
+        baselines = sorted(set(map(study.baseline_of, common_models))) or [study.baseline]
+        if both_are_trained and all(_is_compared_anyway(first, second, each, runs.labels) for each in baselines):
+            message = f"'{baselines[0]}' is the baseline, which every activation is compared with anyway"
             yield key, message, "leave the comparison out"
         elif first == second:
             yield key, f"'{first}' is compared with itself", ""
@@ -246,12 +273,13 @@ def _conflicting_claims(study: Study) -> Problems:
         yield "claims", "the study has both 'claim' and 'claims'", "list them all under 'claims', with 'claim: null'"
     for (i, first), (j, second) in itertools.combinations(enumerate(study.claims), 2):
         share_a_model = first.model == second.model or None in (first.model, second.model)
-        share_a_rival = (first.against or study.baseline) == (second.against or study.baseline)
-        if share_a_model and share_a_rival and (first.activation, first.task) == (second.activation, second.task):
+        baseline = study.baseline_of(first.model or second.model)
+        tests = {(each.about, each.activation, each.against or baseline, each.task) for each in (first, second)}
+        if share_a_model and len(tests) == 1:
             yield f"claims.{j}", f"claims.{i} is about the same comparison", "leave one of them out"
 
 
-def _claim_problems(claim: Claim, key: str, baseline: str, runs: _PlannedRuns) -> Problems:
+def _claim_problems(claim: Claim, key: str, study: Study, runs: _PlannedRuns) -> Problems:
     """Finds an activation or a model in the claim that the study does not compare with the baseline."""
     models_with = runs.models_with(claim.activation)
     models_without = [model for model in runs.models if model not in models_with]
@@ -261,33 +289,55 @@ def _claim_problems(claim: Claim, key: str, baseline: str, runs: _PlannedRuns) -
     if claim.model is not None and claim.model not in runs.models:
         message = f"no run has the claim's model, '{claim.model}'"
         yield f"{key}.model", message, nearest(claim.model, sorted(runs.models))
-    if claim.activation == baseline:
+    baselines = map(study.baseline_of, [claim.model] if claim.model else runs.models)
+    if claim.about == "result" and claim.activation in baselines:
         yield f"{key}.activation", f"'{claim.activation}' is the baseline itself", ""
     if claim.model is None and models_with and models_without:
         message = f"the claim is about all models, and {models_without[0]} has no {claim.activation}"
         yield key, message, f"name its model in {key}.model"
 
 
+def _shapes_problems(claim: Claim, key: str, recipes: Sequence[Recipe]) -> Problems:
+    """Finds keys that only a difference has, and models whose layers learn no functions to compare."""
+    for name in ("against", "task", "direction", "margin"):
+        if getattr(claim, name):
+            yield f"{key}.{name}", "a claim about shapes has none", "leave it out"
+    activation = short_name(activation_in_label(claim.activation))
+    for recipe in recipes:
+        if claim.model not in (None, recipe.name) or short_name(recipe.model.activation_name) != activation:
+            continue
+        spec = recipe.model.activation
+        if recipe.model.n_layers < 2:
+            yield f"{key}.about", f"{recipe.name} has only one layer", "raise model.n_layers"
+        elif not has_coefficients(spec.name, spec.options):
+            yield f"{key}.activation", f"'{activation}' learns no shape", "name a function with coefficients, as raf"
+
+
 def _unknown_rival(claim: Claim, key: str, study: Study) -> Problems:
     rivals = [pair.against for pair in study.comparisons if pair.activation == claim.activation]
-    if claim.against not in (None, study.baseline, *rivals):
+    if claim.against not in (None, study.baseline_of(claim.model), *rivals):
         hint = f"add {{activation: {claim.activation}, against: {claim.against}}} to comparisons"
         yield f"{key}.against", f"the study does not compare '{claim.activation}' with '{claim.against}'", hint
 
 
-def _too_few_pairs(claim: Claim, key: str, baseline: str, runs: _PlannedRuns) -> Problems:
+def _too_few_pairs(claim: Claim, key: str, study: Study, runs: _PlannedRuns) -> Problems:
     """Names the claim's model with the fewest pairs, if they are too few. A pair is a seed that both sides have."""
     n_pairs = {}
     for model in runs.models_with(claim.activation):
         if claim.model in (None, model):
-            n_pairs[model] = len(runs.seeds(model, claim.activation) & runs.seeds(model, claim.against or baseline))
+            seeds = runs.seeds(model, claim.activation)
+            if claim.about == "result":
+                seeds = seeds & runs.seeds(model, claim.against or study.baseline_of(model))
+            n_pairs[model] = len(seeds)
     if not n_pairs:
         return
     model, fewest = min(n_pairs.items(), key=lambda item: item[1])
     if fewest < ENOUGH_PAIRS:
         rival = claim.against or "the baseline"
         message = f"a claim needs {ENOUGH_PAIRS} pre-training seeds to be judged, and {model} has {fewest}"
-        yield key, f"{message}, with {rival}'s among them", "leave the claim out or add seeds"
+        if claim.about == "result":
+            message += f", with {rival}'s among them"
+        yield key, message, "leave the claim out or add seeds"
 
 
 def _unknown_task(claim: Claim, key: str, tasks: set[str]) -> Problems:

@@ -9,17 +9,15 @@ from typing import Annotated
 from pydantic import Field, ValidationError
 
 from actbench.analysis.claims import Statement
-from actbench.analysis.comparisons import compare
 from actbench.config.section import Section
 from actbench.errors import ActbenchError, BadInput, Problem, Say
 from actbench.messages import log, sent_to
-from actbench.report.claims import claim_text
 from actbench.report.numbers import plural
 from actbench.report.page import StudyText, write_report
 from actbench.report.tables.table import Table
-from actbench.report.tables.verdicts import verdicts_table
 from actbench.store import Run
 from actbench.store.atomic import write_json
+from actbench.study.early import verdicts_decided_by, verdicts_of_model
 from actbench.study.graph import Graph
 from actbench.study.launchers import Launcher, run_tasks
 from actbench.study.launchers.local import LocalLauncher
@@ -70,7 +68,7 @@ def run_study(
     anything runs; raises BadInput where that record is damaged. With `only`, a part of the study is trained (see
     `select`); the report still covers all finished runs. `say` gets the messages instead of stderr. `on_progress`
     is called whenever a task ends. `on_verdicts` gets a model's verdicts as soon as its pre-training runs have ended,
-    unless that is the end of the study.
+    and a claim's as soon as its own runs have, unless that is the end of the study.
     """
     with sent_to(say):
         return _run_study(graph, launcher, retry, only, on_progress, on_verdicts)
@@ -88,7 +86,7 @@ def _run_study(
     part, finished = select(graph, only), len(graph.finished())
     if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
         warn_of_other_device(part)
-    _statements(graph, finished, record=True)
+    statements = _statements(graph, finished, record=True)
     jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None
     scheduler = Scheduler(part, retry, jobs, on_progress, study=graph)
     tasks = scheduler.first_tasks()
@@ -99,9 +97,12 @@ def _run_study(
         if on_verdicts is None or scheduler.done == scheduler.total:
             return following
         if model := scheduler.model_completed_by(task):
-            verdicts = _verdicts_of_model(graph.extended(), model)
-            if verdicts.rows:
-                on_verdicts(verdicts)
+            verdicts = verdicts_of_model(graph.extended(), model, statements)
+        else:
+            whole = graph if only else scheduler.graph  # a claim may be about models that `only` leaves out
+            verdicts = verdicts_decided_by(task, whole, scheduler.under_way, statements)
+        if verdicts.rows:
+            on_verdicts(verdicts)
         return following
 
     run_tasks(launcher, tasks, ended, STOPPED)
@@ -123,20 +124,6 @@ def report_study(graph: Graph, say: Say | None = None) -> tuple[Path | None, int
     with sent_to(say):
         outcome = _report(graph)
     return outcome.report, outcome.finished
-
-
-def _verdicts_of_model(graph: Graph, model: str) -> Table:
-    """The verdicts on one model's pre-training, and on the claims that name it."""
-    study = graph.study
-    nodes = [node for node in graph.nodes if node.model == model and node.best is not None]
-    runs = graph.compared(node.run for node in nodes if (node.run.folder / "run.json").is_file())
-    statements = _statements(graph, len(graph.finished()))
-    text = StudyText(study.title, study.about, study.all_claims, study.comparisons, statements)
-    family = compare(runs, study.baseline, study.chosen, study.comparisons, study.margin, text.claim_of)
-    about_it = [claim_text(each, family, statements) for each in text.claims if each.model == model and not each.task]
-    # The table is provisional while other runs may add tests, which are corrected together with these.
-    n_to_come = sum(len(node.follow_ups) + (node.run.manifest is None) for node in nodes)
-    return verdicts_table(family, about_it, n_to_come, worth={})
 
 
 def _report(graph: Graph) -> Outcome:
@@ -164,7 +151,7 @@ def _report(graph: Graph) -> Outcome:
 
         fits = stored_fits(study.approximation, graph.runs)
     verdicts = write_report(
-        graph.folder, text, compared, study.baseline, study.chosen, fits, tried, graph.shorter_runs()
+        graph.folder, text, compared, study.all_baselines, study.chosen, fits, tried, graph.shorter_runs()
     )
     return Outcome(report, finished, verdicts=verdicts)
 
@@ -175,7 +162,7 @@ def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[S
     Empty if there is no record. `record` appends the current statement, creating the record if the study claims or
     compares anything. Raises BadInput where the record is damaged.
     """
-    study, path = graph.study, graph.folder / "stated.json"
+    study, path = graph.study, graph.folder / graph.study.record
     try:
         recorded = Stated.model_validate_json(path.read_bytes()).statements
     except FileNotFoundError:
@@ -190,6 +177,7 @@ def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[S
         time=datetime.now(UTC).replace(microsecond=0),
         finished=finished,
         baseline=study.baseline,
+        baselines=study.baselines,
         claim=study.claim,
         claims=study.claims,
         comparisons=study.comparisons,

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 from pydantic import Field
 
+from actbench.analysis.baselines import Baseline, Baselines
 from actbench.analysis.claims import Claim
 from actbench.analysis.comparisons import PlannedComparison
 from actbench.analysis.statistics import MARGIN
@@ -56,6 +57,8 @@ class Study(Section):
     """several hypotheses, in place of `claim`; each is tested on its own and gets its verdict"""
     baseline: str = "gelu"
     """the activation that the others are compared with, or a label as the report shows it"""
+    baselines: dict[str, str] = Field(default_factory=dict)
+    """another baseline for some models, by their recipe's name, as in `{gpt-nano: swiglu}`"""
     comparisons: Several[PlannedComparison] = ()
     """extra pairs, each as `{activation: poly_norm, against: swiglu}`"""
     margin: PositiveFloat = MARGIN
@@ -67,6 +70,17 @@ class Study(Section):
     """[fits of smooth functions](runs.md#looking-into-models) by small networks"""
     experiments: Annotated[list[Experiment], Field(min_length=1)]
     """the runs to make"""
+    record: str = "stated.json"
+    """the file beside the report that dates the claims; a second study of the same `name` needs a `stated-NAME.json`"""
+
+    def baseline_of(self, model: str | None) -> str:
+        """The baseline of the recipe with this name."""
+        return self.baselines.get(model or "", self.baseline)
+
+    @property
+    def all_baselines(self) -> Baseline:
+        """The baselines under both keys."""
+        return Baselines(self.baseline, self.baselines) if self.baselines else self.baseline
 
     @property
     def all_claims(self) -> tuple[Claim, ...]:

@@ -28,8 +28,8 @@ def select(graph: Graph, names: Collection[str]) -> Graph:
         nodes = [node for node in nodes if node.follow_ups]
     if activations:
         models = {node.model for node in nodes if node.activation in activations}
-        activations |= _partners(graph.study, activations)
-        nodes = [node for node in nodes if node.model in models and node.activation in activations]
+        kept = {model: activations | _partners(graph.study, model, activations) for model in models}
+        nodes = [node for node in nodes if node.activation in kept.get(node.model, ())]
     if not nodes:
         raise BadInput(Problem(f"no run has {' and '.join(names)} together", "--only"))
     folders = {folder for node in nodes for folder in node.tuning_runs}
@@ -54,9 +54,9 @@ def _names_by_kind(names: Collection[str], nodes: list[Node]) -> tuple[set[str],
     return wanted & activations, wanted & models, wanted & tasks
 
 
-def _partners(study: Study, activations: set[str]) -> set[str]:
-    """The activations that the study compares these with."""
-    labels = [study.baseline]
+def _partners(study: Study, model: str, activations: set[str]) -> set[str]:
+    """The activations that the study compares these with in the model."""
+    labels = [study.baseline_of(model)]
     for pair in study.comparisons:
         if short_name(activation_in_label(pair.activation)) in activations:
             labels.append(pair.against)

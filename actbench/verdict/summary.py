@@ -8,7 +8,7 @@ from typing import Any
 
 from actbench.activations.spelling import spelt_as
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.verdicts import ENOUGH_PAIRS, in_words
+from actbench.analysis.verdicts import ENOUGH_PAIRS, LIMIT, in_words
 from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, nearest
 from actbench.report.numbers import fixed, join, p_value, value_range, with_interval
 from actbench.report.tables.table import Table, number, text
@@ -113,6 +113,8 @@ class Summary:
         for caution, runs in doubtful.items():
             yield f"Note that {_sources(runs)} {caution}."
         tested = [each for each in self.comparisons if each.interval]
+        if any(each.verdict(self.better) in ("better", "worse") for each in tested):
+            yield LIMIT
         if len(tested) > 1:
             yield f"The p-values and intervals are corrected for {len(tested)} tests by Holm's method."
         if any(min(len(by_seed(each.runs)), len(by_seed(each.baseline_runs))) < ENOUGH_PAIRS for each in tested):
@@ -149,6 +151,8 @@ class Summary:
         ends = {run.end for run in runs + baseline_runs if run.unit == unit}
         if unit == _unit(baseline_runs) and len(ends) > 1:
             sentence += f". The {unit}s are unequal: {_ends(runs, unit)} against {_ends(baseline_runs, unit)}"
+        elif unit and unit == _unit(baseline_runs) and comparison.interval:
+            sentence += f", at {unit} {_ends(runs, unit)}"
         sides = {(runs[0].model, variant) for variant in (runs[0].variant, self.baseline)}
         left_out = [run for run in self.runs if run.fault and (run.model, run.variant) in sides]
         if left_out:

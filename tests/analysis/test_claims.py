@@ -1,7 +1,6 @@
 """A claim's verdict follows from the paired differences, and the report says when it was stated."""
 
 import json
-import shutil
 from datetime import UTC, datetime
 from types import SimpleNamespace
 
@@ -17,6 +16,7 @@ from actbench.study.node import Node
 from support import fake_runs
 from support.fake_runs import NOISE, pairs
 from support.faults import refusal
+from support.studies import CopyingLauncher
 
 RAF = {"text": "RAF is better.", "activation": "raf"}
 HIGHER = {**RAF, "direction": "higher"}
@@ -76,18 +76,6 @@ def graph_of(runs, folder, **changes):
     return Graph(study, tuple(Node((plan,), ()) for plan in plans), folder)
 
 
-class CopyingLauncher:
-    def __init__(self, source, target):
-        self.source, self.target = source, target
-
-    def submit(self, tasks):
-        return [task.run_ids[0] for task in tasks]
-
-    def outcome(self, job):
-        shutil.copytree(self.source / job, self.target / job)
-        return ""
-
-
 def test_the_report_says_whether_a_claim_was_stated_before_the_runs(runs, tmp_path):
     launcher = CopyingLauncher(runs[0].folder.parent, tmp_path)
     record, report = tmp_path / "mine" / "stated.json", tmp_path / "mine" / "report.md"
@@ -134,6 +122,15 @@ def test_each_late_change_is_reported():
     assert preregistration(Claim(**RAF), same).startswith("Stated on 2026-03-01, before") and late_changes(same) == []
     runs_removed = [stated(0, claim=RAF), stated(4, claim=HIGHER), stated(0, claim=RAF)]
     assert {preregistration(Claim(**RAF), statements) for statements in (changed, runs_removed, [])} == {""}
+
+
+def test_a_released_record_stays_valid_and_a_models_baseline_counts_but_the_papers_figure_does_not():
+    record = {"time": "2026-03-01T00:00:00Z", "finished": 0, "baseline": "gelu", "claim": RAF}
+    released = Statement.model_validate_json(json.dumps(record))
+    later = released.model_copy(update={"finished": 3, "claim": Claim(**RAF, paper=-0.02)})
+    assert late_changes([released, later]) == []
+    (sentence,) = late_changes([released, later.model_copy(update={"baselines": {"gpt": "swiglu"}})])
+    assert sentence.startswith("The baseline was changed after 3")
 
 
 def test_each_of_several_claims_has_its_own_family_date_and_verdict(tmp_path):

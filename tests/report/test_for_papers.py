@@ -14,7 +14,7 @@ from actbench.analysis.claims import Claim, Statement
 from actbench.analysis.comparisons import compare
 from actbench.report.claims import claim_text
 from actbench.report.page import StudyText, write_report
-from actbench.report.short_runs import is_short, short_run_notes
+from actbench.report.short_runs import is_short
 from actbench.report.tables.setup import setup_tables
 from actbench.report.tables.table import Table, number, text
 from actbench.report.tables.verdicts import verdicts_table
@@ -37,30 +37,30 @@ def report(tmp_path_factory):
 def test_the_limit_of_short_runs_stands_unfolded_beside_the_verdict(report):
     page = (report / "report.html").read_text(encoding="utf-8")
     unfolded = re.sub(r"<details.*?</details>", "", page, flags=re.DOTALL)
-    assert re.search(r'"claim supported short".*\n.*\n.*>Supported in short runs<.*may be a head start', unfolded)
-    assert "Tokens a parameter here: 0.38 in an-encoder" in unfolded
+    assert re.search(r'"claim supported".*\n.*\n.*>Supported<.*\n.*after 40 steps', unfolded)
+    limit = "Measured after 40 steps of an-encoder-of-my-lecture-notes. A lead may be a head start"
+    assert limit in unfolded
     summary = (report / "report.md").read_text(encoding="utf-8").partition("# Appendix")[0]
-    assert re.search(r"\*\*Supported in short runs\.\*\* .*head start", summary)
-    assert "Tokens a parameter here:" in summary
+    assert "**Supported.**" in summary and limit in summary
     claim = json.loads((report / "tables.json").read_text(encoding="utf-8"))["claim"]
     assert (claim["verdict"], claim["short_runs"]) == ("supported", True)
 
 
-def test_long_runs_and_further_training_have_no_such_limit(tmp_path):
+def test_no_number_of_tokens_a_parameter_lifts_that_limit(tmp_path):
     runs = fake_runs.pairs(tmp_path, layers=1, steps=5)
     for run in runs:
         run.summary["tokens"] = 10 * run.info["model"]["parameters"]
     family = compare(runs, "gelu")
     claim = claim_text(Claim(text="RAF wins.", activation="raf"), family)
-    assert claim.headline == "Supported" and not short_run_notes(family.all)
-    assert "head start" not in verdicts_table(family, [claim], 0, {}).to_text()
+    differences, claims = verdicts_table(family, [claim], 0, {}).to_text().split("\nClaims\n")
+    assert "head start" in differences and "head start" in claims and not claim.data["short_runs"]
     runs[0].summary["tokens"] //= 2
     assert is_short(runs[0])
     runs[0].info["recipe"]["start"] = {"run": "earlier"}
     assert not is_short(runs[0])
 
 
-def test_the_main_job_ends_with_a_short_table_of_its_claims(tmp_path):
+def test_a_study_ends_with_a_short_table_of_its_claims(tmp_path):
     loaded = load_study(Path("reproduce"))
     study, runs = loaded.study, []
     for recipe in (job.recipe for job in loaded.jobs):
@@ -75,7 +75,7 @@ def test_the_main_job_ends_with_a_short_table_of_its_claims(tmp_path):
     assert max(map(len, screen.splitlines())) <= 80 and len(last.splitlines()) <= 22
     assert len(re.findall(r"\] +(?:< )?0\.\d+  better$", differences, re.MULTILINE)) >= 9
     for claim in claims:
-        assert re.search(rf"{re.escape(claim.text)}\s+{re.escape(claim.amount)} +{claim.word} .*head start", last)
+        assert re.search(rf"{re.escape(claim.text)}\s+{re.escape(claim.row.ours)} +{claim.word} ", last)
 
 
 def test_the_set_up_names_shape_and_training_and_where_activations_differ(tmp_path):

@@ -1,5 +1,6 @@
 """What tests of studies share: a launcher without processes, and tiny data."""
 
+import shutil
 from pathlib import Path
 
 from actbench.study import open_study, run_study
@@ -41,6 +42,20 @@ class Here:
 
     def stop(self, signal_number):
         pass
+
+
+class CopyingLauncher:
+    """A launcher that copies finished runs in place of training them."""
+
+    def __init__(self, source, target):
+        self.source, self.target = source, target
+
+    def submit(self, tasks):
+        return [task.run_ids[0] for task in tasks]
+
+    def outcome(self, job):
+        shutil.copytree(self.source / job, self.target / job)
+        return ""
 
 
 def planned(path):

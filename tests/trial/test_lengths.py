@@ -61,7 +61,6 @@ def known_losses(tiny_recipe, write, monkeypatch):
 
 
 def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(known_losses, monkeypatch):
-    monkeypatch.setattr("actbench.report.short_runs.SHORT", 0)
     done = command("try", "relu", "silu", "--against", "gelu", "--json")
     said = ["the verdict comes after", "[1/18]", "first look: relu minus gelu is +0.02", "pretrain long-"]
     assert sorted(said, key=done.stderr.index) == said
@@ -73,7 +72,7 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     assert [row["verdict"] for row in report["first_look"]] == ["baseline", "worse", "better"]
     assert [row["worth"] for row in report["results"]] == [None] * 3
     relu, silu = report["advice"]
-    assert "a lasting gain of 0.01" in relu and "behind at the first look. relu beats gelu" in relu
+    assert "nats after 2 steps, although it was behind at the first look. relu beats gelu" in relu
     assert "at the first look was a head start" in silu and "As written, silu gains nothing" in silu
     assert Path(report["figure"]).read_text().count('<g id="ytick_') == 2 * 2
 
@@ -94,10 +93,10 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     ]
 
 
-def test_a_win_names_a_divergence_at_the_first_look_and_long_runs_that_are_short(known_losses):
+def test_a_win_names_a_divergence_at_the_first_look_and_its_steps(known_losses):
     summary = try_activations("mish", against="gelu")
     assert summary.advice[0].startswith("mish diverged in 6 of 6 runs at the first look. mish has a gain of 0.01")
-    assert "\nmish:\n" in summary.to_text() and "\nlong sees only" in summary.to_text()
+    assert "\nmish:\n" in summary.to_text() and "\nMeasured after 2 steps. Still longer" in summary.to_text()
 
 
 def test_a_baseline_is_rescaled_too_and_a_resumed_test_of_scale_says_its_time(known_losses):
@@ -110,7 +109,7 @@ def test_a_baseline_is_rescaled_too_and_a_resumed_test_of_scale_says_its_time(kn
 
 def test_a_function_that_wins_only_once_scaled_has_the_gain_of_its_scaled_form(known_losses):
     (advice,) = try_activations("softplus", against="gelu").advice
-    assert advice.startswith("softplus has a gain of 0.020 nats once it is scaled.")
+    assert advice.startswith("softplus has a gain of 0.020 nats after 2 steps once it is scaled.")
 
 
 def test_the_rivals_of_the_baseline_alone_get_long_runs(known_losses):

@@ -271,8 +271,12 @@ def test_a_block_that_alone_has_biases_is_not_said_to_beat_the_baseline(result):
 @pytest.mark.parametrize(
     ("first", "long", "words"),
     [
-        (-0.05, (-0.02,), "gain of 0.020 nats; the rest of its 0.050 at the first look was a head start"),
-        (-0.02, (-0.02,), "silu has a gain of 0.020 nats. silu beats gelu"),
+        (
+            -0.05,
+            (-0.02,),
+            "gain of 0.020 nats after 200 steps; the rest of its 0.050 at the first look was a head start",
+        ),
+        (-0.02, (-0.02,), "silu has a gain of 0.020 nats after 200 steps. silu beats gelu"),
         (-0.05, (0.02,), "0.050 nats at the first look was a head start: the long runs end at +0.020"),
         (-0.05, (-0.007, 0.01), "was at least in part a head start"),
         (0.05, (0.007, 0.01), "silu gains nothing beyond the margin over gelu, and may lose up to 0.018 nats"),
@@ -290,10 +294,19 @@ def test_a_function_that_loses_by_its_scale_alone_is_to_be_used_rescaled(result)
 
 
 @pytest.mark.parametrize("thorough", [False, True])
-def test_advice_from_short_runs_says_that_they_are_short(result, thorough):
+def test_advice_names_its_steps_and_their_limit(result, thorough):
     rows = [result(difference(-0.05), difference(-0.05), each) for each in SETTINGS[: 4 if thorough else 1]]
     summary = TrialSummary(Trial(("silu",), recipe=DECODERS["muon"], thorough=thorough), "gelu", rows, Mock(failed={}))
-    assert "1.9 tokens a parameter, so a lead may be a head start. --recipe femto/gpt-lasting" in summary.to_text()
+    text = summary.to_text()
+    assert "Measured after 200 steps." in text
+    assert ("Still longer training" if thorough else "whether it lasts. --recipe femto/gpt-lasting") in text
+
+
+def test_a_gain_lasts_only_if_it_was_there_at_two_lengths(result, tmp_path):
+    (short,) = compare([fake_runs.pretrain(tmp_path, "silu", steps=20)], "silu").pretraining
+    ahead, behind = (result(difference(mean), difference(mean)) for mean in (-0.02, 0.02))
+    for first, words in ((ahead, "nats that lasts from 20 to 200 steps"), (behind, "nats after 200 steps")):
+        assert words in after_long_runs(replace(first, variant=short.variant), ahead, "gelu", COMMANDS)
 
 
 def test_rungs_with_other_tokenizers_are_compared_by_the_byte(result):

@@ -85,6 +85,7 @@ def test_runs_without_seeds_of_their_own_get_welchs_test(head):
     write_examples(HERE, name="run{seed}.txt", head=head)
     facts, row = verdict()
     assert (row["test"], row["verdict"]) == ("welch", "not shown") and "Welch" in facts["advice"][0]
+    assert facts["advice"][0].endswith(", at step 2,000.")
     assert row["p"] == pytest.approx(stats.ttest_ind(*LOSSES.values(), equal_var=False).pvalue)
     assert ("the same seed" in str(facts["notes"])) == bool(head)
 

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import Cohort, Variant, grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.labels import label
@@ -50,7 +51,8 @@ def cost_table(family: Family) -> Table:
     """A row for each activation and model: its pre-training runs' speed, memory and time, beside the baseline's."""
     rows = []
     for comparison in family.pretraining:
-        rows.append(_cost_row(comparison, comparison.cohort.find_variant(family.baseline)))
+        cohort = comparison.cohort
+        rows.append(_cost_row(comparison, cohort.find_variant(family.baseline_of(cohort))))
     columns = [
         MODEL,
         ACTIVATION,
@@ -83,13 +85,13 @@ def _memory(variant: Variant) -> MeanSd:
     return mean_sd(summary["peak_memory_bytes"] for summary in variant.summaries)
 
 
-def speedups_of_report(models: Sequence[Cohort], baseline: str) -> Table:
+def speedups_of_report(models: Sequence[Cohort], baseline: Baseline) -> Table:
     """The speed-ups of all models that have the baseline. The table has no rows if there are none."""
     speedups: list[Speedup] = []
     unread = []
     for cohort in models:
         try:
-            speedups += cohort_speedups(cohort, baseline)
+            speedups += cohort_speedups(cohort, baseline_in(cohort, baseline))
         except BadInput as error:  # a damaged run removes only its model's rows
             unread.append(f"Left out: {cohort.name}: {error}.")
     table = speedup_table(speedups, with_intervals=False)  # the report has the differences' corrected ones
@@ -100,7 +102,7 @@ def speedup_table(
     speedups: Sequence[Speedup], kind: LossKind = "validation", runs: Sequence[Run] = (), with_intervals: bool = True
 ) -> Table:
     """A row for each variant and kind of cost. The notes give caveats and list unpaired `runs`."""
-    baseline = join(dict.fromkeys(speedup.baseline.label for speedup in speedups))
+    baseline = " or ".join(dict.fromkeys(speedup.baseline.label for speedup in speedups))
     loss = "validation loss" if kind == "validation" else "smoothed training loss"
     difference = number(f"Δ loss to {baseline} at equal cost [95 %]", "_difference")
     if not with_intervals:

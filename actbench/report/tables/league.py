@@ -10,7 +10,7 @@ from actbench.analysis.verdicts import in_words
 from actbench.errors import BadInput
 from actbench.report.findings import size_notes
 from actbench.report.numbers import join, p_value
-from actbench.report.short_runs import short_run_notes
+from actbench.report.short_runs import length_notes
 from actbench.report.tables.scores import MODEL, PAIR, pair_of, row_of
 from actbench.report.tables.table import Table, estimate, number, text, value_at
 
@@ -39,7 +39,7 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
     rows: list[dict[str, object]] = []
     for comparisons in models:
         if len(comparisons) >= MIN_ACTIVATIONS and comparisons[0].is_baseline:
-            rows += _rows(comparisons, family.baseline, keys)
+            rows += _rows(comparisons, family.baseline_of(comparisons[0].cohort), keys)
     columns = [
         MODEL,
         text("group", show=in_words),
@@ -53,7 +53,7 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
     for cohort in cohorts:
         if cohort.unfinished:
             missing.append(f"{cohort.name}: no finished run of {join(sorted(cohort.unfinished))}.")
-    notes = [*short_run_notes(family.pretraining), *NOTES, *size_notes(family.pretraining), *missing]
+    notes = [*length_notes(family.pretraining), *NOTES, *size_notes(family.pretraining), *missing]
     title = f"League: validation loss beside {family.baseline}"
     return Table.of("league", title, columns, rows, notes)
 

@@ -291,8 +291,8 @@ def _omissions(family: Family, measure: Measure) -> Iterator[str]:
         if cohort.measure != measure:
             continue
         where = ", ".join(cohort.title)
-        if cohort.find_variant(family.baseline) is None:
-            yield f"{where}: {cohort.why_not_found(family.baseline)}."
+        if cohort.find_variant(family.baseline_of(cohort)) is None:
+            yield f"{where}: {cohort.why_not_found(family.baseline_of(cohort))}."
         repeats = [run.id for variant in cohort.variants for run in variant.repeats]
         if repeats:
             yield f"{where}: a newer run of the same recipe and seed replaces {', '.join(repeats)}."

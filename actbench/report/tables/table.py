@@ -97,6 +97,7 @@ class Table:
     detail: bool
     exported: tuple[Row, ...] = ()  # the rows of CSV and JSON, where those have more than are shown
     followed_by: Table | None = None  # a second table that ends its text in a terminal
+    notes_first: bool = False  # in a terminal, so that the rows end the screen
 
     @classmethod
     def of(
@@ -120,7 +121,8 @@ class Table:
         """The table for a terminal. However narrow that is, nothing is left out."""
         numeric = [column.numeric for column in self.columns]
         lines = aligned([column.title for column in self.columns], (row.cells for row in self.rows), width, numeric)
-        text = _paragraphs(wrapped(plain(self.title), width), lines, bullets(self.notes, width))
+        title, notes = wrapped(plain(self.title), width), bullets(self.notes, width)
+        text = _paragraphs(title, notes, lines) if self.notes_first else _paragraphs(title, lines, notes)
         return f"{text}\n{self.followed_by.to_text(width)}" if self.followed_by else text
 
     def to_json(self) -> TableData:

@@ -7,11 +7,11 @@ from itertools import chain
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.exchange import Worth
-from actbench.analysis.verdicts import Policy, in_words
+from actbench.analysis.verdicts import LIMIT, Policy, in_words
 from actbench.report.claims import PROVISIONAL, ClaimText
 from actbench.report.findings import size_notes
 from actbench.report.numbers import join, p_value, scale_of, with_interval
-from actbench.report.short_runs import HEAD_START, short_run_notes
+from actbench.report.short_runs import length_notes
 from actbench.report.tables.scores import ACTIVATION, MODEL, recall_accuracy, row_of, task_name
 from actbench.report.tables.table import Table, number, text
 from actbench.report.tables.worth import worth_sentence
@@ -59,7 +59,7 @@ def verdicts_table(
         number("p", show=p_value),
         text("verdict", show=in_words),
     ]
-    notes = short_run_notes(family.all)
+    notes = length_notes(family.all)
     notes.append(f"{CORRECTED} {PROVISIONAL}" if not_begun or family.unfinished else CORRECTED)
     if diverged:
         notes.append(f"The verdicts cover only the runs that survived. These diverged: {join(diverged)}.")
@@ -77,23 +77,23 @@ def verdicts_table(
 
 
 def claims_table(claims: Sequence[ClaimText]) -> Table:
-    """A row for each claim: the difference, the verdict, and beside it the limit of short runs."""
+    """A row for each claim: the paper's figure, ours, the verdict, and the size and length at which it holds."""
     rows = []
     numbers: dict[str, list[str]] = {}  # of the claims that a note is about
     for position, claim in enumerate(claims, start=1):
-        row = {"claim": f"{position}. {claim.text}", "difference": claim.amount or None, "verdict": claim.word}
-        rows.append(row | {"limit": HEAD_START if claim.is_short else ""})
+        cells = claim.row._replace(claim=f"{position}. {claim.text}") if len(claims) > 1 else claim.row
+        rows.append({key: cell or None for key, cell in cells._asdict().items()})
         reasons = claim.reasons if claim.verdict == "cannot be judged" else ()
-        for note in filter(None, (claim.limit, *reasons, *claim.cautions)):
+        for note in (*reasons, *claim.cautions):
             numbers.setdefault(note, []).append(str(position))
-    columns = [text("claim"), number("Δ [95 %]", "difference"), text("verdict")]
-    if any(claim.is_short for claim in claims):
-        columns.append(text("limit"))
-    notes = []
+    columns = [text("claim"), number("ours [95 %]", "ours"), text("verdict"), number("parameters"), number("steps")]
+    if any(claim.row.paper for claim in claims):
+        columns.insert(1, number("the paper", "paper"))
+    notes = [LIMIT] if any(claim.row.steps for claim in claims) else []
     for note, of_note in numbers.items():
         which = f"Claim{'s' if len(of_note) > 1 else ''} {join(of_note)}"
         notes.append(note if len(of_note) == len(claims) else f"{which}: {note}")
-    return Table.of("claims", "Claims", columns, rows, notes)
+    return replace(Table.of("claims", "Claims", columns, rows, notes), notes_first=True)
 
 
 def _result(comparison: Comparison) -> str:

@@ -34,8 +34,10 @@ def after_long_runs(first: Result, long: Result, baseline: str, commands: Comman
 
 def _gain(first: Result, long: Result) -> str:
     gain = long.to_written_baseline if long.is_used_scaled else long.as_written
-    kind = "a gain" if long.is_short else "a lasting gain"  # --set can make the long runs short for their model
-    return f"{long.label} has {kind} of {_nats(gain)} nats{_beside_first_look(first, long)}. "
+    leads_at_both = first.written_verdict == "better" and not long.is_used_scaled and first.steps < long.steps
+    when = f"that lasts from {first.steps:,} to" if leads_at_both else "after"
+    amount = f"{_nats(gain)} nats {when} {long.steps:,} steps"
+    return f"{long.label} has a gain of {amount}{_beside_first_look(first, long)}. "
 
 
 def _without_length(result: Result, baseline: str, commands: Commands) -> str:

@@ -88,8 +88,13 @@ class Result(Evidence):
         return float(self.variant.first.summary["tokens"] / self.variant.parameters)
 
     @property
+    def steps(self) -> int:
+        """How long its runs were trained."""
+        return self.variant.first.summary["steps"]
+
+    @property
     def is_short(self) -> bool:
-        """Whether a lead in its runs may be a head start. A model that was trained before has no start to measure."""
+        """Whether a new model saw fewer than ten tokens a parameter. A lead in longer runs may be a head start too."""
         return is_short(self.variant.first)
 
     @property

@@ -17,9 +17,10 @@ from actbench.activations.registry import get
 from actbench.activations.swapping.scratch import training_lines
 from actbench.activations.swapping.slots import PROBE_WIDTH
 from actbench.analysis.cohorts import grouped
+from actbench.analysis.verdicts import LIMIT
 from actbench.config import ActivationSpec
 from actbench.errors import plain
-from actbench.report.short_runs import HEAD_START
+from actbench.report.numbers import value_range
 from actbench.report.tables.table import Table, markdown
 from actbench.study.run import Outcome
 from actbench.trial.modes import ONE_LENGTH, THOROUGH
@@ -173,14 +174,15 @@ class TrialSummary:
 
     @property
     def _caution(self) -> list[str]:
-        """A sentence if the first model behind the advice trains briefly. Any others are variations of it."""
-        if not self._judged or not self._judged[0].is_short:
+        """A sentence on the steps behind the advice, since no length rules out a head start."""
+        if not self._judged:
             return []
-        first = self._judged[0]
-        length = f"{first.model} sees only {first.tokens_per_parameter:.2g} tokens a parameter"
+        length = f"Measured after {value_range([result.steps for result in self._judged])} steps."
+        if self.trial.mode.has_first_look or self.trial.mode is THOROUGH:  # they compare two lengths of one model
+            return [f"{length} Still longer training may change the verdict."]
         longer = {DECODERS[kind]: LONG_DECODERS[kind] for kind in DECODERS}.get(self.trial.settings[0].file)
-        remedy = f" --recipe {longer} trains it for long." if longer and not self.trial.mode.has_first_look else ""
-        return [f"{length}, so {HEAD_START}.{remedy}"]
+        remedy = f" --recipe {longer} trains it for long." if longer else ""
+        return [f"{length} {LIMIT}{remedy}"]
 
     def _tables(self) -> list[Table]:
         return tables_of(self.trial, self.baseline, self._all_results, list(self.failed))

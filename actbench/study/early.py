@@ -1,0 +1,66 @@
+"""The verdicts that are known before a study has ended."""
+
+from collections.abc import Collection, Sequence
+
+from actbench.analysis.claims import Claim, Statement, preregistered_at
+from actbench.analysis.comparisons import Family, compare
+from actbench.config.placement import activation_in_label, short_name
+from actbench.report.claims import claim_text
+from actbench.report.page import StudyText
+from actbench.report.tables.table import Table
+from actbench.report.tables.verdicts import claims_table, verdicts_table
+from actbench.study.graph import Graph
+from actbench.study.node import Node
+from actbench.study.tasks import Task
+
+
+def verdicts_of_model(graph: Graph, model: str, statements: Sequence[Statement]) -> Table:
+    """The verdicts on one model's pre-training, and on the claims that are about it alone."""
+    nodes = [node for node in graph.nodes if node.model == model and node.best is not None]
+    family = _family(graph, [node for node in nodes if (node.run.folder / "run.json").is_file()], statements)
+    claims = [claim_text(claim, family, statements) for claim in _claims_on(graph, model)]
+    # The table is provisional while other runs may add tests, which are corrected together with these.
+    n_to_come = sum(len(node.follow_ups) + (node.run.manifest is None) for node in nodes)
+    return verdicts_table(family, claims, n_to_come, worth={})
+
+
+def verdicts_decided_by(task: Task, graph: Graph, under_way: Collection[str], statements: Sequence[Statement]) -> Table:
+    """The verdicts on the claims whose last run this task has finished, while other runs of the model go on."""
+    if task.recipe is None:
+        return claims_table([])
+    model = task.recipe.name
+    of_model = [node for node in graph.nodes if node.model == model]
+
+    def is_finished(node: Node) -> bool:
+        return node.best is not None and node.run.id not in under_way and node.run.manifest is not None
+
+    decided = []
+    for claim in _claims_on(graph, model):
+        if preregistered_at(claim, statements) is None:  # it is corrected together with tests that are still to come
+            continue
+        sides = _sides(claim, graph.study.baseline_of(model))
+        needed = [node for node in of_model if node.activation in sides]
+        if any(node.run.id in task.run_ids for node in needed) and all(map(is_finished, needed)):
+            family = _family(graph, list(filter(is_finished, of_model)), statements)
+            decided.append(claim_text(claim, family, statements))
+    return claims_table([text for text in decided if text.verdict != "cannot be judged"])
+
+
+def _claims_on(graph: Graph, model: str) -> list[Claim]:
+    """The claims on this model's pre-training that need no other model."""
+    is_only_model = all(node.model == model or node.shortens for node in graph.nodes)
+    names = (model, None) if is_only_model else (model,)
+    return [claim for claim in graph.study.all_claims if claim.model in names and claim.task is None]
+
+
+def _sides(claim: Claim, baseline: str) -> set[str]:
+    """The activations whose runs decide the claim."""
+    labels = [claim.activation] if claim.about == "shapes" else [claim.activation, claim.against or baseline]
+    return {short_name(activation_in_label(label)) for label in labels}
+
+
+def _family(graph: Graph, nodes: Sequence[Node], statements: Sequence[Statement]) -> Family:
+    study = graph.study
+    text = StudyText(study.title, study.about, study.all_claims, study.comparisons, tuple(statements))
+    runs = graph.compared(node.run for node in nodes)
+    return compare(runs, study.all_baselines, study.chosen, study.comparisons, study.margin, text.claim_of)
