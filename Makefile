@@ -28,8 +28,8 @@ $(TOOLS): $(INSTALLED)
 	$(INSTALL) -e '.[dev]'
 	@touch $@
 
-reproduce: $(INSTALLED)  ## Compare GELU, RAF, PolyReLU, PolyNorm and SwiGLU in very small models; report in runs/reproduce/
-	$(BIN)/actbench study run recipes/studies/reproduce.yaml --jobs 0
+reproduce: $(INSTALLED)  ## Test the README's claims on RAF, PolyNorm and PolyReLU in very small models; report in runs/reproduce/
+	$(BIN)/actbench study run recipes/studies/findings.yaml --jobs 0
 
 BENCH := $(BIN)/actbench bench
 

@@ -33,7 +33,7 @@ TO_START_FROM = {
         "polycom/moe-paper": "PolyCom's mixture of experts, as published",
     },
     "studies": {
-        "reproduce": "Both papers' claims on the loss, in ten minutes on two cores",
+        "findings": "Both papers' claims in very small models: what make reproduce runs",
         "league-long": "All built-in functions against GELU, each at its best rate",
         "league-bert": "Five functions against GELU in a small BERT",
         "ladder-lasting": "Five functions in decoders of two sizes",

@@ -1,4 +1,4 @@
-# The main job of `make reproduce`: the claims of the RAFT and PolyCom papers on the loss, on built-in text.
+# The claims of the RAFT and PolyCom papers on the loss, in short runs on built-in text. `make reproduce` runs findings.yaml.
 name: reproduce
 title: Activation functions in small Transformers, paired
 about: >-

@@ -54,8 +54,9 @@ def test_a_shipped_study_resolves_to_distinct_runs(path):
     assert len(set(identities)) == len(identities) > 1
 
 
-def test_shipped_studies_have_distinct_names_and_so_distinct_report_folders():
-    assert len({read_chain(path).data["name"] for path in STUDIES}) == len(STUDIES)
+def test_shipped_studies_have_distinct_report_folders_but_for_the_main_job():
+    names = [read_chain(path).data["name"] for path in STUDIES if path.stem != "findings"]
+    assert len(set(names)) == len(names)
 
 
 def test_polycoms_ablations_are_the_same_in_every_size():

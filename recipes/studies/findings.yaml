@@ -1,0 +1,30 @@
+# The job of `make reproduce`. Its claims are rows of the README.
+#   actbench study run findings --jobs 0
+name: reproduce                # the report goes to runs/reproduce/
+record: stated-findings.json   # reproduce.yaml shares that folder, and states other claims
+title: RAFT's and PolyCom's claims in small Transformers
+about: >-
+  Runs with the same seed start from the same weights and see the same batches: they differ in the activation alone. A very
+  small decoder is trained with SwiGLU, PolyNorm and PolyReLU, and a very small BERT with GELU and RAF. The BERT's attention
+  starts local; that start is actbench's, and not RAFT's. Each model has six seeds, the fewest that can show a difference,
+  and none of them was used to choose its recipe.
+  The papers' models are about a thousand times as large or more, so a verdict here neither confirms nor refutes their results.
+baseline: gelu
+baselines: {gpt-findings: swiglu}
+
+claims:                        # stated before the runs; each is tested alone
+  - {text: RAF gives a BERT a lower loss than GELU, paper: lower, activation: raf, model: bert-findings}
+  - {text: RAF's shapes differ by layer, paper: they do, activation: raf, model: bert-findings, about: shapes}
+  - {text: PolyNorm has a lower loss than SwiGLU, paper: -0.019, activation: poly_norm, model: gpt-findings}
+  - {text: PolyReLU has a lower loss than SwiGLU, paper: -0.012, activation: poly_relu, model: gpt-findings}
+
+experiments:                   # an activation's seeds follow each other, because they share compiled code
+  - recipe: ../femto/gpt-findings.yaml
+    axes:
+      model.activation.name: [swiglu, poly_norm, poly_relu]
+      seed: [1100, 1101, 1102, 1103, 1104, 1105]
+
+  - recipe: ../femto/bert-findings.yaml
+    axes:
+      model.activation.name: [gelu, raf]
+      seed: [1100, 1101, 1102, 1103, 1104, 1105]

@@ -1,0 +1,132 @@
+"""What `make reproduce` says. Its runs are made up here, because the real ones take many minutes."""
+
+import json
+import re
+import shutil
+from pathlib import Path
+from types import SimpleNamespace
+from unittest import mock
+
+import findings
+import pytest
+from collect import collect
+
+from actbench.cli.study import _print_outcome
+from actbench.report.sections import Contents, Picture
+from actbench.study import Graph, load_study, run_study
+from actbench.study.node import Node
+from actbench.study.selection import select
+from support import fake_runs
+from support.faults import refusal
+from support.paths import ROOT
+from support.studies import CopyingLauncher, experiment
+
+GAINS = {"raf": -0.002, "poly_norm": -0.03, "poly_relu": 0.03}
+STEPS = {"gpt-findings": 20, "bert-findings": 40}
+
+
+def graph_of(name, runs, folder):
+    plans = [SimpleNamespace(folder=folder / run.id, recipe=run.recipe) for run in runs]
+    return Graph(load_study(Path(name)).study, tuple(Node((plan,), ()) for plan in plans), folder)
+
+
+@pytest.fixture(scope="module")
+def without_figures():
+    with mock.patch.object(Contents, "_draw", return_value=Picture("", "A figure", "", problem="It takes long.")):
+        yield
+
+
+@pytest.fixture(scope="module")
+def job(tmp_path_factory, without_figures):
+    """The main job, in a folder in which the study `reproduce` has run before."""
+    source, folder = tmp_path_factory.mktemp("source"), tmp_path_factory.mktemp("runs")
+    runs, events = [], []
+    for planned in load_study(Path("findings")).jobs:
+        model, name, seed = planned.recipe.name, planned.recipe.model.activation.name, planned.recipe.seed
+        loss = 5 + GAINS[name] + fake_runs.NOISE[seed % 6] if name in GAINS else 5.0
+        runs.append(fake_runs.pretrain(source, name, seed, name=model, layers=2, steps=STEPS[model], loss=loss))
+    launcher = CopyingLauncher(source, folder)
+    earlier = graph_of("reproduce", [fake_runs.pretrain(source, steps=20)], folder)
+    run_study(earlier, launcher)
+    graph = graph_of("findings", runs, folder)
+    outcome = run_study(graph, launcher, on_progress=lambda ended: events.append(ended.done), on_verdicts=events.append)
+    report = shutil.copytree(folder / "reproduce", tmp_path_factory.mktemp("kept") / "report")
+    return SimpleNamespace(folder=folder, graph=graph, earlier=earlier, outcome=outcome, events=events, report=report)
+
+
+def test_make_reproduce_trains_six_seeds_of_one_activation_after_another():
+    (file,) = re.findall(r"study run (\S+)", (ROOT / "Makefile").read_text())
+    planned = [(job.recipe.model.activation.name, job.recipe.seed) for job in load_study(ROOT / file).jobs]
+    names = ("swiglu", "poly_norm", "poly_relu", "gelu", "raf")
+    assert planned == [(name, seed) for name in names for seed in range(1100, 1106)]
+
+
+def test_both_studies_of_one_folder_keep_the_dates_of_their_claims(job):
+    assert job.outcome.report == job.folder / "reproduce" / "report.html"
+    assert run_study(job.earlier, None).finished == 1
+    for folder, n_claims in ((job.report, 4), (job.folder / "reproduce", 6)):
+        text = (folder / "report.md").read_text("utf-8")
+        assert text.count("before the first run was finished") == n_claims and "changed after" not in text
+
+
+def test_each_model_has_its_own_baseline(job):
+    text = (job.report / "report.md").read_text("utf-8")
+    assert "nats better than swiglu" in text and "difference of raf to gelu" in text
+    assert not re.search("no finished run|comparison is possible", text)
+    data = json.loads((job.report / "tables.json").read_text("utf-8"))
+    assert data["baseline"] == "gelu" and data["baselines"] == {"bert-findings": "gelu", "gpt-findings": "swiglu"}
+    assert {node.activation for node in select(job.graph, ["poly_norm"]).nodes} == {"swiglu", "poly_norm"}
+
+
+def test_each_verdict_comes_with_its_last_run(job):
+    first, second = (event for event in job.events if not isinstance(event, int))
+    assert [job.events[job.events.index(table) - 1] for table in (first, second)] == [12, 18]
+    final = [row.cells[1:] for row in job.outcome.verdicts.followed_by.rows]
+    assert [row.cells[1:] for row in first.rows] == final[2:3] and "provisional" not in first.to_text()
+    assert [row.cells[1:] for row in second.followed_by.rows] == final[2:]
+
+
+def test_the_last_screen_ends_with_the_claims_beside_the_papers_figures(job, capsys, monkeypatch):
+    monkeypatch.setattr("actbench.cli.study.terminal_width", lambda: 80)
+    _print_outcome(job.outcome)
+    screen = capsys.readouterr().out.splitlines()[-20:]
+    assert "Claims" in screen and max(map(len, screen)) <= 80
+    assert [" ".join(line.split()) for line in screen[-4:]] == [
+        "3. PolyNorm has a lower loss than SwiGLU",
+        "−0.019 −0.0298 [−0.0409, −0.0187] nats supported 0.43 M 20",
+        "4. PolyReLU has a lower loss than SwiGLU",
+        "−0.012 +0.0302 [+0.0191, +0.0413] nats refuted 0.43 M 20",
+    ]
+    assert re.search(r"they do +\d+ % of their variance, p = \S+ +inconclusive +0.43 M +40", screen[-5])
+
+
+def test_the_collected_runs_give_the_manual_the_same_rows(job, tmp_path, monkeypatch):
+    for module in ("study_tables", "raft_tables"):
+        monkeypatch.setattr(f"{module}.RESULTS", tmp_path)
+    for table in ("runs", "curves"):
+        collect(job.folder, tmp_path / f"findings-{table}.csv")
+    numbered = [row._replace(claim=f"{i}. {row.claim}") for i, row in enumerate(findings.rows(), start=1)]
+    assert numbered == [row.cells for row in job.outcome.verdicts.followed_by.rows]
+
+
+SHAPES = {"text": "They differ.", "activation": "raf", "about": "shapes"}
+
+
+@pytest.mark.parametrize(
+    ("keys", "words"),
+    [
+        ({"baselines": {"gtp": "swiglu"}}, "baselines.gtp.*'gpt'"),
+        ({"baselines": {"gpt": "swigul"}}, "baselines.gpt.*did you mean 'swiglu'"),
+        ({"exchange_rate": True}, "exchange_rate.*one baseline"),
+        ({"record": "tables.json"}, "record.*stated-NAME.json"),
+        ({"claim": {"text": "It wins.", "activation": "swiglu"}}, "claim.activation.*baseline itself"),
+        ({"claim": SHAPES | {"about": "shape"}}, "claim.about.*'shapes'"),
+        ({"claim": SHAPES | {"margin": 0.1}}, "claim.margin.*leave it out"),
+        ({"claim": SHAPES | {"activation": "swiglu"}}, "claim.activation.*learns no shape"),
+    ],
+)
+def test_a_mistake_in_its_keys_gets_one_error(study_file, tiny_recipe, keys, words):
+    tiny_recipe("gpt", name="gpt", model={"n_layers": 2})
+    good = {"experiments": [experiment("gpt.yaml", ["swiglu", "raf"], range(6))], "baselines": {"gpt": "swiglu"}}
+    (line,) = refusal(load_study, study_file(**good | keys)).splitlines()
+    assert re.search(words, line)
