@@ -6,11 +6,11 @@ import torch
 from torch import nn
 
 from actbench.activations.whitening import MAX_COEFFICIENTS, WHITENING, recorded_inputs, whitening_matrix
-from actbench.config.placement import coefficient_settings, format_slots, recipe_slot
+from actbench.config.placement import format_slots
 from actbench.config.schema import OptimizerSection
 from actbench.data.tokens.batches import Batch
 from actbench.messages import log
-from actbench.nn.build import activation_slots
+from actbench.training.optimization.any_model import activations_of, settings_by_slot
 from actbench.training.runtime.distributed import World
 
 SAMPLE_TOKENS = 4096  # of the batch on which the whitening is measured
@@ -18,9 +18,8 @@ SAMPLE_TOKENS = 4096  # of the batch on which the whitening is measured
 
 def clipped_together(model: nn.Module, section: OptimizerSection) -> list[nn.Module]:
     """The parts of a model that are each clipped by their own norm: the weights, then coefficients clipped apart."""
-    activations = activation_slots(model)
-    settings = coefficient_settings(section, list(dict.fromkeys(map(recipe_slot, activations))))
-    apart = nn.ModuleList(module for slot, module in activations.items() if settings[recipe_slot(slot)].clip_apart)
+    settings = settings_by_slot(model, section)
+    apart = nn.ModuleList(module for slot, module in activations_of(model).items() if settings[slot].clip_apart)
     coefficients = set(apart.parameters())
     if not coefficients:
         return [model]
@@ -43,7 +42,7 @@ def measure_whitening(
     groups = {group["slot"]: group for group in starting if WHITENING in group}
     if not groups:
         return
-    activations = {slot: module for slot, module in activation_slots(model).items() if slot in groups}
+    activations = {slot: module for slot, module in activations_of(model).items() if slot in groups}
     model.eval()
     with torch.compiler.set_stance("force_eager"):
         with torch.no_grad(), recorded_inputs(activations) as samples:
@@ -63,6 +62,8 @@ def measure_whitening(
 
 def _first_sequences(batch: Batch, world: World) -> Batch:
     """The first SAMPLE_TOKENS or so of the micro-batch of which each process has a part."""
+    if not isinstance(batch, dict) or "tokens" not in batch:  # a user's own kind of batch
+        return batch
     device = batch["tokens"].device
     count = max(1, SAMPLE_TOKENS // batch["tokens"].shape[1])
     by_sequence = {key: value[:count].cpu() for key, value in batch.items() if value.ndim}

@@ -19,6 +19,7 @@ from actbench.nn.attention import Attention
 from actbench.nn.block import FeedForward
 from actbench.nn.custom_block import CustomBlock
 from actbench.nn.moe.experts import MixtureOfExperts
+from actbench.training.optimization.any_model import is_users_model, layer_matrices
 
 MUON = "muon"  # the name of the group of parameters that Muon trains
 ITERATIONS, COEFFICIENTS = 5, (3.4445, -4.7750, 2.0315)  # of the Newton-Schulz iteration, as Jordan et al. tuned them
@@ -97,6 +98,8 @@ def _wide(matrices: Tensor) -> Tensor:
 
 def block_matrices(model: nn.Module) -> Views:
     """The weights of attention and of the feed-forward blocks or experts, without routers, biases and norms."""
+    if is_users_model(model):
+        return {matrix: [_whole] for matrix in layer_matrices(model)}
     layers: list[Any] = []
     custom: Views = {}
     for module in model.modules():

@@ -8,10 +8,10 @@ from torch import nn
 
 from actbench.activations import Activation
 from actbench.activations.whitening import WHITENING
-from actbench.config.placement import coefficient_settings, format_slots, recipe_slot
+from actbench.config.placement import format_slots
 from actbench.config.schema import ActivationOptimizer, OptimizerSection, ScheduleSection
-from actbench.nn.build import activation_parameters, activation_slots
 from actbench.nn.custom_block import custom_coefficients
+from actbench.training.optimization.any_model import activations_of, settings_by_slot
 from actbench.training.optimization.muon import MUON, AdamWWithMuon, block_matrices
 
 
@@ -23,7 +23,7 @@ def make_optimizer(model: nn.Module, section: OptimizerSection) -> torch.optim.A
     for which `unfreeze` keeps it frozen. If the section asks for Muon, the blocks' matrices are a group of their own.
     So are the whitened coefficients of each "slot"; `measure_whitening` gives them their matrix.
     """
-    coefficients = activation_parameters(model)
+    coefficients = set(nn.ModuleList(activations_of(model).values()).parameters())
     trained = [p for p in model.parameters() if p.requires_grad and p not in coefficients]
     for_muon = block_matrices(model) if section.kind == "muon" else {}
     others = [p for p in trained if p not in for_muon]
@@ -41,6 +41,18 @@ def make_optimizer(model: nn.Module, section: OptimizerSection) -> torch.optim.A
     return torch.optim.AdamW(groups, **adamw)
 
 
+def plain_adamw(model: nn.Module, section: OptimizerSection) -> torch.optim.AdamW:
+    """AdamW over matrices and vectors alone. The checkpoints that 0.5.0 saved of a user's model have these groups."""
+    trained = [p for p in model.parameters() if p.requires_grad]
+    groups = [
+        _group("matrices", [p for p in trained if p.ndim >= 2], section.lr, section.weight_decay),
+        _group("vectors", [p for p in trained if p.ndim < 2], section.lr, 0.0),
+    ]
+    return torch.optim.AdamW(
+        [group for group in groups if group["params"]], betas=section.betas, eps=section.eps, fused=True
+    )
+
+
 def unfreeze(optimizer: torch.optim.Optimizer, step: int) -> None:
     """Keeps each group with "unfreeze_after" frozen for that many steps, then unfreezes it.
 
@@ -53,13 +65,13 @@ def unfreeze(optimizer: torch.optim.Optimizer, step: int) -> None:
 
 
 def _activation_groups(model: nn.Module, section: OptimizerSection) -> list[dict[str, Any]]:
-    activations = activation_slots(model)
-    settings = coefficient_settings(section, list(dict.fromkeys(map(recipe_slot, activations))))
+    activations = activations_of(model)
+    settings = settings_by_slot(model, section)
     learnable: dict[str, list[nn.Parameter]] = {}
     slots_by_settings: dict[tuple[Any, ...], list[str]] = {}
     whitened = []
     for slot, activation in activations.items():
-        setting = settings[recipe_slot(slot)]
+        setting = settings[slot]
         learnable[slot] = [p for p in activation.parameters() if p.requires_grad]
         if setting.frozen or setting.unfreeze_after:
             activation.requires_grad_(False)
