@@ -168,11 +168,15 @@ def restore(model: nn.Module, saved: str | Path | Mapping[str, Tensor], *, trust
 
 
 def plot_activations(model: nn.Module, file: str | Path, *, sample: Any = None) -> None:
-    """Draws each swapped activation as it is and as it started, over its inputs on `sample`, to .svg, .png or .pdf."""
+    """Draws each activation as it is and as it started, over its inputs on `sample`, to .svg, .png or .pdf.
+
+    The model is a swapped one, or one of actbench's own: from `load`, or the `model` of a PretrainingModule.
+    """
     from actbench.files import user_path
+    from actbench.nn.build import trained_and_untrained
     from actbench.report.figures.swapped import plot_swapped
 
-    plot_swapped(model, user_path(file), sample)
+    plot_swapped(model, user_path(file), sample, trained_and_untrained(model))
 
 
 def __getattr__(name: str) -> Any:

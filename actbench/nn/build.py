@@ -2,6 +2,7 @@
 
 from typing import cast
 
+import torch
 from torch import nn
 
 from actbench.activations import Activation
@@ -25,10 +26,20 @@ def build(config: BertSection | GptSection, vocab_size: int, length: int, seed: 
 
 def skeleton(config: BertSection | GptSection, vocab_size: int, length: int) -> Bert | Gpt:
     """The same model with arbitrary weights, for loading a state dict."""
-    config = with_resized_blocks(config)
-    if isinstance(config, BertSection):
-        return Bert(config, vocab_size, length)
-    return Gpt(config, vocab_size, length)
+    resized = with_resized_blocks(config)
+    model = Bert(resized, vocab_size, length) if isinstance(resized, BertSection) else Gpt(resized, vocab_size, length)
+    vars(model)["built_from"] = config
+    return model
+
+
+def trained_and_untrained(model: nn.Module) -> dict[str, tuple[Activation, Activation]]:
+    """Each slot's activation, and a new one as it is before training. Empty unless the model was built here."""
+    built = next((module for module in model.modules() if "built_from" in vars(module)), None)
+    if built is None:
+        return {}
+    with torch.random.fork_rng(devices=[]):
+        untrained = activation_slots(skeleton(vars(built)["built_from"], vocab_size=1, length=1))
+    return {slot: (activation, untrained[slot]) for slot, activation in activation_slots(built).items()}
 
 
 def activation_slots(model: nn.Module) -> dict[str, Activation]:
