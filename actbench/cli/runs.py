@@ -218,17 +218,32 @@ def export(
 
 @app.command("import")
 def import_(
-    archive: Annotated[Path, typer.Argument(help="An archive that 'actbench runs export' made.")],
+    archive: Annotated[
+        Path,
+        typer.Argument(help="An archive that 'actbench runs export' made, or a checkpoint of Lightning's Trainer."),
+    ],
+    trust_code: Annotated[
+        bool, typer.Option("--trust-code", help="Run the file or module that a checkpoint names as its activation.")
+    ] = False,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
     """Import an archive's runs, all or none, after verifying every file's hash.
 
+    A checkpoint that Lightning's Trainer saved of a PretrainingModule becomes a finished run.
+
     Example: actbench runs import pair.tar
     """
-    from actbench.store.archive import import_archive
+    from actbench.store.archive import import_archive, is_checkpoint
 
-    facts = import_archive(archive, runs)
+    if is_checkpoint(archive):
+        from actbench.training.trainer.importing import import_checkpoint
+
+        facts = import_checkpoint(archive, runs, trust_code=trust_code)
+    elif trust_code and archive.is_file():
+        raise BadInput(Problem("is for a checkpoint", "--trust-code", hint="actbench runs trust allows a run's code"))
+    else:
+        facts = import_archive(archive, runs)
     for name, missing in facts["already_here"].items():
         lacking = f", without {', '.join(missing)}; remove it to import it again" if missing else ""
         log.info(f"{name} is here already{lacking}")

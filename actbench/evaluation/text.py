@@ -193,7 +193,8 @@ class Text:
         if settings.file is not None:  # which may have been moved or removed
             settings = settings.model_copy(update={"file": str(self.parent.file(TOKENIZER))})
         data = prepare(recipe.corpus, settings, recipe.validation.fraction)
-        trained_on = self.parent.info["data"]["hash"]
+        recorded = self.parent.info["data"]
+        trained_on = recorded.get("tokens_hash", recorded["hash"])
         if data.hash != trained_on:  # a run that is older than `literal_end_of_text` read every text that way
             with muted():
                 data = prepare(_read_literally(recipe.corpus), settings, recipe.validation.fraction)

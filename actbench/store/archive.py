@@ -129,6 +129,17 @@ def _files(run: Run, without: list[str], checkpoints: bool) -> dict[str, Path | 
     return files
 
 
+def is_checkpoint(path: Path) -> bool:
+    """Whether a file is meant as a Trainer's checkpoint. torch saves a zip file that begins with data.pkl."""
+    if not path.is_file():
+        return False
+    with path.open("rb") as file:
+        start = file.read(tarfile.BLOCKSIZE)
+    if start[TAR_MAGIC] == b"ustar":
+        return False
+    return path.suffix == ".ckpt" or (start.startswith(b"PK") and b"data.pkl" in start)
+
+
 def import_archive(archive: Path, root: Path) -> Imported:
     """Imports the runs of an archive, also a gzipped one. On any problem, raises BadInput and imports none."""
     if not archive.is_file():

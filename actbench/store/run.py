@@ -320,6 +320,8 @@ def _hint(reference: str, ids: list[str], root: Path) -> str:
     """Suggests the closest of the IDs, or else lists the first few."""
     if reference.startswith("hf:"):
         return f"make this published model a run first: actbench runs import-hf {reference.removeprefix('hf:')}"
+    if reference.endswith(".ckpt"):
+        return f"make a Trainer's checkpoint a run first: actbench runs import {reference}"
     if not ids:
         return f"there are no runs in {root}/"
     more = ", ..." if len(ids) > LISTED else ""

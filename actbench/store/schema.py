@@ -86,6 +86,9 @@ class DataRecord(Hashed, total=False):
     vocabulary_size: int
     parts: list[MixturePart]
     validation_sets: Mapping[str, Hashed]
+    # Of a Trainer's checkpoint that is not the result of its recipe: why not. `hash` then covers both of these.
+    departures: list[str]
+    tokens_hash: str
     # Of a measurement on a text: its name.
     text: str
     # Of a task.

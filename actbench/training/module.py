@@ -8,6 +8,7 @@
 The commands call these from loop.py. Lightning's Trainer reaches them through the hooks at the end of the class.
 """
 
+import json
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
@@ -20,17 +21,22 @@ from torch.optim import Optimizer
 
 from actbench.activations.whitening import whiten_gradients, whitened_step
 from actbench.config import Recipe
+from actbench.config.reading.resolve import read_recorded
 from actbench.data.tokens.batches import Batch, TrainingStream
 from actbench.errors import Diverged
 from actbench.nn.dropout import set_keys
 from actbench.nn.moe.router import ROUTER_LOSSES, take_decisions, with_router_losses
+from actbench.store.schema import data_record
+from actbench.training.optimization.any_model import is_users_model
 from actbench.training.optimization.coefficients import clipped_together, measure_whitening
-from actbench.training.optimization.optimizer import make_optimizer, set_eps, set_learning_rates, unfreeze
+from actbench.training.optimization.optimizer import make_optimizer, plain_adamw, set_eps, set_learning_rates, unfreeze
 from actbench.training.runtime.distributed import World, clip_gradients
 from actbench.training.runtime.hardware import seed_generators
-from actbench.training.trainer.checks import check_loader, check_trainer, share_of_batch
+from actbench.training.trainer import checks, record
+from actbench.training.trainer.data import PretrainingData, TrainingBatches
 
 Autocast = Callable[[], AbstractContextManager[Any]]
+GROUP_SETTINGS = ("peak_lr", "weight_decay", "betas", "eps")  # after a resume, these are the recipe's
 
 
 def own_loss(model: nn.Module, batch: Batch) -> Tensor:
@@ -61,9 +67,15 @@ class TrainingModule(pl.LightningModule):
         self.expert_loads: list[Tensor] | None = None  # by router, of the whole step
         self.pieces = 1  # forward passes for each micro-batch, which is split if it does not fit into memory
         self._earlier_batches = 0  # that the Trainer's index leaves out: it starts anew in each epoch
+        self._record: record.Record = {}
+        self._stage: str | None = None  # what a Trainer is doing with it, as "fit"
+        self._group_settings: list[dict[str, Any]] = []
+        self._idle: list[nn.Parameter] = []  # frozen only for a fit, or a part of one
 
     def configure_optimizers(self) -> torch.optim.AdamW:
         """AdamW, or Muon beside it, with the recipe's groups of parameters."""
+        if self._record.get("plain_adamw") and self.trainer.ckpt_path:
+            return plain_adamw(self.model, self.recipe.optimizer)
         return make_optimizer(self.model, self.recipe.optimizer)
 
     def begin_step(
@@ -135,19 +147,80 @@ class TrainingModule(pl.LightningModule):
         """Gives the Trainer the recipe's accumulation, unless it has its own. Refuses what it cannot follow."""
         trainer = self.trainer
         self.world = World(trainer.global_rank, trainer.world_size)
+        self._end_stage()  # Lightning does not tear down after an exception
+        self._stage = stage
         if stage == "fit":
+            if not self.training:  # an exception in a validation leaves it so, and it would train without dropout
+                self.train()
             if trainer.accumulate_grad_batches == 1:
                 trainer.accumulate_grad_batches = self.recipe.batch.accumulate
-            check_trainer(trainer, self.recipe)
+            checks.check_trainer(trainer, self.recipe)
+            checks.check_users_model(trainer, self.model, self.recipe.optimizer)
+            checks.warn_of_unused_keys(trainer, self.model, self.recipe)
+
+    def on_load_checkpoint(self, checkpoint: dict[str, Any]) -> None:
+        """Names the keys in which the recipe differs from the checkpoint's. Raises BadInput if they cannot change."""
+        self._record = record.read_record(checkpoint, "ckpt_path")
+        if self._stage is None:  # `load_from_checkpoint`
+            return
+        resumes = self._stage == "fit"
+        if "recipe" in self._record:
+            saved = read_recorded(self._record["recipe"], "the checkpoint's recipe")
+            changed = record.changed_keys(saved, self.recipe, record.OF_STATE if resumes else record.OF_WEIGHTS)
+            if changed and resumes:
+                self._note_change(", ".join(changed), checkpoint["global_step"])
+        elif resumes and is_users_model(self.model):
+            self._record["plain_adamw"] = True
+        self._hold_to_tokenizer()  # before weights of another vocabulary fail to load
+
+    def on_fit_start(self) -> None:
+        """Notes the recipe's groups, which a checkpoint's are about to replace. Refuses a used Trainer."""
+        trainer = self.trainer
+        checks.check_unused(trainer)
+        checks.check_groups(trainer)
+        groups = trainer.optimizers[0].param_groups
+        self._group_settings = []
+        for group in groups:
+            self._group_settings.append({key: group[key] for key in GROUP_SETTINGS if key in group})
+            if group["unfreeze_after"]:
+                self._idle += group["params"]
+        if not trainer.ckpt_path:
+            self._record.pop("plain_adamw", None)
+        if self._record.get("plain_adamw"):
+            keys = "optimizer.kind and optimizer.activation"
+            checks.warn(trainer, f"this training began with plain AdamW, and goes on with it, whatever {keys} say")
+        else:
+            checks.check_frozen_coefficients(trainer, self.model, self.recipe.optimizer)
+        self._hold_to_tokenizer()
+        data = trainer.datamodule
+        if isinstance(data, PretrainingData) and (other := checks.other_data_keys(data.recipe, self.recipe)):
+            checks.warn(trainer, f"the module's recipe and the data module's differ in {', '.join(other)}")
+
+    def on_validation_start(self) -> None:
+        """Raises BadInput if `Trainer.validate` was given a text with another tokenizer."""
+        if self._stage != "fit":
+            self._hold_to_tokenizer()
 
     def on_train_start(self) -> None:
         """Readies the module for its first batch, also after a resume."""
+        trainer = self.trainer
         self.losses.clear()
-        self._stop_at_budget()
-        loader = self.trainer.train_dataloader
-        check_loader(loader, self.recipe)
+        for group, settings in zip(trainer.optimizers[0].param_groups, self._group_settings, strict=False):
+            group.update(settings)
+        loader = trainer.train_dataloader
+        checks.check_loader(loader, self.recipe)
         if isinstance(loader, TrainingStream):
-            share_of_batch(loader, self.trainer)
+            checks.share_of_batch(loader, trainer)
+        if self._reads_by_step:
+            checks.check_recipes_batches(trainer)
+            checks.check_whole_epochs(trainer)
+        checks.check_epochs(trainer, self.recipe)
+        if isinstance(trainer.datamodule, PretrainingData):
+            tokens = trainer.datamodule.planned.tokens
+            if trainer.ckpt_path and "data" in self._record and self._record["data"]["hash"] != tokens.hash:
+                self._note_change("the text of corpus", self.global_step)
+            self._record["data"] = data_record(tokens.hash, tokens.facts)
+        self._stop_at_end()
 
     def on_before_batch_transfer(self, batch: Batch, dataloader_idx: int) -> Batch:
         """Takes the batch that is due from a plan's bare stream, which would start anew after a resume."""
@@ -163,6 +236,7 @@ class TrainingModule(pl.LightningModule):
         self._earlier_batches = first - batch_idx
         if self.losses:
             return
+        checks.check_groups(trainer)
         autocast = trainer.precision_plugin.forward_context
         self.begin_step(trainer.optimizers[0], self.global_step, self._progress, batch, autocast)
         if self.recipe.looks_ahead:
@@ -195,12 +269,50 @@ class TrainingModule(pl.LightningModule):
             super().configure_gradient_clipping(optimizer, gradient_clip_val, gradient_clip_algorithm)
 
     def on_train_batch_end(self, outputs: Any, batch: Batch, batch_idx: int) -> None:
-        """Ends training once the recipe's budget is used up. The Trainer then validates a last time."""
-        self._stop_at_budget()
+        """Ends training at the recipe's budget or at `max_steps`. The Trainer then validates a last time, and saves."""
+        self._stop_at_end()
 
-    def _stop_at_budget(self) -> None:
-        if self._progress >= 1:
-            self.trainer.should_stop = True
+    def on_save_checkpoint(self, checkpoint: dict[str, Any]) -> None:
+        """Adds the recipe and the tokenizer. The checkpoint is that of the last whole step."""
+        checkpoint[record.KEY] = json.dumps({**self._record, "recipe": self.recipe.model_dump(mode="json")})
+        if self._reads_by_step:
+            record.rewind_to_step(checkpoint, self.global_step * self.trainer.accumulate_grad_batches)
+
+    def teardown(self, stage: str) -> None:
+        """Lets those parameters learn again that were frozen only for the fit."""
+        self._end_stage()
+
+    def _end_stage(self) -> None:
+        self._stage = None
+        while self._idle:
+            self._idle.pop().requires_grad_(True)
+
+    def _note_change(self, what: str, step: int) -> None:
+        checks.warn(self.trainer, f"changed since the checkpoint, and followed from step {step + 1} on: {what}")
+        record.note_departure(self._record, f"{what} changed after step {step}")
+
+    def _hold_to_tokenizer(self) -> None:
+        """The model keeps the first tokenizer that it is trained with. Raises BadInput if the data has another."""
+        data = self.trainer.datamodule
+        if not isinstance(data, PretrainingData):
+            return
+        if "recipe" in self._record and "tokenizer" not in self._record:
+            checks.warn(self.trainer, record.NO_TOKENIZER)
+        of_data = data.planned.tokens.tokenizer_file.read_text(encoding="utf-8")
+        record.check_tokenizer(self._record.get("tokenizer", of_data), of_data)
+        if self._stage == "fit":
+            self._record["tokenizer"] = of_data
+
+    def _stop_at_end(self) -> None:
+        trainer = self.trainer
+        if self._progress >= 1 or self.global_step == trainer.max_steps:
+            trainer.should_stop = True
+            trainer.fit_loop.min_epochs = 0  # `min_steps` sets it to 1, and the Trainer would then not stop here
+
+    @property
+    def _reads_by_step(self) -> bool:
+        """Whether the batches are a recipe's, whose place follows from the step."""
+        return isinstance(self.trainer.train_dataloader, TrainingBatches | TrainingStream)
 
     @property
     def _next_batch(self) -> int:

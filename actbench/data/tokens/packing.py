@@ -35,7 +35,6 @@ from actbench.data import cache
 from actbench.data.corpus import shards
 from actbench.data.corpus.documents import open_source, under_key
 from actbench.data.corpus.shards import ShardedCorpus
-from actbench.data.corpus.source import Source
 from actbench.data.facts import SetFacts, TokenFacts
 from actbench.data.hub import tokenizer_path, was_opened
 from actbench.data.tokens import token_corpus
@@ -212,11 +211,12 @@ def _open_token_files(corpus: FilesCorpus, settings: TokenizerSection, fraction:
         "vocabulary_size": tokenizing.vocabulary_size(tokenizer),
         "splits": {"train": {"tokens": len(train)}, "validation": {"tokens": len(validation)}},
     }
-    tokenizer_file = _cached_tokenizer(tokenizer, source)
+    tokenizer_file = cached_tokenizer(tokenizer, source.name)
     return TokenData(train, validation, tokenizer_file, str(facts["hash"]), cast(TokenFacts, facts), built=False)
 
 
-def _cached_tokenizer(tokenizer: Tokenizer, source: Source) -> Path:
+def cached_tokenizer(tokenizer: Tokenizer, owner: str) -> Path:
+    """Returns a file in the cache that holds the tokenizer."""
     content = tokenizer.to_str()
 
     def build(folder: Path, _: Path) -> dict[str, Any]:
@@ -224,7 +224,7 @@ def _cached_tokenizer(tokenizer: Tokenizer, source: Source) -> Path:
         return {}
 
     with muted():
-        entry = cache.fetch(cache.root() / "tokens" / _sha256(content)[:32], build, f"tokenizer of {source.name}")
+        entry = cache.fetch(cache.root() / "tokens" / _sha256(content)[:32], build, f"tokenizer of {owner}")
     return entry.folder / TOKENIZER_FILE
 
 

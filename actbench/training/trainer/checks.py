@@ -1,19 +1,35 @@
 """What Lightning's Trainer cannot follow of a recipe. Each refusal names the recipe's key or the Trainer's argument."""
 
+import math
 from typing import Any, NoReturn
 
 import torch
-from lightning.pytorch import Trainer
+from lightning.pytorch import Trainer, callbacks
 from lightning.pytorch.strategies import DDPStrategy, SingleDeviceStrategy
+from torch import nn
 
 from actbench.config import Recipe
-from actbench.config.placement import coefficient_settings, slot_names
+from actbench.config.schema import ActivationOptimizer, OptimizerSection
 from actbench.data.tokens.batches import TrainingStream
 from actbench.errors import BadInput, Problem
 from actbench.messages import log
+from actbench.training.optimization.any_model import activations_of, is_users_model, layer_matrices, settings_by_slot
 from actbench.training.runtime.loggers import enabled_loggers
 
 PRECISIONS = {"fp32": "32-true", "bf16": "bf16-mixed"}  # a recipe's, and Lightning's names for them
+DEFAULT_MAX_EPOCHS = 1000  # what Lightning sets where it is given no limit
+
+# Callbacks that cannot do their work, and what to do instead.
+SET_THE_RATE = {
+    callbacks.LearningRateFinder: "instead of Tuner.lr_find, train with several values of optimizer.lr",
+    callbacks.StochasticWeightAveraging: "use WeightAveraging or EMAWeightAveraging",
+}
+NEED_OWN_LOADER = {
+    callbacks.BackboneFinetuning: "freeze parts of the model before the fit",
+    callbacks.BatchSizeFinder: "instead of Tuner.scale_batch_size, set batch.sequences and batch.accumulate",
+    callbacks.GradientAccumulationScheduler: "set batch.accumulate",
+    callbacks.ModelPruning: "prune the model after the fit",
+}
 
 
 def check_is_recipe(recipe: object) -> None:
@@ -30,8 +46,68 @@ def check_trainer(trainer: Trainer, recipe: Recipe) -> None:
     if not isinstance(trainer.strategy, SingleDeviceStrategy | DDPStrategy):
         hint = "use ddp; actbench pretrain shards a model with hardware.strategy: fsdp"
         _refuse("Trainer(strategy)", f"{type(trainer.strategy).__name__} is not supported", hint)
-    if trainer.max_steps > steps and trainer.is_global_zero:
-        log.warning(f"training ends with the recipe's budget of {steps} steps, before max_steps={trainer.max_steps}")
+    _refuse_callbacks(trainer, SET_THE_RATE, "sets the learning rate, which the recipe's schedule does in every step")
+    if (trainer.min_steps or 0) > steps:
+        _refuse("Trainer(min_steps)", f"the recipe's budget has only {steps} steps", "raise budget.steps")
+    if trainer.max_steps > steps:
+        warn(trainer, f"training ends with the recipe's budget of {steps} steps, before max_steps={trainer.max_steps}")
+
+
+def check_recipes_batches(trainer: Trainer) -> None:
+    """Raises BadInput for what needs other batches than a recipe's, which have one size and are never repeated."""
+    _refuse_callbacks(trainer, NEED_OWN_LOADER, "the recipe's batches have one size, and one epoch is its whole budget")
+    if trainer.overfit_batches:
+        _refuse("Trainer(overfit_batches)", "the recipe's batches are not repeated", "give a DataLoader of your own")
+
+
+def check_unused(trainer: Trainer) -> None:
+    """Raises BadInput for a Trainer that has trained before. It would keep its step, but not its optimiser's state."""
+    if trainer.global_step and not trainer.ckpt_path:
+        message = f"this one has already taken {trainer.global_step} steps"
+        _refuse("Trainer", message, "make a new Trainer for each fit; ckpt_path resumes a training")
+
+
+def check_epochs(trainer: Trainer, recipe: Recipe) -> None:
+    """Names the arguments that wait for an epoch which comes after the end of the budget."""
+    if math.isinf(trainer.num_training_batches) and not isinstance(trainer.train_dataloader, TrainingStream):
+        return  # the length of an epoch is not known
+    steps = budget_in_steps(recipe)
+    in_an_epoch = math.ceil(min(steps, trainer.num_training_batches / trainer.accumulate_grad_batches))
+    last = trainer.current_epoch + max(1, math.ceil((steps - trainer.global_step) / in_an_epoch))
+    ending = f"training ends with the recipe's budget of {steps} steps, in epoch {last}"
+    hint = "budget.steps sets the length of training, and limit_train_batches that of an epoch"
+    if (trainer.min_epochs or 0) > last:
+        _refuse("Trainer(min_epochs)", ending, hint)
+    if trainer.enable_validation and (trainer.check_val_every_n_epoch or 0) > last:
+        _refuse("Trainer(check_val_every_n_epoch)", ending, "set validation.every_steps")
+    for saver in trainer.checkpoint_callbacks:
+        if (getattr(saver, "every_n_epochs", None) or 0) > last:
+            _refuse("ModelCheckpoint(every_n_epochs)", ending, "use every_n_train_steps")
+    if trainer.max_epochs != DEFAULT_MAX_EPOCHS and (trainer.max_epochs or 0) > last:
+        warn(trainer, f"{ending}, before max_epochs={trainer.max_epochs} ({hint})")
+
+
+def check_groups(trainer: Trainer) -> None:
+    """Raises BadInput for a rate that is not the recipe's to set."""
+    if trainer.lr_scheduler_configs:
+        _refuse("configure_optimizers", "the recipe's schedule would overrule a scheduler", "set schedule.kind")
+    if any("peak_lr" not in group for group in trainer.optimizers[0].param_groups):
+        message = "has a group of parameters that is not the recipe's, such as BaseFinetuning adds"
+        _refuse("optimizer", message, "let the module make all groups")
+
+
+def check_users_model(trainer: Trainer, model: nn.Module, section: OptimizerSection) -> None:
+    """Names the keys of `optimizer` that find nothing to act on in a user's model."""
+    if not is_users_model(model):
+        return
+    if section.kind == "muon" and not any(matrix.requires_grad for matrix in layer_matrices(model)):
+        hint = "keep the blocks in an nn.ModuleList, or use adamw"
+        _refuse("optimizer.kind", "muon finds no layers with matrices that learn", hint)
+    settings = settings_by_slot(model, section).values()
+    has_settings = section.activation != ActivationOptimizer() or section.activation_overrides
+    if has_settings and all(setting == ActivationOptimizer() for setting in settings):
+        reason = "they apply to the activations from actbench.swap or actbench.activations.create"
+        warn(trainer, f"optimizer.activation and optimizer.activation_overrides have no effect here: {reason}")
 
 
 def budget_in_steps(recipe: Recipe) -> int:
@@ -71,6 +147,14 @@ def check_agreement(trainer: Trainer, recipe: Recipe) -> None:
         _refuse("Trainer(precision)", f"{trainer.precision} is not supported", "use 32-true or bf16-mixed")
 
 
+def check_whole_epochs(trainer: Trainer) -> None:
+    """Raises BadInput if an epoch would end within a step."""
+    accumulate, length = trainer.accumulate_grad_batches, trainer.num_training_batches
+    if math.isfinite(length) and length % accumulate and not trainer.fast_dev_run:
+        message = f"ends a step after {length % accumulate} of its {accumulate} micro-batches (batch.accumulate)"
+        _refuse("Trainer(limit_train_batches)", message, f"make it a multiple of {accumulate}")
+
+
 def check_place_in_step(recipe: Recipe, batch_index: int, n_accumulated: int) -> None:
     """Raises BadInput if the Trainer has resumed within a step, whose earlier gradients no checkpoint holds."""
     accumulate = recipe.batch.accumulate
@@ -89,24 +173,30 @@ def check_whole_step(recipe: Recipe, n_accumulated: int) -> None:
         _refuse("batch.accumulate", message, hint)
 
 
+def other_data_keys(of_data: Recipe, of_module: Recipe) -> list[str]:
+    """The sections by which a data module's recipe has other batches than a module's. Their models may differ."""
+    keys = ("seed", "corpus", "tokenizer", "batch", "budget", "validation")
+    return [key for key in keys if getattr(of_data, key) != getattr(of_module, key)]
+
+
 def check_same_data(of_data: Recipe, of_module: Recipe) -> None:
-    """Raises BadInput if a data module's recipe has other batches than a module's. Their models may differ."""
-    for key in ("seed", "corpus", "tokenizer", "batch", "budget", "validation"):
-        if getattr(of_data, key) != getattr(of_module, key):
-            _refuse(key, "differs between the module's recipe and the data module's", "give both the same recipe")
+    """Raises BadInput for the first of `other_data_keys`."""
+    for key in other_data_keys(of_data, of_module):
+        hint = "give both the same recipe, also as load_from_checkpoint(path, recipe=recipe)"
+        _refuse(key, "differs between the module's recipe and the data module's", hint)
 
 
-def check_frozen_coefficients(trainer: Trainer, recipe: Recipe) -> None:
+def check_frozen_coefficients(trainer: Trainer, model: nn.Module, section: OptimizerSection) -> None:
     """Raises BadInput if DDP would wait for the gradients of coefficients that are frozen after it has been set up."""
     waits_for_all = not getattr(trainer.strategy.model, "find_unused_parameters", True)
-    slots = slot_names(recipe.model.family, recipe.model.n_layers)
-    settings = coefficient_settings(recipe.optimizer, slots).values()
+    by_slot = settings_by_slot(model, section)
+    settings = [by_slot[slot] for slot, activation in activations_of(model).items() if list(activation.parameters())]
     if waits_for_all and any(setting.frozen or setting.unfreeze_after for setting in settings):
         hint = 'use Trainer(strategy="ddp_find_unused_parameters_true")'
         _refuse("optimizer.activation", "with frozen or unfreeze_after, DDP waits for gradients that never come", hint)
 
 
-def warn_of_unused_keys(trainer: Trainer, recipe: Recipe) -> None:
+def warn_of_unused_keys(trainer: Trainer, model: nn.Module, recipe: Recipe) -> None:
     """Names the keys that ask for other hardware than the Trainer has, or for loggers. Its arguments decide these."""
     hardware = recipe.hardware
     is_unused = {
@@ -116,13 +206,26 @@ def warn_of_unused_keys(trainer: Trainer, recipe: Recipe) -> None:
         "hardware.deterministic": hardware.deterministic and not torch.are_deterministic_algorithms_enabled(),
         "hardware.strategy": hardware.strategy == "fsdp",
         "hardware.devices": hardware.processes not in (1, trainer.world_size),
+        "hardware.checkpoint_activations": hardware.checkpoint_activations and not getattr(model, "recompute", False),
     }
     keys = [key for key in is_unused if is_unused[key]]
     keys += [f"logging.{name}" for name in enabled_loggers(recipe.logging)]
     if recipe.logging.ranks:
         keys.append("logging.ranks")
-    if keys and trainer.is_global_zero:
-        log.warning(f"the Trainer goes by its own arguments, and does not follow {', '.join(keys)}")
+    if keys:
+        warn(trainer, f"the Trainer goes by its own arguments, and does not follow {', '.join(keys)}")
+
+
+def warn(trainer: Trainer, message: str) -> None:
+    """Warns in the first process alone."""
+    if trainer.is_global_zero:
+        log.warning(message)
+
+
+def _refuse_callbacks(trainer: Trainer, hints: dict[Any, str], reason: str) -> None:
+    for kind, hint in hints.items():
+        if any(isinstance(callback, kind) for callback in trainer.callbacks):
+            _refuse(kind.__name__, reason, hint)
 
 
 def _refuse(key: str, message: str, hint: str) -> NoReturn:

@@ -12,11 +12,11 @@ from actbench.data.tokens.batches import Batch, TrainingStream, fixed_batches
 from actbench.files import runs_folder
 from actbench.messages import muted
 from actbench.training.plan import Plan, plan
-from actbench.training.trainer.checks import budget_in_steps, check_is_recipe, share_of_batch
+from actbench.training.trainer.checks import budget_in_steps, check_is_recipe, check_recipes_batches, share_of_batch
 
 
 class TrainingBatches:
-    """A stream's micro-batches from `first` up to `length`. A checkpoint keeps the place, so none is read twice."""
+    """A stream's micro-batches from `first` up to `length`. An epoch goes on where the last one has ended."""
 
     def __init__(self, stream: TrainingStream, first: int, length: int):
         self.batch = stream.batch  # by its number
@@ -35,7 +35,7 @@ class TrainingBatches:
         return {"next": self.next}
 
     def load_state_dict(self, state: dict[str, int]) -> None:
-        self.next = state["next"]
+        """Tells Lightning that it resumes. `first` decides where: a batch that was read may not have been trained."""
 
 
 class ValidationBatches:
@@ -79,16 +79,25 @@ class PretrainingData(pl.LightningDataModule):
         # TrainingModule has that hook for a bare stream alone, and it leaves these batches as they are.
         warnings.filterwarnings("ignore", "You have overridden `on_before_batch_transfer` in `LightningModule`")
         share_of_batch(self.planned.stream, trainer)
-        if _is_whole_epoch(trainer.val_check_interval) and _is_whole_epoch(trainer.limit_train_batches):
+        if stage != "fit":
+            return
+        check_recipes_batches(trainer)
+        interval = getattr(trainer, "val_check_interval", None)  # the Trainer has none if it was given a time
+        has_own_interval = not is_whole_epoch(interval) or trainer.check_val_every_n_epoch not in (1, None)
+        # With an interval, ModelCheckpoint saves after validations alone. So there is none without them.
+        if trainer.enable_validation and not has_own_interval and is_whole_epoch(trainer.limit_train_batches):
             trainer.val_check_interval = self.recipe.validation.every_steps * self.recipe.batch.accumulate
             trainer.check_val_every_n_epoch = None  # so that it counts from the start of training
 
     def train_dataloader(self) -> TrainingBatches:
         """This process's rows of each micro-batch."""
-        accumulate = self.recipe.batch.accumulate
-        # The Trainer gives a loader its state back only within an epoch, and `max_steps` ends the epoch.
-        steps_done = self.trainer.global_step if self.trainer else 0
-        return TrainingBatches(self.planned.stream, steps_done * accumulate, self.steps * accumulate)
+        first, length = 0, self.steps * self.recipe.batch.accumulate
+        if trainer := self.trainer:
+            first = trainer.global_step * trainer.accumulate_grad_batches
+            of_module = getattr(trainer.lightning_module, "recipe", None)
+            if isinstance(of_module, Recipe):  # a TrainingModule may have another budget and accumulation
+                length = budget_in_steps(of_module) * trainer.accumulate_grad_batches
+        return TrainingBatches(self.planned.stream, first, length)
 
     def val_dataloader(self) -> list[ValidationBatches]:
         """The held-out text, and then each of `validation.sets`."""
@@ -102,7 +111,7 @@ class PretrainingData(pl.LightningDataModule):
         return {name: value for name, value in vars(self).items() if name != "planned"}
 
 
-def _is_whole_epoch(argument: object) -> bool:
+def is_whole_epoch(argument: object) -> bool:
     """Whether an argument of the Trainer is at its default of 1.0. The integer 1 would mean one batch."""
     return isinstance(argument, float) and argument == 1.0
 

@@ -1,9 +1,13 @@
 """A recipe's language model as a LightningModule."""
 
+import math
+import time
 from collections.abc import Mapping
 from typing import Any
 
-from torch import nn
+import torch
+from lightning.pytorch.callbacks import WeightAveraging
+from torch import Tensor
 from torch.optim import Optimizer
 
 from actbench.config import Recipe
@@ -12,37 +16,48 @@ from actbench.data.tokens.batches import Batch
 from actbench.data.tokens.packing import prepare_recipe
 from actbench.nn.attention import use_fused_dropout
 from actbench.nn.bert import Bert
+from actbench.store import environment
+from actbench.store.rows import Clock
+from actbench.training.activation_record import coefficients_row, gradients
+from actbench.training.identity import code_hashes
 from actbench.training.module import TrainingModule
 from actbench.training.pretrain import initial_model
+from actbench.training.runtime.machine import peak_memory_bytes
 from actbench.training.trainer.checks import (
     check_agreement,
-    check_frozen_coefficients,
     check_is_recipe,
     check_place_in_step,
     check_same_data,
     check_whole_step,
-    warn_of_unused_keys,
 )
-from actbench.training.trainer.data import PretrainingData
+from actbench.training.trainer.data import PretrainingData, is_whole_epoch
+from actbench.training.trainer.record import note_departure
+from actbench.training.warm_start import follows_a_swap
 
 
 class PretrainingModule(TrainingModule):
     """The BERT or GPT of a recipe, as `model`. With `PretrainingData`, a plain Trainer trains it as `pretrain` does.
 
     It logs "train_loss", "grad_norm" and "lr" for each step, and "validation_loss". `vocab_size` is by default that of
-    the recipe's tokenizer, which is trained if it is not in the cache. A checkpoint keeps both arguments.
+    the recipe's tokenizer, which is trained if it is not in the cache. A checkpoint keeps both arguments and the
+    tokenizer, and `actbench runs import` makes a run of it.
     """
 
     def __init__(self, recipe: Recipe | Mapping[str, Any], vocab_size: int | None = None):
         if isinstance(recipe, Mapping):  # `load_from_checkpoint` gives it as it was saved
             recipe = read_recorded(dict(recipe), "the checkpoint's recipe")
         check_is_recipe(recipe)
+        tokens = None
         if vocab_size is None:
             tokens, _ = prepare_recipe(recipe)
             vocab_size = tokens.facts["vocabulary_size"]
         super().__init__(initial_model(recipe, vocab_size), recipe)
         self.save_hyperparameters({"recipe": recipe.model_dump(mode="json"), "vocab_size": vocab_size})
-        self._idle: list[nn.Parameter] = []
+        if tokens is not None:
+            self._record["tokenizer"] = tokens.tokenizer_file.read_text(encoding="utf-8")
+        self._first_step = 0  # of this fit
+        self._step_began = 0.0
+        self._unrecorded: list[Tensor] = []  # the losses since the last row
 
     def setup(self, stage: str) -> None:
         """Raises BadInput if the Trainer or the data module contradicts the recipe."""
@@ -55,25 +70,51 @@ class PretrainingModule(TrainingModule):
         check_agreement(trainer, self.recipe)
         if isinstance(trainer.datamodule, PretrainingData):
             check_same_data(trainer.datamodule.recipe, self.recipe)
-        warn_of_unused_keys(trainer, self.recipe)
         if isinstance(self.model, Bert):  # only fine-tuning uses the pooler, and DDP would wait for its gradient
             self._idle = [parameter for parameter in self.model.pooler.parameters() if parameter.requires_grad]
             self.model.pooler.requires_grad_(False)
 
-    def on_fit_start(self) -> None:
-        """Raises BadInput if DDP, which is set up by now, cannot train the recipe."""
-        check_frozen_coefficients(self.trainer, self.recipe)
+    def on_train_start(self) -> None:
+        """Begins the record from which `runs import` describes a run, or goes on with a checkpoint's."""
+        super().on_train_start()
+        trainer, record = self.trainer, self._record
+        self._first_step = self.global_step
+        self._unrecorded.clear()
+        if not trainer.ckpt_path and record.keys() & {"recipe", "seconds"}:
+            note_departure(record, "it was trained in several fits")
+            record.update({"rows": [], "seconds": 0.0, "timed_steps": 0})
+        if not self._reads_by_step:
+            note_departure(record, "it was trained on the batches of another loader")
+        if any(isinstance(callback, WeightAveraging) for callback in trainer.callbacks):
+            note_departure(record, "its weights are an average")
+        if self.recipe.start:
+            record["swapped"] = follows_a_swap(self.recipe)
+        record.setdefault("rows", [])
+        record["code"] = code_hashes(self.recipe)
+        record["environment"] = environment()
+        record["hardware"] = {
+            "device": self.device.type,
+            "precision": "bf16" if trainer.precision == "bf16-mixed" else "fp32",
+            "compiled": False,
+            "threads": torch.get_num_threads(),
+        }
+        if trainer.world_size > 1:
+            record["hardware"].update({"strategy": "ddp", "devices": trainer.num_devices, "nodes": trainer.num_nodes})
 
     def on_train_batch_start(self, batch: Batch, batch_idx: int) -> None:
         """Raises BadInput after a resume from the middle of a step."""
         if self.trainer.accumulate_grad_batches == self.recipe.batch.accumulate:
             check_place_in_step(self.recipe, batch_idx, len(self.losses))
+        if not self.losses:
+            self._step_began = time.perf_counter()
         super().on_train_batch_start(batch, batch_idx)
 
     def take_step(self, optimizer: Optimizer) -> None:
         """Raises BadInput rather than take a step on a part of the recipe's batch, or on more."""
-        check_whole_step(self.recipe, len(self.losses))
+        if not self.trainer.fast_dev_run:
+            check_whole_step(self.recipe, len(self.losses))
         super().take_step(optimizer)
+        self._record_step(self.global_step + 1)
 
     def validation_step(self, batch: Batch, batch_idx: int, dataloader_idx: int = 0) -> None:
         """Logs the mean loss by token: "validation_loss", and "validation_loss/NAME" for each of `validation.sets`."""
@@ -87,7 +128,40 @@ class PretrainingModule(TrainingModule):
             sync_dist=True,
         )
 
-    def teardown(self, stage: str) -> None:
-        """Lets the pooler learn again."""
-        for parameter in self._idle:
-            parameter.requires_grad_(True)
+    def on_validation_epoch_end(self) -> None:
+        """Records the loss and the coefficients, if a fit has validated on all of the recipe's held-out text."""
+        trainer = self.trainer
+        is_whole = isinstance(trainer.datamodule, PretrainingData) and is_whole_epoch(trainer.limit_val_batches)
+        # Before its first step, a resumed fit may score only the rest of a validation that was interrupted.
+        if self._stage != "fit" or trainer.sanity_checking or not is_whole or self.global_step == self._first_step:
+            return
+        step, rows = self.global_step, self._record["rows"]
+        loss = float(trainer.callback_metrics.get("validation_loss", math.nan))
+        is_repeated = any(row["kind"] == "validation" and row["step"] == step for row in rows)
+        if math.isfinite(loss) and not is_repeated:
+            rows.append({"step": step, "kind": "validation", **self._clock(step), "loss": loss})
+            if values := coefficients_row(self.model, gradients(self.model)):
+                rows.append({"step": step, "kind": "coefficients", **values})
+
+    def on_save_checkpoint(self, checkpoint: dict[str, Any]) -> None:
+        """Adds what `runs import` needs."""
+        peak = max(self._record.get("peak_memory_bytes", 0), peak_memory_bytes(self.trainer.strategy.root_device.type))
+        self._record["peak_memory_bytes"] = peak
+        super().on_save_checkpoint(checkpoint)
+
+    def _record_step(self, step: int) -> None:
+        record = self._record
+        record["seconds"] = record.get("seconds", 0.0) + time.perf_counter() - self._step_began
+        record["timed_steps"] = record.get("timed_steps", 0) + 1
+        self._unrecorded += self.losses
+        if step % self.recipe.logging.every_steps and step not in (self.recipe.total_steps, self.trainer.max_steps):
+            return
+        loss = float(self.trainer.strategy.reduce(torch.stack(self._unrecorded)[:, 0].mean()))
+        self._unrecorded.clear()
+        speed = round(record["timed_steps"] * self.recipe.tokens_per_step / record["seconds"], 1)
+        record["rows"].append(
+            {"step": step, "kind": "train", **self._clock(step), "loss": loss, "tokens_per_second": speed}
+        )
+
+    def _clock(self, step: int) -> Clock:
+        return {"tokens": step * self.recipe.tokens_per_step, "seconds": round(self._record["seconds"], 3)}

@@ -1,0 +1,226 @@
+"""Makes a finished run of a PretrainingModule's checkpoint, for `actbench runs import`."""
+
+import json
+import math
+import time
+import zipfile
+from collections.abc import Iterator, Mapping
+from contextlib import nullcontext
+from dataclasses import dataclass
+from pathlib import Path
+
+import torch
+from safetensors.torch import save_model
+from tokenizers import Tokenizer
+from torch import Tensor
+
+from actbench.config import Recipe, dump
+from actbench.config.placement import as_recorded
+from actbench.config.reading.resolve import read_recorded_settings
+from actbench.data.tokens.packing import cached_tokenizer, needs_download
+from actbench.errors import BadInput, Problem, first_line
+from actbench.evaluation.load import WEIGHTS
+from actbench.evaluation.perplexity import accuracy, likelihood
+from actbench.messages import log
+from actbench.nn.bert import Bert
+from actbench.nn.build import build
+from actbench.nn.gpt import Gpt
+from actbench.store import Run, RunWriter, claim, identity_hash
+from actbench.store.archive import Imported
+from actbench.store.atomic import replacing, sha256, write_json, write_text
+from actbench.store.rows import ValidationRow
+from actbench.store.schema import Summary, data_record
+from actbench.training.activation_record import coefficients, write_activations
+from actbench.training.identity import code_hashes, run_name
+from actbench.training.plan import Plan, RunFacts, model_size, write_description
+from actbench.training.pretrain import MAX_EXPONENT
+from actbench.training.results import activation_inputs, unigram_loss
+from actbench.training.runtime.machine import peak_memory_bytes
+from actbench.training.trainer.data import plan_for_trainer
+from actbench.training.trainer.record import NO_TOKENIZER, Record, note_departure, read_record
+
+PASSES_IN_A_STEP = 3  # a backward pass costs about two forward passes
+
+
+@dataclass(frozen=True)
+class Saved:
+    """What a checkpoint holds."""
+
+    recipe: Recipe
+    vocab_size: int
+    step: int
+    weights: dict[str, Tensor]
+    record: Record
+
+    @property
+    def validation(self) -> ValidationRow | None:
+        """The validation of these very weights, if there was one."""
+        for row in reversed(self.record.get("rows", [])):
+            if row["kind"] == "validation" and row["step"] == self.step:
+                return row
+        return None
+
+
+def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
+    """Imports the checkpoint, unless that is done already. Raises BadInput, and writes no run then."""
+    saved = _read(file, trust_code)
+    recipe = saved.recipe
+    code = code_hashes(recipe)
+    if saved.record.get("code", code) != code:
+        raise BadInput(Problem("the activation's code has changed since training", str(file), hint="put it back"))
+    if saved.step != recipe.total_steps:
+        note_departure(saved.record, f"it has {saved.step} of the recipe's {recipe.total_steps} steps")
+        recipe = recipe.model_copy(update={"name": f"{recipe.name[:40]}-step{saved.step}"})
+    run = Run(runs / run_name(recipe, {"kind": "trainer", "data": sha256(file)}, code))
+    if run.manifest is not None:
+        return {"imported": [], "already_here": {run.id: []}, "left_out": {}, "with_code": []}
+
+    model = build(recipe.model, saved.vocab_size, recipe.context_length, recipe.seed)
+    initial = coefficients(model)
+    try:
+        model.load_state_dict(saved.weights)
+    except RuntimeError as error:
+        raise BadInput(Problem(f"the weights are not those of its recipe's model: {error}", str(file))) from None
+    planned = _open_text(saved, file)
+    if planned and saved.validation is None:
+        _validate(saved, model, planned)
+    summary = _summary(saved, planned)
+    if planned and isinstance(model, Gpt) and recipe.corpus.source == "recall":
+        summary["validation_accuracy"] = accuracy(model, planned.validation_batches(), nullcontext())
+    inputs = activation_inputs(model, planned) if planned else {}
+
+    with claim(run.folder) as writer:
+        if run.manifest is None:  # another process may have imported it meanwhile
+            _describe(writer, recipe, saved)
+            with replacing(run.folder / WEIGHTS) as temporary:
+                save_model(model, str(temporary))
+            write_activations(run.folder, model, as_recorded(recipe).model, initial, inputs)
+            writer.commit(summary)
+    if departures := saved.record.get("departures"):
+        log.warning(f"{run.id} is not paired with other runs of its recipe: {'; '.join(departures)}")
+    return {"imported": [run.id], "already_here": {}, "left_out": {}, "with_code": []}
+
+
+def _read(file: Path, trust_code: bool) -> Saved:
+    where = str(file)
+    try:
+        with zipfile.ZipFile(file) as archive:  # torch does not compare the checksums
+            if member := archive.testzip():
+                raise zipfile.BadZipFile(member)
+        checkpoint = torch.load(file, map_location="cpu", weights_only=True, mmap=True)
+    except Exception:  # torch's own message would advise loading it unsafely
+        raise BadInput(Problem("is damaged, or holds more than tensors and plain data", where)) from None
+    try:
+        arguments = checkpoint["hyper_parameters"]
+        written, vocab_size = arguments["recipe"], int(arguments["vocab_size"])
+        names = list(_code_in(written["model"]))
+        step = int(checkpoint["global_step"])
+        weights = {name.removeprefix("model."): weight for name, weight in checkpoint["state_dict"].items()}
+    except (LookupError, TypeError, ValueError, AttributeError):
+        hint = "for a model of transformers, use save_pretrained and then actbench runs import-hf"
+        raise BadInput(Problem("is not a Trainer's checkpoint of a PretrainingModule", where, hint=hint)) from None
+    if names and not trust_code:
+        hint = "read it, then allow it with --trust-code"
+        raise BadInput(Problem(f"its model would run the code of {', '.join(names)}", where, hint=hint))
+    if step < 1:
+        raise BadInput(Problem("its Trainer has taken no step", where, hint="save it with ModelCheckpoint"))
+    # Unlike in a run's record, the recipe's name is checked too, because it becomes that of a folder.
+    recipe = read_recorded_settings(written, Recipe, where)
+    return Saved(recipe, vocab_size, step, weights, read_record(checkpoint, where))
+
+
+def _code_in(value: object) -> Iterator[str]:
+    """Yields each text in a model's section that could name a file or a module, also among an activation's options."""
+    if isinstance(value, str) and set(value) & set(".:(") and not value.removeprefix("layers.").isdigit():
+        yield value
+    elif isinstance(value, Mapping):
+        yield from _code_in(list(value.values()))
+    elif isinstance(value, list | tuple | set):
+        for item in value:
+            yield from _code_in(item)
+
+
+def _open_text(saved: Saved, file: Path) -> Plan | None:
+    """The plan with the text that the model was trained on. None if that is not here, and the run can do without."""
+    record = saved.record
+    recipe = saved.recipe.model_copy(update={"start": None})  # the weights no longer need their parent
+    if recipe.tokenizer.file and "tokenizer" in record:
+        kept = cached_tokenizer(Tokenizer.from_str(record["tokenizer"]), file.name)
+        recipe = recipe.model_copy(update={"tokenizer": recipe.tokenizer.model_copy(update={"file": str(kept)})})
+    try:
+        if needs_download(recipe):
+            raise BadInput("its text is not in the cache")
+        planned = plan_for_trainer(recipe)
+        data = record.setdefault("data", data_record(planned.tokens.hash, planned.tokens.facts))
+        if data["hash"] != planned.tokens.hash or planned.vocab_size > saved.vocab_size:
+            raise BadInput("its text has changed since training")
+    except BadInput as error:
+        if saved.validation is None:
+            message = f"step {saved.step} was not validated, and cannot be here: {first_line(error)}"
+            raise BadInput(Problem(message, str(file), hint="import it where it was trained")) from None
+        log.warning(f"figures will not show the activations' inputs: {first_line(error)}")
+        return None
+    if "tokenizer" not in record:
+        log.warning(NO_TOKENIZER)
+        record["tokenizer"] = planned.tokens.tokenizer_file.read_text(encoding="utf-8")
+    return planned
+
+
+def _validate(saved: Saved, model: Bert | Gpt, planned: Plan) -> None:
+    """Adds the loss on the held-out text to the record, and the costs if it has none."""
+    record = saved.record
+    batches = list(planned.validation_batches())
+    began = time.perf_counter()
+    scored = likelihood(model, batches)
+    loss = scored.nats / scored.tokens
+    if not math.isfinite(loss):
+        raise BadInput("the checkpoint's validation loss is not finite")
+    tokens = saved.step * saved.recipe.tokens_per_step
+    if "seconds" not in record:
+        per_token = (time.perf_counter() - began) / sum(batch["tokens"].numel() for batch in batches)
+        record["seconds"] = PASSES_IN_A_STEP * per_token * tokens
+        record["timed_steps"] = saved.step
+        record["peak_memory_bytes"] = peak_memory_bytes("cpu")
+        record["hardware"] = planned.hardware.facts()
+        note_departure(record, "its hardware, time and memory were not recorded, and are estimates from this machine")
+    record.setdefault("rows", []).append(
+        {"step": saved.step, "kind": "validation", "tokens": tokens, "seconds": record["seconds"], "loss": loss}
+    )
+
+
+def _summary(saved: Saved, planned: Plan | None) -> Summary:
+    assert saved.validation is not None
+    loss = saved.validation["loss"]
+    seconds_per_step = saved.record["seconds"] / saved.record["timed_steps"]
+    summary: Summary = {
+        "steps": saved.step,
+        "tokens": saved.step * saved.recipe.tokens_per_step,
+        "seconds": round(saved.step * seconds_per_step, 3),
+        "validation_loss": loss,
+        "validation_perplexity": math.exp(min(loss, MAX_EXPONENT)),
+        "tokens_per_second": round(saved.recipe.tokens_per_step / seconds_per_step, 1),
+        "peak_memory_bytes": saved.record["peak_memory_bytes"],
+        "parameters": model_size(saved.recipe, saved.vocab_size)["parameters"],
+    }
+    if planned:
+        summary["unigram_loss"] = unigram_loss(planned)
+    return summary
+
+
+def _describe(writer: RunWriter, recipe: Recipe, saved: Saved) -> None:
+    record = saved.record
+    data = record["data"].copy()
+    data["vocabulary_size"] = saved.vocab_size
+    if departures := record.get("departures"):
+        # Runs are paired by this hash, and so is all that is made from them.
+        data["tokens_hash"] = data["hash"]
+        data["departures"] = departures
+        data["hash"] = identity_hash({"tokens": data["hash"], "departures": departures})
+    facts: RunFacts = {"data": data, "model": model_size(recipe, saved.vocab_size), "hardware": record["hardware"]}
+    if recipe.start:
+        facts["swapped"] = record.get("swapped", recipe.optimizer.activation.whiten)
+    write_description(writer, recipe, record["tokenizer"], facts)
+    if "environment" in record:  # the machine that has trained it, and not this one
+        write_json(writer.folder / "run.json", {**Run(writer.folder).info, "environment": record["environment"]})
+    write_text(writer.folder / "recipe.yaml", dump(recipe))
+    write_text(writer.metrics_path, "".join(f"{json.dumps(row)}\n" for row in record["rows"]))

@@ -1,0 +1,114 @@
+"""What a Trainer's checkpoint holds beside Lightning's own state, and how a resume is held to it."""
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from tokenizers import Tokenizer
+from typing_extensions import TypedDict
+
+from actbench.config import Recipe
+from actbench.config.placement import short_name
+from actbench.data.tokens.packing import cached_tokenizer
+from actbench.data.tokens.tokenizer import identity
+from actbench.errors import BadInput, Problem
+from actbench.store import schema
+from actbench.store.index import flat
+from actbench.store.rows import Row
+
+KEY = "actbench"  # of the record in a checkpoint
+NO_TOKENIZER = "this checkpoint does not hold its tokenizer, so its losses are right only with its own text, unchanged"
+
+# How the keys of a recipe begin that a Trainer's training does not depend on.
+WITHOUT_EFFECT = ("name", "hardware.", "logging.", "checkpoint.", "finetuning.", "start.run", "validation.every_steps")
+# The weights belong to the model, the optimiser's state to its groups, and the place in the text to the batch's size.
+OF_WEIGHTS = ("model.",)
+OF_STATE = (
+    *OF_WEIGHTS,
+    "optimizer.kind",
+    "optimizer.activation",
+    "batch.sequences",
+    "batch.length",
+    "batch.accumulate",
+)
+CHANGEABLE = ("model.dropout", "model.mask_fraction")
+
+
+class Record(TypedDict, total=False):
+    """How a module's weights were trained. Checkpoints of 0.5.0 give at most the recipe."""
+
+    recipe: dict[str, Any]
+    plain_adamw: bool  # the training of a user's model was begun by 0.5.0, and keeps its groups
+    # With PretrainingData.
+    tokenizer: str  # its JSON
+    data: schema.DataRecord
+    # Of a PretrainingModule: what its run needs after `runs import`.
+    code: dict[str, str]
+    swapped: bool
+    hardware: schema.HardwareRecord
+    environment: schema.Environment
+    rows: list[Row]
+    seconds: schema.Number
+    timed_steps: int  # that `seconds` covers
+    peak_memory_bytes: int
+    departures: list[str]  # the reasons why these are not the weights that `pretrain` would give
+
+
+def read_record(checkpoint: Mapping[str, Any], where: str) -> Record:
+    """Raises BadInput if it is damaged."""
+    if KEY not in checkpoint:
+        recipe = checkpoint.get("hyper_parameters", {}).get("recipe")
+        return {"recipe": recipe} if isinstance(recipe, dict) else {}
+    try:
+        return schema.check(json.loads(checkpoint[KEY]), Record, where)
+    except (TypeError, ValueError) as error:
+        raise BadInput(Problem(f"damaged: {error}", where)) from None
+
+
+def note_departure(record: Record, reason: str) -> None:
+    """Adds a reason to the record's `departures`, once."""
+    record["departures"] = sorted({*record.get("departures", ()), reason})
+
+
+def changed_keys(saved: Recipe, recipe: Recipe, fixed: tuple[str, ...]) -> list[str]:
+    """The keys in which the recipe differs from a checkpoint's. Raises BadInput for those that begin as in `fixed`."""
+    before, now = _values(saved), _values(recipe)
+    keys = [key for key in before | now if before.get(key) != now.get(key) and not key.startswith(WITHOUT_EFFECT)]
+    problems = []
+    for key in keys:
+        if key.startswith(fixed) and key not in CHANGEABLE:
+            message = f"is {now.get(key)}, but the checkpoint has {before.get(key)}"
+            problems.append(Problem(message, key=key, hint="use the checkpoint's value"))
+    if problems:
+        raise BadInput(problems)
+    return keys
+
+
+def _values(recipe: Recipe) -> dict[str, Any]:
+    values = recipe.model_dump(mode="json")
+    for spec in (values["model"]["activation"], *values["model"]["activation_overrides"]):
+        spec["name"] = short_name(spec["name"])  # a user's file may have moved
+    return dict(flat(values))
+
+
+def check_tokenizer(of_model: str, of_data: str) -> None:
+    """Raises BadInput if two tokenizers, given as JSON, differ. The error names a file that holds the model's."""
+    tokenizer = Tokenizer.from_str(of_model)
+    if identity(tokenizer) != identity(Tokenizer.from_str(of_data)):
+        hint = f"to read this text with the model's, set tokenizer.file={cached_tokenizer(tokenizer, 'the model')}"
+        raise BadInput(Problem("the text has another tokenizer than the model", key="tokenizer", hint=hint))
+
+
+def rewind_to_step(checkpoint: dict[str, Any], n_batches: int) -> None:
+    """Takes the micro-batches after the first `n_batches` out of a checkpoint's counts, so that they are read again.
+
+    An exception or a time limit may end a fit within a step, and no checkpoint holds the gradients up to there.
+    """
+    progress = checkpoint["loops"]["fit_loop"]["epoch_loop.batch_progress"]
+    total, of_epoch = progress["total"], progress["current"]
+    if total["ready"] == total["processed"] == n_batches:
+        return
+    before_epoch = total["completed"] - of_epoch["completed"]
+    progress["total"] = dict.fromkeys(total, n_batches)
+    progress["current"] = dict.fromkeys(of_epoch, n_batches - before_epoch)
+    progress["is_last_batch"] = False
