@@ -1,5 +1,6 @@
 """Continued pre-training of a finished run or a pretrained checkpoint on another corpus."""
 
+import json
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -55,6 +56,8 @@ def find_parent(reference: str, runs: Path) -> Run:
     """The run that `reference` names. Raises BadInput, which also says how to name a pretrained checkpoint."""
 
     def with_hint(problem: Problem) -> Problem:
+        if reference.endswith(".ckpt"):  # a Trainer's, for which it has a hint
+            return problem
         hint = f"a pretrained checkpoint is {PREFIX}{reference}"
         return replace(problem, hint=f"{problem.hint}; {hint}" if problem.hint else hint)
 
@@ -116,6 +119,7 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
         kept = f"the model keeps the {before.context_length} positions of {parent.id}"
         log.info(f"{kept}; training and validation use the first {recipe.batch.length} (batch.length)")
     _warn(recipe, before, parent)
+    _warn_of_finetuning(recipe, before, parent, source)
     swapped = placement(recipe.model) if has_swapped_activation(parent) else _swapped(recipe, before)
     recipe = _with_swap_defaults(recipe, swapped)
     _warn_of_large_steps(recipe, swapped)
@@ -153,6 +157,19 @@ def _warn(recipe: Recipe, before: Recipe, parent: Run) -> None:
     slots = [slot for slot, spec in _swapped(recipe, before).items() if not (is_fitted and _fits(slot, spec))]
     if slots:
         log.warning(f"{parent.id} was trained with another activation in {format_slots(slots)}: it must recover first")
+
+
+def _warn_of_finetuning(recipe: Recipe, before: Recipe, parent: Run, source: Source) -> None:
+    """Warns where the recipe's file replaces the settings for fine-tuning, which suit a model and not a text."""
+    differences, changes = [], []
+    for name, value in recipe.finetuning:
+        key, of_parent = f"finetuning.{name}", getattr(before.finetuning, name)
+        if value != of_parent and not source.places.get(key, "").startswith("--set"):
+            differences.append(f"{key} {json.dumps(value)}")
+            changes.append(f"--set {key}={json.dumps(of_parent)}")
+    if differences:
+        message = f"unlike {parent.id}, this model will be fine-tuned with the recipe's {', '.join(differences)}"
+        log.warning(f"{message} (to keep its parent's settings: {' '.join(changes)})")
 
 
 def _warn_of_large_steps(recipe: Recipe, swapped: Iterable[str]) -> None:

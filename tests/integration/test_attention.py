@@ -134,7 +134,7 @@ def test_a_bert_with_a_kernel_is_fine_tuned_but_not_exported(tiny_recipe, tmp_pa
     tuned = finetuned(run, tmp_path / "runs")
     assert tuned.status == "finished"
     message = refusal(export_model, run, tmp_path / "exported")
-    assert message == "model.attention: transformers has no such model with rebased"
+    assert message.endswith("transformers has no such model with rebased (pre-train with model.attention=softmax)")
     assert not (tmp_path / "exported").exists()
 
 

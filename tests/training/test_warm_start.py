@@ -123,3 +123,16 @@ def test_a_further_trained_checkpoint_keeps_its_licence(parent, tiny_recipe, tmp
         source = json.loads(command(*words, "--from", source).stdout)["run"]
     export_model(Run((tmp_path / "runs").rename(tmp_path / "moved") / source), tmp_path / "copy")
     assert "\nlicense: apache-2.0\n" in (tmp_path / "copy" / "README.md").read_text()
+
+
+def test_other_settings_for_finetuning_than_the_parents_are_named(parent, tiny_recipe):
+    def said(start, *changes, **finetuning):
+        messages = []
+        with sent_to(messages.append):
+            warm_start_recipe(tiny_recipe(finetuning=finetuning), changes, start)
+        return "".join(message for message in messages if "finetuning." in message)
+
+    assert "finetuning.lr 0.002 (to keep its parent's settings: --set finetuning.lr=null)" in said(parent, lr=2e-3)
+    assert said(parent) == said(parent, "finetuning.lr=null", lr=2e-3) == said(parent, "finetuning.lr=1e-4") == ""
+    small = train(tiny_recipe(budget={"steps": 1}, finetuning={"lr": 2e-3, "center_scores": True}))
+    assert "--set finetuning.lr=0.002 --set finetuning.center_scores=true" in said(small)

@@ -3,6 +3,7 @@
 An activation that `transformers` lacks is included as a small Python file.
 """
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -238,17 +239,27 @@ def _check_classifier(run: Run) -> None:
     """Raises BadInput unless the fine-tuned run has a model that BertForSequenceClassification can hold."""
     check_keeps_weights(run)
     section = run.recipe.model
-    hint = "its pre-trained run can be exported, and fine-tuned in transformers"
     if task_of(run).kind == "spans":
+        hint = "export its pre-trained run, and fine-tune that in transformers"
         raise BadInput(Problem(f"{run.id} answers questions, and only classifiers are exported", hint=hint))
     assert isinstance(section, BertSection)  # no other model is fine-tuned
+    problems = _model_problems(recipe_of(run).model)
     if section.pooling != "cls":
         message = f"transformers has no classifier with {section.pooling} pooling: its pooler reads [CLS]"
-        raise BadInput(Problem(message, run.id, "model.pooling", hint))
+        problems.append(Problem(message, key="model.pooling", hint="pre-train with model.pooling=cls"))
     if layout_of(vars(section)) != "bert":
-        raise BadInput(Problem("transformers has another classifier for rotary positions", run.id, hint=hint))
+        changes = ["model.positions=learned"]
+        if section.attention_start != "random":  # these two need rotary positions
+            changes.append("model.attention_start=random")
+        if run.recipe.finetuning_length > run.recipe.context_length:
+            changes.append("finetuning.length=null")
+        message = "transformers has another classifier for rotary positions"
+        problems.append(Problem(message, key="model.positions", hint=f"pre-train with {', '.join(changes)}"))
     if placement(section)[POOLER] != POOLER_DEFAULT:
-        raise BadInput(Problem("transformers has no classifier whose pooler is not tanh", run.id, hint=hint))
+        message = "transformers has no classifier whose pooler is not tanh"
+        problems.append(Problem(message, key="model.activation_overrides", hint="pre-train without the pooler's"))
+    if problems:
+        raise BadInput(problems)
 
 
 def _classifier(run: Run, model: BertClassifier, config: Any) -> dict[str, Tensor]:
@@ -272,10 +283,22 @@ def _update(path: Path, **values: Any) -> None:
 
 def model_type(model: BertSection | GptSection) -> str:
     """The `transformers` model type that matches a recipe's model. Raises BadInput if there is none."""
+    if problems := _model_problems(model):
+        raise BadInput(problems)
+    if isinstance(model, BertSection) or model.layout == "gpt2":
+        return layout_of(vars(model))
+    spec = placement(model)["layers.0"]
+    return "llama" if is_gated(get(spec.name), spec.options) else "arcee"
+
+
+def _model_problems(model: BertSection | GptSection) -> list[Problem]:
+    """Every key that keeps a model from being exported, with a value that would not."""
     problems = []
     for key, values in SUPPORTED.items():
         if hasattr(model, key) and getattr(model, key) not in values:
-            problems.append(Problem(f"transformers has no such model with {getattr(model, key)}", key=f"model.{key}"))
+            message = f"transformers has no such model with {getattr(model, key)}"
+            written = " or ".join(json.dumps(value).strip('"') for value in values)
+            problems.append(Problem(message, key=f"model.{key}", hint=f"pre-train with model.{key}={written}"))
     width_of = widths(model)
     specs = {slot: spec for slot, spec in placement(model).items() if slot != POOLER}
     blocks = {(is_gated(get(spec.name), spec.options), width_of[slot]) for slot, spec in specs.items()}
@@ -283,14 +306,10 @@ def model_type(model: BertSection | GptSection) -> str:
         problems.append(Problem("transformers has no model with your own block", key="model.activation"))
     elif len(blocks) > 1:
         problems.append(Problem("transformers has no model with different blocks", key="model.activation_overrides"))
-    gated = any(has_gate for has_gate, _ in blocks)
-    if gated and layout_of(vars(model)) != "llama":
-        problems.append(Problem("transformers has no such model with a gated activation", key="model.activation"))
-    if problems:
-        raise BadInput(problems)
-    if isinstance(model, BertSection) or model.layout == "gpt2":
-        return layout_of(vars(model))
-    return "llama" if gated else "arcee"
+    if any(has_gate for has_gate, _ in blocks) and layout_of(vars(model)) != "llama":
+        message = "transformers has no such model with a gated activation"
+        problems.append(Problem(message, key="model.activation", hint="only a decoder with model.layout=llama has one"))
+    return problems
 
 
 def library_activation(spec: ActivationSpec) -> str | None:

@@ -1,5 +1,7 @@
 """A BERT that is made to compare two texts is exported with the same outputs, or is refused by the key's name."""
 
+import re
+
 import pytest
 import torch
 import transformers
@@ -29,3 +31,13 @@ def test_a_classifier_with_mean_pooling_is_refused_by_name(tiny_recipe, tmp_path
     classifier = finetuned(parent, tmp_path / "runs", keep_weights=True)
     assert "model.pooling: transformers has no classifier" in refusal(export_model, classifier, tmp_path / "copy")
     assert not (tmp_path / "copy").exists()
+
+
+def test_one_refusal_names_all_changes_that_an_export_needs(tiny_recipe, tmp_path):
+    model = {"positions": "rotary", "attention_start": "local", "pooling": "mean", "norm_placement": "pre"}
+    file = tiny_recipe(model=model, budget={"steps": 1}, finetuning={"length": 64})
+
+    def export(*changes):
+        export_model(finetuned(train(file, *changes), tmp_path / "runs", keep_weights=True), tmp_path / "copy")
+
+    export(*re.findall(r"[\w.]+=\w+", refusal(export)))
