@@ -11,6 +11,7 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor, nn
 
+from actbench.nn.build import activation_parameters
 from actbench.training.runtime.distributed import World, local
 from actbench.training.runtime.hardware import seed_generators
 
@@ -19,7 +20,7 @@ from actbench.training.runtime.hardware import seed_generators
 TOLERANCE = {"fp32": 0.2, "bf16": 0.5}
 # The share of the whole gradient's norm that may be rounding. A parameter whose terms cancel has nothing else.
 ROUNDING = {"fp32": 1e-4, "bf16": 1e-2}
-NEGLIGIBLE = 1e-6  # the share below which a matrix may well have no gradient at all
+NEGLIGIBLE = 1e-6  # the share below which a parameter may well have no gradient at all
 
 
 @dataclass(frozen=True)
@@ -54,16 +55,24 @@ def disagreement(model: nn.Module, reference: Reference, precision: str, world: 
     total = float(norms[:, 0].norm())
     if not math.isfinite(total):  # the run diverges, with or without the compiler
         return None
+    coefficients = activation_parameters(model)
     # Backwards, because a wrong gradient spoils those of all earlier layers.
     rows = list(zip(model.named_parameters(), norms.tolist(), strict=True))
     for (name, parameter), (uncompiled, compiled, difference) in reversed(rows):
         if not math.isfinite(compiled):
             return f"the compiled gradient of {name} is not finite"
-        if compiled == 0 and parameter.ndim >= 2 and uncompiled > NEGLIGIBLE * total:
+        may_cancel = parameter.ndim < 2 and parameter not in coefficients  # as the terms of a bias before a norm do
+        if compiled == 0 and not may_cancel and uncompiled > NEGLIGIBLE * total:
             return f"the compiled gradient of {name} is zero"
         allowed = TOLERANCE[precision] * uncompiled + ROUNDING[precision] * total
         if difference > allowed and not is_random:
             return f"the compiled gradient of {name} is off by {difference:.2g}, at a norm of {uncompiled:.2g}"
+
+    # A few coefficients can have less of the gradient than bf16 may round away. Taken together, they do not cancel.
+    is_coefficient = torch.tensor([parameter in coefficients for parameter in model.parameters()])
+    uncompiled, _, difference = norms[is_coefficient].norm(dim=0).tolist()
+    if difference > TOLERANCE[precision] * uncompiled + ROUNDING["fp32"] * total and not is_random:
+        return f"the compiled gradient of the coefficients is off by {difference:.2g}, at a norm of {uncompiled:.2g}"
     return None
 
 

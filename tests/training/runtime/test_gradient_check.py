@@ -8,6 +8,7 @@ import pytest
 import torch
 from torch.nn import functional as F
 
+from actbench.activations.functions import rational
 from actbench.errors import silent
 from actbench.nn.loss import CrossEntropy
 from actbench.store import Run
@@ -38,8 +39,11 @@ class Noisy(torch.nn.Module):
 
 
 @contextmanager
-def compiler(factor=1.0, draws=0):
-    """Replaces the compiler by one that multiplies the gradient through GELU, and first takes some random numbers."""
+def compiler(factor=1.0, draws=0, of_coefficients=1.0):
+    """Replaces the compiler by one that multiplies the gradient through GELU, and first takes some random numbers.
+
+    It multiplies the gradient of RAF's coefficients by `of_coefficients`.
+    """
     is_eager = False
     gelu = F.gelu
 
@@ -48,12 +52,22 @@ def compiler(factor=1.0, draws=0):
         output.register_hook(lambda gradient: gradient * factor)
         return output
 
+    def wrong_raf(raf, x):
+        coefficients = [raf.numerator.clone(), raf.denominator.clone()]
+        for copy in coefficients:
+            if copy.requires_grad:
+                copy.register_hook(lambda gradient: gradient * of_coefficients)
+        return rational._EagerRAF(raf)(x, *coefficients)
+
     def compile_(function, **_):
         def compiled(*inputs, **named):
             if is_eager:
                 return function(*inputs, **named)
             torch.rand(draws)
-            with mock.patch.object(F, "gelu", wrong_gelu):
+            with (
+                mock.patch.object(F, "gelu", wrong_gelu),
+                mock.patch.object(rational.RAF, "_compute_eagerly", wrong_raf),
+            ):
                 return function(*inputs, **named)
 
         return compiled
@@ -94,6 +108,23 @@ def test_a_wrong_gradient_is_named_and_never_used(tiny_recipe, capsys, factor, m
     assert warning.startswith(f"{WARNING}layers.1.feed_forward") and said in warning
     assert (run.info["hardware"]["compiled"], run.info["hardware"]["compile_failed"]) == (False, True)
     assert results(run.folder) == results(train(recipe, "hardware.compile=never").folder)
+
+
+@pytest.mark.parametrize(
+    ("factor", "change"),
+    [
+        (0.0, "hardware.precision=bf16"),
+        (-1.0, "hardware.precision=bf16"),
+        (0.0, "optimizer.activation.unfreeze_after=2"),
+    ],
+)
+def test_a_wrong_gradient_of_the_coefficients_alone_is_noticed(tiny_recipe, capsys, factor, change):
+    recipe = tiny_recipe(**SECTIONS, model={"activation": {"name": "raf"}})
+    with compiler(of_coefficients=factor):
+        run = train(recipe, change)
+    (warning,) = warnings_of(capsys)
+    assert warning.startswith(WARNING) and ("activation." in warning or "coefficients" in warning)
+    assert results(run.folder) == results(train(recipe, change, "hardware.compile=never").folder)
 
 
 def test_fine_tuning_is_checked_too(tiny_recipe, tmp_path, capsys):
