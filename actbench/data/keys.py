@@ -1,6 +1,7 @@
 """Reproducible random numbers: one generator per purpose, seeded by a key."""
 
 import hashlib
+import struct
 from collections.abc import Iterable, Iterator
 
 import numpy as np
@@ -8,19 +9,22 @@ import numpy as np
 
 def keyed_generator(*key: object) -> np.random.Generator:
     """A generator that depends on `key` alone: the same key gives the same numbers, in any process, at any time."""
-    return np.random.Generator(np.random.Philox(key=_philox_key(key)))
+    return np.random.Generator(np.random.Philox(key=np.array(_philox_key(key), dtype=np.uint64)))
 
 
 def keyed_generators(keys: Iterable[tuple[object, ...]]) -> Iterator[np.random.Generator]:
     """Yields `keyed_generator(*key)` for each key, several times as fast. Each is valid until the next is yielded."""
     generator = keyed_generator()
-    unused = generator.bit_generator.state
+    unused = dict(generator.bit_generator.state)
+    # NumPy reads a state number by number, which is faster from a list than from an array.
+    unused["state"]["counter"] = unused["state"]["counter"].tolist()
+    unused["buffer"] = unused["buffer"].tolist()
     for key in keys:
         unused["state"]["key"] = _philox_key(key)
         generator.bit_generator.state = unused
         yield generator
 
 
-def _philox_key(key: tuple[object, ...]) -> np.ndarray:
+def _philox_key(key: tuple[object, ...]) -> tuple[int, ...]:
     digest = hashlib.blake2b("/".join(map(str, key)).encode(), digest_size=16).digest()
-    return np.frombuffer(digest, "<u8")
+    return struct.unpack("<2Q", digest)

@@ -54,7 +54,7 @@ def set_keys(model: nn.Module, seed: int, step: int, rank: int = 0, slices: int 
     Where processes or pieces take `slices` of the batch, the one of that `rank` gets its slice of the batch's masks.
     """
     for name, module in model.named_modules():
-        if isinstance(module, Dropout):
+        if isinstance(module, Dropout) and module.p > 0:
             digest = hashlib.blake2b(f"{seed}/{step}/{name}".encode(), digest_size=4).digest()
             module.key.fill_(int.from_bytes(digest, "little", signed=True))
             module.is_sliced = slices > 1 or rank > 0

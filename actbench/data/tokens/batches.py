@@ -48,14 +48,16 @@ class Masking:
         """Returns the tokens (B, T) with masks, and the masked positions (B, M), ascending. Each row has its key."""
         B, T = tokens.shape
         M = self.count(T)
-        positions, random_tokens = np.empty((2, B, M), dtype=np.int64)
+        orders = np.tile(np.arange(T), (B, 1))
         draws = np.empty((B, M))
+        random_tokens = np.zeros((B, M), dtype=np.int64)
         # Only the random numbers are made row by row: a GPU would wait for more.
         for row, random in enumerate(keyed_generators(("mask", *key) for key in keys)):
-            positions[row] = random.permutation(T)[:M]
-            draws[row] = random.random(M)
-            random_tokens[row] = random.integers(0, self.vocab_size, M)
-        positions.sort(axis=1)
+            random.shuffle(orders[row])
+            row_draws = random.random(out=draws[row]).tolist()
+            if any(0.8 <= draw < 0.9 for draw in row_draws):  # most short rows can do without the slowest call
+                random_tokens[row] = random.integers(0, self.vocab_size, M)
+        positions = np.sort(orders[:, :M], axis=1)
         rows = np.arange(B)[:, None]
         replaced = np.where(draws < 0.8, self.mask_id, random_tokens)
         masked = tokens.copy()
