@@ -28,6 +28,7 @@ from actbench.study.tasks import Task, plan_run
 from actbench.training.compat import candidate_names, folder_of, run_folder
 from actbench.training.hf.import_model import ImportPlan
 from actbench.training.plan import Plan
+from actbench.training.shared_code.keys import code_key, keys_worth_sharing
 
 MAX_EXTENSIONS = 6  # rates that are added to a grid: one that doubles them then reaches 64 times as far
 
@@ -38,12 +39,16 @@ class Graph:
 
     A finished run on the built-in text of other package versions stands for a planned one, unless the hash of the
     planned tokens is in `required_texts`. See pairing.py.
+
+    `shared_code` has the keys of the code that a local launcher compiles once for several runs. It follows from the
+    study file alone, and not from what is finished, so a study that is resumed rounds as it would have.
     """
 
     study: Study
     nodes: tuple[Node, ...]
     runs: Path
     required_texts: frozenset[str] = frozenset()
+    shared_code: frozenset[str] = frozenset()
 
     @cached_property
     def tuning_ids(self) -> set[str]:
@@ -77,6 +82,10 @@ class Graph:
     def titles(self) -> dict[FollowUp, str]:
         """A short, unique title for each follow-up."""
         return follow_up_titles(follow_up for node in self.nodes for follow_up in node.follow_ups)
+
+    def shares_code(self, recipe: Recipe) -> bool:
+        """Whether a local launcher compiles this recipe's run together with others, if it has a compiler."""
+        return bool(self.shared_code) and code_key(recipe) in self.shared_code
 
     def extended(self) -> "Graph":
         """The study with the rates that its finished tuning runs ask for, and with tuning runs of those rates.
@@ -246,7 +255,9 @@ def _plan_graph(loaded: LoadedStudy, runs: Path) -> Graph:
         raise BadInput(list(dict.fromkeys(problems)))
     for follow_up in dict.fromkeys(follow_up for node in nodes.values() for follow_up in node.follow_ups):
         announce(follow_up, runs)
-    return replace(graph, nodes=tuple(nodes.values())).extended()
+    first_plans = [node.plans[0] for node in nodes.values()]
+    shared_code = keys_worth_sharing([plan for plan in first_plans if isinstance(plan, Plan)])
+    return replace(graph, nodes=tuple(nodes.values()), shared_code=shared_code).extended()
 
 
 def _baseline_nodes(nodes: Sequence[Node], baseline: str) -> list[Node]:

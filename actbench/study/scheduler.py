@@ -15,6 +15,7 @@ from actbench.study.graph import Graph
 from actbench.study.node import Node
 from actbench.study.pairing import Partners
 from actbench.study.tasks import Task, TaskResult
+from actbench.training.runtime import hardware
 
 
 @dataclass(frozen=True)
@@ -84,9 +85,7 @@ class Scheduler:
         self.done += 1
         self.under_way -= set(task.run_ids)
         for warning in result.warnings:
-            if warning not in self.warned:  # most runs of a study would give the same
-                self.warned.add(warning)
-                log.warning(warning)
+            self._warn_once(warning)
         runs = [Run(self.graph.runs / run_id) for run_id in task.run_ids]
         has_failed = any(run.manifest is None for run in runs)
         if has_failed:
@@ -141,10 +140,26 @@ class Scheduler:
             for task in self.graph.next_tasks(node, retry=self.retry):
                 run_ids = tuple(run_id for run_id in task.run_ids if run_id not in self.submitted)
                 if run_ids:
-                    tasks.append(self.partners.added_to(replace(task, run_ids=run_ids), node))
+                    task = replace(task, run_ids=run_ids, shares_code=self._shares_code(task))
+                    tasks.append(self.partners.added_to(task, node))
                     self.under_way |= set(run_ids)
                     self.submitted |= {run_id: _failed_at(self.graph.runs / run_id) for run_id in run_ids}
         return tasks
+
+    def _shares_code(self, task: Task) -> bool:
+        """Whether the task's run is compiled together with others. Warns if it would be, but for the compiler."""
+        is_local = self.jobs is not None
+        if not is_local or task.recipe is None or not self.study.shares_code(task.recipe):
+            return False
+        if not hardware.has_compiler("cpu"):
+            self._warn_once(hardware.NO_COMPILER)
+            return False
+        return True
+
+    def _warn_once(self, warning: str) -> None:
+        if warning not in self.warned:  # most runs of a study would give the same
+            self.warned.add(warning)
+            log.warning(warning)
 
     def _record_failure(self, runs: list[Run], reason: str) -> str:
         """Records the reason in the folder of each of a task's runs that has failed, and returns a summary."""

@@ -37,6 +37,7 @@ class Task:
     parent: str = ""
     follow_up: FollowUp | None = None
     partner: str = ""  # a begun run that these will be compared with, so they train in its precision
+    shares_code: bool = False  # with other runs of its study, so it is compiled however short it is
 
 
 @dataclass(frozen=True)
@@ -63,12 +64,12 @@ class TaskResult:
         return cls(again=True) if outcome == AGAIN else cls(outcome or None)
 
 
-def plan_run(recipe: Recipe, runs: Path) -> Plan | ImportPlan:
+def plan_run(recipe: Recipe, runs: Path, shares_code: bool = False) -> Plan | ImportPlan:
     """Plans to train a recipe, or to import its checkpoint. Reports only warnings and slow steps."""
     if recipe.corpus.source == "checkpoint":
         return plan_import(recipe, runs)
     with only_from(NOTICE):
-        return plan(recipe, runs)
+        return plan(recipe, runs, shares_code=shares_code)
 
 
 def perform(task: Task, runs: Path) -> TaskResult:
@@ -85,7 +86,7 @@ def perform(task: Task, runs: Path) -> TaskResult:
             partner = Run(runs / task.partner).info["hardware"] if task.partner else None
             if task.recipe is not None:
                 with noting_warnings(warnings):
-                    _pretrain(task.recipe, task.run_ids, runs, partner)
+                    _pretrain(task.recipe, task.run_ids, runs, partner, task.shares_code)
             elif task.follow_up is not None:
                 _follow_up(task.follow_up, Run(runs / task.parent), task.run_ids, runs, partner)
         except Interrupted:
@@ -108,11 +109,13 @@ def perform(task: Task, runs: Path) -> TaskResult:
         task = replace(task, run_ids=unfinished)
 
 
-def _pretrain(recipe: Recipe, run_ids: Sequence[str], runs: Path, partner: HardwareRecord | None) -> None:
+def _pretrain(
+    recipe: Recipe, run_ids: Sequence[str], runs: Path, partner: HardwareRecord | None, shares_code: bool
+) -> None:
     if recipe.corpus.source == "builtin":  # with a folder of its own, no run on another built-in text stands for it
         (runs / run_ids[0]).mkdir(parents=True, exist_ok=True)
     with muted():  # the study has reported its plans
-        planned = plan_run(recipe, runs)
+        planned = plan_run(recipe, runs, shares_code)
     if planned.folder.name not in run_ids:
         raise ActbenchError(
             f"on this machine the recipe gives run {planned.folder.name}, not {run_ids[0]}: it has a different text, "

@@ -33,7 +33,7 @@ from actbench.training.runtime.distributed import (
 from actbench.training.runtime.gradient_check import disagreement, snapshot, take_reference
 from actbench.training.runtime.hardware import Hardware, compiler_error
 from actbench.training.runtime.loggers import Logger, enabled_loggers, log_row, open_loggers
-from actbench.training.runtime.machine import is_out_of_memory
+from actbench.training.runtime.machine import is_out_of_memory, use_huge_pages
 from actbench.training.runtime.signals import Stop, stoppable
 
 
@@ -150,6 +150,8 @@ class Loop(ABC):
                 self._fail_step(batches)
             module.take_step(optimizer)
             self.step += 1
+            if self.step == first_step and self.hardware.compiled and self.hardware.device == "cpu":
+                use_huge_pages()
 
             # Synchronise the processes: their clocks differ, and a signal may reach only one of them.
             signals, seconds = zip(*self.world.all_gather((stop.number or 0, time.perf_counter() - began)), strict=True)

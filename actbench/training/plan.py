@@ -1,6 +1,6 @@
 """Plans a pre-training run. Importing this does not import Lightning."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NotRequired, TypedDict, cast
@@ -123,16 +123,17 @@ class Plan:
         return self.tokens.facts["vocabulary_size"]
 
 
-def plan(recipe: Recipe, runs: Path, say: Say | None = None) -> Plan:
+def plan(recipe: Recipe, runs: Path, say: Say | None = None, *, shares_code: bool = False) -> Plan:
     """Prepares the tokens and everything else that is known before training. Raises BadInput where it cannot run.
 
-    `say` gets the messages instead of stderr.
+    `say` gets the messages instead of stderr. With `shares_code`, compiling pays however short the run is, because
+    other runs use the same code.
     """
     with sent_to(say):
-        return _plan(recipe, runs)
+        return _plan(recipe, runs, shares_code)
 
 
-def _plan(recipe: Recipe, runs: Path) -> Plan:
+def _plan(recipe: Recipe, runs: Path, shares_code: bool) -> Plan:
     hardware = choose(recipe.hardware, recipe.model.d_model)
     if recipe.hardware.precision not in ("auto", hardware.precision):
         log.warning(f"this GPU has no {recipe.hardware.precision}, so {recipe.name} trains in {hardware.precision}")
@@ -151,7 +152,7 @@ def _plan(recipe: Recipe, runs: Path) -> Plan:
     recipe = with_stored_positions(recipe, folder)
 
     auto_compiled = hardware.compiled and recipe.hardware.compile == "auto"
-    if auto_compiled and not _is_worth_compiling(recipe, hardware.device, folder):
+    if auto_compiled and not _is_worth_compiling(recipe, hardware.device, folder, shares_code):
         hardware = choose(recipe.hardware.model_copy(update={"compile": "never"}), recipe.model.d_model)
     model = model_size(recipe, tokens.facts["vocabulary_size"])
 
@@ -234,20 +235,24 @@ def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: 
     writer.describe({"kind": "pretrain", "recipe": recorded, "code": code, **facts, "environment": machine})
 
 
-def _is_worth_compiling(recipe: Recipe, device: str, folder: Path) -> bool:
+def _is_worth_compiling(recipe: Recipe, device: str, folder: Path, shares_code: bool) -> bool:
     """A resumed run keeps its original choice."""
     if (folder / "run.json").exists():
         return bool(Run(folder).info["hardware"]["compiled"])
-    return is_long_enough_to_compile(recipe, device)
+    return shares_code or is_long_enough_to_compile([recipe], device)
 
 
-def is_long_enough_to_compile(recipe: Recipe, device: str) -> bool:
-    """Whether compiling saves more time than it takes. This leaves the activation out, so a pair's runs agree."""
+def is_long_enough_to_compile(recipes: Iterable[Recipe], device: str) -> bool:
+    """Whether compiling once for all these runs saves more time than it takes."""
+    return sum(_uncompiled_seconds(recipe, device) for recipe in recipes) >= COMPILING_S
+
+
+def _uncompiled_seconds(recipe: Recipe, device: str) -> float:
+    """A rough time of the run. This leaves the activation out, so a pair's runs agree."""
     if recipe.total_steps is None:
-        return 60 * (recipe.budget.minutes or 0) >= COMPILING_S
+        return 60 * (recipe.budget.minutes or 0)
     flops = size(with_gelu(recipe.model), recipe.tokenizer.vocab_size, recipe.batch.length)["flops_per_token"]
-    step_seconds = STEP_S + flops * recipe.tokens_per_step / FLOPS[device]
-    return recipe.total_steps * step_seconds >= COMPILING_S
+    return recipe.total_steps * (STEP_S + flops * recipe.tokens_per_step / FLOPS[device])
 
 
 def _validation_sequences(recipe: Recipe, tokens: TokenData, name: str, text: ValidationSet) -> Sequences:

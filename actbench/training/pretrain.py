@@ -42,7 +42,7 @@ from actbench.training.plan import Plan, plan
 from actbench.training.results import activation_inputs, describe_run, save_results, summary
 from actbench.training.runtime.distributed import World, connected, launch_variables
 from actbench.training.runtime.footprint import pieces_that_fit, possible_pieces
-from actbench.training.runtime.hardware import compile_for_training, has_compiler
+from actbench.training.runtime.hardware import NO_COMPILER, compile_for_training, has_compiler
 from actbench.training.runtime.machine import is_out_of_memory, peak_memory_bytes
 from actbench.training.runtime.prefetch import Prefetcher
 from actbench.training.runtime.processes import spawn
@@ -75,7 +75,7 @@ def pretrain(planned: Plan, *, resume: bool, say: Say | None = None) -> Run:
             return _finished(folder, say) if world.is_rank_zero else Run(folder)
         if hardware.device == "cpu" and not has_compiler("cpu") and world.is_rank_zero:
             with sent_to(say):
-                log.info("training without a compiler: slower")
+                log.info(NO_COMPILER)
         writer = RunWriter(folder)
         Pretraining(planned, writer, fabric, world).train(checkpoint.read(writer))
     return Run(folder)
@@ -169,6 +169,9 @@ class Pretraining(Loop):
         self.world.on_rank_zero(commit)
 
     def micro_batches(self, step: int) -> list[Batch]:
+        # A run on one core has none to spare, and the thread would only fight the step for Python's lock.
+        if self.hardware.device == "cpu" and self.hardware.threads == 1:
+            return _build_step(self.planned, step)
         return self.prefetcher.get(step)
 
     def compute_gradients(self, batches: list[Batch]) -> list[Batch]:
@@ -177,7 +180,7 @@ class Pretraining(Loop):
         while True:
             self.module.pieces = self.hardware.pieces
             try:
-                return super().compute_gradients(_split(batches, self.hardware.pieces))
+                return super().compute_gradients(split_batches(batches, self.hardware.pieces))
             except (RuntimeError, MemoryError) as error:
                 finer = [pieces for pieces in possible_pieces(self.recipe) if pieces > self.hardware.pieces]
                 if not is_out_of_memory(error) or not finer:
@@ -292,7 +295,7 @@ def _build_step(planned: Plan, step: int) -> list[Batch]:
     return [planned.stream.batch(step * count + number) for number in range(count)]
 
 
-def _split(batches: list[Batch], pieces: int) -> list[Batch]:
+def split_batches(batches: list[Batch], pieces: int) -> list[Batch]:
     """Each micro-batch as that many smaller ones, in order."""
     if pieces == 1:
         return batches

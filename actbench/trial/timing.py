@@ -199,7 +199,7 @@ def _is_compiled_for_its_length(recipe: Recipe) -> bool:
     hardware = choose(recipe.hardware, recipe.model.d_model)
     if recipe.hardware.compile != "auto" or not hardware.compiled:
         return False
-    return is_long_enough_to_compile(recipe, hardware.device)
+    return is_long_enough_to_compile([recipe], hardware.device)
 
 
 def _seconds_of_step(trial: Trial, index: int, machine: Machine) -> float:

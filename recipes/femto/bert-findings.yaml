@@ -3,6 +3,6 @@ extends: bert-local.yaml
 name: bert-findings
 
 budget: {steps: 4200}
-validation: {every_steps: 840}
-checkpoint: {every_steps: 840}
+validation: {every_steps: 1400}
+checkpoint: {every_steps: 1400}
 hardware: {compile: auto}

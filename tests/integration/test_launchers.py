@@ -14,7 +14,7 @@ import pytest
 from actbench import try_activations
 from actbench.config import load_recipe
 from actbench.store import Run
-from actbench.study.launchers import AGAIN, local, open_launcher, run_tasks
+from actbench.study.launchers import AGAIN, local, open_launcher, run_tasks, template
 from actbench.study.tasks import Task, TaskResult
 from actbench.training.plan import plan
 from support.commands import COMMAND
@@ -124,9 +124,9 @@ def test_a_study_among_python_files_saves_its_runs_before_a_signal_to_its_group_
 def test_each_local_job_has_its_share_of_cores_and_gpus(tiny_recipe, runs, monkeypatch):
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "4,5, 6")
     monkeypatch.setattr("torch.get_num_threads", lambda: 9)
-    monkeypatch.setattr(local, "use_threads", lambda threads: os.environ.update(THREADS=str(threads)))
+    monkeypatch.setattr(template, "use_threads", lambda threads: os.environ.update(THREADS=str(threads)))
     monkeypatch.setattr(
-        local, "perform", lambda *_: TaskResult("{THREADS} {CUDA_VISIBLE_DEVICES}".format_map(os.environ))
+        template, "perform", lambda *_: TaskResult("{THREADS} {CUDA_VISIBLE_DEVICES}".format_map(os.environ))
     )
     launcher = local.LocalLauncher(runs, None, jobs=4)
     launcher._context = multiprocessing.get_context("fork")  # so that the jobs have these patches

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import signal
-import sys
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
@@ -17,18 +14,18 @@ from typing import Any
 
 from actbench.config import Recipe
 from actbench.config.section import Positive, Section
-from actbench.errors import Interrupted
 from actbench.store import identity_hash
-from actbench.study.tasks import Task, TaskResult, perform
+from actbench.study.launchers.template import COMPILED, Order, do_task, result_of, serve_as_template
+from actbench.study.tasks import Task, TaskResult
 from actbench.training.runtime import footprint, machine
-from actbench.training.runtime.hardware import choose, use_threads
+from actbench.training.runtime.hardware import choose
 from actbench.training.runtime.machine import visible_gpus
 from actbench.training.runtime.processes import fork_server
-from actbench.training.runtime.signals import leave_signals_to_parent
+from actbench.training.shared_code.keys import code_key
 
 # A fork server imports these once and forks a clean process per task, which has no import cost and inherits no other
-# task's memory, threads or compiled code.
-PRELOADED = ["actbench.training.pretrain", "actbench.training.finetuning.finetune", "actbench.study.tasks"]
+# task's memory or threads.
+PRELOADED = ["actbench.training.pretrain", "actbench.training.finetuning.finetune", "actbench.study.launchers.template"]
 JOBS_PER_GPU = 4  # of models so small that their kernels leave it idle most of the time
 SMALL_FOR_GPU = 5_000_000  # parameters
 
@@ -47,21 +44,27 @@ def open_launcher(runs: Path, folder: Path, options: Options) -> LocalLauncher:
 
 @dataclass(eq=False)
 class Job:
-    """A task and its log file; once started, also its process, the pipe for its result, and its GPUs."""
+    """A task and its log file; once started, also its process, the pipe to that, and its GPUs."""
 
     task: Task
     log: Path | None
+    code: str | None = None  # the key of the compiled code that it shares with others. Its process is then a template
+    is_compiling: bool = False  # its template has not yet begun a run
     process: Any = None
     pipe: tuple[Connection, ...] = ()  # both ends stay open here, so that a killed process is no end of file
     gpus: list[str] = field(default_factory=list)
 
 
 class LocalLauncher:
-    """Forks a process for each task. Where several run at once, each writes its messages to a file in `folder`/logs."""
+    """Forks a process for each task. Where several run at once, each writes its messages to a file in `folder`/logs.
+
+    Tasks start in their order, except that runs which share compiled code follow each other in one template.
+    """
 
     def __init__(self, runs: Path, folder: Path | None, jobs: int = 1, quiet: bool = False):
         self.runs, self.jobs = runs, jobs
         self.logs = folder / "logs" if folder and (quiet or jobs > 1) else None
+        self.queued: list[Job] = []
         self.running: list[Job] = []
 
     @cached_property
@@ -69,24 +72,24 @@ class LocalLauncher:
         return fork_server(PRELOADED)
 
     def submit(self, tasks: Sequence[Task]) -> list[Job]:
-        if self.logs is None:
-            return [Job(task, log=None) for task in tasks]
-        return [Job(task, self.logs / log_name(task)) for task in tasks]
+        jobs = []
+        for task in tasks:
+            log = self.logs / log_name(task) if self.logs else None
+            code = code_key(task.recipe) if task.recipe and task.shares_code else None
+            jobs.append(Job(task, log, code))
+        self.queued += jobs
+        return jobs
 
     def outcome(self, job: Job) -> TaskResult | None:
         """Also starts a queued job as soon as a slot is free."""
-        if job.process is None and len(self.running) < self.jobs:
-            self._start(job)
-        if job.process is None or job.process.is_alive():
+        if self.queued and len(self.running) < self.jobs:
+            self._start(self._next_job())
+        if job.process is None:
             return None
-        self.running.remove(job)
-        with job.pipe[0] as receiver, job.pipe[1]:
-            result = receiver.recv() if receiver.poll() else TaskResult()
-        code = job.process.exitcode
-        if code and result.failure is None:
-            how = f"signal {signal.Signals(-code).name}" if code < 0 else f"exit code {code}"
-            hint = "; out of memory? Use fewer --jobs, or batch.accumulate" if code == -signal.SIGKILL else ""
-            result = TaskResult(f"the process ended with {how}{hint}")
+        result = self._result_of_template(job) if job.code else self._result_of_process(job)
+        if result is None:
+            return None
+        self._release(job)
         return replace(result, where=f"see {job.log}") if job.log and job.log.exists() else result
 
     def stop(self, signal_number: int) -> None:
@@ -96,19 +99,79 @@ class LocalLauncher:
         for process in started:
             process.join()
         self.running.clear()
+        self.queued.clear()
+
+    def _next_job(self) -> Job:
+        """The first queued job whose code no template has. Only if there is none is the same code loaded twice."""
+        in_templates = {job.code for job in self.running if job.code}
+        return next((job for job in self.queued if job.code not in in_templates), self.queued[0])
 
     def _start(self, job: Job) -> None:
-        if job.log:
-            job.log.parent.mkdir(parents=True, exist_ok=True)
         jobs_on = Counter(gpu for other in self.running for gpu in other.gpus)
         devices = job.task.recipe.hardware.devices if job.task.recipe else 1
         job.gpus = sorted(visible_gpus(), key=lambda gpu: jobs_on[gpu])[:devices]
-        job.pipe = self._context.Pipe(duplex=False)
-        threads = max(1, machine.threads() // self.jobs)
-        arguments = (job.pipe[1], job.task, self.runs, job.log, threads, job.gpus)
-        job.process = self._context.Process(target=_work, args=arguments)
+        job.pipe = self._context.Pipe()
+        job.is_compiling = job.code is not None
+        target = serve_as_template if job.code else do_task
+        job.process = self._context.Process(target=target, args=(job.pipe[1], self._order(job)))
+        self.queued.remove(job)
         self.running.append(job)  # before starting it, so that a signal here leaves no orphan
         job.process.start()
+
+    def _order(self, job: Job) -> Order:
+        if job.log:
+            job.log.parent.mkdir(parents=True, exist_ok=True)
+        return Order(job.task, self.runs, job.log, max(1, machine.threads() // self.jobs), job.gpus)
+
+    def _result_of_process(self, job: Job) -> TaskResult | None:
+        if job.process.is_alive():
+            return None
+        return result_of(_received(job), job.process.exitcode)
+
+    def _result_of_template(self, job: Job) -> TaskResult | None:
+        has_ended = not job.process.is_alive()  # asked first, so that its last message cannot be missed
+        message = _received(job)
+        if message == COMPILED:
+            job.is_compiling = False
+            return None
+        if message is not None or not has_ended:
+            return message
+        if job.is_compiling:
+            self._queue_without_template(job)
+            return None
+        return result_of(None, job.process.exitcode)
+
+    def _queue_without_template(self, job: Job) -> None:
+        """Gives a process of its own to the job, whose template was of no use, and to all that have its code."""
+        self._release(job)
+        job.process = None
+        self.queued.insert(0, job)
+        for other in self._queued_like(job):
+            other.code = None
+
+    def _release(self, job: Job) -> None:
+        """Hands the job's template on to the next run with the same code. Any other process ends here."""
+        waiting = self._queued_like(job)
+        if waiting and job.process.is_alive():
+            successor = waiting[0]
+            successor.process, successor.pipe, successor.gpus = job.process, job.pipe, job.gpus
+            self.queued.remove(successor)
+            self.running.append(successor)
+            job.pipe[0].send(self._order(successor))
+        else:
+            job.process.kill()  # a template has nothing to save
+            job.process.join()
+            for end in job.pipe:
+                end.close()
+        self.running.remove(job)
+
+    def _queued_like(self, job: Job) -> list[Job]:
+        return [other for other in self.queued if job.code and other.code == job.code]
+
+
+def _received(job: Job) -> Any:
+    """The next message from the job's process; None if there is none yet."""
+    return job.pipe[0].recv() if job.pipe[0].poll() else None
 
 
 def log_name(task: Task) -> str:
@@ -144,20 +207,3 @@ def _runs_that_fit(recipe: Recipe) -> int:
         in_main_memory = int(footprint.device_bytes("cpu") / footprint.host_bytes(recipe))
         processes = min(gpus * on_each, in_main_memory)
     return processes // recipe.hardware.devices
-
-
-def _work(sender: Connection, task: Task, runs: Path, log: Path | None, threads: int, gpus: list[str]) -> None:
-    leave_signals_to_parent()
-    if log is not None:
-        with log.open("a") as file:
-            for stream in (sys.stdout, sys.stderr):
-                stream.flush()
-                os.dup2(file.fileno(), stream.fileno())
-    use_threads(threads)
-    if gpus:
-        os.environ["CUDA_VISIBLE_DEVICES"] = ",".join(gpus)
-    try:
-        result = perform(task, runs)
-        sender.send(result if log else replace(result, warnings=()))  # without a log, the user has seen them
-    except Interrupted as error:
-        raise SystemExit(error.exit_code) from None

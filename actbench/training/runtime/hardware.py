@@ -27,8 +27,16 @@ from actbench.store.schema import HardwareRecord
 # Reduction order must not depend on kernel autotuning: another process could pick a different kernel, and a resumed
 # run would not be bit-identical.
 COMPILER: dict[str, Any] = {"deterministic": True}
+# For a tiny model on a CPU. Together they take a twentieth off the step of femto/bert-findings on a Xeon.
+TINY_COMPILER: dict[str, Any] = {
+    "size_asserts": False,  # checks of the compiler's own tensors, in Python and in every step
+    "alignment_asserts": False,
+    "pattern_matcher": False,  # its rewrites are meant for large tensors
+    "cpp.enable_floating_point_contract_flag": "fast",  # a * b + c in one instruction
+}
 # Logs a traceback if a backward graph of any shape does not compile. The backward pass then raises the same error.
 BACKWARD_LOG = "torch._functorch._aot_autograd.graph_compile"
+NO_COMPILER = "training without a compiler: slower, a small model takes up to twice as long (install g++ or clang++)"
 
 SINGLE: dict[str, Any] = {"strategy": "single", "devices": 1, "nodes": 1}
 # The values that a run's record leaves out.
@@ -36,8 +44,10 @@ LEFT_OUT = SINGLE | {"deterministic": False, "fused_dropout": False, "compile_fa
 GRAPHS_PER_LAYER = 4  # training and validating, before and after its coefficients are unfrozen
 FIRST_BATCH = (64, 32)  # sequences and tokens of the warm-up batch that triggers compilation
 BF16_WIDTH = 128  # d_model from which bf16 is mostly faster than fp32 on a CPU without a compiler
-TINY_LAYERS, TINY_WIDTH, TINY_VOCABULARY = 2, 64, 1024  # the largest decoder that is compiled as one graph
+TINY_LAYERS, TINY_WIDTH, TINY_VOCABULARY = 2, 64, 1024  # the largest model that is compiled as one graph
 MPS_WIDTH = 256  # d_model from which `auto` takes Apple's GPU: narrower models give each kernel next to nothing to do
+
+_keeps_code = False  # see `keep_compiled_code`
 
 
 @dataclass(frozen=True)
@@ -157,17 +167,16 @@ def compiler_error(error: Exception) -> str:
 
 
 def compile_for_training(model: Bert | Gpt, recipe: Recipe, hardware: Hardware) -> None:
-    """Compiles a model in place: block by block or, if it is a tiny dense decoder on a CPU, as one graph.
+    """Compiles a model in place: block by block or, if it is a tiny one on a CPU, as one graph.
 
     Calling its parts one by one takes a seventh of such a model's step. A deeper one would take long to compile whole.
     """
     section = recipe.model
-    is_dense_decoder = section.family == "gpt" and section.moe is None
     is_tiny = section.n_layers <= TINY_LAYERS and section.d_model <= TINY_WIDTH
     has_few_logits = model.head.decoder.out_features <= TINY_VOCABULARY
-    if is_dense_decoder and is_tiny and has_few_logits and hardware.device == "cpu" and hardware.strategy == "single":
+    if is_tiny and has_few_logits and hardware.device == "cpu" and hardware.strategy == "single":
         reset_compiler(section.n_layers)
-        _compile_method(model, "forward", dynamic=False)
+        _compile_method(model, "forward", dynamic=False, **TINY_COMPILER)
     else:
         compile_blocks(model)
 
@@ -219,15 +228,23 @@ def warm_up_compiler(model: Finetuned, batch_sizes: Collection[int]) -> None:
     model.zero_grad()
 
 
+def keep_compiled_code() -> None:
+    """Has the later models of this process and of its forks use the graphs of its first, which must be like them."""
+    global _keeps_code
+    _keeps_code = True
+    COMPILER["compile_threads"] = 1  # a fork would inherit the compiler's pool without its threads, and wait for them
+
+
 def reset_compiler(n_layers: int) -> None:
     """Clears compiled graphs, which would otherwise count against the next model's recompile limit."""
-    torch.compiler.reset()
+    if not _keeps_code:
+        torch.compiler.reset()
     config = torch.compiler.config
     config.recompile_limit = max(config.recompile_limit, GRAPHS_PER_LAYER * n_layers)
 
 
-def _compile_method(module: nn.Module, method: str, *, dynamic: bool) -> None:
-    setattr(module, method, torch.compile(getattr(module, method), dynamic=dynamic, options=COMPILER))
+def _compile_method(module: nn.Module, method: str, *, dynamic: bool, **options: Any) -> None:
+    setattr(module, method, torch.compile(getattr(module, method), dynamic=dynamic, options=COMPILER | options))
 
 
 def seed_generators(seed: int, device: torch.device) -> None:

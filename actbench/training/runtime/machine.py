@@ -15,9 +15,11 @@ from itertools import takewhile
 from pathlib import Path
 
 STATUS = Path("/proc/self/status")  # Linux's; some sandboxes leave out a part of it
+MAPS = Path("/proc/self/maps")
 OWN_GROUP, GROUPS = Path("/proc/self/cgroup"), Path("/sys/fs/cgroup")
 GPU_NAME = re.compile(r"\d+|(GPU|MIG)-.+")
 _TRIM_THRESHOLD, _MMAP_THRESHOLD = -1, -3  # glibc's malloc.h
+_HUGE_PAGES, _COLLAPSE = 14, 25  # Linux's mman.h
 _WAITING = ("OMP_WAIT_POLICY", "GOMP_SPINCOUNT", "KMP_BLOCKTIME")  # each lets the user set the wait policy
 
 
@@ -131,6 +133,19 @@ def keep_freed_memory() -> None:
     if mallopt is not None:
         mallopt(_MMAP_THRESHOLD, 1 << 30)
         mallopt(_TRIM_THRESHOLD, 2**31 - 1)
+
+
+def use_huge_pages() -> None:
+    """Asks Linux to move the heap to pages of 2 MB. Call it after a step, when the heap has grown to its size.
+
+    A step touches more pages of 4 kB than the processor keeps addresses of. On a virtual Xeon, this takes about a
+    twentieth off the compiled step of femto/bert-findings. Where Linux cannot do it, nothing happens.
+    """
+    for line in _text(MAPS).splitlines():
+        if line.endswith("[heap]"):
+            start, end = (int(address, 16) for address in line.split()[0].split("-"))
+            for advice in (_HUGE_PAGES, _COLLAPSE):
+                ctypes.CDLL(None).madvise(ctypes.c_void_p(start), ctypes.c_size_t(end - start), advice)
 
 
 def return_freed_memory() -> None:

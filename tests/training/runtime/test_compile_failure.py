@@ -60,6 +60,7 @@ def failing_compiler(where, call=1):
         mock.patch("torch.compile", compile_),
         mock.patch("torch.compiler.set_stance", side_effect=set_stance) as stance,
         mock.patch.object(hardware, "has_compiler", return_value=True),
+        mock.patch.object(hardware, "TINY_LAYERS", 0),  # block by block, so that it can fail within a pass
         mock.patch.object(plan, "COMPILING_S", 0),
         mock.patch.multiple(finetune, COMPILED_STEPS=0, COMPILED_WIDTH=0),
     ):

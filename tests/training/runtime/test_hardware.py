@@ -176,7 +176,7 @@ def test_the_next_steps_batches_are_built_while_a_step_is_taken(tiny_recipe, mon
 
     monkeypatch.setattr(planned.stream, "batch", announced)
     monkeypatch.setattr(Loop, "forward_backward", waiting)
-    pretrain(planned, resume=False, say=silent)
+    pretrain(replace(planned, hardware=replace(planned.hardware, threads=2)), resume=False, say=silent)
     assert not any(thread.name.startswith("batches") for thread in threading.enumerate())
 
 

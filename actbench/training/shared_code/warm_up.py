@@ -1,0 +1,47 @@
+"""Compiles a recipe's step before its runs begin, and observes whether they may all start from this process."""
+
+from pathlib import Path
+
+import torch
+from torch import Tensor
+
+from actbench.activations.custom.isolation import isolated
+from actbench.config import Recipe
+from actbench.training.module import TrainingModule
+from actbench.training.plan import Plan, plan
+from actbench.training.pretrain import initial_model, split_batches
+from actbench.training.runtime.footprint import pieces_that_fit
+from actbench.training.runtime.hardware import compile_for_training, keep_compiled_code
+
+
+def warm_up(recipe: Recipe, runs: Path, precision: str | None = None) -> bool:
+    """Compiles the forward and backward pass, and keeps that code for this process's later models. Writes no run.
+
+    Returns whether a second model then gives the same loss, and raises if it needs other code. Either shows that a
+    user's function keeps a state outside of its model, which would pass from here into the runs.
+    """
+    keep_compiled_code()
+    hardware = recipe.hardware.model_copy(
+        update={"compile": "always", "precision": precision or recipe.hardware.precision}
+    )
+    # One seed for all, so that nothing here depends on which run happens to come first.
+    planned = plan(recipe.model_copy(update={"seed": 0, "hardware": hardware}), runs)
+    with isolated(), planned.hardware.algorithms():
+        loss = _first_loss(planned)
+        with torch.compiler.set_stance("fail_on_recompile"):
+            return torch.equal(loss, _first_loss(planned))
+
+
+def _first_loss(planned: Plan) -> Tensor:
+    """Takes a new model through the first forward and backward pass of its run."""
+    recipe = planned.recipe
+    model = initial_model(recipe, planned.vocab_size)
+    module = TrainingModule(model, recipe)
+    module.configure_optimizers()  # it freezes the coefficients that do not learn yet
+    module.pieces = pieces_that_fit(recipe, planned.hardware)
+    compile_for_training(model, recipe, planned.hardware)
+    batch, *_ = split_batches([planned.stream.batch(0)], module.pieces)
+    with planned.hardware.autocast():
+        loss = module.training_step(batch, 0)
+    loss.backward()
+    return loss.detach()
