@@ -112,7 +112,8 @@ def _read(file: Path, trust_code: bool) -> Saved:
         raise BadInput(Problem("is damaged, or holds more than tensors and plain data", where)) from None
     try:
         arguments = checkpoint["hyper_parameters"]
-        written, vocab_size = arguments["recipe"], int(arguments["vocab_size"])
+        vocab_size = int(arguments["vocab_size"])
+        written = json.loads(json.dumps(arguments["recipe"]))  # a name in bytes would pass for text later, unchecked
         names = list(_code_in(written["model"]))
         step = int(checkpoint["global_step"])
         weights = {name.removeprefix("model."): weight for name, weight in checkpoint["state_dict"].items()}
@@ -135,7 +136,7 @@ def _code_in(value: object) -> Iterator[str]:
         yield value
     elif isinstance(value, Mapping):
         yield from _code_in(list(value.values()))
-    elif isinstance(value, list | tuple | set):
+    elif isinstance(value, list):
         for item in value:
             yield from _code_in(item)
 

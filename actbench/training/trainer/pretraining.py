@@ -2,12 +2,13 @@
 
 import math
 import time
+import zlib
 from collections.abc import Mapping
 from typing import Any
 
 import torch
 from lightning.pytorch.callbacks import WeightAveraging
-from torch import Tensor
+from torch import Tensor, nn
 from torch.optim import Optimizer
 
 from actbench.config import Recipe
@@ -55,6 +56,7 @@ class PretrainingModule(TrainingModule):
         self.save_hyperparameters({"recipe": recipe.model_dump(mode="json"), "vocab_size": vocab_size})
         if tokens is not None:
             self._record["tokenizer"] = tokens.tokenizer_file.read_text(encoding="utf-8")
+        self._as_built = _fingerprint(self.model)
         self._first_step = 0  # of this fit
         self._step_began = 0.0
         self._unrecorded: list[Tensor] = []  # the losses since the last row
@@ -70,6 +72,9 @@ class PretrainingModule(TrainingModule):
         check_agreement(trainer, self.recipe)
         if isinstance(trainer.datamodule, PretrainingData):
             check_same_data(trainer.datamodule.recipe, self.recipe)
+        is_untrained = not self._record.keys() & {"recipe", "seconds"}
+        if is_untrained and _fingerprint(self.model) != self._as_built:
+            note_departure(self._record, "its weights were changed or frozen before training")
         if isinstance(self.model, Bert):  # only fine-tuning uses the pooler, and DDP would wait for its gradient
             self._idle = [parameter for parameter in self.model.pooler.parameters() if parameter.requires_grad]
             self.model.pooler.requires_grad_(False)
@@ -165,3 +170,12 @@ class PretrainingModule(TrainingModule):
 
     def _clock(self, step: int) -> Clock:
         return {"tokens": step * self.recipe.tokens_per_step, "seconds": round(self._record["seconds"], 3)}
+
+
+def _fingerprint(model: nn.Module) -> list[tuple[int, bool]]:
+    """A checksum of each parameter, and whether it learns."""
+    parts = []
+    for parameter in model.parameters():
+        values = parameter.detach().float().cpu().numpy()
+        parts.append((zlib.crc32(values.tobytes()), parameter.requires_grad))
+    return parts

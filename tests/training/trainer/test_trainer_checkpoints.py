@@ -149,6 +149,16 @@ def test_a_checkpoint_becomes_the_run_that_pretrain_gives(file, whole, half):
     assert f"runs import {half}" in command("plot", "activations", half, "-o", "a.svg", check=2).stderr
 
 
+@pytest.mark.parametrize("change", [torch.nn.init.ones_, lambda weight: weight.requires_grad_(False)])
+def test_a_model_that_was_changed_before_its_fit_is_not_taken_for_the_recipes(file, change):
+    recipe = load_recipe(file, ["budget.steps=1"])
+    module, trainer = PretrainingModule(recipe), Trainer(**QUIET)
+    change(module.model.segments.weight)
+    trainer.fit(module, PretrainingData(recipe))
+    trainer.save_checkpoint("changed.ckpt")
+    assert imported("changed.ckpt").info["data"]["departures"] == ["its weights were changed or frozen before training"]
+
+
 def test_an_import_needs_the_text_only_for_a_step_that_was_not_validated(file, corpus_file):
     recipe = load_recipe(file, [text_of_half(corpus_file)])
     fit(recipe, max_steps=1).trainer.save_checkpoint("validated.ckpt", weights_only=True)
@@ -185,6 +195,7 @@ def test_an_import_runs_no_code_and_writes_nothing_from_a_bad_file(half):
 
     for activation in ({"name": "trap.py:f"}, {"name": "trap.f"}, {"name": "glu", "inner": "trap.py:f"}):
         assert "--trust-code" in refused(changed(model=recipe["model"] | {"activation": activation}))
+    assert "PretrainingModule" in refused(changed(model=recipe["model"] | {"activation": {"name": b"trap.py:f"}}))
     assert "more than tensors" in refused(good | {"extra": Trap()})
     assert "name" in refused(changed(name="../outside"))
     assert "PretrainingModule" in refused(good["state_dict"])
