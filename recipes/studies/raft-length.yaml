@@ -1,9 +1,9 @@
-# Is RAF's gain in the BERT of `make reproduce` a head start?
+# Is RAF's gain in a tiny BERT a head start?
 #   actbench study run raft-length --jobs 2
 name: raft-length
 title: Does RAF's gain in a tiny BERT last?
 about: >-
-  A BERT of 0.14 M parameters is trained with GELU and with RAF for 600 steps, as in the main job, and for seven times as many:
+  A BERT of 0.14 M parameters is trained with GELU and with RAF for 600 steps, and for seven times as many:
   4.3 and 30 tokens a parameter. Nothing else differs, not even the rate. The model's attention starts local; that start is
   actbench's, and not RAFT's.
 baseline: gelu
