@@ -240,7 +240,7 @@ def formula(
 ) -> None:
     """Write what runs have learned as plain PyTorch: `exact` by layer, and `simple` with four constants.
 
-    Example: actbench activations formula runs/gpt-femto-raf-* -o found.py
+    Example: actbench activations formula runs/bert-findings-raf-* -o found.py
     """
     from actbench.evaluation.kinds import check_trained
 

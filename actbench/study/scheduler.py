@@ -92,7 +92,7 @@ class Scheduler:
             summary = self._record_failure(runs, result.reason or "it ended without a result")
         else:
             summary = "; ".join(filter(None, [_summary(runs), result.reason]))
-        self.on_progress(TaskEnded(task, self.done, self.total, summary, has_failed, self._seconds_left()))
+        self.on_progress(TaskEnded(task, self.done, self.total, summary, has_failed, self._seconds_left(task)))
         run_id = task.parent or task.run_ids[0]
         if run_id in self.tuning:
             self.tuning.remove(run_id)
@@ -111,9 +111,11 @@ class Scheduler:
         nodes = [node for node in self.graph.nodes if node.model == task.recipe.name]
         return None if any(node.run.id in self.under_way for node in nodes) else task.recipe.name
 
-    def _seconds_left(self) -> float | None:
+    def _seconds_left(self, task: Task) -> float | None:
         """Assumes that the remaining tasks take as long as those that have ended."""
         if self.jobs is None or self.done >= self.total:
+            return None
+        if task.shares_code and self.done <= self.jobs:  # most of the time so far went into compiling
             return None
         # With four jobs, the first four tasks all end after one task's time.
         seconds_per_task = (time.monotonic() - self.began) / math.ceil(self.done / self.jobs)

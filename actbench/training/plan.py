@@ -1,7 +1,7 @@
 """Plans a pre-training run. Importing this does not import Lightning."""
 
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, NotRequired, TypedDict, cast
 
@@ -151,9 +151,8 @@ def _plan(recipe: Recipe, runs: Path, shares_code: bool) -> Plan:
     folder = _find_folder(recipe, runs, tokens, set_facts, refusal)
     recipe = with_stored_positions(recipe, folder)
 
-    auto_compiled = hardware.compiled and recipe.hardware.compile == "auto"
-    if auto_compiled and not _is_worth_compiling(recipe, hardware.device, folder, shares_code):
-        hardware = choose(recipe.hardware.model_copy(update={"compile": "never"}), recipe.model.d_model)
+    if hardware.compiled and recipe.hardware.compile == "auto":
+        hardware = _compiled_if_it_pays(recipe, hardware, folder, shares_code)
     model = model_size(recipe, tokens.facts["vocabulary_size"])
 
     sequences = sequences_for(recipe, tokens)
@@ -235,16 +234,23 @@ def write_description(writer: RunWriter, recipe: Recipe, tokenizer: str, facts: 
     writer.describe({"kind": "pretrain", "recipe": recorded, "code": code, **facts, "environment": machine})
 
 
-def _is_worth_compiling(recipe: Recipe, device: str, folder: Path, shares_code: bool) -> bool:
-    """A resumed run keeps its original choice."""
+def _compiled_if_it_pays(recipe: Recipe, hardware: Hardware, folder: Path, shares_code: bool) -> Hardware:
+    """A resumed run keeps its original choice. Sharing changes no precision, so a run pairs with one trained alone."""
+    pays_alone = is_long_enough_to_compile([recipe], hardware.device)
+    compiled = pays_alone or shares_code
     if (folder / "run.json").exists():
-        return bool(Run(folder).info["hardware"]["compiled"])
-    return shares_code or is_long_enough_to_compile([recipe], device)
+        compiled = bool(Run(folder).info["hardware"]["compiled"])
+    if compiled and pays_alone:
+        return hardware
+    uncompiled = choose(recipe.hardware.model_copy(update={"compile": "never"}), recipe.model.d_model)
+    return replace(uncompiled, compiled=compiled)
 
 
-def is_long_enough_to_compile(recipes: Iterable[Recipe], device: str) -> bool:
+def is_long_enough_to_compile(recipes: Sequence[Recipe], device: str) -> bool:
     """Whether compiling once for all these runs saves more time than it takes."""
-    return sum(_uncompiled_seconds(recipe, device) for recipe in recipes) >= COMPILING_S
+    # Each job compiles for itself. This assumes two, because a run's bits must not depend on their true number.
+    jobs = min(2, len(recipes))
+    return sum(_uncompiled_seconds(recipe, device) for recipe in recipes) >= jobs * COMPILING_S
 
 
 def _uncompiled_seconds(recipe: Recipe, device: str) -> float:

@@ -1,10 +1,10 @@
 """A local study compiles once for all seeds, rates and lengths, and each run is still as if it had trained alone."""
 
 import multiprocessing
-import os
 import signal
 import time
 from functools import partial
+from unittest import mock
 
 import psutil
 import pytest
@@ -16,10 +16,13 @@ from actbench.study.launchers.local import LocalLauncher
 from actbench.study.scheduler import Scheduler
 from actbench.training import plan
 from actbench.training.runtime import hardware
+from actbench.training.shared_code.keys import can_fork, keys_worth_sharing
 from support.pretraining import results, train
 from support.studies import experiment, planned
 
-pytestmark = pytest.mark.skipif(os.uname().sysname != "Linux", reason="only Linux forks runs from a template")
+pytestmark = pytest.mark.skipif(
+    not can_fork(), reason="runs are forked from a template only on Linux, and without a GPU"
+)
 
 SMALL = {"model": {"n_layers": 1, "dropout": 0.0}, "budget": {"steps": 6}}
 COMPILED = {"compile": "always", "device": "cpu", "precision": "fp32"}
@@ -96,12 +99,13 @@ def test_seeds_rates_and_lengths_share_one_graph(tiny_recipe, study_file, graphs
 
 
 @pytest.mark.parametrize(("code", "is_shared"), [(LEAKING, True), (COUNTING, False)], ids=["leaking", "counting"])
-def test_a_users_code_leaks_nothing_into_a_run(tiny_recipe, study_file, tmp_path, graphs, code, is_shared):
+def test_a_users_code_leaks_nothing_into_a_run(tiny_recipe, study_file, tmp_path, graphs, capsys, code, is_shared):
     (tmp_path / "mine.py").write_text(code)
     mine = f"{tmp_path}/mine.py:mine"
     recipe = tiny_recipe("gpt", **SMALL, hardware=COMPILED)
     _, second = trained(study_file(baseline="mine", experiments=[experiment("gpt.yaml", [mine], seeds=(1, 2))]))
     assert (graphs() == 1) == is_shared
+    assert capsys.readouterr().err.count("cannot be shared") == (not is_shared)
     alone = train(recipe, "seed=2", f"model.activation.name={mine}", runs="alone")
     assert results(second.folder) == results(alone.folder)
 
@@ -135,9 +139,10 @@ def test_a_crash_costs_one_run_and_a_stop_none(tiny_recipe, study_file, tmp_path
 
 
 def test_compiling_pays_for_runs_together_whichever_are_finished(tiny_recipe, study_file, graphs, monkeypatch):
-    monkeypatch.setattr(plan, "COMPILING_S", 16)
+    monkeypatch.setattr(plan, "COMPILING_S", 8)
     monkeypatch.setattr(plan, "STEP_S", 1)  # so it takes three runs
-    tiny_recipe(**SMALL, hardware=COMPILED | {"compile": "auto"})
+    monkeypatch.setattr(hardware, "bf16_is_faster", lambda device: True)
+    tiny_recipe(**SMALL, hardware={"compile": "auto", "device": "cpu"})
     two_seeds = study_file(experiments=[experiment(seeds=(1, 2))])
     assert not any(task.shares_code for task in tasks_of(two_seeds))
 
@@ -146,8 +151,19 @@ def test_compiling_pays_for_runs_together_whichever_are_finished(tiny_recipe, st
     assert [task.shares_code for task in tasks] == [True] * 4  # RAF's only run too, like its pair
     assert not any(task.shares_code for task in tasks_of(study, jobs=None))  # on a cluster
     run_tasks(launcher_for(study), tasks[2:], lambda task, result: [], "stopped")
-    assert [run.info["hardware"]["compiled"] for run in planned(study).finished()] == [True] * 2
+    used = [run.info["hardware"] for run in planned(study).finished()]
+    assert [(each["compiled"], each["precision"]) for each in used] == [
+        (True, "fp32")
+    ] * 2  # the precision of one alone
     assert [task.shares_code for task in tasks_of(study)] == [True] * 2
+
+
+def test_no_run_is_forked_beside_a_gpu(tiny_recipe, study_file, graphs):
+    tiny_recipe(**SMALL, hardware=COMPILED)
+    plans = [node.plan for node in planned(study_file(experiments=[experiment(seeds=(1, 2))])).nodes]
+    assert len(keys_worth_sharing(plans)) == 2
+    with mock.patch("torch.accelerator.device_count", return_value=1):
+        assert not keys_worth_sharing(plans)
 
 
 def test_without_a_compiler_a_study_says_once_how_much_longer_it_takes(tiny_recipe, study_file, monkeypatch, capsys):

@@ -14,9 +14,11 @@ from typing import Any
 
 from actbench.config import Recipe
 from actbench.config.section import Positive, Section
+from actbench.messages import log
 from actbench.store import identity_hash
-from actbench.study.launchers.template import COMPILED, Order, do_task, result_of, serve_as_template
+from actbench.study.launchers.template import Compiled, Order, do_task, result_of, serve_as_template
 from actbench.study.tasks import Task, TaskResult
+from actbench.training.identity import activation_tag
 from actbench.training.runtime import footprint, machine
 from actbench.training.runtime.hardware import choose
 from actbench.training.runtime.machine import visible_gpus
@@ -74,9 +76,9 @@ class LocalLauncher:
     def submit(self, tasks: Sequence[Task]) -> list[Job]:
         jobs = []
         for task in tasks:
-            log = self.logs / log_name(task) if self.logs else None
+            log_file = self.logs / log_name(task) if self.logs else None
             code = code_key(task.recipe) if task.recipe and task.shares_code else None
-            jobs.append(Job(task, log, code))
+            jobs.append(Job(task, log_file, code))
         self.queued += jobs
         return jobs
 
@@ -112,6 +114,8 @@ class LocalLauncher:
         job.gpus = sorted(visible_gpus(), key=lambda gpu: jobs_on[gpu])[:devices]
         job.pipe = self._context.Pipe()
         job.is_compiling = job.code is not None
+        if job.code and all(other.code != job.code for other in self.running):
+            log.info(f"compiling {_subject(job)}, once for all its runs")
         target = serve_as_template if job.code else do_task
         job.process = self._context.Process(target=target, args=(job.pipe[1], self._order(job)))
         self.queued.remove(job)
@@ -131,23 +135,27 @@ class LocalLauncher:
     def _result_of_template(self, job: Job) -> TaskResult | None:
         has_ended = not job.process.is_alive()  # asked first, so that its last message cannot be missed
         message = _received(job)
-        if message == COMPILED:
+        if isinstance(message, Compiled):
             job.is_compiling = False
+            if message.obstacle:
+                self._queue_without_template(job, message.obstacle)
             return None
         if message is not None or not has_ended:
             return message
+        result = result_of(None, job.process.exitcode)
         if job.is_compiling:
-            self._queue_without_template(job)
+            self._queue_without_template(job, result.reason)
             return None
-        return result_of(None, job.process.exitcode)
+        return result
 
-    def _queue_without_template(self, job: Job) -> None:
+    def _queue_without_template(self, job: Job, reason: str) -> None:
         """Gives a process of its own to the job, whose template was of no use, and to all that have its code."""
+        log.warning(f"the compiled code of {_subject(job)} cannot be shared, so each run starts anew: {reason}")
+        for other in (job, *self._queued_like(job)):
+            other.code = None
         self._release(job)
         job.process = None
         self.queued.insert(0, job)
-        for other in self._queued_like(job):
-            other.code = None
 
     def _release(self, job: Job) -> None:
         """Hands the job's template on to the next run with the same code. Any other process ends here."""
@@ -167,6 +175,12 @@ class LocalLauncher:
 
     def _queued_like(self, job: Job) -> list[Job]:
         return [other for other in self.queued if job.code and other.code == job.code]
+
+
+def _subject(job: Job) -> str:
+    """The model and the activation of a job that shares its code."""
+    assert job.task.recipe is not None
+    return f"{job.task.recipe.name} with {activation_tag(job.task.recipe.model)}"
 
 
 def _received(job: Job) -> Any:

@@ -16,7 +16,7 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 
 from actbench.errors import Interrupted
-from actbench.messages import log, muted
+from actbench.messages import muted
 from actbench.store import Run
 from actbench.study.tasks import Task, TaskResult, perform
 from actbench.training.runtime.hardware import compiler_error, use_threads
@@ -24,7 +24,12 @@ from actbench.training.runtime.machine import return_freed_memory
 from actbench.training.runtime.processes import POLL_S
 from actbench.training.runtime.signals import leave_signals_to_parent, stoppable
 
-COMPILED = "compiled"  # a template's first message; one that cannot be used ends without it
+
+@dataclass(frozen=True)
+class Compiled:
+    """A template's first message. With an `obstacle`, its code cannot be shared, and it trains nothing."""
+
+    obstacle: str | None = None
 
 
 @dataclass(frozen=True)
@@ -54,13 +59,14 @@ def serve_as_template(connection: Connection, order: Order) -> None:
     # Under this method a lock leaves no file behind when the process is killed. The compiler's progress bar makes one.
     multiprocessing.set_start_method("fork", force=True)
     gc.freeze()  # the collector would visit all that was imported, again and again
-    if not _compile(order):
+    if obstacle := _compile(order):
+        connection.send(Compiled(obstacle))
         return
     gc.collect()
     gc.freeze()  # or each run's collector would visit the compiler's objects, and so copy their pages
     return_freed_memory()
     with suppress(Interrupted, EOFError, ConnectionError):  # the study has stopped
-        connection.send(COMPILED)
+        connection.send(Compiled())
         while True:
             connection.send(_do_in_fork(order))
             order = connection.recv()
@@ -88,24 +94,21 @@ def _set_up(order: Order) -> None:
         os.environ["CUDA_VISIBLE_DEVICES"] = ",".join(order.gpus)
 
 
-def _compile(order: Order) -> bool:
-    """Compiles the step of the order's run. Returns whether runs can be forked from this process."""
+def _compile(order: Order) -> str | None:
+    """Compiles the step of the order's run. Returns why runs cannot be forked from this process, if they cannot."""
     from actbench.training.shared_code.warm_up import warm_up  # here, because it imports Lightning
 
     task = order.task
     assert task.recipe is not None
-    precision = Run(order.runs / task.partner).info["hardware"]["precision"] if task.partner else None
+    partner = Run(order.runs / task.partner).info["hardware"] if task.partner else None
     try:
         # A fork has none of its parent's other threads, and OpenMP would wait for its own for ever. They end with the
         # thread that has started them, so the work is done in one that ends.
         with muted(), ThreadPoolExecutor(1, initializer=use_threads, initargs=(order.threads,)) as thread:
-            if thread.submit(warm_up, task.recipe, order.runs, precision).result():
-                return True
-        reason = "two new models gave different losses"
+            is_stateless = thread.submit(warm_up, task.recipe, order.runs, partner).result()
     except Exception as error:  # a run that meets the same error reports it properly
-        reason = compiler_error(error)
-    log.info(f"the compiled code cannot be shared, so each run starts anew: {reason}")
-    return False
+        return compiler_error(error)
+    return None if is_stateless else "the activation keeps a state outside of its model"
 
 
 def _do_in_fork(order: Order) -> TaskResult:
@@ -114,8 +117,8 @@ def _do_in_fork(order: Order) -> TaskResult:
     process = multiprocessing.Process(target=do_task, args=(sender, order))
     process.start()
     with receiver, sender, stoppable("stopped") as stop:
-        while process.is_alive():
+        while process.is_alive() and stop.number is None:
             process.join(POLL_S)
-            if stop.number is not None:
-                process.terminate()
+        process.terminate()  # nothing happens to one that has ended
+        process.join()
         return result_of(receiver.recv() if receiver.poll() else None, process.exitcode)

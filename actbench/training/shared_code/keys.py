@@ -3,6 +3,8 @@
 import sys
 from collections.abc import Sequence
 
+import torch
+
 from actbench.config import Recipe
 from actbench.config.placement import coefficient_settings, placement
 from actbench.nn.size import with_gelu
@@ -31,10 +33,18 @@ def keys_worth_sharing(plans: Sequence[Plan]) -> frozenset[str]:
     return frozenset(key for key, group in by_key.items() if _model_key(group[0]) in models)
 
 
+def can_fork() -> bool:
+    """Whether a process still works as a fork after it has trained.
+
+    The numerical libraries of macOS do not allow that. Nor does torch beside a GPU: the first backward pass starts a
+    thread for it, even if the model is on the CPU.
+    """
+    return sys.platform == "linux" and torch.accelerator.device_count() == 0
+
+
 def _can_share(plan: Plan) -> bool:
-    """A process cannot be forked once it has used a GPU, or the numerical libraries of macOS."""
-    can_fork = sys.platform == "linux" and plan.hardware.device == "cpu"
-    return can_fork and plan.hardware.strategy == "single" and plan.recipe.hardware.compile != "never"
+    is_one_cpu_process = plan.hardware.device == "cpu" and plan.hardware.strategy == "single"
+    return is_one_cpu_process and plan.recipe.hardware.compile != "never" and can_fork()
 
 
 def _pays(group: Sequence[Recipe]) -> bool:

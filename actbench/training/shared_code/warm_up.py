@@ -1,5 +1,7 @@
 """Compiles a recipe's step before its runs begin, and observes whether they may all start from this process."""
 
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 import torch
@@ -7,6 +9,7 @@ from torch import Tensor
 
 from actbench.activations.custom.isolation import isolated
 from actbench.config import Recipe
+from actbench.store.schema import HardwareRecord
 from actbench.training.module import TrainingModule
 from actbench.training.plan import Plan, plan
 from actbench.training.pretrain import initial_model, split_batches
@@ -14,22 +17,21 @@ from actbench.training.runtime.footprint import pieces_that_fit
 from actbench.training.runtime.hardware import compile_for_training, keep_compiled_code
 
 
-def warm_up(recipe: Recipe, runs: Path, precision: str | None = None) -> bool:
+def warm_up(recipe: Recipe, runs: Path, partner: HardwareRecord | None) -> bool:
     """Compiles the forward and backward pass, and keeps that code for this process's later models. Writes no run.
 
-    Returns whether a second model then gives the same loss, and raises if it needs other code. Either shows that a
-    user's function keeps a state outside of its model, which would pass from here into the runs.
+    Returns whether a second model then gives the same loss with the same code. If it does not, a user's function
+    keeps a state outside of its model, which would pass from here into the runs.
     """
     keep_compiled_code()
-    hardware = recipe.hardware.model_copy(
-        update={"compile": "always", "precision": precision or recipe.hardware.precision}
-    )
     # One seed for all, so that nothing here depends on which run happens to come first.
-    planned = plan(recipe.model_copy(update={"seed": 0, "hardware": hardware}), runs)
+    planned = plan(recipe.model_copy(update={"seed": 0}), runs, shares_code=True)
+    planned = replace(planned, hardware=planned.hardware.in_precision_of(partner))
     with isolated(), planned.hardware.algorithms():
         loss = _first_loss(planned)
-        with torch.compiler.set_stance("fail_on_recompile"):
+        with torch.compiler.set_stance("fail_on_recompile"), suppress(RuntimeError):
             return torch.equal(loss, _first_loss(planned))
+    return False
 
 
 def _first_loss(planned: Plan) -> Tensor:
