@@ -1,11 +1,12 @@
-"""The claims of RAFT and PolyCom, each with its test that had the most training."""
+"""The claims of RAFT and PolyCom, each with its row of `make reproduce`, or else its test with the most training."""
 
 from collections import Counter
 from typing import NamedTuple
 
-from league_tables import stated
-from stated_tests import BERT, DECODER, MIXTURE, NO_VERDICT, Test, all_tests, in_main_job
+import findings
+from stated_tests import BERT, DECODER, MIXTURE, NO_VERDICT, Test, all_tests
 
+from actbench.report.claims import ClaimRow
 from actbench.report.numbers import millions
 
 ON_CLAIM = {"better": "supported", "differs": "supported", "worse": "refuted", "does not count": NO_VERDICT}
@@ -35,13 +36,7 @@ class Claim(NamedTuple):
 
 
 RAF_ON_LOSS = Claim("RAF gives a BERT a lower loss than GELU", "lower", "RAF minus GELU", BERT)
-SHAPES = Claim(
-    "RAF's shapes differ by layer",
-    "they do",
-    "variance of the shapes between the layers",
-    BERT,
-    "inconclusive in a larger BERT",
-)
+SHAPES = Claim("RAF's shapes differ by layer", "they do", "variance of the shapes between the layers", BERT)
 RAF_ON_GLUE = Claim(
     "RAF scores higher on GLUE with 100 examples",
     "+5.71 points",
@@ -72,7 +67,7 @@ POLYCOM = [
     Claim("order 4 adds nothing", "chooses 3", "PolyReLU of order 3 minus order 4", DECODER),
     Claim("the weights have a higher rank", "higher", "effective rank, PolyNorm minus SwiGLU", DECODER),
 ]
-IN_README = [RAF_ON_LOSS, SHAPES, RAF_ON_GLUE, RAF_ON_SQUAD, POLY_NORM, POLY_RELU, ZERO_SHOT]
+IN_README = [RAF_ON_LOSS, SHAPES, POLY_NORM, POLY_RELU, RAF_ON_GLUE, RAF_ON_SQUAD, ZERO_SHOT]
 
 
 def tables() -> dict[str, str]:
@@ -81,31 +76,35 @@ def tables() -> dict[str, str]:
         "RAFT's claim": _table(RAFT, with_others=True),
         "PolyCom's claim": _table(POLYCOM, with_others=True),
         "the claim": _table(IN_README, with_others=False),
-        "claim": _main_job(),
     }
 
 
 def _table(claims: list[Claim], *, with_others: bool) -> str:
-    headings = ["the paper", "ours [95 %]", "verdict", "our parameters"]
+    headings = ["the paper", "ours [95 %]", "verdict", "parameters", "steps"]
     if with_others:
-        headings += ["tokens a parameter", "all our tests"]
+        headings += ["all our tests"]
     text = f"| {' | '.join(headings)} |\n|{'---|' * (1 + len(headings))}\n"
+    of_main_job = {row.claim: row for row in findings.rows()}
+    assert of_main_job.keys() <= {claim.text for claim in IN_README}, "the README has every claim of the main job"
     for claim in claims:
-        test = claim.best_test
-        its_verdict = f"{_verdict(test)}; {claim.remark}" if claim.remark else _verdict(test)
-        cells = [claim.text, claim.published, _result(test), its_verdict, millions(test.model.parameters)]
+        cells = list(of_main_job.get(claim.text) or _row(claim))
         if with_others:
-            cells += [f"{test.model.tokens_a_parameter:g}", _tally(claim.tests)]
+            cells.append(_tally(claim.tests))
         text += f"| {' | '.join(cells)} |\n"
     return text
+
+
+def _row(claim: Claim) -> ClaimRow:
+    test = claim.best_test
+    its_verdict = f"{_verdict(test)}; {claim.remark}" if claim.remark else _verdict(test)
+    parameters, steps = millions(test.model.parameters), f"{test.model.steps:,}"
+    return ClaimRow(claim.text, claim.published, _result(test), its_verdict, parameters, steps)
 
 
 def _result(test: Test) -> str:
     if test.verdict == "does not count":
         task = test.subject.removeprefix("gain of pre-training on ")
         return f"not measurable: pre-training itself gains only {test.result.removeprefix('+')} on {task}"
-    if test.subject == SHAPES.subject:
-        return test.result.replace("%,", "% of their variance is between layers,")
     return test.result
 
 
@@ -116,10 +115,3 @@ def _verdict(test: Test) -> str:
 def _tally(tests: list[Test]) -> str:
     counts = Counter(test.verdict for test in tests)
     return "only this" if len(tests) == 1 else ", ".join(f"{n} {word}" for word, n in counts.most_common())
-
-
-def _main_job() -> str:
-    text = "| tokens a parameter | Δ loss [95 %] | verdict |\n|---|---:|---:|---|\n"
-    for claim, test in zip(stated("reproduce")["claims"], in_main_job(), strict=True):
-        text += f"| {claim['text']} | {test.model.tokens_a_parameter:g} | {test.result} | {_verdict(test)} |\n"
-    return text

@@ -48,13 +48,13 @@ def _ladder() -> str:
 
 @cache
 def counts_of(name: str, *changes: str) -> dict[str, int]:
-    """A shipped recipe's parameters, and the tokens and FLOPs of its whole training."""
+    """A shipped recipe's parameters, and the steps, tokens and FLOPs of its whole training."""
     recipe = load_recipe(FOLDER / f"{name}.yaml", changes)
     vocabulary = BERT_VOCABULARY if recipe.tokenizer.file else recipe.tokenizer.vocab_size
     counts = size(recipe.model, vocabulary, recipe.batch.length)
     assert recipe.total_steps is not None
     tokens = recipe.total_steps * recipe.tokens_per_step
-    return {**counts, "tokens": tokens, "flops": tokens * counts["flops_per_token"]}
+    return {**counts, "steps": recipe.total_steps, "tokens": tokens, "flops": tokens * counts["flops_per_token"]}
 
 
 def seconds(name: str, card: str) -> float:

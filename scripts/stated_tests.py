@@ -34,7 +34,7 @@ from actbench.report.numbers import fixed, millions
 
 BERT, DECODER, MIXTURE = "BERT", "decoder", "mixture of experts"
 NO_VERDICT = "no verdict"
-OF_MAIN_JOB = {  # the recipe and kind of each model of `make reproduce`
+IN_SHORT_RUNS = {  # the recipe and kind of each model of the study `reproduce`
     "bert-femto-local": ("femto/bert-local", BERT),
     "gpt-femto": ("femto/gpt", DECODER),
     "moe-femto": ("femto/moe", MIXTURE),
@@ -65,6 +65,7 @@ class Model(NamedTuple):
     tokens_a_parameter: float
     study: str
     table: str
+    steps: int = 0
 
     def test(self, subject: str, result: str, its_verdict: str) -> "Test":
         return Test(subject, result, its_verdict, self)
@@ -111,7 +112,9 @@ def model(kind: str, recipe: str, study: str, *changes: str, remark: str = "", t
     """A shipped recipe, with the changes that its study makes."""
     counts = counts_of(recipe, *changes)
     tokens_a_parameter = float(f"{counts['tokens'] / counts['parameters']:.2g}")
-    return Model(kind, remark, counts["parameters"], tokens_a_parameter, study, table or f"{study}-runs")
+    return Model(
+        kind, remark, counts["parameters"], tokens_a_parameter, study, table or f"{study}-runs", counts["steps"]
+    )
 
 
 def title(label: str) -> str:
@@ -122,7 +125,8 @@ def title(label: str) -> str:
 
 @cache
 def all_tests() -> list[Test]:
-    return [*_in_berts(), *_on_tasks(), *_of_polycom(), *_in_the_league(), *_in_the_decoders_of_try(), *in_main_job()]
+    in_decoders = [*_of_polycom(), *_in_the_league(), *_in_the_decoders_of_try()]
+    return [*_in_main_job(), *_in_berts(), *_on_tasks(), *in_decoders, *_in_short_runs()]
 
 
 def page() -> str:
@@ -138,11 +142,18 @@ def page() -> str:
     return f"{INTRODUCTION}\n{text}"
 
 
-def in_main_job() -> Iterator[Test]:
-    """The claims of `make reproduce`, in their order."""
+def _in_main_job() -> Iterator[Test]:
+    bert = model(BERT, "femto/bert-findings", "findings")
+    yield from bert.on_loss(_alone(by_seed("findings", "bert-findings"), ("raf", "gelu")))
+    yield bert.on_shapes("bert-findings")
+    differences = _alone(by_seed("findings", "gpt-findings"), ("poly_norm", "swiglu"), ("poly_relu", "swiglu"))
+    yield from model(DECODER, "femto/gpt-findings", "findings").on_loss(differences)
+
+
+def _in_short_runs() -> Iterator[Test]:
     study = league_tables.stated("reproduce")
     for claim in study["claims"]:
-        recipe, kind = OF_MAIN_JOB[claim["model"]]
+        recipe, kind = IN_SHORT_RUNS[claim["model"]]
         pair = claim["activation"], claim.get("against", study["baseline"])
         yield from model(kind, recipe, "reproduce").on_loss(_alone(by_seed("reproduce", claim["model"]), pair))
 

@@ -109,6 +109,11 @@ def test_the_collected_runs_give_the_manual_the_same_rows(job, tmp_path, monkeyp
     assert numbered == [row.cells for row in job.outcome.verdicts.followed_by.rows]
 
 
+def test_the_readme_has_the_rows_of_our_own_run():
+    rows = "".join(f"| {' | '.join(row)} |\n" for row in findings.rows())
+    assert rows in (ROOT / "README.md").read_text("utf-8")
+
+
 SHAPES = {"text": "They differ.", "activation": "raf", "about": "shapes"}
 
 
