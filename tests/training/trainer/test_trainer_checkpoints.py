@@ -151,7 +151,7 @@ def test_a_checkpoint_becomes_the_run_that_pretrain_gives(file, whole, half):
 
 @pytest.mark.parametrize("change", [torch.nn.init.ones_, lambda weight: weight.requires_grad_(False)])
 def test_a_model_that_was_changed_before_its_fit_is_not_taken_for_the_recipes(file, change):
-    recipe = load_recipe(file, ["budget.steps=1"])
+    recipe = load_recipe(file, ["budget.steps=3"])
     module, trainer = PretrainingModule(recipe), Trainer(**QUIET)
     change(module.model.segments.weight)
     trainer.fit(module, PretrainingData(recipe))
