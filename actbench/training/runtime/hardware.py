@@ -167,14 +167,16 @@ def compiler_error(error: Exception) -> str:
 
 
 def compile_for_training(model: Bert | Gpt, recipe: Recipe, hardware: Hardware) -> None:
-    """Compiles a model in place: block by block or, if it is a tiny one on a CPU, as one graph.
+    """Compiles a model in place: block by block or, if it is a tiny one on one thread of a CPU, as one graph.
 
     Calling its parts one by one takes a seventh of such a model's step. A deeper one would take long to compile whole.
     """
     section = recipe.model
     is_tiny = section.n_layers <= TINY_LAYERS and section.d_model <= TINY_WIDTH
     has_few_logits = model.head.decoder.out_features <= TINY_VOCABULARY
-    if is_tiny and has_few_logits and hardware.device == "cpu" and hardware.strategy == "single":
+    # In one graph, several threads would add up the embeddings' gradient in no fixed order, and no run would repeat.
+    is_one_thread = hardware.device == "cpu" and hardware.strategy == "single" and hardware.threads == 1
+    if is_tiny and has_few_logits and is_one_thread:
         reset_compiler(section.n_layers)
         _compile_method(model, "forward", dynamic=False, **TINY_COMPILER)
     else:
