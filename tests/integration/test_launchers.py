@@ -122,7 +122,8 @@ def test_a_study_among_python_files_saves_its_runs_before_a_signal_to_its_group_
 
 
 def test_each_local_job_has_its_share_of_cores_and_gpus(tiny_recipe, runs, monkeypatch):
-    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "4,5, 6")
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "4,5, 6,7")
+    monkeypatch.setattr("torch.cuda.device_count", lambda: 3)
     monkeypatch.setattr("torch.get_num_threads", lambda: 9)
     monkeypatch.setattr(template, "use_threads", lambda threads: os.environ.update(THREADS=str(threads)))
     monkeypatch.setattr(
@@ -294,10 +295,18 @@ def test_times_are_read_as_slurm_reads_them():
 
 @pytest.mark.parametrize(
     ("variable", "gpus"),
-    [("-1", []), ("", []), ("NoDevFiles", []), ("0,2,-1,1", ["0", "2"]), ("GPU-89ab,MIG-7f", ["GPU-89ab", "MIG-7f"])],
+    [
+        ("-1", []),
+        ("", []),
+        ("NoDevFiles", []),
+        ("0,2,-1,1", ["0", "2"]),
+        ("GPU-89ab,MIG-7f", ["GPU-89ab", "MIG-7f"]),
+        ("1,0,5,2", ["1", "0"]),
+    ],
 )
 def test_the_visible_gpus_end_at_the_first_entry_that_names_none(monkeypatch, variable, gpus):
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", variable)
+    monkeypatch.setattr("torch.cuda.device_count", lambda: 2)
     assert local.visible_gpus() == gpus
 
 
@@ -310,7 +319,7 @@ def test_a_job_in_a_hidden_partition_is_found(tmp_path, monkeypatch):
     assert open_launcher("slurm", tmp_path, tmp_path, {}).states == {"7": "RUNNING"}
 
 
-def test_a_documented_command_for_a_gpu_partition_asks_for_a_gpu():
+def test_a_documented_command_for_a_cluster_asks_for_a_gpu():
     files = [
         ROOT / "README.md",
         *ROOT.glob("docs/*.md"),
@@ -318,5 +327,5 @@ def test_a_documented_command_for_a_gpu_partition_asks_for_a_gpu():
         *ROOT.glob("recipes/**/*.yaml"),
     ]
     for file in files:
-        for command in re.findall(r"actbench .*partition=gpu.*", file.read_text(encoding="utf-8")):
-            assert re.search(r"gpus_per_|gres=", command), file
+        for command in re.findall(r"actbench .*--launcher (?:slurm|ray).*", file.read_text(encoding="utf-8")):
+            assert re.search(r"gpus_per_|gres=|num_gpus=", command), file

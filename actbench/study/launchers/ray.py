@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import os
 import signal
 import socket
@@ -14,6 +15,7 @@ from typing import Any, NamedTuple
 from actbench.config.section import Section
 from actbench.errors import BadInput, Interrupted, Problem
 from actbench.messages import log
+from actbench.study.launchers.gpus import GpuRequest
 from actbench.study.tasks import Task, TaskResult, perform
 from actbench.training.runtime.hardware import use_threads
 from actbench.training.runtime.signals import Stop
@@ -62,7 +64,8 @@ def open_launcher(runs: Path, folder: Path, options: Options) -> RayLauncher:
         raise BadInput(Problem(f"no Ray cluster at {address}: {error}", "--launcher ray", hint=hint)) from None
     _warn_if_no_node_fits(options)
     settings = {name: value for name, value in os.environ.items() if name.startswith("ACTBENCH_")}
-    return RayLauncher(remote, Site(runs.resolve(), folder.resolve(), Path.cwd(), settings, int(options.num_cpus) or 1))
+    site = Site(runs.resolve(), folder.resolve(), Path.cwd(), settings, int(options.num_cpus) or 1)
+    return RayLauncher(remote, site, options.num_gpus)
 
 
 def _warn_if_no_node_fits(options: Options) -> None:
@@ -103,11 +106,13 @@ def work(task: Task, site: Site) -> TaskResult:
 class RayLauncher:
     """Hands every task to Ray, which starts it when a node is free. A job is Ray's reference to its result."""
 
-    def __init__(self, remote: Any, site: Site):
+    def __init__(self, remote: Any, site: Site, gpus: Number = 0):
         self.remote, self.site = remote, site
+        self.gpus = GpuRequest(math.ceil(gpus), "num_gpus")  # with a fraction, a task sees one
         self.active: set[Any] = set()
 
     def submit(self, tasks: Sequence[Task]) -> list[Any]:
+        self.gpus.check(tasks, self.site.runs)
         self.site.study_folder.mkdir(parents=True, exist_ok=True)
         jobs = [self.remote.options(name=task.title).remote(task, self.site) for task in tasks]
         self.active.update(jobs)

@@ -27,6 +27,7 @@ from submitit.helpers import Checkpointable, DelayedSubmission, clean_env
 
 from actbench.config.section import Integer, Positive, Section
 from actbench.errors import BadInput, Interrupted, Problem, RunFailed
+from actbench.study.launchers.gpus import GpuRequest, gpus_in_sbatch
 from actbench.study.tasks import Task, TaskResult, perform
 from actbench.training.runtime.hardware import use_threads
 from actbench.training.runtime.machine import cores
@@ -100,7 +101,8 @@ def open_launcher(runs: Path, folder: Path, options: CheckedOptions) -> SlurmLau
     except RuntimeError:
         raise BadInput(Problem("no Slurm on this machine: there is no srun", "--launcher slurm")) from None
     executor.update_parameters(**values, job_name=f"actbench-{folder.name}")
-    return SlurmLauncher(runs.resolve(), executor, options.keep_jobs)
+    gpus = gpus_in_sbatch(values | values["additional_parameters"])
+    return SlurmLauncher(runs.resolve(), executor, options.keep_jobs, gpus)
 
 
 class Work(Checkpointable):
@@ -156,8 +158,9 @@ def _squeue(*options: str, timeout: float | None = None) -> subprocess.Completed
 class SlurmLauncher:
     """Submits each call's tasks as one array. The jobs outlive this process, unless Ctrl-C stops it."""
 
-    def __init__(self, runs: Path, executor: SlurmExecutor, keep_jobs: bool):
+    def __init__(self, runs: Path, executor: SlurmExecutor, keep_jobs: bool, gpus: int = 0):
         self.runs, self.executor, self.keep_jobs = runs, executor, keep_jobs
+        self.gpus = GpuRequest(gpus, "gpus_per_node")
         self.active: set[str] = set()  # ids of jobs whose outcome is not known
         self.partial: set[str] = set()  # adopted jobs that make only some of their task's runs
         self.polls_ended: Counter[str] = Counter()  # consecutive polls that found a job ended
@@ -183,6 +186,7 @@ class SlurmLauncher:
                 if not set(task.run_ids) <= set(run_ids):
                     self.partial.add(jobs[i])
         new = [i for i in range(len(tasks)) if i not in jobs]
+        self.gpus.check([tasks[i] for i in new], self.runs)
         for start in range(0, len(new), MAX_ARRAY):
             part = new[start : start + MAX_ARRAY]
             try:

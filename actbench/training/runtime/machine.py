@@ -48,15 +48,16 @@ def machine_bytes() -> int:
 def visible_gpus() -> list[str]:
     """The machine's GPUs, or those that CUDA_VISIBLE_DEVICES names.
 
-    As in CUDA, the list ends before the first entry that is neither an index nor a UUID, such as -1 or NoDevFiles.
+    As in CUDA, the list ends before the first entry that is no GPU, such as -1, NoDevFiles or too high an index.
     """
     import torch
 
+    count = torch.cuda.device_count()
     names = os.environ.get("CUDA_VISIBLE_DEVICES")
     if names is None:
-        return [str(number) for number in range(torch.cuda.device_count())]
+        return [str(number) for number in range(count)]
     entries = [entry.strip() for entry in names.split(",")]
-    return list(takewhile(GPU_NAME.fullmatch, entries))
+    return list(takewhile(GPU_NAME.fullmatch, entries[:count]))
 
 
 def gpu_bytes() -> int:

@@ -1,0 +1,82 @@
+"""How many GPUs a cluster's jobs ask for, and a warning if their runs use another number.
+
+A cluster gives a job only the GPUs that it asks for. Without one, `hardware.device: auto` silently takes the CPU.
+"""
+
+import os
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from actbench.messages import log
+from actbench.report.numbers import plural
+from actbench.store import Run
+from actbench.study.tasks import Task
+
+GPU_OPTIONS = ("gpus", "gpus_per_node", "gpus_per_socket", "gpus_per_task")  # of sbatch, as in "2" or "a100:2"
+RESOURCE_OPTIONS = ("gres", "tres_per_task")  # as in "gpu:a100:2,scratch:10G" or "gres/gpu=2"
+SHARED_GPU = ("mps", "shard")  # resources that are a part of one GPU
+
+
+@dataclass
+class GpuRequest:
+    """Each job asks for `count` GPUs. `option` is the key of --launcher-set that changes the number."""
+
+    count: int
+    option: str
+    has_warned: bool = False
+
+    def check(self, tasks: Sequence[Task], runs: Path) -> None:
+        """Warns, once, if the tasks would use more GPUs or fewer."""
+        if self.has_warned:
+            return
+        warning = self._mismatch([task for task in tasks if _device(task, runs) != "cpu"])
+        if warning:
+            log.warning(warning)
+            self.has_warned = True
+
+    def _mismatch(self, tasks: Sequence[Task]) -> str | None:
+        # Follow-ups use one GPU, but share their options with the pre-trainings. So only those decide the number.
+        devices = {task.recipe.name: task.recipe.hardware.devices for task in tasks if task.recipe}
+        if tasks and not self.count:
+            hint = f"--launcher-set {self.option}={max(devices.values(), default=1)}"
+            return f"the jobs ask for no GPU, so expect them to run on CPUs (add {hint})"
+        for name, used in devices.items():
+            if used != self.count:
+                hint = f"--launcher-set {self.option}={used}"
+                if len(set(devices.values())) > 1:
+                    hint = f"--only {name} {hint}"
+                return f"each job asks for {plural(self.count, 'GPU')}, but {name} trains on {used} (use {hint})"
+        return None
+
+
+def _device(task: Task, runs: Path) -> str:
+    """The `hardware.device` of the task's recipe, or of the run that it follows."""
+    if task.recipe:
+        return task.recipe.hardware.device
+    if task.parent:
+        return Run(runs / task.parent).recipe.hardware.device
+    return "auto"
+
+
+def gpus_in_sbatch(options: Mapping[str, object]) -> int:
+    """How many GPUs a job of one task asks for, by these options or by sbatch's variables, which override them."""
+    given = {name.replace("-", "_"): str(value) for name, value in options.items()}
+    counts = []
+    for name in (*GPU_OPTIONS, *RESOURCE_OPTIONS):
+        value = os.environ.get(f"SBATCH_{name.upper()}") or given.get(name)
+        if value:
+            prefix = "gpu:" if name in GPU_OPTIONS else ""
+            counts.append(sum(_gpus_in_resource(prefix + entry) for entry in value.split(",")))
+    return max(counts, default=0)
+
+
+def _gpus_in_resource(resource: str) -> int:
+    """Reads Slurm's name[:type][:count]."""
+    fields = re.split("[:=]", re.sub("^gres[/:]", "", resource))
+    if fields[0] in SHARED_GPU:
+        return 1
+    if fields[0] != "gpu":
+        return 0
+    return int(fields[-1]) if fields[-1].isdecimal() else 1
