@@ -6,6 +6,7 @@ it is obvious.
 
 from __future__ import annotations
 
+import math
 from typing import Annotated, Any, Literal
 
 from pydantic import (
@@ -73,7 +74,7 @@ class BatchSection(Section):
     """The batch of one optimiser step."""
 
     sequences: Positive = 64
-    """sequences per step"""
+    """sequences per step, on all devices together"""
     length: Annotated[Integer, Field(ge=8)] = 128
     """tokens per sequence"""
     accumulate: Positive = 1
@@ -257,7 +258,10 @@ class Recipe(Section):
         processes = self.hardware.processes
         if micro_batch % processes:
             shared = f"{micro_batch} sequences (batch.sequences / accumulate)"
-            raise ValueError(f"hardware: {processes} processes cannot split {shared} evenly")
+            per_process, extra = divmod(self.batch.sequences, processes)
+            accumulate = math.gcd(per_process, self.batch.accumulate)
+            hint = "change batch.sequences or hardware.devices" if extra else f"set batch.accumulate to {accumulate}"
+            raise ValueError(f"hardware: {processes} processes cannot split {shared} evenly: {hint}")
         if self.optimizer.kind == "muon" and self.hardware.strategy == "fsdp":
             raise ValueError("optimizer.kind muon needs whole matrices, which fsdp splits: use hardware.strategy ddp")
         if self.batch.separate_documents and self.model.family != "gpt":

@@ -43,7 +43,8 @@ def describe_run(planned: Plan, writer: RunWriter) -> None:
 
 def activation_inputs(model: Bert | Gpt, planned: Plan) -> dict[str, Tensor]:
     """A sample of what each activation receives on held-out text."""
-    batch = next(fixed_batches(planned.validation, planned.stream.batch_size, limit=16))
+    at_once = planned.stream.batch_size // planned.hardware.processes  # more may not fit a device
+    batch = next(fixed_batches(planned.validation, at_once, limit=16))
     return sample_inputs(model, batch, planned.hardware.autocast())
 
 

@@ -1,7 +1,10 @@
 # PolyCom's dense 1B model (Zhuo et al., ICLR 2025, arXiv 2411.03884) with PolyNorm: 1,345,423,456 parameters.
 # "Released script" is that of BryceZhuo/PolyCom. The paper ran one seed.
+# It needs one GPU of 80 GB. For eight, add --set hardware.strategy=fsdp --set hardware.devices=8 --set batch.accumulate=2.
 #
-# What a recipe cannot say, and what is done instead:
+# Where this departs from the paper or its code:
+# - The rate ends at 3e-5, as in the released script. The paper says 1.5e-5, which is `--set schedule.final_fraction=0.05`.
+# - There is no dropout. The released script leaves Megatron's 0.1 on; whether the paper's runs did is not known.
 # - LLaMA's tokenizer is neither WordPiece nor byte-level BPE: one of the same size is trained.
 # - RedPajama-1T is not downloaded: its JSON lines are read from the working folder, each source's from a folder of its own.
 name: polycom-1b
@@ -14,7 +17,7 @@ model:
   d_model: 2048                # paper
   n_heads: 16                  # paper
   d_ff: 8256                   # paper: 3/2 of SwiGLU's 5504
-  dropout: 0.0                 # as LLaMA-2
+  dropout: 0.0                 # as LLaMA-2; see above
   norm_eps: 1e-5               # paper
   rope_theta: 10000.0          # as LLaMA-2
   tie_embeddings: false        # paper
@@ -57,7 +60,7 @@ optimizer:
 schedule:
   kind: cosine                 # paper
   warmup_fraction: 0.0062      # released script: 620 M tokens
-  final_fraction: 0.1          # paper: 3e-4 down to 3e-5
+  final_fraction: 0.1          # released script; see above
 
 validation:
   fraction: 0.0005             # our choice

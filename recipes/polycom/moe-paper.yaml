@@ -1,12 +1,16 @@
 # PolyCom's mixture of experts (Zhuo et al., ICLR 2025, arXiv 2411.03884): OLMoE-1B-7B (Muennighoff et al. 2024, arXiv
 # 2409.02060) with PolyNorm, 6.92 B parameters, 1.28 B of them active. "Released config" is
 # moe_model/configs/exps/OLMoE-1B-7B-0924_PolyNorm.yml of BryceZhuo/PolyCom. The paper ran one seed.
+# It needs a node with eight GPUs of 80 GB.
 #
-# What a recipe cannot say, and what is done instead:
+# Where this departs from the paper or its code:
+# - There each device balances the experts' load over its own 4 sequences. Here the load is that of all 32 of a micro-batch.
+# - The paper validates on eleven other texts, such as C4 and WikiText-103. Here it is held-out text; `validation.sets` adds others.
 # - Weights of the released config are cut off at three standard deviations: here they are normal.
 # - Its cosine reaches down to 10 % after 5,000 B tokens, 25 times as many as were trained on. At 201 B it stands at
 #   99.6 % of its peak: here it is constant.
 # - It decays norms as well: here vectors are not decayed.
+# - It skips sequences with long repetitions: here they are trained on.
 # - Its tokenizer is GPT-NeoX's for Dolma: a byte-level BPE of the embedding's size is trained.
 # - OLMoE-mix-0924 is not downloaded: its JSON lines are read from the working folder. Every file there is packed.
 #   The whole data set has 4,060 B tokens, so a twentieth of each source is enough.
@@ -32,7 +36,7 @@ model:
     top_k: 8                   # released config
     d_expert: 1536             # released config; swiglu gets 1,024, OLMoE's
     load_balance: 0.01         # released config
-    load_balance_over: micro_batch  # megablocks
+    load_balance_over: micro_batch  # see above
     router_z: 0.001            # released config; its megablocks divides it by top_k, and so does actbench
     normalize_top_k: false     # OLMoE
     activation_sharing: layer  # released code
@@ -49,7 +53,7 @@ tokenizer:
 batch:
   sequences: 1024              # released config: 4,194,304 tokens a step
   length: 4096                 # released config
-  accumulate: 256              # released config: 4 sequences at a time
+  accumulate: 32               # released config: 4 sequences at a time on each device
 
 budget:
   tokens: 201_000_000_000      # paper: about 201 B
@@ -78,3 +82,6 @@ checkpoint:
 
 hardware:
   precision: bf16              # released config
+  strategy: fsdp               # released config
+  devices: 8                   # our choice: one node
+  checkpoint_activations: true  # our choice, to fit 80 GB

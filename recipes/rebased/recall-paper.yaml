@@ -4,9 +4,16 @@
 # Where this departs from the released code:
 # - There the kernels have 12 heads at every width, and softmax has one. Here all three have heads of width 16, so that a pair
 #   shares its weights. A kernel's state has the same size either way: 256 numbers for each channel of the values.
-# - There softmax has dropout on its attention weights. Here only the embeddings have dropout.
+# - There softmax has biases, and dropout on its attention weights. Here no attention has either.
+# - There the weight decay of 0.1 acts on every parameter. Here it spares biases and norms, so also the scales and shifts that
+#   ReBased learns.
+# - There attention's output matrix starts with a standard deviation of 0.01 with softmax, and of 0.02 with the kernels. Here it
+#   is 0.01 with all three; `--set model.init_outputs=same` makes it 0.02. The other matrices start at 0.02, as there.
+# - There the convolution's weights start uniform. Here they are normal, with the same variance.
 # - There a block adds its normalised output to itself, in the place of a feed-forward block. Here it adds nothing.
-# - There training stops at an accuracy of 99 %. Here every run has the same number of steps.
+# - There training stops at an accuracy of 99 %, and a run's best epoch counts. Here all runs are equally long, and the end counts.
+# - There the rate falls once an epoch, and here in every step.
+# - There training is in fp32. Here it is in bf16 where that is faster, unless you add `--set hardware.precision=fp32`.
 name: recall-paper
 seed: 0
 

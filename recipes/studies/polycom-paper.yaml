@@ -1,10 +1,18 @@
 # PolyCom's own runs (Zhuo et al. 2025, arXiv 2411.03884): 1B dense and 1B-7B mixture of experts, one seed each.
+# A dense run takes one GPU of 80 GB, and a mixture eight: docs/scaling-out.md has the two commands.
+# The two recipes list where pre-training departs from the paper.
+#
+# The zero-shot tasks come from lm-evaluation-harness (the extra `eval`), or from --data zero-shot=DIR. Departures:
+# - A task of the harness counts with its plain accuracy, `acc`. Table 3 scores HellaSwag, PIQA, ARC-C, OpenBookQA and MMLU
+#   per character. The runs of the first four record that too, as `acc_norm`. Which of the two Table 1 has is not known.
+# - Table 3 was scored by OLMo's code, with its prompts. mmlu_continuation stands for its MMLU-Var: both score the answers' texts.
 name: polycom-paper
 title: PolyCom as published
 about: >-
   The paper's dense decoders of 1.35 B parameters with every activation and its ablations, and its mixtures of experts of
-  6.92 B parameters with SwiGLU and PolyNorm; beside them ReLU², the L2 norm, both types of each composition, fixed coefficients,
+  6.92 B parameters with SwiGLU and PolyNorm; beside them the L2 norm, both types of each composition, fixed coefficients,
   and coefficients for each expert, which the paper does not have. One seed each, as in the paper: an order, and no more.
+  Tasks of lm-evaluation-harness count with their plain accuracy, where the paper's Table 3 scores five of them per character.
 baseline: swiglu
 
 experiments:
@@ -14,7 +22,7 @@ experiments:
         - {name: swiglu}
         - {name: gelu}
         - {name: relu}
-        - {name: relu2}                            # not the paper's
+        - {name: relu2}                            # the paper's Fig. 5c
         - {name: poly_relu}
         - {name: poly_norm}
         - {name: poly_norm, order: 2}
@@ -28,17 +36,29 @@ experiments:
         - {name: polycom, kind: 2, inner: silu}
         - {name: poly_prelu}
         - {name: poly_relu_norm}
+    follow_ups: &dense
+      - eval: zero-shot                            # Table 1
+        tasks: [arc_easy, arc_challenge, hellaswag, piqa, sciq, winogrande]
+      - analyze: rank                              # Fig. 6
+      - analyze: similarity                        # Fig. 7; on held-out text, since the paper names none
 
   - recipe: ../polycom/dense-paper.yaml            # fixed coefficients
     axes:
       model.activation.name: [poly_norm, poly_relu]
       optimizer.activation.frozen: [true]
+    follow_ups: *dense
 
   - recipe: ../polycom/moe-paper.yaml
     axes:
       model.activation.name: [swiglu, poly_norm]
+    follow_ups: &mixture
+      - eval: zero-shot                            # Table 3
+        tasks: [mmlu_continuation, hellaswag, sciq, arc_challenge, arc_easy, piqa, winogrande, openbookqa, copa]
+      - analyze: rank
+      - analyze: similarity
 
   - recipe: ../polycom/moe-paper.yaml               # coefficients of each expert's own
     axes:
       model.activation.name: [poly_norm]
       model.moe.activation_sharing: [expert]
+    follow_ups: *mixture

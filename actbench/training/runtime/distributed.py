@@ -129,7 +129,7 @@ def is_main_process(hardware: Hardware) -> bool:
 
 @contextlib.contextmanager
 def connected(recipe: Recipe, hardware: Hardware) -> Iterator[tuple[Fabric, World]]:
-    """Connects the processes of the run. Raises BadInput if their number is not the one that the recipe asks for."""
+    """Connects the processes of the run. Raises BadInput if they are not as many as the recipe says, or lack GPUs."""
     variables = launch_variables(hardware)
     devices = int(variables.get("LOCAL_WORLD_SIZE", 1))
     size = int(variables.get("WORLD_SIZE", 1))
@@ -141,6 +141,9 @@ def connected(recipe: Recipe, hardware: Hardware) -> Iterator[tuple[Fabric, Worl
         yield fabric_on(hardware), World()
         return
     if hardware.device == "cuda":
+        gpus = torch.cuda.device_count()
+        if devices > gpus:  # not checked in planning, which a cluster's login node does too
+            raise BadInput(Problem(f"{devices} GPUs are needed, and this machine has {gpus}", key="hardware.devices"))
         torch.cuda.set_device(int(variables["LOCAL_RANK"]))
     os.environ.setdefault("OMP_NUM_THREADS", str(hardware.threads))
     os.environ.update(variables, NODE_RANK=variables["GROUP_RANK"])  # LightningEnvironment reads them

@@ -5,12 +5,15 @@ against counted tensors.
 """
 
 from actbench.config import Recipe
+from actbench.nn.kernels import EXACT_KEYS, chunk_length
 from actbench.nn.loss import MAX_LOGITS
 from actbench.nn.size import size, with_gelu
 from actbench.training.runtime.hardware import Hardware
 from actbench.training.runtime.machine import gpu_bytes, machine_bytes
 
 PARAMETER_BYTES = 20  # weight, gradient and two moments in fp32, and copies during a step
+BUCKET_BYTES = 4  # DDP copies the gradients into buckets, in which it averages them
+GATHERED_BLOCKS = 2  # FSDP has the whole of the block that computes, and of the next
 STORED_BYTES = 16  # of a parameter on disk: the final weight, and the checkpoint's weight and two moments
 LOGIT_BYTES = 12  # the loss holds up to three copies of a chunk
 # For each attention score: a block keeps its probability, and with dropout a mask and a copy. While a block computes,
@@ -27,21 +30,44 @@ def parameters(recipe: Recipe) -> int:
 
 
 def memory_bytes(recipe: Recipe, precision: str, pieces: int = 1, device: str = "cuda") -> float:
-    """The peak memory of a process that trains uncompiled on that device. Compiled, it needs less."""
+    """The peak memory of each process that trains uncompiled on that device. Compiled, it needs less."""
     model, batch = recipe.model, recipe.batch
     moe = getattr(model, "moe", None)
     inner_width = moe.top_k * (moe.d_expert + model.d_model) if moe else model.d_ff
     product_bytes = 2 if precision == "bf16" else 4
     # For each token, a block keeps four rows in fp32 for its norms, and the inputs and outputs of its matrix products.
     block_bytes = 16 * model.d_model + product_bytes * (8 * model.d_model + 2 * inner_width)
+    if model.attention != "softmax":
+        block_bytes += _kernel_bytes(recipe)
     kept_blocks = 1 + model.n_layers / 10 if recipe.hardware.checkpoint_activations else model.n_layers
-    tokens = batch.sequences // batch.accumulate // pieces * batch.length
+    tokens = batch.sequences // batch.accumulate // recipe.hardware.processes // pieces * batch.length
     activations = HEADROOM * tokens * block_bytes * (kept_blocks + 1)  # one more for the backward pass
     if _keeps_scores(recipe, device):
         score_bytes = KEPT_SCORE_BYTES + (KEPT_DROPOUT_BYTES if model.dropout else 0)
         activations += tokens * batch.length * model.n_heads * (kept_blocks * score_bytes + PASSING_SCORE_BYTES)
     logits = min(MAX_LOGITS, tokens * recipe.tokenizer.vocab_size)
-    return PROCESS_BYTES + PARAMETER_BYTES * parameters(recipe) + LOGIT_BYTES * logits + activations
+    return PROCESS_BYTES + _bytes_per_parameter(recipe) * parameters(recipe) + LOGIT_BYTES * logits + activations
+
+
+def _bytes_per_parameter(recipe: Recipe) -> float:
+    """What one process holds for each parameter of the whole model."""
+    hardware = recipe.hardware
+    if hardware.processes == 1:
+        return PARAMETER_BYTES
+    if hardware.strategy == "ddp":
+        return PARAMETER_BYTES + BUCKET_BYTES
+    return PARAMETER_BYTES * min(1, 1 / hardware.processes + GATHERED_BLOCKS / recipe.model.n_layers)
+
+
+def _kernel_bytes(recipe: Recipe) -> int:
+    """What Based or ReBased keeps for each token of a block, in fp32."""
+    model, length = recipe.model, recipe.batch.length
+    d_head = model.d_model // model.n_heads
+    chunk = chunk_length(d_head)
+    numbers = 2 * min(length, chunk + EXACT_KEYS)  # the scores and weights that are written out
+    if length > chunk:
+        numbers += 2 * d_head**2  # the features of its query and its key
+    return 4 * model.n_heads * numbers
 
 
 def _keeps_scores(recipe: Recipe, device: str) -> bool:

@@ -113,8 +113,6 @@ def choose(section: HardwareSection, width: int | None = None, *, compile_key: s
         device = "cpu"
     if device == "mps" and section.processes > 1:
         raise BadInput(Problem("mps supports only one device", key="hardware.strategy", hint="single"))
-    if device == "cuda" and section.devices > (gpus := torch.cuda.device_count()):
-        raise BadInput(Problem(f"{section.devices} devices, but {gpus} GPUs are here", key="hardware.devices"))
     if section.compile == "always" and not has_compiler(device):
         raise BadInput(Problem(f"no compiler found for {device}", key=compile_key, hint="use auto or never"))
     compiled = section.compile != "never" and has_compiler(device)

@@ -100,17 +100,30 @@ def test_all_pieces_share_one_compiled_graph():
     assert len(graphs) == 1 and torch.equal(torch.cat(pieces), dropout(torch.ones(8, 8)))
 
 
+def kept_bytes(recipe):
+    """What a forward pass keeps for the backward pass."""
+    kept = []
+    tokens = torch.zeros(recipe.batch.sequences, recipe.batch.length, dtype=torch.int64)
+    with torch.autograd.graph.saved_tensors_hooks(lambda x: kept.append(x.nbytes) or x, lambda x: x):
+        build(recipe.model, recipe.tokenizer.vocab_size, recipe.batch.length, seed=0)(tokens, tokens)
+    return sum(kept)
+
+
 def test_the_estimate_for_a_cpu_covers_the_attention_scores_that_it_keeps(tiny_recipe):
     sections = {"batch": {"length": 512, "sequences": 2}, "model": {"dropout": 0.1}}
     recipe = load_recipe(tiny_recipe("gpt", **sections))
-    kept = []
-    tokens = torch.zeros(2, 512, dtype=torch.int64)
-    with torch.autograd.graph.saved_tensors_hooks(lambda x: kept.append(x.nbytes) or x, lambda x: x):
-        build(recipe.model, recipe.tokenizer.vocab_size, 512, seed=0)(tokens, tokens)
     on_gpu, on_cpu = (
         footprint.memory_bytes(recipe, "fp32", device=device) - footprint.PROCESS_BYTES for device in ("cuda", "cpu")
     )
-    assert on_gpu < sum(kept) < on_cpu
+    assert on_gpu < kept_bytes(recipe) < on_cpu
+
+
+@pytest.mark.parametrize("kernel", ["based", "rebased"])
+def test_the_estimate_covers_the_features_that_a_kernel_keeps(tiny_recipe, kernel):
+    model = {"attention": kernel, "d_model": 64, "n_heads": 4, "n_layers": 4}
+    recipe = load_recipe(tiny_recipe("gpt", model=model, batch={"length": 1024, "sequences": 1}))
+    estimate = footprint.memory_bytes(recipe, "fp32") - footprint.PROCESS_BYTES
+    assert estimate / 2 < kept_bytes(recipe) < estimate
 
 
 def test_both_sides_of_a_pair_are_split_alike(monkeypatch):
