@@ -24,8 +24,8 @@ from actbench.config import Recipe
 from actbench.config.reading.resolve import read_recorded
 from actbench.data.tokens.batches import Batch, TrainingStream
 from actbench.errors import Diverged
-from actbench.nn.dropout import set_keys
-from actbench.nn.moe.router import ROUTER_LOSSES, take_decisions, with_router_losses
+from actbench.nn.dropout import Dropout, set_keys
+from actbench.nn.moe.router import ROUTER_LOSSES, Router, take_decisions, with_router_losses
 from actbench.store.schema import data_record
 from actbench.training.optimization.any_model import is_users_model
 from actbench.training.optimization.coefficients import clipped_together, measure_whitening
@@ -98,7 +98,7 @@ class TrainingModule(pl.LightningModule):
         """The loss of a micro-batch, with the routers' losses. `batch_index` counts from the start of training."""
         self.seed_forward(self._earlier_batches + batch_index)
         loss = self.compute_loss(self.model, batch)
-        total, router_losses = with_router_losses(loss, self.model, self.world.average, self.expert_loads)
+        total, router_losses = with_router_losses(loss, self._routers, self.world.average, self.expert_loads)
         self.losses.append(torch.stack([loss.detach(), *router_losses]))
         return total
 
@@ -120,7 +120,8 @@ class TrainingModule(pl.LightningModule):
         number, piece = divmod(number, self.pieces)
         # Like a process, a piece gets its slice of the masks of the whole micro-batch.
         rank, slices = self.world.rank * self.pieces + piece, self.world.size * self.pieces
-        set_keys(self.model, self.recipe.seed, number, rank, slices)
+        if any(dropout.p for dropout in self._dropouts):
+            set_keys(self.model, self.recipe.seed, number, rank, slices)
         seed_generators(self.recipe.seed * 1_000_003 + number, next(self.parameters()).device)
 
     def measure_expert_loads(self, batches: Sequence[Batch], first: int) -> None:
@@ -137,6 +138,16 @@ class TrainingModule(pl.LightningModule):
         self.expert_loads = [torch.stack(router_loads).mean(0) for router_loads in zip(*loads, strict=True)]
         self.world.average(self.expert_loads)
 
+    # Each step needs these parts. Searching a tiny model for them each time would show in its speed.
+
+    @cached_property
+    def _dropouts(self) -> list[Dropout]:
+        return [module for module in self.model.modules() if isinstance(module, Dropout)]
+
+    @cached_property
+    def _routers(self) -> nn.Module:
+        return nn.ModuleList(module for module in self.model.modules() if isinstance(module, Router))
+
     @cached_property
     def _clipped_together(self) -> list[nn.Module]:
         return clipped_together(self.model, self.recipe.optimizer)
@@ -149,6 +160,8 @@ class TrainingModule(pl.LightningModule):
         self.world = World(trainer.global_rank, trainer.world_size)
         self._end_stage()  # Lightning does not tear down after an exception
         self._stage = stage
+        for parts in ("_dropouts", "_routers", "_clipped_together"):  # the model may have changed since an earlier fit
+            vars(self).pop(parts, None)
         if stage == "fit":
             if not self.training:  # an exception in a validation leaves it so, and it would train without dropout
                 self.train()

@@ -21,9 +21,8 @@ def clipped_together(model: nn.Module, section: OptimizerSection) -> list[nn.Mod
     settings = settings_by_slot(model, section)
     apart = nn.ModuleList(module for slot, module in activations_of(model).items() if settings[slot].clip_apart)
     coefficients = set(apart.parameters())
-    if not coefficients:
-        return [model]
-    return [nn.ParameterList(parameter for parameter in model.parameters() if parameter not in coefficients), apart]
+    weights = nn.ParameterList(parameter for parameter in model.parameters() if parameter not in coefficients)
+    return [weights, apart] if coefficients else [weights]
 
 
 def measure_whitening(

@@ -117,3 +117,12 @@ def test_a_training_that_0_5_began_goes_on_with_its_groups(trained, model, tmp_p
     as_saved_by_0_5(path)
     torch.testing.assert_close(trained(model, MUON, ckpt_path=path).state_dict(), expected.state_dict())
     assert "began with plain AdamW" in capsys.readouterr().err
+
+
+def test_coefficients_that_are_swapped_in_between_two_fits_are_clipped_too(trained):
+    module = trained(gpt2(), "clip_norm=1e-20", "eps=1")  # so that a clipped gradient moves nothing
+    actbench.swap(module.model, "prelu", from_scratch=True)
+    activation = module.model.transformer.h[0].mlp.act
+    before = copy.deepcopy(activation.state_dict())
+    Trainer(**QUIET).fit(module, DataLoader([IDS], batch_size=None))
+    torch.testing.assert_close(activation.state_dict(), before, rtol=0, atol=1e-12)
