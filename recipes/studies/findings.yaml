@@ -19,12 +19,12 @@ claims:                        # stated before the runs; each is tested alone
   - {text: PolyReLU has a lower loss than SwiGLU, paper: -0.012, activation: poly_relu, model: gpt-findings}
 
 experiments:                   # an activation's seeds follow each other, because they share compiled code
-  - recipe: ../femto/gpt-findings.yaml
-    axes:
-      model.activation.name: [swiglu, poly_norm, poly_relu]
-      seed: [1100, 1101, 1102, 1103, 1104, 1105]
-
   - recipe: ../femto/bert-findings.yaml
     axes:
       model.activation.name: [gelu, raf]
+      seed: [1100, 1101, 1102, 1103, 1104, 1105]
+
+  - recipe: ../femto/gpt-findings.yaml  # the shorter runs come last, so that no core waits for long at the end
+    axes:
+      model.activation.name: [swiglu, poly_norm, poly_relu]
       seed: [1100, 1101, 1102, 1103, 1104, 1105]

@@ -57,7 +57,7 @@ def job(tmp_path_factory, without_figures):
 def test_make_reproduce_trains_six_seeds_of_one_activation_after_another():
     (file,) = re.findall(r"study run (\S+)", (ROOT / "Makefile").read_text())
     planned = [(job.recipe.model.activation.name, job.recipe.seed) for job in load_study(ROOT / file).jobs]
-    names = ("swiglu", "poly_norm", "poly_relu", "gelu", "raf")
+    names = ("gelu", "raf", "swiglu", "poly_norm", "poly_relu")
     assert planned == [(name, seed) for name in names for seed in range(1100, 1106)]
 
 
@@ -80,10 +80,10 @@ def test_each_model_has_its_own_baseline(job):
 
 def test_each_verdict_comes_with_its_last_run(job):
     first, second = (event for event in job.events if not isinstance(event, int))
-    assert [job.events[job.events.index(table) - 1] for table in (first, second)] == [12, 18]
+    assert [job.events[job.events.index(table) - 1] for table in (first, second)] == [12, 24]
     final = [row.cells[1:] for row in job.outcome.verdicts.followed_by.rows]
-    assert [row.cells[1:] for row in first.rows] == final[2:3] and "provisional" not in first.to_text()
-    assert [row.cells[1:] for row in second.followed_by.rows] == final[2:]
+    assert [row.cells[1:] for row in first.followed_by.rows] == final[:2]
+    assert [row.cells[1:] for row in second.rows] == final[2:3] and "provisional" not in second.to_text()
 
 
 def test_the_last_screen_ends_with_the_claims_beside_the_papers_figures(job, capsys, monkeypatch):
