@@ -13,7 +13,6 @@ from actbench.cli.options import (
     JsonOption,
     RunsArgument,
     RunsOption,
-    find_runs,
     find_runs_of_kind,
     parse_seeds,
     shared_options,
@@ -83,10 +82,11 @@ def coefficients(options: Options) -> None:
 
     Example: actbench analyze coefficients bert-nano-local-raf-s0 -o coefficients.svg
     """
+    from actbench.evaluation.kinds import check_trained
     from actbench.report.figures.coefficients import coefficients_table, plot_coefficients, trajectories
 
     output = options.output or Path("coefficients.svg")
-    paths = trajectories(find_runs(options.run, options.runs))
+    paths = trajectories(find_runs_of_kind(options.run, options.runs, check_trained))
     plot_coefficients(paths, output)
     table = coefficients_table(paths)
     write_table(table, options.table)

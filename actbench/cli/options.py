@@ -14,6 +14,7 @@ import typer
 from actbench.errors import BadInput, Problem
 from actbench.files import RUNS, user_path, why_no_folder
 from actbench.messages import log, muted
+from actbench.report.numbers import plural
 
 if TYPE_CHECKING:
     from actbench.analysis.model_curves import ModelCurves
@@ -121,11 +122,24 @@ def launcher_options(texts: list[str] | None, jobs: int | None) -> dict[str, str
 
 
 def find_runs_of_kind(references: list[str], folder: Path, check: Callable[[Run], object]) -> list[Run]:
-    """The runs that the references name, once each has passed a check of evaluation/kinds.py."""
+    """The runs that the references name, once each has passed a check of evaluation/kinds.py.
+
+    A glob that matches a run also matches those made from it, such as its evaluations. These are left out if they fail.
+    """
     runs = find_runs(references, folder)
+    ids = {run.id for run in runs}
+    passed = []
     for run in runs:
-        check(run)
-    return runs
+        try:
+            check(run)
+        except BadInput:
+            if run.kind == "pretrain" or run.parent_id not in ids:
+                raise
+        else:
+            passed.append(run)
+    if len(passed) < len(runs):
+        log.info(f"left out: {plural(len(runs) - len(passed), 'run')} made from the others, such as an evaluation")
+    return passed
 
 
 def check_start(reference: str, folder: Path, check: Callable[[Run], object]) -> None:
@@ -236,12 +250,14 @@ class Models:
 
     def _runs(self) -> list[Run]:
         """The runs; none where coefficients are given."""
+        from actbench.evaluation.kinds import check_trained
+
         if sum(map(bool, (self.run, self.where, self.coefficients))) != 1:
             raise BadInput("give runs, --where or --coefficients: one of the three")
         if self.pretrained is not None and not self.coefficients:
             raise BadInput(Problem("needs --coefficients: a run records its own initial ones", where="--pretrained"))
         if self.where is None:
-            return find_runs(self.run or [], self.runs)
+            return find_runs_of_kind(self.run or [], self.runs, check_trained)
         runs = [run for run in matching_runs(self.runs, self.where) if run.is_training]
         if not runs:
             raise BadInput(Problem("no run matches", where="--where", hint="actbench runs list shows them"))

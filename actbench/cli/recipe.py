@@ -28,21 +28,19 @@ TO_START_FROM = {
         "ladder/13m": "A decoder of 13 M parameters, for a modest GPU",
         "small/bert": "A BERT for some hours on a GPU",
         "small/gpt": "A decoder of GPT-2 small's size, for some hours on a GPU",
-        "raft/paper/pretrain-bert-raf": "RAFT's BERT with rational functions, as published",
-        "polycom/dense-paper": "PolyCom's dense model, as published",
-        "polycom/moe-paper": "PolyCom's mixture of experts, as published",
+        "raft/paper/pretrain-bert-raf": "RAFT's BERT with RAF, at the paper's size",
+        "polycom/dense-paper": "PolyCom's dense model, at the paper's size",
+        "polycom/moe-paper": "PolyCom's mixture of experts, at the paper's size",
     },
     "studies": {
-        "findings": "Both papers' claims in very small models: what make reproduce runs",
+        "raft-glue": "RAFT's table of GLUE with 100 examples, for a laptop",
+        "raft/paper/glue-low": "The same at the paper's size, for a cluster",
+        "polycom-zero-shot": "PolyCom's table of zero-shot tasks, for a laptop",
+        "polycom-paper": "The same at the paper's size, for a cluster",
+        "rebased": "ReBased's test of associative recall, for a laptop",
+        "rebased-paper": "The same at the paper's size, for a GPU",
+        "findings": "RAFT's and PolyCom's claims on the loss: make reproduce",
         "league-long": "All built-in functions against GELU, each at its best rate",
-        "league-bert": "Five functions against GELU in a small BERT",
-        "ladder-lasting": "Five functions in decoders of two sizes",
-        "raft-local": "RAF against GELU in a small BERT, with GLUE's tasks",
-        "raft-published": "RAF swapped into BERT-base, with 100 examples of a task",
-        "raft/paper/glue-low": "RAFT's table of GLUE with few examples, for a cluster",
-        "polycom-claims-long": "PolyNorm and PolyReLU against SwiGLU in a small decoder",
-        "polycom-claims-moe": "PolyNorm against SwiGLU in a small mixture of experts",
-        "polycom-paper": "PolyCom's own runs, for a cluster",
     },
 }
 
@@ -64,7 +62,7 @@ def list_(
         print_rows([kind, command], files[kind].items())
         print()
     if not show_all:
-        print("--all lists the others too.")
+        print("--all lists the others too. study run --add puts your function into a study.")
 
 
 def _all_summaries() -> dict[str, dict[str, str]]:

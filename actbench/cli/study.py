@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from itertools import chain
 from pathlib import Path
 from time import sleep
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from rich.text import Text
 
     from actbench.study import Changes, Graph, Outcome
+    from actbench.study.estimate import Estimate
     from actbench.study.status import Progress
 
 app = typer.Typer(no_args_is_help=True, help="Many runs as one experiment.")
@@ -61,7 +62,7 @@ class Options:
         typer.Option(
             "--set",
             metavar="KEY=VALUE",
-            help="Change a key in every recipe, or a follow-up's setting, as in glue.lr=1e-3.",
+            help="Change a key in every recipe, or in a follow-up, as in glue.lr=1e-3 or zero-shot.limit=100.",
         ),
     ] = None
     data: Annotated[
@@ -70,15 +71,24 @@ class Options:
             "--data", metavar="NAME=DIR", help="Path to a follow-up's data, as in glue=GLUE or zero-shot=eval."
         ),
     ] = None
+    add: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="ACTIVATION",
+            help="Also this activation, as in mine.py:x_gelu, with the baseline's seeds, grid and follow-ups. "
+            "Can be repeated.",
+        ),
+    ] = field(default=None, kw_only=True)
 
     def changes(self) -> Changes:
-        """Parses --set and --data. Raises BadInput for an item that is not NAME=DIR."""
+        """Parses --set, --data and --add. Raises BadInput for an item that is not NAME=DIR."""
         from actbench.study import Changes
 
         pairs = [text.partition("=") for text in self.data or []]
         if wrong := ["".join(pair) for pair in pairs if not all(pair)]:
             raise BadInput([Problem("expected NAME=DIR", f"--data {text}") for text in wrong])
-        return Changes(tuple(self.keys or ()), {name: str(user_path(folder)) for name, _, folder in pairs})
+        data = {name: str(user_path(folder)) for name, _, folder in pairs}
+        return Changes(tuple(self.keys or ()), data, tuple(self.add or ()))
 
     def open(self, only: list[str] | None = None) -> Graph:
         """Plans the study's runs, or the subset `only`. Raises BadInput for a study that cannot be planned."""
@@ -135,7 +145,7 @@ def run(
 def _print_outcome(outcome: Outcome) -> None:
     """The report's path comes just before the last table, so that both are on the last screen."""
     table = outcome.verdicts
-    if table is not None and table.followed_by is not None:
+    while table is not None and table.followed_by is not None:
         print(f"\n{replace(table, followed_by=None).to_text(terminal_width())}", flush=True)
         table = table.followed_by
     done = plural(outcome.finished, "finished run")
@@ -176,11 +186,19 @@ def plan(
     Example: actbench study plan findings --jobs 2
     """
     from actbench.study.estimate import estimate
+    from actbench.study.pairing import warn_of_few_seeds
 
-    total = estimate(study.open(only), jobs)
+    graph = study.open(only)
+    total = estimate(graph, jobs)
     if study.as_json:
         print_json(total)
-        return
+    else:
+        _print_estimate(total)
+    sys.stdout.flush()  # so that the warning comes last, below a table of many screens
+    warn_of_few_seeds(graph)
+
+
+def _print_estimate(total: Estimate) -> None:
     rows = []
     for part in total["parts"]:
         unfinished = part["runs"] > part["finished"]

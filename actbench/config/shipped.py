@@ -13,6 +13,11 @@ def shipped() -> dict[str, Path]:
     return {name.removeprefix("studies/"): path for path, name in names.items()}
 
 
+def is_shipped(path: Path) -> bool:
+    """Whether the file comes with actbench."""
+    return path.resolve().is_relative_to(FOLDER.resolve())
+
+
 def find_file(name: str | Path, folder: Path = Path()) -> Path:
     """Resolves `name` relative to `folder`, falling back to the shipped file of that name if there is one."""
     path = folder / user_path(name)

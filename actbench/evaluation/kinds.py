@@ -11,10 +11,15 @@ def check_trained(run: Run) -> None:
         raise BadInput(Problem(f"{run.id} has trained no model", hint=f"name its parent, {run.parent_id}"))
 
 
-def check_pretrained(run: Run) -> None:
-    """Raises BadInput unless the run is a finished pre-training run."""
+def check_pretraining(run: Run) -> None:
+    """Raises BadInput unless the run is a pre-training run, finished or not."""
     if run.kind != "pretrain":
         raise BadInput(Problem(f"{run.id} is not a pre-training run", hint=f"it is a run of kind {run.kind}"))
+
+
+def check_pretrained(run: Run) -> None:
+    """Raises BadInput unless the run is a finished pre-training run."""
+    check_pretraining(run)
     if run.manifest is None:
         raise BadInput(Problem(f"run {run.id} is not finished ({run.status})", hint="finish it with --resume"))
 

@@ -43,6 +43,7 @@ from actbench.training.finetuning.plan import (
 
 KNOWN_TASKS = {"probes": list(probes.TASKS), "glue": list(glue.TASKS)} | {name: [name] for name in squad.TASKS}
 HUB = "hub"
+SEEDS_PER_PAIR = 1000  # under `draws: per_pair`, each pre-training seed has this many fine-tuning seeds to itself
 
 
 class TransferTest(Section):
@@ -79,7 +80,10 @@ class FinetuneFollowUp(BaseFollowUp):
     """`table` ([with more keys](tasks.md#your-own-table)), `squad`, `squad_v2`, `glue` or `probes`; the last two take a
     list of `tasks`"""
     seeds: Annotated[Several[Seed], Field(min_length=1)]
-    """of fine-tuning"""
+    """of fine-tuning; each draws the examples, their order and the head"""
+    draws: Literal["shared", "per_pair"] = "shared"
+    """`per_pair` adds 1000 times the pre-training seed to these seeds, so each pair gets
+    [its own examples](studies.md#follow-ups). `shared`: all pairs get the same"""
     data: PathText | None = None
     """the data's folder, relative to the working folder; null or `hub`: download it. Not for `probes`"""
     settings: FinetuneSettings = FinetuneSettings()
@@ -103,7 +107,14 @@ class FinetuneFollowUp(BaseFollowUp):
             raise ValueError("a grid would be chosen on the set that is reported on: give no grid, or protocol raft")
         if self.finetune == "probes" and self.data is not None:
             raise ValueError("probes are built in: data is for glue")
+        if self.draws == "per_pair" and max(self.seeds) >= SEEDS_PER_PAIR:
+            raise ValueError(f"draws: per_pair needs seeds below {SEEDS_PER_PAIR}, or two pairs might share one")
         return self
+
+    def seeds_for(self, pretraining_seed: int) -> list[int]:
+        """The fine-tuning seeds of every model with this seed, whatever its activation, and of its controls."""
+        offset = SEEDS_PER_PAIR * pretraining_seed if self.draws == "per_pair" else 0
+        return [offset + seed for seed in dict.fromkeys(self.seeds)]
 
     @property
     def task_names(self) -> list[str]:
@@ -246,7 +257,7 @@ def plan_follow_up(parent: Run, follow_up: FollowUp, runs: Path) -> Sequence[Fin
 
 def plan_tuned_runs(parent: Run, follow_up: FinetuneFollowUp, runs: Path) -> list[FinetunePlan]:
     """Plans the fine-tunings of a follow-up, without its tests. Raises BadInput as `plan_finetuning` does."""
-    tasks, seeds = _load_tasks(follow_up, recipe_of(parent)), dict.fromkeys(follow_up.seeds)
+    tasks, seeds = _load_tasks(follow_up, recipe_of(parent)), follow_up.seeds_for(parent.seed)
     settings = follow_up.settings.model_copy(update={"keep_weights": follow_up.keeps_weights})
     return plan_finetuning(parent, tasks, seeds, settings, runs, follow_up.grid)
 

@@ -4,11 +4,15 @@ A pair has one text, one device and one precision (`analysis.cohorts.setup`). A 
 built-in text depends on the installed packages, and `auto` on the machine.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from itertools import combinations
 
 from actbench.analysis.cohorts import grouped
+from actbench.analysis.labels import activation_label
+from actbench.analysis.verdicts import ENOUGH_PAIRS
+from actbench.config import Recipe
 from actbench.data.corpus.builtin import how_to_restore
 from actbench.errors import BadInput
 from actbench.messages import log
@@ -62,6 +66,27 @@ def warn_of_other_device(graph: Graph) -> None:
             there, here = min(used - planned), min(planned)
             problem = f"{model} has finished runs from {there}, which cannot be paired with new ones from {here}"
             log.warning(f"{problem} (--set hardware.device={here} trains all of them here)")
+
+
+def warn_of_few_seeds(graph: Graph) -> None:
+    """Warns if no model of the study has enough pairs for a verdict."""
+    recipes = [plan.recipe for plan in _plans(graph) if plan.folder.name not in graph.tuning_ids]
+    if not recipes:
+        log.warning("too few seeds for any verdict: a published model was pre-trained only once")
+        return
+    models = list(grouped(recipes, lambda recipe: recipe.name).values())
+    # Without a second activation, a study may still compare ways to train or fine-tune the first.
+    n_pairs = max(map(_n_pairs, models)) or len({recipe.seed for recipe in recipes})
+    if n_pairs < ENOUGH_PAIRS:
+        problem = f"that takes {ENOUGH_PAIRS} paired pre-training seeds, and the study has {n_pairs}"
+        log.warning(f"too few seeds for any verdict: {problem} (list more under axes.seed)")
+
+
+def _n_pairs(recipes: Sequence[Recipe]) -> int:
+    """The most seeds that any two activations of a model have in common."""
+    by_label = grouped(recipes, lambda recipe: activation_label(recipe.model))
+    seeds = [{recipe.seed for recipe in of_label} for of_label in by_label.values()]
+    return max((len(first & second) for first, second in combinations(seeds, 2)), default=0)
 
 
 class Partners:

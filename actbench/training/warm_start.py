@@ -23,7 +23,7 @@ from actbench.config.placement import (
     short_name,
 )
 from actbench.config.reading.layer_index import with_layer_indices
-from actbench.config.reading.resolve import apply_overrides, read_chain, recipe_from
+from actbench.config.reading.resolve import apply_overrides, read_recipe, recipe_from
 from actbench.config.reading.yaml_source import Source
 from actbench.config.scale import with_inherited_scales
 from actbench.config.schema import ActivationOptimizer
@@ -79,7 +79,7 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
         message = f"{parent.id} was trained on associative recall; only a model of text can be trained further"
         raise BadInput(Problem(message, "--from", hint="train it anew with a larger budget.steps"))
     before = recipe_of(parent)
-    file = read_chain(path)
+    file = read_recipe(path)
     inherited: dict[str, dict[str, Any]] = {
         "model": before.model.model_dump(mode="json"),
         "tokenizer": {"kind": before.tokenizer.kind, "file": str(parent.file(TOKENIZER))},

@@ -351,7 +351,8 @@ def test_generated_parts_are_current_and_have_every_command_and_key(monkeypatch)
 
 
 def test_the_index_of_studies_has_each_once():
-    listed = re.findall(r"^\| \[`([\w-]+)`\]", (ROOT / "docs/reference/studies.md").read_text(), re.MULTILINE)
+    first_cells = re.findall(r"^\| [^|]*", (ROOT / "docs/reference/studies.md").read_text(), re.MULTILINE)
+    listed = re.findall(r"`([\w-]+)`", "".join(first_cells))
     assert sorted(listed) == sorted(path.stem for path in ROOT.glob("recipes/studies/*.yaml"))
 
 

@@ -197,3 +197,42 @@ def test_a_million_combinations_are_refused_before_any_is_resolved(problems):
     assert "experiments.0: its combinations make 1,000,000 recipes, and the limit is 50,000" in problems(many)
     grid = {key: [n / 1000 for n in range(1, 101)] for key in ("lr", "weight_decay", "eps")}
     assert "2,000,000 fine-tunings" in problems(experiment(follow_ups=[{**SQUAD, "grid": grid}]))
+
+
+def test_set_reaches_every_kind_of_follow_up(study_file):
+    follow_ups = [{"eval": "zero-shot", "tasks": ["piqa"]}, {"eval": "perplexity"}, {"analyze": "activity"}]
+    path = study_file(experiments=[experiment("gpt.yaml", follow_ups=follow_ups)])
+    keys = ("zero-shot.limit=7", "perplexity.corpus=a.txt", "activity.sequences=3")
+    tasks, text, analysis = load_study(path, Changes(keys)).jobs[0].follow_ups
+    assert (tasks.limit, text.corpus, analysis.sequences) == (7, "a.txt", 3)
+    for key, expected in {
+        "zero_shot.limit=7": "no follow-up is called 'zero_shot' (did you mean 'zero-shot'?)",
+        "glue.lr=1": "no follow-up is called 'glue'",
+        "zero-shot.limt=7": "experiments.0.follow_ups.0.limt: unknown key",
+        "activation=relu": "activation: unknown key",
+    }.items():
+        assert f"--set {key}: {expected}" in refusal(load_study, path, Changes((key,)))
+
+
+def test_seeds_that_two_pairs_could_share_are_refused(problems):
+    assert "needs seeds below 1000" in problems(experiment(follow_ups=[{**GLUE, "seeds": [1000], "draws": "per_pair"}]))
+
+
+def test_a_plan_says_when_no_model_has_the_seeds_for_a_verdict(study_file):
+    def warnings(*experiments):
+        return command("study", "plan", study_file(experiments=list(experiments))).stderr
+
+    five = experiment(seeds=range(5), grid={"optimizer.lr": [1e-3, 1e-2]})  # the grid's seed makes no pair
+    assert "too few seeds for any verdict: that takes 6 paired pre-training seeds, and the study has 5" in warnings(
+        five
+    )
+    assert "the study has 2" in warnings(TWO, experiment("gpt.yaml", ["gelu"], range(6)))
+    assert "too few" not in warnings(SIX, TWO)
+
+
+def test_a_study_and_a_recipe_are_told_apart_in_one_line():
+    for words in ("recipe show", "recipe check", "pretrain --recipe"):
+        stderr = command(*words.split(), "raft-glue", check=2).stderr
+        assert stderr == "raft-glue: is a study, not a recipe (see its runs: actbench study plan raft-glue)\n"
+    stderr = command("study", "plan", "gpt.yaml", check=2).stderr
+    assert stderr == "gpt.yaml: is a recipe, not a study (train it: actbench pretrain --recipe gpt.yaml)\n"

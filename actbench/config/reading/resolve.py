@@ -40,7 +40,15 @@ def load(path: Path, model: type[S], overrides: Sequence[str] = ()) -> S:
 
 def load_recipe(path: Path, overrides: Sequence[str] = ()) -> Recipe:
     """Reads a recipe and checks its activations' options as well. Raises BadInput listing every problem."""
-    return recipe_from(apply_overrides(read_chain(path), overrides))
+    return recipe_from(apply_overrides(read_recipe(path), overrides))
+
+
+def read_recipe(path: Path) -> Source:
+    """Like `read_chain`, but raises BadInput for a study, all of whose keys would be unknown."""
+    source = read_chain(path)
+    if "experiments" in source.data and "model" not in source.data:
+        raise BadInput(Problem("is a study, not a recipe", str(path), hint=f"see its runs: actbench study plan {path}"))
+    return source
 
 
 def recipe_from(source: Source) -> Recipe:

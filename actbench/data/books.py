@@ -1,0 +1,73 @@
+"""Downloads and checks the twenty public-domain books of the manual's results: `python -m actbench.data.books`."""
+
+import argparse
+import hashlib
+import signal
+import sys
+from http.client import HTTPException
+from pathlib import Path
+from urllib.parse import quote
+from urllib.request import urlopen
+
+from actbench.errors import ActbenchError, BadInput, Problem, say
+from actbench.files import user_path
+from actbench.messages import log
+from actbench.store.atomic import sha256, write_bytes
+
+SOURCE = "https://raw.githubusercontent.com/mlschmitt/classic-books-markdown/944882722e9a96fa6cf2739dc2ea757e101f412f"
+HASHES = Path(__file__).with_name("books.sha256")  # as sha256sum writes them
+TIMEOUT_S = 60
+
+
+def get_books(folder: Path) -> int:
+    """Downloads the books that the folder lacks, and returns how many it then has. It overwrites nothing.
+
+    Raises BadInput if the folder holds any other text, and ActbenchError if a download fails or has another hash.
+    """
+    hashes = {}
+    for line in HASHES.read_text(encoding="utf-8").splitlines():
+        digest, name = line.split(maxsplit=1)
+        hashes[name] = digest
+    for path in sorted(folder.rglob("[!.]*")):  # a corpus would include every one of them
+        if path.is_file() and sha256(path) != hashes.get(path.relative_to(folder).as_posix()):
+            hint = "remove it, or name another folder"
+            raise BadInput(Problem("is not one of the books as they were published", str(path), hint=hint))
+    for name, digest in hashes.items():
+        path = folder / name
+        if not path.is_file():
+            log.info(f"downloading {name}")
+            book = _download(f"{SOURCE}/{quote(name)}", digest)
+            path.parent.mkdir(parents=True, exist_ok=True)
+            write_bytes(path, book)
+    return len(hashes)
+
+
+def _download(url: str, digest: str) -> bytes:
+    try:
+        with urlopen(url, timeout=TIMEOUT_S) as response:
+            book: bytes = response.read()
+    except (OSError, HTTPException) as error:
+        reason = getattr(error, "reason", error)
+        raise ActbenchError(f"{url}: cannot be downloaded: {reason} (the same command resumes)") from None
+    if hashlib.sha256(book).hexdigest() != digest:
+        raise ActbenchError(f"{url}: the download has the wrong SHA-256, and was not kept")
+    return book
+
+
+def main(arguments: list[str]) -> int:
+    """Returns the exit code."""
+    parser = argparse.ArgumentParser("python -m actbench.data.books", description="Download and check the books.")
+    parser.add_argument("folder", nargs="?", default="books", type=user_path, help="default: books")
+    folder = parser.parse_args(arguments).folder
+    try:
+        print(f"{folder} holds all {get_books(folder)} books, and their hashes are right")
+    except (ActbenchError, OSError) as error:
+        say(f"error: {error}")
+        return error.exit_code if isinstance(error, ActbenchError) else 1
+    except KeyboardInterrupt:
+        return 128 + signal.SIGINT
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,130 @@
+"""`--add`: one more activation in a study.
+
+A study may name its activations in a recipe, in any axis, or in experiments of their own. So no axis is extended.
+Instead, each run of the baseline is repeated with the new function, which gives it the same seeds, grid and follow-ups.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from actbench.analysis.cohorts import TUNE, grouped
+from actbench.analysis.comparisons import PlannedComparison
+from actbench.analysis.labels import MATCHED, activation_label
+from actbench.config import Recipe
+from actbench.config.model import NO_FEED_FORWARD
+from actbench.config.placement import activation_in_label, activation_spec, as_label, as_recorded, short_name
+from actbench.config.reading.activation_names import ACTIVATION
+from actbench.errors import BadInput, Problem, rewriting_problems
+from actbench.messages import log
+from actbench.study.follow_ups import expected_runs
+from actbench.study.reading.jobs import Draft, Job
+from actbench.study.schema import Study
+
+
+class Written(NamedTuple):
+    """A run that the study file lists."""
+
+    draft: Draft
+    recipe: Recipe
+
+
+def add_activation(text: str, study: Study, runs: Sequence[Written]) -> tuple[Study, list[Job]]:
+    """Returns the study with the comparisons of an activation, such as "mine.py:x_gelu", and that activation's jobs.
+
+    Raises BadInput if the study's models cannot be built with it.
+    """
+    place = f"--add {text}"
+    runs = [run for run in runs if run.recipe.model.has_feed_forward]
+    if not runs:
+        raise BadInput(Problem(f"the study's models have no activation: {NO_FEED_FORWARD}", place))
+    jobs: list[Job] = []
+    comparisons = list(study.comparisons)
+    for of_model in _models_without_controls(runs):
+        baseline = study.baseline_of(of_model[0].recipe.name)
+        with rewriting_problems(lambda problem: replace(problem, where=problem.where or place)):
+            added = list(_repeated_with(text, place, of_model, baseline))
+        if added and not any(_have_same_function(run.recipe, added[0].recipe) for run in of_model):
+            _check_name(_name(_label(added[0].recipe)), study, of_model, place)
+            jobs += added
+            comparisons += _comparisons(added[0], study, of_model)
+    if not jobs:
+        log.warning(f"{place} has no effect: the study has that activation already")
+    return study.model_copy(update={"comparisons": tuple(dict.fromkeys(comparisons))}), jobs
+
+
+def _models_without_controls(runs: Sequence[Written]) -> list[list[Written]]:
+    """The runs of each model in which activations are compared. A control, such as an untrained model, has only one.
+
+    If the study compares none so far, only a model of a single step is taken for a control.
+    """
+    models = list(grouped(runs, lambda run: (run.recipe.name, run.recipe.budget)).values())
+    comparing = [of_model for of_model in models if len({_variant(run.recipe) for run in of_model}) > 1]
+    trained = [of_model for of_model in models if of_model[0].recipe.total_steps != 1]
+    return comparing or trained or models
+
+
+def _repeated_with(text: str, place: str, runs: Sequence[Written], baseline: str) -> Iterator[Job]:
+    """Yields the baseline's jobs with another activation, at each scale that the model's runs have."""
+    activation = activation_spec(text).model_dump()
+    for scale in sorted({run.recipe.model.activation_scale for run in runs}):
+        for run in _baseline_runs(runs, baseline):
+            draft = run.draft.with_key(ACTIVATION, None, place)  # or the baseline's options might stay
+            draft = draft.with_key(ACTIVATION, activation, place)
+            yield draft.with_key("model.activation_scale", scale, place).resolve()
+
+
+def _baseline_runs(runs: Sequence[Written], baseline: str) -> list[Written]:
+    """The runs of the first variant that has the baseline's label or, if there is none, its activation."""
+    labelled = [run for run in runs if _label(run.recipe) == as_label(baseline)]
+    candidates = labelled or [run for run in runs if _name(_label(run.recipe)) == _name(baseline)]
+    by_variant = grouped(candidates, lambda run: _variant(run.recipe))
+    return next(iter(by_variant.values()), [])
+
+
+def _check_name(name: str, study: Study, runs: Sequence[Written], place: str) -> None:
+    """Raises BadInput if the study uses the name as short for a label, because a claim could then change its runs."""
+    used = [study.baseline_of(runs[0].recipe.name), *(claim.activation for claim in study.all_claims)]
+    for pair in study.comparisons:
+        used += [pair.activation, pair.against]
+    labels = {_label(run.recipe) for run in runs if _name(_label(run.recipe)) == name}
+    if name in used and labels and name not in labels:
+        message = f"the study says '{name}' for '{min(labels)}', which would become ambiguous"
+        raise BadInput(Problem(message, place, hint="write that whole label in the study's file"))
+
+
+def _comparisons(job: Job, study: Study, runs: Sequence[Written]) -> Iterator[PlannedComparison]:
+    """Yields the study's extra comparisons that apply to the job: with a rival, or with itself in another mode."""
+    label = _label(job.recipe)
+    rivals = {_name(_label(run.recipe)) for run in runs} - {_name(study.baseline_of(job.recipe.name))}
+    for pair in study.comparisons:
+        if _name(pair.activation) == _name(pair.against):
+            for mode in _tuning_modes(job):
+                if f"{TUNE}={mode})" in pair.against and f"{TUNE}=" not in pair.activation:
+                    yield PlannedComparison(activation=label, against=_label(job.recipe, f"{TUNE}={mode}"))
+        elif _name(pair.against) in rivals and (MATCHED in pair.against) == (MATCHED in label):
+            yield PlannedComparison(activation=label, against=pair.against)
+
+
+def _tuning_modes(job: Job) -> set[str]:
+    modes: set[str] = set()
+    for follow_up in job.follow_ups:
+        modes.update(run.settings.tune for run in expected_runs(follow_up, job.recipe) if run.settings)
+    return modes
+
+
+def _have_same_function(first: Recipe, second: Recipe) -> bool:
+    return as_recorded(first).model.activation == as_recorded(second).model.activation
+
+
+def _variant(recipe: Recipe) -> str:
+    """Tells a model's activations apart, and one activation whose coefficients are trained in different ways."""
+    return f"{_label(recipe)} {recipe.optimizer.activation} {recipe.optimizer.activation_overrides}"
+
+
+def _label(recipe: Recipe, *settings: str) -> str:
+    return activation_label(as_recorded(recipe).model, settings)
+
+
+def _name(label: str) -> str:
+    return short_name(activation_in_label(label))

@@ -1,0 +1,163 @@
+"""What the command line changes in a study: `--set` and `--data`. added.py has `--add`."""
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from actbench.config import FinetuneSettings, Recipe
+from actbench.config.reading.activation_names import ACTIVATION, with_name_as_key
+from actbench.config.reading.problems import find_key
+from actbench.config.reading.resolve import Source, apply_overrides, override_source
+from actbench.errors import BadInput, Problem, nearest
+from actbench.store.index import flat
+from actbench.study.follow_ups import KNOWN_TASKS
+from actbench.study.schema import Experiment
+from actbench.training.hf.import_model import PREFIX
+
+ZERO_SHOT = "zero-shot"
+BESIDE_SETTINGS = ("tasks", "seeds", "draws")  # the keys of a fine-tuning that --set reaches besides its settings
+OF_TRAINING = ("budget.", "optimizer.", "schedule.")
+HOW_TO_ADD = "--add NAME adds an activation to a study"
+
+
+@dataclass(frozen=True)
+class Changes:
+    """Overrides of a study file.
+
+    `keys` ("key=value") apply to every base recipe, before the axes. A key that begins with a follow-up's name, as in
+    "glue.train_size=300", fixes that setting in all such follow-ups and removes it from their grids. `data` names the
+    data of follow-ups and of transfer tests, as in {"glue": "GLUE", "snli": "snli_1.0_test.jsonl"}. Where a follow-up
+    and a test have the same name, a folder goes to the follow-up and a file to the test. `activations`, such as
+    "mine.py:x_gelu", are trained and compared beside the study's own.
+    """
+
+    keys: tuple[str, ...] = ()
+    data: Mapping[str, str] = field(default_factory=dict)
+    activations: tuple[str, ...] = ()
+
+
+def apply_changes(changes: Changes, study: Source) -> Source:
+    """Changes the follow-ups in a study's source, and returns what to merge over every base recipe.
+
+    Raises BadInput for a key without a value, and for data that no follow-up has.
+    """
+    overrides = apply_overrides(Source({}), changes.keys)
+    _move_to_follow_ups(overrides, study)
+    _set_data(changes.data, study)
+    return overrides
+
+
+def keys_without_effect(changes: Source, experiment: Experiment, number: int, in_recipes: set[str]) -> Iterator[str]:
+    """Yields a warning for each key that the experiment sets again or does not use, or that its recipes lose."""
+    listed = experiment.axes | experiment.grid
+    varied: set[str] = set()  # an axis of whole sections varies the keys within them
+    for name, values in listed.items():
+        for value in values:
+            change = with_name_as_key(override_source(name, value, ""))
+            varied.update(key for key, _ in flat(change.data))
+    given = [key for key, _ in flat(changes.data)]
+    for key in dict.fromkeys([*listed, *given]):
+        name = f"--set {key}" if key in given else key
+        if key in given and any(f"{other}.".startswith(f"{key}.") for other in varied):
+            hint = f" ({HOW_TO_ADD})" if key == f"{ACTIVATION}.name" else ""
+            yield f"{name} has no effect in experiment {number}, which lists its own values of it{hint}"
+        elif key in given and key.startswith(OF_TRAINING) and experiment.recipe.startswith(PREFIX):
+            yield f"{name} has no effect in experiment {number}: a published model is not pre-trained here"
+        elif key not in in_recipes:
+            why = "a later axis replaces its section (list it as an axis after that one)"
+            yield f"{name} has no effect in experiment {number}: {why}"
+
+
+def _move_to_follow_ups(overrides: Source, study: Source) -> None:
+    """Moves the overrides that begin with a follow-up's kind, as glue.lr and zero-shot.limit do, into the study."""
+    follow_ups = {key: section for key, section in _sections(study.data) if _kind(section)}
+    for prefix in list(overrides.data):
+        named = {key: section for key, section in follow_ups.items() if _kind(section) == prefix}
+        if not named:
+            _check_prefix(prefix, overrides.place(prefix), follow_ups.values())
+            continue
+        values = overrides.data.pop(prefix)
+        if not isinstance(values, dict):
+            hint = f"name one of its keys: --set {prefix}.KEY=VALUE"
+            raise BadInput(Problem(f"'{prefix}' is a follow-up", overrides.place(prefix), hint=hint))
+        for key, follow_up in named.items():
+            for name, value in values.items():
+                changed_key = _set_key(follow_up, name, value)
+                study.places[f"{key}.{changed_key}"] = overrides.place(f"{prefix}.{name}")
+
+
+def _set_key(follow_up: dict[str, Any], name: str, value: object) -> str:
+    """Sets a follow-up's key, or a fine-tuning's setting, which then leaves its grid. Returns the dotted key."""
+    if "finetune" not in follow_up or name in BESIDE_SETTINGS:
+        follow_up[name] = value
+        return name
+    follow_up["settings"] = {**_mapping(follow_up.get("settings")), name: value}
+    follow_up["grid"] = {axis: values for axis, values in _mapping(follow_up.get("grid")).items() if axis != name}
+    return f"settings.{name}"
+
+
+def _check_prefix(prefix: str, place: str, follow_ups: Collection[dict[str, Any]]) -> None:
+    """Raises BadInput for a key that is meant for a follow-up, but begins with none that the study has."""
+    if prefix in Recipe.model_fields or find_key(prefix, Recipe):
+        return
+    for follow_up in follow_ups:
+        if "finetune" in follow_up and prefix in FinetuneSettings.model_fields:
+            hint = f"did you mean '{_kind(follow_up)}.{prefix}'?"
+            raise BadInput(Problem(f"'{prefix}' is a setting of fine-tuning", place, hint=hint))
+    kinds = sorted(set(map(_kind, follow_ups)))
+    if prefix in (*KNOWN_TASKS, ZERO_SHOT, "zero_shot"):
+        raise _no_follow_up(prefix, place, kinds)
+
+
+def _no_follow_up(name: str, place: str, known: Collection[str]) -> BadInput:
+    hint = nearest(name, known) or "the study has none"
+    return BadInput(Problem(f"no follow-up is called '{name}'", place, hint=hint))
+
+
+def _set_data(paths: Mapping[str, str], study: Source) -> None:
+    """Gives the study's follow-ups and transfer tests their data, by their names."""
+    sections = dict(_sections(study.data))
+    names = {key: _name(section) for key, section in sections.items()}
+    for name, path in paths.items():
+        keys = [key for key in names if names[key] == name]
+        if not keys:
+            raise _no_follow_up(name, f"--data {name}", sorted(set(names.values()) - {""}))
+        tests = [key for key in keys if ".transfer." in key]
+        follow_ups = [key for key in keys if key not in tests]
+        if tests and follow_ups:  # SQuAD: a folder to learn from, and a file to test on
+            keys = tests if Path(path).is_file() else follow_ups
+        for key in keys:
+            sections[key]["data"] = path
+            study.places[f"{key}.data"] = f"--data {name}={path}"
+
+
+def _sections(study: Any) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yields the key and the data of every follow-up and every transfer test of the file."""
+    for i, experiment in enumerate(_list(_mapping(study).get("experiments"))):
+        for j, follow_up in enumerate(_list(_mapping(experiment).get("follow_ups"))):
+            if isinstance(follow_up, dict):
+                key = f"experiments.{i}.follow_ups.{j}"
+                yield key, follow_up
+                for k, test in enumerate(_list(follow_up.get("transfer"))):
+                    if isinstance(test, dict):
+                        yield f"{key}.transfer.{k}", test
+
+
+def _kind(section: Mapping[str, Any]) -> str:
+    """The name by which --set finds a follow-up; empty for a transfer test."""
+    return str(section.get("finetune") or section.get("eval") or section.get("analyze") or "")
+
+
+def _name(section: Mapping[str, Any]) -> str:
+    """The name by which --data finds a follow-up or a transfer test; empty where it reads no data."""
+    scored = ZERO_SHOT if section.get("eval") == ZERO_SHOT else ""
+    return str(section.get("name") or section.get("finetune") or section.get("task") or scored)
+
+
+def _mapping(value: Any) -> dict[str, Any]:
+    return value if isinstance(value, dict) else {}
+
+
+def _list(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else []

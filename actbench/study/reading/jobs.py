@@ -1,0 +1,46 @@
+"""A study's pre-training runs, before and after their recipes are resolved."""
+
+from dataclasses import dataclass, replace
+
+from actbench.config import Recipe
+from actbench.config.reading.resolve import Source, merge, override_source, recipe_from
+from actbench.study.follow_ups import FollowUp
+from actbench.study.schema import Experiment
+from actbench.training.hf.import_model import PREFIX, checkpoint_recipe
+
+
+@dataclass(frozen=True)
+class Job:
+    """One pre-training run of a study and its follow-ups; `places` has each follow-up's (location, key) in the file.
+
+    `points` are its recipes at the other points of the experiment's grid, whose two options follow them.
+    """
+
+    recipe: Recipe
+    follow_ups: tuple[FollowUp, ...]
+    places: tuple[tuple[str, str], ...]
+    points: tuple[Recipe, ...] = ()
+    extend_grid: bool = False
+    interpolate_grid: bool = False
+
+
+@dataclass(frozen=True)
+class Draft:
+    """One combination of an experiment's axes as it is written: a recipe's source for each point of the grid."""
+
+    experiment: Experiment
+    places: tuple[tuple[str, str], ...]
+    points: list[Source]
+
+    def with_key(self, key: str, value: object, place: str) -> "Draft":
+        """The draft with a value merged over each of its recipes. Errors in that value name `place`."""
+        change = override_source(key, value, place)
+        return replace(self, points=[merge(point, change) for point in self.points])
+
+    def resolve(self) -> Job:
+        """Raises BadInput listing every problem of the first invalid recipe."""
+        experiment = self.experiment
+        resolve = checkpoint_recipe if experiment.recipe.startswith(PREFIX) else recipe_from
+        first, *others = map(resolve, self.points)
+        grid_options = (experiment.extend_grid, experiment.interpolate_grid)
+        return Job(first, experiment.follow_ups, self.places, tuple(others), *grid_options)

@@ -1,0 +1,31 @@
+"""Which examples a study's pairs learn from."""
+
+from actbench.study import Changes, open_study
+from actbench.study.follow_ups import plan_tuned_runs
+from actbench.study.tasks import perform
+from support.studies import experiment, finetuning
+
+
+def test_each_pair_and_its_control_can_have_their_own_examples(tiny_recipe, study_file, tmp_path):
+    tiny_recipe("bert")
+    follow_ups = [finetuning(tmp_path, seeds=[0, 1], train_size=8)]
+    control = {"recipe": "bert.yaml", "axes": {"name": ["control"], "seed": [7], "budget.steps": [1]}}
+    pairs = experiment(activations=["gelu", "relu"], seeds=[0, 7])
+    path = study_file(experiments=[{**each, "follow_ups": follow_ups} for each in (pairs, control)])
+
+    def finetunings(*keys):
+        graph, plans = open_study(path, tmp_path / "runs", changes=Changes(keys)), []
+        for node in graph.nodes:
+            if node.run.manifest is None:
+                perform(*graph.next_tasks(node, retry=False), graph.runs)
+            plans += plan_tuned_runs(node.run, *node.follow_ups, graph.runs)
+        return plans
+
+    def n_draws(plans):
+        return len({str(plan.train_and_selection()) for plan in plans})
+
+    shared, per_pair = finetunings(), finetunings("glue.draws=per_pair")
+    assert [plan.seed for plan in shared] == [0, 1] * 5
+    assert [plan.seed for plan in per_pair] == [0, 1, 7000, 7001, 0, 1, 7000, 7001, 7000, 7001]
+    assert (n_draws(shared), n_draws(per_pair)) == (2, 4)
+    assert shared[0].folder == per_pair[0].folder, "the key is no part of a run's name"
