@@ -9,13 +9,12 @@ About the Bootstrap*), as the plain ones are too narrow; fewer than ENOUGH_PAIRS
 """
 
 import math
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from statistics import fmean
 from typing import Any, NamedTuple
 
 import numpy as np
-import pandas as pd
 from numpy.typing import NDArray
 from scipy import stats
 
@@ -34,6 +33,8 @@ from actbench.analysis.statistics import (
     paired_difference,
     spread,
 )
+from actbench.analysis.suites import suites, task_score
+from actbench.analysis.task_means import rows_by_seed, seed_means
 from actbench.store.schema import Summary
 
 Array = NDArray[np.float64]
@@ -55,7 +56,7 @@ class Estimate(NamedTuple):
 
 @dataclass(frozen=True)
 class TaskScores:
-    """One variant's scores in percent on all tasks, for the seeds at which it and the baseline ran every task."""
+    """One variant's scores in percent on a suite, for the seeds at which it and the baseline ran every task."""
 
     model: str
     label: str
@@ -78,28 +79,38 @@ class TaskScores:
         return paired_difference(dict(enumerate(self.scores.mean(1))), dict(enumerate(self.baseline.mean(1))))
 
 
+def by_suite(comparisons: Sequence[Comparison]) -> dict[str, list[Comparison]]:
+    """Returns the comparisons of each suite with several tasks, by its model, and by its heading too if need be."""
+    by_cohort = grouped(comparisons, lambda comparison: comparison.cohort)
+    averaged = [suite for suite in suites(by_cohort) if len(suite.tasks) > 1]
+    uses = Counter(suite.name for suite in averaged)
+    groups = {}
+    for suite in sorted(averaged, key=lambda suite: suite.name):
+        name = suite.name if uses[suite.name] == 1 else f"{suite.name} on {suite.heading}"
+        groups[name] = [comparison for comparison in comparisons if comparison.cohort in suite.parts.values()]
+    return groups
+
+
 def over_tasks(comparisons: Sequence[Comparison], aggregate: Aggregate = mean_by_pretraining) -> list[TaskScores]:
-    """Collects the scores of each variant of every model with at least two tasks, if a seed covers all tasks."""
+    """Collects the scores of each variant in every suite with several tasks, if a seed covers them all."""
     results = []
-    for model, of_model in grouped(comparisons, lambda comparison: comparison.cohort.name).items():
+    for model, of_model in by_suite(comparisons).items():
         tasks = tuple(sorted({str(comparison.cohort.task) for comparison in of_model}))
-        if len(tasks) < 2:
-            continue
         baselines = {comparison.cohort: comparison.variant for comparison in of_model if comparison.is_baseline}
-        has_baseline = not _scores(baselines, tasks, aggregate).empty
+        has_baseline = bool(_scores(baselines, tasks, aggregate))
         for label, of_label in grouped(of_model, lambda comparison: comparison.variant.label).items():
             if has_baseline and not of_label[0].is_baseline:
                 variants, partners = _pairs(of_label)
-                baseline_scores = _scores(partners, tasks, aggregate).to_numpy()
+                baseline_scores = np.array([*_scores(partners, tasks, aggregate).values()])
             else:
                 variants = {comparison.cohort: comparison.variant for comparison in of_label}
                 baseline_scores = None
-            table = _scores(variants, tasks, aggregate)
-            if not table.empty:
-                seeds = tuple(table.index.tolist())
+            rows = _scores(variants, tasks, aggregate)
+            if rows:
+                seeds, scores = tuple(rows), np.array([*rows.values()])
                 runs = tuple(run for variant in variants.values() for run in variant.ids)
                 against = of_label[0].against
-                results.append(TaskScores(model, label, tasks, seeds, runs, table.to_numpy(), baseline_scores, against))
+                results.append(TaskScores(model, label, tasks, seeds, runs, scores, baseline_scores, against))
     return results
 
 
@@ -118,29 +129,12 @@ def _paired(variant: Variant, partner: Variant) -> Variant:
     return replace(variant, runs={seeds: run for seeds, run in variant.runs.items() if seeds in partner.runs})
 
 
-def _scores(variants: Mapping[Cohort, Variant], tasks: Collection[str], aggregate: Aggregate) -> pd.DataFrame:
-    """Returns a table of scores in percent, by seed and task. `variants` holds one variant per task."""
+def _scores(variants: Mapping[Cohort, Variant], tasks: Sequence[str], aggregate: Aggregate) -> dict[Any, list[float]]:
+    """Returns the scores in percent of each seed that has all `tasks`. `variants` holds one variant per task."""
     by_task = {}
     for cohort, variant in variants.items():
-        percent = {seeds: 100 * task_score(run.summary) for seeds, run in variant.runs.items()}
-        by_task[str(cohort.task)] = aggregate(percent)
-    return _table(by_task, tasks)
-
-
-def _table(by_task: Mapping[str, Mapping[Any, float]], tasks: Collection[str]) -> pd.DataFrame:
-    """Returns a table with one column per task and one row per seed that has a score on all `tasks`."""
-    table = pd.DataFrame({task: pd.Series(by_task.get(task, {}), dtype=float) for task in tasks})
-    return table.dropna().sort_index()
-
-
-def task_score(summary: Summary) -> float:
-    """Returns a run's task score: its headline score, or for MNLI the mean over both evaluation sets."""
-    metric, value = summary["headline"]["metric"], summary["headline"]["value"]
-    sets = [scores for scores in summary["scores"].values() if isinstance(scores, dict)]
-    if len(sets) > 1:
-        return fmean(scores[metric] for scores in sets)
-    assert value is not None, "a run without a finite score is not compared"
-    return float(value)
+        by_task[str(cohort.task)] = {seeds: 100 * task_score(run.summary) for seeds, run in variant.runs.items()}
+    return rows_by_seed(by_task, tasks, aggregate)
 
 
 def mean_over_tasks(results: Sequence[FinetuneResult], tasks: Collection[str]) -> Spread | None:
@@ -151,8 +145,8 @@ def mean_over_tasks(results: Sequence[FinetuneResult], tasks: Collection[str]) -
     by_task = {}
     for task in tasks:
         by_task[task] = {result["seed"]: task_score(result) for result in results if result["task"] == task}
-    table = _table(by_task, by_task)
-    return None if len(by_task) < 2 or table.empty else spread(table.mean(axis=1))
+    means = seed_means(by_task, list(by_task), aggregate=dict)
+    return spread(means) if len(by_task) > 1 and means else None
 
 
 def how_counted(sets: Mapping[str, Collection[str]]) -> str:

@@ -19,7 +19,7 @@ from actbench.analysis.layer_shapes import LayerEffect, layer_curves, layer_effe
 from actbench.analysis.statistics import Difference
 from actbench.analysis.verdicts import ENOUGH_PAIRS, ON_CLAIM, Policy, decide
 from actbench.analysis.verdicts import ClaimVerdict as Verdict
-from actbench.config.section import NonNegativeFloat, Section, Several
+from actbench.config.section import NonNegativeFloat, Positive, Section, Several
 from actbench.errors import BadInput, nearest
 
 Test = tuple[float | None, Interval | None]  # a corrected p, and the interval that agrees with it
@@ -30,8 +30,15 @@ def _as_text(figure: object) -> object:
     return f"{figure:+}".replace("-", "\N{MINUS SIGN}") if type(figure) in (int, float) else figure
 
 
+def _a_size(size: object) -> object:
+    """Gives one message, where pydantic would give one for each of the two types."""
+    if size in (None, "all") or (type(size) is int and size > 0):
+        return size
+    raise ValueError(f"'{size}' is not a number of examples (a number, or all)")
+
+
 class Claim(Section):
-    """What a study claims: `activation` against a rival, in pre-training or on one `task`."""
+    """What a study claims: `activation` against a rival, in pre-training, on one `task`, or on a mean over tasks."""
 
     text: Annotated[str, Field(min_length=1)]
     """the claim in your words"""
@@ -42,7 +49,10 @@ class Claim(Section):
     model: str | None = None
     """a recipe's name; null: every model of the study"""
     task: str | None = None
-    """null: the validation loss after pre-training"""
+    """one task; or `glue`, `zero-shot` or `probes` for [the mean](statistics.md#several-tasks) of the study's tasks of
+    that kind; null: the validation loss after pre-training"""
+    train_size: Annotated[Positive | Literal["all"] | None, BeforeValidator(_a_size)] = None
+    """only the fine-tunings with this many examples; null: the claim must hold with each number that the study has"""
     direction: Literal["lower", "higher"] | None = None
     """than the rival; null: lower for a loss, higher for a score"""
     margin: NonNegativeFloat = 0.0
@@ -166,7 +176,7 @@ def preregistered_at(claim: Claim, statements: Sequence[Statement]) -> datetime 
 
 def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
     """Returns the worst verdict over all models that the claim covers, and each model's finding."""
-    comparisons = family.pretraining if claim.task is None else family.on_tasks
+    comparisons = family.pretraining if claim.task is None else family.on_tasks + family.means
     cohorts = dict.fromkeys(comparison.cohort for comparison in comparisons)
     covered = [cohort for cohort in cohorts if _covers(claim, cohort)]
     if not covered:
@@ -196,7 +206,7 @@ def worst_verdict(findings: Sequence[Finding]) -> Verdict:
 def evidence(claim: Claim, family: Family) -> list[Comparison]:
     """Returns the comparison of each model that the claim rests on. For shapes, only its variant counts."""
     if claim.about == "result":
-        return [comparison for comparison in family.all if claim.is_about(comparison)]
+        return [comparison for comparison in family.all + family.means if claim.is_about(comparison)]
     covered = [comparison for comparison in family.pretraining if _covers(claim, comparison.cohort)]
     return [each for each in covered if each.variant is each.cohort.find_variant(claim.activation)]
 
@@ -220,7 +230,9 @@ def _estimate(claim: Claim, comparison: Comparison) -> Estimate:
 
 
 def _covers(claim: Claim, cohort: Cohort) -> bool:
-    """Whether the cohort has the claim's task and model, by the model's name in the report or in a recipe."""
+    """Whether the cohort has the claim's task, size and model, by the model's name in the report or in a recipe."""
+    if claim.train_size not in (None, cohort.train_size):
+        return False
     names = (run.info["recipe"]["name"] for run in cohort.runs)
     return cohort.task == claim.task and claim.model in (None, cohort.name, *names)
 
@@ -232,6 +244,8 @@ def _why_no_comparison(claim: Claim, cohorts: Sequence[Cohort]) -> str:
     tasks = sorted({str(cohort.task) for cohort in cohorts})
     if claim.task is not None and claim.task not in tasks:
         return f"no finished run of the task '{claim.task}' ({nearest(claim.task, tasks)})"
+    if claim.train_size not in (None, *(cohort.train_size for cohort in cohorts if cohort.task == claim.task)):
+        return f"no finished run of the task '{claim.task}' with {claim.train_size} examples"
     models = sorted({cohort.name for cohort in cohorts if cohort.task == claim.task})
     return f"no finished run of the model '{claim.model}' ({nearest(str(claim.model), models)})"
 

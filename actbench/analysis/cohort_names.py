@@ -41,6 +41,16 @@ def cohort_names(groups: Sequence[Group]) -> list[str]:
     return _with_hashes(names, groups, [group.setup_hash for group in groups])
 
 
+def model_names(groups: Sequence[Group]) -> list[str]:
+    """Returns the name of each group's pre-trained model, which is the same whatever was done with it."""
+    pretraining = Subject(None, None, "pretrain")
+    models = []
+    for group in groups:
+        recipe = {key: value for key, value in group.settings.items() if key.startswith("recipe.")}
+        models.append(group._replace(subject=pretraining, settings=recipe, setup_hash=group.pretraining_hash))
+    return cohort_names(models)
+
+
 def _name(group: Group, groups: Sequence[Group]) -> str:
     same_model = [other for other in groups if other.model == group.model]
     same_subject = [other for other in same_model if other.subject == group.subject]

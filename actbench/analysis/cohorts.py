@@ -9,9 +9,9 @@ counts as an activation.
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from statistics import median
-from typing import Any, NotRequired, TypedDict, TypeVar
+from typing import Any, Literal, NotRequired, TypedDict, TypeVar
 
-from actbench.analysis.cohort_names import Group, Subject, cohort_names
+from actbench.analysis.cohort_names import Group, Subject, cohort_names, model_names
 from actbench.analysis.grids import Choice, choose
 from actbench.analysis.labels import MAX_VALUE_LENGTH, label, labels, unique_labels
 from actbench.config import FinetuneSettings, SquadSettings
@@ -91,6 +91,7 @@ class Cohort:
     measure: Measure
     variants: tuple[Variant, ...]
     unfinished: frozenset[str] = frozenset()  # labels of runs that have no result yet
+    model: str = ""  # its name without the settings of fine-tuning
 
     @property
     def runs(self) -> list[Run]:
@@ -105,6 +106,14 @@ class Cohort:
     def from_checkpoint(self) -> bool:
         """Whether its model is a pretrained checkpoint, of which there are no other pre-training seeds."""
         return self.variants[0].first.recipe.corpus.source == "checkpoint"
+
+    @property
+    def train_size(self) -> int | Literal["all"] | None:
+        """How many examples its models were fine-tuned on; None if they were not fine-tuned."""
+        settings = self.variants[0].first.info.get("finetune")
+        if settings is None:
+            return None
+        return int(settings.get("train_size") or 0) or "all"
 
     def find_variant(self, name: str) -> Variant | None:
         """Returns the variant labelled `name`, or else the only one with that activation.
@@ -173,9 +182,10 @@ def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
 
     groups = [_group(members, setups[members[0].id], recipe_keys) for members in runs_by_setup.values()]
     results = []
-    for name, group, members in zip(cohort_names(groups), groups, runs_by_setup.values(), strict=True):
+    names, models = cohort_names(groups), model_names(groups)
+    for name, model, group, members in zip(names, models, groups, runs_by_setup.values(), strict=True):
         task, text, measure = group.subject
-        results.append(Cohort(name, task, text, measure, _variants(members, settings, choices)))
+        results.append(Cohort(name, task, text, measure, _variants(members, settings, choices), model=model))
     return sorted(results, key=lambda cohort: (cohort.name, cohort.task or "", cohort.text or ""))
 
 
@@ -269,11 +279,12 @@ def _group(runs: Sequence[Run], shared: Setup, recipe_keys: Sequence[str]) -> Gr
     first = runs[0]
     text = first.info["data"].get("text", "") if first.measure == "evaluate" else None
     sections = {"recipe": shared["recipe"], "hardware": shared["hardware"], "finetune": shared["finetune"]}
+    has_parent = first.pretraining.kind == "pretrain"  # it may have been removed
     return Group(
         model=" / ".join(sorted({run.info["recipe"]["name"] for run in runs})),
         subject=Subject(first.task, text, first.measure),
         settings=dict(flat(sections)),
-        pretraining_hash=identity_hash(setup(first.pretraining, recipe_keys)),
+        pretraining_hash=identity_hash(setup(first.pretraining, recipe_keys) if has_parent else shared["recipe"]),
         setup_hash=identity_hash(shared),
     )
 

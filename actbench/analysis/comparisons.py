@@ -19,6 +19,8 @@ from actbench.analysis.statistics import (
     paired_difference,
     spread,
 )
+from actbench.analysis.suites import Suite, SuiteVariant, suites
+from actbench.analysis.task_means import mean_difference, seed_means
 from actbench.config.placement import is_scaled
 from actbench.config.section import Section
 from actbench.store import Run
@@ -82,6 +84,8 @@ class Family:
     evaluation: tuple[Comparison, ...]  # on texts
     zero_shot: tuple[Comparison, ...]
     stated: Sequence[tuple[PlannedComparison, Sequence[Comparison]]]  # with a comparison for each cohort that has both
+    suites: Sequence[Suite]
+    means: tuple[Comparison, ...]  # of the suites with several tasks: to the baseline, and of the stated pairs
     unfinished: Sequence[Run]
     without_results: Sequence[Cohort]  # training cohorts with no finished run
     chosen: Sequence[str]  # settings chosen by grid search on the selection set
@@ -93,7 +97,7 @@ class Family:
 
     @property
     def all(self) -> tuple[Comparison, ...]:
-        """The comparisons with the baseline, followed by the stated pairs."""
+        """The comparisons with the baseline, followed by the stated pairs. The `means` are not among them."""
         to_baseline = self.pretraining + self.finetuning + self.transfer + self.evaluation + self.zero_shot
         return to_baseline + tuple(comparison for _, comparisons in self.stated for comparison in comparisons)
 
@@ -102,12 +106,14 @@ class Family:
         """The comparisons whose tests are corrected together.
 
         A claim that was stated in advance is a question of its own. So is each model, as written and at matched scale.
+        A mean over tasks is corrected apart from its tasks, whose tests it would only repeat.
         """
 
         def question(comparison: Comparison) -> Hashable:
-            return self.claim_of(comparison) or (comparison.cohort.name, comparison.scale)
+            cohort = comparison.cohort
+            return self.claim_of(comparison) or (cohort if isinstance(cohort, Suite) else cohort.name, comparison.scale)
 
-        return list(grouped(self.all, question).values())
+        return list(grouped(self.all + self.means, question).values())
 
     @property
     def on_tasks(self) -> tuple[Comparison, ...]:
@@ -170,6 +176,7 @@ def compare(
         comparisons = [_stated(cohort, pair, baseline_in(cohort, baseline)) for cohort in comparable]
         return [comparison for comparison in comparisons if comparison is not None]
 
+    of_tasks = suites(comparable)
     family = Family(
         baseline,
         finished,
@@ -179,6 +186,8 @@ def compare(
         evaluation=to_baseline("evaluate"),
         zero_shot=to_baseline("zero-shot"),
         stated=[(pair, of_pair(pair)) for pair in stated],
+        suites=of_tasks,
+        means=tuple(_of_means(of_tasks, baseline, stated)),
         unfinished=[run for run in runs if run.status != "finished"],
         without_results=without_results,
         chosen=[key for key in chosen if "." not in key],
@@ -187,6 +196,16 @@ def compare(
     for comparisons in family.questions:
         _correct(comparisons, margin)
     return family
+
+
+def _of_means(
+    of_tasks: Sequence[Suite], baseline: Baseline, stated: Sequence[PlannedComparison]
+) -> Iterator[Comparison]:
+    for suite in of_tasks:
+        if len(suite.tasks) > 1 and suite.variants:
+            name = baseline_in(suite, baseline)
+            yield from _to_baseline(suite, name)
+            yield from filter(None, (_stated(suite, pair, name) for pair in stated))
 
 
 def _correct(comparisons: Sequence[Comparison], margin: float) -> None:
@@ -264,6 +283,12 @@ def _value_and_difference(
     variant: Variant, partner: Variant | None, aggregate: Aggregate = mean_by_pretraining
 ) -> tuple[Spread, Difference | None]:
     """Returns the variant's mean result and its paired difference from `partner`, if there is one."""
+    if isinstance(variant, SuiteVariant):
+        tasks = list(variant.parts)
+        of_means = (
+            mean_difference(variant.results, partner.results, tasks) if isinstance(partner, SuiteVariant) else None
+        )
+        return spread(seed_means(variant.results, tasks)), of_means
     treatment = results(variant)
     difference = paired_difference(treatment, results(partner), aggregate) if partner else None
     return spread(aggregate(treatment).values()), difference

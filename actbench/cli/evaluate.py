@@ -4,15 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from statistics import fmean
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from actbench.cli.options import PUBLISHED, CorpusOption, JsonOption, LiteralEndOption, RunsOption, find_runs_of_kind
-from actbench.cli.output import print_json, print_rows, readable
+from actbench.cli.output import print_json, print_rows, readable, terminal_width
 from actbench.errors import BadInput, Problem
 from actbench.files import RUNS
 from actbench.messages import log
+from actbench.report.numbers import join
+from actbench.report.tables.layout import wrapped
 
 if TYPE_CHECKING:
     from actbench.store import Run
@@ -122,12 +125,7 @@ def zero_shot(
         for _ in evaluate(plans):
             pass
     finally:  # a failed task does not stop the others
-        finished = [plan.run for plan in plans if plan.run.manifest]
-        results, rows = [], []
-        for done in finished:
-            results.append({**_facts(done), "subset": done.info["data"]["subset"], "of": done.info["data"]["of"]})
-            rows += _zero_shot_rows(done)
-        _print(results, ("run", "task", "metric", "value", "standard error", "items"), rows, as_json)
+        _print_zero_shot([plan.run for plan in plans if plan.run.manifest], len(chosen), as_json)
 
 
 @app.command()
@@ -203,6 +201,34 @@ def _print(results: list[dict[str, object]], columns: tuple[str, ...], rows: lis
         print_json({"results": results})
     elif results:
         print_rows(columns, rows)
+
+
+def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
+    """Prints each model's scores and, if it has all of several tasks, their mean."""
+    from actbench.analysis.cohorts import grouped
+    from actbench.analysis.suites import task_score
+    from actbench.report.tables.scores import marked_task
+
+    results, means, rows, note = [], [], [], ""
+    for model, runs in grouped(finished, lambda run: run.info["parent"]).items():
+        for run in runs:
+            results.append({**_facts(run), "subset": run.info["data"]["subset"], "of": run.info["data"]["of"]})
+            rows += _zero_shot_rows(run)
+        scored = [run for run in runs if run.summary["headline"]["value"] is not None]
+        if n_tasks > 1 and len(scored) == n_tasks:
+            mean = fmean(task_score(run.summary) for run in runs)
+            subsets = [run.task for run in runs if run.info["data"]["subset"]]
+            means.append({"run": model, "tasks": [run.task for run in runs], "mean": mean, "subsets": subsets})
+            rows.append([model, f"mean of {n_tasks}", "-", readable("", mean), "-", "-"])
+            parts = [f"{run.summary['headline']['metric']} on {marked_task(run)}" for run in runs]
+            note = f"The mean is of {join(parts)}."
+    if as_json:
+        print_json({"results": results, "over_tasks": means})
+        return
+    if rows:
+        print_rows(("run", "task", "metric", "value", "standard error", "items"), rows)
+    if note:
+        print("\n".join(wrapped(note, terminal_width())))
 
 
 def _zero_shot_rows(evaluation: Run) -> list[list[str]]:

@@ -13,7 +13,7 @@ from actbench.cli.options import (
     LookInOption,
     Models,
     RunsArgument,
-    find_runs,
+    find_runs_of_kind,
     shared_options,
 )
 from actbench.cli.output import print_json
@@ -177,9 +177,10 @@ def curves(
 
     Example: actbench plot curves bert-nano-local-gelu-s0 bert-nano-local-raf-s0 -o curves.svg
     """
+    from actbench.evaluation.kinds import check_pretraining
     from actbench.report.figures.results import plot_curves
 
-    plot_curves(find_runs(run, runs), output)
+    plot_curves(find_runs_of_kind(run, runs, check_pretraining), output)
     _report_output(output, as_json, {})
 
 

@@ -4,9 +4,10 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
 from actbench.analysis.baselines import Baseline, baseline_in
-from actbench.analysis.cohorts import Cohort, Variant, grouped
+from actbench.analysis.cohorts import Cohort, Variant, grouped, seed_key
 from actbench.analysis.comparisons import cohorts_by_result, result_of, sizes_differ
 from actbench.analysis.labels import activation_label, without_attention, without_scale
+from actbench.analysis.task_means import shared_draws
 from actbench.config import Recipe
 from actbench.report.numbers import fixed, join, plural, value_range
 from actbench.store import Run
@@ -34,6 +35,7 @@ def caveats(
         *_outdated(finished),
         *_pretraining([run for run in finished if run.measure == "pretrain"]),
         *_task_data(finished),
+        *draw_notes(compared),
         *_hollow_scores(finished),
         *_same_scores(compared),
         *_unmatched_sizes(compared, baseline),
@@ -149,6 +151,20 @@ def _task_data(runs: Sequence[Run]) -> Iterator[str]:
             f"The score on {official} is that of the best epoch on the development set itself (protocol official). "
             "That inflates the score of every activation, and of the noisiest one most."
         )
+
+
+def draw_notes(compared: Iterable[Cohort]) -> list[str]:
+    """A sentence for each number of examples whose draws the pairs share."""
+    shared: dict[int, set[int]] = {}
+    for cohort in compared:
+        draws = shared_draws(map(seed_key, cohort.runs))
+        if draws and isinstance(cohort.train_size, int):
+            shared.setdefault(cohort.train_size, set()).update(draws)
+    return [
+        f"The pairs share {plural(len(draws), 'draw')} of {size:,} examples, so an interval holds only for those "
+        "examples. In a study's follow-up, draws: per_pair gives each pair its own."
+        for size, draws in sorted(shared.items())
+    ]
 
 
 def _hollow_scores(runs: Sequence[Run]) -> Iterator[str]:

@@ -20,7 +20,9 @@ from actbench.analysis.claims import (
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.layer_shapes import LayerEffect
 from actbench.analysis.statistics import ENOUGH_PAIRS, Difference
+from actbench.analysis.suites import Suite
 from actbench.analysis.verdicts import in_words
+from actbench.report.caveats import draw_notes
 from actbench.report.findings import size_notes
 from actbench.report.numbers import (
     count,
@@ -35,6 +37,7 @@ from actbench.report.numbers import (
     with_interval,
 )
 from actbench.report.short_runs import Training, is_short, tokens_per_parameter, training_of
+from actbench.report.tables.scores import marked_task
 
 PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
 MEANING: dict[Verdict, str] = {
@@ -109,6 +112,7 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
     reasons = tuple(f"{result.model}: {in_words(result.verdict)}, {_reason(result, claim)}." for result in results)
     tested = f"{_tested(claim, claimed, family)} {preregistration(claim, statements)}".rstrip()
     cautions = [*_within_margin(results), *size_notes(list(filter(claim.is_about, claimed)))]
+    cautions += _on_tasks(claimed)
     if not statements:
         cautions.append("No record says that the claim was stated before the runs.")
     elif len(statements[-1].all_claims) > 1 and preregistered_at(claim, statements) is None:
@@ -144,10 +148,24 @@ def _tested(claim: Claim, claimed: Sequence[Comparison], family: Family) -> str:
         shapes = f"the functions that {claim.activation} learns on [−3, 3], without their offset and scale,"
         return f"Tested: {shapes} differ by layer, in {models}."
     what = "validation loss after pre-training" if claim.task is None else f"score on {claim.task}"
+    if claim.train_size is not None:
+        what += f" with {claim.train_size} examples"
     margin = f" by more than {claim.margin:g} {scale_of(claim.task).unit}" if claim.margin else ""
     partners = {comparison.against or family.baseline_of(comparison.cohort) for comparison in claimed}
     than = f"than {' or '.join(sorted(partners)) or claim.against or family.baseline}{margin}"
     return f"Tested: {claim.activation} has a {claim.expected_direction} {what} {than}, in {models}."
+
+
+def _on_tasks(claimed: Sequence[Comparison]) -> list[str]:
+    """Names the tasks of a mean, and the draws of examples that the pairs share."""
+    sentences, cohorts = [], []
+    for comparison in claimed:
+        parts = [comparison.cohort]
+        if isinstance(comparison.cohort, Suite):
+            parts = list(comparison.cohort.parts.values())
+            sentences.append(f"The score is the mean of {join(marked_task(part.runs[0]) for part in parts)}.")
+        cohorts += parts
+    return [*dict.fromkeys(sentences), *draw_notes(cohorts)]
 
 
 def _scope(claimed: Sequence[Comparison]) -> list[str]:

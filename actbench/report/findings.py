@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterator, Sequence
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family, sizes_differ
 from actbench.analysis.statistics import ENOUGH_PAIRS
+from actbench.analysis.suites import Suite, with_controls
 from actbench.config.corpus import Corpus
 from actbench.config.placement import short_name
 from actbench.report.numbers import join, other_size, plural, scale_of, significant, value_range, with_interval
@@ -23,8 +24,10 @@ def findings(family: Family, shown: Collection[Comparison] = ()) -> dict[str, li
     A comparison that is `shown` in another way gets no sentence, but keeps its warnings.
     """
     untested = family.checkpoint_estimates
+    means = [comparison for comparison in family.means if not comparison.cohort.from_checkpoint]
+    controlled = _controlled_models(family)
     by_model = {}
-    for model, comparisons in grouped(family.all, lambda comparison: comparison.cohort.name).items():
+    for model, comparisons in grouped([*family.all, *means], lambda comparison: comparison.cohort.name).items():
         baseline = family.baseline_of(comparisons[0].cohort)
         tested = [comparison for comparison in comparisons if comparison not in untested and comparison not in shown]
         sentences = [*_significant(tested), *_level(tested), *_inconclusive(tested, baseline)]
@@ -34,9 +37,22 @@ def findings(family: Family, shown: Collection[Comparison] = ()) -> dict[str, li
         sentences += [*size_notes(comparisons), *_without_result(comparisons)]
         if sentences:
             by_model[model] = sentences
-        elif all(comparison.is_baseline for comparison in comparisons):
+        elif (
+            all(comparison.is_baseline for comparison in comparisons) and comparisons[0].cohort.model not in controlled
+        ):
             by_model[model] = [f"Only {baseline} was run: there is nothing to compare."]
+    if controlled and not any(comparison.difference for comparison in family.all):
+        by_model[join(sorted(controlled))] = ["The tables of scores by task compare these models."]
     return by_model
+
+
+def _controlled_models(family: Family) -> set[str]:
+    """The controls, and the models that they are compared with."""
+    models: set[str] = set()
+    for suite, controls in with_controls(family.suites, family.baseline).items():
+        if controls:
+            models.update(each.model for each in (suite, *controls))
+    return models
 
 
 def size_notes(comparisons: Sequence[Comparison]) -> list[str]:
@@ -127,7 +143,7 @@ def _without_result(comparisons: Sequence[Comparison]) -> Iterator[str]:
     """A sentence for each task, and for pre-training, where all runs of an activation failed or are unfinished."""
     one_per_cohort = {comparison.cohort: comparison for comparison in comparisons}
     for cohort, comparison in one_per_cohort.items():
-        if cohort.unfinished:
+        if cohort.unfinished and not isinstance(cohort, Suite):
             labels = join(sorted(cohort.unfinished))
             yield f"{_no(_task_or_text(comparison))} run of {labels} has a result (failed or unfinished)."
 
@@ -144,7 +160,8 @@ def _no(where: str) -> str:
 def _task_or_text(comparison: Comparison) -> str:
     """The task or text; empty for pre-training."""
     where = task_name(comparison) if comparison.cohort.task else comparison.cohort.text or ""
-    return f"zero-shot {where}" if comparison.cohort.measure == "zero-shot" else where
+    needs_kind = comparison.cohort.measure == "zero-shot" and not isinstance(comparison.cohort, Suite)
+    return f"zero-shot {where}" if needs_kind else where
 
 
 def describe_runs(runs: Sequence[Run]) -> list[str]:

@@ -28,6 +28,7 @@ from actbench.report.findings import describe_runs, findings
 from actbench.report.numbers import plural
 from actbench.report.sections import Contents, Picture, Section
 from actbench.report.short_runs import length_notes
+from actbench.report.tables.by_task import suite_tables
 from actbench.report.tables.scores import unigram_notes
 from actbench.report.tables.table import Table, markdown
 from actbench.report.tables.verdicts import verdicts_table
@@ -71,6 +72,7 @@ class Report:
     title: str
     note: str
     claims: list[ClaimText]
+    by_task: list[Table]
     lengths: list[str]  # the steps behind the findings, and the limit that they set
     findings: dict[str, list[str]]  # by model
     findings_not_drawn: dict[str, list[str]]  # the page has these, and `learned` in the place of the others
@@ -88,7 +90,7 @@ class Report:
         items: list[Table | Picture] = [picture for picture in (self.overview, self.learned) if picture]
         for section in self.sections:
             items += section.items
-        return items
+        return [*items, *self.by_task]
 
 
 def write_report(
@@ -121,6 +123,7 @@ def write_report(
         title=text.title,
         note=text.note,
         claims=[claim_text(claim, family, text.statements, text.not_begun) for claim in text.claims],
+        by_task=suite_tables(family),
         lengths=length_notes(family.all),
         findings=findings(family),
         findings_not_drawn=findings(family, _on_first_screen(contents, text) if learned else ()),
@@ -140,8 +143,8 @@ def write_report(
     write_text(folder / "report.html", _html(report, folder, contents.colour_of))
     write_text(folder / "report.md", _markdown(report))
     tables = [item for item in report.items if isinstance(item, Table)]
-    last = {"league": 1, "worth": 2}  # scripts find the others in tables.json by position
-    tables.sort(key=lambda table: last.get(table.name, 0))
+    last = {"league": 1, "worth": 2, "tasks": 3}  # scripts find the others in tables.json by position
+    tables.sort(key=lambda table: last.get(table.name.partition("-")[0], 0))
     figures = [item.file for item in report.items if isinstance(item, Picture) and not item.problem]
     for_papers = [f"{file.removesuffix('.svg')}.pdf" for file in figures]
     written = [*figures, *_write_tables(tables, folder), *for_papers]
@@ -168,7 +171,7 @@ def write_report(
 def _on_first_screen(contents: Contents, text: StudyText) -> list[Comparison]:
     """The comparisons whose verdict the overview or a claim shows."""
     shown = []
-    for comparison in contents.family.all:
+    for comparison in contents.family.all + contents.family.means:
         is_claimed = any(claim.is_about(comparison) for claim in text.claims)
         has_verdict = comparison.difference is not None and comparison.difference.pairs >= ENOUGH_PAIRS
         if has_verdict and (is_claimed or comparison in contents.headline):
@@ -257,6 +260,7 @@ def _markdown(report: Report) -> str:
         heading = "## Claim" if len(report.claims) == 1 else f"## Claim: {markdown(claim.text)}"
         appendix += [heading, _bullets([claim.tested, *claim.reasons])]
     main += [f"**{markdown(note)}**" for note in (report.note, *report.lengths) if note]
+    main += map(_item, report.by_task)
     main += [f"**{markdown(model)}**\n\n{_bullets(sentences)}" for model, sentences in report.findings.items()]
     main += [_item(picture) for picture in (report.overview, report.learned) if picture]
     if report.unigram_notes:

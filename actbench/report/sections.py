@@ -1,6 +1,5 @@
 """The sections of a report: its tables, and its figures as files that the page and the Markdown share."""
 
-import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -30,6 +29,7 @@ from actbench.report.figures.results import (
 from actbench.report.findings import ONE_CHECKPOINT
 from actbench.report.inspection import ANALYSES, BAND, analysis_table
 from actbench.report.provenance import provenance_tables
+from actbench.report.spelling import slug
 from actbench.report.tables.costs import cost_table, speedups_of_report
 from actbench.report.tables.differences import stated_differences, tables_by_kind
 from actbench.report.tables.grids import recipe_grid_table
@@ -37,9 +37,8 @@ from actbench.report.tables.league import league_table
 from actbench.report.tables.setup import setup_tables
 from actbench.report.tables.table import Table
 from actbench.report.tables.worth import worth_table
-from actbench.store import Run, identity_hash
+from actbench.store import Run
 
-MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes
 MAX_LEARNED = 4  # panels on the first screen
 LEARNED_CAPTION = "One line per layer, after training; dotted: before. Runs of the lowest seed."
 DIFFERENCES_CAPTION = (
@@ -273,9 +272,3 @@ def _plot_titled(runs: Sequence[tuple[str, Run]], path: Path) -> None:
 
 def _plot_by_layer(run: Run, path: Path) -> None:
     plot_by_layer(curves_of_runs([run]), path)
-
-
-def slug(name: str) -> str:
-    """Returns the name in a form that is safe in file names. If that changes it, a hash keeps it unique."""
-    words = re.sub(r"[^a-z0-9._]+", "-", name.lower())[:MAX_SLUG].strip("-.")
-    return words if words == name else f"{words}-{identity_hash({'label': name})[:4]}"

@@ -50,7 +50,7 @@ def length_notes(comparisons: Iterable[Comparison]) -> list[str]:
     for comparison in comparisons:
         training = training_of(comparison.variant.first)
         if comparison.difference and training:
-            steps.setdefault(comparison.cohort.name, []).append(training.steps)
+            steps.setdefault(comparison.cohort.model, []).append(training.steps)
     if not steps:
         return []
     models = [f"{value_range(of_model)} steps of {model}" for model, of_model in steps.items()]

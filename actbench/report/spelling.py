@@ -1,6 +1,8 @@
-"""The papers' spellings of the built-in activations, for figures and LaTeX. Data keep the registered names."""
+"""The papers' spellings of activations and tasks, and names that are safe for files. Data keep the registered names."""
 
 import re
+
+from actbench.store import identity_hash
 
 SPELLINGS = {
     "apl": "APL",
@@ -36,6 +38,32 @@ SPELLINGS = {
     "tanh": "tanh",
     "xielu": "xIELU",
 }
+TASK_SPELLINGS = {
+    "cola": "CoLA",
+    "sst2": "SST-2",
+    "mrpc": "MRPC",
+    "stsb": "STS-B",
+    "qqp": "QQP",
+    "mnli": "MNLI",
+    "qnli": "QNLI",
+    "rte": "RTE",
+    "wnli": "WNLI",
+    "squad": "SQuAD",
+    "squad_v2": "SQuAD 2.0",
+    "arc_challenge": "ARC-C",
+    "arc_easy": "ARC-E",
+    "blimp": "BLiMP",
+    "boolq": "BoolQ",
+    "copa": "COPA",
+    "hellaswag": "HellaSwag",
+    "lambada": "LAMBADA",
+    "mmlu_continuation": "MMLU-cont",
+    "openbookqa": "OpenBookQA",
+    "piqa": "PIQA",
+    "sciq": "SciQ",
+    "winogrande": "WinoGrande",
+}
+MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes
 # A word that stands alone: no part of a run's name, of a path, or of an option such as init=relu.
 WORD = re.compile(r"(?<![\w=.:/\\-])\w+(?![\w=/\\-]|[.:]\w)")
 
@@ -43,3 +71,14 @@ WORD = re.compile(r"(?<![\w=.:/\\-])\w+(?![\w=/\\-]|[.:]\w)")
 def spelled(text: str) -> str:
     """Returns the text with each built-in activation spelled as in its paper: "RAF (init=relu) minus GELU"."""
     return WORD.sub(lambda word: SPELLINGS.get(word[0], word[0]), text)
+
+
+def task_title(task: str) -> str:
+    """Returns a task as a paper's table heads its column."""
+    return TASK_SPELLINGS.get(task, task)
+
+
+def slug(name: str) -> str:
+    """Returns the name in a form that is safe in file names. If that changes it, a hash keeps it unique."""
+    words = re.sub(r"[^a-z0-9._]+", "-", name.lower())[:MAX_SLUG].strip("-.")
+    return words if words == name else f"{words}-{identity_hash({'label': name})[:4]}"

@@ -8,11 +8,13 @@ import itertools
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from actbench.activations import has_coefficients
 from actbench.analysis.claims import Claim
 from actbench.analysis.labels import activation_label, usual_partner, with_attention
 from actbench.analysis.statistics import ENOUGH_PAIRS
+from actbench.analysis.suites import GLUE, PROBES, ZERO_SHOT
 from actbench.config import Recipe
 from actbench.config.approximation import ApproximationSection
 from actbench.config.finetuning import WITHOUT_COEFFICIENTS
@@ -33,6 +35,13 @@ from actbench.study.shorter import why_not_shortened
 from actbench.training.hf.import_model import PREFIX
 
 Problems = Iterator[tuple[str, str, str]]  # the key, what is wrong there, and a hint
+
+
+class _PlannedTask(NamedTuple):
+    name: str
+    kind: str | None  # as a claim names the mean that it is part of
+    train_size: int | str | None
+
 
 # Runs that differ in a key that begins with one of these have losses that cannot be compared.
 DEFINE_THE_LOSS = ("corpus", "tokenizer", "validation", "model.family", "model.mask", "batch.length")
@@ -275,7 +284,8 @@ def _conflicting_claims(study: Study) -> Problems:
         share_a_model = first.model == second.model or None in (first.model, second.model)
         baseline = study.baseline_of(first.model or second.model)
         tests = {(each.about, each.activation, each.against or baseline, each.task) for each in (first, second)}
-        if share_a_model and len(tests) == 1:
+        share_a_size = first.train_size == second.train_size or None in (first.train_size, second.train_size)
+        if share_a_model and share_a_size and len(tests) == 1:
             yield f"claims.{j}", f"claims.{i} is about the same comparison", "leave one of them out"
 
 
@@ -299,7 +309,7 @@ def _claim_problems(claim: Claim, key: str, study: Study, runs: _PlannedRuns) ->
 
 def _shapes_problems(claim: Claim, key: str, recipes: Sequence[Recipe]) -> Problems:
     """Finds keys that only a difference has, and models whose layers learn no functions to compare."""
-    for name in ("against", "task", "direction", "margin"):
+    for name in ("against", "task", "train_size", "direction", "margin"):
         if getattr(claim, name):
             yield f"{key}.{name}", "a claim about shapes has none", "leave it out"
     activation = short_name(activation_in_label(claim.activation))
@@ -340,18 +350,35 @@ def _too_few_pairs(claim: Claim, key: str, study: Study, runs: _PlannedRuns) -> 
         yield key, message, "leave the claim out or add seeds"
 
 
-def _unknown_task(claim: Claim, key: str, tasks: set[str]) -> Problems:
-    if claim.task is not None and claim.task not in tasks:
+def _unknown_task(claim: Claim, key: str, tasks: set[_PlannedTask]) -> Problems:
+    """Finds a task, a mean or a number of examples that the study does not have."""
+    claimed = [task for task in tasks if claim.task and claim.task in (task.name, task.kind)]
+    of_size = {task.name for task in claimed if claim.train_size in (None, task.train_size)}
+    if claim.task is not None and not claimed:
+        known = {task.name for task in tasks} | {task.kind for task in tasks if task.kind}
         message = f"no run is fine-tuned or scored on the claim's task, '{claim.task}'"
-        yield f"{key}.task", message, nearest(claim.task, sorted(tasks))
+        yield f"{key}.task", message, nearest(claim.task, sorted(known))
+    elif claim.train_size is not None and not of_size:
+        sizes = sorted({str(task.train_size) for task in claimed if task.train_size})
+        hint = f"the study has {' and '.join(sizes)}" if sizes else "leave it out"
+        yield f"{key}.train_size", f"no run of the claim is fine-tuned with {claim.train_size} examples", hint
+    elif len(of_size) == 1 and claim.task not in of_size:
+        yield f"{key}.task", f"'{claim.task}' is a mean, which takes two tasks or more", f"write {min(of_size)}"
 
 
-def _tasks(study: Study, recipes: Sequence[Sequence[Recipe]]) -> set[str]:
+def _tasks(study: Study, recipes: Sequence[Sequence[Recipe]]) -> set[_PlannedTask]:
     """The tasks that any follow-up fine-tunes or scores on."""
-    tasks: set[str] = set()
+    tasks = set()
     for experiment, its_recipes in zip(study.experiments, recipes, strict=True):
         if not its_recipes:  # its recipes have problems of their own
             continue
         for follow_up in experiment.follow_ups:
-            tasks.update(run.task for run in expected_runs(follow_up, its_recipes[0]) if run.task is not None)
+            kind: str | None = ZERO_SHOT
+            size: int | str | None = None
+            if isinstance(follow_up, FinetuneFollowUp):
+                kind = follow_up.finetune if follow_up.finetune in (GLUE, PROBES) else None
+                size = follow_up.settings.train_size or "all"
+            for name in filter(None, (run.task for run in expected_runs(follow_up, its_recipes[0]))):
+                is_transfer = name not in follow_up.task_names
+                tasks.add(_PlannedTask(name, None if is_transfer else kind, size))
     return tasks

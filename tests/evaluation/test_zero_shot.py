@@ -2,6 +2,7 @@
 
 import json
 import math
+import re
 
 import pytest
 import torch
@@ -46,6 +47,12 @@ def test_a_study_scores_its_decoders_and_the_command_finds_the_runs(study_file, 
     command.zero_shot([parent.id], "pick,lambada,blimp", data, runs=tmp_path / "runs", as_json=True)
     output, messages = capsys.readouterr()
     pick, lambada, blimp = json.loads(output)["results"]
+    (over_tasks,) = json.loads(output)["over_tasks"]
+    mean = sum(result["headline"]["value"] for result in (pick, lambada, blimp)) / 3
+    assert (over_tasks["mean"], over_tasks["subsets"]) == (pytest.approx(mean), ["lambada", "blimp"])
+    assert r"| BLiMP\* | LAMBADA\* | pick | mean |" in report and f"| {100 * mean:.1f} |" in report
+    command.zero_shot([parent.id], "pick,lambada,blimp", data, runs=tmp_path / "runs")
+    assert re.search(f"mean of 3 .* {mean:.4f}", capsys.readouterr().out)
     assert messages == "", "nothing is measured again"
     assert pick["headline"] == {"metric": "acc_norm", "value": pick["scores"]["acc_norm"]}
     assert (pick["cut_contexts"], pick["split_continuations"], pick["subset"], lambada["subset"]) == (2, 1, False, True)
@@ -85,6 +92,9 @@ def test_scores_are_paired_by_seed_and_kept_apart_from_fine_tuning(tmp_path):
     _, raf = family.zero_shot
     assert (raf.difference.mean, raf.difference.pairs) == (pytest.approx(2.05), 6)
     assert judge(Claim(text="t", activation="raf", task="piqa"), compare(runs, "gelu"))[0] == "supported"
+    more = [scored(run, "sciq", 0.3) for run in runs if run.kind == "pretrain"]
+    verdict, (finding,) = judge(Claim(text="t", activation="raf", task="zero-shot"), compare(runs + more, "gelu"))
+    assert (verdict, finding.difference.mean) == ("supported", pytest.approx(2.05 / 2))
     assert "piqa (10 of 20)" in " ".join(caveats(runs, "gelu"))
 
 

@@ -99,6 +99,24 @@ def test_the_set_up_names_shape_and_training_and_where_activations_differ(tmp_pa
     assert dict(row.cells for row in finetuning.rows)["context (tokens)"] == "37", "less than the setting allows"
 
 
+def test_the_set_up_names_every_departure_from_the_family(tmp_path):
+    def cells(**recipe):
+        table, _ = setup_tables(compare([fake_runs.pretrain(tmp_path, steps=5, recipe=recipe)], "gelu"))
+        return dict(row.cells for row in table.rows)
+
+    bert = fake_runs.pretrain(tmp_path, steps=10).info["recipe"]["model"]
+    changes = {"positions": "rotary", "attention_start": "local", "norm_placement": "pre", "pooling": "mean"}
+    assert dict(cells(model=bert | changes, batch={"sequences": 32, "echo": 0.5}).items() - cells().items()) == {
+        "positions": "rotary",
+        "attention at the start": "local (usually random)",
+        "norm placement": "pre (usually post)",
+        "pooling": "mean (usually cls)",
+        "echo (share of sequences that repeat pieces)": "0.5 (usually 0)",
+    }
+    decoder = cells(model=bert | {"family": "gpt", "recency_bias": True})
+    assert (decoder["recency bias"], decoder["tied embeddings"]) == ("yes (usually no)", "yes")
+
+
 def test_figures_are_pdf_too_and_only_what_a_paper_shows_is_respelled(report):
     figures = sorted(report.glob("figures/*.svg"))
     assert len(figures) == 3

@@ -92,7 +92,8 @@ def test_findings_state_each_significant_difference_and_why_others_are_not(tmp_p
         "relu2 is 0.300 nats worse than gelu.",
         "The difference of mish and relu to gelu is inconclusive.",
         "The difference of raf to gelu has too few seeds (it takes 6 pre-training seeds to tell).",
-        "On cola (stand-in) and rte (stand-in), the difference of mish to gelu has too few seeds "
+        "On cola (stand-in), rte (stand-in) and stand-in tasks (mean of 2), "
+        "the difference of mish to gelu has too few seeds "
         "(it takes 6 pre-training seeds to tell).",
     ]
     assert findings(compare(runs[:1], "gelu")) == {"bert-nano": ["Only gelu was run: there is nothing to compare."]}

@@ -81,7 +81,8 @@ def finetune(
     headline = {"metric": "accuracy", "value": value}
     result = {"task": task, "scores": scores or {"dev": {"accuracy": value}}, "headline": headline}
     trained = {"trained_parameters": 434_816, "trained_parameters_without_head": 434_686}
-    work = {"epochs": 5, "best_epoch": 3, "seconds": 12.5, "train_examples": settings["train_size"], **trained}
+    n_examples = settings["train_size"] or 5000
+    work = {"epochs": 5, "best_epoch": 3, "seconds": 12.5, "train_examples": n_examples, **trained}
     return follow_up(folder, parent, {"kind": "finetune", **about}, {**result, "selection": selection, **work})
 
 

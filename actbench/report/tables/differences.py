@@ -18,6 +18,7 @@ from actbench.report.numbers import (
     with_interval,
 )
 from actbench.report.tables import scores as score_tables
+from actbench.report.tables.by_task import suite_tables
 from actbench.report.tables.grids import grid_table
 from actbench.report.tables.scores import ACTIVATION, MEAN_SCORE, MODEL, PAIR, TASK, pair_of, row_of, task_name
 from actbench.report.tables.table import Column, Table, estimate, number, text
@@ -49,7 +50,7 @@ def result_tables(family: Family, difference: float | None = None, power: float 
     tables = []
     for _, of_kind in tables_by_kind(family, difference, power):
         tables += of_kind
-    tables.append(stated_differences(family))
+    tables += [stated_differences(family), *suite_tables(family)]
     return [table for table in tables if table.rows]
 
 
@@ -135,7 +136,7 @@ def one_pretraining_table(family: Family) -> Table:
 
 
 def tasks_table(family: Family, *, zero_shot: bool = False) -> Table:
-    """A row for each activation and model with several tasks: interquartile mean, P of improvement, mean."""
+    """A row for each activation and suite with several tasks: interquartile mean, P of improvement, mean."""
     comparisons = family.zero_shot if zero_shot else family.finetuning
     variants = aggregates.over_tasks(comparisons)
     rows = []
@@ -326,10 +327,9 @@ def _skew_note(comparison: Comparison) -> str:
 def _task_notes(comparisons: Sequence[Comparison], variants: Sequence[aggregates.TaskScores]) -> list[str]:
     """For every model, its tasks and the score that represents each task."""
     notes = []
+    of_suite = aggregates.by_suite(comparisons)
     for model in dict.fromkeys(variant.model for variant in variants):
-        by_task = {
-            str(comparison.cohort.task): comparison for comparison in comparisons if comparison.cohort.name == model
-        }
+        by_task = {str(comparison.cohort.task): comparison for comparison in of_suite[model]}
         sets = {task: list(comparison.variant.first.scores) for task, comparison in by_task.items()}
         notes.append(f"{model}: over {', '.join(map(task_name, by_task.values()))}. {aggregates.how_counted(sets)}")
     return notes
@@ -338,8 +338,8 @@ def _task_notes(comparisons: Sequence[Comparison], variants: Sequence[aggregates
 def _missing(comparisons: Sequence[Comparison], variants: Sequence[aggregates.TaskScores]) -> list[str]:
     """Names the variants that have no seed with all tasks."""
     models = {variant.model for variant in variants}
-    of_models = [comparison for comparison in comparisons if comparison.cohort.name in models]
-    missing = {(comparison.cohort.name, comparison.variant.label) for comparison in of_models}
+    of_suite = aggregates.by_suite(comparisons)
+    missing = {(model, comparison.variant.label) for model in models for comparison in of_suite[model]}
     missing -= {(variant.model, variant.label) for variant in variants}
     names = ", ".join(f"{model} {label}" for model, label in sorted(missing))
     return [f"Left out, without a seed that was run on all tasks: {names}."] if missing else []

@@ -8,9 +8,11 @@ from actbench.analysis.cohorts import Cohort, Variant
 from actbench.analysis.comparisons import Comparison, Family, results
 from actbench.analysis.grids import tuning_mode
 from actbench.analysis.statistics import Spread, spread
+from actbench.analysis.suites import TITLES, Suite
 from actbench.config.finetuning import FULL
 from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural
 from actbench.report.tables.table import Column, Table, number, text
+from actbench.store import Run
 from actbench.store.schema import Measure, SetLoss
 
 MODEL, TASK, ACTIVATION = text("model"), text("task", "_task"), text("activation")
@@ -42,12 +44,27 @@ def pair_of(label: str, against: str | None) -> dict[str, object]:
 
 
 def task_name(comparison: Comparison) -> str:
-    """Returns the task's name, marked if its data is a stand-in, a subset, or few-shot."""
-    cohort, info = comparison.cohort, comparison.variant.first.info
-    shots = info["data"].get("shots")
-    marks = {"stand-in": info["task"]["stand_in"], "subset": info["data"].get("subset"), f"{shots}-shot": shots}
-    applying = ", ".join(mark for mark, applies in marks.items() if applies)
-    return f"{cohort.task} ({applying})" if applying else str(cohort.task)
+    """Returns the task's name with its marks, or that of a mean over tasks."""
+    cohort = comparison.cohort
+    if isinstance(cohort, Suite):
+        n_subsets = sum("subset" in task_marks(part.variants[0].first) for part in cohort.parts.values())
+        subsets = f", {plural(n_subsets, 'subset')}" if n_subsets else ""
+        return f"{TITLES[str(cohort.task)]} (mean of {len(cohort.tasks)}{subsets})"
+    return marked_task(comparison.variant.first)
+
+
+def marked_task(run: Run) -> str:
+    """Returns the run's task, as in "rte" or "qqp (subset)"."""
+    marks = task_marks(run)
+    return f"{run.task} ({', '.join(marks)})" if marks else str(run.task)
+
+
+def task_marks(run: Run) -> list[str]:
+    """Says whether the data of the run's task is a stand-in, a subset, or few-shot."""
+    data = run.info["data"]
+    shots = data.get("shots")
+    marks = {"stand-in": run.info["task"]["stand_in"], "subset": data.get("subset"), f"{shots}-shot": shots}
+    return [mark for mark, applies in marks.items() if applies]
 
 
 def unigram_notes(compared: Iterable[Cohort]) -> list[str]:

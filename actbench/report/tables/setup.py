@@ -8,6 +8,7 @@ from typing import Any
 from actbench.analysis.cohorts import Cohort, grouped
 from actbench.analysis.comparisons import Family
 from actbench.config.schema import GptSection, Recipe
+from actbench.config.section import Section
 from actbench.report.numbers import NOTHING, count, join, value_range
 from actbench.report.short_runs import tokens_per_parameter
 from actbench.report.tables.table import Column, Row, Table, text
@@ -29,6 +30,26 @@ FINETUNING = {  # keys of the settings, with their names for readers
     "clip_norm": "gradient clipping",
     "tune": "trained parameters",
     "protocol": "protocol",
+}
+# Keys that have a row of their own, or are part of an activation's label. Any other key of the model, the batch or the
+# recipe's fine-tuning is shown wherever it departs from its default, so that a new key cannot be forgotten.
+SHOWN_ELSEWHERE = {
+    *("layout", "positions", "dropout", "moe", "experts", "top_k", "sequences", "length", "accumulate", "lr"),
+    *("activation", "activation_overrides", "activation_scale", "tie_embeddings"),
+}
+DEPARTURES = {  # the names for readers of keys that do not explain themselves
+    "attention_start": "attention at the start",
+    "center_scores": "a score's head starts at the mean",
+    "echo": "echo (share of sequences that repeat pieces)",
+    "ffn_in_std": "initial sd of feed-forward inputs",
+    "ffn_width": "rule for the feed-forward width",
+    "head_gelu": "GELU of the head",
+    "init_outputs": "initial output projections",
+    "init_std": "initial sd of weights",
+    "mask_fraction": "masked (share of tokens)",
+    "n_kv_heads": "key/value heads",
+    "qk_norm": "norm of queries and keys",
+    "rope_theta": "base of rotary positions",
 }
 
 
@@ -113,6 +134,9 @@ def _pretraining(run: Run) -> Settings:
     recipe, length = run.recipe, tokens_per_parameter(run)
     return {
         **_model(run),
+        **_departures(recipe.batch),
+        **_departures(recipe.finetuning),
+        "objective": "masked tokens, no next-sentence task" if recipe.model.family == "bert" else "next token",
         "tokenizer": recipe.tokenizer.file or TOKENIZERS[recipe.tokenizer.kind],
         "starts from": recipe.start and Path(recipe.start.run).name,
         **_optimizer(recipe),
@@ -139,7 +163,29 @@ def _model(run: Run) -> Settings:
         "context (tokens)": run.recipe.batch.length,
         "vocabulary": _vocabulary(run),
         "dropout": model.dropout,
+        # LLaMA's are not tied and GPT-2's are, so no default stands for both.
+        "tied embeddings": _in_words(model.tie_embeddings) if isinstance(model, GptSection) else None,
+        **_departures(model),
+        **(_departures(moe) if moe else {}),
     }
+
+
+def _departures(section: Section) -> Settings:
+    """The section's keys that are not at their defaults, as in {"pooling": "mean (usually cls)"}."""
+    settings: Settings = {}
+    for key, field in type(section).model_fields.items():
+        value = getattr(section, key)
+        if key in SHOWN_ELSEWHERE or field.is_required() or value == field.default:
+            continue
+        usual = "" if field.default is None else f" (usually {_in_words(field.default)})"
+        settings[DEPARTURES.get(key, _in_words(key))] = _in_words(value) + usual
+    return settings
+
+
+def _in_words(value: object) -> str:
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    return _shown(value).replace("_", " ")
 
 
 def _vocabulary(run: Run) -> int:

@@ -1,4 +1,4 @@
-"""The tables that `study run` prints at its end: each difference with its verdict, then the verdict on each claim."""
+"""The tables with which `study run` ends: each difference with its verdict, the scores by task, and the claims."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -7,11 +7,13 @@ from itertools import chain
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.exchange import Worth
-from actbench.analysis.verdicts import LIMIT, Policy, in_words
+from actbench.analysis.suites import Suite
+from actbench.analysis.verdicts import LIMIT, in_words
 from actbench.report.claims import PROVISIONAL, ClaimText
 from actbench.report.findings import size_notes
 from actbench.report.numbers import join, p_value, scale_of, with_interval
 from actbench.report.short_runs import length_notes
+from actbench.report.tables.by_task import suite_tables, verdict_on
 from actbench.report.tables.scores import ACTIVATION, MODEL, recall_accuracy, row_of, task_name
 from actbench.report.tables.table import Table, number, text
 from actbench.report.tables.worth import worth_sentence
@@ -21,16 +23,16 @@ CORRECTED = (
     "Each p is corrected for a model's comparisons, and its interval is widened to agree with it. A claim stated in "
     "advance is tested alone."
 )
-UNTESTED = "not tested"  # a pretrained checkpoint has no pre-training seeds
+MEANS_APART = "The means over tasks are corrected among themselves."
 
 
 def verdicts_table(
     family: Family, claims: Sequence[ClaimText], not_begun: int, worth: Mapping[Comparison, Worth]
 ) -> Table:
-    """A row for each paired difference, followed by the table of claims. `not_begun` runs of the study are missing."""
+    """A row for each paired difference, followed by the tables of tasks and claims. `not_begun` runs are missing."""
     diverged = [run.id for run in family.unfinished if run.diverged]
     rows = []
-    by_cohort = grouped(family.all, lambda comparison: comparison.cohort)
+    by_cohort = grouped(family.all + family.means, lambda comparison: comparison.cohort)
     for comparison in chain(*by_cohort.values()):
         estimate = family.checkpoint_estimates.get(comparison)
         difference = (estimate or comparison).difference
@@ -38,15 +40,13 @@ def verdicts_table(
             continue
         scale = scale_of(comparison.cohort.task)
         interval = difference.interval or difference.interval_95
-        is_loss = comparison.cohort.task is None
-        policy = Policy(margin=difference.margin, judges_survivors=True, better="lower" if is_loss else "higher")
         row = {
             "result": _result(comparison),
             "against": comparison.partner.label,
             "pairs": difference.pairs,
             "difference": with_interval(difference.mean, interval, scale.digits, "+"),
             "p": difference.holm_p,
-            "verdict": UNTESTED if estimate else difference.verdict(policy, has_failures=bool(diverged)),
+            "verdict": verdict_on(difference, scale, is_tested=not comparison.cohort.from_checkpoint),
         }
         rows.append(row_of(comparison) | row)
     columns = [
@@ -61,6 +61,8 @@ def verdicts_table(
     ]
     notes = length_notes(family.all)
     notes.append(f"{CORRECTED} {PROVISIONAL}" if not_begun or family.unfinished else CORRECTED)
+    if any(comparison.difference for comparison in family.means):
+        notes.append(MEANS_APART)
     if diverged:
         notes.append(f"The verdicts cover only the runs that survived. These diverged: {join(diverged)}.")
     notes += size_notes(family.all)
@@ -71,9 +73,12 @@ def verdicts_table(
     for comparison, of_activation in worth.items():
         notes.append(worth_sentence(f"In {comparison.cohort.name}, {comparison.variant.label}", of_activation))
     differences = Table.of("verdicts", TITLE, columns, rows, notes)
-    if not claims:
-        return differences
-    return replace(differences, followed_by=claims_table(claims)) if rows else claims_table(claims)
+    tables = [table for table in (differences, *suite_tables(family), claims_table(claims)) if table.rows]
+    return _chained(*tables) if tables else differences
+
+
+def _chained(first: Table, *others: Table) -> Table:
+    return replace(first, followed_by=_chained(*others)) if others else first
 
 
 def claims_table(claims: Sequence[ClaimText]) -> Table:
@@ -102,4 +107,4 @@ def _result(comparison: Comparison) -> str:
     if cohort.task is None:
         return "validation loss" if cohort.text is None else f"loss on {cohort.text}"
     task = task_name(comparison)
-    return task if cohort.measure == "finetune" else f"{cohort.measure} {task}"
+    return task if cohort.measure == "finetune" or isinstance(cohort, Suite) else f"{cohort.measure} {task}"

@@ -1,0 +1,190 @@
+"""Groups a model's tasks into suites, such as GLUE with 100 examples: the tasks of one table, which share a mean.
+
+A suite is a cohort whose result is that mean. So it is compared, corrected and claimed about as a single task is.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from statistics import fmean
+
+from actbench.analysis.baselines import Baseline, baseline_in
+from actbench.analysis.cohorts import Cohort, Variant, grouped, setup
+from actbench.analysis.task_means import Results, seed_means
+from actbench.store.schema import Summary
+
+GLUE, PROBES, ZERO_SHOT, OWN = "glue", "probes", "zero-shot", "own-tables"
+GLUE_TASKS = ("cola", "sst2", "mrpc", "stsb", "qqp", "mnli", "qnli", "rte", "wnli")  # in the order of its leaderboard
+SQUAD_TASKS = ("squad", "squad_v2")  # each stands alone
+TITLES = {
+    GLUE: "GLUE",
+    PROBES: "stand-in tasks",
+    ZERO_SHOT: "zero-shot tasks",
+    OWN: "your own tasks",
+    "squad": "SQuAD",
+    "squad_v2": "SQuAD 2.0",
+}
+
+
+@dataclass(frozen=True, eq=False, kw_only=True)
+class SuiteVariant(Variant):
+    """One activation on a suite's tasks. Its `runs` are those of its first task."""
+
+    parts: Mapping[str, Variant]  # by task
+    results: Results
+
+    @property
+    def ids(self) -> tuple[str, ...]:
+        return tuple(run for part in self.parts.values() for run in part.ids)
+
+
+@dataclass(frozen=True, eq=False, kw_only=True)
+class Suite(Cohort):
+    """One model's cohorts on tasks of one kind, which is its `task`. Its `variants` are those that have a mean."""
+
+    parts: Mapping[str, Cohort]  # by task
+    rows: tuple[SuiteVariant, ...]  # every activation, even if it lacks a task
+    heading: str  # its kind and setting, as in "GLUE with 100 examples"
+
+    @property
+    def tasks(self) -> list[str]:
+        return list(self.parts)
+
+
+def task_score(summary: Summary) -> float:
+    """Returns a run's task score: its headline score, or for MNLI the mean over both evaluation sets."""
+    metric, value = summary["headline"]["metric"], summary["headline"]["value"]
+    sets = [scores for scores in summary["scores"].values() if isinstance(scores, dict)]
+    if len(sets) > 1:
+        return fmean(scores[metric] for scores in sets)
+    assert value is not None, "a run without a finite score is not compared"
+    return float(value)
+
+
+def suites(cohorts: Iterable[Cohort]) -> list[Suite]:
+    """Groups the cohorts of fine-tunings and of zero-shot scores. Each is in one suite."""
+    on_tasks = [cohort for cohort in cohorts if cohort.measure in ("finetune", "zero-shot")]
+    results = []
+    for heading, alike in sorted(grouped(on_tasks, _heading).items()):
+        for setting, of_setting in _by_setting(alike).items():
+            for of_model in grouped(of_setting, lambda cohort: cohort.model).values():
+                results += [_suite(parts, heading + setting) for parts in _each_task_once(of_model)]
+    return results
+
+
+def with_controls(all_suites: Sequence[Suite], baseline: Baseline) -> dict[Suite, list[Suite]]:
+    """Returns the suites that are no controls, each with its controls, the longest trained first.
+
+    A control has only the baseline. It stands beside a model that compares activations, or else is trained for longer.
+    """
+
+    def is_control(suite: Suite, main: Suite) -> bool:
+        is_comparable = suite.heading == main.heading and _data(suite) <= _data(main)
+        if not is_comparable or not _has_only_baseline(suite, baseline):
+            return False
+        return not _has_only_baseline(main, baseline) or _tokens(suite) < _tokens(main)
+
+    longest_first = sorted(all_suites, key=_tokens, reverse=True)
+    controls = {}
+    for suite in all_suites:
+        if not any(is_control(suite, main) for main in all_suites):
+            controls[suite] = [other for other in longest_first if is_control(other, suite)]
+    return controls
+
+
+def _kind(cohort: Cohort) -> str:
+    if cohort.measure == "zero-shot":
+        return ZERO_SHOT
+    if cohort.variants[0].first.info["task"]["stand_in"]:
+        return PROBES
+    if cohort.task in SQUAD_TASKS:
+        return str(cohort.task)
+    return GLUE if cohort.task in GLUE_TASKS else OWN
+
+
+def _heading(cohort: Cohort) -> str:
+    title = TITLES[_kind(cohort)]
+    return title if cohort.train_size is None else f"{title} with {cohort.train_size} examples"
+
+
+def _by_setting(cohorts: Sequence[Cohort]) -> dict[str, list[Cohort]]:
+    """Splits the cohorts by the settings that one model has several values of on one task, as in ", epochs 3".
+
+    Any other setting may differ from task to task, as a paper's learning rates do.
+    """
+    settings = {cohort: _settings(cohort) for cohort in cohorts}
+    varied: set[str] = set()
+    for first, *others in grouped(cohorts, lambda cohort: (cohort.model, cohort.task)).values():
+        for other in others:
+            varied.update(key for key, value in settings[first].items() if settings[other].get(key) != value)
+    return grouped(cohorts, lambda cohort: "".join(f", {key} {settings[cohort].get(key)}" for key in sorted(varied)))
+
+
+def _settings(cohort: Cohort) -> dict[str, object]:
+    variant = cohort.variants[0]
+    chosen = [key for choice in variant.choices.values() for key in choice.chosen.values]
+    shared = setup(variant.first, chosen)
+    data = "subset" if variant.first.info["data"].get("subset") else "whole"
+    return {**shared["finetune"], **shared["hardware"], "data": data}
+
+
+def _each_task_once(cohorts: list[Cohort]) -> Iterator[list[Cohort]]:
+    """A model may still have a task twice, on other data. Then only the cohorts' names tell which belong together."""
+    if len({cohort.task for cohort in cohorts}) == len(cohorts):
+        yield cohorts
+    else:
+        yield from grouped(cohorts, lambda cohort: cohort.name).values()
+
+
+def _suite(cohorts: Sequence[Cohort], heading: str) -> Suite:
+    first = cohorts[0]
+    by_task = {str(cohort.task): cohort for cohort in cohorts}
+    tasks = sorted(by_task, key=GLUE_TASKS.index) if _kind(first) == GLUE else sorted(by_task)
+    by_label: dict[str, dict[str, Variant]] = {}
+    for task in tasks:
+        for variant in by_task[task].variants:
+            by_label.setdefault(variant.label, {})[task] = variant
+    rows = tuple(_variant(by_label[label], is_averaged=len(tasks) > 1) for label in sorted(by_label))
+    complete = tuple(row for row in rows if seed_means(row.results, tasks))
+    labels = frozenset(by_label).union(*(cohort.unfinished for cohort in cohorts))
+    return Suite(
+        name=first.name if all(cohort.name == first.name for cohort in cohorts) else first.model,
+        task=_kind(first),
+        text=None,
+        measure=first.measure,
+        variants=complete,
+        unfinished=labels - {variant.label for variant in complete},
+        model=first.model,
+        parts={task: by_task[task] for task in tasks},
+        rows=rows,
+        heading=heading,
+    )
+
+
+def _variant(parts: Mapping[str, Variant], *, is_averaged: bool) -> SuiteVariant:
+    """A task that stands alone keeps its headline score, which its own test is about."""
+
+    def percent(summary: Summary) -> float:
+        score = task_score(summary) if is_averaged else summary["headline"]["value"]
+        assert score is not None, "a run without a finite score is not compared"
+        return 100 * score
+
+    results = {}
+    for task, variant in parts.items():
+        results[task] = {seeds: percent(run.summary) for seeds, run in variant.runs.items()}
+    first = next(iter(parts.values()))
+    return SuiteVariant(first.label, first.runs, parts=parts, results=results)
+
+
+def _has_only_baseline(suite: Suite, baseline: Baseline) -> bool:
+    if len(suite.variants) != 1 or suite.unfinished:
+        return False
+    return suite.find_variant(baseline_in(suite, baseline)) is not None
+
+
+def _data(suite: Suite) -> set[tuple[str, str]]:
+    return {(task, cohort.variants[0].first.info["data"]["hash"]) for task, cohort in suite.parts.items()}
+
+
+def _tokens(suite: Suite) -> int:
+    """How long its model was pre-trained; 0 if that is not recorded."""
+    return suite.rows[0].first.pretraining.summary.get("tokens", 0)

@@ -1,0 +1,57 @@
+"""The mean over tasks and its paired difference, as pure functions of numbers.
+
+A model's fine-tunings on a task are averaged first, then its tasks. That leaves one number for each pre-training seed,
+however many fine-tuning seeds there are, and whether or not other models have the same ones.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from statistics import fmean
+from typing import Any
+
+from actbench.analysis.estimates import pair_up
+from actbench.analysis.statistics import Aggregate, Difference, mean_by_pretraining, t_test
+
+Results = Mapping[str, Mapping[Any, float]]  # by task, and then by (pre-training seed, fine-tuning seed)
+
+
+def rows_by_seed(
+    results: Results, tasks: Sequence[str], aggregate: Aggregate = mean_by_pretraining
+) -> dict[Any, list[float]]:
+    """Returns the results in the order of `tasks`, for each seed that has them all."""
+    columns = [aggregate(results.get(task, {})) for task in tasks]
+    rows = {}
+    for seed in sorted(columns[0]):
+        if all(seed in column for column in columns):
+            rows[seed] = [column[seed] for column in columns]
+    return rows
+
+
+def seed_means(results: Results, tasks: Sequence[str], aggregate: Aggregate = mean_by_pretraining) -> list[float]:
+    """Returns the mean over `tasks` of each seed that has them all."""
+    return [fmean(row) for row in rows_by_seed(results, tasks, aggregate).values()]
+
+
+def task_means(results: Results, tasks: Sequence[str]) -> dict[str, float]:
+    """Returns each task's mean over the seeds that have all `tasks` or, if none has, over the seeds that it has."""
+    rows = rows_by_seed(results, tasks).values()
+    if rows:
+        return {task: fmean(row[i] for row in rows) for i, task in enumerate(tasks)}
+    return {task: fmean(mean_by_pretraining(results[task]).values()) for task in tasks if task in results}
+
+
+def mean_difference(treatment: Results, baseline: Results, tasks: Sequence[str]) -> Difference:
+    """Tests the difference of the means over `tasks`. A run without a partner of the same seeds is dropped."""
+    differences, dropped = {}, 0
+    for task in tasks:
+        first, second = treatment.get(task, {}), baseline.get(task, {})
+        differences[task] = pair_up(first, second)
+        dropped += len(first.keys() ^ second.keys())
+    return replace(t_test(seed_means(differences, tasks)), dropped=dropped)
+
+
+def shared_draws(seeds: Iterable[tuple[int, int]]) -> set[int]:
+    """Returns the fine-tuning seeds that several pre-training seeds have. Each draws the same examples for them all."""
+    uses = Counter(draw for _, draw in set(seeds))
+    return {draw for draw, n_pairs in uses.items() if n_pairs > 1}

@@ -1,0 +1,209 @@
+"""The table that papers print: a row for each activation, a column for each task, then their mean and its verdict.
+
+`task_table` takes plain numbers, on any scale. `suite_tables` fills it from runs.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
+
+from actbench.analysis.aggregates import how_counted
+from actbench.analysis.cohorts import grouped
+from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.statistics import Difference, spread
+from actbench.analysis.suites import GLUE, Suite, with_controls
+from actbench.analysis.task_means import Results, mean_difference, seed_means, task_means
+from actbench.analysis.verdicts import UNTESTED, Policy, in_words
+from actbench.report.caveats import draw_notes
+from actbench.report.findings import size_notes
+from actbench.report.numbers import Scale, fixed, join, plural, scale_of, value_range, with_interval
+from actbench.report.spelling import slug, task_title
+from actbench.report.tables.scores import task_marks
+from actbench.report.tables.table import Column, Table, number, text
+
+EXPORTED = ("mean", "interval", "interval_95", "p_value", "holm_p", "pairs", "dropped")  # of a difference
+SUBSET = "*"
+
+
+@dataclass(frozen=True)
+class TaskRow:
+    """An activation or a control. `difference` is that of its mean to the row `against`."""
+
+    label: str
+    results: Results
+    difference: Difference | None = None
+    against: str | None = None
+    runs: tuple[str, ...] = ()
+    is_tested: bool = True
+
+
+def task_table(name: str, title: str, headings: Mapping[str, str], rows: Sequence[TaskRow], scale: Scale) -> Table:
+    """The table of the tasks that have `headings`. A row that lacks one of them has no mean."""
+    tasks, show = list(headings), fixed(scale.digits - 1)
+
+    def task_column(task: str) -> Column:
+        return number(headings[task], lambda row: row["tasks"][task], show)
+
+    columns = [text("activation"), *map(task_column, tasks)]
+    if len(tasks) > 1:
+        columns.append(number("mean", "over_tasks.mean", show))
+    if any(row.difference for row in rows):
+        columns.append(number("Δ mean [95 %]" if len(tasks) > 1 else "Δ [95 %]", "_difference"))
+        columns.append(text("verdict", show=in_words))
+    return Table.of(name, title, columns, [_values(row, tasks, scale) for row in rows])
+
+
+def verdict_on(difference: Difference, scale: Scale, *, is_tested: bool = True) -> str:
+    """A report's verdict on a difference. It covers the runs that have survived."""
+    if not is_tested:
+        return UNTESTED
+    return difference.verdict(Policy(margin=difference.margin, better="higher" if scale.better > 0 else "lower"))
+
+
+def suite_tables(family: Family) -> list[Table]:
+    """A table for each model and suite of tasks. The controls are rows of it."""
+    tables = []
+    for suite, controls in with_controls(family.suites, family.baseline).items():
+        first = next(iter(suite.parts.values()))
+        tested = suite if len(suite.tasks) > 1 else first
+        comparisons = [each for each in (*family.means, *family.all) if each.cohort is tested]
+        rows = _rows(suite, controls, comparisons)
+        name = f"tasks-{suite.task}"
+        if isinstance(first.train_size, int):
+            name += f"-{first.train_size}"
+        title = f"{suite.model} on {suite.heading}: scores in percent"
+        table = task_table(name, title, _headings(suite), rows, scale_of(suite.task))
+        notes = [
+            *_on_scores(suite, rows),
+            *_on_differences(comparisons, rows),
+            *_on_controls(controls),
+            *size_notes(comparisons),
+            *draw_notes(suite.parts.values()),
+        ]
+        if family.unfinished:
+            notes.append(f"The report leaves out {plural(len(family.unfinished), 'failed or unfinished run')}.")
+        tables.append((suite, replace(table, notes=tuple(notes))))
+    return _with_unique_names(tables)
+
+
+def _values(row: TaskRow, tasks: Sequence[str], scale: Scale) -> dict[str, object]:
+    means = seed_means(row.results, tasks)
+    values: dict[str, object] = {
+        "activation": row.label,
+        "tasks": dict.fromkeys(tasks) | task_means(row.results, tasks),
+        "over_tasks": asdict(spread(means)) if means else None,
+        "against": row.against,
+        "runs": row.runs,
+    }
+    if row.difference is not None:
+        values["difference"] = {key: getattr(row.difference, key) for key in EXPORTED}
+        values["_difference"] = _amount(row.difference, scale)
+        values["verdict"] = verdict_on(row.difference, scale, is_tested=row.is_tested)
+    return values
+
+
+def _amount(difference: Difference, scale: Scale) -> str:
+    return with_interval(difference.mean, difference.interval, scale.digits - 1, "+")
+
+
+def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Comparison]) -> list[TaskRow]:
+    """The baseline, the other activations, and then the controls."""
+    usual = {comparison.variant.label: comparison for comparison in comparisons if not comparison.stated}
+    baseline, rows = None, []
+    for variant in suite.rows:
+        row = TaskRow(variant.label, variant.results, runs=variant.ids)
+        comparison = usual.get(variant.label)
+        if comparison and comparison.is_baseline:
+            baseline = row
+        elif comparison and comparison.partner:
+            is_tested = not comparison.cohort.from_checkpoint
+            row = replace(row, difference=comparison.difference, against=comparison.partner.label, is_tested=is_tested)
+        rows.append(row)
+    rows.sort(key=lambda row: row is not baseline)
+    for control in controls:
+        (variant,) = control.rows
+        row = TaskRow(control.model, variant.results, runs=variant.ids, is_tested=not control.from_checkpoint)
+        if baseline and control.tasks == suite.tasks:
+            difference = mean_difference(row.results, baseline.results, suite.tasks)
+            row = replace(row, difference=difference, against=baseline.label)
+        rows.append(row)
+    return rows
+
+
+def _headings(suite: Suite) -> dict[str, str]:
+    headings = {}
+    for task, cohort in suite.parts.items():
+        marks = task_marks(cohort.variants[0].first)
+        title = task_title(task) + (SUBSET if "subset" in marks else "")
+        headings[task] = " ".join([title, *(mark for mark in marks if mark.endswith("-shot"))])
+    return headings
+
+
+def _on_scores(suite: Suite, rows: Sequence[TaskRow]) -> Iterator[str]:
+    """Says what is averaged, and what is missing."""
+    headings = _headings(suite)
+    runs = {task: cohort.variants[0].first for task, cohort in suite.parts.items()}
+    n_seeds = {row.label: len(seed_means(row.results, suite.tasks)) for row in rows}
+    sentences = []
+    if counts := list(filter(None, n_seeds.values())):
+        seeds = f"{value_range(counts)} pre-training {'seeds' if max(counts) > 1 else 'seed'}"
+        tasks = f"{join(headings.values())}, with " if len(headings) > 1 else ""
+        sentences.append(f"The mean is over {tasks}{seeds}.")
+    if any("subset" in task_marks(run) for run in runs.values()):
+        sentences.append(f"A task with {SUBSET} is a subset of the published set.")
+    if suite.task != GLUE:
+        by_metric = grouped(runs, lambda task: runs[task].summary["headline"]["metric"])
+        metrics = [f"{metric} on {join(map(task_title, tasks))}" for metric, tasks in by_metric.items()]
+        sentences.append(f"The metric is {'; '.join(metrics)}.")
+    elif len(runs) > 1:
+        sentences.append(how_counted({task: list(run.scores) for task, run in runs.items()}))
+    yield " ".join(sentences)
+    if lacking := [label for label, n in n_seeds.items() if not n]:
+        yield f"No mean for {join(lacking)}: no seed has all the tasks."
+
+
+def _on_differences(comparisons: Sequence[Comparison], rows: Sequence[TaskRow]) -> Iterator[str]:
+    """Says what each row is compared with, and gives the differences of the study's further pairs."""
+    differences = [row.difference for row in rows if row.difference]
+    if differences:
+        note = f"Δ is the difference to {rows[0].label}, paired by seed."
+        n_tests = max(difference.tests for difference in differences)
+        if n_tests > 1:
+            note += f" Intervals are widened to agree with Holm's test of {n_tests} comparisons."
+        if dropped := sum(difference.dropped for difference in differences):
+            note += f" It leaves out {plural(dropped, 'run')} without a partner."
+        yield note
+    for comparison in comparisons:
+        label, difference = comparison.variant.label, comparison.difference
+        if comparison.stated and difference:
+            scale = scale_of(comparison.cohort.task)
+            verdict = verdict_on(difference, scale, is_tested=not comparison.cohort.from_checkpoint)
+            yield f"{label} minus {comparison.against}: {_amount(difference, scale)}, {in_words(verdict)}."
+        elif comparison.against:
+            yield f"{label} is compared with {comparison.against} instead."
+
+
+def _on_controls(controls: Sequence[Suite]) -> Iterator[str]:
+    described = []
+    for control in controls:
+        (variant,) = control.rows
+        steps = variant.first.pretraining.summary.get("steps")
+        length = f" after {plural(steps, 'step')}" if steps else ""
+        described.append(f"{control.model} ({variant.label}{length})")
+    if described:
+        yield f"Controls, each tested alone: {join(described)}."
+
+
+def _with_unique_names(tables: Sequence[tuple[Suite, Table]]) -> list[Table]:
+    """Adds the model to the names of tables that would share a file, and then the setting."""
+    names = Counter(table.name for _, table in tables)
+    with_model = Counter((table.name, suite.name) for suite, table in tables)
+    unique = []
+    for suite, table in tables:
+        words = [table.name]
+        if names[table.name] > 1:
+            words.append(suite.name)
+        if with_model[table.name, suite.name] > 1:
+            words.append(suite.heading)
+        unique.append(replace(table, name=slug("-".join(words))))
+    return unique

@@ -1,0 +1,193 @@
+"""The table with a column for each task: its means, verdicts and controls, and claims about a mean."""
+
+import csv
+import json
+import re
+import shutil
+import subprocess
+from datetime import UTC, datetime
+
+import numpy as np
+import pytest
+from scipy import stats
+
+from actbench.analysis.claims import Claim, Statement
+from actbench.analysis.comparisons import PlannedComparison, compare
+from actbench.analysis.suites import GLUE_TASKS, SQUAD_TASKS
+from actbench.analysis.task_means import mean_difference
+from actbench.data.tasks import glue, squad
+from actbench.report.caveats import caveats
+from actbench.report.claims import claim_text
+from actbench.report.numbers import LOSS
+from actbench.report.page import StudyText, write_report
+from actbench.report.tables.by_task import TaskRow, suite_tables, task_table
+from actbench.report.tables.differences import tasks_table
+from actbench.study import load_study
+from support import fake_runs
+from support.faults import refusal
+from support.studies import experiment
+
+GAINS = 2 + 100 * np.array(fake_runs.NOISE)  # of SiLU with 100 examples, in points, by seed
+EIGHT = {task: 40 + 5 * i for i, task in enumerate(glue.GROUPS["raft"])}  # their mean is 57.5
+ON_GLUE = {"text": "SiLU is better.", "activation": "silu", "model": "bert-nano", "task": "glue"}
+
+
+def model(root, activation, seed=0, steps=20, **more):
+    return fake_runs.pretrain(root, activation, seed, layers=1, steps=steps, **more)
+
+
+def tuned(parent, scores, plus=0.0, draw=0, train_size=100, **settings):
+    """A fine-tuning on each task, with its score in percent."""
+    runs, more = [], {"stand_in": False, "settings": {"train_size": train_size, **settings}}
+    for task, score in scores.items():
+        runs.append(fake_runs.finetune(parent.folder.parent, parent, task, draw, score=(score + plus) / 100, **more))
+        runs[-1].info["data"]["subset"] = task == "qqp"
+    return runs
+
+
+@pytest.fixture(scope="module")
+def runs(tmp_path_factory):
+    """Each seed has its own draw. SiLU wins with 100 examples, and loses with all, which only some tasks have."""
+    root, runs = tmp_path_factory.mktemp("runs"), []
+    for seed, gain in enumerate(GAINS):
+        for activation, plus in (("gelu", 0), ("silu", gain), ("relu", gain - 1.9)):
+            parent = model(root, activation, seed)
+            runs += [parent, *tuned(parent, EIGHT, plus, draw=1000 * seed)]
+            runs += tuned(parent, {"cola": 60, "rte": 80, "squad": 10}, -plus, train_size=None)
+        control = model(root, "gelu", seed, steps=5, name="bert-brief")
+        runs += [control, *tuned(control, EIGHT, -5 * gain, draw=1000 * seed)]
+    return runs
+
+
+@pytest.fixture(scope="module")
+def report(runs, tmp_path_factory):
+    """Its folder, and the end of the study in 80 columns."""
+    folder = tmp_path_factory.mktemp("report")
+    claim = Claim(**ON_GLUE, train_size=100, paper="+5.71 points")
+    stated = Statement(time=datetime.now(UTC), finished=0, baseline="gelu", claims=(claim,))
+    return folder, write_report(folder, StudyText("Title", "", (claim,), statements=(stated,)), runs, "gelu").to_text(
+        80
+    )
+
+
+def test_each_kind_of_task_and_number_of_examples_has_its_own_mean(runs):
+    family = compare(runs, "gelu")
+    tables = {table.name: table for table in suite_tables(family)}
+    assert list(tables) == ["tasks-glue-100", "tasks-glue", "tasks-squad"]
+    assert [table.rows[0].values["over_tasks"]["mean"] for table in tables.values()] == pytest.approx([57.5, 70, 10])
+    assert [table.rows[2].cells[-1] for table in tables.values()] == ["better", "worse", "inconclusive"]
+    assert tables["tasks-squad"].rows[2].values["difference"]["holm_p"] > 0.05, "one task is corrected with the others"
+    assert {len(row.values["tasks"]) for row in tasks_table(family).rows} == {8, 2}
+    silu = tables["tasks-glue-100"].rows[2]
+    assert silu.values["difference"]["holm_p"] == pytest.approx(2 * stats.ttest_1samp(GAINS, 0).pvalue)
+    assert len(silu.runs) == 6 * 8
+
+
+def test_eight_tasks_and_their_mean_share_a_line_of_80_columns(report):
+    _, screen = report
+    assert max(map(len, screen.splitlines())) <= 80
+    assert re.search(r"activation +CoLA +SST-2 +MRPC +STS-B +QQP\* +MNLI +QNLI +RTE +mean\n", screen)
+    assert re.search(r"silu +42.0 +47.0 .* 77.0 +59.5\n", screen)
+    assert re.search(r"silu +\+2.0 \[\+0.9, \+3.1\] +better\n", screen)
+    low, high = stats.ttest_1samp(GAINS, 0).confidence_interval()
+    assert re.search(rf"\+5.71 points +\+2.02 \[\+{low:.2f}, \+{high:.2f}\].* supported", screen)
+
+
+def test_the_suites_know_every_task_that_can_be_loaded():
+    assert (tuple(glue.TASKS), tuple(squad.TASKS)) == (GLUE_TASKS, SQUAD_TASKS)
+
+
+def test_a_control_is_a_row_and_the_files_have_the_table(report):
+    folder, _ = report
+    rows = list(csv.DictReader((folder / "tables/tasks-glue-100.csv").read_text(encoding="utf-8").splitlines()))
+    verdicts = {row["activation"]: row["verdict"] for row in rows}
+    assert verdicts == {"gelu": "", "relu": "not shown", "silu": "better", "bert-brief": "worse"}
+    assert float(rows[3]["tasks.rte"]) == pytest.approx(75 - 5 * GAINS.mean())
+    assert float(rows[2]["difference.holm_p"]) == pytest.approx(stats.ttest_1samp(GAINS, 0).pvalue), "as claimed"
+    page = (folder / "report.html").read_text(encoding="utf-8")
+    assert 'id="table-tasks-glue-100"' in page and "qqp (subset), mnli" in page
+    assert "Only gelu" not in page and "The pairs share" not in page
+    tables = json.loads((folder / "tables.json").read_text(encoding="utf-8"))["tables"]
+    assert tables[0]["title"].startswith("Pre-training"), "scripts find the released tables by position"
+
+
+@pytest.mark.skipif(not shutil.which("pdflatex"), reason="needs pdflatex with booktabs (texlive-latex-recommended)")
+def test_pdflatex_sets_it_within_the_page(report, tmp_path):
+    table = (report[0] / "tables/tasks-glue-100.tex").read_text(encoding="utf-8")
+    assert re.search(r"CoLA & .* & RTE & mean", table)
+    document = [r"\documentclass{article}\usepackage{booktabs,graphicx}\begin{document}", table, r"\end{document}"]
+    (tmp_path / "paper.tex").write_text("\n".join(document), encoding="utf-8")
+    command = ["pdflatex", "-interaction=nonstopmode", "-draftmode", "paper.tex"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, errors="replace", check=False)
+    assert done.returncode == 0 and "Overfull" not in done.stdout, done.stdout
+
+
+def test_a_claim_on_a_mean_has_a_size_a_margin_and_a_rival(runs):
+    family = compare(runs, "gelu", stated=[PlannedComparison(activation="silu", against="relu")])
+    for keys, verdict in (
+        ({"train_size": 100}, "supported"),
+        ({"train_size": "all"}, "refuted"),
+        ({}, "refuted"),
+        ({"train_size": 100, "margin": 5}, "refuted"),
+        ({"train_size": 300}, "cannot be judged"),
+    ):
+        assert claim_text(Claim(**ON_GLUE, **keys), family).verdict == verdict
+    (finding,) = claim_text(Claim(**ON_GLUE, train_size=100, against="relu"), family).data["findings"]
+    assert finding["mean"] == pytest.approx(1.9)
+
+
+def test_a_claim_on_a_mean_that_the_study_lacks_is_refused(study_file, tiny_recipe, write):
+    tiny_recipe("bert")
+    few = {"finetune": "glue", "tasks": ["cola", "rte"], "seeds": [0], "settings": {"train_size": 100}}
+    experiments = [experiment(seeds=range(6), follow_ups=[few, {"finetune": "glue", "tasks": ["rte"], "seeds": [0]}])]
+
+    def study(*claims):
+        usual = {"text": "A claim.", "activation": "raf", "task": "glue"}
+        return study_file(experiments=experiments, claims=[usual | claim for claim in claims])
+
+    valid = study({"train_size": 100}, {"task": "rte", "train_size": 100}, {"task": "rte", "train_size": "all"})
+    assert len(load_study(valid).study.claims) == 3
+    for claim, message in (
+        ({"task": "gleu"}, "did you mean 'glue'?"),
+        ({"task": "zero-shot"}, "no run is fine-tuned or scored on the claim's task"),
+        ({"train_size": 300}, "the study has 100 and all"),
+        ({"train_size": "few"}, "a number, or all"),
+        ({"train_size": "all"}, "takes two tasks or more"),
+        ({"train_size": 100, "task": None}, "leave it out"),
+    ):
+        assert message in refusal(load_study, study(claim))
+
+
+def test_settings_may_differ_by_task_but_a_task_counts_once(tmp_path):
+    parent = model(tmp_path, "gelu")
+    runs = []
+    for epochs in (2, 3):
+        runs += tuned(parent, {"cola": 10}, epochs, lr=1e-4, epochs=epochs)
+        runs += tuned(parent, {"rte": 50}, epochs, lr=1e-3, epochs=epochs)
+    first, second = suite_tables(compare(runs, "gelu"))
+    assert (first.rows[0].cells[-1], second.rows[0].cells[-1]) == ("32.0", "33.0")
+    assert "epochs 3" in second.title and first.name != second.name
+
+
+def test_an_activation_that_lacks_a_task_has_no_mean(tmp_path):
+    runs = tuned(model(tmp_path, "gelu"), {"cola": 10, "rte": 50}) + tuned(model(tmp_path, "silu"), {"rte": 51})
+    (table,) = suite_tables(compare(runs, "gelu"))
+    assert table.rows[1].cells == ("silu", "–", "51.0", "–") and "No mean for silu" in table.to_text()
+
+
+def test_shared_draws_are_named_beside_the_table_the_claim_and_the_caveats(tmp_path):
+    runs = []
+    for parent in fake_runs.pairs(tmp_path, seeds=2, layers=1, steps=5):
+        runs += tuned(parent, {"cola": 10, "rte": 50})
+    family = compare(runs, "gelu")
+    claim = claim_text(Claim(text="RAF is better.", activation="raf", task="glue"), family)
+    for notes in (suite_tables(family)[0].notes, claim.cautions, caveats(runs, "gelu")):
+        assert "The pairs share 1 draw of 100 examples" in " ".join(notes)
+
+
+def test_on_a_scale_of_losses_lower_is_better():
+    gelu = {"books": {(seed, 0): 3.0 for seed in range(6)}}
+    silu = {"books": {(seed, 0): 3.0 - gain / 100 for seed, gain in enumerate(GAINS)}}
+    row = TaskRow("silu", silu, mean_difference(silu, gelu, ["books"]))
+    (shown,) = task_table("texts", "Losses", {"books": "books"}, [row], LOSS).rows
+    assert shown.cells == ("silu", "2.980", "−0.020 [−0.031, −0.009]", "better")
