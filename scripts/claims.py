@@ -4,7 +4,8 @@ from collections import Counter
 from typing import NamedTuple
 
 import findings
-from stated_tests import BERT, DECODER, MIXTURE, NO_VERDICT, Test, all_tests
+from raft_task_tables import BESIDE_THE_PAPER
+from stated_tests import BERT, DECODER, MIXTURE, NO_VERDICT, OVER_EIGHT, Test, all_tests
 
 from actbench.report.claims import ClaimRow
 from actbench.report.numbers import millions
@@ -40,16 +41,22 @@ SHAPES = Claim("RAF's shapes differ by layer", "they do", "variance of the shape
 RAF_ON_GLUE = Claim(
     "RAF scores higher on GLUE with 100 examples",
     "+5.71 points",
-    "RAF minus GELU on GLUE with 100 examples",
+    f"RAF minus GELU on GLUE with 100 examples, {OVER_EIGHT}",
     BERT,
-    "the paper's gain is ruled out at our size",
+    "but only for the examples that all pairs share" if BESIDE_THE_PAPER.n_shared_draws else "",
 )
 RAF_ON_SQUAD = Claim("RAF scores higher on SQuAD", "+2.05 points", "RAF minus GELU on SQuAD", BERT)
 RAFT = [
     RAF_ON_LOSS,
     SHAPES,
     RAF_ON_GLUE,
-    Claim("and with all examples", "no verified figure", "RAF minus GELU on GLUE with all examples", BERT),
+    Claim(
+        "and with all examples",
+        "no verified figure",
+        f"RAF minus GELU on GLUE with all examples, {OVER_EIGHT}",
+        BERT,
+        "but not on the tasks that count",
+    ),
     RAF_ON_SQUAD,
 ]
 
@@ -96,7 +103,7 @@ def _table(claims: list[Claim], *, with_others: bool) -> str:
 
 def _row(claim: Claim) -> ClaimRow:
     test = claim.best_test
-    its_verdict = f"{_verdict(test)}; {claim.remark}" if claim.remark else _verdict(test)
+    its_verdict = f"{_verdict(test)}, {claim.remark}" if claim.remark else _verdict(test)
     parameters, steps = millions(test.model.parameters), f"{test.model.steps:,}"
     return ClaimRow(claim.text, claim.published, _result(test), its_verdict, parameters, steps)
 

@@ -14,10 +14,12 @@ from statistics import fmean
 import pandas as pd
 
 from actbench.analysis.cohorts import grouped
+from actbench.analysis.comparisons import has_result
 from actbench.analysis.curves import X, slot_curves
 from actbench.analysis.labels import labels
 from actbench.analysis.layer_shapes import POINTS
 from actbench.analysis.model_curves import IN_RANGE
+from actbench.analysis.suites import task_score
 from actbench.store import FINDINGS, Run, list_runs
 from actbench.store.findings import RankFindings
 
@@ -52,7 +54,7 @@ def finetuning_row(run: Run) -> dict[str, object]:
         "seed": run.info["finetune_seed"],
         "best_epoch": run.summary["best_epoch"],
         "selection": run.summary["selection"],
-        "score": run.summary["headline"]["value"],
+        "score": task_score(run.summary) if has_result(run) else None,
         "accuracy": scores.get("accuracy"),
         "spearman": scores.get("spearman"),
         "moved": max(changes, default=None),

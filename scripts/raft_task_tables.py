@@ -1,131 +1,120 @@
-"""The tables of the study raft-tasks: whether RAF helps a BERT on GLUE and SQuAD. The study's file states the tests."""
+"""The tables on whether RAF helps a BERT on GLUE and SQuAD, made by the report's own code from the rows in results/.
+
+raft-tasks.yaml states the tests.
+"""
 
 from collections.abc import Sequence
 from functools import cache
 from typing import NamedTuple
 
 import pandas as pd
-from study_tables import RESULTS, difference_cell, tested_alone
+from study_tables import RESULTS, difference_cell
 
-from actbench.analysis.statistics import Difference, corrected, paired_difference
-from actbench.report.numbers import fixed
+from actbench.analysis.statistics import Difference, corrected
+from actbench.analysis.task_means import Results, mean_difference, shared_draws, task_means
+from actbench.data.tasks.glue import GROUPS
+from actbench.report.numbers import SCORE
+from actbench.report.spelling import task_title
+from actbench.report.tables.by_task import SUBSET, TaskRow, task_table
 
 TELLING_GAIN = 3  # points that pre-training must gain for a task to count
 MODEL = "bert-pairs-long"
-VARIANTS = {  # by model, activation and what fine-tuning trains
-    ("bert-untrained", "gelu", "full"): "untrained",
-    ("bert-pairs-quarter", "gelu", "full"): "quarter",
-    (MODEL, "gelu", "full"): "gelu",
-    (MODEL, "raf", "full"): "raf",
-    (MODEL, "raf", "fixed-activation"): "fixed",
+GELU, RAF, FIXED, QUARTER, UNTRAINED = "GELU", "RAF", "fixed RAF", "a quarter of the steps", "untrained"
+ROWS = {  # the model, its activation, and what fine-tuning trains
+    GELU: (MODEL, "gelu", "full"),
+    RAF: (MODEL, "raf", "full"),
+    FIXED: (MODEL, "raf", "fixed-activation"),
+    QUARTER: ("bert-pairs-quarter", "gelu", "full"),
+    UNTRAINED: ("bert-untrained", "gelu", "full"),
 }
-TITLES = {
-    "cola": "CoLA",
-    "sst2": "SST-2",
-    "mrpc": "MRPC",
-    "stsb": "STS-B",
-    "qqp": "QQP (a subset)",
-    "mnli": "MNLI (a subset)",
-    "qnli": "QNLI (a subset)",
-    "rte": "RTE",
-    "squad": "SQuAD (a subset)",
-}
-GLUE = tuple(task for task in TITLES if task != "squad")
+WITHOUT_MODEL = {"constant": "a constant answer", "overlap": "overlap"}
 
 
 class Setting(NamedTuple):
-    """Tasks whose scores are averaged, and how many examples they are fine-tuned on."""
+    """Tasks whose scores are averaged, and their number of examples. The rows are in results/STUDY-follow-ups.csv."""
 
     title: str
     tasks: tuple[str, ...]
     train_size: str
+    study: str = "raft-tasks"
 
-    @property
-    def scores(self) -> pd.DataFrame:
-        """Percent, with a row for each task and pre-training seed, and a column for each variant."""
-        runs = _runs()
-        runs = runs[runs["task"].isin(self.tasks) & (runs["train_size"] == self.train_size)]
-        return 100 * runs.pivot_table(index=["task", "pretraining_seed"], columns="variant", values="score")
+    def results(self, row: str) -> Results:
+        """The scores in percent of one of the ROWS; empty if the study lacks it."""
+        results: dict[str, dict[tuple[int, int], float]] = {}
+        for run in _read(f"{self.study}-follow-ups").itertuples():
+            if (run.model, run.activation, run.tune) == ROWS[row] and run.train_size == self.train_size:
+                results.setdefault(run.task, {})[run.pretraining_seed, run.seed] = 100 * run.score
+        return results
 
-    @property
-    def by_task(self) -> pd.DataFrame:
-        return self.scores.groupby("task").mean()
-
-    @property
-    def by_seed(self) -> pd.DataFrame:
-        return self.scores.groupby("pretraining_seed").mean()
+    def difference(self, row: str, against: str = GELU) -> Difference:
+        return mean_difference(self.results(row), self.results(against), self.tasks)
 
     @property
     def that_counts(self) -> "Setting":
         """The setting without the tasks on which pre-training does not show."""
-        scores = self.by_task
-        gains = scores["gelu"] - scores["untrained"] >= TELLING_GAIN
-        constant = _baselines()["constant"].reindex(scores.index).fillna(0)  # SQuAD has no constant answer
-        beats_a_constant = scores["gelu"] > constant
-        return self._replace(tasks=tuple(task for task in self.tasks if gains[task] and beats_a_constant[task]))
+        gelu = task_means(self.results(GELU), self.tasks)
+        untrained = task_means(self.results(UNTRAINED), self.tasks)
+        constant = task_means(_without_model("constant"), self.tasks)  # SQuAD has none
+        improved = [task for task in self.tasks if gelu[task] - untrained[task] >= TELLING_GAIN]
+        return self._replace(tasks=tuple(task for task in improved if gelu[task] > constant.get(task, 0)))
 
-    def against_gelu(self, variant: str) -> Difference:
-        return tested_alone(self.by_seed, variant, "gelu")
+    @property
+    def n_shared_draws(self) -> int:
+        return len(shared_draws(self.results(GELU)[self.tasks[0]]))
 
 
-FEW = Setting("GLUE with 100 examples", GLUE, "100")
-ALL = Setting("GLUE with all examples", GLUE, "all")
+FEW = Setting("GLUE with 100 examples", GROUPS["raft"], "100")
+ALL = Setting("GLUE with all examples", GROUPS["raft"], "all")
 SQUAD = Setting("SQuAD", ("squad",), "all")
 SETTINGS = (FEW, ALL, SQUAD)
+BESIDE_THE_PAPER = FEW._replace(study="raft-tasks")  # gives the README's row on GLUE, and the first table of scores
 
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {"in points [95 %]": _tests(), "score, %": _tasks()}
+    return {
+        "100 examples": _scores(BESIDE_THE_PAPER),
+        "all examples": _scores(ALL),
+        "F1": _scores(SQUAD),
+        "on the tasks that count": _stated_tests(),
+    }
 
 
 def learning_minus_fixed() -> dict[Setting, Difference]:
     """What RAF gains by learning on in fine-tuning, on the tasks that count. The settings are corrected together."""
-    scores = [setting.that_counts.by_seed for setting in SETTINGS]
-    differences = corrected([paired_difference(dict(by_seed["raf"]), dict(by_seed["fixed"])) for by_seed in scores])
+    differences = corrected([setting.that_counts.difference(RAF, FIXED) for setting in SETTINGS])
     return dict(zip(SETTINGS, differences, strict=True))
 
 
 @cache
-def _runs() -> pd.DataFrame:
-    runs = pd.read_csv(RESULTS / "raft-tasks-follow-ups.csv", dtype={"train_size": str})
-    keys = runs[["model", "activation", "tune"]].itertuples(index=False, name=None)
-    return runs.assign(variant=[VARIANTS[key] for key in keys])
+def _read(table: str) -> pd.DataFrame:
+    return pd.read_csv(RESULTS / f"{table}.csv", dtype={"train_size": str})
 
 
-@cache
-def _baselines() -> pd.DataFrame:
-    """Percent, with a row for each task and a column for each way of answering without a model."""
-    return 100 * pd.read_csv(RESULTS / "task-baselines.csv").pivot(index="task", columns="baseline", values="score")
+def _without_model(rule: str) -> Results:
+    """The scores in percent of a rule that needs no model, and so has no seeds."""
+    rows = _read("task-baselines").itertuples()
+    return {row.task: {(0, 0): 100 * row.score} for row in rows if row.baseline == rule}
 
 
-def _tests() -> str:
+def _scores(setting: Setting) -> str:
+    rows = [TaskRow(row, setting.results(row), None if row == GELU else setting.difference(row)) for row in ROWS]
+    rows += [TaskRow(title, _without_model(rule)) for rule, title in WITHOUT_MODEL.items()]
+    rows = [row for row in rows if row.results.keys() & setting.tasks]
+    subsets = set(_read("task-baselines").query("subset")["task"])
+    headings = {task: task_title(task) + (SUBSET if task in subsets else "") for task in setting.tasks}
+    table = task_table("", setting.title, headings, rows, SCORE)
+    return table.to_markdown().partition("| activation ")[2]
+
+
+def _stated_tests() -> str:
     counted = [setting.that_counts for setting in SETTINGS]
-    rows: dict[str, Sequence[Difference | None]] = {
-        "**RAF minus GELU**": [setting.against_gelu("raf") for setting in counted],
-        "the same over all eight tasks": [FEW.against_gelu("raf"), ALL.against_gelu("raf"), None],
+    rows: dict[str, Sequence[Difference]] = {
+        "**RAF minus GELU**": [setting.difference(RAF) for setting in counted],
         "RAF minus fixed RAF": list(learning_minus_fixed().values()),
-        "the control minus GELU": [setting.against_gelu("quarter") for setting in counted],
+        f"{QUARTER} minus GELU": [setting.difference(QUARTER) for setting in counted],
     }
     text = f"| {' | '.join(setting.title for setting in SETTINGS)} |\n|---|---:|---:|---:|\n"
     for title, differences in rows.items():
-        cells = [difference_cell(difference, 1) if difference else "" for difference in differences]
-        text += f"| {title} | {' | '.join(cells)} |\n"
+        text += f"| {title} | {' | '.join(difference_cell(difference, 1) for difference in differences)} |\n"
     return text
-
-
-def _tasks() -> str:
-    headings = ["a constant answer", "overlap", "untrained", "the control", "GELU", "RAF", "fixed RAF"]
-    text = f"| {' | '.join(headings)} | counts |\n|---|{'---:|' * len(headings)}---|\n"
-    for setting in SETTINGS:
-        scores = _baselines().reindex(setting.tasks).join(setting.by_task[list(VARIANTS.values())])
-        if len(setting.tasks) > 1:
-            text += _row(f"**{setting.title}**, all eight", scores.mean(skipna=False), "")
-        for task, of_task in scores.iterrows():
-            text += _row(TITLES[task], of_task, "yes" if task in setting.that_counts.tasks else "no")
-    return text
-
-
-def _row(title: str, scores: pd.Series, counts: str) -> str:
-    cells = ["" if pd.isna(score) else fixed(1)(score) for score in scores]
-    return f"| {title} | {' | '.join(cells)} | {counts} |\n"

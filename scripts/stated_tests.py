@@ -13,7 +13,7 @@ import pandas as pd
 import raft_tables
 import raft_task_tables
 from costs import counts_of
-from raft_task_tables import TELLING_GAIN
+from raft_task_tables import BESIDE_THE_PAPER, QUARTER, RAF, TELLING_GAIN
 from study_tables import (
     RESULTS,
     Pair,
@@ -34,6 +34,7 @@ from actbench.report.numbers import fixed, millions
 
 BERT, DECODER, MIXTURE = "BERT", "decoder", "mixture of experts"
 NO_VERDICT = "no verdict"
+OVER_EIGHT = "over all eight tasks"
 IN_SHORT_RUNS = {  # the recipe and kind of each model of the study `reproduce`
     "bert-femto-local": ("femto/bert-local", BERT),
     "gpt-femto": ("femto/gpt", DECODER),
@@ -51,7 +52,8 @@ A difference is one of held-out losses, in nats, unless it says otherwise. Each 
 more, and is widened for the tests that its study stated with it. So runs that two studies share can have two \
 intervals. Only a study with a margin can find two losses \
 [level](../statistics.md#better-worse-level-or-inconclusive). In `raft-tasks`, GLUE means \
-[the tasks that count](../results/raft.md#does-it-help-on-tasks), unless a row says otherwise. The gains of \
+[the tasks that count](../results/raft.md#does-it-help-on-tasks), unless a row says otherwise, and all pairs \
+share three draws of 100 examples. The gains of \
 pre-training in `raft-instruments` rest on one pre-trained model. The head of a study's file has its command.
 """
 
@@ -209,17 +211,21 @@ def _with_a_decaying_rate() -> Iterator[Test]:
 
 def _on_tasks() -> Iterator[Test]:
     learns = model(BERT, "nano/bert-pairs-long", "raft-tasks", table="raft-tasks-follow-ups")
+    if BESIDE_THE_PAPER not in raft_task_tables.SETTINGS:  # it comes first, since a claim shows the first of equals
+        study, subject = BESIDE_THE_PAPER.study, f"RAF minus GELU on {BESIDE_THE_PAPER.title}, {OVER_EIGHT}"
+        again = learns._replace(study=study, table=f"{study}-follow-ups")
+        yield again.on_score(subject, BESIDE_THE_PAPER.difference(RAF))
     for setting, learning_on in raft_task_tables.learning_minus_fixed().items():
         control = learns.on_score(
             f"a quarter of the pre-training minus all of it, on {setting.title}",
-            setting.that_counts.against_gelu("quarter"),
+            setting.that_counts.difference(QUARTER),
         )
         assert control.verdict == "worse", f"{setting.title} cannot tell a worse pre-training, so a tie has no verdict"
         yield control
         subject = f"RAF minus GELU on {setting.title}"
-        yield learns.on_score(subject, setting.that_counts.against_gelu("raf"))
+        yield learns.on_score(subject, setting.that_counts.difference(RAF))
         if setting.that_counts != setting:
-            yield learns.on_score(f"{subject}, over all eight tasks", setting.against_gelu("raf"))
+            yield learns.on_score(f"{subject}, {OVER_EIGHT}", setting.difference(RAF))
         yield learns.on_score(f"RAF minus fixed RAF on {setting.title}", learning_on)
 
     for study, train_size, task in (
