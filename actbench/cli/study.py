@@ -118,13 +118,15 @@ def run(
     from actbench.store import Run
     from actbench.study import load_study, plan_graph, run_study
     from actbench.study.launchers import open_launcher
-    from actbench.study.launchers.local import default_jobs
+    from actbench.study.launchers.local import LocalLauncher, default_jobs
 
     options = launcher_options(launcher_set, jobs)
     loaded = load_study(study.file, study.changes())
     if jobs == 0:
         options["jobs"] = str(default_jobs([job.recipe for job in loaded.jobs]))
     opened = open_launcher(launcher, study.runs, study.runs / loaded.study.name, options)
+    if isinstance(opened, LocalLauncher):
+        opened.prepare([job.recipe for job in loaded.jobs])
     outcome = run_study(
         plan_graph(loaded, study.runs),
         opened,

@@ -161,7 +161,7 @@ class TrainingModule(pl.LightningModule):
         self._end_stage()  # Lightning does not tear down after an exception
         self._stage = stage
         for parts in ("_dropouts", "_routers", "_clipped_together"):  # the model may have changed since an earlier fit
-            vars(self).pop(parts, None)
+            self.__dict__.pop(parts, None)
         if stage == "fit":
             if not self.training:  # an exception in a validation leaves it so, and it would train without dropout
                 self.train()

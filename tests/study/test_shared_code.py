@@ -4,6 +4,7 @@ import multiprocessing
 import signal
 import time
 from functools import partial
+from pathlib import Path
 from unittest import mock
 
 import psutil
@@ -11,6 +12,7 @@ import pytest
 import torch
 
 from actbench.store import Run
+from actbench.study import load_study
 from actbench.study.launchers import run_tasks
 from actbench.study.launchers.local import LocalLauncher
 from actbench.study.scheduler import Scheduler
@@ -156,6 +158,15 @@ def test_compiling_pays_for_runs_together_whichever_are_finished(tiny_recipe, st
         (True, "fp32")
     ] * 2  # the precision of one alone
     assert [task.shares_code for task in tasks_of(study)] == [True] * 2
+
+
+@pytest.mark.parametrize(("study", "jobs", "processes"), [("findings", 2, 1), ("findings", 1, 0), ("reproduce", 2, 0)])
+def test_the_compiler_is_readied_only_on_a_spare_core_and_for_compiled_runs(tmp_path, study, jobs, processes):
+    launcher = LocalLauncher(tmp_path, None, jobs)
+    launcher._context = mock.Mock()
+    with mock.patch("actbench.training.shared_code.keys.has_compiler", return_value=True):
+        launcher.prepare([job.recipe for job in load_study(Path(study)).jobs])
+    assert launcher._context.Process.call_count == processes
 
 
 def test_no_run_is_forked_beside_a_gpu(tiny_recipe, study_file, graphs):

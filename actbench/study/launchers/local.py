@@ -10,20 +10,21 @@ from functools import cached_property
 from multiprocessing.connection import Connection
 from multiprocessing.context import ForkServerContext
 from pathlib import Path
+from threading import Thread
 from typing import Any
 
 from actbench.config import Recipe
 from actbench.config.section import Positive, Section
 from actbench.messages import log
 from actbench.store import identity_hash
-from actbench.study.launchers.template import Compiled, Order, do_task, result_of, serve_as_template
+from actbench.study.launchers.template import Compiled, Order, do_task, prepare_compiler, result_of, serve_as_template
 from actbench.study.tasks import Task, TaskResult
 from actbench.training.identity import activation_tag
 from actbench.training.runtime import footprint, machine
 from actbench.training.runtime.hardware import choose
 from actbench.training.runtime.machine import visible_gpus
 from actbench.training.runtime.processes import fork_server
-from actbench.training.shared_code.keys import code_key
+from actbench.training.shared_code.keys import code_key, compiles_tiny_models
 
 # A fork server imports these once and forks a clean process per task, which has no import cost and inherits no other
 # task's memory or threads.
@@ -72,6 +73,12 @@ class LocalLauncher:
     @cached_property
     def _context(self) -> ForkServerContext:
         return fork_server(PRELOADED)
+
+    def prepare(self, recipes: Sequence[Recipe]) -> None:
+        """Readies the compiler for these runs on a second core, while the first plans them. Returns at once."""
+        if self.jobs > 1 and compiles_tiny_models(recipes):
+            process = self._context.Process(target=prepare_compiler, daemon=True)
+            Thread(target=process.start).start()  # which waits for the fork server's imports
 
     def submit(self, tasks: Sequence[Task]) -> list[Job]:
         jobs = []

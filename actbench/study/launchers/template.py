@@ -19,7 +19,7 @@ from actbench.errors import Interrupted
 from actbench.messages import muted
 from actbench.store import Run
 from actbench.study.tasks import Task, TaskResult, perform
-from actbench.training.runtime.hardware import compiler_error, use_threads
+from actbench.training.runtime.hardware import build_compiler_headers, compiler_error, use_threads
 from actbench.training.runtime.machine import return_freed_memory
 from actbench.training.runtime.processes import POLL_S
 from actbench.training.runtime.signals import leave_signals_to_parent, stoppable
@@ -70,6 +70,15 @@ def serve_as_template(connection: Connection, order: Order) -> None:
         while True:
             connection.send(_do_in_fork(order))
             order = connection.recv()
+
+
+def prepare_compiler() -> None:
+    """The whole life of a process that does ahead of time what the first templates would all wait for."""
+    leave_signals_to_parent()
+    use_threads(1)
+    multiprocessing.set_start_method("fork", force=True)  # as in a template
+    with suppress(Exception):  # a run that meets the same error reports it properly
+        build_compiler_headers()
 
 
 def result_of(sent: TaskResult | None, exit_code: int | None) -> TaskResult:

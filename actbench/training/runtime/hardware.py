@@ -169,16 +169,24 @@ def compile_for_training(model: Bert | Gpt, recipe: Recipe, hardware: Hardware) 
 
     Calling its parts one by one takes a seventh of such a model's step. A deeper one would take long to compile whole.
     """
-    section = recipe.model
-    is_tiny = section.n_layers <= TINY_LAYERS and section.d_model <= TINY_WIDTH
     has_few_logits = model.head.decoder.out_features <= TINY_VOCABULARY
     # In one graph, several threads would add up the embeddings' gradient in no fixed order, and no run would repeat.
     is_one_thread = hardware.device == "cpu" and hardware.strategy == "single" and hardware.threads == 1
-    if is_tiny and has_few_logits and is_one_thread:
-        reset_compiler(section.n_layers)
+    if is_tiny(recipe) and has_few_logits and is_one_thread:
+        reset_compiler(recipe.model.n_layers)
         _compile_method(model, "forward", dynamic=False, **TINY_COMPILER)
     else:
         compile_blocks(model)
+
+
+def is_tiny(recipe: Recipe) -> bool:
+    """Whether the model has so few and so narrow layers that it may be compiled as one graph."""
+    return recipe.model.n_layers <= TINY_LAYERS and recipe.model.d_model <= TINY_WIDTH
+
+
+def build_compiler_headers() -> None:
+    """Fills the compiler's cache with the headers that every tiny model needs. The first time takes half a minute."""
+    torch.compile(lambda x: x + 1, options=COMPILER | TINY_COMPILER)(torch.zeros(TINY_WIDTH))
 
 
 def compile_blocks(model: Bert | Gpt) -> None:

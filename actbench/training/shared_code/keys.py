@@ -9,6 +9,7 @@ from actbench.config import Recipe
 from actbench.config.placement import coefficient_settings, placement
 from actbench.nn.size import with_gelu
 from actbench.training.plan import Plan, is_long_enough_to_compile
+from actbench.training.runtime.hardware import has_compiler, is_tiny
 
 SECTIONS = {"model", "corpus", "tokenizer", "batch", "hardware"}  # of a recipe: these decide what a step computes
 
@@ -31,6 +32,12 @@ def keys_worth_sharing(plans: Sequence[Plan]) -> frozenset[str]:
         by_key.setdefault(code_key(recipe), []).append(recipe)
     models = {_model_key(group[0]) for group in by_key.values() if len(group) > 1 and _pays(group)}
     return frozenset(key for key, group in by_key.items() if _model_key(group[0]) in models)
+
+
+def compiles_tiny_models(recipes: Sequence[Recipe]) -> bool:
+    """Whether tiny models among these runs will share compiled code, as far as that is known before planning."""
+    tiny = [recipe for recipe in recipes if is_tiny(recipe) and recipe.hardware.compile != "never"]
+    return len(tiny) > 1 and can_fork() and has_compiler("cpu") and is_long_enough_to_compile(tiny, "cpu")
 
 
 def can_fork() -> bool:
