@@ -1,4 +1,6 @@
-"""The tables of the study raft-length: whether RAF's gain in a BERT lasts, and whether its shapes differ by layer."""
+"""The evidence on whether RAF's gain in a BERT lasts, and whether its shapes differ by layer."""
+
+from typing import NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -8,29 +10,47 @@ from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, tes
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import Difference
 
-SHORT, LONG = "bert-femto-local", "bert-femto-long"
-STEPS = {SHORT: 600, LONG: 4200}
+
+class Lengths(NamedTuple):
+    """A study of femto/bert-local, with some `changes`, at two lengths. `steps` has its models, the shorter first."""
+
+    study: str
+    steps: dict[str, int]
+    changes: tuple[str, ...] = ()
+
+    def changes_of(self, model: str) -> list[str]:
+        return [*self.changes, f"budget.steps={self.steps[model]}"]
+
+    def change_with_length(self) -> Difference:
+        """RAF's difference to GELU in the long runs minus that in the short ones, paired by seed."""
+        short, long = (by_seed(self.study, model) for model in self.steps)
+        return changes_to_gelu(short, long, ["raf"])["raf"]
+
+
+LONG = "bert-femto-long"
+BY_WIDTH = {
+    64: Lengths("raft-length", {"bert-femto-local": 600, LONG: 4200}),
+    32: Lengths("raft-narrow", {"bert-narrow": 1300, "bert-narrow-long": 5200}, ("model.d_model=32", "model.d_ff=128")),
+}
 
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
-    return {"steps of `femto/bert-local`": _length()}
+    head = "| steps | tokens a parameter | GELU's loss | RAF minus GELU [95 %] | verdict |\n"
+    rows = "".join(_rows(width, lengths) for width, lengths in BY_WIDTH.items())
+    return {"the BERT's width": f"{head}|---:|---:|---:|---:|---:|---|\n{rows}"}
 
 
-def _length() -> str:
-    losses = {model: by_seed("raft-length", model) for model in STEPS}
-    text = "| tokens a parameter | GELU's loss | RAF minus GELU [95 %] | verdict |\n|---:|---:|---:|---:|---|\n"
-    for model, steps in STEPS.items():
-        counts = counts_of("femto/bert-local", f"budget.steps={steps}")
-        difference = tested_alone(losses[model], "raf", "gelu")
-        cells = [f"{steps:,}", f"{counts['tokens'] / counts['parameters']:.2g}", f"{losses[model]['gelu'].mean():.3f}"]
+def _rows(width: int, lengths: Lengths) -> str:
+    text = ""
+    for model, steps in lengths.steps.items():
+        losses = by_seed(lengths.study, model)
+        counts = counts_of("femto/bert-local", *lengths.changes_of(model))
+        tokens_a_parameter = float(f"{counts['tokens'] / counts['parameters']:.2g}")
+        difference = tested_alone(losses, "raf", "gelu")
+        cells = [str(width), f"{steps:,}", f"{tokens_a_parameter:g}", f"{losses['gelu'].mean():.3f}"]
         text += f"| {' | '.join([*cells, difference_cell(difference), verdict(difference)])} |\n"
-    return text + f"| the change | | | {difference_cell(change_with_length())} | |\n"
-
-
-def change_with_length() -> Difference:
-    """RAF's difference to GELU in the long runs minus that in the short ones, paired by seed."""
-    return changes_to_gelu(by_seed("raft-length", SHORT), by_seed("raft-length", LONG), ["raf"])["raf"]
+    return text + f"| {width} | the change | | | {difference_cell(lengths.change_with_length())} | |\n"
 
 
 def learned_curves(study: str, model: str) -> np.ndarray:

@@ -168,11 +168,15 @@ def _in_berts() -> Iterator[Test]:
     def raf(table: str, name: str) -> dict[Pair, Difference]:
         return _alone(by_seed(table, name).rename(columns=activation_in_label), ("raf", "gelu"))
 
-    long = model(BERT, "femto/bert-local", "raft-length", f"budget.steps={raft_tables.STEPS[raft_tables.LONG]}")
-    yield from long.on_loss(raf("raft-length", raft_tables.LONG))
-    yield from long.on_changes({"raf": raft_tables.change_with_length()}, "from the short runs")
-    yield long.on_shapes(raft_tables.LONG)
-    yield from model(BERT, "femto/bert-local", "raft-length").on_loss(raf("raft-length", raft_tables.SHORT))
+    for lengths in raft_tables.BY_WIDTH.values():
+        study = lengths.study
+        short, long = lengths.steps
+        models = {name: model(BERT, "femto/bert-local", study, *lengths.changes_of(name)) for name in (short, long)}
+        yield from models[long].on_loss(raf(study, long))
+        yield from models[long].on_changes({"raf": lengths.change_with_length()}, "from the short runs")
+        if long == raft_tables.LONG:
+            yield models[long].on_shapes(long)
+        yield from models[short].on_loss(raf(study, short))
 
     for_tasks = model(BERT, "nano/bert-pairs-long", "raft-tasks")
     yield from for_tasks.on_loss(raf("raft-tasks", raft_task_tables.MODEL))

@@ -1,6 +1,6 @@
 """How long runs were trained, and the limit that this sets to their verdict.
 
-No length is known to be enough: in a narrow BERT, a lead at 30 tokens a parameter can still be a head start.
+No length is known to be enough: in a narrow BERT, a sure lead at 30 tokens a parameter is inconclusive at 120.
 """
 
 from collections.abc import Iterable
