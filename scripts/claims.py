@@ -4,12 +4,13 @@ from collections import Counter
 from typing import NamedTuple
 
 import findings
-from raft_task_tables import BESIDE_THE_PAPER
+from raft_task_tables import BESIDE_THE_PAPER, RAF
 from stated_tests import BERT, DECODER, MIXTURE, NO_VERDICT, OVER_EIGHT, Test, all_tests
 
 from actbench.report.claims import ClaimRow
 from actbench.report.numbers import millions
 
+GAIN_ON_GLUE = 5.71  # RAFT's with 100 examples, in points
 ON_CLAIM = {"better": "supported", "differs": "supported", "worse": "refuted", "does not count": NO_VERDICT}
 
 
@@ -36,27 +37,30 @@ class Claim(NamedTuple):
         return max(self.tests, key=training)
 
 
+def _remark_on_glue() -> str:
+    """Only an interval that includes the draw of the examples can be held against the paper's gain."""
+    if BESIDE_THE_PAPER.n_shared_draws:
+        return f"all pairs share {BESIDE_THE_PAPER.n_shared_draws} draws of examples"
+    interval = BESIDE_THE_PAPER.as_reported(RAF).interval
+    is_ruled_out = interval is not None and interval[1] < GAIN_ON_GLUE
+    return "the paper's gain is ruled out at our size" if is_ruled_out else "the paper's gain is not ruled out"
+
+
 RAF_ON_LOSS = Claim("RAF gives a BERT a lower loss than GELU", "lower", "RAF minus GELU", BERT)
 SHAPES = Claim("RAF's shapes differ by layer", "they do", "variance of the shapes between the layers", BERT)
 RAF_ON_GLUE = Claim(
     "RAF scores higher on GLUE with 100 examples",
-    "+5.71 points",
+    f"{GAIN_ON_GLUE:+} points",
     f"RAF minus GELU on GLUE with 100 examples, {OVER_EIGHT}",
     BERT,
-    "but only for the examples that all pairs share" if BESIDE_THE_PAPER.n_shared_draws else "",
+    _remark_on_glue(),
 )
 RAF_ON_SQUAD = Claim("RAF scores higher on SQuAD", "+2.05 points", "RAF minus GELU on SQuAD", BERT)
 RAFT = [
     RAF_ON_LOSS,
     SHAPES,
     RAF_ON_GLUE,
-    Claim(
-        "and with all examples",
-        "no verified figure",
-        f"RAF minus GELU on GLUE with all examples, {OVER_EIGHT}",
-        BERT,
-        "but not on the tasks that count",
-    ),
+    Claim("and with all examples", "no verified figure", "RAF minus GELU on GLUE with all examples", BERT),
     RAF_ON_SQUAD,
 ]
 
@@ -103,7 +107,7 @@ def _table(claims: list[Claim], *, with_others: bool) -> str:
 
 def _row(claim: Claim) -> ClaimRow:
     test = claim.best_test
-    its_verdict = f"{_verdict(test)}, {claim.remark}" if claim.remark else _verdict(test)
+    its_verdict = f"{_verdict(test)}; {claim.remark}" if claim.remark else _verdict(test)
     parameters, steps = millions(test.model.parameters), f"{test.model.steps:,}"
     return ClaimRow(claim.text, claim.published, _result(test), its_verdict, parameters, steps)
 

@@ -49,6 +49,15 @@ class Setting(NamedTuple):
     def difference(self, row: str, against: str = GELU) -> Difference:
         return mean_difference(self.results(row), self.results(against), self.tasks)
 
+    def as_reported(self, row: str) -> Difference:
+        """The difference to GELU with the correction of the study's report, which tests claims and controls alone."""
+        family = [(FIXED, GELU), (RAF, FIXED)]
+        if self in (FEW, ALL):  # elsewhere this pair is a claim
+            family.append((RAF, GELU))
+        if (row, GELU) not in family:
+            return self.difference(row)
+        return corrected([self.difference(*pair) for pair in family])[family.index((row, GELU))]
+
     @property
     def that_counts(self) -> "Setting":
         """The setting without the tasks on which pre-training does not show."""
@@ -98,7 +107,7 @@ def _without_model(rule: str) -> Results:
 
 
 def _scores(setting: Setting) -> str:
-    rows = [TaskRow(row, setting.results(row), None if row == GELU else setting.difference(row)) for row in ROWS]
+    rows = [TaskRow(row, setting.results(row), None if row == GELU else setting.as_reported(row)) for row in ROWS]
     rows += [TaskRow(title, _without_model(rule)) for rule, title in WITHOUT_MODEL.items()]
     rows = [row for row in rows if row.results.keys() & setting.tasks]
     subsets = set(_read("task-baselines").query("subset")["task"])

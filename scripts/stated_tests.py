@@ -218,7 +218,7 @@ def _on_tasks() -> Iterator[Test]:
     if BESIDE_THE_PAPER not in raft_task_tables.SETTINGS:  # it comes first, since a claim shows the first of equals
         study, subject = BESIDE_THE_PAPER.study, f"RAF minus GELU on {BESIDE_THE_PAPER.title}, {OVER_EIGHT}"
         again = learns._replace(study=study, table=f"{study}-follow-ups")
-        yield again.on_score(subject, BESIDE_THE_PAPER.difference(RAF))
+        yield again.on_score(subject, BESIDE_THE_PAPER.as_reported(RAF))
     for setting, learning_on in raft_task_tables.learning_minus_fixed().items():
         control = learns.on_score(
             f"a quarter of the pre-training minus all of it, on {setting.title}",
@@ -229,7 +229,7 @@ def _on_tasks() -> Iterator[Test]:
         subject = f"RAF minus GELU on {setting.title}"
         yield learns.on_score(subject, setting.that_counts.difference(RAF))
         if setting.that_counts != setting:
-            yield learns.on_score(f"{subject}, {OVER_EIGHT}", setting.difference(RAF))
+            yield learns.on_score(f"{subject}, {OVER_EIGHT}", setting.as_reported(RAF))
         yield learns.on_score(f"RAF minus fixed RAF on {setting.title}", learning_on)
 
     for study, train_size, task in (

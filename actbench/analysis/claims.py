@@ -17,6 +17,7 @@ from actbench.analysis.comparisons import Comparison, Family, PlannedComparison
 from actbench.analysis.estimates import Estimate, Interval, holm_corrected
 from actbench.analysis.layer_shapes import LayerEffect, layer_curves, layer_effect
 from actbench.analysis.statistics import Difference
+from actbench.analysis.suites import Suite
 from actbench.analysis.verdicts import ENOUGH_PAIRS, ON_CLAIM, Policy, decide
 from actbench.analysis.verdicts import ClaimVerdict as Verdict
 from actbench.config.section import NonNegativeFloat, Positive, Section, Several
@@ -89,6 +90,31 @@ class Claim(Section):
         return comparison.partner is not None and comparison.partner is cohort.find_variant(self.against)
 
 
+class PlannedMean(Section):
+    """The tasks of one kind, such as "glue", that a study plans for a recipe with one number of examples."""
+
+    model: str
+    kind: str
+    train_size: int | Literal["all"] | None
+    tasks: Several[str]
+
+    def is_claimed_by(self, claim: Claim) -> bool:
+        return (
+            claim.task == self.kind
+            and claim.model in (None, self.model)
+            and claim.train_size in (None, self.train_size)
+        )
+
+    def is_plan_of(self, suite: Suite) -> bool:
+        has_model = any(row.first.info["recipe"]["name"] == self.model for row in suite.rows)
+        first = next(iter(suite.parts.values()))
+        return has_model and (suite.task, first.train_size) == (self.kind, self.train_size)
+
+    def is_incomplete_in(self, cohort: Cohort) -> bool:
+        """Whether the cohort is this mean, but lacks one of its tasks."""
+        return isinstance(cohort, Suite) and self.is_plan_of(cohort) and not set(self.tasks) <= set(cohort.tasks)
+
+
 class Statement(Section):
     """A snapshot of a study's claims, comparisons and baseline; `finished` counts the runs finished by then."""
 
@@ -99,12 +125,17 @@ class Statement(Section):
     claim: Claim | None = None
     claims: Several[Claim] = ()
     comparisons: Several[PlannedComparison] = ()
+    means: Several[PlannedMean] = ()  # those that its claims are about
 
     @property
     def all_claims(self) -> frozenset[Claim]:
         """The claims under either key, with their directions spelled out."""
         claims = self.claims if self.claim is None else (self.claim, *self.claims)
         return frozenset(claim.spelled_out() for claim in claims)
+
+    def tasks_of(self, claim: Claim) -> set[tuple[str, ...]]:
+        """The tasks of each mean that the claim is about; empty if none are recorded."""
+        return {mean.tasks for mean in self.means if mean.is_claimed_by(claim)}
 
     def parts(self) -> dict[str, object]:
         """Returns its parts, normalised so that equivalent spellings compare equal; None for a missing part."""
@@ -119,7 +150,7 @@ class Change(NamedTuple):
     verb: str
     parts: list[str]
     statement: Statement
-    kept: frozenset[Claim]  # the claims that both statements have
+    kept: frozenset[Claim]  # the claims that both statements have, on the same tasks
 
 
 class Finding(NamedTuple):
@@ -144,13 +175,21 @@ def changes(statements: Sequence[Statement]) -> Iterator[Change]:
     previous = statements[0].model_copy(update={"claim": None, "claims": (), "comparisons": ()})
     for statement in statements:
         before = previous.parts()
+        in_both = previous.all_claims & statement.all_claims
+        kept = frozenset(claim for claim in in_both if _has_same_tasks(claim, previous, statement))
         parts_by_verb: dict[str, list[str]] = {}
         for part, value in statement.parts().items():
-            if value != before[part]:
+            if value != before[part] or (part == "claim" and kept != in_both):
                 parts_by_verb.setdefault(_verb(before[part], value), []).append(part)
         for verb, parts in parts_by_verb.items():
-            yield Change(verb, parts, statement, kept=previous.all_claims & statement.all_claims)
+            yield Change(verb, parts, statement, kept)
         previous = statement
+
+
+def _has_same_tasks(claim: Claim, before: Statement, after: Statement) -> bool:
+    """A record that lists no tasks agrees with any."""
+    recorded = before.tasks_of(claim)
+    return not recorded or recorded == after.tasks_of(claim)
 
 
 def _verb(before: object, after: object) -> str:
@@ -174,8 +213,13 @@ def preregistered_at(claim: Claim, statements: Sequence[Statement]) -> datetime 
     return time
 
 
-def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
-    """Returns the worst verdict over all models that the claim covers, and each model's finding."""
+def judge(claim: Claim, family: Family, means: Sequence[PlannedMean] = ()) -> tuple[Verdict, tuple[Finding, ...]]:
+    """Returns the worst verdict over all models that the claim covers, and each model's finding.
+
+    A claim on one of the study's `means` cannot be judged until each of its tasks has a result.
+    """
+    if absent := tuple(_absent_tasks([mean for mean in means if mean.is_claimed_by(claim)], family)):
+        return "cannot be judged", absent
     comparisons = family.pretraining if claim.task is None else family.on_tasks + family.means
     cohorts = dict.fromkeys(comparison.cohort for comparison in comparisons)
     covered = [cohort for cohort in cohorts if _covers(claim, cohort)]
@@ -196,6 +240,15 @@ def judge(claim: Claim, family: Family) -> tuple[Verdict, tuple[Finding, ...]]:
         if _covers(claim, cohort):
             findings.append(Finding(cohort.name, "cannot be judged", why="none of its runs is finished"))
     return worst_verdict(findings), tuple(findings)
+
+
+def _absent_tasks(means: Sequence[PlannedMean], family: Family) -> Iterator[Finding]:
+    for mean in means:
+        present = [suite.tasks for suite in family.suites if mean.is_plan_of(suite)] or [[]]
+        absent = [task for task in mean.tasks if any(task not in tasks for tasks in present)]
+        if absent:
+            size = f" with {mean.train_size} examples" if mean.train_size else ""
+            yield Finding(mean.model, "cannot be judged", why=f"its mean{size} has no result on {', '.join(absent)}")
 
 
 def worst_verdict(findings: Sequence[Finding]) -> Verdict:

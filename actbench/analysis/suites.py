@@ -49,6 +49,11 @@ class Suite(Cohort):
     def tasks(self) -> list[str]:
         return list(self.parts)
 
+    @property
+    def tokens(self) -> int:
+        """How long its model was pre-trained; 0 if that is not recorded."""
+        return self.rows[0].first.pretraining.summary.get("tokens", 0)
+
 
 def task_score(summary: Summary) -> float:
     """Returns a run's task score: its headline score, or for MNLI the mean over both evaluation sets."""
@@ -78,12 +83,12 @@ def with_controls(all_suites: Sequence[Suite], baseline: Baseline) -> dict[Suite
     """
 
     def is_control(suite: Suite, main: Suite) -> bool:
-        is_comparable = suite.heading == main.heading and _data(suite) <= _data(main)
+        is_comparable = suite.heading == main.heading and _have_same_data(suite, main)
         if not is_comparable or not _has_only_baseline(suite, baseline):
             return False
-        return not _has_only_baseline(main, baseline) or _tokens(suite) < _tokens(main)
+        return not _has_only_baseline(main, baseline) or suite.tokens < main.tokens
 
-    longest_first = sorted(all_suites, key=_tokens, reverse=True)
+    longest_first = sorted(all_suites, key=lambda suite: suite.tokens, reverse=True)
     controls = {}
     for suite in all_suites:
         if not any(is_control(suite, main) for main in all_suites):
@@ -181,10 +186,11 @@ def _has_only_baseline(suite: Suite, baseline: Baseline) -> bool:
     return suite.find_variant(baseline_in(suite, baseline)) is not None
 
 
-def _data(suite: Suite) -> set[tuple[str, str]]:
-    return {(task, cohort.variants[0].first.info["data"]["hash"]) for task, cohort in suite.parts.items()}
+def _have_same_data(first: Suite, second: Suite) -> bool:
+    """Only the tasks that both have count, since all runs of a model may have failed on one."""
 
+    def data(suite: Suite, task: str) -> str:
+        return suite.parts[task].variants[0].first.info["data"]["hash"]
 
-def _tokens(suite: Suite) -> int:
-    """How long its model was pre-trained; 0 if that is not recorded."""
-    return suite.rows[0].first.pretraining.summary.get("tokens", 0)
+    in_both = first.parts.keys() & second.parts.keys()
+    return bool(in_both) and all(data(first, task) == data(second, task) for task in in_both)

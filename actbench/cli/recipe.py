@@ -34,9 +34,9 @@ TO_START_FROM = {
     },
     "studies": {
         "raft-glue": "RAFT's table of GLUE with 100 examples, for a laptop",
-        "raft/paper/glue-low": "The same at the paper's size, for a cluster",
+        "raft-paper": "The same at the paper's size, for a cluster",
         "polycom-zero-shot": "PolyCom's table of zero-shot tasks, for a laptop",
-        "polycom-paper": "The same at the paper's size, for a cluster",
+        "polycom-paper": "PolyCom's own runs, for a cluster: one seed, so no verdict",
         "rebased": "ReBased's test of associative recall, for a laptop",
         "rebased-paper": "The same at the paper's size, for a GPU",
         "findings": "RAFT's and PolyCom's claims on the loss: make reproduce",

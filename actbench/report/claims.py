@@ -9,6 +9,7 @@ from actbench.analysis.claims import (
     Change,
     Claim,
     Finding,
+    PlannedMean,
     Statement,
     Verdict,
     changes,
@@ -96,9 +97,15 @@ class ClaimText:
         return in_words(self.verdict)
 
 
-def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (), not_begun: int = 0) -> ClaimText:
+def claim_text(
+    claim: Claim,
+    family: Family,
+    statements: Sequence[Statement] = (),
+    not_begun: int = 0,
+    means: Sequence[PlannedMean] = (),
+) -> ClaimText:
     """The verdict on a claim, in words. `statements` tell when it was stated, if that is known."""
-    verdict, results = judge(claim, family)
+    verdict, results = judge(claim, family, means)
     claimed = evidence(claim, family)
     is_judged = verdict != "cannot be judged"
     in_short_runs = is_judged and any(is_short(comparison.variant.first) for comparison in claimed)
@@ -112,10 +119,11 @@ def claim_text(claim: Claim, family: Family, statements: Sequence[Statement] = (
     reasons = tuple(f"{result.model}: {in_words(result.verdict)}, {_reason(result, claim)}." for result in results)
     tested = f"{_tested(claim, claimed, family)} {preregistration(claim, statements)}".rstrip()
     cautions = [*_within_margin(results), *size_notes(list(filter(claim.is_about, claimed)))]
-    cautions += _on_tasks(claimed)
+    if any(result.difference for result in results):
+        cautions += _on_tasks(claimed)
     if not statements:
         cautions.append("No record says that the claim was stated before the runs.")
-    elif len(statements[-1].all_claims) > 1 and preregistered_at(claim, statements) is None:
+    elif preregistered_at(claim, statements) is None:
         cautions.append("This claim was not stated before the runs.")
     missing = len(family.unfinished) + not_begun
     if missing:

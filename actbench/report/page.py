@@ -15,7 +15,7 @@ from markupsafe import Markup
 
 from actbench.analysis.approximation import StoredFits
 from actbench.analysis.baselines import Baseline
-from actbench.analysis.claims import Claim, Statement, preregistered_at
+from actbench.analysis.claims import Claim, PlannedMean, Statement, preregistered_at
 from actbench.analysis.cohorts import ANALYSIS, seed_key
 from actbench.analysis.comparisons import Comparison, Family, PlannedComparison, compare
 from actbench.analysis.exchange import ShorterRuns
@@ -56,9 +56,12 @@ class StudyText:
     not_begun: int = 0  # the number of runs that have not started
     margin: float = MARGIN  # nats within which losses are level
     note: str = ""  # shown above the findings
+    means: tuple[PlannedMean, ...] = ()  # those that its claims are about
 
     def claim_of(self, comparison: Comparison) -> Claim | None:
         """Returns the claim about the comparison, if one was stated before any run was finished."""
+        if any(mean.is_incomplete_in(comparison.cohort) for mean in self.means):
+            return None
         for claim in self.claims:
             if claim.is_about(comparison) and preregistered_at(claim, self.statements) is not None:
                 return claim
@@ -122,7 +125,7 @@ def write_report(
     report = Report(
         title=text.title,
         note=text.note,
-        claims=[claim_text(claim, family, text.statements, text.not_begun) for claim in text.claims],
+        claims=[claim_text(claim, family, text.statements, text.not_begun, text.means) for claim in text.claims],
         by_task=suite_tables(family),
         lengths=length_notes(family.all),
         findings=findings(family),

@@ -3,7 +3,7 @@
 import itertools
 import math
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import reduce
 from pathlib import Path
 from typing import Any, TypeVar
@@ -18,9 +18,9 @@ from actbench.config.shipped import find_file, is_shipped
 from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.messages import NOTICE, log
 from actbench.store.index import flat
-from actbench.study.follow_ups import FinetuneFollowUp, FollowUp
+from actbench.study.follow_ups import FinetuneFollowUp, FollowUp, ZeroShotFollowUp
 from actbench.study.problems import Problems, study_problems
-from actbench.study.reading.added import Written, add_activation
+from actbench.study.reading.added import Written, add_activation, label_of
 from actbench.study.reading.changes import HOW_TO_ADD, apply_changes, keys_without_effect
 from actbench.study.reading.changes import Changes as Changes
 from actbench.study.reading.jobs import Draft, Job
@@ -41,6 +41,7 @@ class LoadedStudy:
     study: Study
     jobs: list[Job]
     warnings: tuple[str, ...] = ()
+    added: Mapping[str, str] = field(default_factory=dict)  # what --add was given, by the label of its runs
 
 
 def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
@@ -54,7 +55,7 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
     problems: list[Problem] = []
     jobs: list[list[Job]] = []  # by experiment
     written: list[Written] = []
-    warnings = list(_dropped_experiments(path))
+    warnings = [*_dropped_experiments(path), *_skipped_tasks(study)]
     for i, experiment in enumerate(study.experiments):
         jobs.append([])
         key = f"experiments.{i}"
@@ -84,10 +85,13 @@ def load_study(path: Path, changes: Changes | None = None) -> LoadedStudy:
         for warning in warnings:  # one may be the cause
             log.warning(warning)
         raise BadInput(list(dict.fromkeys(problems)))
+    added = {}
     for activation in dict.fromkeys(changes.activations):
-        study, added = add_activation(activation, study, written)
-        jobs.append(added)
-    return LoadedStudy(study, list(itertools.chain(*jobs)), tuple(warnings))
+        study, its_jobs = add_activation(activation, study, written)
+        if its_jobs:
+            jobs.append(its_jobs)
+            added[label_of(its_jobs[0].recipe)] = activation
+    return LoadedStudy(study, list(itertools.chain(*jobs)), tuple(warnings), added)
 
 
 def _read_study(path: Path) -> Source:
@@ -109,6 +113,12 @@ def _dropped_experiments(path: Path) -> Iterator[str]:
     if isinstance(source.data.get("experiments"), list) and read_chain(parent_file).data.get("experiments"):
         yield f"{source.place('experiments')}: these experiments replace all those of {parent} ({HOW_TO_ADD})"
     yield from _dropped_experiments(parent_file)
+
+
+def _skipped_tasks(study: Study) -> Iterator[str]:
+    follow_ups = [follow_up for experiment in study.experiments for follow_up in experiment.follow_ups]
+    if any(isinstance(follow_up, ZeroShotFollowUp) and follow_up.is_skipped for follow_up in follow_ups):
+        yield "zero-shot tasks are left out: they need --data zero-shot=DIR, or actbench's extra [eval]"
 
 
 def _drafts(experiment: Experiment, base: Source, study: Source, key: str) -> Iterator[Draft]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import cache
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple
 
@@ -68,6 +69,16 @@ class BaseFollowUp(Section):
         return []
 
     @property
+    def suite(self) -> str | None:
+        """What a claim calls the mean of its tasks."""
+        return None
+
+    @property
+    def train_size(self) -> int | Literal["all"] | None:
+        """How many examples it fine-tunes on."""
+        return None
+
+    @property
     def keeps_weights(self) -> bool:
         """Whether its runs keep their weights, which transfer tests need."""
         return False
@@ -121,6 +132,10 @@ class FinetuneFollowUp(BaseFollowUp):
         return [self.finetune]
 
     @property
+    def train_size(self) -> int | Literal["all"]:
+        return self.settings.train_size or "all"
+
+    @property
     def keeps_weights(self) -> bool:
         return self.settings.keep_weights or bool(self.transfer)
 
@@ -134,6 +149,10 @@ class LabelsFollowUp(FinetuneFollowUp):
     @property
     def task_names(self) -> list[str]:
         return glue.expand(self.tasks or KNOWN_TASKS[self.finetune])
+
+    @property
+    def suite(self) -> str:
+        return self.finetune
 
 
 class TableFollowUp(TableSection, FinetuneFollowUp):
@@ -201,10 +220,20 @@ class ZeroShotFollowUp(BaseFollowUp):
     """the folder that holds the tasks' folders, relative to the working folder"""
     limit: Positive | None = None
     """maximum items per task; null: all"""
+    optional: bool = False
+    """with neither `data` nor lm-evaluation-harness, the study warns and goes on without these tasks"""
 
     @property
     def task_names(self) -> list[str]:
         return list(dict.fromkeys(self.tasks))
+
+    @property
+    def suite(self) -> str:
+        return self.eval
+
+    @property
+    def is_skipped(self) -> bool:
+        return self.optional and self.data is None and find_spec("lm_eval") is None
 
 
 def _kind(data: Any) -> str | None:
@@ -273,14 +302,14 @@ class ExpectedRun(NamedTuple):
 def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[ExpectedRun]:
     """Returns every run that a follow-up creates for a model pre-trained by `recipe`.
 
-    Empty if it needs a BERT, or an activation with coefficients to tune, and the model does not qualify.
+    Empty if it is skipped, or if it needs a BERT or coefficients to tune, and the model does not qualify.
     """
     if isinstance(follow_up, EvaluateFollowUp):
         return [ExpectedRun("evaluate")]
     if isinstance(follow_up, AnalyzeFollowUp):
         return [ExpectedRun("analyze")]
     if isinstance(follow_up, ZeroShotFollowUp):
-        return [ExpectedRun("evaluate", name) for name in follow_up.task_names]
+        return [] if follow_up.is_skipped else [ExpectedRun("evaluate", name) for name in follow_up.task_names]
     model, names = recipe.model, follow_up.task_names
     spans = follow_up.finetune in squad.TASKS
     if not isinstance(model, BertSection) or not has_coefficients_for(follow_up.settings.tune, model, spans=spans):

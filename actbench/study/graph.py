@@ -3,11 +3,12 @@
 If an experiment has a grid, its tuning runs come first. The others wait, as their recipes depend on the result.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 
+from actbench.analysis.claims import PlannedMean
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.exchange import ShorterRuns
 from actbench.analysis.grids import GRID_SEED
@@ -22,6 +23,7 @@ from actbench.study.follow_ups import FollowUp, announce, check_data, expected_r
 from actbench.study.grid import Grid
 from actbench.study.labels import follow_up_titles, planned_labels
 from actbench.study.node import Node, ShorterNode, TunedNode
+from actbench.study.reading.added import warn_of_left_out
 from actbench.study.schema import Study
 from actbench.study.shorter import shortened
 from actbench.study.tasks import Task, plan_run
@@ -49,6 +51,7 @@ class Graph:
     runs: Path
     required_texts: frozenset[str] = frozenset()
     shared_code: frozenset[str] = frozenset()
+    added: Mapping[str, str] = field(default_factory=dict)  # as in LoadedStudy
 
     @cached_property
     def tuning_ids(self) -> set[str]:
@@ -82,6 +85,18 @@ class Graph:
     def titles(self) -> dict[FollowUp, str]:
         """A short, unique title for each follow-up."""
         return follow_up_titles(follow_up for node in self.nodes for follow_up in node.follow_ups)
+
+    @cached_property
+    def claimed_means(self) -> tuple[PlannedMean, ...]:
+        """The means that the study's claims are about. Several follow-ups may add tasks to one."""
+        means = []
+        for model, nodes in grouped(self.nodes, lambda node: node.model).items():
+            follow_ups = [follow_up for node in nodes for follow_up in node.follow_ups]
+            for (kind, size), alike in grouped(follow_ups, lambda each: (each.suite, each.train_size)).items():
+                tasks = sorted({task for follow_up in alike for task in follow_up.task_names})
+                if kind and len(tasks) > 1:
+                    means.append(PlannedMean(model=model, kind=kind, train_size=size, tasks=tuple(tasks)))
+        return tuple(mean for mean in means if any(map(mean.is_claimed_by, self.study.all_claims)))
 
     def shares_code(self, recipe: Recipe) -> bool:
         """Whether a local launcher compiles this recipe's run together with others, if it has a compiler."""
@@ -203,13 +218,14 @@ def plan_graph(loaded: LoadedStudy, runs: Path, say: Say | None = None) -> Graph
 
 
 def _plan_graph(loaded: LoadedStudy, runs: Path) -> Graph:
-    graph = Graph(loaded.study, (), runs)
+    graph = Graph(loaded.study, (), runs, added=loaded.added)
     nodes: dict[tuple[Path, ...], Node] = {}  # by the folders of its plans
     problems: list[Problem] = []
     prepared: dict[str, Plan | ImportPlan] = {}
     checked: set[str] = set()
     for warning in loaded.warnings:
         log.warning(warning)
+    warn_of_left_out(loaded.jobs, graph.folder)
 
     def prepare(recipe: Recipe) -> Plan | ImportPlan:
         key = _preparation_key(recipe)

@@ -14,7 +14,6 @@ from actbench.activations import has_coefficients
 from actbench.analysis.claims import Claim
 from actbench.analysis.labels import activation_label, usual_partner, with_attention
 from actbench.analysis.statistics import ENOUGH_PAIRS
-from actbench.analysis.suites import GLUE, PROBES, ZERO_SHOT
 from actbench.config import Recipe
 from actbench.config.approximation import ApproximationSection
 from actbench.config.finetuning import WITHOUT_COEFFICIENTS
@@ -373,12 +372,7 @@ def _tasks(study: Study, recipes: Sequence[Sequence[Recipe]]) -> set[_PlannedTas
         if not its_recipes:  # its recipes have problems of their own
             continue
         for follow_up in experiment.follow_ups:
-            kind: str | None = ZERO_SHOT
-            size: int | str | None = None
-            if isinstance(follow_up, FinetuneFollowUp):
-                kind = follow_up.finetune if follow_up.finetune in (GLUE, PROBES) else None
-                size = follow_up.settings.train_size or "all"
             for name in filter(None, (run.task for run in expected_runs(follow_up, its_recipes[0]))):
                 is_transfer = name not in follow_up.task_names
-                tasks.add(_PlannedTask(name, None if is_transfer else kind, size))
+                tasks.add(_PlannedTask(name, None if is_transfer else follow_up.suite, follow_up.train_size))
     return tasks

@@ -22,6 +22,7 @@ from actbench.study.graph import Graph
 from actbench.study.launchers import Launcher, run_tasks
 from actbench.study.launchers.local import LocalLauncher
 from actbench.study.pairing import on_one_text, warn_of_other_device
+from actbench.study.reading.added import record_added
 from actbench.study.scheduler import Scheduler, TaskEnded
 from actbench.study.selection import select
 from actbench.study.tasks import Task, TaskResult
@@ -87,6 +88,7 @@ def _run_study(
     if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
         warn_of_other_device(part)
     statements = _statements(graph, finished, record=True)
+    record_added(graph.added, graph.folder)
     jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None
     scheduler = Scheduler(part, retry, jobs, on_progress, study=graph)
     tasks = scheduler.first_tasks()
@@ -123,6 +125,8 @@ def report_study(graph: Graph, say: Say | None = None) -> tuple[Path | None, int
     """
     with sent_to(say):
         outcome = _report(graph)
+    if outcome.report:
+        record_added(graph.added, graph.folder)
     return outcome.report, outcome.finished
 
 
@@ -143,7 +147,15 @@ def _report(graph: Graph) -> Outcome:
     missing = len(waiting) + len(not_begun)
     statements = _statements(graph, finished)
     text = StudyText(
-        study.title, study.about, study.all_claims, study.comparisons, statements, missing, study.margin, study.note
+        study.title,
+        study.about,
+        study.all_claims,
+        study.comparisons,
+        statements,
+        missing,
+        study.margin,
+        study.note,
+        graph.claimed_means,
     )
     fits = None
     if study.approximation is not None:
@@ -181,8 +193,9 @@ def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[S
         claim=study.claim,
         claims=study.claims,
         comparisons=study.comparisons,
+        means=graph.claimed_means,
     )
-    if recorded and recorded[-1].parts() == now.parts():
+    if recorded and recorded[-1].parts() == now.parts() and recorded[-1].means == now.means:
         return recorded
     if record:
         graph.folder.mkdir(parents=True, exist_ok=True)

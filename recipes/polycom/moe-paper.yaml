@@ -1,7 +1,7 @@
 # PolyCom's mixture of experts (Zhuo et al., ICLR 2025, arXiv 2411.03884): OLMoE-1B-7B (Muennighoff et al. 2024, arXiv
 # 2409.02060) with PolyNorm, 6.92 B parameters, 1.28 B of them active. "Released config" is
 # moe_model/configs/exps/OLMoE-1B-7B-0924_PolyNorm.yml of BryceZhuo/PolyCom. The paper ran one seed.
-# It needs a node with eight GPUs of 80 GB.
+# It needs eight GPUs of 80 GB: moe-paper-fsdp.yaml divides it among them.
 #
 # Where this departs from the paper or its code:
 # - There each device balances the experts' load over its own 4 sequences. Here the load is that of all 32 of a micro-batch.
@@ -53,7 +53,7 @@ tokenizer:
 batch:
   sequences: 1024              # released config: 4,194,304 tokens a step
   length: 4096                 # released config
-  accumulate: 32               # released config: 4 sequences at a time on each device
+  accumulate: 32               # released config: 4 sequences at a time on each of eight devices
 
 budget:
   tokens: 201_000_000_000      # paper: about 201 B
@@ -82,6 +82,4 @@ checkpoint:
 
 hardware:
   precision: bf16              # released config
-  strategy: fsdp               # released config
-  devices: 8                   # our choice: one node
   checkpoint_activations: true  # our choice, to fit 80 GB

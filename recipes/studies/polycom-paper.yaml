@@ -1,8 +1,9 @@
 # PolyCom's own runs (Zhuo et al. 2025, arXiv 2411.03884): 1B dense and 1B-7B mixture of experts, one seed each.
 # A dense run takes one GPU of 80 GB, and a mixture eight: docs/scaling-out.md has the two commands.
-# The two recipes list where pre-training departs from the paper.
+# polycom/dense-paper and polycom/moe-paper list where pre-training departs from the paper.
 #
-# The zero-shot tasks come from lm-evaluation-harness (the extra `eval`), or from --data zero-shot=DIR. Departures:
+# The zero-shot tasks come from lm-evaluation-harness (the extra `eval`), or from --data zero-shot=DIR.
+# With neither they are left out, and a later `study run` adds them. Departures:
 # - A task of the harness counts with its plain accuracy, `acc`. Table 3 scores HellaSwag, PIQA, ARC-C, OpenBookQA and MMLU
 #   per character. The runs of the first four record that too, as `acc_norm`. Which of the two Table 1 has is not known.
 # - Table 3 was scored by OLMo's code, with its prompts. mmlu_continuation stands for its MMLU-Var: both score the answers' texts.
@@ -39,6 +40,7 @@ experiments:
     follow_ups: &dense
       - eval: zero-shot                            # Table 1
         tasks: [arc_easy, arc_challenge, hellaswag, piqa, sciq, winogrande]
+        optional: true
       - analyze: rank                              # Fig. 6
       - analyze: similarity                        # Fig. 7; on held-out text, since the paper names none
 
@@ -48,16 +50,17 @@ experiments:
       optimizer.activation.frozen: [true]
     follow_ups: *dense
 
-  - recipe: ../polycom/moe-paper.yaml
+  - recipe: ../polycom/moe-paper-fsdp.yaml
     axes:
       model.activation.name: [swiglu, poly_norm]
     follow_ups: &mixture
       - eval: zero-shot                            # Table 3
         tasks: [mmlu_continuation, hellaswag, sciq, arc_challenge, arc_easy, piqa, winogrande, openbookqa, copa]
+        optional: true
       - analyze: rank
       - analyze: similarity
 
-  - recipe: ../polycom/moe-paper.yaml               # coefficients of each expert's own
+  - recipe: ../polycom/moe-paper-fsdp.yaml          # coefficients of each expert's own
     axes:
       model.activation.name: [poly_norm]
       model.moe.activation_sharing: [expert]

@@ -1,6 +1,6 @@
 # RAFT's table of GLUE with 100 examples (Fang et al. 2023, arXiv 2208.14111), for a laptop. --add gives it a row of yours:
 #   actbench study run raft-glue --jobs 2 --add mine.py:x_gelu --data glue=GLUE
-# Without --data GLUE is downloaded. raft/paper/glue-low has the paper's size and settings.
+# Without --data GLUE is downloaded. raft-paper has the paper's size and settings.
 name: raft-glue
 title: GLUE with 100 examples, in a small BERT
 about: >-
@@ -15,6 +15,7 @@ claim:
   activation: raf
   model: bert-pairs
   task: glue
+  train_size: 100
 
 experiments:
   - recipe: ../nano/bert-pairs.yaml
@@ -25,7 +26,7 @@ experiments:
     follow_ups: &tasks
       - finetune: glue
         tasks: [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
-        seeds: [0]             # --set 'glue.seeds=[0,1,2]' adds two draws a pair, for a narrower interval
+        seeds: [0]
         draws: per_pair
         settings: {train_size: 100, precision: fp32}
 

@@ -87,7 +87,9 @@ def test_finetunings_are_averaged_and_only_seeds_with_all_tasks_count(tmp_path):
             runs += tuned(tmp_path, "raf", seed, task, level + 3 * seed, level + 3 * seed + 4)
     table = tasks_table(compare(runs, "gelu"))
     assert table.rows[1].cells[1:4] == ("raf", "2", "2")
-    assert table.rows[1].cells[5:] == ("68.50", "+3.00", "1.00", "+3.00 [−9.71, +15.71]")
+    assert table.rows[1].cells[5:] == ("68.50", "+3.00", "1.00")
+    assert table.rows[1].values["mean_difference"]["interval_95"] == pytest.approx((-9.71, 15.71), abs=0.01)
+    assert "mean_difference.value" in table.to_csv()
     assert "without a seed that was run on all tasks: bert-nano silu." in table.notes[-1]
     assert all(result.baseline is None for result in over_tasks(compare(runs, "silu").finetuning))
 
@@ -101,7 +103,7 @@ def test_the_mean_over_tasks_names_a_partner_with_another_attention(tmp_path):
             runs += [fake_runs.finetune(tmp_path, parent, task, seed, score=score) for seed in (0, 1)]
     family = compare(runs, "gelu")
     cells = tasks_table(family).rows[-1].cells
-    assert (cells[1], cells[-1]) == ("raf (based attention) − gelu (based attention)", "+10.00")
+    assert (cells[1], cells[-2]) == ("raf (based attention) − gelu (based attention)", "+10.00")
     cells = one_pretraining_table(family).rows[-1].cells
     assert cells[1:4] == ("mean of 2", "raf (based attention)", "gelu (based attention)")
 

@@ -18,6 +18,7 @@ from actbench.analysis.task_means import mean_difference
 from actbench.data.tasks import glue, squad
 from actbench.report.caveats import caveats
 from actbench.report.claims import claim_text
+from actbench.report.findings import findings
 from actbench.report.numbers import LOSS
 from actbench.report.page import StudyText, write_report
 from actbench.report.tables.by_task import TaskRow, suite_tables, task_table
@@ -25,6 +26,7 @@ from actbench.report.tables.differences import tasks_table
 from actbench.study import load_study
 from support import fake_runs
 from support.faults import refusal
+from support.paths import ROOT
 from support.studies import experiment
 
 GAINS = 2 + 100 * np.array(fake_runs.NOISE)  # of SiLU with 100 examples, in points, by seed
@@ -183,6 +185,74 @@ def test_shared_draws_are_named_beside_the_table_the_claim_and_the_caveats(tmp_p
     claim = claim_text(Claim(text="RAF is better.", activation="raf", task="glue"), family)
     for notes in (suite_tables(family)[0].notes, claim.cautions, caveats(runs, "gelu")):
         assert "The pairs share 1 draw of 100 examples" in " ".join(notes)
+
+
+def test_the_note_on_correction_names_the_row_that_is_tested_alone(tmp_path):
+    runs = []
+    for i, activation in enumerate(("gelu", "silu", "relu", "relu2")):
+        for seed, gain in enumerate(GAINS):
+            runs += tuned(model(tmp_path, activation, seed), {"cola": 10, "rte": 50}, i * gain)
+    (claimed,) = suite_tables(compare(runs, "gelu", claim_of=Claim(**ON_GLUE).is_about))
+    (other,) = suite_tables(compare(runs, "gelu"))
+    assert claimed.notes[1].endswith("of 2 comparisons. A claim stated in advance is tested alone: silu.")
+    assert other.notes[1].endswith("of 3 comparisons.")
+
+
+@pytest.mark.parametrize(("of_untrained", "verdict"), [(32.5, "inconclusive"), (25, "worse")])
+def test_a_zero_shot_verdict_has_a_warning_unless_pretraining_shows(of_untrained, verdict, tmp_path):
+    runs = []
+    for seed, gain in enumerate(GAINS):
+        for parent, score in (
+            (model(tmp_path, "gelu", seed), 32.7),
+            (model(tmp_path, "silu", seed), 32.7 + gain),
+            (model(tmp_path, "gelu", seed, steps=1, name="untrained"), of_untrained + gain - 2),
+        ):
+            runs += [fake_runs.zero_shot(tmp_path, parent, task, score / 100) for task in ("piqa", "sciq")]
+    (table,) = suite_tables(compare(runs, "gelu"))
+    assert table.name == "tasks-zero-shot" and table.rows[2].cells[-1] == verdict
+    assert table.rows[1].cells[-3:] == ("34.7", "+2.0 [+0.9, +3.1]", "better")
+    for text in (table.to_text(80), table.to_latex()):
+        assert ("untrained is not surely worse than" in text) == (verdict != "worse")
+
+
+def with_failures(runs, has_failed):
+    """The runs with 100 examples, with a failed copy in the place of some."""
+    few = [run for run in runs if run.task and run.info["finetune"]["train_size"]]
+    return [fake_runs.failed_copy(run) if has_failed(run) else run for run in few]
+
+
+def test_a_failed_run_takes_its_pair_out_of_the_difference(runs):
+    runs = with_failures(runs, lambda run: (run.activation, run.seed, run.task) == ("silu", 0, "rte"))
+    (table,) = suite_tables(compare(runs, "gelu"))
+    silu, notes = table.rows[2].values, " ".join(table.notes)
+    assert silu["difference"]["mean"] == pytest.approx(GAINS[1:].mean()) and silu["verdict"] == "too few seeds"
+    assert "Δ of silu leaves out 1 of 6 pairs" in notes and "may not equal Δ" in notes and "Δ of relu" not in notes
+
+
+def test_a_control_stays_a_row_if_a_task_fails_for_all_other_models(runs):
+    runs = with_failures(runs, lambda run: (run.recipe.name, run.task) == ("bert-nano", "rte"))
+    family = compare(runs, "gelu")
+    (table,) = suite_tables(family)
+    assert (table.name, table.rows[3].cells[0], table.rows[3].cells[-1]) == ("tasks-glue-100", "bert-brief", "worse")
+    assert "Only gelu" not in str(findings(family))
+
+
+def test_the_manual_has_the_reports_intervals_and_verdicts(tmp_path):
+    parents = {(name, seed): model(tmp_path, name, seed) for name in ("gelu", "raf") for seed in range(920, 926)}
+    runs = []
+    for row in csv.DictReader((ROOT / "docs/results/raft-tasks-follow-ups.csv").read_text("utf-8").splitlines()):
+        if row["model"] == "bert-pairs-long":
+            parent = parents[row["activation"], int(row["pretraining_seed"])]
+            scores = {row["task"]: 100 * float(row["score"])}
+            size = None if row["train_size"] == "all" else 100
+            runs += tuned(parent, scores, draw=int(row["seed"]), train_size=size, tune=row["tune"])
+    stated = PlannedComparison(activation="raf", against="raf (tune=fixed-activation)")
+    claim = Claim(text="RAF is better.", activation="raf", task="squad")
+    with_100, with_all, on_squad = suite_tables(compare(runs, "gelu", stated=[stated], claim_of=claim.is_about))
+    page = (ROOT / "docs/results/raft.md").read_text("utf-8").replace("\\", "")
+    for row in (*with_100.rows, *with_all.rows, *on_squad.rows):
+        assert " | ".join(row.cells[1:]) in page
+    assert " points | ".join(with_100.rows[1].cells[-2:]) in (ROOT / "README.md").read_text("utf-8")
 
 
 def test_on_a_scale_of_losses_lower_is_better():

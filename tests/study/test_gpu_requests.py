@@ -52,7 +52,7 @@ def test_a_follow_up_needs_a_gpu_unless_its_parent_asks_for_the_cpu(slurm, monke
 
 
 def test_too_few_gpus_and_idle_ones_are_named(slurm):
-    dense, mixture = pretraining("polycom/dense-paper"), pretraining("polycom/moe-paper")
+    dense, mixture = pretraining("polycom/dense-paper"), pretraining("polycom/moe-paper-fsdp")
     (too_few,) = warnings_of(slurm(gres="gpu"), mixture)
     assert too_few == "each job asks for 1 GPU, but polycom-moe trains on 8 (use --launcher-set gpus_per_node=8)"
     (idle,) = warnings_of(slurm(gpus_per_node="8"), mixture, dense)

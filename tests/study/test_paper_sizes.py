@@ -1,5 +1,6 @@
 """Each paper's study fits a node with eight GPUs of 80 GB, by the estimate of its memory. The GPUs are mocks."""
 
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -16,7 +17,7 @@ from support.faults import refusal
 from support.paths import ROOT
 
 CARD_BYTES = 80e9
-DENSE, MIXTURE = Path("polycom/dense-paper"), Path("polycom/moe-paper")
+DENSE, MIXTURE = Path("polycom/dense-paper"), Path("polycom/moe-paper-fsdp")
 ON_EIGHT = ["hardware.strategy=fsdp", "hardware.devices=8"]
 TABLE_1 = {"arc_easy", "arc_challenge", "hellaswag", "piqa", "sciq", "winogrande"}
 TABLE_3 = TABLE_1 | {"mmlu_continuation", "openbookqa", "copa"}
@@ -37,12 +38,10 @@ def short_text(tmp_path, corpus_file):
     return (f"corpus={{source: files, files: [{text}]}}", "validation.fraction=0.1")
 
 
-@pytest.mark.parametrize(
-    ("study", "n_runs"), [("raft/paper/glue-low", 12), ("polycom-paper", 22), ("rebased-paper", 600)]
-)
+@pytest.mark.parametrize(("study", "n_runs"), [("raft-paper", 12), ("polycom-paper", 22), ("rebased-paper", 600)])
 def test_a_papers_study_fits_a_node(study, n_runs, short_text, tmp_path, monkeypatch):
     less_data = {
-        "raft/paper/glue-low": (*short_text, "tokenizer.file=null", "tokenizer.vocab_size=30522"),
+        "raft-paper": (*short_text, "tokenizer.file=null", "tokenizer.vocab_size=30522"),
         "polycom-paper": short_text,
         "rebased-paper": ("corpus.examples=64", "validation.sequences=8"),
     }
@@ -94,6 +93,26 @@ def test_polycoms_models_are_scored_on_the_tasks_of_their_tables():
     for job in load_study(Path("polycom-paper")).jobs:
         tasks = {task for follow_up in job.follow_ups for task in follow_up.task_names}
         assert tasks == (TABLE_3 if job.recipe.model.moe else TABLE_1)
+
+
+def test_polycoms_study_is_planned_without_the_harness(short_text, tmp_path, monkeypatch):
+    monkeypatch.setitem(sys.modules, "lm_eval", None)
+    messages = []
+    graph = plan_graph(load_study(Path("polycom-paper"), Changes(short_text)), tmp_path / "runs", messages.append)
+    assert len(graph.nodes) == 22 and not any(follow_up.task_names for follow_up in graph.titles)
+    assert "zero-shot tasks are left out" in " ".join(messages)
+
+
+def test_the_released_mixture_can_be_shrunk_for_one_process():
+    assert load_recipe(Path("polycom/moe-paper"), ["batch.sequences=2", "batch.accumulate=1"]).hardware.processes == 1
+
+
+def test_rafts_study_is_the_released_one_with_more_seeds_and_their_own_draws():
+    released, recommended = (load_study(Path(name)).jobs for name in ("raft/paper/glue-low", "raft-paper"))
+    for old, new in zip(released, recommended[:2], strict=True):
+        assert old.recipe == new.recipe
+        for shared, own in zip(old.follow_ups, new.follow_ups, strict=True):
+            assert shared.draws == "shared" and own.model_dump() == shared.model_dump() | {"draws": "per_pair"}
 
 
 def test_the_harness_has_polycoms_tasks():

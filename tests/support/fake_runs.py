@@ -96,6 +96,16 @@ def transfer(root, parent, score):
     return follow_up(root / f"{parent.id}-other", parent, {"kind": "evaluate", "measure": "transfer", **about}, result)
 
 
+def zero_shot(root, parent, task, score):
+    """A pre-trained run's accuracy on a task."""
+    about = {"task": {"name": task, "stand_in": False}, "data": {"hash": "c0ffee14", "subset": False}}
+    result = {"task": task, "scores": {"acc": score}, "headline": {"metric": "acc", "value": score}}
+    result |= {"standard_errors": {"acc": 0.01}, "items": 100}
+    return follow_up(
+        root / f"{parent.id}-{task}", parent, {"kind": "evaluate", "measure": "zero-shot", **about}, result
+    )
+
+
 def perplexity(root, parent):
     """A pre-trained run's loss on a text."""
     loss = parent.summary["validation_loss"] + 0.1
@@ -120,6 +130,15 @@ def follow_up(folder, parent, about, result):
     with mock.patch("os.fsync"), claim(folder) as writer:
         writer.describe({"parent": parent.id, **{key: parent.info[key] for key in SHARED}, **about})
         return writer.commit({"seconds": 1.0, **result})
+
+
+def failed_copy(run):
+    """The run as it would be if it had failed."""
+    folder = run.folder.with_name(f"{run.id}-failed")
+    with mock.patch("os.fsync"), claim(folder) as writer:
+        writer.describe({**run.info, "id": folder.name})
+        writer.fail("out of memory")
+    return Run(folder)
 
 
 def reseal(run):

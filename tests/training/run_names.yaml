@@ -39,6 +39,7 @@ pretraining:
   polycom/moe-nano-short: polycom-moe-nano-poly_norm-s0-5839f051
   polycom/moe-nano: polycom-moe-nano-poly_norm-s0-5b45212a
   polycom/moe-paper: polycom-moe-poly_norm-s0-c7c403ab
+  polycom/moe-paper-fsdp: polycom-moe-poly_norm-s0-c7c403ab
   polycom/moe-quiet: polycom-moe-quiet-poly_norm-s0-c259458e
   polycom/moe-small: polycom-moe-small-poly_norm-s0-70020612
   raft/mini/pretrain-bert-gelu: raft-bert-mini-gelu-s0-c390deef

@@ -69,9 +69,9 @@ def _find(name: str, data: Path | None, limit: int | None, alone: bool) -> Reque
         return load_requests(name, data, limit, alone=alone)
     if find_spec("lm_eval") is None:
         if name in LOCAL:
-            hint = "give --data DIR, the folder that holds its files; without it: pip install lm-eval"
+            hint = "give --data DIR, the folder that holds its files, or install actbench with its extra [eval]"
             raise BadInput(Problem(f"{name} is read from request files", "--tasks", hint=hint))
-        hint = f"{nearest(name, LOCAL)}; other tasks come with lm-evaluation-harness: pip install lm-eval"
+        hint = f"{nearest(name, LOCAL)}; other tasks come with lm-evaluation-harness, which is actbench's extra [eval]"
         raise BadInput(Problem(f"unknown task '{name}'", "--tasks", hint=hint))
     from actbench.evaluation.zero_shot.harness import check_name
 

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass, replace
 
 from actbench.analysis.aggregates import how_counted
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.comparisons import Comparison, Family
+from actbench.analysis.comparisons import Comparison, Family, results
 from actbench.analysis.statistics import Difference, spread
 from actbench.analysis.suites import GLUE, Suite, with_controls
 from actbench.analysis.task_means import Results, mean_difference, seed_means, task_means
@@ -75,8 +75,10 @@ def suite_tables(family: Family) -> list[Table]:
         table = task_table(name, title, _headings(suite), rows, scale_of(suite.task))
         notes = [
             *_on_scores(suite, rows),
-            *_on_differences(comparisons, rows),
+            *_on_differences(comparisons, rows, family),
+            *_on_missing_runs(rows),
             *_on_controls(controls),
+            *_on_pretraining(suite, controls, rows),
             *size_notes(comparisons),
             *draw_notes(suite.parts.values()),
         ]
@@ -123,7 +125,9 @@ def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Compari
     for control in controls:
         (variant,) = control.rows
         row = TaskRow(control.model, variant.results, runs=variant.ids, is_tested=not control.from_checkpoint)
-        if baseline and control.tasks == suite.tasks:
+        if len(suite.tasks) == 1:  # the other rows then have its headline score
+            row = replace(row, results={task: results(variant.parts[task]) for task in suite.tasks})
+        if baseline and set(suite.tasks) <= set(control.tasks):
             difference = mean_difference(row.results, baseline.results, suite.tasks)
             row = replace(row, difference=difference, against=baseline.label)
         rows.append(row)
@@ -162,7 +166,7 @@ def _on_scores(suite: Suite, rows: Sequence[TaskRow]) -> Iterator[str]:
         yield f"No mean for {join(lacking)}: no seed has all the tasks."
 
 
-def _on_differences(comparisons: Sequence[Comparison], rows: Sequence[TaskRow]) -> Iterator[str]:
+def _on_differences(comparisons: Sequence[Comparison], rows: Sequence[TaskRow], family: Family) -> Iterator[str]:
     """Says what each row is compared with, and gives the differences of the study's further pairs."""
     differences = [row.difference for row in rows if row.difference]
     if differences:
@@ -170,8 +174,8 @@ def _on_differences(comparisons: Sequence[Comparison], rows: Sequence[TaskRow]) 
         n_tests = max(difference.tests for difference in differences)
         if n_tests > 1:
             note += f" Intervals are widened to agree with Holm's test of {n_tests} comparisons."
-        if dropped := sum(difference.dropped for difference in differences):
-            note += f" It leaves out {plural(dropped, 'run')} without a partner."
+            if claimed := [comparison.variant.label for comparison in comparisons if family.claim_of(comparison)]:
+                note += f" A claim stated in advance is tested alone: {join(dict.fromkeys(claimed))}."
         yield note
     for comparison in comparisons:
         label, difference = comparison.variant.label, comparison.difference
@@ -181,6 +185,36 @@ def _on_differences(comparisons: Sequence[Comparison], rows: Sequence[TaskRow]) 
             yield f"{label} minus {comparison.against}: {_amount(difference, scale)}, {in_words(verdict)}."
         elif comparison.against:
             yield f"{label} is compared with {comparison.against} instead."
+
+
+def _on_missing_runs(rows: Sequence[TaskRow]) -> Iterator[str]:
+    """A missing run takes its partner out of Δ. If it was its seed's only run of a task, the whole pair goes."""
+    by_label = {row.label: row for row in rows}
+    sentences = []
+    for row in rows:
+        if row.difference is None or row.against is None:
+            continue
+        by_task = (*row.results.values(), *by_label[row.against].results.values())
+        n_pairs = len({seed for scores in by_task for seed, _ in scores})
+        if n_lost := n_pairs - row.difference.pairs:
+            sentences.append(f"Δ of {row.label} leaves out {n_lost} of {plural(n_pairs, 'pair')}, for lack of a run.")
+        elif row.difference.dropped:
+            sentences.append(f"Δ of {row.label} leaves out {plural(row.difference.dropped, 'run')} without a partner.")
+    if sentences:
+        yield " ".join([*sentences, "The scores keep runs without a partner, so their difference may not equal Δ."])
+
+
+def _on_pretraining(suite: Suite, controls: Sequence[Suite], rows: Sequence[TaskRow]) -> Iterator[str]:
+    """Warns if a control with less pre-training is not worse than the baseline."""
+    shorter = {control.model for control in controls if control.tokens < suite.tokens}
+    for row in rows:
+        if row.label not in shorter or row.difference is None or not row.is_tested:
+            continue
+        if verdict_on(row.difference, scale_of(suite.task)) != "worse":
+            yield (
+                f"{row.label} is not surely worse than {row.against}, which is pre-trained for longer. "
+                "So these scores may not show which activation pre-trains better."
+            )
 
 
 def _on_controls(controls: Sequence[Suite]) -> Iterator[str]:

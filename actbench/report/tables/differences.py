@@ -41,7 +41,7 @@ ONE_PRETRAINING = (
 )
 OVER_TASKS = (
     "IQM: interquartile mean of all scores. P: the probability that a run beats a baseline run with another seed on "
-    "a random task. Only the last column's paired t-interval is valid with few seeds."
+    "a random task. These intervals are not corrected. The table of scores by task has the test of the mean."
 )
 
 
@@ -170,7 +170,6 @@ def tasks_table(family: Family, *, zero_shot: bool = False) -> Table:
         estimate("IQM [95 %]", "interquartile_mean", "value", SCORE.digits),
         estimate(f"Δ IQM to {family.baseline} [95 %]", "interquartile_difference", "value", SCORE.digits, "+"),
         estimate(f"P(better than {family.baseline}) [95 %]", "probability_of_improvement", "value", 2),
-        estimate(f"Δ mean over tasks to {family.baseline} [95 %]", "mean_difference", "value", SCORE.digits, "+"),
     ]
     name, title = "zero-shot-over-tasks", "Zero-shot over all tasks: headline scores in percent; higher is better"
     notes = [OVER_TASKS]

@@ -4,9 +4,13 @@ A study may name its activations in a recipe, in any axis, or in experiments of 
 Instead, each run of the baseline is repeated with the new function, which gives it the same seeds, grid and follow-ups.
 """
 
-from collections.abc import Iterator, Sequence
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import NamedTuple
+
+from pydantic import TypeAdapter, ValidationError
 
 from actbench.analysis.cohorts import TUNE, grouped
 from actbench.analysis.comparisons import PlannedComparison
@@ -17,9 +21,12 @@ from actbench.config.placement import activation_in_label, activation_spec, as_l
 from actbench.config.reading.activation_names import ACTIVATION
 from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.messages import log
+from actbench.store.atomic import write_json
 from actbench.study.follow_ups import expected_runs
 from actbench.study.reading.jobs import Draft, Job
 from actbench.study.schema import Study
+
+RECORD = "added.json"  # in the study's folder: what --add was given, by the label of its runs
 
 
 class Written(NamedTuple):
@@ -45,12 +52,35 @@ def add_activation(text: str, study: Study, runs: Sequence[Written]) -> tuple[St
         with rewriting_problems(lambda problem: replace(problem, where=problem.where or place)):
             added = list(_repeated_with(text, place, of_model, baseline))
         if added and not any(_have_same_function(run.recipe, added[0].recipe) for run in of_model):
-            _check_name(_name(_label(added[0].recipe)), study, of_model, place)
+            _check_name(_name(label_of(added[0].recipe)), study, of_model, place)
             jobs += added
             comparisons += _comparisons(added[0], study, of_model)
     if not jobs:
         log.warning(f"{place} has no effect: the study has that activation already")
     return study.model_copy(update={"comparisons": tuple(dict.fromkeys(comparisons))}), jobs
+
+
+def record_added(added: Mapping[str, str], folder: Path) -> None:
+    """Notes the added activations in the study's folder, beside those of earlier commands."""
+    if added:
+        folder.mkdir(parents=True, exist_ok=True)
+        write_json(folder / RECORD, {**_recorded(folder), **added})
+
+
+def warn_of_left_out(jobs: Sequence[Job], folder: Path) -> None:
+    """Warns of each activation that an earlier command added to the study, and that the jobs lack."""
+    for label, text in _recorded(folder).items():
+        if all(label_of(job.recipe) != label for job in jobs):
+            hint = f"give --add {shlex.quote(text)} again, or remove it from {folder / RECORD}"
+            log.warning(f"{label} was added to this study, and is now left out ({hint})")
+
+
+def _recorded(folder: Path) -> dict[str, str]:
+    """The record serves only a warning, so a damaged one counts as none."""
+    try:
+        return TypeAdapter(dict[str, str]).validate_json((folder / RECORD).read_bytes())
+    except (OSError, ValidationError):
+        return {}
 
 
 def _models_without_controls(runs: Sequence[Written]) -> list[list[Written]]:
@@ -76,8 +106,8 @@ def _repeated_with(text: str, place: str, runs: Sequence[Written], baseline: str
 
 def _baseline_runs(runs: Sequence[Written], baseline: str) -> list[Written]:
     """The runs of the first variant that has the baseline's label or, if there is none, its activation."""
-    labelled = [run for run in runs if _label(run.recipe) == as_label(baseline)]
-    candidates = labelled or [run for run in runs if _name(_label(run.recipe)) == _name(baseline)]
+    labelled = [run for run in runs if label_of(run.recipe) == as_label(baseline)]
+    candidates = labelled or [run for run in runs if _name(label_of(run.recipe)) == _name(baseline)]
     by_variant = grouped(candidates, lambda run: _variant(run.recipe))
     return next(iter(by_variant.values()), [])
 
@@ -87,7 +117,7 @@ def _check_name(name: str, study: Study, runs: Sequence[Written], place: str) ->
     used = [study.baseline_of(runs[0].recipe.name), *(claim.activation for claim in study.all_claims)]
     for pair in study.comparisons:
         used += [pair.activation, pair.against]
-    labels = {_label(run.recipe) for run in runs if _name(_label(run.recipe)) == name}
+    labels = {label_of(run.recipe) for run in runs if _name(label_of(run.recipe)) == name}
     if name in used and labels and name not in labels:
         message = f"the study says '{name}' for '{min(labels)}', which would become ambiguous"
         raise BadInput(Problem(message, place, hint="write that whole label in the study's file"))
@@ -95,13 +125,13 @@ def _check_name(name: str, study: Study, runs: Sequence[Written], place: str) ->
 
 def _comparisons(job: Job, study: Study, runs: Sequence[Written]) -> Iterator[PlannedComparison]:
     """Yields the study's extra comparisons that apply to the job: with a rival, or with itself in another mode."""
-    label = _label(job.recipe)
-    rivals = {_name(_label(run.recipe)) for run in runs} - {_name(study.baseline_of(job.recipe.name))}
+    label = label_of(job.recipe)
+    rivals = {_name(label_of(run.recipe)) for run in runs} - {_name(study.baseline_of(job.recipe.name))}
     for pair in study.comparisons:
         if _name(pair.activation) == _name(pair.against):
             for mode in _tuning_modes(job):
                 if f"{TUNE}={mode})" in pair.against and f"{TUNE}=" not in pair.activation:
-                    yield PlannedComparison(activation=label, against=_label(job.recipe, f"{TUNE}={mode}"))
+                    yield PlannedComparison(activation=label, against=label_of(job.recipe, f"{TUNE}={mode}"))
         elif _name(pair.against) in rivals and (MATCHED in pair.against) == (MATCHED in label):
             yield PlannedComparison(activation=label, against=pair.against)
 
@@ -119,10 +149,11 @@ def _have_same_function(first: Recipe, second: Recipe) -> bool:
 
 def _variant(recipe: Recipe) -> str:
     """Tells a model's activations apart, and one activation whose coefficients are trained in different ways."""
-    return f"{_label(recipe)} {recipe.optimizer.activation} {recipe.optimizer.activation_overrides}"
+    return f"{label_of(recipe)} {recipe.optimizer.activation} {recipe.optimizer.activation_overrides}"
 
 
-def _label(recipe: Recipe, *settings: str) -> str:
+def label_of(recipe: Recipe, *settings: str) -> str:
+    """The label of a recipe's activation, as its runs will have it."""
     return activation_label(as_recorded(recipe).model, settings)
 
 

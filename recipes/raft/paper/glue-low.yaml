@@ -17,12 +17,11 @@ experiments:
         - activation: {name: gelu}
         - activation: {name: raf, degrees: [5, 4], init: gelu}
           activation_overrides: [{slot: pooler, name: raf, degrees: [5, 4], init: gelu}]
-      seed: [0, 1, 2, 3, 4, 5]  # paper: one pre-training each; a verdict needs six
+      seed: [0]                # paper: one pre-training each. Six or more can show a difference between activations
     follow_ups:
       - finetune: glue
         tasks: [stsb, qnli, sst2]  # paper: no WNLI
         seeds: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]  # paper: ten
-        draws: per_pair        # each pair has its own ten draws of examples
         settings:
           train_size: 100         # paper; also 300 and 1000, --set glue.train_size=300
           epochs: 20              # paper
@@ -40,7 +39,6 @@ experiments:
       - finetune: glue
         tasks: [mnli, cola]
         seeds: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
-        draws: per_pair
         settings:              # else as above, which are the defaults
           train_size: 100
           epochs: 20
@@ -53,7 +51,6 @@ experiments:
       - finetune: glue
         tasks: [mrpc, qqp, rte]
         seeds: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
-        draws: per_pair
         settings:
           train_size: 100
           epochs: 20
@@ -66,5 +63,4 @@ experiments:
       - finetune: glue           # paper: RAFT with its functions as pre-training left them
         tasks: [cola, sst2, mrpc, stsb, qqp, mnli, qnli, rte]
         seeds: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
-        draws: per_pair
         settings: {tune: fixed-activation, train_size: 100, lr: 5e-5, precision: fp32, eps: 1e-6, eps_before_bias_correction: true}
