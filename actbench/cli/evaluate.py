@@ -106,7 +106,7 @@ def zero_shot(
 ) -> None:
     """Score decoders on tasks without training on them, by the likelihood of continuations, in fp32.
 
-    Each task's result is stored as a run and reused.
+    It gives the accuracy, and the bits per byte of the right answer. Each task's result is stored as a run and reused.
 
     Example: actbench eval zero-shot gpt-nano-gelu-s0 --tasks piqa,arc_easy,lambada,blimp --data eval
     """
@@ -120,7 +120,7 @@ def zero_shot(
     chosen = find_tasks([name.strip() for name in tasks.split(",")], data, limit)
     plans = []
     for parent in parents:
-        plans += plan_zero_shot(parent, chosen, runs, batch_size, literal_end_of_text)
+        plans += plan_zero_shot(parent, chosen, runs, batch_size, literal_end_of_text, renew=True)
     try:
         for _ in evaluate(plans):
             pass
@@ -209,7 +209,7 @@ def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
     from actbench.analysis.suites import task_score
     from actbench.report.tables.scores import marked_task
 
-    results, means, rows, note = [], [], [], ""
+    results, means, rows, notes = [], [], [], []
     for model, runs in grouped(finished, lambda run: run.info["parent"]).items():
         for run in runs:
             results.append({**_facts(run), "subset": run.info["data"]["subset"], "of": run.info["data"]["of"]})
@@ -219,15 +219,19 @@ def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
             mean = fmean(task_score(run.summary) for run in runs)
             subsets = [run.task for run in runs if run.info["data"]["subset"]]
             means.append({"run": model, "tasks": [run.task for run in runs], "mean": mean, "subsets": subsets})
-            rows.append([model, f"mean of {n_tasks}", "-", readable("", mean), "-", "-"])
+            rows.append([model, f"mean of {n_tasks}", "-", readable("", mean), "-", "-", "-"])
             parts = [f"{run.summary['headline']['metric']} on {marked_task(run)}" for run in runs]
-            note = f"The mean is of {join(parts)}."
+            notes = [f"The mean is of {join(parts)}."]
     if as_json:
         print_json({"results": results, "over_tasks": means})
         return
     if rows:
-        print_rows(("run", "task", "metric", "value", "standard error", "items"), rows)
-    if note:
+        print_rows(("run", "task", "metric", "value", "standard error", "items", "cut"), rows)
+    if any("bits_per_byte" in run.summary for run in finished):
+        notes.append("bits_per_byte is the loss on the right answer: lower is better.")
+    if any(run.summary["cut_items"] for run in finished):
+        notes.append("Items that are longer than the model's context are cut at their start.")
+    for note in notes:
         print("\n".join(wrapped(note, terminal_width())))
 
 
@@ -236,10 +240,14 @@ def _zero_shot_rows(evaluation: Run) -> list[list[str]]:
     summary = evaluation.summary
     task = f"{summary['task']} (subset)" if evaluation.info["data"]["subset"] else summary["task"]
     metrics: dict[str, object] = dict(summary["scores"])
+    errors = dict(summary["standard_errors"])
     if "perplexity" in summary:
         metrics["perplexity"] = summary["perplexity"]
+    if "bits_per_byte" in summary:
+        metrics["bits_per_byte"] = summary["bits_per_byte"]
+        errors["bits_per_byte"] = summary["bits_per_byte_error"]
     rows = []
     for metric, value in metrics.items():
-        numbers = (value, summary["standard_errors"].get(metric), summary["items"])
+        numbers = (value, errors.get(metric), summary["items"], summary["cut_items"])
         rows.append([evaluation.info["parent"], task, metric, *(readable("", number) for number in numbers)])
     return rows

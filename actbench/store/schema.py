@@ -284,6 +284,8 @@ class Summary(TypedDict, total=False):
     # Of a zero-shot task.
     standard_errors: dict[str, Number | None]
     items: Integer
+    bits_per_byte_error: Number | None  # the standard error of `bits_per_byte`, which is that of the right answers
+    cut_items: int  # those with a request that is longer than the model's window; the next two count requests
     cut_contexts: int
     split_continuations: int
     paradigms: Mapping[str, object]

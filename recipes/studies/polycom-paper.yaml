@@ -4,8 +4,7 @@
 #
 # The zero-shot tasks come from lm-evaluation-harness (the extra `eval`), or from --data zero-shot=DIR.
 # With neither they are left out, and a later `study run` adds them. Departures:
-# - A task of the harness counts with its plain accuracy, `acc`. Table 3 scores HellaSwag, PIQA, ARC-C, OpenBookQA and MMLU
-#   per character. The runs of the first four record that too, as `acc_norm`. Which of the two Table 1 has is not known.
+# - Table 1 does not name its metrics. It gets those of Table 3 here: `acc_norm` for HellaSwag, PIQA and ARC-C, else `acc`.
 # - Table 3 was scored by OLMo's code, with its prompts. mmlu_continuation stands for its MMLU-Var: both score the answers' texts.
 name: polycom-paper
 title: PolyCom as published
@@ -13,7 +12,7 @@ about: >-
   The paper's dense decoders of 1.35 B parameters with every activation and its ablations, and its mixtures of experts of
   6.92 B parameters with SwiGLU and PolyNorm; beside them the L2 norm, both types of each composition, fixed coefficients,
   and coefficients for each expert, which the paper does not have. One seed each, as in the paper: an order, and no more.
-  Tasks of lm-evaluation-harness count with their plain accuracy, where the paper's Table 3 scores five of them per character.
+  As in the paper's code, HellaSwag, PIQA, ARC-Challenge, OpenBookQA and MMLU are scored per character.
 baseline: swiglu
 
 experiments:

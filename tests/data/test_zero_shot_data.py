@@ -8,6 +8,7 @@ import pytest
 
 from actbench.data.tasks.requests import Request, load_blimp, load_requests
 from actbench.evaluation.zero_shot.accuracy import find_tasks
+from actbench.messages import sent_to
 from support import request_files
 from support import request_files as files
 from support.faults import refusal
@@ -138,6 +139,40 @@ def test_a_published_set_is_known_by_its_split_and_under_other_names(tmp_path):
     assert "sciq needs a row for each choice" in refusal(load_requests, "sciq", tmp_path, None)
 
 
+def write_task(folder, rows=REQUESTS, **settings):
+    files.lines(folder / "requests.jsonl", rows)
+    (folder / "config.json").write_text(json.dumps({"task_config": settings}))
+
+
+@pytest.mark.parametrize(
+    ("name", "settings", "metric"),
+    [
+        ("hellaswag", {}, "acc_norm"),
+        ("ARC-Challenge", {"primary_metric": "acc_uncond"}, "acc_norm"),
+        ("arc_easy", {"primary_metric": "acc_per_char"}, "acc"),
+        ("mine", {"task_name": "piqa"}, "acc_norm"),
+        ("mine", {"primary_metric": "acc_per_byte"}, "acc_bytes"),
+        ("mine", {"primary_metric": "acc_norm"}, "acc_norm"),
+        ("mine", {}, "acc"),
+    ],
+)
+def test_the_main_metric_is_polycoms_or_else_the_one_that_the_files_state(tmp_path, name, settings, metric):
+    write_task(tmp_path / name, **settings)
+    assert load_requests(name, tmp_path, None).headline == metric
+
+
+def test_an_unknown_metric_is_not_taken_for_acc(tmp_path):
+    write_task(tmp_path / "mine", primary_metric="acc_per_token")
+    message = refusal(load_requests, "mine", tmp_path, None)
+    assert "config.json: task_config.primary_metric: unknown metric 'acc_per_token'" in message
+    with sent_to((messages := []).append):
+        for name in ("lambada", "words"):
+            write_task(tmp_path / name, REQUESTS[::2], primary_metric="logits_per_byte")
+            load_requests(name, tmp_path, None)
+    (warning,) = messages
+    assert "words counts with acc, not logits_per_byte" in warning
+
+
 def test_published_files():
     for name, headline, of in (("piqa", "acc_norm", 1838), ("arc_easy", "acc", 570)):
         task = load_requests(name, real_data("eval"), 20)
@@ -146,7 +181,7 @@ def test_published_files():
     task = load_requests("lambada", real_data("eval"), None)
     assert (task.kind, len(task.items), task.facts["subset"]) == ("last word", 5153, False)
     task = load_blimp(real_data("eval"), 1)
-    assert Request("", "Lucille's sisters are confused by Amy.") in [item.requests[0] for item in task.items]
+    assert Request("", " Lucille's sisters are confused by Amy.") in [item.requests[0] for item in task.items]
 
 
 def test_the_requests_of_one_task_may_lie_in_the_folder_that_is_given(tmp_path):

@@ -3,6 +3,7 @@
 import json
 import math
 import re
+from dataclasses import replace
 
 import pytest
 import torch
@@ -13,9 +14,11 @@ from actbench.analysis.claims import Claim, judge
 from actbench.analysis.comparisons import compare
 from actbench.cli import evaluate as command
 from actbench.data.tasks import requests
+from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.generation import complete
 from actbench.evaluation.load import load
-from actbench.evaluation.zero_shot.accuracy import find_tasks, gives_one_answer, plan_zero_shot, summarize
+from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
+from actbench.evaluation.zero_shot.metrics import gives_one_answer, summarize
 from actbench.evaluation.zero_shot.scoring import Request, Scorer, windows_of
 from actbench.report.caveats import caveats
 from actbench.report.tables.scores import task_name
@@ -59,6 +62,49 @@ def test_a_study_scores_its_decoders_and_the_command_finds_the_runs(study_file, 
     assert set(blimp["paradigms"]) == set(files.PARADIGMS)
     command.zero_shot([parent.id], "pick", data, limit=4, runs=tmp_path / "runs")
     assert "pick (subset)" in capsys.readouterr().out
+
+
+def test_the_table_has_the_bits_and_counts_cut_items_not_requests(decoder, tmp_path, capsys):
+    contexts = [files.LONG, "the river", f"a {files.LONG}"]
+    rows = [files.row(n // 4, n % 4, contexts[n // 4], f" {files.WORDS[n]}", gold=1) for n in range(12)]
+    files.lines(tmp_path / "mine" / "requests.jsonl", rows)
+    command.zero_shot([str(decoder.folder)], "mine", tmp_path, runs=tmp_path / "runs")
+    output = capsys.readouterr().out
+    (plan,) = plan_zero_shot(decoder, find_tasks(["mine"], tmp_path, None), tmp_path / "runs")
+    bits, error = plan.run.summary["bits_per_byte"], plan.run.summary["bits_per_byte_error"]
+    assert "items  cut\n" in output and "cut at their start" in output
+    assert re.search(f"bits_per_byte +{bits:.4f} +{error:.4f} +3 +2\n", output)
+
+
+def test_a_stored_result_without_bits_serves_studies_until_the_command_scores_again(decoder, data, tmp_path, capsys):
+    def as_in_a_study():
+        return plan_zero_shot(decoder, find_tasks(["pick"], data, None), tmp_path / "runs")[0]
+
+    def as_released(model):
+        result = as_in_a_study().measure(model)
+        del result.summary["bits_per_byte"], result.summary["bits_per_byte_error"], result.summary["cut_items"]
+        return result
+
+    (stored,) = evaluate([replace(as_in_a_study(), measure=as_released)])
+    assert as_in_a_study().run == stored
+    command.zero_shot([str(decoder.folder)], "pick", data, runs=tmp_path / "runs", as_json=True)
+    (result,) = json.loads(capsys.readouterr().out)["results"]
+    assert result["bits_per_byte"] > 0 and result["scores"] == stored.summary["scores"]
+    assert as_in_a_study().run.id == result["evaluation"] != stored.id
+
+
+def test_bits_per_byte_are_a_mean_over_the_right_answers_without_their_leading_space():
+    answers = (requests.Request("Q", " né"), requests.Request("Q", " river"), requests.Request("Q", " "))
+    scores = [(math.log(2**-12), False), (math.log(2**-10), False), (-0.1, False)]
+
+    def summary_of(*golds):
+        items = tuple(requests.Item("0", answers, gold) for gold in golds)
+        return summarize(requests.RequestTask("t", "choice", items, "acc", {}), [scores] * len(golds))
+
+    summary = summary_of(0, 1)
+    assert (summary["bits_per_byte"], summary["bits_per_byte_error"]) == pytest.approx(((12 / 3 + 10 / 5) / 2, 1))
+    assert summary["scores"] == {"acc": 0, "acc_norm": 0.5, "acc_bytes": 0.5}
+    assert "bits_per_byte" not in summary_of(0, 2), "an empty answer has no bytes"
 
 
 def test_tasks_and_models_that_cannot_be_scored_are_refused(encoder, data, monkeypatch):
@@ -133,6 +179,7 @@ def test_windows_score_every_token_once_with_all_the_context_that_fits(context, 
     request = Request(list(range(context)), list(range(100, 100 + continuation)))
     windows, text = list(windows_of(request, length)), [*request.context, *request.continuation]
     assert [token for _, targets in windows for token in targets] == request.continuation
+    assert request.is_cut(length) == (list(windows[-1][0]) != text[:-1])
     for inputs, targets in windows:
         end = text.index(targets[-1])
         assert list(inputs) == text[max(0, end - length) : end] and len(targets) <= len(inputs)

@@ -1,6 +1,7 @@
 """Zero-shot scores are those of lm-evaluation-harness, and its tasks can be scored with actbench's decoders."""
 
 import json
+import math
 
 import pytest
 
@@ -36,7 +37,7 @@ from datasets import Dataset
 def shuffled(docs):
     return Dataset.from_list([{**doc, "query": " ".join(random.sample(doc["query"].split(), 3))} for doc in docs])
 """
-KINDS = {"pick": CHOICE, "lambada": LAST_WORD, "blimp": {**CHOICE, "doc_to_text": "", "target_delimiter": ""}}
+KINDS = {"pick": CHOICE, "lambada": LAST_WORD, "blimp": {**CHOICE, "doc_to_text": ""}}
 
 
 @pytest.fixture
@@ -71,6 +72,8 @@ def test_the_harness_has_the_same_scores_with_the_exported_model_and_with_ours(h
     tasks = [*find_tasks([name], tmp_path / "eval", None), HarnessTask(name, None)]
     from_files, from_harness = evaluate(plan_zero_shot(decoder, tasks, tmp_path / "runs", 5))
     assert capfd.readouterr().out == "", "the harness prints nothing into --json's output"
+    for key in ("bits_per_byte", "bits_per_byte_error", "cut_items"):
+        assert from_harness.summary[key] == pytest.approx(from_files.summary[key])
     export_model(decoder, tmp_path / "model")
     model = HFLM(str(tmp_path / "model"), batch_size=4, device="cpu")
     output = harness.evaluate(model, harness.manager().load([name]), bootstrap_iters=10)
@@ -85,6 +88,60 @@ def test_the_harness_has_the_same_scores_with_the_exported_model_and_with_ours(h
             assert summary["scores"][metric] == pytest.approx(values[f"{metric},none"])
             if name != "blimp":  # whose paradigms the harness does not know
                 assert summary["standard_errors"][metric] == pytest.approx(values[f"{metric}_stderr,none"])
+
+
+@pytest.fixture
+def summary_of(harness, decoder, tmp_path):
+    """Scores the items of `pick` as a task of the harness with another name and other settings."""
+
+    def score(name, **settings):
+        config = json.loads((tmp_path / "pick.yaml").read_text()) | {"task": name, **settings}
+        (tmp_path / f"{name}.yaml").write_text(json.dumps(config))
+        (run,) = evaluate(plan_zero_shot(decoder, [HarnessTask(name, None)], tmp_path / "runs"))
+        return run.summary
+
+    return score
+
+
+def test_the_main_metric_is_polycoms(summary_of):
+    for name, metric in {"hellaswag": "acc_norm", "arc_challenge": "acc_norm", "sciq": "acc", "mine": "acc"}.items():
+        summary = summary_of(name)
+        assert summary["headline"] == {"metric": metric, "value": summary["scores"][metric]}
+
+
+def test_a_group_gets_the_main_metric_that_the_harness_does_not_average(harness, summary_of, decoder, tmp_path):
+    subject = summary_of("subject")
+    group = {"group": "mmlu_continuation", "task": ["subject"], "aggregate_metric_list": [{"metric": "acc"}]}
+    (tmp_path / "group.yaml").write_text(json.dumps(group))
+    (plan,) = plan_zero_shot(decoder, [HarnessTask("mmlu_continuation", None)], tmp_path / "runs")
+    assert plan.identity["headline"] == "acc_norm", "a stored run that counts with acc is not reused"
+    (run,) = evaluate([plan])
+    assert subject["scores"]["acc_norm"] != subject["scores"]["acc"]
+    assert run.summary["headline"] == {"metric": "acc_norm", "value": pytest.approx(subject["scores"]["acc_norm"])}
+    assert run.summary["standard_errors"]["acc_norm"] == pytest.approx(subject["standard_errors"]["acc_norm"])
+
+
+def test_the_bits_are_of_the_right_answer_however_a_task_names_it(summary_of, decoder, tmp_path):
+    files.lines(tmp_path / "pick.jsonl", [{"query": "old", "choices": ["a", "stone"], "gold": 1, "golds": [0, 1]}] * 2)
+    scorer = Scorer(decoder, load(decoder), 2)
+    (stone, _), (old, _) = scorer.score([scorer.encode("old", " stone"), scorer.encode("stone", " old")])
+    metrics = [{"metric": "acc"}, {"metric": "acc_mutual_info"}]
+    by_text = summary_of("by_text", doc_to_target="{{choices[gold]}}", metric_list=metrics)
+    assert by_text["bits_per_byte"] == pytest.approx(-stone / math.log(2) / 5, rel=1e-5)
+    by_context = summary_of("winogrande", doc_to_text="gold", doc_to_target="query")
+    assert by_context["bits_per_byte"] == pytest.approx(-old / math.log(2) / 3, rel=1e-5)
+    assert "bits_per_byte" not in summary_of("several", doc_to_target="golds")
+
+
+def test_a_task_that_generates_has_no_bits_and_counts_a_cut_item_once(summary_of):
+    summary = summary_of(
+        "written",
+        output_type="generate_until",
+        generation_kwargs={"until": ["."], "max_gen_toks": 1},
+        metric_list=[{"metric": "exact_match"}],
+        filter_list=[{"name": name, "filter": [{"function": "take_first"}]} for name in ("strict", "lenient")],
+    )
+    assert "bits_per_byte" not in summary and (summary["items"], summary["cut_items"]) == (12, 1)
 
 
 @pytest.mark.parametrize(("query", "differ"), [("The end.<|endoftext|>The", True), ("The end. The", False)])

@@ -18,6 +18,7 @@ from typing import Any, Literal, NamedTuple
 from actbench.data.file_formats import Row, parse_rows, text_of
 from actbench.errors import BadInput, Problem, nearest
 from actbench.files import read_object
+from actbench.messages import log
 from actbench.store.atomic import sha256
 
 OFFICIAL = {
@@ -33,11 +34,22 @@ OFFICIAL = {
 }
 """The numbers of items of the published splits."""
 
+MAIN_METRICS = {
+    **dict.fromkeys(("arc_easy", "boolq", "copa", "lambada", "sciq", "winogrande"), "acc"),
+    **dict.fromkeys(("arc_challenge", "hellaswag", "piqa", "rte"), "acc_norm"),
+    # OLMo, OLMES and lm-evaluation-harness have different names for these.
+    **dict.fromkeys(("commonsense_qa", "csqa"), "acc_norm"),
+    **dict.fromkeys(("mmlu", "mmlu_continuation", "mmlu_var"), "acc_norm"),
+    **dict.fromkeys(("openbook_qa", "openbookqa"), "acc_norm"),
+    **dict.fromkeys(("social_iqa", "socialiqa"), "acc_norm"),
+}
+"""The metric that a task counts with, whatever its source. All but LAMBADA's are from PolyCom's `downstream.py`."""
+
 BLIMP = "blimp"
 PARADIGMS = 67  # of BLiMP
 PAIRS = 1000  # of each paradigm
 UNCONDITIONAL = 1_000_000  # OLMES adds this to the doc_id of rows that repeat an item without its question
-METRIC_NAMES = {"acc_raw": "acc", "acc_per_char": "acc_norm"}  # by OLMES' names
+METRIC_NAMES = {"acc_raw": "acc", "acc_per_char": "acc_norm", "acc_per_byte": "acc_bytes"}  # by OLMES' names
 SUFFIXES = (".jsonl", ".jsonl.gz", ".jsonl.zst")
 
 
@@ -47,6 +59,11 @@ class Request:
 
     context: str
     continuation: str
+
+    @property
+    def answer(self) -> str:
+        """The continuation without its leading space, which no metric counts in its length."""
+        return self.continuation.removeprefix(" ")
 
 
 @dataclass(frozen=True)
@@ -84,11 +101,12 @@ def load_requests(name: str, data: Path, limit: int | None, *, alone: bool = Fal
     """Reads the task from DATA/NAME or DATA/requests/NAME, its first `limit` items or all of them.
 
     The files of a task that is asked for `alone` may also lie in DATA itself.
-    Raises BadInput for a missing or broken file, naming file and line.
+    Raises BadInput for a missing or broken file, naming file and line, and for an unknown main metric.
     """
     is_in_data = alone and task_folder(name, data) is None and data.is_dir() and _files(data)
     folder = data if is_in_data else _request_folder(name, data)
-    config = _config(folder) or _config(task_folder(name, data) or folder)
+    config_file = _config_file(folder) or _config_file(task_folder(name, data) or folder)
+    config = _config(config_file)
     settings = _settings(config)
     files = _files(folder)
     items: list[Item] = []
@@ -97,7 +115,8 @@ def load_requests(name: str, data: Path, limit: int | None, *, alone: bool = Fal
     items = list(dict.fromkeys(items))  # an item in two files counts once
     if not items:
         raise BadInput(Problem("no items", where=str(folder)))
-    sizes = _official_sizes(name, settings)
+    published_name = _published_name(name, settings)
+    sizes = OFFICIAL.get(published_name, {})
     n_written = max(_count(config, "num_instances", folder), len(items))
     full_size = _full_size(n_written, sizes, settings)
     items = items[:limit]
@@ -108,18 +127,32 @@ def load_requests(name: str, data: Path, limit: int | None, *, alone: bool = Fal
         "of": full_size,
         "subset": full_size is None or len(items) < full_size,
     }
+    metric = MAIN_METRICS.get(published_name) or _stated_metric(settings)
     if all(len(item.requests) == 1 for item in items):
         if "validation" in sizes:  # all but LAMBADA are multiple choice
             raise BadInput(Problem(f"{name} needs a row for each choice, and its items have one", str(folder)))
+        if metric not in ("acc", "greedy_acc"):
+            log.warning(f"{name} counts with acc, not {metric}: how often greedy decoding gives an item's only answer")
         return _task(name, "last word", items, "acc", folder, facts)
-    headline = METRIC_NAMES.get(str(settings.get("primary_metric")), "acc")
-    return _task(name, "choice", items, headline, folder, facts)
+    if metric not in METRIC_NAMES.values():
+        hint = f"choose one of {', '.join(METRIC_NAMES)}"
+        raise BadInput(Problem(f"unknown metric '{metric}'", str(config_file), "task_config.primary_metric", hint=hint))
+    return _task(name, "choice", items, metric, folder, facts)
 
 
-def _official_sizes(name: str, settings: dict[str, Any]) -> dict[str, int]:
-    """Returns the size of each published split of the task that OLMES names, or else of the folder's name."""
-    published_name = settings.get("task_core") or settings.get("task_name") or name
-    return OFFICIAL.get(str(published_name).lower().replace("-", "_")) or OFFICIAL.get(name, {})
+def _published_name(name: str, settings: dict[str, Any]) -> str:
+    """Returns the known task that OLMES names, or else the folder: "arc_easy" for "ARC-Easy". Any other is `name`."""
+    for candidate in (settings.get("task_core"), settings.get("task_name"), name):
+        spelling = str(candidate).lower().replace("-", "_")
+        if spelling in MAIN_METRICS:
+            return spelling
+    return name
+
+
+def _stated_metric(settings: dict[str, Any]) -> str:
+    """Returns the main metric that the requests come with, by its name here if it has one."""
+    stated = str(settings.get("primary_metric") or "acc")
+    return METRIC_NAMES.get(stated, stated)
 
 
 def _full_size(n_written: int, sizes: dict[str, int], settings: dict[str, Any]) -> int | None:
@@ -137,8 +170,8 @@ def _full_size(n_written: int, sizes: dict[str, int], settings: dict[str, Any]) 
 def load_blimp(data: Path, limit: int | None, *, alone: bool = False) -> RequestTask:
     """Reads BLiMP's paradigms in DATA/blimp, one file each, the first `limit` pairs of each or all of them.
 
-    A sentence is scored as a document of its own. `alone` is as for `load_requests`.
-    Raises BadInput for a missing or broken file.
+    A sentence is scored as a document of its own, with the leading space that lm-evaluation-harness gives it.
+    `alone` is as for `load_requests`. Raises BadInput for a missing or broken file.
     """
     folder = data / BLIMP
     if alone and not folder.exists() and _files(data):
@@ -203,7 +236,7 @@ def _request_folder(name: str, data: Path) -> Path:
     if not folders:
         raise BadInput(Problem("no request file here", where=str(folder), hint=f"files end in {' or '.join(SUFFIXES)}"))
     if len(folders) > 1:
-        zero_shot = [path for path in folders if _settings(_config(path)).get("num_shots") == 0]
+        zero_shot = [path for path in folders if _settings(_config(_config_file(path))).get("num_shots") == 0]
         folders = zero_shot or folders
     if len(folders) > 1:
         names = ", ".join(str(path.relative_to(folder)) for path in folders)
@@ -211,10 +244,14 @@ def _request_folder(name: str, data: Path) -> Path:
     return folders[0]
 
 
-def _config(folder: Path) -> dict[str, Any]:
+def _config_file(folder: Path) -> Path | None:
     """Returns OLMES' description of the folder's requests, which may be among its results."""
     paths = (folder / "config.json", *sorted(folder.glob("[!.]*-metrics.json")))
-    return next((read_object(path) for path in paths if path.is_file()), {})
+    return next((path for path in paths if path.is_file()), None)
+
+
+def _config(file: Path | None) -> dict[str, Any]:
+    return read_object(file) if file else {}
 
 
 def _settings(config: dict[str, Any]) -> dict[str, Any]:
@@ -304,4 +341,4 @@ def _pair(row: Row) -> Item:
     if not good or not bad:
         raise ValueError("sentence_good and sentence_bad must not be empty")
     pair = row["pair_id" if "pair_id" in row else "pairID"]  # the first is the hub's
-    return Item(f"{group}/{pair}", (Request("", good), Request("", bad)), 0, group)
+    return Item(f"{group}/{pair}", (Request("", f" {good}"), Request("", f" {bad}")), 0, group)

@@ -1,27 +1,23 @@
-"""Zero-shot evaluation of finished decoders, on request files and on tasks of lm-evaluation-harness.
-
-Metrics are those of lm-evaluation-harness 0.4, with the standard error over items.
-"""
+"""Zero-shot evaluation of finished decoders, on request files and on tasks of lm-evaluation-harness."""
 
 import json
-import math
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from importlib.metadata import version
 from importlib.util import find_spec
-from itertools import chain, islice
+from itertools import islice
 from pathlib import Path
-from statistics import fmean, stdev
 from typing import Any, cast
 
 from actbench.data.corpus.end_marks import has_mark
-from actbench.data.tasks.requests import BLIMP, Item, RequestTask, load_blimp, load_requests, task_folder
+from actbench.data.tasks.requests import BLIMP, MAIN_METRICS, RequestTask, load_blimp, load_requests, task_folder
 from actbench.errors import BadInput, Problem, nearest
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.load import check_reads_text, start_tokens
-from actbench.evaluation.perplexity import perplexity_of
 from actbench.evaluation.task_warnings import warn_of_constant
 from actbench.evaluation.text import end_marks_of
+from actbench.evaluation.zero_shot.metrics import gives_one_answer, summarize
 from actbench.evaluation.zero_shot.scoring import Scorer, check_decoder
 from actbench.evaluation.zero_shot.task_names import LOCAL, HarnessTask
 from actbench.files import no_folder
@@ -29,14 +25,6 @@ from actbench.messages import log
 from actbench.nn.gpt import Gpt
 from actbench.store import Run, identity_hash
 from actbench.store.schema import DataRecord, Summary, TaskRecord, data_record
-
-Score = tuple[float, bool]  # a continuation's log-likelihood, and whether greedy decoding gives it
-# By metric, what a continuation's log-likelihood is divided by.
-LENGTHS: dict[str, Callable[[str], int]] = {
-    "acc": lambda _: 1,
-    "acc_norm": len,
-    "acc_bytes": lambda text: len(text.encode()),
-}
 
 BATCH_SIZE = 32
 
@@ -85,8 +73,13 @@ def plan_zero_shot(
     runs: Path,
     batch_size: int = BATCH_SIZE,
     literal_end: bool | None = None,
+    *,
+    renew: bool = False,
 ) -> list[Evaluation]:
-    """Plans an evaluation for each task; `literal_end` is as in Text. Raises BadInput as `check_decoder` does."""
+    """Plans an evaluation for each task; `literal_end` is as in Text. Raises BadInput as `check_decoder` does.
+
+    With `renew`, a task is scored again if its stored result is of a release that did not measure bits per byte.
+    """
     check_decoder(parent)
     check_reads_text(parent)
     plans = []
@@ -96,6 +89,8 @@ def plan_zero_shot(
         identity |= reading
         if isinstance(task, HarnessTask):
             identity |= {"harness": version("lm_eval"), "limit": task.limit, "seeded": True}
+            if MAIN_METRICS.get(task.name, "acc") != "acc":  # a stored run without this key counts with acc
+                identity["headline"] = MAIN_METRICS[task.name]
         else:
             identity |= {"items": task.facts["items_sha256"], "headline": task.headline}
             if task.facts["of"] is None:
@@ -109,8 +104,19 @@ def plan_zero_shot(
             "data": _data_record(parent, reading, {}),
         }
         measure = partial(_measure, parent, task, batch_size, literal_end)
-        plans.append(Evaluation(parent, task.name, runs, identity, record, measure))
+        plans.append(_stored_or_renewed(Evaluation(parent, task.name, runs, identity, record, measure), renew))
     return plans
+
+
+def _stored_or_renewed(plan: Evaluation, renew: bool) -> Evaluation:
+    """A run is written once, so scoring again takes a second name. Once that run is finished, everybody gets it."""
+    renewed = replace(plan, identity={**plan.identity, "renewed": True})
+    if renewed.run.manifest is not None:
+        return renewed
+    # `cut_items` came with the bits per byte, which some tasks never have.
+    if renew and plan.run.manifest is not None and "cut_items" not in plan.run.summary:
+        return renewed
+    return plan
 
 
 def _data_record(parent: Run, reading: dict[str, Any], facts: dict[str, Any]) -> DataRecord:
@@ -167,14 +173,20 @@ def _measure(
 
 def _score_requests(task: RequestTask, scorer: Scorer) -> tuple[Summary, str]:
     """Returns the run's summary, and a line of JSON for each item."""
-    requests = [scorer.encode(request.context, request.continuation) for request in task.requests]
+    requests = []
+    n_cut_items = 0
+    for item in task.items:
+        encoded = [scorer.encode(request.context, request.continuation) for request in item.requests]
+        n_cut_items += any(request.is_cut(scorer.length) for request in encoded)
+        requests += encoded
     all_scores = iter(scorer.score(requests))
     scores = [list(islice(all_scores, len(item.requests))) for item in task.items]  # by item
-    too_long = [request for request in requests if len(request.context + request.continuation) > scorer.length + 1]
+    too_long = [request for request in requests if request.is_cut(scorer.length)]
     n_split = sum(len(request.continuation) > scorer.length for request in too_long)
 
     summary = summarize(task, scores)
     summary["items"] = len(task.items)
+    summary["cut_items"] = n_cut_items
     summary["cut_contexts"] = len(too_long) - n_split
     summary["split_continuations"] = n_split
     if task.kind == "choice" and gives_one_answer(task, scores):
@@ -185,73 +197,3 @@ def _score_requests(task: RequestTask, scorer: Scorer) -> tuple[Summary, str]:
         row = {"id": item.id, "gold": item.gold, "log_likelihoods": [nats for nats, _ in item_scores]}
         lines.append(json.dumps(row) + "\n")
     return summary, "".join(lines)
-
-
-def summarize(task: RequestTask, scores: Sequence[Sequence[Score]]) -> Summary:
-    """Returns `scores` by metric as fractions, and their `standard_errors` (None for a single item), as JSON data.
-
-    acc: the likeliest continuation is correct; for a last word, greedy decoding produces it. acc_norm divides
-    log-likelihoods by the continuation's length in characters, acc_bytes in UTF-8 bytes. Pair tasks report the mean
-    over paradigms, and `paradigms`. Last-word tasks also report whole-word `perplexity`, None on overflow.
-    """
-    lengths = LENGTHS if task.kind == "choice" else {"acc": LENGTHS["acc"]}
-    accuracies: dict[str, float] = {}
-    summary: Summary = {"scores": accuracies, "standard_errors": {}}
-    for metric, length in lengths.items():
-        groups = _correct_by_group(task, scores, length)
-        errors = {name: standard_error(values) for name, values in groups.items()}
-        accuracies[metric] = fmean(fmean(values) for values in groups.values())
-        summary["standard_errors"][metric] = _error_of_mean(list(errors.values()))
-        if task.kind == "pairs":
-            summary["paradigms"] = {
-                name: {"acc": fmean(values), "standard_error": errors[name], "items": len(values)}
-                for name, values in groups.items()
-            }
-    if task.kind == "last word":
-        log_likelihoods = [nats for nats, _ in chain.from_iterable(scores)]
-        summary["perplexity"] = perplexity_of(-fmean(log_likelihoods))
-    return summary
-
-
-def gives_one_answer(task: RequestTask, scores: Sequence[Sequence[Score]]) -> bool:
-    """Whether the likeliest continuation is always the same text, such as "yes", although the right one is not."""
-    length = LENGTHS[task.headline]
-    chosen, right = set(), set()
-    for item, item_scores in zip(task.items, scores, strict=True):
-        chosen.add(item.requests[_likeliest(item, item_scores, length)].continuation)
-        right.add(item.requests[item.gold].continuation)
-    return len(chosen) == 1 and len(right) > 1
-
-
-def _correct_by_group(
-    task: RequestTask, scores: Sequence[Sequence[Score]], length: Callable[[str], int]
-) -> dict[str, list[float]]:
-    """Returns 1 for each correct item and 0 for the others: in one group, or in one for each BLiMP paradigm."""
-    groups: dict[str, list[float]] = {}
-    for item, item_scores in zip(task.items, scores, strict=True):
-        if task.kind == "last word":
-            _, is_correct = item_scores[0]  # whether greedy decoding gives the word
-        else:
-            is_correct = _likeliest(item, item_scores, length) == item.gold
-        groups.setdefault(item.group, []).append(float(is_correct))
-    return groups
-
-
-def _error_of_mean(errors: Sequence[float | None]) -> float | None:
-    """Returns the standard error of a mean of independent values with these errors; None if one is unknown."""
-    known = [error for error in errors if error is not None]
-    if len(known) < len(errors):
-        return None
-    return math.hypot(*known) / len(known)
-
-
-def _likeliest(item: Item, scores: Sequence[Score], length: Callable[[str], int]) -> int:
-    """Returns the index of the likeliest continuation, the first on ties. Lengths exclude the leading space."""
-    answers = (request.continuation.removeprefix(" ") for request in item.requests)
-    values = [nats / length(answer) for (nats, _), answer in zip(scores, answers, strict=True)]
-    return values.index(max(values))
-
-
-def standard_error(values: Sequence[float]) -> float | None:
-    """Returns the sample standard deviation over the square root of n; None for a single value."""
-    return stdev(values) / math.sqrt(len(values)) if len(values) > 1 else None

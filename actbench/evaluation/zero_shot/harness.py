@@ -20,17 +20,21 @@ from lm_eval.tasks import TaskManager
 from lm_eval.utils import get_rolling_token_windows, make_disjoint_window
 
 from actbench.data.corpus.end_marks import has_mark
+from actbench.data.tasks.requests import MAIN_METRICS
 from actbench.data.tokens.tokenizer import END_OF_TEXT
 from actbench.errors import BadInput, Problem, RunFailed, did_you_mean, first_line
 from actbench.evaluation.generation import complete
 from actbench.evaluation.load import load_on_device
+from actbench.evaluation.zero_shot.harness_items import Sample, each_once, scored_items
+from actbench.evaluation.zero_shot.metrics import bits_per_byte, summarize
 from actbench.evaluation.zero_shot.scoring import Request, Scorer
 from actbench.evaluation.zero_shot.task_names import LOCAL, HarnessTask
 from actbench.files import user_path
 from actbench.store import Run, identity_hash
 from actbench.store.schema import Summary
 
-HEADLINES = ("acc", "acc_norm", "exact_match", "f1", "mcc", "acc_bytes")  # the first that a task reports is taken
+# A task that is not in MAIN_METRICS counts with the first of these that it reports.
+HEADLINES = ("acc", "acc_norm", "exact_match", "f1", "mcc", "acc_bytes")
 RESAMPLES = 100  # bootstrap iterations for metrics that are not a mean over items
 MAX_GENERATED = 256  # tokens, unless the task says
 
@@ -50,6 +54,15 @@ class ActbenchLM(TemplateLM):
         decoder = Run(user_path(run or ""))
         size = 32 if str(batch_size).startswith("auto") else int(batch_size)
         self.scorer = scorer or Scorer(decoder, load_on_device(decoder), size)
+        self._cut: set[tuple[str, ...]] = set()  # the texts of each request that was longer than the model's window
+
+    def has_cut(self, sample: Sample) -> bool:
+        """Whether one of the requests of an item that it has answered was longer than its window."""
+        for arguments in sample["arguments"]:
+            texts = tuple(argument for argument in arguments if isinstance(argument, str))
+            if texts in self._cut:
+                return True
+        return False
 
     @property
     def eot_token_id(self) -> int:
@@ -76,7 +89,13 @@ class ActbenchLM(TemplateLM):
     def _loglikelihood_tokens(
         self, requests: list[tuple[Any, list[int], list[int]]], **_: Any
     ) -> list[tuple[float, bool]]:
-        return self.scorer.score([Request(context, continuation) for _, context, continuation in requests])
+        encoded = []
+        for texts, context, continuation in requests:
+            request = Request(context, continuation)
+            encoded.append(request)
+            if request.is_cut(self.max_length):
+                self._cut.add(texts)
+        return self.scorer.score(encoded)
 
     def loglikelihood_rolling(self, requests: list[Any], disable_tqdm: bool = False) -> list[float]:
         """Returns the log-likelihoods of whole texts, each token scored once with as much context as fits."""
@@ -96,6 +115,8 @@ class ActbenchLM(TemplateLM):
             settings = normalize_gen_kwargs(settings, MAX_GENERATED)
             if settings["do_sample"]:
                 raise BadInput("only greedy generation is computed here, and the task asks for samples")
+            if len(self.tok_encode(context)) > self.max_length:
+                self._cut.add((context,))
             until = handle_stop_sequences(settings["until"], END_OF_TEXT)
             texts.append(complete(self.scorer, context, until, settings["max_gen_toks"]))
         return texts
@@ -123,15 +144,17 @@ def score_task(task: HarnessTask, scorer: Scorer) -> tuple[Summary, dict[str, An
     """
     _seed()
     loaded = _load(task.name)
+    model = ActbenchLM(scorer=scorer)
     os.environ["DISABLE_MULTIPROC"] = "1"  # or the harness forks to bootstrap while torch's threads are running
     try:
         with contextlib.redirect_stdout(sys.stderr):
-            output = evaluate(ActbenchLM(scorer=scorer), loaded, limit=task.limit, bootstrap_iters=RESAMPLES)
+            output = evaluate(model, loaded, limit=task.limit, bootstrap_iters=RESAMPLES)
     except ValueError as error:
         raise BadInput(Problem(str(error), task.name)) from error
     items = sum(count["effective"] for count in output["n-samples"].values())
     all_items = sum(count["original"] for count in output["n-samples"].values())
-    summary = _summary(task.name, output["results"].get(task.name, {}), items)
+    summary = _summary_with_bits(task.name, loaded["tasks"], output, items)
+    summary["cut_items"] = sum(model.has_cut(sample) for _, sample in each_once(output["samples"]))
     samples = list(chain.from_iterable(output["samples"].values()))
     data = {
         "source": "lm-evaluation-harness",
@@ -143,6 +166,20 @@ def score_task(task: HarnessTask, scorer: Scorer) -> tuple[Summary, dict[str, An
         "items_sha256": _items_hash(samples, scorer.end_marks),
     }
     return summary, data
+
+
+def _summary_with_bits(name: str, tasks: dict[str, Any], output: dict[str, Any], items: int) -> Summary:
+    """Adds to the harness' results the bits per byte, and the main metric where it leaves that out, as for MMLU."""
+    results = output["results"].get(name, {})
+    scored = scored_items(name, tasks, output["samples"])
+    if scored is None:
+        return _summary(name, results, items)
+    metric = MAIN_METRICS.get(name)
+    if metric and f"{metric},none" not in results:
+        computed = summarize(*scored)
+        results[f"{metric},none"] = computed["scores"].get(metric)
+        results[f"{metric}_stderr,none"] = computed["standard_errors"].get(metric)
+    return _summary(name, results, items) | bits_per_byte(*scored)
 
 
 def _summary(name: str, results: dict[str, Any], items: int) -> Summary:
@@ -163,7 +200,8 @@ def _summary(name: str, results: dict[str, Any], items: int) -> Summary:
         metric, comma, filter_name = key.partition(",")
         error = values.get(f"{metric}_stderr{comma}{filter_name}")
         errors[key] = error if isinstance(error, float) else None
-    headline = min(scores, key=lambda key: HEADLINES.index(_metric(key)))
+    preferred = (MAIN_METRICS.get(name), *HEADLINES)
+    headline = min(scores, key=lambda key: preferred.index(_metric(key)))
 
     summary: Summary = {"scores": scores}
     if "perplexity" in numbers:

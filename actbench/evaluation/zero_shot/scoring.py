@@ -31,6 +31,10 @@ class Request(NamedTuple):
     context: list[int]
     continuation: list[int]
 
+    def is_cut(self, length: int) -> bool:
+        """Whether a model that reads `length` tokens misses its start. The last token is predicted, but not read."""
+        return len(self.context) + len(self.continuation) - 1 > length
+
 
 class Scorer:
     """A decoder on its device, and its tokenizer. `length` is the largest number of tokens that it can attend to.
