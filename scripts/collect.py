@@ -2,38 +2,38 @@
 
     python scripts/collect.py runs docs/results/rebased-runs.csv
 
-A second table, if one is named, gets the fine-tunings, zero-shot scores and ranks of the folder's pre-training runs.
+A second table, if one is named, gets their fine-tunings, evaluations and analyses, with a column for each measure.
 A table whose name ends in -curves.csv gets the functions that those runs have learned, and nothing else.
 Rows that the table has already stay, so a long study can be collected bit by bit, and from several machines.
 """
 
 import sys
 from pathlib import Path
-from statistics import fmean
 
 import pandas as pd
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import has_result
 from actbench.analysis.curves import X, slot_curves
-from actbench.analysis.labels import labels
+from actbench.analysis.labels import label, labels
 from actbench.analysis.layer_shapes import POINTS
 from actbench.analysis.model_curves import IN_RANGE
+from actbench.analysis.quantities import rank_by_shape, text_name, values_of
 from actbench.analysis.suites import task_score
-from actbench.store import FINDINGS, Run, list_runs
-from actbench.store.findings import RankFindings
+from actbench.store import Run, list_runs
 
 
-def pretraining_row(run: Run, label: str) -> dict[str, object]:
-    """`label` is the activation as a report names it."""
+def pretraining_row(run: Run, activation: str) -> dict[str, object]:
+    """`activation` is its label, as a report names it."""
     return {
         "run": run.id,
         "model": run.recipe.name,
-        "activation": label,
+        "activation": activation,
         "seed": run.seed,
         "lr": run.recipe.optimizer.lr,
         "parameters": run.info["model"]["parameters"],
         "steps": run.summary["steps"],
+        "tokens": run.summary["tokens"],
         "validation_loss": run.summary["validation_loss"],
         "validation_accuracy": run.summary.get("validation_accuracy"),
         "precision": run.info["hardware"]["precision"],
@@ -61,16 +61,19 @@ def finetuning_row(run: Run) -> dict[str, object]:
     }
 
 
-def zero_shot_row(run: Run) -> dict[str, object]:
-    return {**_of_parent(run), "task": run.task, "score": run.summary["headline"]["value"]}
-
-
-def rank_row(run: Run) -> dict[str, object]:
-    """The effective rank of the up and down matrices, over a random matrix's. `score` is the mean of both."""
-    layers = run.read(FINDINGS, RankFindings)["slots"].values()
-    of_random = {name: fmean(layer[name]["effective_rank_of_random"] for layer in layers) for name in ("in", "out")}
-    plain = fmean(layer[name]["effective_rank"] for layer in layers for name in of_random)
-    return {**_of_parent(run), "task": "rank", "score": fmean(of_random.values()), **of_random, "effective_rank": plain}
+def measurement_row(run: Run) -> dict[str, object]:
+    """An evaluation or an analysis. Its `task` does not depend on where the data lay, and its `score` is a fraction."""
+    values = values_of(run)
+    task = run.task or run.info.get("analysis", {}).get("name") or text_name(run.info["data"]["text"])
+    row = {**_of_parent(run), "activation": label(run, optimizer=False), "task": task, "data": run.info["data"]["hash"]}
+    row.update(values.items())
+    if run.measure == "zero-shot":
+        headline = run.summary["headline"]
+        row |= {"score": headline["value"], "metric": headline["metric"], "subset": run.info["data"]["subset"]}
+        row |= {"items": run.summary["items"], "cut_items": run.summary.get("cut_items")}
+    if "rank_up" in values:
+        row["rank_by_shape"] = rank_by_shape(run, "rank_up")
+    return row
 
 
 def curve_rows(run: Run) -> list[dict[str, object]]:
@@ -97,16 +100,17 @@ def collect(folder: Path, table: Path, follow_up_table: Path | None = None) -> N
         return
     for of_model in grouped(pretrained, lambda run: run.recipe.name).values():
         _add(pd.DataFrame(map(pretraining_row, of_model, labels(of_model))), table)
-    if not pretrained:
+    if not pretrained and follow_up_table is None:
         follow_up_table = table
     if follow_up_table is not None:
         rows = [finetuning_row(run) for run in finished if run.kind == "finetune"]
-        rows += [zero_shot_row(run) for run in finished if run.measure == "zero-shot"]
-        rows += [rank_row(run) for run in finished if run.info.get("analysis", {}).get("name") == "rank"]
+        rows += [measurement_row(run) for run in finished if run.measure in ("zero-shot", "evaluate", "analyze")]
         _add(pd.DataFrame(rows), follow_up_table)
 
 
 def _add(rows: pd.DataFrame, table: Path, key: tuple[str, ...] = ("run",)) -> None:
+    if rows.empty:
+        return
     rows = rows.dropna(axis="columns", how="all")
     if table.exists():
         rows = pd.concat([pd.read_csv(table), rows]).drop_duplicates(list(key))

@@ -5,6 +5,7 @@ more than a margin. Stated before the runs, it is a family of tests of its own; 
 corrected together with the model's other comparisons. A claim about shapes has no rival: see layer_shapes.py.
 """
 
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
@@ -14,10 +15,12 @@ from pydantic import AwareDatetime, BeforeValidator, Field
 
 from actbench.analysis.cohorts import Cohort
 from actbench.analysis.comparisons import Comparison, Family, PlannedComparison
+from actbench.analysis.controls import ControlTest
 from actbench.analysis.estimates import Estimate, Interval, holm_corrected
 from actbench.analysis.layer_shapes import LayerEffect, layer_curves, layer_effect
+from actbench.analysis.quantities import BETTER, MAIN, Quantity, main_quantity
 from actbench.analysis.statistics import Difference
-from actbench.analysis.suites import Suite
+from actbench.analysis.suites import GLUE, PROBES, ZERO_SHOT, Suite
 from actbench.analysis.verdicts import ENOUGH_PAIRS, ON_CLAIM, Policy, decide
 from actbench.analysis.verdicts import ClaimVerdict as Verdict
 from actbench.config.section import NonNegativeFloat, Positive, Section, Several
@@ -49,25 +52,45 @@ class Claim(Section):
     """its rival in one of the study's `comparisons`; null: the baseline"""
     model: str | None = None
     """a recipe's name; null: every model of the study"""
+    measure: Quantity | None = None
+    """[what is compared](studies.md#measures); null: the score on `task` or, without one, the loss"""
     task: str | None = None
-    """one task; or `glue`, `zero-shot` or `probes` for [the mean](statistics.md#several-tasks) of the study's tasks of
-    that kind; null: the validation loss after pre-training"""
+    """one task or text; or `glue`, `zero-shot`, `probes` or `texts` for [the mean](statistics.md#several-tasks) of all
+    of that kind. A loss without a task is the validation loss after pre-training"""
     train_size: Annotated[Positive | Literal["all"] | None, BeforeValidator(_a_size)] = None
     """only the fine-tunings with this many examples; null: the claim must hold with each number that the study has"""
     direction: Literal["lower", "higher"] | None = None
-    """than the rival; null: lower for a loss, higher for a score"""
+    """than the rival; null: the better one. Rank and similarity have none"""
     margin: NonNegativeFloat = 0.0
-    """the minimum difference, in nats or points"""
+    """the minimum difference, in the measure's unit"""
     about: Literal["result", "shapes"] = "result"
-    """`result`: the loss or the score. `shapes`: the functions learned in pre-training
+    """`result`: the `measure`. `shapes`: the functions learned in pre-training
     [differ by layer](statistics.md#shapes-by-layer); that takes no `against`, `task`, `direction` or `margin`"""
     paper: Annotated[str, BeforeValidator(_as_text)] = ""
-    """the published difference, as a number or in words; it is shown beside yours, and is not tested"""
+    """the published difference, as a number or in words; it is shown beside yours. For a score on one task, the
+    report says whether your interval holds that number"""
+
+    @property
+    def quantity(self) -> Quantity:
+        """The measure, with its default resolved."""
+        return self.measure or main_quantity(self.task)
+
+    @property
+    def is_on_pretraining(self) -> bool:
+        """Whether it needs no follow-up."""
+        return self.quantity == "loss" and self.task is None
+
+    @property
+    def published_points(self) -> float | None:
+        """The paper's figure, if ours is of the same thing. A loss depends on the tokenizer, a mean on its tasks."""
+        figure = re.fullmatch(r"([+-]?\d*\.?\d+)( points?)?", self.paper.replace("\N{MINUS SIGN}", "-"))
+        is_one_score = self.quantity == "score" and self.task not in (GLUE, PROBES, ZERO_SHOT)
+        return float(figure[1]) if figure and is_one_score else None
 
     @property
     def expected_direction(self) -> Literal["lower", "higher"]:
         """The direction, with its default resolved."""
-        return self.direction or ("lower" if self.task is None else "higher")
+        return self.direction or BETTER.get(self.quantity, "higher")
 
     @property
     def policy(self) -> Policy:
@@ -75,13 +98,13 @@ class Claim(Section):
         return Policy(better=self.expected_direction, judges_survivors=True)
 
     def spelled_out(self) -> "Claim":
-        """Returns the claim with its direction stated and without the paper's figure, so that equal tests are equal."""
-        return self.model_copy(update={"direction": self.expected_direction, "paper": ""})
+        """Returns the claim with its defaults stated and without the paper's figure, so that equal tests are equal."""
+        return self.model_copy(update={"measure": self.quantity, "direction": self.expected_direction, "paper": ""})
 
     def is_about(self, comparison: Comparison) -> bool:
         """Whether this is the claim's activation against its rival, in one of the claim's models."""
         cohort = comparison.cohort
-        if self.about == "shapes" or cohort.text is not None or not _covers(self, cohort):
+        if self.about == "shapes" or not _covers(self, cohort):
             return False
         if cohort.find_variant(self.activation) is not comparison.variant:
             return False
@@ -122,6 +145,7 @@ class Statement(Section):
     finished: Annotated[int, Field(ge=0)]
     baseline: str
     baselines: dict[str, str] = Field(default_factory=dict)
+    controls: dict[str, str] = Field(default_factory=dict)
     claim: Claim | None = None
     claims: Several[Claim] = ()
     comparisons: Several[PlannedComparison] = ()
@@ -141,7 +165,12 @@ class Statement(Section):
         """Returns its parts, normalised so that equivalent spellings compare equal; None for a missing part."""
         pairs = sorted((pair.activation, pair.against) for pair in self.comparisons)
         baselines = (self.baseline, self.baselines)
-        return {"claim": self.all_claims or None, "comparisons": pairs or None, "baseline": baselines}
+        return {
+            "claim": self.all_claims or None,
+            "comparisons": pairs or None,
+            "baseline": baselines,
+            "controls": self.controls or None,
+        }
 
 
 class Change(NamedTuple):
@@ -166,6 +195,8 @@ class Finding(NamedTuple):
     p_value: float | None = None
     why: str = ""  # the reason that it cannot be judged
     effect: LayerEffect | None = None
+    control: ControlTest | None = None
+    holds_paper: bool | None = None  # whether the interval holds the claim's `published_points`
 
 
 def changes(statements: Sequence[Statement]) -> Iterator[Change]:
@@ -199,14 +230,14 @@ def _verb(before: object, after: object) -> str:
 
 
 def preregistered_at(claim: Claim, statements: Sequence[Statement]) -> datetime | None:
-    """Returns when the claim or its baseline was last changed. None if a run was finished by then, or without a record.
+    """Returns when the claim, its baseline or the controls were last changed.
 
-    A change to the study's other claims does not count.
+    None if a run was finished by then, or without a record. A change to the study's other claims does not count.
     """
     time = None
     for change in changes(statements):
         concerns_claim = "claim" in change.parts and claim.spelled_out() not in change.kept
-        if concerns_claim or "baseline" in change.parts:
+        if concerns_claim or "baseline" in change.parts or "controls" in change.parts:
             if change.statement.finished:
                 return None
             time = change.statement.time
@@ -218,10 +249,10 @@ def judge(claim: Claim, family: Family, means: Sequence[PlannedMean] = ()) -> tu
 
     A claim on one of the study's `means` cannot be judged until each of its tasks has a result.
     """
-    if absent := tuple(_absent_tasks([mean for mean in means if mean.is_claimed_by(claim)], family)):
+    if absent := tuple(_absent_tasks(claim, means, family)):
         return "cannot be judged", absent
-    comparisons = family.pretraining if claim.task is None else family.on_tasks + family.means
-    cohorts = dict.fromkeys(comparison.cohort for comparison in comparisons)
+    comparisons = family.pretraining if claim.is_on_pretraining else family.with_derived
+    cohorts = dict.fromkeys(each.cohort for each in comparisons if each.cohort.quantity == claim.quantity)
     covered = [cohort for cohort in cohorts if _covers(claim, cohort)]
     if not covered:
         finding = Finding(claim.model or "no model", "cannot be judged", why=_why_no_comparison(claim, list(cohorts)))
@@ -242,11 +273,12 @@ def judge(claim: Claim, family: Family, means: Sequence[PlannedMean] = ()) -> tu
     return worst_verdict(findings), tuple(findings)
 
 
-def _absent_tasks(means: Sequence[PlannedMean], family: Family) -> Iterator[Finding]:
+def _absent_tasks(claim: Claim, means: Sequence[PlannedMean], family: Family) -> Iterator[Finding]:
+    suites = [suite for suite in family.suites if suite.quantity == claim.quantity]
     for mean in means:
-        present = [suite.tasks for suite in family.suites if mean.is_plan_of(suite)] or [[]]
+        present = [suite.tasks for suite in suites if mean.is_plan_of(suite)] or [[]]
         absent = [task for task in mean.tasks if any(task not in tasks for tasks in present)]
-        if absent:
+        if absent and mean.is_claimed_by(claim):
             size = f" with {mean.train_size} examples" if mean.train_size else ""
             yield Finding(mean.model, "cannot be judged", why=f"its mean{size} has no result on {', '.join(absent)}")
 
@@ -259,7 +291,7 @@ def worst_verdict(findings: Sequence[Finding]) -> Verdict:
 def evidence(claim: Claim, family: Family) -> list[Comparison]:
     """Returns the comparison of each model that the claim rests on. For shapes, only its variant counts."""
     if claim.about == "result":
-        return [comparison for comparison in family.all + family.means if claim.is_about(comparison)]
+        return [comparison for comparison in family.with_derived if claim.is_about(comparison)]
     covered = [comparison for comparison in family.pretraining if _covers(claim, comparison.cohort)]
     return [each for each in covered if each.variant is each.cohort.find_variant(claim.activation)]
 
@@ -276,30 +308,35 @@ def _tests(claim: Claim, family: Family) -> dict[Comparison, Test]:
 def _estimate(claim: Claim, comparison: Comparison) -> Estimate:
     """Returns the difference, counted from the claim's margin if the claim is about the comparison."""
     estimate = comparison.difference.estimate if comparison.difference else Estimate(0.0)
-    if not claim.is_about(comparison):
-        return estimate
+    return from_margin(claim, estimate) if claim.is_about(comparison) else estimate
+
+
+def from_margin(claim: Claim, estimate: Estimate) -> Estimate:
     threshold = claim.margin if claim.expected_direction == "higher" else -claim.margin
     return replace(estimate, mean=estimate.mean - threshold)
 
 
 def _covers(claim: Claim, cohort: Cohort) -> bool:
-    """Whether the cohort has the claim's task, size and model, by the model's name in the report or in a recipe."""
-    if claim.train_size not in (None, cohort.train_size):
+    """Whether the cohort has the claim's measure, task, size and model, as the report or a recipe names it."""
+    if cohort.quantity != claim.quantity or claim.train_size not in (None, cohort.train_size):
         return False
     names = (run.info["recipe"]["name"] for run in cohort.runs)
-    return cohort.task == claim.task and claim.model in (None, cohort.name, *names)
+    return cohort.subject == claim.task and claim.model in (None, cohort.name, *names)
 
 
 def _why_no_comparison(claim: Claim, cohorts: Sequence[Cohort]) -> str:
     """Returns the reason that there is no comparison of the claim's model and task."""
+    if not cohorts and claim.quantity not in MAIN:
+        hint = " (actbench eval zero-shot adds it to older evaluations)" if claim.task else ""
+        return f"no finished run has recorded {claim.quantity}{hint}"
     if not cohorts:
         return f"no finished run {'of pre-training' if claim.task is None else 'on any task'}"
-    tasks = sorted({str(cohort.task) for cohort in cohorts})
+    tasks = sorted({cohort.subject for cohort in cohorts if cohort.subject})
     if claim.task is not None and claim.task not in tasks:
         return f"no finished run of the task '{claim.task}' ({nearest(claim.task, tasks)})"
-    if claim.train_size not in (None, *(cohort.train_size for cohort in cohorts if cohort.task == claim.task)):
+    if claim.train_size not in (None, *(cohort.train_size for cohort in cohorts if cohort.subject == claim.task)):
         return f"no finished run of the task '{claim.task}' with {claim.train_size} examples"
-    models = sorted({cohort.name for cohort in cohorts if cohort.task == claim.task})
+    models = sorted({cohort.name for cohort in cohorts if cohort.subject == claim.task})
     return f"no finished run of the model '{claim.model}' ({nearest(str(claim.model), models)})"
 
 
@@ -314,7 +351,7 @@ def _finding(claim: Claim, comparison: Comparison, family: Family, test: Test) -
         missing = comparison.cohort.why_not_found(family.baseline_of(comparison.cohort))
         why = "it is the baseline itself" if comparison.is_baseline else missing
         return Finding(model, "cannot be judged", why=why)
-    return on_difference(claim, model, difference, test)
+    return on_difference(claim, model, difference, test, comparison.control)
 
 
 def on_shapes(model: str, effect: LayerEffect) -> Finding:
@@ -325,10 +362,18 @@ def on_shapes(model: str, effect: LayerEffect) -> Finding:
     return Finding(model, verdict, p_value=effect.p_value, effect=effect)
 
 
-def on_difference(claim: Claim, model: str, difference: Difference, test: Test) -> Finding:
+def on_difference(
+    claim: Claim, model: str, difference: Difference, test: Test, control: ControlTest | None = None
+) -> Finding:
     """The verdict on a difference, whose `test` is against the claim's margin."""
     p, interval = test
     verdict = ON_CLAIM[decide(interval, difference.pairs, claim.policy)]
     if p is None or verdict == "cannot be judged":
-        return Finding(model, "cannot be judged", difference, p, difference.caution)
-    return Finding(model, verdict, difference, p)
+        return Finding(model, "cannot be judged", difference, p, difference.caution, control=control)
+    finding = Finding(model, verdict, difference, p, control=control)
+    if claim.published_points is not None and difference.interval is not None:
+        low, high = difference.interval
+        finding = finding._replace(holds_paper=low <= claim.published_points <= high)
+    if control and not control.is_passed:
+        return finding._replace(verdict="cannot be judged", why="the measure has not passed its control")
+    return finding

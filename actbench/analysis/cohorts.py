@@ -14,6 +14,7 @@ from typing import Any, Literal, NotRequired, TypedDict, TypeVar
 from actbench.analysis.cohort_names import Group, Subject, cohort_names, model_names
 from actbench.analysis.grids import Choice, choose
 from actbench.analysis.labels import MAX_VALUE_LENGTH, label, labels, unique_labels
+from actbench.analysis.quantities import Quantity, main_quantity, text_name
 from actbench.config import FinetuneSettings, SquadSettings
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, UNCLIPPED
 from actbench.config.identity import DATA_PATH_KEYS
@@ -30,7 +31,7 @@ SeedKey = tuple[int, int]  # (pre-training seed, fine-tuning seed); a pre-traini
 
 TUNE = "tune"  # the fine-tuning setting that is part of labels
 TREATMENT = {*COEFFICIENT_SETTINGS, "compile", TUNE}  # fine-tuning settings that may vary in a cohort
-ANALYSIS = "analyze"  # the kind of run that inspects a model's internals and has no result to compare
+ANALYSIS = "analyze"  # the kind of run that inspects a model's internals, and has no loss or score
 
 
 class Setup(TypedDict):
@@ -92,6 +93,12 @@ class Cohort:
     variants: tuple[Variant, ...]
     unfinished: frozenset[str] = frozenset()  # labels of runs that have no result yet
     model: str = ""  # its name without the settings of fine-tuning
+    quantity: Quantity = "loss"  # what is compared; runs that give several are in a cohort for each
+
+    @property
+    def subject(self) -> str | None:
+        """Its task or text, as a claim names it."""
+        return self.task if self.text is None else text_name(self.text)
 
     @property
     def runs(self) -> list[Run]:
@@ -185,7 +192,8 @@ def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
     names, models = cohort_names(groups), model_names(groups)
     for name, model, group, members in zip(names, models, groups, runs_by_setup.values(), strict=True):
         task, text, measure = group.subject
-        results.append(Cohort(name, task, text, measure, _variants(members, settings, choices), model=model))
+        variants = _variants(members, settings, choices)
+        results.append(Cohort(name, task, text, measure, variants, model=model, quantity=main_quantity(task)))
     return sorted(results, key=lambda cohort: (cohort.name, cohort.task or "", cohort.text or ""))
 
 

@@ -1,14 +1,16 @@
 """Compares every finished run with its cohort's baseline, and any additional pairs that a study lists."""
 
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Literal
+from typing import Literal, get_args
 
 from actbench.analysis.baselines import Baseline, baseline_in
-from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped, seed_key
+from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped, seed_key, setup
+from actbench.analysis.controls import ControlTest
 from actbench.analysis.labels import usual_partner, without_scale
 from actbench.analysis.leaks import discredited
+from actbench.analysis.quantities import MAIN, Quantity, main_quantity, values_of
 from actbench.analysis.statistics import (
     MARGIN,
     Aggregate,
@@ -18,6 +20,7 @@ from actbench.analysis.statistics import (
     mean_by_pretraining,
     paired_difference,
     spread,
+    t_test,
 )
 from actbench.analysis.suites import Suite, SuiteVariant, suites
 from actbench.analysis.task_means import mean_difference, seed_means
@@ -45,7 +48,7 @@ class PlannedComparison(Section):
 class Comparison:
     """A variant compared with `partner`: the baseline with its scale and attention, unless a study `stated` the pair.
 
-    Results are losses in nats, or a task's headline scores in percent. `difference` is None without a partner.
+    Results are values of the cohort's quantity. `difference` is None without a partner.
     """
 
     cohort: Cohort
@@ -56,6 +59,11 @@ class Comparison:
     is_baseline: bool = False
     stated: bool = False
     against: str | None = None  # the partner's label, unless that is the baseline as usual
+    control: ControlTest | None = None  # if the study gives its model a control
+
+    @property
+    def fails_control(self) -> bool:
+        return self.control is not None and not self.control.is_passed
 
     @property
     def parameters_ratio(self) -> float | None:
@@ -85,7 +93,8 @@ class Family:
     zero_shot: tuple[Comparison, ...]
     stated: Sequence[tuple[PlannedComparison, Sequence[Comparison]]]  # with a comparison for each cohort that has both
     suites: Sequence[Suite]
-    means: tuple[Comparison, ...]  # of the suites with several tasks: to the baseline, and of the stated pairs
+    means: tuple[Comparison, ...]  # of the scores on several tasks: to the baseline, and of the stated pairs
+    further: tuple[Comparison, ...]  # likewise of the mean over texts, and of all that is neither loss nor score
     unfinished: Sequence[Run]
     without_results: Sequence[Cohort]  # training cohorts with no finished run
     chosen: Sequence[str]  # settings chosen by grid search on the selection set
@@ -97,23 +106,28 @@ class Family:
 
     @property
     def all(self) -> tuple[Comparison, ...]:
-        """The comparisons with the baseline, followed by the stated pairs. The `means` are not among them."""
+        """The comparisons with the baseline, followed by the stated pairs. Each is about single runs' results."""
         to_baseline = self.pretraining + self.finetuning + self.transfer + self.evaluation + self.zero_shot
         return to_baseline + tuple(comparison for _, comparisons in self.stated for comparison in comparisons)
+
+    @property
+    def with_derived(self) -> tuple[Comparison, ...]:
+        return self.all + self.means + self.further
 
     @property
     def questions(self) -> list[list[Comparison]]:
         """The comparisons whose tests are corrected together.
 
         A claim that was stated in advance is a question of its own. So is each model, as written and at matched scale.
-        A mean over tasks is corrected apart from its tasks, whose tests it would only repeat.
+        A mean over tasks is corrected apart from its tasks, whose tests it would only repeat. So is a further quantity.
         """
 
         def question(comparison: Comparison) -> Hashable:
             cohort = comparison.cohort
-            return self.claim_of(comparison) or (cohort if isinstance(cohort, Suite) else cohort.name, comparison.scale)
+            model = cohort.name if cohort.quantity in MAIN else (cohort.name, cohort.quantity)
+            return self.claim_of(comparison) or (cohort if isinstance(cohort, Suite) else model, comparison.scale)
 
-        return list(grouped(self.all + self.means, question).values())
+        return list(grouped(self.with_derived, question).values())
 
     @property
     def on_tasks(self) -> tuple[Comparison, ...]:
@@ -140,7 +154,7 @@ class Family:
         estimates = {}
         for comparison in self.all:
             if comparison.cohort.from_checkpoint and "finetune" in comparison.variant.first.info:
-                value, difference = _value_and_difference(comparison.variant, comparison.partner, aggregate=dict)
+                value, difference = _by_finetuning_seed(comparison)
                 if difference and difference.pairs:
                     untested = replace(difference, p_value=None)
                     estimates[comparison] = replace(comparison, value=value, difference=untested)
@@ -154,13 +168,15 @@ def compare(
     stated: Sequence[PlannedComparison] = (),
     margin: float = MARGIN,
     claim_of: Callable[[Comparison], Hashable] = lambda comparison: None,
+    controls: Mapping[str, str] | None = None,
 ) -> Family:
     """Compares the finished runs within their cohorts, the baseline first.
 
-    Analyses and runs with a non-finite score have no result and are skipped.
+    Runs with a non-finite score are skipped. `controls` has the control of some models, by their recipes' names.
     `chosen` are the fine-tuning settings of a grid, see `cohorts`. Losses within `margin` are level.
     `claim_of` returns the claim about a comparison, if one was stated in advance; see `Family.questions`.
     """
+    further = list(_further_cohorts(runs, chosen))
     runs = [run for run in runs if run.kind != ANALYSIS]
     finished, without_results = cohorts_by_result(runs, chosen)
     comparable = [cohort for cohort in finished if cohort.measure != "import"]
@@ -176,7 +192,9 @@ def compare(
         comparisons = [_stated(cohort, pair, baseline_in(cohort, baseline)) for cohort in comparable]
         return [comparison for comparison in comparisons if comparison is not None]
 
-    of_tasks = suites(comparable)
+    of_tasks = suites(comparable + further)
+    averaged = [suite for suite in of_tasks if len(suite.tasks) > 1 and suite.variants]
+    derived = list(_all_pairs([*further, *averaged], baseline, stated))
     family = Family(
         baseline,
         finished,
@@ -187,7 +205,8 @@ def compare(
         zero_shot=to_baseline("zero-shot"),
         stated=[(pair, of_pair(pair)) for pair in stated],
         suites=of_tasks,
-        means=tuple(_of_means(of_tasks, baseline, stated)),
+        means=tuple(each for each in derived if each.cohort.quantity == "score"),
+        further=tuple(each for each in derived if each.cohort.quantity != "score"),
         unfinished=[run for run in runs if run.status != "finished"],
         without_results=without_results,
         chosen=[key for key in chosen if "." not in key],
@@ -195,24 +214,53 @@ def compare(
     )
     for comparisons in family.questions:
         _correct(comparisons, margin)
+    for model, control in (controls or {}).items():
+        _test_control(family, model, control)
     return family
 
 
-def _of_means(
-    of_tasks: Sequence[Suite], baseline: Baseline, stated: Sequence[PlannedComparison]
+def _further_cohorts(runs: Sequence[Run], chosen: Sequence[str]) -> Iterator[Cohort]:
+    """Yields the cohorts of each quantity that is neither a loss nor a score."""
+    leaking = discredited(runs)
+    values = {run: values_of(run) for run in runs if has_result(run) and run.id not in leaking}
+    for quantity in get_args(Quantity):
+        if quantity not in MAIN:
+            for cohort in cohorts([run for run in values if quantity in values[run]], chosen):
+                yield replace(cohort, quantity=quantity)
+
+
+def _all_pairs(
+    groups: Sequence[Cohort], baseline: Baseline, stated: Sequence[PlannedComparison]
 ) -> Iterator[Comparison]:
-    for suite in of_tasks:
-        if len(suite.tasks) > 1 and suite.variants:
-            name = baseline_in(suite, baseline)
-            yield from _to_baseline(suite, name)
-            yield from filter(None, (_stated(suite, pair, name) for pair in stated))
+    for cohort in groups:
+        name = baseline_in(cohort, baseline)
+        yield from _to_baseline(cohort, name)
+        yield from filter(None, (_stated(cohort, pair, name) for pair in stated))
+
+
+def _test_control(family: Family, model: str, control: str) -> None:
+    """Gives each of the model's comparisons the test of its measure. A control that lacks the measure has no pairs."""
+
+    def measurement(cohort: Cohort) -> object:
+        return cohort.quantity, cohort.task, {**setup(cohort.runs[0], family.chosen), "recipe": None}
+
+    by_cohort = grouped(family.with_derived, lambda comparison: comparison.cohort)
+    by_model = grouped(by_cohort, lambda cohort: cohort.runs[0].recipe.name)
+    for cohort in by_model.get(model, ()):
+        name, difference = family.baseline_of(cohort), None
+        for other in by_model.get(control, ()):
+            shorter = other.find_variant(name)
+            if shorter and measurement(other) == measurement(cohort):
+                _, difference = _value_and_difference(cohort, shorter, cohort.find_variant(name))
+        for comparison in by_cohort[cohort]:
+            comparison.control = ControlTest(control, cohort.quantity, difference or t_test([]))
 
 
 def _correct(comparisons: Sequence[Comparison], margin: float) -> None:
     """Corrects the comparisons' differences as one family of tests, and gives those of losses their margin."""
     differences = {comparison: comparison.difference for comparison in comparisons if comparison.difference}
     for comparison, difference in zip(differences, corrected(list(differences.values())), strict=True):
-        comparison.difference = replace(difference, margin=margin if comparison.cohort.task is None else None)
+        comparison.difference = replace(difference, margin=margin if comparison.cohort.quantity == "loss" else None)
 
 
 def cohorts_by_result(runs: Sequence[Run], chosen: Sequence[str] = ()) -> tuple[list[Cohort], list[Cohort]]:
@@ -241,9 +289,9 @@ def _with_results(variant: Variant, leaking: set[str]) -> Variant:
     return replace(variant, runs=newest, repeats=repeats)
 
 
-def results(variant: Variant) -> dict[SeedKey, float]:
-    """Returns the result of each of a variant's runs, by its seeds."""
-    return {seeds: result_of(run) for seeds, run in variant.runs.items()}
+def results(variant: Variant, quantity: Quantity | None = None) -> dict[SeedKey, float]:
+    """Returns the result of each of a variant's runs, or another of their quantities, by its seeds."""
+    return {seeds: values_of(run)[quantity or main_quantity(run.task)] for seeds, run in variant.runs.items()}
 
 
 def has_result(run: Run) -> bool:
@@ -253,11 +301,7 @@ def has_result(run: Run) -> bool:
 
 def result_of(run: Run) -> float:
     """Returns a finished run's headline score in percent or, without a task, its loss."""
-    if "task" in run.info:
-        score = run.summary["headline"]["value"]
-        assert score is not None, "see has_result"
-        return 100 * float(score)
-    return float(run.summary["validation_loss"] if run.kind == "pretrain" else run.summary["loss"])
+    return values_of(run)[main_quantity(run.task)]
 
 
 def compare_finetuning_seeds(family: Family) -> list[Comparison]:
@@ -274,23 +318,26 @@ def compare_finetuning_seeds(family: Family) -> list[Comparison]:
         has_several_runs = any(len(variant.runs) > 1 for variant in variants)
         if len(pretraining_seeds) == 1 and has_several_runs:
             for comparison in group:
-                value, difference = _value_and_difference(comparison.variant, comparison.partner, aggregate=dict)
+                value, difference = _by_finetuning_seed(comparison)
                 comparisons.append(replace(comparison, value=value, difference=difference))
     return comparisons
 
 
+def _by_finetuning_seed(comparison: Comparison) -> tuple[Spread, Difference | None]:
+    return _value_and_difference(comparison.cohort, comparison.variant, comparison.partner, aggregate=dict)
+
+
 def _value_and_difference(
-    variant: Variant, partner: Variant | None, aggregate: Aggregate = mean_by_pretraining
+    cohort: Cohort, variant: Variant, partner: Variant | None, aggregate: Aggregate = mean_by_pretraining
 ) -> tuple[Spread, Difference | None]:
     """Returns the variant's mean result and its paired difference from `partner`, if there is one."""
     if isinstance(variant, SuiteVariant):
-        tasks = list(variant.parts)
-        of_means = (
-            mean_difference(variant.results, partner.results, tasks) if isinstance(partner, SuiteVariant) else None
-        )
-        return spread(seed_means(variant.results, tasks)), of_means
-    treatment = results(variant)
-    difference = paired_difference(treatment, results(partner), aggregate) if partner else None
+        value = spread(seed_means(variant.results, list(variant.parts)))
+        if not isinstance(partner, SuiteVariant):
+            return value, None
+        return value, mean_difference(variant.results, partner.results, list(partner.parts))
+    treatment = results(variant, cohort.quantity)
+    difference = paired_difference(treatment, results(partner, cohort.quantity), aggregate) if partner else None
     return spread(aggregate(treatment).values()), difference
 
 
@@ -298,7 +345,7 @@ def _to_baseline(cohort: Cohort, name: str) -> Iterator[Comparison]:
     baseline = cohort.find_variant(name)
     for variant in sorted(cohort.variants, key=lambda variant: (variant is not baseline, variant.label)):
         partner = _usual_partner(cohort, variant, baseline)
-        value, difference = _value_and_difference(variant, partner)
+        value, difference = _value_and_difference(cohort, variant, partner)
         against = None if partner is None or partner is baseline else partner.label
         yield Comparison(cohort, variant, partner, value, difference, is_baseline=variant is baseline, against=against)
 
@@ -323,7 +370,7 @@ def _stated(cohort: Cohort, pair: PlannedComparison, baseline_name: str) -> Comp
     baseline = cohort.find_variant(baseline_name)
     if partner is _usual_partner(cohort, variant, baseline) or variant is _usual_partner(cohort, partner, baseline):
         return None
-    value, difference = _value_and_difference(variant, partner)
+    value, difference = _value_and_difference(cohort, variant, partner)
     return Comparison(cohort, variant, partner, value, difference, stated=True, against=partner.label)
 
 

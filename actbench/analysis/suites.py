@@ -1,18 +1,23 @@
 """Groups a model's tasks into suites, such as GLUE with 100 examples: the tasks of one table, which share a mean.
 
 A suite is a cohort whose result is that mean. So it is compared, corrected and claimed about as a single task is.
+Each quantity has its own suites. Texts count as tasks, and an analysis is a suite of one.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import fmean
+from typing import get_args
 
 from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import Cohort, Variant, grouped, setup
+from actbench.analysis.quantities import Quantity, values_of
 from actbench.analysis.task_means import Results, seed_means
+from actbench.store import Run
+from actbench.store.run import HELD_OUT
 from actbench.store.schema import Summary
 
-GLUE, PROBES, ZERO_SHOT, OWN = "glue", "probes", "zero-shot", "own-tables"
+GLUE, PROBES, ZERO_SHOT, OWN, TEXTS = "glue", "probes", "zero-shot", "own-tables", "texts"
 GLUE_TASKS = ("cola", "sst2", "mrpc", "stsb", "qqp", "mnli", "qnli", "rte", "wnli")  # in the order of its leaderboard
 SQUAD_TASKS = ("squad", "squad_v2")  # each stands alone
 TITLES = {
@@ -20,6 +25,7 @@ TITLES = {
     PROBES: "stand-in tasks",
     ZERO_SHOT: "zero-shot tasks",
     OWN: "your own tasks",
+    TEXTS: "other texts",
     "squad": "SQuAD",
     "squad_v2": "SQuAD 2.0",
 }
@@ -43,7 +49,7 @@ class Suite(Cohort):
 
     parts: Mapping[str, Cohort]  # by task
     rows: tuple[SuiteVariant, ...]  # every activation, even if it lacks a task
-    heading: str  # its kind and setting, as in "GLUE with 100 examples"
+    heading: str  # its kind and setting, as in "GLUE with 100 examples"; an analysis has none
 
     @property
     def tasks(self) -> list[str]:
@@ -66,10 +72,12 @@ def task_score(summary: Summary) -> float:
 
 
 def suites(cohorts: Iterable[Cohort]) -> list[Suite]:
-    """Groups the cohorts of fine-tunings and of zero-shot scores. Each is in one suite."""
-    on_tasks = [cohort for cohort in cohorts if cohort.measure in ("finetune", "zero-shot")]
+    """Groups the cohorts of fine-tunings, zero-shot tasks, other texts and analyses. Each is in one suite."""
+    measured = [cohort for cohort in cohorts if cohort.measure in ("finetune", "zero-shot", "evaluate", "analyze")]
+    measured = [cohort for cohort in measured if cohort.text != HELD_OUT]
+    groups = grouped(measured, lambda cohort: (get_args(Quantity).index(cohort.quantity), _heading(cohort)))
     results = []
-    for heading, alike in sorted(grouped(on_tasks, _heading).items()):
+    for (_, heading), alike in sorted(groups.items()):
         for setting, of_setting in _by_setting(alike).items():
             for of_model in grouped(of_setting, lambda cohort: cohort.model).values():
                 results += [_suite(parts, heading + setting) for parts in _each_task_once(of_model)]
@@ -83,7 +91,9 @@ def with_controls(all_suites: Sequence[Suite], baseline: Baseline) -> dict[Suite
     """
 
     def is_control(suite: Suite, main: Suite) -> bool:
-        is_comparable = suite.heading == main.heading and _have_same_data(suite, main)
+        is_comparable = (suite.quantity, suite.heading) == (main.quantity, main.heading) and _have_same_data(
+            suite, main
+        )
         if not is_comparable or not _has_only_baseline(suite, baseline):
             return False
         return not _has_only_baseline(main, baseline) or suite.tokens < main.tokens
@@ -97,6 +107,8 @@ def with_controls(all_suites: Sequence[Suite], baseline: Baseline) -> dict[Suite
 
 
 def _kind(cohort: Cohort) -> str:
+    if cohort.task is None:
+        return TEXTS if cohort.measure == "evaluate" else cohort.quantity
     if cohort.measure == "zero-shot":
         return ZERO_SHOT
     if cohort.variants[0].first.info["task"]["stand_in"]:
@@ -107,7 +119,7 @@ def _kind(cohort: Cohort) -> str:
 
 
 def _heading(cohort: Cohort) -> str:
-    title = TITLES[_kind(cohort)]
+    title = TITLES.get(_kind(cohort), "")
     return title if cohort.train_size is None else f"{title} with {cohort.train_size} examples"
 
 
@@ -134,7 +146,7 @@ def _settings(cohort: Cohort) -> dict[str, object]:
 
 def _each_task_once(cohorts: list[Cohort]) -> Iterator[list[Cohort]]:
     """A model may still have a task twice, on other data. Then only the cohorts' names tell which belong together."""
-    if len({cohort.task for cohort in cohorts}) == len(cohorts):
+    if len({(cohort.task, cohort.text) for cohort in cohorts}) == len(cohorts):
         yield cohorts
     else:
         yield from grouped(cohorts, lambda cohort: cohort.name).values()
@@ -142,13 +154,15 @@ def _each_task_once(cohorts: list[Cohort]) -> Iterator[list[Cohort]]:
 
 def _suite(cohorts: Sequence[Cohort], heading: str) -> Suite:
     first = cohorts[0]
-    by_task = {str(cohort.task): cohort for cohort in cohorts}
+    by_task = {cohort.subject or cohort.quantity: cohort for cohort in cohorts}
+    if first.text and len(by_task) < len(cohorts):  # only their folders tell the texts apart
+        by_task = {str(cohort.text): cohort for cohort in cohorts}
     tasks = sorted(by_task, key=GLUE_TASKS.index) if _kind(first) == GLUE else sorted(by_task)
     by_label: dict[str, dict[str, Variant]] = {}
     for task in tasks:
         for variant in by_task[task].variants:
             by_label.setdefault(variant.label, {})[task] = variant
-    rows = tuple(_variant(by_label[label], is_averaged=len(tasks) > 1) for label in sorted(by_label))
+    rows = tuple(_variant(by_label[label], first.quantity, is_averaged=len(tasks) > 1) for label in sorted(by_label))
     complete = tuple(row for row in rows if seed_means(row.results, tasks))
     labels = frozenset(by_label).union(*(cohort.unfinished for cohort in cohorts))
     return Suite(
@@ -159,23 +173,22 @@ def _suite(cohorts: Sequence[Cohort], heading: str) -> Suite:
         variants=complete,
         unfinished=labels - {variant.label for variant in complete},
         model=first.model,
+        quantity=first.quantity,
         parts={task: by_task[task] for task in tasks},
         rows=rows,
         heading=heading,
     )
 
 
-def _variant(parts: Mapping[str, Variant], *, is_averaged: bool) -> SuiteVariant:
+def _variant(parts: Mapping[str, Variant], quantity: Quantity, *, is_averaged: bool) -> SuiteVariant:
     """A task that stands alone keeps its headline score, which its own test is about."""
 
-    def percent(summary: Summary) -> float:
-        score = task_score(summary) if is_averaged else summary["headline"]["value"]
-        assert score is not None, "a run without a finite score is not compared"
-        return 100 * score
+    def value(run: Run) -> float:
+        return 100 * task_score(run.summary) if is_averaged and quantity == "score" else values_of(run)[quantity]
 
     results = {}
     for task, variant in parts.items():
-        results[task] = {seeds: percent(run.summary) for seeds, run in variant.runs.items()}
+        results[task] = {seeds: value(run) for seeds, run in variant.runs.items()}
     first = next(iter(parts.values()))
     return SuiteVariant(first.label, first.runs, parts=parts, results=results)
 
@@ -189,8 +202,9 @@ def _has_only_baseline(suite: Suite, baseline: Baseline) -> bool:
 def _have_same_data(first: Suite, second: Suite) -> bool:
     """Only the tasks that both have count, since all runs of a model may have failed on one."""
 
-    def data(suite: Suite, task: str) -> str:
-        return suite.parts[task].variants[0].first.info["data"]["hash"]
+    def data(suite: Suite, task: str) -> tuple[str, str]:
+        run = suite.parts[task].runs[0]
+        return run.info["data"]["hash"], run.summary["headline"]["metric"]
 
     in_both = first.parts.keys() & second.parts.keys()
     return bool(in_both) and all(data(first, task) == data(second, task) for task in in_both)

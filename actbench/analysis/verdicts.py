@@ -17,6 +17,7 @@ ENOUGH_PAIRS = 6  # the minimum for a permutation test to reach significance at 
 MARGIN = 0.01  # nats, or 1 % of perplexity: losses that differ by less are level, unless a study says otherwise
 LIMIT = "A lead may be a head start: only a comparison of two lengths shows whether it lasts."
 UNTESTED = "not tested"  # in the place of a verdict: a pretrained checkpoint has no pre-training seeds
+NO_VERDICT = "no verdict"  # likewise: the measure has failed its control
 
 ON_CLAIM: dict[Verdict, ClaimVerdict] = {  # that one side is better
     "better": "supported",

@@ -68,7 +68,9 @@ class Options:
     data: Annotated[
         list[str] | None,
         typer.Option(
-            "--data", metavar="NAME=DIR", help="Path to a follow-up's data, as in glue=GLUE or zero-shot=eval."
+            "--data",
+            metavar="NAME=DIR",
+            help="Path to a follow-up's data, as in glue=GLUE, zero-shot=eval or perplexity=texts.",
         ),
     ] = None
     add: Annotated[

@@ -25,6 +25,7 @@ from actbench.errors import BadInput, Problem
 from actbench.evaluation.load import TOKENIZER, check_reads_text, recipe_of
 from actbench.messages import log, muted
 from actbench.store import Run, identity_hash
+from actbench.store.run import HELD_OUT
 from actbench.store.schema import DataRecord
 
 load_tokenizer_once = lru_cache(maxsize=1)(load)  # each of a model's many fine-tunings looks for unknown tokens
@@ -60,7 +61,7 @@ class Text:
 
     @property
     def name(self) -> str:
-        return ", ".join(self.files) or "held-out documents"
+        return ", ".join(self.files) or HELD_OUT
 
     @cached_property
     def identity(self) -> TextIdentity:

@@ -142,7 +142,7 @@ def _task_data(runs: Sequence[Run]) -> Iterator[str]:
     subset_sizes = {_subset_size(run) for run in zero_shot if run.info["data"]["subset"]}
     if subset_sizes:
         yield f"Zero-shot scores on a subset of the published items {INCOMPARABLE}: {join(sorted(subset_sizes))}."
-    truncated = _tasks(run for run in zero_shot if run.summary.get("cut_contexts"))
+    truncated = _tasks(run for run in zero_shot if run.summary.get("cut_items") or run.summary.get("cut_contexts"))
     if truncated:
         yield f"Some contexts of {truncated} are longer than the model's window, and were cut off at the left."
     official = _tasks(run for run in tuned if run.info["finetune"].get("protocol") == "official")

@@ -33,10 +33,10 @@ from actbench.report.numbers import (
     millions,
     p_value,
     plural,
-    scale_of,
     value_range,
     with_interval,
 )
+from actbench.report.quantities import WORDINGS, control_result, measured, shape_notes
 from actbench.report.short_runs import Training, is_short, tokens_per_parameter, training_of
 from actbench.report.tables.scores import marked_task
 
@@ -50,6 +50,15 @@ MEANING: dict[Verdict, str] = {
 SHAPES_DIFFER = "The layers' shapes differ significantly."
 
 
+class ControlFacts(TypedDict):
+    """The control minus the baseline, in tables.json."""
+
+    model: str
+    mean: float | None
+    interval: tuple[float, float] | None
+    passed: bool
+
+
 class FindingFacts(TypedDict):
     """One model's verdict on a claim, in tables.json."""
 
@@ -59,6 +68,8 @@ class FindingFacts(TypedDict):
     p_value: float | None
     why: str
     share_between_layers: float | None
+    control: ControlFacts | None
+    holds_paper: bool | None
 
 
 class ClaimRow(NamedTuple):
@@ -111,6 +122,7 @@ def claim_text(
     in_short_runs = is_judged and any(is_short(comparison.variant.first) for comparison in claimed)
     data = {
         **claim.model_dump(mode="json"),
+        "measure": claim.quantity,
         "direction": claim.expected_direction,
         "verdict": verdict,
         "short_runs": in_short_runs,
@@ -119,6 +131,7 @@ def claim_text(
     reasons = tuple(f"{result.model}: {in_words(result.verdict)}, {_reason(result, claim)}." for result in results)
     tested = f"{_tested(claim, claimed, family)} {preregistration(claim, statements)}".rstrip()
     cautions = [*_within_margin(results), *size_notes(list(filter(claim.is_about, claimed)))]
+    cautions += [*shape_notes(claimed), *beside_paper(results)]
     if any(result.difference for result in results):
         cautions += _on_tasks(claimed)
     if not statements:
@@ -133,6 +146,11 @@ def claim_text(
     published = [f"The paper: {claim.paper}."] if claim.paper else []
     context = [*published, *_scope(claimed), *cautions]
     opening = SHAPES_DIFFER if (claim.about, verdict) == ("shapes", "supported") else MEANING[verdict]
+    for result in results:
+        if result.control and not result.control.is_passed:
+            opening += f" In this measure, {control_result(result.control)}."
+            if amount := _amount_over_models([result], claim):
+                opening += f" The activations differ by {amount}."
     meaning = brief = " ".join([opening, *context])
     if len(results) == 1 and is_judged:
         brief = " ".join([f"{row.ours}.", *context])
@@ -155,13 +173,27 @@ def _tested(claim: Claim, claimed: Sequence[Comparison], family: Family) -> str:
     if claim.about == "shapes":
         shapes = f"the functions that {claim.activation} learns on [−3, 3], without their offset and scale,"
         return f"Tested: {shapes} differ by layer, in {models}."
-    what = "validation loss after pre-training" if claim.task is None else f"score on {claim.task}"
+    what = "validation loss after pre-training" if claim.is_on_pretraining else measured(claim.quantity, claim.task)
     if claim.train_size is not None:
         what += f" with {claim.train_size} examples"
-    margin = f" by more than {claim.margin:g} {scale_of(claim.task).unit}" if claim.margin else ""
+    wording = WORDINGS[claim.quantity]
+    margin = wording.scale.with_unit(f" by more than {claim.margin:g}") if claim.margin else ""
     partners = {comparison.against or family.baseline_of(comparison.cohort) for comparison in claimed}
     than = f"than {' or '.join(sorted(partners)) or claim.against or family.baseline}{margin}"
-    return f"Tested: {claim.activation} has a {claim.expected_direction} {what} {than}, in {models}."
+    tested = f"Tested: {claim.activation} has a {claim.expected_direction} {what} {than}, in {models}."
+    return f"{tested} {wording.definition}".rstrip()
+
+
+def beside_paper(findings: Sequence[Finding]) -> list[str]:
+    """Says whether each interval holds the paper's figure, where the two can be compared."""
+    sentences = []
+    for finding in findings:
+        if finding.holds_paper is not None:
+            whose = f" of {finding.model}" if len(findings) > 1 else ""
+            verb = "holds" if finding.holds_paper else "excludes"
+            caveat = ", but that is no verdict" if finding.verdict == "cannot be judged" else ""
+            sentences.append(f"The interval{whose} {verb} the paper's figure{caveat}.")
+    return sentences
 
 
 def _on_tasks(claimed: Sequence[Comparison]) -> list[str]:
@@ -171,7 +203,10 @@ def _on_tasks(claimed: Sequence[Comparison]) -> list[str]:
         parts = [comparison.cohort]
         if isinstance(comparison.cohort, Suite):
             parts = list(comparison.cohort.parts.values())
-            sentences.append(f"The score is the mean of {join(marked_task(part.runs[0]) for part in parts)}.")
+            names = [marked_task(part.runs[0]) if part.task else str(part.subject) for part in parts]
+            sentences.append(f"The {WORDINGS[comparison.cohort.quantity].noun} is the mean of {join(names)}.")
+        elif comparison.cohort.task and comparison.variant.first.info["data"].get("subset"):
+            sentences.append("The task is a subset of the published set.")
         cohorts += parts
     return [*dict.fromkeys(sentences), *draw_notes(cohorts)]
 
@@ -198,8 +233,8 @@ def _within_margin(findings: Sequence[Finding]) -> list[str]:
 
 
 def _amount(difference: Difference, claim: Claim) -> str:
-    scale = scale_of(claim.task)
-    return f"{with_interval(difference.mean, difference.interval, scale.digits, '+')} {scale.unit}"
+    scale = WORDINGS[claim.quantity].scale
+    return scale.with_unit(with_interval(difference.mean, difference.interval, scale.digits, "+"))
 
 
 def _share(effects: Sequence[LayerEffect]) -> str:
@@ -221,11 +256,15 @@ def _amount_over_models(findings: Sequence[Finding], claim: Claim) -> str:
         return ""
     if len(differences) == 1:
         return _amount(differences[0], claim)
-    scale = scale_of(claim.task)
-    return f"{value_range(means, fixed(digits_for(means, scale.digits), '+'))} {scale.unit}"
+    scale = WORDINGS[claim.quantity].scale
+    return scale.with_unit(value_range(means, fixed(digits_for(means, scale.digits), "+")))
 
 
 def _facts(finding: Finding) -> FindingFacts:
+    control = None
+    if test := finding.control:
+        mean, interval = test.difference.mean, test.difference.interval
+        control = ControlFacts(model=test.model, mean=mean, interval=interval, passed=test.is_passed)
     return {
         "model": finding.model,
         "verdict": finding.verdict,
@@ -233,6 +272,8 @@ def _facts(finding: Finding) -> FindingFacts:
         "p_value": finding.p_value,
         "why": finding.why,
         "share_between_layers": finding.effect.share if finding.effect else None,
+        "control": control,
+        "holds_paper": finding.holds_paper,
     }
 
 
@@ -267,6 +308,8 @@ def _reason(finding: Finding, claim: Claim) -> str:
         return f"{share}; permutation test of the layers within each seed, {_p(effect.p_value)}"
     if difference is None or difference.mean is None:
         return finding.why
+    if finding.control and not finding.control.is_passed:
+        return f"since {control_result(finding.control)}"
     over = f"{_amount(difference, claim)} over {plural(difference.pairs, 'seed')}"
     if finding.why == "too few seeds":
         return f"{over}; it takes {ENOUGH_PAIRS} to conclude"
@@ -274,4 +317,5 @@ def _reason(finding: Finding, claim: Claim) -> str:
         return f"{over}; {finding.why}"
     against = f" against the margin of {claim.margin:g}" if claim.margin else ""
     correction = f" after Holm's correction for {difference.tests} comparisons" if difference.tests > 1 else ""
-    return f"{over}; paired t-test{against}, {_p(finding.p_value)}{correction}"
+    control = f"; {control_result(finding.control)}" if finding.control else ""
+    return f"{over}; paired t-test{against}, {_p(finding.p_value)}{correction}{control}"

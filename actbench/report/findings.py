@@ -9,6 +9,7 @@ from actbench.analysis.suites import Suite, with_controls
 from actbench.config.corpus import Corpus
 from actbench.config.placement import short_name
 from actbench.report.numbers import join, other_size, plural, scale_of, significant, value_range, with_interval
+from actbench.report.quantities import control_notes
 from actbench.report.tables.scores import task_name
 from actbench.store import Run
 
@@ -30,7 +31,8 @@ def findings(family: Family, shown: Collection[Comparison] = ()) -> dict[str, li
     for model, comparisons in grouped([*family.all, *means], lambda comparison: comparison.cohort.name).items():
         baseline = family.baseline_of(comparisons[0].cohort)
         tested = [comparison for comparison in comparisons if comparison not in untested and comparison not in shown]
-        sentences = [*_significant(tested), *_level(tested), *_inconclusive(tested, baseline)]
+        judged = [comparison for comparison in tested if not comparison.fails_control]
+        sentences = [*_significant(judged), *_level(judged), *_inconclusive(judged, baseline), *control_notes(tested)]
         estimates = [_estimate(untested[comparison]) for comparison in comparisons if comparison in untested]
         if estimates:
             sentences += [*estimates, ONE_CHECKPOINT]
@@ -48,7 +50,7 @@ def findings(family: Family, shown: Collection[Comparison] = ()) -> dict[str, li
 
 def _controlled_models(family: Family) -> set[str]:
     """The controls, and the models that they are compared with."""
-    models: set[str] = set()
+    models = {comparison.control.model for comparison in family.all if comparison.control}
     for suite, controls in with_controls(family.suites, family.baseline).items():
         if controls:
             models.update(each.model for each in (suite, *controls))

@@ -14,7 +14,10 @@ class Scale(NamedTuple):
 
     unit: str
     digits: int  # in tables; sentences and figures have one fewer
-    better: int  # the sign of an improvement
+    better: int  # the sign of an improvement; 0 if neither direction is one
+
+    def with_unit(self, amount: str) -> str:
+        return f"{amount} {self.unit}".rstrip()
 
 
 LOSS, SCORE = Scale("nats", 4, -1), Scale("points", 2, +1)

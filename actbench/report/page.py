@@ -5,7 +5,7 @@ import hashlib
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from importlib.resources import files
 from itertools import chain
 from pathlib import Path
@@ -57,6 +57,7 @@ class StudyText:
     margin: float = MARGIN  # nats within which losses are level
     note: str = ""  # shown above the findings
     means: tuple[PlannedMean, ...] = ()  # those that its claims are about
+    controls: Mapping[str, str] = field(default_factory=dict)  # by model
 
     def claim_of(self, comparison: Comparison) -> Claim | None:
         """Returns the claim about the comparison, if one was stated before any run was finished."""
@@ -117,7 +118,7 @@ def write_report(
     finished = [run for run in runs if run.status == "finished"]
     if not finished:
         raise BadInput("nothing to report: none of the runs is finished")
-    family = compare(runs, baseline, chosen, text.comparisons, text.margin, text.claim_of)
+    family = compare(runs, baseline, chosen, text.comparisons, text.margin, text.claim_of, text.controls)
     worth = worths(family, shorter or {})
     contents = Contents(folder, family, chosen)
     with_results = [run for run in runs if run.kind != ANALYSIS]
@@ -146,8 +147,8 @@ def write_report(
     write_text(folder / "report.html", _html(report, folder, contents.colour_of))
     write_text(folder / "report.md", _markdown(report))
     tables = [item for item in report.items if isinstance(item, Table)]
-    last = {"league": 1, "worth": 2, "tasks": 3}  # scripts find the others in tables.json by position
-    tables.sort(key=lambda table: last.get(table.name.partition("-")[0], 0))
+    last = {"league": 1, "worth": 2, "further": 4}  # scripts find the others in tables.json by position
+    tables.sort(key=lambda table: 3 if table in report.by_task else last.get(table.name.partition("-")[0], 0))
     figures = [item.file for item in report.items if isinstance(item, Picture) and not item.problem]
     for_papers = [f"{file.removesuffix('.svg')}.pdf" for file in figures]
     written = [*figures, *_write_tables(tables, folder), *for_papers]

@@ -31,7 +31,7 @@ from actbench.report.inspection import ANALYSES, BAND, analysis_table
 from actbench.report.provenance import provenance_tables
 from actbench.report.spelling import slug
 from actbench.report.tables.costs import cost_table, speedups_of_report
-from actbench.report.tables.differences import stated_differences, tables_by_kind
+from actbench.report.tables.differences import further_differences, stated_differences, tables_by_kind
 from actbench.report.tables.grids import recipe_grid_table
 from actbench.report.tables.league import league_table
 from actbench.report.tables.setup import setup_tables
@@ -128,6 +128,7 @@ class Contents:
             Section("worth", "Worth in tokens", [worth_table(worth, str(family.baseline))]),
             Section("loss", "Losses", [*losses, *loss_tables]),
             Section("tasks", "Tasks and texts", tasks_and_texts),
+            Section("measures", "Further measures", [further_differences(family)]),
             Section("activations", "Learned activations", activations),
             Section("cost", "Speed and memory", [cost_table(family), speedups_of_report(models, family.baseline)]),
             Section("analyses", "Analyses", [*self._analyses(runs), *self._approximation(fitted)]),

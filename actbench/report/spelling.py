@@ -62,6 +62,8 @@ TASK_SPELLINGS = {
     "piqa": "PIQA",
     "sciq": "SciQ",
     "winogrande": "WinoGrande",
+    "rank_up": "rank",
+    "rank_down": "rank",
 }
 MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255 bytes
 # A word that stands alone: no part of a run's name, of a path, or of an option such as init=relu.

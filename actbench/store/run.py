@@ -37,6 +37,7 @@ LISTED = 6  # runs in a hint
 
 T = TypeVar("T")
 Status = Literal["finished", "running", "failed", "interrupted"]
+HELD_OUT = "held-out documents"  # the text of an evaluation that was given none
 
 
 def identity_hash(identity: Mapping[str, object]) -> str:

@@ -50,7 +50,7 @@ def _claims_on(graph: Graph, model: str) -> list[Claim]:
     """The claims on this model's pre-training that need no other model."""
     is_only_model = all(node.model == model or node.shortens for node in graph.nodes)
     names = (model, None) if is_only_model else (model,)
-    return [claim for claim in graph.study.all_claims if claim.model in names and claim.task is None]
+    return [claim for claim in graph.study.all_claims if claim.model in names and claim.is_on_pretraining]
 
 
 def _sides(claim: Claim, baseline: str) -> set[str]:
@@ -62,5 +62,11 @@ def _sides(claim: Claim, baseline: str) -> set[str]:
 def _family(graph: Graph, nodes: Sequence[Node], statements: Sequence[Statement]) -> Family:
     study = graph.study
     text = StudyText(study.title, study.about, study.all_claims, study.comparisons, tuple(statements))
-    runs = graph.compared(node.run for node in nodes)
-    return compare(runs, study.all_baselines, study.chosen, study.comparisons, study.margin, text.claim_of)
+    controls = {study.controls.get(node.model) for node in nodes}
+    of_controls = [
+        node for node in graph.nodes if node.model in controls and node.best is not None and node.run.manifest
+    ]
+    runs = graph.compared(node.run for node in (*nodes, *of_controls))
+    return compare(
+        runs, study.all_baselines, study.chosen, study.comparisons, study.margin, text.claim_of, study.controls
+    )

@@ -19,10 +19,11 @@ from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.messages import NOTICE, log
 from actbench.store.index import flat
 from actbench.study.follow_ups import FinetuneFollowUp, FollowUp, ZeroShotFollowUp
-from actbench.study.problems import Problems, study_problems
+from actbench.study.problems import study_problems
 from actbench.study.reading.added import Written, add_activation, label_of
 from actbench.study.reading.changes import HOW_TO_ADD, apply_changes, keys_without_effect
 from actbench.study.reading.changes import Changes as Changes
+from actbench.study.reading.claimed import Problems
 from actbench.study.reading.jobs import Draft, Job
 from actbench.study.schema import Experiment, Study
 from actbench.training.hf.import_model import PREFIX, checkpoint_source

@@ -10,6 +10,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 from pydantic import Discriminator, Field, Tag, model_validator
 
+from actbench.analysis.quantities import text_name
 from actbench.config import FinetuneSettings, Recipe, SquadSettings
 from actbench.config.corpus import FilesCorpus
 from actbench.config.finetuning import FinetuneGrid, SquadGrid
@@ -65,7 +66,7 @@ class BaseFollowUp(Section):
 
     @property
     def task_names(self) -> list[str]:
-        """The tasks, each once."""
+        """The tasks or texts, each once."""
         return []
 
     @property
@@ -194,6 +195,14 @@ class EvaluateFollowUp(TextFollowUp):
     """Measure each model's perplexity on the text."""
 
     eval: Literal["perplexity"]
+
+    @property
+    def task_names(self) -> list[str]:
+        return [text_name(", ".join(self.files))] if self.files else []
+
+    @property
+    def suite(self) -> str:
+        return "texts"
 
 
 class AnalyzeFollowUp(TextFollowUp):

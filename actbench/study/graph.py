@@ -6,6 +6,7 @@ If an experiment has a grid, its tuning runs come first. The others wait, as the
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
+from glob import glob
 from pathlib import Path
 
 from actbench.analysis.claims import PlannedMean
@@ -19,7 +20,7 @@ from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.messages import Once, filtered, log, sent_to
 from actbench.store import Run
 from actbench.study.file import Changes, LoadedStudy, load_study
-from actbench.study.follow_ups import FollowUp, announce, check_data, expected_runs, plan_follow_up
+from actbench.study.follow_ups import EvaluateFollowUp, FollowUp, announce, check_data, expected_runs, plan_follow_up
 from actbench.study.grid import Grid
 from actbench.study.labels import follow_up_titles, planned_labels
 from actbench.study.node import Node, ShorterNode, TunedNode
@@ -302,6 +303,8 @@ def _missing_data(follow_up: FollowUp, recipe: Recipe, place: str, key: str) -> 
 
     def located(problem: Problem) -> Problem:
         message = f"{problem.where}: {problem.message}" if problem.where else problem.message
+        if isinstance(follow_up, EvaluateFollowUp) and follow_up.files and not any(map(glob, follow_up.files)):
+            message += "; --data perplexity=DIR names the texts' folder"
         return Problem(message, place, key, problem.hint)
 
     try:

@@ -8,7 +8,6 @@ import itertools
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import NamedTuple
 
 from actbench.activations import has_coefficients
 from actbench.analysis.claims import Claim
@@ -29,18 +28,10 @@ from actbench.study.follow_ups import (
     ZeroShotFollowUp,
     expected_runs,
 )
+from actbench.study.reading.claimed import Problems, unmeasured
 from actbench.study.schema import RATE, Experiment, Study
 from actbench.study.shorter import why_not_shortened
 from actbench.training.hf.import_model import PREFIX
-
-Problems = Iterator[tuple[str, str, str]]  # the key, what is wrong there, and a hint
-
-
-class _PlannedTask(NamedTuple):
-    name: str
-    kind: str | None  # as a claim names the mean that it is part of
-    train_size: int | str | None
-
 
 # Runs that differ in a key that begins with one of these have losses that cannot be compared.
 DEFINE_THE_LOSS = ("corpus", "tokenizer", "validation", "model.family", "model.mask", "batch.length")
@@ -118,6 +109,7 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
     if wrong := list(_baselines_problems(study, runs)):
         yield from wrong
         return  # every claim would seem to lack its pairs
+    yield from _controls_problems(study, runs)
     yield from _comparison_problems(study, runs)
     yield from _conflicting_claims(study)
     for key, claim in _claims_by_key(study):
@@ -127,7 +119,7 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
             yield from _shapes_problems(claim, key, all_recipes)
         else:
             yield from _unknown_rival(claim, key, study)
-            yield from _unknown_task(claim, key, _tasks(study, recipes))
+            yield from unmeasured(claim, key, study, recipes)
 
 
 def _baselines_problems(study: Study, runs: _PlannedRuns) -> Problems:
@@ -136,6 +128,18 @@ def _baselines_problems(study: Study, runs: _PlannedRuns) -> Problems:
             yield f"baselines.{model}", f"no run has the model '{model}'", nearest(model, runs.models)
         elif not runs.seeds(model, baseline):
             yield f"baselines.{model}", f"no run of {model} has '{baseline}'", runs.suggest(baseline, [model])
+
+
+def _controls_problems(study: Study, runs: _PlannedRuns) -> Problems:
+    for model, control in study.controls.items():
+        key, baseline = f"controls.{model}", study.baseline_of(model)
+        unknown = [name for name in (model, control) if name not in runs.models]
+        if unknown:
+            yield key, f"no run has the model '{unknown[0]}'", nearest(unknown[0], runs.models)
+        elif control == model:
+            yield key, "a model cannot be its own control", "give the shorter runs another name"
+        elif not runs.seeds(model, baseline) & runs.seeds(control, baseline):
+            yield key, f"{control} has no run of '{baseline}' on a seed of {model}", "give both the same seeds"
 
 
 def _missing_baseline(study: Study, i: int, models: set[str], runs: _PlannedRuns) -> Problems:
@@ -282,7 +286,10 @@ def _conflicting_claims(study: Study) -> Problems:
     for (i, first), (j, second) in itertools.combinations(enumerate(study.claims), 2):
         share_a_model = first.model == second.model or None in (first.model, second.model)
         baseline = study.baseline_of(first.model or second.model)
-        tests = {(each.about, each.activation, each.against or baseline, each.task) for each in (first, second)}
+        tests = {
+            (each.about, each.activation, each.against or baseline, each.quantity, each.task)
+            for each in (first, second)
+        }
         share_a_size = first.train_size == second.train_size or None in (first.train_size, second.train_size)
         if share_a_model and share_a_size and len(tests) == 1:
             yield f"claims.{j}", f"claims.{i} is about the same comparison", "leave one of them out"
@@ -308,7 +315,7 @@ def _claim_problems(claim: Claim, key: str, study: Study, runs: _PlannedRuns) ->
 
 def _shapes_problems(claim: Claim, key: str, recipes: Sequence[Recipe]) -> Problems:
     """Finds keys that only a difference has, and models whose layers learn no functions to compare."""
-    for name in ("against", "task", "train_size", "direction", "margin"):
+    for name in ("against", "measure", "task", "train_size", "direction", "margin"):
         if getattr(claim, name):
             yield f"{key}.{name}", "a claim about shapes has none", "leave it out"
     activation = short_name(activation_in_label(claim.activation))
@@ -347,32 +354,3 @@ def _too_few_pairs(claim: Claim, key: str, study: Study, runs: _PlannedRuns) -> 
         if claim.about == "result":
             message += f", with {rival}'s among them"
         yield key, message, "leave the claim out or add seeds"
-
-
-def _unknown_task(claim: Claim, key: str, tasks: set[_PlannedTask]) -> Problems:
-    """Finds a task, a mean or a number of examples that the study does not have."""
-    claimed = [task for task in tasks if claim.task and claim.task in (task.name, task.kind)]
-    of_size = {task.name for task in claimed if claim.train_size in (None, task.train_size)}
-    if claim.task is not None and not claimed:
-        known = {task.name for task in tasks} | {task.kind for task in tasks if task.kind}
-        message = f"no run is fine-tuned or scored on the claim's task, '{claim.task}'"
-        yield f"{key}.task", message, nearest(claim.task, sorted(known))
-    elif claim.train_size is not None and not of_size:
-        sizes = sorted({str(task.train_size) for task in claimed if task.train_size})
-        hint = f"the study has {' and '.join(sizes)}" if sizes else "leave it out"
-        yield f"{key}.train_size", f"no run of the claim is fine-tuned with {claim.train_size} examples", hint
-    elif len(of_size) == 1 and claim.task not in of_size:
-        yield f"{key}.task", f"'{claim.task}' is a mean, which takes two tasks or more", f"write {min(of_size)}"
-
-
-def _tasks(study: Study, recipes: Sequence[Sequence[Recipe]]) -> set[_PlannedTask]:
-    """The tasks that any follow-up fine-tunes or scores on."""
-    tasks = set()
-    for experiment, its_recipes in zip(study.experiments, recipes, strict=True):
-        if not its_recipes:  # its recipes have problems of their own
-            continue
-        for follow_up in experiment.follow_ups:
-            for name in filter(None, (run.task for run in expected_runs(follow_up, its_recipes[0]))):
-                is_transfer = name not in follow_up.task_names
-                tasks.add(_PlannedTask(name, None if is_transfer else follow_up.suite, follow_up.train_size))
-    return tasks

@@ -156,6 +156,7 @@ def _report(graph: Graph) -> Outcome:
         study.margin,
         study.note,
         graph.claimed_means,
+        study.controls,
     )
     fits = None
     if study.approximation is not None:
@@ -190,6 +191,7 @@ def _statements(graph: Graph, finished: int, *, record: bool = False) -> tuple[S
         finished=finished,
         baseline=study.baseline,
         baselines=study.baselines,
+        controls=study.controls,
         claim=study.claim,
         claims=study.claims,
         comparisons=study.comparisons,

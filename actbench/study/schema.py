@@ -59,6 +59,9 @@ class Study(Section):
     """the activation that the others are compared with, or a label as the report shows it"""
     baselines: dict[str, str] = Field(default_factory=dict)
     """another baseline for some models, by their recipe's name, as in `{gpt-nano: swiglu}`"""
+    controls: dict[str, str] = Field(default_factory=dict)
+    """for some models, the same with less training, by their recipes' names, as in `{gpt-nano: gpt-quarter}`. A measure
+    that [cannot tell the two apart](statistics.md#controls) gives no verdict"""
     comparisons: Several[PlannedComparison] = ()
     """extra pairs, each as `{activation: poly_norm, against: swiglu}`"""
     margin: PositiveFloat = MARGIN

@@ -22,6 +22,7 @@ def select(graph: Graph, names: Collection[str]) -> Graph:
     nodes = [node for node in graph.nodes if node.run.id not in graph.tuning_ids and not node.shortens]
     activations, models, tasks = _names_by_kind(names, nodes)
     if models:
+        models |= {control for model, control in graph.study.controls.items() if model in models}
         nodes = [node for node in nodes if node.model in models]
     if tasks:
         nodes = [replace(node, follow_ups=_on_tasks(node.follow_ups, tasks)) for node in nodes]

@@ -147,10 +147,12 @@ def test_a_run_that_cannot_be_drawn_costs_its_figures_only(tmp_path):
     assert page.count("Not drawn:") == 3 and 'aria-label="bert-nano: loss"' in page
 
 
-def test_runs_with_their_own_rates_are_one_model_and_the_league_is_last_in_the_json(tmp_path):
+def test_runs_with_their_own_rates_are_one_model_and_the_league_keeps_its_place_in_the_json(tmp_path):
     rates = {"gelu": 1e-3, "relu": 1e-2, "silu": 1e-2, "mish": 1e-2}
     runs = [fake_runs.pretrain(tmp_path, name, recipe={"optimizer": {"lr": lr}}) for name, lr in rates.items()]
     runs += [fake_runs.similarity(tmp_path, run) for run in runs[:2]]
     write_report(tmp_path, TEXT, runs, "gelu", ["optimizer.lr"])
     assert len([*tmp_path.glob("figures/*adjacent*.svg")]) == 1
-    assert json.loads((tmp_path / "tables.json").read_text())["tables"][-1]["title"].startswith("League")
+    *_, league, similarity, further = json.loads((tmp_path / "tables.json").read_text())["tables"]
+    assert league["title"].startswith("League"), "newer tables come after it"
+    assert "similarity" in similarity["title"] and further["title"].startswith("Further")

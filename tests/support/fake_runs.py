@@ -96,33 +96,38 @@ def transfer(root, parent, score):
     return follow_up(root / f"{parent.id}-other", parent, {"kind": "evaluate", "measure": "transfer", **about}, result)
 
 
-def zero_shot(root, parent, task, score):
+def zero_shot(root, parent, task, score, **summary):
     """A pre-trained run's accuracy on a task."""
     about = {"task": {"name": task, "stand_in": False}, "data": {"hash": "c0ffee14", "subset": False}}
     result = {"task": task, "scores": {"acc": score}, "headline": {"metric": "acc", "value": score}}
-    result |= {"standard_errors": {"acc": 0.01}, "items": 100}
+    result |= {"standard_errors": {"acc": 0.01}, "items": 100, **summary}
     return follow_up(
         root / f"{parent.id}-{task}", parent, {"kind": "evaluate", "measure": "zero-shot", **about}, result
     )
 
 
-def perplexity(root, parent):
+def perplexity(root, parent, text="some text", loss=None):
     """A pre-trained run's loss on a text."""
-    loss = parent.summary["validation_loss"] + 0.1
+    loss = loss or parent.summary["validation_loss"] + 0.1
     headline = {"metric": "perplexity", "value": math.exp(loss)}
     result = {"loss": loss, "perplexity": math.exp(loss), "bits_per_byte": None, "headline": headline}
-    about = {"kind": "evaluate", "data": {"text": "some text", "hash": "c0ffee13"}}
-    return follow_up(root / f"{parent.id}-perplexity", parent, about, result)
+    digest = identity_hash({"text": text.rpartition("/")[2]})
+    about = {"kind": "evaluate", "data": {"text": text, "hash": digest}}
+    return follow_up(root / f"{parent.id}-perplexity-{digest}", parent, about, result)
 
 
 def similarity(root, parent):
     """A pre-training run's analysis of hidden states, in which adjacent layers have a cosine of 0.8."""
     depths = range(parent.info["recipe"]["model"]["n_layers"] + 1)
     cosines = [[0.8 ** abs(i - j) for j in depths] for i in depths]
-    folder, about = root / f"{parent.id}-similarity", {"analysis": {"name": "similarity", "sequences": 1}}
+    return analysis(root, parent, "similarity", {"text": "a text", "sequences": 1, "tokens": 8, "cosines": cosines})
+
+
+def analysis(root, parent, name, findings):
+    folder, about = root / f"{parent.id}-{name}", {"analysis": {"name": name, "sequences": 1}}
     folder.mkdir(parents=True, exist_ok=True)
-    write_json(folder / FINDINGS, {"text": "a text", "sequences": 1, "tokens": 8, "cosines": cosines})
-    headline = {"metric": "mean cosine of adjacent layers", "value": 0.8}
+    write_json(folder / FINDINGS, findings)
+    headline = {"metric": name, "value": 0.8}
     return follow_up(folder, parent, {"kind": "analyze", **about}, {"headline": headline})
 
 

@@ -10,13 +10,16 @@ from dataclasses import asdict, dataclass, replace
 from actbench.analysis.aggregates import how_counted
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family, results
+from actbench.analysis.controls import ControlTest
+from actbench.analysis.quantities import BETTER
 from actbench.analysis.statistics import Difference, spread
 from actbench.analysis.suites import GLUE, Suite, with_controls
 from actbench.analysis.task_means import Results, mean_difference, seed_means, task_means
-from actbench.analysis.verdicts import UNTESTED, Policy, in_words
+from actbench.analysis.verdicts import NO_VERDICT, UNTESTED, Policy, in_words
 from actbench.report.caveats import draw_notes
 from actbench.report.findings import size_notes
-from actbench.report.numbers import Scale, fixed, join, plural, scale_of, value_range, with_interval
+from actbench.report.numbers import Scale, fixed, join, plural, value_range, with_interval
+from actbench.report.quantities import WORDINGS, control_notes, shape_notes
 from actbench.report.spelling import slug, task_title
 from actbench.report.tables.scores import task_marks
 from actbench.report.tables.table import Column, Table, number, text
@@ -34,7 +37,7 @@ class TaskRow:
     difference: Difference | None = None
     against: str | None = None
     runs: tuple[str, ...] = ()
-    is_tested: bool = True
+    withheld: str = ""  # what stands in the place of its verdict
 
 
 def task_table(name: str, title: str, headings: Mapping[str, str], rows: Sequence[TaskRow], scale: Scale) -> Table:
@@ -53,32 +56,41 @@ def task_table(name: str, title: str, headings: Mapping[str, str], rows: Sequenc
     return Table.of(name, title, columns, [_values(row, tasks, scale) for row in rows])
 
 
-def verdict_on(difference: Difference, scale: Scale, *, is_tested: bool = True) -> str:
+def verdict_on(difference: Difference, scale: Scale) -> str:
     """A report's verdict on a difference. It covers the runs that have survived."""
-    if not is_tested:
+    verdict = difference.verdict(Policy(margin=difference.margin, better="higher" if scale.better > 0 else "lower"))
+    if scale.better == 0:
+        return {"better": "lower", "worse": "higher"}.get(verdict, verdict)
+    return verdict
+
+
+def withheld(comparison: Comparison) -> str:
+    """What stands in the place of the comparison's verdict; empty if it gets one."""
+    if comparison.cohort.from_checkpoint:
         return UNTESTED
-    return difference.verdict(Policy(margin=difference.margin, better="higher" if scale.better > 0 else "lower"))
+    return NO_VERDICT if comparison.fails_control else ""
 
 
 def suite_tables(family: Family) -> list[Table]:
-    """A table for each model and suite of tasks. The controls are rows of it."""
+    """A table for each model, quantity and suite of tasks. The controls are rows of it."""
     tables = []
     for suite, controls in with_controls(family.suites, family.baseline).items():
         first = next(iter(suite.parts.values()))
         tested = suite if len(suite.tasks) > 1 else first
-        comparisons = [each for each in (*family.means, *family.all) if each.cohort is tested]
+        comparisons = [each for each in family.with_derived if each.cohort is tested]
+        of_tasks = [each for each in family.with_derived if each.cohort in suite.parts.values()]
         rows = _rows(suite, controls, comparisons)
-        name = f"tasks-{suite.task}"
-        if isinstance(first.train_size, int):
-            name += f"-{first.train_size}"
-        title = f"{suite.model} on {suite.heading}: scores in percent"
-        table = task_table(name, title, _headings(suite), rows, scale_of(suite.task))
+        wording = WORDINGS[suite.quantity]
+        where = f"{suite.model} on {suite.heading}" if suite.heading else suite.name
+        table = task_table(_name(suite), f"{where}: {wording.title}", _headings(suite), rows, wording.scale)
         notes = [
             *_on_scores(suite, rows),
+            *_on_cut_items(suite),
             *_on_differences(comparisons, rows, family),
             *_on_missing_runs(rows),
             *_on_controls(controls),
-            *_on_pretraining(suite, controls, rows),
+            *(control_notes(of_tasks + comparisons) or _on_pretraining(suite, controls, rows)),
+            *shape_notes(comparisons),
             *size_notes(comparisons),
             *draw_notes(suite.parts.values()),
         ]
@@ -86,6 +98,16 @@ def suite_tables(family: Family) -> list[Table]:
             notes.append(f"The report leaves out {plural(len(family.unfinished), 'failed or unfinished run')}.")
         tables.append((suite, replace(table, notes=tuple(notes))))
     return _with_unique_names(tables)
+
+
+def _name(suite: Suite) -> str:
+    """The name of its table's files, as in tasks-glue-100, tasks-bits-per-byte, texts or rank-up."""
+    first = next(iter(suite.parts.values()))
+    if first.task is None:
+        return str(suite.task).replace("_", "-")
+    if suite.quantity != "score":
+        return f"tasks-{suite.quantity}".replace("_", "-")
+    return f"tasks-{suite.task}-{first.train_size}" if isinstance(first.train_size, int) else f"tasks-{suite.task}"
 
 
 def _values(row: TaskRow, tasks: Sequence[str], scale: Scale) -> dict[str, object]:
@@ -100,7 +122,7 @@ def _values(row: TaskRow, tasks: Sequence[str], scale: Scale) -> dict[str, objec
     if row.difference is not None:
         values["difference"] = {key: getattr(row.difference, key) for key in EXPORTED}
         values["_difference"] = _amount(row.difference, scale)
-        values["verdict"] = verdict_on(row.difference, scale, is_tested=row.is_tested)
+        values["verdict"] = row.withheld or verdict_on(row.difference, scale)
     return values
 
 
@@ -118,15 +140,17 @@ def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Compari
         if comparison and comparison.is_baseline:
             baseline = row
         elif comparison and comparison.partner:
-            is_tested = not comparison.cohort.from_checkpoint
-            row = replace(row, difference=comparison.difference, against=comparison.partner.label, is_tested=is_tested)
+            against = comparison.partner.label
+            row = replace(row, difference=comparison.difference, against=against, withheld=withheld(comparison))
         rows.append(row)
     rows.sort(key=lambda row: row is not baseline)
     for control in controls:
         (variant,) = control.rows
-        row = TaskRow(control.model, variant.results, runs=variant.ids, is_tested=not control.from_checkpoint)
+        row = TaskRow(
+            control.model, variant.results, runs=variant.ids, withheld=UNTESTED if control.from_checkpoint else ""
+        )
         if len(suite.tasks) == 1:  # the other rows then have its headline score
-            row = replace(row, results={task: results(variant.parts[task]) for task in suite.tasks})
+            row = replace(row, results={task: results(variant.parts[task], suite.quantity) for task in suite.tasks})
         if baseline and set(suite.tasks) <= set(control.tasks):
             difference = mean_difference(row.results, baseline.results, suite.tasks)
             row = replace(row, difference=difference, against=baseline.label)
@@ -155,15 +179,28 @@ def _on_scores(suite: Suite, rows: Sequence[TaskRow]) -> Iterator[str]:
         sentences.append(f"The mean is over {tasks}{seeds}.")
     if any("subset" in task_marks(run) for run in runs.values()):
         sentences.append(f"A task with {SUBSET} is a subset of the published set.")
-    if suite.task != GLUE:
+    if suite.quantity != "score":
+        sentences.append(WORDINGS[suite.quantity].definition)
+    elif suite.task != GLUE:
         by_metric = grouped(runs, lambda task: runs[task].summary["headline"]["metric"])
         metrics = [f"{metric} on {join(map(task_title, tasks))}" for metric, tasks in by_metric.items()]
         sentences.append(f"The metric is {'; '.join(metrics)}.")
     elif len(runs) > 1:
         sentences.append(how_counted({task: list(run.scores) for task, run in runs.items()}))
-    yield " ".join(sentences)
+    yield " ".join(filter(None, sentences))
     if lacking := [label for label, n in n_seeds.items() if not n]:
         yield f"No mean for {join(lacking)}: no seed has all the tasks."
+
+
+def _on_cut_items(suite: Suite) -> Iterator[str]:
+    """All runs of a model read a task with one tokenizer and length, so the first stands for all."""
+    counts = []
+    for task, cohort in suite.parts.items():
+        summary = cohort.runs[0].summary
+        if summary.get("cut_items"):
+            counts.append(f"{summary['cut_items']:,} of {summary['items']:,} in {task_title(task)}")
+    if counts:
+        yield f"Items that were cut to fit the model's context: {join(counts)}."
 
 
 def _on_differences(comparisons: Sequence[Comparison], rows: Sequence[TaskRow], family: Family) -> Iterator[str]:
@@ -174,17 +211,22 @@ def _on_differences(comparisons: Sequence[Comparison], rows: Sequence[TaskRow], 
         n_tests = max(difference.tests for difference in differences)
         if n_tests > 1:
             note += f" Intervals are widened to agree with Holm's test of {n_tests} comparisons."
-            if claimed := [comparison.variant.label for comparison in comparisons if family.claim_of(comparison)]:
+            if claimed := [_pair(comparison) for comparison in comparisons if family.claim_of(comparison)]:
                 note += f" A claim stated in advance is tested alone: {join(dict.fromkeys(claimed))}."
         yield note
     for comparison in comparisons:
         label, difference = comparison.variant.label, comparison.difference
         if comparison.stated and difference:
-            scale = scale_of(comparison.cohort.task)
-            verdict = verdict_on(difference, scale, is_tested=not comparison.cohort.from_checkpoint)
-            yield f"{label} minus {comparison.against}: {_amount(difference, scale)}, {in_words(verdict)}."
+            scale = WORDINGS[comparison.cohort.quantity].scale
+            verdict = withheld(comparison) or verdict_on(difference, scale)
+            yield f"{_pair(comparison)}: {_amount(difference, scale)}, {in_words(verdict)}."
         elif comparison.against:
             yield f"{label} is compared with {comparison.against} instead."
+
+
+def _pair(comparison: Comparison) -> str:
+    label = comparison.variant.label
+    return f"{label} minus {comparison.against}" if comparison.stated else label
 
 
 def _on_missing_runs(rows: Sequence[TaskRow]) -> Iterator[str]:
@@ -208,9 +250,9 @@ def _on_pretraining(suite: Suite, controls: Sequence[Suite], rows: Sequence[Task
     """Warns if a control with less pre-training is not worse than the baseline."""
     shorter = {control.model for control in controls if control.tokens < suite.tokens}
     for row in rows:
-        if row.label not in shorter or row.difference is None or not row.is_tested:
+        if row.label not in shorter or row.difference is None or row.withheld:
             continue
-        if verdict_on(row.difference, scale_of(suite.task)) != "worse":
+        if suite.quantity in BETTER and not ControlTest(row.label, suite.quantity, row.difference).is_passed:
             yield (
                 f"{row.label} is not surely worse than {row.against}, which is pre-trained for longer. "
                 "So these scores may not show which activation pre-trains better."

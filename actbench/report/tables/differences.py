@@ -6,6 +6,7 @@ from dataclasses import asdict
 from actbench.analysis import aggregates
 from actbench.analysis.comparisons import Comparison, Family, compare_finetuning_seeds
 from actbench.analysis.statistics import ENOUGH_PAIRS, MAX_SEEDS, Difference, Spread, minimum_detectable, seeds_needed
+from actbench.analysis.verdicts import in_words
 from actbench.report.numbers import (
     SCORE,
     digits_for,
@@ -17,8 +18,9 @@ from actbench.report.numbers import (
     significant,
     with_interval,
 )
+from actbench.report.quantities import WORDINGS, control_notes, measured, shape_notes
 from actbench.report.tables import scores as score_tables
-from actbench.report.tables.by_task import suite_tables
+from actbench.report.tables.by_task import suite_tables, verdict_on, withheld
 from actbench.report.tables.grids import grid_table
 from actbench.report.tables.scores import ACTIVATION, MEAN_SCORE, MODEL, PAIR, TASK, pair_of, row_of, task_name
 from actbench.report.tables.table import Column, Table, estimate, number, text
@@ -50,7 +52,7 @@ def result_tables(family: Family, difference: float | None = None, power: float 
     tables = []
     for _, of_kind in tables_by_kind(family, difference, power):
         tables += of_kind
-    tables += [stated_differences(family), *suite_tables(family)]
+    tables += [stated_differences(family), *suite_tables(family), further_differences(family)]
     return [table for table in tables if table.rows]
 
 
@@ -93,6 +95,23 @@ def stated_differences(family: Family) -> Table:
     title = "Stated comparisons: paired differences; below zero is better for a loss (nats), above for a score (points)"
     columns = [text("model"), text("of", "_of"), text("difference", "_pair")]
     return _differences("stated-differences", title, columns, rows, compared)
+
+
+def further_differences(family: Family) -> Table:
+    """A row for each pair's difference in the mean loss over texts, bits per byte, rank and similarity."""
+    rows = []
+    for comparison in family.further:
+        cohort, difference = comparison.cohort, comparison.difference
+        if difference and comparison.partner:
+            verdict = withheld(comparison) or verdict_on(difference, WORDINGS[cohort.quantity].scale)
+            pair = pair_of(comparison.variant.label, comparison.partner.label)
+            rows.append({"measure": cohort.quantity, **_difference_row(comparison), **pair, "verdict": verdict})
+            rows[-1]["_of"] = measured(cohort.quantity, cohort.subject)
+    names = [MODEL, text("of", "_of"), text("difference", "_pair")]
+    tests = [number("Δ [95 %]", "_change"), number("p, Holm (of)", "_holm"), text("verdict", show=in_words)]
+    notes = [HOLM, *control_notes(family.further), *shape_notes(family.further)]
+    title = "Further measures: paired differences"
+    return Table.of("further-differences", title, names + tests, rows, notes, detail=True)
 
 
 def one_pretraining_table(family: Family) -> Table:
@@ -264,7 +283,7 @@ def _difference_row(comparison: Comparison) -> dict[str, object]:
     """The row of a comparison that has a partner."""
     difference = comparison.difference
     assert difference is not None
-    digits = scale_of(comparison.cohort.task).digits
+    digits = WORDINGS[comparison.cohort.quantity].scale.digits
     row = {**row_of(comparison), "difference": asdict(difference)}
     row |= pair_of(comparison.variant.label, comparison.against)
     row["_of"] = _subject(comparison) or "pre-training"

@@ -61,6 +61,8 @@ def marked_task(run: Run) -> str:
 
 def task_marks(run: Run) -> list[str]:
     """Says whether the data of the run's task is a stand-in, a subset, or few-shot."""
+    if run.task is None:
+        return []
     data = run.info["data"]
     shots = data.get("shots")
     marks = {"stand-in": run.info["task"]["stand_in"], "subset": data.get("subset"), f"{shots}-shot": shots}

@@ -40,6 +40,7 @@ SHOWN_ELSEWHERE = {
 DEPARTURES = {  # the names for readers of keys that do not explain themselves
     "attention_start": "attention at the start",
     "center_scores": "a score's head starts at the mean",
+    "copying_heads": "heads that copy from the context",
     "echo": "echo (share of sequences that repeat pieces)",
     "ffn_in_std": "initial sd of feed-forward inputs",
     "ffn_width": "rule for the feed-forward width",

@@ -12,8 +12,9 @@ from actbench.analysis.verdicts import LIMIT, in_words
 from actbench.report.claims import PROVISIONAL, ClaimText
 from actbench.report.findings import size_notes
 from actbench.report.numbers import join, p_value, scale_of, with_interval
+from actbench.report.quantities import control_notes
 from actbench.report.short_runs import length_notes
-from actbench.report.tables.by_task import suite_tables, verdict_on
+from actbench.report.tables.by_task import suite_tables, verdict_on, withheld
 from actbench.report.tables.scores import ACTIVATION, MODEL, recall_accuracy, row_of, task_name
 from actbench.report.tables.table import Table, number, text
 from actbench.report.tables.worth import worth_sentence
@@ -46,7 +47,7 @@ def verdicts_table(
             "pairs": difference.pairs,
             "difference": with_interval(difference.mean, interval, scale.digits, "+"),
             "p": difference.holm_p,
-            "verdict": verdict_on(difference, scale, is_tested=not comparison.cohort.from_checkpoint),
+            "verdict": withheld(comparison) or verdict_on(difference, scale),
         }
         rows.append(row_of(comparison) | row)
     columns = [
@@ -66,6 +67,7 @@ def verdicts_table(
     if diverged:
         notes.append(f"The verdicts cover only the runs that survived. These diverged: {join(diverged)}.")
     notes += size_notes(family.all)
+    notes += control_notes(family.pretraining + family.transfer)  # the others stand beneath their own tables
     for comparison in family.pretraining:
         if accuracy := recall_accuracy(comparison.variant):
             model = f"{comparison.cohort.name} with {comparison.variant.label}"

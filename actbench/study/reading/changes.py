@@ -15,7 +15,7 @@ from actbench.study.follow_ups import KNOWN_TASKS
 from actbench.study.schema import Experiment
 from actbench.training.hf.import_model import PREFIX
 
-ZERO_SHOT = "zero-shot"
+ZERO_SHOT, PERPLEXITY = "zero-shot", "perplexity"
 BESIDE_SETTINGS = ("tasks", "seeds", "draws")  # the keys of a fine-tuning that --set reaches besides its settings
 OF_TRAINING = ("budget.", "optimizer.", "schedule.")
 HOW_TO_ADD = "--add NAME adds an activation to a study"
@@ -119,6 +119,7 @@ def _set_data(paths: Mapping[str, str], study: Source) -> None:
     """Gives the study's follow-ups and transfer tests their data, by their names."""
     sections = dict(_sections(study.data))
     names = {key: _name(section) for key, section in sections.items()}
+    corpora = {key: section.get("corpus") for key, section in sections.items()}  # read first: aliases share a section
     for name, path in paths.items():
         keys = [key for key in names if names[key] == name]
         if not keys:
@@ -128,8 +129,11 @@ def _set_data(paths: Mapping[str, str], study: Source) -> None:
         if tests and follow_ups:  # SQuAD: a folder to learn from, and a file to test on
             keys = tests if Path(path).is_file() else follow_ups
         for key in keys:
-            sections[key]["data"] = path
-            study.places[f"{key}.data"] = f"--data {name}={path}"
+            if _kind(sections[key]) == PERPLEXITY:
+                sections[key]["corpus"] = [str(Path(path, str(file))) for file in _list(corpora[key]) or [corpora[key]]]
+            else:
+                sections[key]["data"] = path
+                study.places[f"{key}.data"] = f"--data {name}={path}"
 
 
 def _sections(study: Any) -> Iterator[tuple[str, dict[str, Any]]]:
@@ -151,6 +155,8 @@ def _kind(section: Mapping[str, Any]) -> str:
 
 def _name(section: Mapping[str, Any]) -> str:
     """The name by which --data finds a follow-up or a transfer test; empty where it reads no data."""
+    if _kind(section) == PERPLEXITY and section.get("corpus"):
+        return PERPLEXITY
     scored = ZERO_SHOT if section.get("eval") == ZERO_SHOT else ""
     return str(section.get("name") or section.get("finetune") or section.get("task") or scored)
 

@@ -1,0 +1,79 @@
+"""The numbers that a finished run gives. Each is paired by seed, tested and claimed about in the same way.
+
+A study file calls a quantity a claim's `measure`.
+"""
+
+from itertools import combinations
+from pathlib import PurePath
+from statistics import fmean
+from typing import Literal
+
+from actbench.errors import BadInput
+from actbench.store import FINDINGS, Run
+from actbench.store.findings import RankFindings, SimilarityFindings
+
+Quantity = Literal["loss", "score", "bits_per_byte", "rank_up", "rank_down", "similarity"]
+
+MAIN: tuple[Quantity, ...] = ("loss", "score")  # one of them is a run's result, unless it is an analysis
+BETTER: dict[Quantity, Literal["lower", "higher"]] = {"loss": "lower", "score": "higher", "bits_per_byte": "lower"}
+MATRICES: dict[Quantity, str] = {"rank_up": "in", "rank_down": "out"}  # as analysis.json names them
+
+
+def main_quantity(task: str | None) -> Quantity:
+    """A task has scores; without one, results are losses."""
+    return "loss" if task is None else "score"
+
+
+def values_of(run: Run) -> dict[Quantity, float]:
+    """Returns what a finished run has measured. Losses are in nats, and scores in percent."""
+    if run.kind == "analyze":
+        try:
+            return _of_analysis(run)
+        except BadInput:  # a damaged file, which the report's section of analyses names
+            return {}
+    if run.imported:
+        return {}
+    if run.task is None:
+        return {"loss": float(run.summary["validation_loss"] if run.kind == "pretrain" else run.summary["loss"])}
+    values: dict[Quantity, float] = {}
+    score, bits = run.summary["headline"]["value"], run.summary.get("bits_per_byte")
+    if score is not None:
+        values["score"] = 100 * float(score)
+    if bits is not None:
+        values["bits_per_byte"] = bits
+    return values
+
+
+def _of_analysis(run: Run) -> dict[Quantity, float]:
+    samples: dict[Quantity, list[float]] = {}
+    if run.info["analysis"]["name"] == "rank":
+        for quantity in MATRICES:
+            samples[quantity] = [matrix["effective_rank"] for matrix in _matrices(run, quantity)]
+    elif run.info["analysis"]["name"] == "similarity":
+        cosines = run.read(FINDINGS, SimilarityFindings)["cosines"]
+        layers = range(1, len(cosines))  # 0 is the embeddings
+        samples["similarity"] = [cosines[i][j] for i, j in combinations(layers, 2)]
+    return {quantity: fmean(values) for quantity, values in samples.items() if values}
+
+
+def rank_by_shape(run: Run, quantity: Quantity) -> float | None:
+    """Returns the rank that the analysis would have found in random matrices; None if its record does not tell."""
+    matrices = _matrices(run, quantity)
+    if not all(matrix.get("effective_rank_of_random") for matrix in matrices):
+        return None
+    rank = fmean(matrix["effective_rank"] / matrix["effective_rank_of_random"] for matrix in matrices)
+    return round(rank, 6)  # so that equal shapes give equal numbers
+
+
+def _matrices(run: Run, quantity: Quantity) -> list[dict[str, float]]:
+    layers = run.read(FINDINGS, RankFindings)["slots"].values()
+    return [layer[MATRICES[quantity]] for layer in layers if MATRICES[quantity] in layer]
+
+
+def text_name(files: str) -> str:
+    """Names a text wherever it lies: "data/news.txt" and "data/news/*.txt" are both "news"."""
+    names = []
+    for file in files.split(", "):
+        parts = [part for part in PurePath(file).parts if "*" not in part]
+        names.append(PurePath(*parts).stem or file)
+    return ", ".join(names)

@@ -1,0 +1,92 @@
+"""How a report names each quantity, and what it says where a difference in one would mislead."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from actbench.analysis.comparisons import Comparison
+from actbench.analysis.controls import ControlTest
+from actbench.analysis.quantities import BETTER, MATRICES, Quantity, rank_by_shape
+from actbench.analysis.suites import TEXTS, TITLES, ZERO_SHOT
+from actbench.analysis.verdicts import ENOUGH_PAIRS
+from actbench.report.numbers import LOSS, SCORE, Scale, join, plural, significant, with_interval
+
+
+class Wording(NamedTuple):
+    """A quantity in a sentence, in a table's title, and in the note that defines it."""
+
+    noun: str
+    title: str
+    scale: Scale
+    definition: str = ""
+
+
+RANK = Scale("", 3, 0)
+OF_RANK = "The effective rank (Roy & Vetterli 2007) is averaged over the layers, and is not corrected for shape."
+WORDINGS: dict[Quantity, Wording] = {
+    "loss": Wording("loss", "loss in nats; lower is better", LOSS),
+    "score": Wording("score", "scores in percent", SCORE),
+    "bits_per_byte": Wording(
+        "loss in bits per byte",
+        "bits per byte; lower is better",
+        Scale("bpb", 4, -1),
+        "Bits per byte are a loss on the right answer alone. They do not say whether the model would choose it.",
+    ),
+    "rank_up": Wording("rank of the up matrices", "effective rank of the up matrices", RANK, OF_RANK),
+    "rank_down": Wording("rank of the down matrices", "effective rank of the down matrices", RANK, OF_RANK),
+    "similarity": Wording(
+        "similarity of layers",
+        "similarity of layers",
+        Scale("", 4, 0),
+        "The cosine between a token's hidden states after two layers is averaged over tokens and all pairs of layers.",
+    ),
+}
+
+
+def measured(quantity: Quantity, subject: str | None) -> str:
+    """Names a quantity on a task, a text or a mean, as in "score on sciq"."""
+    noun = WORDINGS[quantity].noun
+    if subject is None:
+        return "validation loss" if quantity == "loss" else noun
+    return f"mean {noun} on {TITLES[subject]}" if subject in (TEXTS, ZERO_SHOT) else f"{noun} on {subject}"
+
+
+def control_result(test: ControlTest) -> str:
+    """Says how the control differs from the baseline, which is why a measure counts or does not."""
+    difference, scale = test.difference, WORDINGS[test.quantity].scale
+    if difference.pairs < ENOUGH_PAIRS:
+        return f"the control {test.model} has {plural(difference.pairs, 'paired seed')}, and it takes {ENOUGH_PAIRS}"
+    surely = "surely" if test.is_passed else "not surely"
+    relation = "worse than" if test.quantity in BETTER else "different from"
+    amount = scale.with_unit(with_interval(difference.mean, difference.interval, scale.digits, "+"))
+    return f"the control {test.model} is {surely} {relation} the baseline: {amount}"
+
+
+def control_notes(comparisons: Sequence[Comparison]) -> list[str]:
+    """A sentence for each measure that gives no verdict because of its control."""
+    notes = []
+    for comparison in comparisons:
+        if comparison.control and comparison.fails_control:
+            what = measured(comparison.cohort.quantity, comparison.cohort.subject)
+            notes.append(f"The {what} gives no verdict, since {control_result(comparison.control)}.")
+    return list(dict.fromkeys(notes))
+
+
+def shape_notes(comparisons: Sequence[Comparison]) -> list[str]:
+    """Warns where ranks are compared between matrices of different shapes, and names the fair rivals."""
+    notes = []
+    for comparison in comparisons:
+        cohort, partner = comparison.cohort, comparison.partner
+        if partner is None or cohort.quantity not in MATRICES:
+            continue
+        ranks = {variant.label: rank_by_shape(variant.first, cohort.quantity) for variant in cohort.variants}
+        rank, of_partner = ranks[comparison.variant.label], ranks[partner.label]
+        if rank is None or of_partner is None or rank == of_partner:
+            continue
+        alike = [label for label in ranks if ranks[label] == rank]
+        favoured, other = (join(alike), partner.label) if rank > of_partner else (partner.label, join(alike))
+        gap = significant(abs(rank - of_partner), 2)
+        note = f"Shape alone favours {favoured} over {other}, by {gap} in random matrices."
+        if len(alike) > 1:
+            note += f" The fair comparison is between {join(alike)}, which have one shape."
+        notes.append(note)
+    return list(dict.fromkeys(notes))

@@ -1,0 +1,223 @@
+"""Claims and tables on other texts, bits per byte, rank and similarity, their control, and the same from rows."""
+
+import shutil
+from datetime import UTC, datetime
+
+import numpy as np
+import pytest
+import yaml
+from collect import collect
+from collected import Collected, Measure
+from scipy import stats
+
+from actbench.analysis.claims import Claim, Statement, judge, preregistered_at
+from actbench.analysis.comparisons import compare
+from actbench.analysis.quantities import text_name
+from actbench.report.claims import claim_text
+from actbench.report.findings import findings
+from actbench.report.page import StudyText
+from actbench.report.quantities import WORDINGS
+from actbench.report.tables.by_task import suite_tables, task_table
+from actbench.report.tables.verdicts import verdicts_table
+from actbench.study import Changes, Study, load_study
+from support import fake_runs
+from support.faults import refusal
+
+GAINS = 2 + 100 * np.array(fake_runs.NOISE)  # of SiLU over SwiGLU, by seed; GELU gains a quarter of that
+GAIN = GAINS.mean()
+CLAIMS = [  # each with its verdict and its difference
+    ({}, "supported", -GAIN / 10),
+    ({"measure": "loss", "task": "texts"}, "supported", -GAIN / 5),
+    ({"measure": "loss", "task": "news", "margin": 1}, "refuted", -GAIN / 10),
+    ({"task": "sciq", "paper": 1.1}, "supported", GAIN),
+    ({"task": "piqa", "paper": "+3.07 points"}, "cannot be judged", GAIN),
+    ({"measure": "bits_per_byte", "task": "piqa"}, "supported", -GAIN / 100),
+    ({"measure": "bits_per_byte", "task": "zero-shot", "against": "gelu"}, "supported", -0.75 * GAIN / 100),
+    ({"measure": "rank_up", "direction": "higher"}, "supported", GAIN),
+    ({"measure": "rank_down", "direction": "higher", "against": "gelu"}, "refuted", -0.75 * GAIN),
+    ({"measure": "similarity", "direction": "lower"}, "cannot be judged", -GAIN / 300),
+]
+FOLLOW_UPS = [
+    *({"eval": "perplexity", "corpus": text} for text in ("news.txt", "plays")),
+    {"eval": "zero-shot", "tasks": ["piqa", "sciq"]},
+    *({"analyze": analysis} for analysis in ("rank", "similarity")),
+]
+USUAL = {"text": "A claim.", "activation": "silu", "model": "whole"}
+
+
+def experiment(name, steps, activations, follow_ups=FOLLOW_UPS):
+    axes = {"name": [name], "budget.steps": [steps], "seed": list(range(6)), "model.activation.name": activations}
+    return {"recipe": "femto/gpt", "axes": axes, "follow_ups": follow_ups}
+
+
+STUDY = {
+    "name": "mine",
+    "title": "Mine",
+    "baseline": "swiglu",
+    "controls": {"whole": "quarter"},
+    "comparisons": [{"activation": "silu", "against": "gelu"}],
+    "claims": [USUAL | keys for keys, _, _ in CLAIMS],
+    "experiments": [experiment("whole", 20, ["swiglu", "gelu", "silu"]), experiment("quarter", 5, ["swiglu"])],
+}
+
+
+def written(folder, **changes):
+    (folder / "mine.yaml").write_text(yaml.safe_dump(STUDY | changes), encoding="utf-8")
+    return folder / "mine.yaml"
+
+
+def model(root, activation, seed, gain, piqa, similarity, name="whole", steps=20):
+    """A run and its follow-ups. All of them show its `gain`, except the accuracy on PIQA and the similarity."""
+    parent = fake_runs.pretrain(root, activation, seed, name=name, layers=1, steps=steps, loss=5 - gain / 10)
+    by_shape = 58 if activation == "swiglu" else 60
+
+    def matrix(rank):
+        return {"effective_rank": rank, "effective_rank_of_random": rank / by_shape}
+
+    slots = {f"layers.{i}": {"in": matrix(50 + i + gain), "gate": matrix(9), "out": matrix(40 - gain)} for i in (0, 1)}
+    far = 0.5 - similarity / 100
+    cosines = [[1, 0, 0, 0], [0, 1, 0.8, far], [0, 0.8, 1, 0.8], [0, far, 0.8, 1]]
+    return [
+        parent,
+        fake_runs.perplexity(root, parent, f"{root.name}/news.txt", 6 - gain / 10),
+        fake_runs.perplexity(root, parent, f"{root.name}/plays", 8 - 3 * gain / 10),
+        fake_runs.zero_shot(root, parent, "sciq", 0.6 + gain / 100, bits_per_byte=2 - gain / 100, cut_items=7),
+        fake_runs.zero_shot(root, parent, "piqa", 0.5 + piqa / 100, bits_per_byte=3 - gain / 100, cut_items=0),
+        fake_runs.analysis(root, parent, "rank", {"slots": slots}),
+        fake_runs.analysis(root, parent, "similarity", {"cosines": cosines}),
+    ]
+
+
+@pytest.fixture(scope="module")
+def runs(tmp_path_factory):
+    """They lie in two folders. The control is surely better on PIQA, and has the baseline's similarity."""
+    roots, runs = [tmp_path_factory.mktemp("runs") for _ in range(2)], []
+    for seed, gain in enumerate(GAINS):
+        root = roots[seed % 2]
+        for activation, plus in (("swiglu", 0), ("gelu", gain / 4), ("silu", gain)):
+            runs += model(root, activation, seed, plus, plus, plus)
+        runs += model(root, "swiglu", seed, -3 * gain, piqa=gain, similarity=gain - 2, name="quarter", steps=5)
+    return runs
+
+
+def stated(**changes):
+    keys = {key: STUDY[key] for key in ("baseline", "controls", "claims")}
+    return Statement(**{"time": datetime.now(UTC), "finished": 0, **keys, **changes})
+
+
+def compared(runs):
+    study = Study(**STUDY)
+    text = StudyText("", "", study.claims, statements=(stated(),))
+    return compare(runs, "swiglu", stated=study.comparisons, claim_of=text.claim_of, controls=study.controls)
+
+
+@pytest.fixture(scope="module")
+def family(runs):
+    return compared(runs)
+
+
+def on(family, **keys):
+    return claim_text(Claim(**USUAL | keys), family)
+
+
+def test_each_measure_has_its_difference_and_its_verdict(family):
+    for keys, verdict, mean in CLAIMS:
+        (finding,) = on(family, **keys).data["findings"]
+        assert (finding["verdict"], finding["mean"]) == (verdict, pytest.approx(mean)), keys
+
+
+def test_each_measure_has_a_table(family):
+    tables = {table.name: table for table in suite_tables(family)}
+    assert {name: (table.rows[0].cells[1:-2], table.rows[2].cells[-1]) for name, table in tables.items()} == {
+        "texts": (("6.000", "8.000", "7.000"), "better"),
+        "tasks-zero-shot": (("50.0", "60.0", "55.0"), "better"),
+        "tasks-bits-per-byte": (("3.000", "2.000", "2.500"), "better"),
+        "rank-up": (("50.50",), "higher"),
+        "rank-down": (("40.00",), "lower"),
+        "similarity": (("0.700",), "no verdict"),
+    }
+    assert "context: 7 of 100 in SciQ." in tables["tasks-zero-shot"].to_text()
+    assert "acc" not in tables["tasks-bits-per-byte"].to_text()
+
+
+def test_a_measure_that_fails_its_control_has_no_verdict_anywhere(family):
+    low, high = stats.ttest_1samp(GAINS, 0).confidence_interval()
+    reason = f"quarter is not surely worse than the baseline: +2.02 [+{low:.2f}, +{high:.2f}] points"
+    claim, sentences = on(family, task="piqa"), " ".join(findings(family)["whole"])
+    assert reason in claim.brief and reason in claim.reasons[0] and reason in sentences
+    assert "The activations differ by +2.02" in claim.brief
+    assert "sciq, silu is" in sentences and "piqa, silu is" not in sentences
+    rows = [row.values for row in verdicts_table(family, [], 0, {}).rows]
+    assert {row["verdict"] for row in rows if row.get("task") == "piqa"} == {"no verdict"}
+
+
+def test_a_control_must_be_there_and_be_stated_first(runs):
+    claim = on(compared([run for run in runs if run.recipe.name == "whole"]), task="sciq")
+    assert claim.verdict == "cannot be judged" and "quarter has 0 paired seeds" in claim.brief
+    assert preregistered_at(Claim(**USUAL), [stated(), stated(finished=9, controls={})]) is None
+
+
+def test_only_a_single_tasks_score_is_held_against_the_paper(family):
+    assert "interval holds the paper's figure." in on(family, task="sciq", paper=1.1).brief
+    assert "interval excludes the paper's figure." in on(family, task="sciq", paper=-1.1).brief
+    for keys in ({}, {"task": "zero-shot"}, {"task": "sciq", "measure": "bits_per_byte"}):
+        assert "paper's figure" not in on(family, paper=1.1, **keys).brief
+
+
+def test_ranks_of_other_shapes_get_a_warning(family):
+    rank = {"measure": "rank_up", "direction": "higher"}
+    assert "Shape alone favours gelu and silu over swiglu, by 2.00" in on(family, **rank).brief
+    assert "Shape" not in on(family, **rank, against="gelu").brief
+
+
+def test_older_evaluations_have_no_bits_per_byte(tmp_path):
+    parents = fake_runs.over_seeds(tmp_path, {"swiglu": [5], "silu": [5]}, name="whole", layers=1, steps=5)
+    family = compare([fake_runs.zero_shot(tmp_path, parent, "sciq", 0.6) for parent in parents], "swiglu")
+    assert "actbench eval zero-shot adds" in on(family, measure="bits_per_byte", task="sciq").reasons[0]
+
+
+def test_rows_from_several_folders_give_the_reports_results(runs, family, tmp_path):
+    again = tmp_path / "again"  # a model that is trained a second time has follow-ups with other names
+    shutil.copytree(runs[1].folder, again / f"{runs[1].id}-2")
+    for folder in (*{run.folder.parent for run in runs}, again):
+        collect(folder, tmp_path / "mine-runs.csv", tmp_path / "mine-follow-ups.csv")
+    rows = Collected(written(tmp_path), tmp_path)
+    for claim in rows.study.claims:
+        (expected,), finding = judge(claim, family)[1], rows.finding(claim)
+        assert (finding.verdict, finding.holds_paper) == (expected.verdict, expected.holds_paper)
+    for each in family.with_derived:
+        if each.difference:
+            differences = rows.differences(Measure("whole", each.cohort.quantity, each.cohort.subject))
+            difference = differences[each.variant.label, each.partner.label]
+            for key in ("interval_95", "holm_p", "tests", "margin"):
+                assert getattr(difference, key) == pytest.approx(getattr(each.difference, key))
+    texts = rows.task_rows(Measure("whole", "loss", "texts"))
+    table = task_table("", "", {"news": "", "plays": ""}, texts, WORDINGS["loss"].scale)
+    assert [row.cells for row in table.rows] == [row.cells for row in suite_tables(family)[0].rows]
+
+
+def test_data_names_the_folder_of_the_texts(tmp_path):
+    study = load_study(written(tmp_path), Changes(data={"perplexity": "there"})).study
+    assert [each.follow_ups[0].files for each in study.experiments] == [["there/news.txt"]] * 2
+    assert {text_name(text) for text in ("there/news.txt", "news/", "a/news/**/*.txt")} == {"news"}
+
+
+def test_what_the_study_cannot_judge_is_refused(tmp_path):
+    def claiming(follow_ups=FOLLOW_UPS, **keys):
+        whole = experiment("whole", 20, ["swiglu", "gelu", "silu"], follow_ups)
+        return {"claims": [USUAL | keys], "experiments": [whole, STUDY["experiments"][1]]}
+
+    namesakes = [{"eval": "perplexity", "corpus": f"{folder}/valid.txt"} for folder in "ab"]
+    for changes, message in (
+        (claiming(measure="rank"), "rank_up"),
+        (claiming(measure="rank_up"), "has no better direction"),
+        (claiming(measure="rank_up", direction="higher", task="sciq"), "has no tasks"),
+        (claiming([], measure="similarity", direction="lower"), "add {analyze: similarity}"),
+        (claiming(measure="bits_per_byte"), "needs a task"),
+        (claiming(measure="loss", task="new"), "did you mean 'news'?"),
+        (claiming(task="texts"), "it takes measure: loss"),
+        (claiming(namesakes, measure="loss", task="texts"), "the same file name"),
+        ({"controls": {"whole": "quater"}}, "did you mean 'quarter'?"),
+        ({"controls": {"whole": "whole"}}, "its own control"),
+    ):
+        assert message in refusal(load_study, written(tmp_path, **changes))
