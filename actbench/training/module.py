@@ -9,6 +9,7 @@ The commands call these from loop.py. Lightning's Trainer reaches them through t
 """
 
 import json
+import math
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
@@ -107,7 +108,7 @@ class TrainingModule(pl.LightningModule):
         whiten_gradients(optimizer)
         limit = self.recipe.optimizer.clip_norm or float("inf")
         norms = [clip_gradients(part, limit) for part in self._clipped_together]
-        return norms[0] if all(norm.isfinite() for norm in norms) else None
+        return norms[0] if all(math.isfinite(norm) for norm in norms) else None
 
     def take_step(self, optimizer: Optimizer) -> None:
         """Updates the weights by the clipped gradients, and clears those."""
@@ -149,7 +150,7 @@ class TrainingModule(pl.LightningModule):
         return nn.ModuleList(module for module in self.model.modules() if isinstance(module, Router))
 
     @cached_property
-    def _clipped_together(self) -> list[nn.Module]:
+    def _clipped_together(self) -> list[list[nn.Parameter]]:
         return clipped_together(self.model, self.recipe.optimizer)
 
     # The hooks of Lightning's Trainer, in the order in which it calls them.

@@ -16,13 +16,13 @@ from actbench.training.runtime.distributed import World
 SAMPLE_TOKENS = 4096  # of the batch on which the whitening is measured
 
 
-def clipped_together(model: nn.Module, section: OptimizerSection) -> list[nn.Module]:
+def clipped_together(model: nn.Module, section: OptimizerSection) -> list[list[nn.Parameter]]:
     """The parts of a model that are each clipped by their own norm: the weights, then coefficients clipped apart."""
     settings = settings_by_slot(model, section)
     apart = nn.ModuleList(module for slot, module in activations_of(model).items() if settings[slot].clip_apart)
     coefficients = set(apart.parameters())
-    weights = nn.ParameterList(parameter for parameter in model.parameters() if parameter not in coefficients)
-    return [weights, apart] if coefficients else [weights]
+    weights = [parameter for parameter in model.parameters() if parameter not in coefficients]
+    return [weights, list(apart.parameters())] if coefficients else [weights]
 
 
 def measure_whitening(
