@@ -272,6 +272,8 @@ class GptSection(ModelSection):
     """`llama` only. RMSNorm of all queries and of all keys before they are split into heads, as in OLMoE"""
     recency_bias: bool = False
     """`llama` only. [Attention prefers recent tokens](#attention-that-prefers-recent-tokens)"""
+    copying_heads: Annotated[Integer, Field(ge=0)] = 0
+    """`llama` only. So many heads of each layer [copy from the context](#a-decoder-that-copies)"""
     moe: MoeSection | None = None
     """`llama` only. A [mixture of experts](#mixtures-of-experts) in place of every feed-forward block"""
     norm_eps: PositiveFloat = 1e-5
@@ -316,7 +318,7 @@ class GptSection(ModelSection):
     def _keys_fit_layout(self) -> GptSection:
         if self.n_heads % (self.n_kv_heads or 1):
             raise ValueError(f"n_heads ({self.n_heads}) must be a multiple of n_kv_heads ({self.n_kv_heads})")
-        llama_only = self._changed("n_kv_heads", "qk_norm", "recency_bias", "moe", "rope_theta")
+        llama_only = self._changed("n_kv_heads", "qk_norm", "recency_bias", "copying_heads", "moe", "rope_theta")
         if self.layout != "llama" and llama_only:
             raise ValueError(f"{llama_only}: only with layout llama")
         if self.qk_norm and self.attention == "rebased":
@@ -329,6 +331,22 @@ class GptSection(ModelSection):
             if self.n_layers % 2:
                 raise ValueError(f"n_layers ({self.n_layers}) must be even: attention follows each convolution")
         return self
+
+    @model_validator(mode="after")
+    def _can_copy(self) -> GptSection:
+        if not self.copying_heads:
+            return self
+        if self.copying_heads >= self.n_heads:
+            need = f"n_heads above {self.copying_heads}, so that some head sees positions"
+        elif self.attention != "softmax":
+            need = f"attention: softmax, not {self.attention}"
+        elif self.n_kv_heads not in (None, self.n_heads):
+            need = "n_kv_heads: null, since each has keys of its own"
+        elif self.qk_norm:
+            need = "qk_norm: false, since that norm would undo their start"
+        else:
+            return self
+        raise ValueError(f"copying_heads {self.copying_heads} needs {need} (copying_heads: 0 switches them off)")
 
     def _changed(self, *keys: str) -> str:
         """Names those of the keys that are not at their defaults."""

@@ -82,8 +82,8 @@ class BatchSection(Section):
     separate_documents: bool = False
     """a GPT's token attends to its own document only; needs a `byte_bpe` tokenizer"""
     echo: Fraction = 0.0
-    """share of a BERT's training sequences that are [pairs of texts](#a-bert-that-compares-two-texts), of which the
-    second repeats pieces of the first"""
+    """share of the training sequences whose second part repeats pieces of the first. It teaches
+    [a BERT to compare](#a-bert-that-compares-two-texts), and [a decoder to copy](#a-decoder-that-copies)"""
 
     @model_validator(mode="after")
     def _micro_batches_are_equal(self) -> BatchSection:
@@ -266,8 +266,8 @@ class Recipe(Section):
             raise ValueError("optimizer.kind muon needs whole matrices, which fsdp splits: use hardware.strategy ddp")
         if self.batch.separate_documents and self.model.family != "gpt":
             raise ValueError("batch.separate_documents needs a GPT: no token separates a BERT's documents")
-        if self.batch.echo and self.model.family != "bert":
-            raise ValueError("batch.echo needs a BERT: a decoder has no segments (0 switches it off)")
+        if self.batch.echo and self.batch.separate_documents:
+            raise ValueError("batch.echo copies across documents, which batch.separate_documents hides: switch one off")
         if self.finetuning != FinetuningSection() and self.model.family != "bert":
             raise ValueError("finetuning needs a BERT: a decoder is not fine-tuned")
         if self.finetuning_length > self.context_length and not self.model.rotary:
@@ -304,6 +304,7 @@ class Recipe(Section):
             "tokenizer.file": self.tokenizer.file,
             "validation.sets": self.validation.sets,
             "batch.separate_documents": self.batch.separate_documents,
+            "batch.echo": self.batch.echo,
         }
         for key, value in for_text.items():
             if value:

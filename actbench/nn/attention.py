@@ -28,7 +28,8 @@ class Attention(nn.Module):
     With fewer `n_kv_heads`, it is grouped-query attention (Ainslie et al. 2023, arXiv 2305.13245). With `qk_norm`,
     queries and keys are normalised, each over its whole width, before they are split into heads, as in OLMoE
     (Muennighoff et al. 2024, arXiv 2409.02060). With a `kernel`, a polynomial takes the place of softmax. With
-    `recency_bias`, a key's score falls with its distance from the query.
+    `recency_bias`, a key's score falls with its distance from the query. The last `copying_heads` heads have neither
+    positions nor that bias (see `_with_copying_heads`).
     """
 
     def __init__(self, config: BertSection | GptSection, rotary: Rotary | None, *, bias: bool):
@@ -37,6 +38,7 @@ class Attention(nn.Module):
         self.kernel: Kernel | None = None if config.attention == "softmax" else config.attention
         self.causal = config.family == "gpt"
         self.prefers_recent = config.family == "gpt" and config.recency_bias
+        self.n_copying = config.copying_heads if config.family == "gpt" else 0
         self.n_heads, self.d_head = config.n_heads, config.d_model // config.n_heads
         self.queries_per_key = config.n_heads // (n_kv_heads or config.n_heads)
         D, K = config.d_model, config.d_model // self.queries_per_key
@@ -84,14 +86,16 @@ class Attention(nn.Module):
         if at is not None:
             q = pick(q, at)
         q, k, v = (y.unflatten(-1, (-1, self.d_head)).transpose(1, 2) for y in (q, k, v))
-        if self.rotary is not None:
+        if self.n_copying:
+            q, k = self._with_copying_heads(q, k, documents)
+        elif self.rotary is not None:
             q, k = self.rotary(q, at), self.rotary(k)
         if self.queries_per_key > 1:
             k, v = (y.repeat_interleave(self.queries_per_key, dim=1) for y in (k, v))
         if self.kernel is not None:
             return self._with_kernel(self.kernel, q, k, v, documents, last).transpose(1, 2).flatten(2)
         allowed = None if documents is None else (documents[:, :, None] == documents[:, None, :]).tril()
-        bias = recency_bias(self.n_heads, k.shape[2], k.device) if self.prefers_recent else None
+        bias = recency_bias(self.n_heads, k.shape[2], k.device, self.n_copying) if self.prefers_recent else None
         causal = self.causal and allowed is None and bias is None  # each of the two hides the future itself
         if self.dropout.active:
             is_fused = self.fused_dropout
@@ -112,6 +116,26 @@ class Attention(nn.Module):
             weights = self._weights(q @ k.transpose(-1, -2), causal, allowed, last, bias)
             y = self.dropout(weights.to(v.dtype), first).view(*q.shape[:3], -1) @ v
         return y.transpose(1, 2).flatten(2)
+
+    def _with_copying_heads(self, q: Tensor, k: Tensor, documents: Tensor | None) -> tuple[Tensor, Tensor]:
+        """Rotates the ordinary heads' queries and keys (B, H, T, C), and moves the copying heads' keys one token on.
+
+        In "A B ... A", the key of A then stands at B. So a head that looks for its own token finds what followed it.
+        Ordinary heads need two layers for that (induction heads and smeared keys: Olsson et al. 2022, arXiv
+        2209.11895).
+        """
+        assert self.rotary is not None
+        sizes = (self.n_heads - self.n_copying, self.n_copying)
+        q_ordinary, q_copying = q.split(sizes, dim=1)
+        k_ordinary, k_copying = k.split(sizes, dim=1)
+        k_before = k_copying[:, :, :-1]
+        if documents is not None:  # no key may move into the next document
+            same_document = documents[:, :-1] == documents[:, 1:]
+            k_before = k_before * same_document[:, None, :, None]
+        k_before = F.pad(k_before, (0, 0, 1, 0))  # nothing comes before the first token
+        q = torch.cat((self.rotary(q_ordinary), q_copying), dim=1)
+        k = torch.cat((self.rotary(k_ordinary), k_before), dim=1)
+        return q, k
 
     def _with_kernel(
         self, kernel: Kernel, q: Tensor, k: Tensor, v: Tensor, documents: Tensor | None, last: Tensor | None
@@ -158,15 +182,18 @@ def _real_keys(last: Tensor, n_sequences: int, length: int) -> Tensor:
     return torch.arange(length, device=last.device) <= last_of_sequence
 
 
-def recency_bias(n_heads: int, length: int, device: torch.device) -> Tensor:
+def recency_bias(n_heads: int, length: int, device: torch.device, n_copying: int = 0) -> Tensor:
     """What is added to the scores, (1, H, T, T): head h loses 2^-h for each token of distance, and sees no future.
 
     That is ALiBi (Press et al. 2022, arXiv 2108.12409) with steeper slopes. A small model otherwise finds its
-    neighbours sooner or later by luck, which is much of the noise between the runs of a pair.
+    neighbours sooner or later by luck, which is much of the noise between the runs of a pair. The last `n_copying`
+    heads lose nothing.
     """
     positions = torch.arange(length, device=device)
     distance = positions[:, None] - positions  # (T, T), from query back to key
-    slopes = 0.5 ** torch.arange(n_heads, device=device)
+    slopes = 0.5 ** torch.arange(n_heads - n_copying, device=device)
+    if n_copying:
+        slopes = F.pad(slopes, (0, n_copying))
     bias = -slopes.view(1, -1, 1, 1) * distance
     return bias.masked_fill(distance < 0, -torch.inf)
 

@@ -1,7 +1,7 @@
-"""Initial queries and keys with which a BERT's heads have a job from the first step. BERT's own start at random.
+"""Initial queries and keys with which heads have a job from the first step. BERT's and LLaMA's start at random.
 
-A small BERT finds a token's neighbours only by luck, and it never learns to find a word again in a second text. Only
-initial values are set here: they learn like any others.
+A small BERT finds a token's neighbours only by luck, and it never learns to find a word again in a second text. Nor
+does a small decoder learn to copy. Only initial values are set here: they learn like any others.
 
 Shapes: H heads, C width of a head, D model width. Rotary positions turn channel i together with channel i + C/2, so a
 head's channels are viewed as (2, C/2): the second axis has the pairs, from the fastest to the slowest.
@@ -14,8 +14,10 @@ from torch import Tensor
 
 from actbench.nn.attention import Attention
 from actbench.nn.bert import Bert
+from actbench.nn.gpt import Gpt
 
 SCORE = 16.0  # that a head gives the token it looks for, before the softmax
+COPYING_SCORE = 8.0  # the same for a copying head
 
 
 def start_attention(model: Bert, start: str) -> None:
@@ -31,6 +33,18 @@ def start_attention(model: Bert, start: str) -> None:
             _look_at_neighbour(attention, head)
         for head in range(n_local, attention.n_heads):
             _look_for_equal_tokens(attention, head, model.segments.weight)
+
+
+def start_copying_heads(model: Gpt) -> None:
+    """Gives each copying head one matrix for its queries and keys, so that it looks for its own token."""
+    for attention in model.modules():
+        if not isinstance(attention, Attention):
+            continue
+        H, C = attention.n_heads, attention.d_head
+        for head in range(H - attention.n_copying, H):
+            query, key, _ = attention.qkv.weight.view(3, H, C, -1)[:, head]  # (C, D) each
+            query *= math.sqrt(COPYING_SCORE * math.sqrt(C)) / query.norm()
+            key.copy_(query)
 
 
 def _look_at_neighbour(attention: Attention, head: int) -> None:

@@ -13,9 +13,10 @@ from actbench.activations import Activation
 from actbench.activations.custom.blocks.matrices import drawn_biases, learns_from_zero
 from actbench.config.placement import placement
 from actbench.config.schema import BertSection, GptSection
-from actbench.nn.attention_start import start_attention
+from actbench.nn.attention_start import start_attention, start_copying_heads
 from actbench.nn.bert import Bert
 from actbench.nn.custom_block import CustomBlock
+from actbench.nn.gpt import Gpt
 from actbench.nn.moe.experts import ExpertLinear
 
 FFN_IN = (".feed_forward.up", ".feed_forward.gate")
@@ -32,7 +33,7 @@ def initialize(model: nn.Module, config: BertSection | GptSection, seed: int) ->
     GPT-2 and PolyCom, unless `init_outputs` says otherwise; each expert has weights with its own key. deepnet: Xavier
     with DeepNet's gain (8N)^(-1/4) on values, outputs and feed-forward. A BERT's `ffn_in_std` overrides the weights
     into its feed-forward blocks, or as `as_released` those of all linear layers (see `_released_std`).
-    A BERT's `attention_start` then changes its queries and keys (see attention_start.py).
+    A BERT's `attention_start` and a decoder's `copying_heads` then change queries and keys (see attention_start.py).
     """
     authored: set[nn.Module] = set()  # the parts of activations, which initialise themselves
     for module in model.modules():
@@ -64,6 +65,8 @@ def initialize(model: nn.Module, config: BertSection | GptSection, seed: int) ->
                 module.bias.zero_()
     if isinstance(model, Bert):
         start_attention(model, config.attention_start)
+    elif isinstance(model, Gpt):
+        start_copying_heads(model)
 
 
 def initialize_head(head: nn.Module, config: BertSection, seed: int) -> None:

@@ -12,6 +12,7 @@ from actbench.store import identity_hash
 LATER_KEYS = (
     ("model", "attention_start"),
     ("model", "recency_bias"),
+    ("model", "copying_heads"),
     ("model", "pooling"),
     ("batch", "echo"),
     ("optimizer", "muon_momentum"),

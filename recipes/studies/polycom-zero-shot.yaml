@@ -4,33 +4,33 @@
 name: polycom-zero-shot
 title: Zero-shot tasks, in a small decoder
 about: >-
-  A decoder of 0.43 M parameters is pre-trained with each activation on six seeds, with AdamW at the rate that suits SwiGLU.
-  It is then scored on three of PolyCom's six tasks. An untrained model shows what pre-training adds.
+  A decoder of 0.42 M parameters is pre-trained with each activation on six seeds, with AdamW at one rate. It is then scored
+  on three of PolyCom's six tasks, so its mean is not the paper's. An untrained model shows what pre-training adds.
 note: >-
-  This decoder scores near chance, which is 25 % on ARC-Easy and SciQ and 50 % on PIQA. A difference between activations
-  says nothing of PolyCom's claim unless they are well above the untrained model.
+  SciQ measures copying from the context, which this decoder has built in. On the other tasks it stays near chance, which is
+  25 % on ARC-Easy and 50 % on PIQA.
 baseline: swiglu
 
 claim:
-  text: PolyNorm scores higher zero-shot, in a decoder that is near chance
-  paper: +1.21 on six tasks
+  text: PolyNorm scores higher zero-shot, in a decoder that copies
   activation: poly_norm
-  model: polycom-dense-quiet
+  model: gpt-copying
   task: zero-shot
 
 experiments:
-  - recipe: ../polycom/dense-quiet.yaml
+  - recipe: ../nano/gpt-copying.yaml
     axes:
       model.activation.name: [swiglu, poly_norm]
       seed: &seeds [1220, 1221, 1222, 1223, 1224, 1225]
     follow_ups: &tasks
       - {eval: zero-shot, tasks: [arc_easy, piqa, sciq]}
 
-  - recipe: ../polycom/dense-quiet.yaml
+  - recipe: ../nano/gpt-copying.yaml
     axes:                      # the control: one step that changes nothing
       name: [gpt-untrained]
       model.activation.name: [swiglu]
       seed: *seeds
       budget.steps: [1]
       optimizer.lr: [1e-12]
+      hardware.compile: [never]
     follow_ups: *tasks

@@ -24,6 +24,7 @@ pretraining:
   nano/bert-pairs: bert-pairs-gelu-s0-5273d3a9
   nano/bert-pairs-long: bert-pairs-long-gelu-s0-dd48b915
   nano/bert: bert-nano-gelu-s0-68ab7f2f
+  nano/gpt-copying: gpt-copying-swiglu-s0-c9caf8a4
   nano/gpt: gpt-nano-gelu-s0-dbcd0199
   pico/bert-short: bert-short-gelu-s0-96797127
   pico/bert: bert-pico-gelu-s0-a1fb8d34
@@ -113,7 +114,7 @@ defaults:
     model.moe.top_k: 1, model.moe.d_expert: 64, model.moe.load_balance: 0.01, model.moe.load_balance_over: step,
     model.moe.router_z: 0.001, model.moe.normalize_top_k: false, model.moe.activation_sharing: layer, model.norm_eps: 1.0e-05,
     model.rope_theta: 10000.0, model.tie_embeddings: true, model.init_outputs: scaled, model.recency_bias: false,
-    optimizer.muon_momentum: 0.95}
+    model.copying_heads: 0, optimizer.muon_momentum: 0.95}
   sst2: {train_size: null, tune: full, protocol: raft, keep_weights: false, epochs: 20, batch_size: 32, accumulate: null,
     length: 128, lr: 5.0e-05, activation_lr: null, activation_whiten: null, activation_clip_apart: null,
     weight_decay: 0.1, activation_weight_decay: null, warmup_fraction: 0.0, clip_norm: 1.0, eps: 1.0e-08,

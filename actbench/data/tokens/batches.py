@@ -109,7 +109,7 @@ class MaskedSequences:
 
 @dataclass(frozen=True)
 class CausalSequences:
-    """Each token predicts the next: {"tokens" (B, T), "targets" (B, T)}; `offsets` as in MaskedSequences.
+    """Each token predicts the next: {"tokens" (B, T), "targets" (B, T)}; `offsets` and `echo` as in MaskedSequences.
 
     With a `separator`, the token between documents, a batch also has "documents" (B, T): the index of each token's
     document within its sequence. A separator belongs to the next document, whose first token it predicts.
@@ -119,6 +119,7 @@ class CausalSequences:
     length: int
     separator: int | None = None
     offsets: np.ndarray | None = None
+    echo: float = 0.0
 
     @property
     def starts(self) -> np.ndarray | range:
@@ -129,8 +130,11 @@ class CausalSequences:
         return len(self.starts)
 
     def batch(self, samples: np.ndarray, keys: Sequence[Key]) -> Batch:
-        """Returns the batch of those samples, in which nothing is random."""
-        window = torch.from_numpy(_windows(self.tokens, self.starts, samples, self.length + 1))
+        """Returns the batch of those samples, each with the echo of its key."""
+        tokens = _windows(self.tokens, self.starts, samples, self.length + 1)
+        if self.echo:
+            tokens, _ = with_echo(tokens, keys, self.echo)
+        window = torch.from_numpy(tokens)
         batch = {"tokens": window[:, :-1].contiguous(), "targets": window[:, 1:].contiguous()}
         if self.separator is not None:
             batch["documents"] = (batch["tokens"] == self.separator).cumsum(1)
@@ -324,8 +328,7 @@ def sequences_for(recipe: Recipe, data: TokenData) -> Split:
         length, pairs = recipe.batch.length, recipe.corpus.pairs
         return Split(RecallSequences(data.train, length, pairs), RecallSequences(data.validation, length, pairs))
     train = cut(recipe, data.tokenizer_file, data.train)
-    if isinstance(train, MaskedSequences):  # held-out text stays plain
-        train = replace(train, echo=recipe.batch.echo)
+    train = replace(train, echo=recipe.batch.echo)  # held-out text stays plain
     validation = cut(recipe, data.tokenizer_file, data.validation)
     if "parts" not in data.facts:
         if len(validation) == 0:

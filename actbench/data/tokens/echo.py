@@ -1,9 +1,9 @@
-"""The echo: a BERT's sequence becomes a pair of texts, of which the second repeats pieces of the first.
+"""The echo: a sequence becomes a pair of texts, of which the second repeats pieces of the first.
 
-A masked token of such a piece can be read off the other text, so the model learns to compare two texts. Plain text
-teaches that to large models only. The echo is actbench's: neither BERT nor RAFT has it.
+A token of such a piece can be read off the other text, so a BERT learns to compare two texts, and a decoder to copy.
+Plain text teaches that to large models only. The echo is actbench's: neither RAFT nor PolyCom has it.
 
-Shapes: B batch, T tokens of a sequence, without its [CLS] and its last [SEP].
+Shapes: B batch, T tokens of a sequence, without a BERT's [CLS] and last [SEP].
 """
 
 from collections.abc import Sequence
@@ -16,12 +16,12 @@ SHORTEST_PIECE, LONGEST_PIECE = 3, 8  # tokens
 
 
 def with_echo(
-    tokens: np.ndarray, keys: Sequence[tuple[object, ...]], probability: float, sep_id: int
+    tokens: np.ndarray, keys: Sequence[tuple[object, ...]], probability: float, sep_id: int | None = None
 ) -> tuple[np.ndarray, np.ndarray]:
     """Makes each row of the tokens (B, T) a pair with that probability. Returns them and their segments (B, T).
 
-    [SEP] takes the place of a token in a row's middle third. Pieces of the text before it overwrite some of the rest.
-    A row's random numbers depend on its key alone.
+    A row is cut at a token in its middle third, which becomes [SEP] if there is a `sep_id`. Pieces of the text before
+    the cut overwrite some of the rest. A row's random numbers depend on its key alone.
     """
     T = tokens.shape[1]
     pairs = tokens.copy()
@@ -30,7 +30,8 @@ def with_echo(
         if random.random() >= probability:
             continue
         cut = random.integers(T // 3, 2 * T // 3, endpoint=True)
-        pairs[row, cut] = sep_id
+        if sep_id is not None:
+            pairs[row, cut] = sep_id
         segments[row, cut + 1 :] = 1
         _repeat_pieces(pairs[row, :cut], pairs[row, cut + 1 :], random)
     return pairs, segments

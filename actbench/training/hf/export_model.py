@@ -59,6 +59,7 @@ SUPPORTED: dict[str, tuple[Any, ...]] = {
     "attention": ("softmax",),
     "qk_norm": (False,),
     "recency_bias": (False,),
+    "copying_heads": (0,),
     "moe": (None,),
 }
 SCALED = (".attention.output.weight", ".attention.output.bias", ".feed_forward.down.weight", ".feed_forward.down.bias")

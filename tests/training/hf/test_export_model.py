@@ -217,6 +217,7 @@ def test_what_transformers_has_no_model_for_is_refused_by_key():
         (bert_section(norm_placement="pre"), "norm_placement"),
         (gpt_section(qk_norm=True), "qk_norm"),
         (gpt_section(recency_bias=True), "recency_bias"),
+        (gpt_section(copying_heads=1), "copying_heads"),
         (gpt_section(layout="gpt2", activation=act("swiglu")), "activation"),
         (gpt_section(activation_overrides=[{"layers": 0, "name": "swiglu"}]), "activation_overrides"),
     ):
