@@ -29,6 +29,7 @@ from actbench.evaluation.zero_shot.scoring import Scorer, windows_of
 from actbench.store import Run
 
 TASKS = ("sciq", "lambada", "arc_easy", "piqa")
+LIMIT = 4000  # items; the rest of LAMBADA chose the recipe of the decoder
 DISCOUNT = 0.75  # of each bigram's count; the usual value
 
 Predictor = Callable[[np.ndarray], np.ndarray]  # the tokens so far -> the probability of each next token
@@ -111,5 +112,5 @@ def rows(run: Run, tasks: list[RequestTask]) -> list[dict[str, object]]:
 
 if __name__ == "__main__":
     folder, data, table = map(Path, sys.argv[1:])
-    all_rows = rows(Run(folder), [load_requests(name, data, None) for name in TASKS])
+    all_rows = rows(Run(folder), [load_requests(name, data, LIMIT) for name in TASKS])
     pd.DataFrame(all_rows).to_csv(table, index=False, float_format="%.4f")
