@@ -27,6 +27,7 @@ from actbench.analysis.task_means import mean_difference, seed_means
 from actbench.config.placement import is_scaled
 from actbench.config.section import Section
 from actbench.store import Run
+from actbench.store.index import flat
 from actbench.store.schema import Measure
 
 SIZE_TOLERANCE = 0.01  # parameter counts within this fraction count as matched
@@ -248,12 +249,21 @@ def _test_control(family: Family, model: str, control: str) -> None:
     by_model = grouped(by_cohort, lambda cohort: cohort.runs[0].recipe.name)
     for cohort in by_model.get(model, ()):
         name, difference = family.baseline_of(cohort), None
-        for other in by_model.get(control, ()):
-            shorter = other.find_variant(name)
-            if shorter and measurement(other) == measurement(cohort):
-                _, difference = _value_and_difference(cohort, shorter, cohort.find_variant(name))
+        candidates = [other for other in by_model.get(control, ()) if measurement(other) == measurement(cohort)]
+        if candidates and (shorter := _most_alike(cohort, candidates).find_variant(name)):
+            _, difference = _value_and_difference(cohort, shorter, cohort.find_variant(name))
         for comparison in by_cohort[cohort]:
             comparison.control = ControlTest(control, cohort.quantity, difference or t_test([]))
+
+
+def _most_alike(cohort: Cohort, candidates: Sequence[Cohort]) -> Cohort:
+    """The one whose recipe differs in the fewest keys. With an axis of widths, each width has a control of its own."""
+    own = dict(flat(setup(cohort.runs[0])["recipe"]))
+
+    def n_differing(other: Cohort) -> int:
+        return sum(own.get(key) != value for key, value in flat(setup(other.runs[0])["recipe"]))
+
+    return min(candidates, key=n_differing)
 
 
 def _correct(comparisons: Sequence[Comparison], margin: float) -> None:

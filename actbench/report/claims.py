@@ -228,7 +228,7 @@ def _within_margin(findings: Sequence[Finding]) -> list[str]:
     return [
         f"In {finding.model} the two differ by less than {finding.difference.margin:g} nats, which counts as level."
         for finding in findings
-        if finding.difference and finding.difference.is_level
+        if finding.difference and finding.difference.is_level and (not finding.control or finding.control.is_passed)
     ]
 
 

@@ -178,7 +178,7 @@ def _on_first_screen(contents: Contents, text: StudyText) -> list[Comparison]:
     for comparison in contents.family.all + contents.family.means:
         is_claimed = any(claim.is_about(comparison) for claim in text.claims)
         has_verdict = comparison.difference is not None and comparison.difference.pairs >= ENOUGH_PAIRS
-        if has_verdict and (is_claimed or comparison in contents.headline):
+        if has_verdict and not comparison.fails_control and (is_claimed or comparison in contents.headline):
             shown.append(comparison)
     return shown
 

@@ -3,6 +3,7 @@
 from collections.abc import Collection
 from dataclasses import replace
 
+from actbench.analysis.suites import TEXTS
 from actbench.config.placement import activation_in_label, short_name, spelt_as_in_runs
 from actbench.errors import BadInput, Problem, nearest
 from actbench.study.follow_ups import FollowUp
@@ -22,13 +23,13 @@ def select(graph: Graph, names: Collection[str]) -> Graph:
     nodes = [node for node in graph.nodes if node.run.id not in graph.tuning_ids and not node.shortens]
     activations, models, tasks = _names_by_kind(names, nodes)
     if models:
-        models |= {control for model, control in graph.study.controls.items() if model in models}
+        models = _with_controls(graph.study, models)
         nodes = [node for node in nodes if node.model in models]
     if tasks:
         nodes = [replace(node, follow_ups=_on_tasks(node.follow_ups, tasks)) for node in nodes]
         nodes = [node for node in nodes if node.follow_ups]
     if activations:
-        models = {node.model for node in nodes if node.activation in activations}
+        models = _with_controls(graph.study, {node.model for node in nodes if node.activation in activations})
         kept = {model: activations | _partners(graph.study, model, activations) for model in models}
         nodes = [node for node in nodes if node.activation in kept.get(node.model, ())]
     if not nodes:
@@ -39,11 +40,18 @@ def select(graph: Graph, names: Collection[str]) -> Graph:
     return replace(graph, study=study, nodes=(*tuning_nodes, *nodes)).extended()
 
 
+def _with_controls(study: Study, models: set[str]) -> set[str]:
+    return models | {control for model, control in study.controls.items() if model in models}
+
+
 def _names_by_kind(names: Collection[str], nodes: list[Node]) -> tuple[set[str], set[str], set[str]]:
     """Sorts the names into activations, models and tasks. Raises BadInput for a name that none of the nodes has."""
     activations = {node.activation for node in nodes}
     models = {node.model for node in nodes}
-    tasks = {task for node in nodes for follow_up in node.follow_ups for task in follow_up.task_names}
+    follow_ups = {follow_up for node in nodes for follow_up in node.follow_ups}
+    tasks = {task for follow_up in follow_ups for task in follow_up.task_names}
+    texts = {text for follow_up in follow_ups if follow_up.suite == TEXTS for text in follow_up.task_names}
+    tasks -= texts & models  # a model may be named after its text
     known = activations | models | tasks
     in_recipes = {node.plans[0].recipe.model.activation_name for node in nodes}
     wanted = set()

@@ -14,14 +14,18 @@ from actbench.analysis.claims import Claim, Statement, judge, preregistered_at
 from actbench.analysis.comparisons import compare
 from actbench.analysis.quantities import text_name
 from actbench.report.claims import claim_text
+from actbench.report.figures.results import _dots
 from actbench.report.findings import findings
 from actbench.report.page import StudyText
 from actbench.report.quantities import WORDINGS
 from actbench.report.tables.by_task import suite_tables, task_table
+from actbench.report.tables.league import league_table
 from actbench.report.tables.verdicts import verdicts_table
 from actbench.study import Changes, Study, load_study
+from actbench.study.selection import select
 from support import fake_runs
 from support.faults import refusal
+from support.studies import planned
 
 GAINS = 2 + 100 * np.array(fake_runs.NOISE)  # of SiLU over SwiGLU, by seed; GELU gains a quarter of that
 GAIN = GAINS.mean()
@@ -155,6 +159,40 @@ def test_a_control_must_be_there_and_be_stated_first(runs):
     claim = on(compared([run for run in runs if run.recipe.name == "whole"]), task="sciq")
     assert claim.verdict == "cannot be judged" and "quarter has 0 paired seeds" in claim.brief
     assert preregistered_at(Claim(**USUAL), [stated(), stated(finished=9, controls={})]) is None
+
+
+def losses(root, activation, plus, **keys):
+    """Six runs whose losses are about `plus` above 5."""
+    return fake_runs.over_seeds(root, {activation: list(5 + plus * GAINS / 2)}, **keys)
+
+
+def test_neither_the_league_nor_a_dot_judges_a_loss_that_fails_its_control(tmp_path):
+    runs = losses(tmp_path, "swiglu", -1, name="quarter", layers=1, steps=5)
+    for activation, plus in {"swiglu": 0, "gelu": 1, "relu": -1, "silu": -0.001}.items():
+        runs += losses(tmp_path, activation, plus, name="whole", layers=1, steps=20)
+    family = compared(runs)
+    assert [row.values["group"] for row in league_table(family, ()).rows] == ["baseline", *["no verdict"] * 3]
+    assert {dot.label for dot in _dots(family.pretraining) if dot.filled} == {"swiglu"}
+    assert "margin" not in on(family).brief
+
+
+def test_each_depth_of_a_model_has_its_own_control(tmp_path):
+    runs = []
+    for layers in (1, 2):
+        runs += losses(tmp_path, "swiglu", -layers, name="whole", layers=layers, steps=20)
+        runs += losses(tmp_path, "swiglu", 0.5 - layers, name="quarter", layers=layers, steps=5)
+    gaps = [each.control.difference.mean for each in compared(runs).pretraining if each.control]
+    assert gaps == pytest.approx([GAIN / 4] * 2)
+
+
+def test_a_part_of_a_study_keeps_its_control_and_its_follow_ups(tmp_path, tiny_recipe, corpus_file):
+    text = shutil.copy(corpus_file, tmp_path / f"whole{corpus_file.suffix}")  # it has the model's name
+    follow_ups = [{"eval": "perplexity", "corpus": str(text)}, {"analyze": "rank"}]
+    tiny = {"recipe": str(tiny_recipe("gpt")), "follow_ups": follow_ups}
+    graph = planned(written(tmp_path, claims=[], experiments=[each | tiny for each in STUDY["experiments"]]))
+    for name in ("silu", "whole"):
+        nodes = select(graph, [name]).nodes
+        assert {(node.model, len(node.follow_ups)) for node in nodes} == {("whole", 2), ("quarter", 2)}
 
 
 def test_only_a_single_tasks_score_is_held_against_the_paper(family):

@@ -26,6 +26,7 @@ from actbench.analysis.speedups import (
     logged_losses,
     smoothed,
 )
+from actbench.analysis.verdicts import NO_VERDICT
 from actbench.errors import BadInput, Problem
 from actbench.report.figures.drawing import (
     MUTED,
@@ -116,7 +117,10 @@ def _dots(comparisons: Sequence[Comparison]) -> list[Dot]:
             text = significant(mean, scale.digits - 1, "+")
             if comparison.against:
                 text += f" to {comparison.against}"
-            dots.append(Dot(label, mean, difference.interval or (mean, mean), difference.is_significant, text))
+            if comparison.fails_control:
+                text += f", {NO_VERDICT}"
+            filled = difference.is_significant and not comparison.fails_control
+            dots.append(Dot(label, mean, difference.interval or (mean, mean), filled, text))
     return sorted(dots, key=lambda dot: -scale.better * dot.mean)
 
 

@@ -6,16 +6,17 @@ from typing import TypedDict
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.speedups import token_speedups
-from actbench.analysis.verdicts import in_words
+from actbench.analysis.verdicts import NO_VERDICT, in_words
 from actbench.errors import BadInput
 from actbench.report.findings import size_notes
 from actbench.report.numbers import join, p_value
+from actbench.report.quantities import control_notes
 from actbench.report.short_runs import length_notes
 from actbench.report.tables.scores import MODEL, PAIR, pair_of, row_of
 from actbench.report.tables.table import Table, estimate, number, text, value_at
 
 MIN_ACTIVATIONS = 4  # per model; with fewer, the table would only repeat the findings
-GROUPS = ("better", "baseline", "level", "not shown", "worse", "too few seeds")
+GROUPS = ("better", "baseline", "level", "not shown", "worse", "too few seeds", NO_VERDICT)
 EXPORTED = ("mean", "interval_95", "holm_p", "interval", "margin")  # of a difference
 NOTES = (
     "Intervals are widened to agree with Holm's test; a claim stated in advance is tested alone. Level: the whole "
@@ -54,6 +55,7 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
         if cohort.unfinished:
             missing.append(f"{cohort.name}: no finished run of {join(sorted(cohort.unfinished))}.")
     notes = [*length_notes(family.pretraining), *NOTES, *size_notes(family.pretraining), *missing]
+    notes += control_notes(family.pretraining)
     title = f"League: validation loss beside {family.baseline}"
     return Table.of("league", title, columns, rows, notes)
 
@@ -88,4 +90,6 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
 
 
 def _group(comparison: Comparison) -> str:
-    return comparison.difference.loss_verdict if comparison.difference else "baseline"
+    if comparison.difference is None:
+        return "baseline"
+    return NO_VERDICT if comparison.fails_control else comparison.difference.loss_verdict
