@@ -25,7 +25,8 @@ claims:                        # stated before the runs; no seed is added afterw
   - {text: PolyReLU has a lower loss than SwiGLU, paper: -0.012, activation: poly_relu, model: dense}
   - {text: PolyNorm has a lower loss than GELU, paper: -0.037, activation: poly_norm, against: gelu, model: dense}
   - {text: PolyReLU has a lower loss than GELU, paper: -0.031, activation: poly_relu, against: gelu, model: dense}
-  - {text: PolyNorm beats SwiGLU on other texts, paper: lower, activation: poly_norm, model: dense, measure: loss, task: texts}
+  - {text: PolyNorm beats SwiGLU on other texts, paper: its mixture does,
+     activation: poly_norm, model: dense, measure: loss, task: texts}
   - {text: PolyNorm beats SwiGLU in a mixture of experts, paper: -0.014, activation: poly_norm, model: mixture}
 
   # The paper's Table 1. Its mean, +1.21, is of six tasks, so no mean of ours stands beside it. It has no LAMBADA.
@@ -35,19 +36,24 @@ claims:                        # stated before the runs; no seed is added afterw
   - {text: PolyReLU beats SwiGLU on ARC-Easy, paper: +0.92, activation: poly_relu, model: copying, task: arc_easy}
   - {text: PolyNorm beats SwiGLU on PIQA, paper: +0.54, activation: poly_norm, model: copying, task: piqa}
   - {text: PolyReLU beats SwiGLU on PIQA, paper: +1.68, activation: poly_relu, model: copying, task: piqa}
-  - {text: PolyNorm beats SwiGLU in bits per byte, activation: poly_norm, model: copying, measure: bits_per_byte, task: zero-shot}
+  - {text: PolyNorm beats SwiGLU in bits per byte, paper: not measured,
+     activation: poly_norm, model: copying, measure: bits_per_byte, task: zero-shot}
 
   # Its Figures 6 and 7. SwiGLU's matrices are narrower, which alone lowers their rank, so GELU is the fair rival.
   - {text: PolyNorm's up matrices have a higher rank than GELU's, paper: higher,
      activation: poly_norm, against: gelu, model: dense, measure: rank_up, direction: higher}
   - {text: PolyNorm's down matrices have a higher rank than GELU's, paper: higher,
      activation: poly_norm, against: gelu, model: dense, measure: rank_down, direction: higher}
+  - {text: PolyReLU's up matrices have a higher rank than GELU's, paper: higher,
+     activation: poly_relu, against: gelu, model: dense, measure: rank_up, direction: higher}
+  - {text: PolyReLU's down matrices have a higher rank than GELU's, paper: higher,
+     activation: poly_relu, against: gelu, model: dense, measure: rank_down, direction: higher}
   - {text: PolyNorm's layers are less similar than SwiGLU's, paper: lower,
      activation: poly_norm, model: dense, measure: similarity, direction: lower}
 
   # The paper chooses order 3. That stands if the first of these is supported, and the second refuted.
   - {text: Order 3 of PolyReLU beats order 2, paper: chooses 3, activation: poly_relu, model: orders}
-  - {text: Order 4 beats order 3 by over 0.01 nats, paper: chooses 3,
+  - {text: "Against the paper: order 4 beats order 3 by over 0.01 nats", paper: chooses 3,
      activation: poly_relu (order=4), against: poly_relu, model: orders, margin: 0.01}
 
 experiments:                   # a control comes first, since its model's verdicts wait for it
