@@ -207,8 +207,7 @@ RANK = Analysis(
     ],
     "Effective rank: exp of the entropy of the singular values (Roy & Vetterli 2007). Above 1 %: the share of singular "
     "values larger than a hundredth of the largest. Stable rank: the sum of squared singular values over the largest "
-    "square. Less square matrices have higher ranks by chance alone: where shapes differ, use the share of a random "
-    "matrix's.",
+    "square. Less square matrices have higher ranks by chance alone, so compare those of one shape.",
     {
         "effective_rank_of_random": "effective / random's rank",
         "share_above_1_percent": "share above 1 %",
