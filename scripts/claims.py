@@ -39,8 +39,7 @@ class Claim(NamedTuple):
 
 def _remark_on_glue() -> str:
     """Only an interval that includes the draw of the examples can be held against the paper's gain."""
-    if BESIDE_THE_PAPER.n_shared_draws:
-        return f"all pairs share {BESIDE_THE_PAPER.n_shared_draws} draws of examples"
+    assert not BESIDE_THE_PAPER.n_shared_draws
     interval = BESIDE_THE_PAPER.as_reported(RAF).interval
     is_ruled_out = interval is not None and interval[1] < GAIN_ON_GLUE
     return "the paper's gain is ruled out at our size" if is_ruled_out else "the paper's gain is not ruled out"

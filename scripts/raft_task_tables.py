@@ -1,6 +1,6 @@
 """The tables on whether RAF helps a BERT on GLUE and SQuAD, made by the report's own code from the rows in results/.
 
-raft-tasks.yaml states the tests.
+raft-tasks.yaml and raft-draws.yaml state the tests.
 """
 
 from collections.abc import Sequence
@@ -76,7 +76,7 @@ FEW = Setting("GLUE with 100 examples", GROUPS["raft"], "100")
 ALL = Setting("GLUE with all examples", GROUPS["raft"], "all")
 SQUAD = Setting("SQuAD", ("squad",), "all")
 SETTINGS = (FEW, ALL, SQUAD)
-BESIDE_THE_PAPER = FEW._replace(study="raft-tasks")  # gives the README's row on GLUE, and the first table of scores
+BESIDE_THE_PAPER = FEW._replace(study="raft-draws")  # gives the README's row on GLUE, and the first table of scores
 
 
 def tables() -> dict[str, str]:

@@ -27,7 +27,7 @@ from study_tables import (
 
 from actbench.analysis.labels import MATCHED
 from actbench.analysis.layer_shapes import layer_effect
-from actbench.analysis.statistics import MARGIN, Difference
+from actbench.analysis.statistics import MARGIN, Difference, corrected
 from actbench.analysis.verdicts import Policy, in_words
 from actbench.config.placement import activation_in_label
 from actbench.report.numbers import fixed, millions
@@ -182,6 +182,10 @@ def _in_berts() -> Iterator[Test]:
     yield from for_tasks.on_loss(raf("raft-tasks", raft_task_tables.MODEL))
     yield for_tasks.on_shapes(raft_task_tables.MODEL)
     yield from _with_a_decaying_rate()
+    # This study corrects its loss together with its single tasks.
+    on_tasks = [BESIDE_THE_PAPER._replace(tasks=(task,)).difference(RAF) for task in BESIDE_THE_PAPER.tasks]
+    loss, *_ = corrected([*raf("raft-draws", raft_task_tables.MODEL).values(), *on_tasks])
+    yield from model(BERT, "nano/bert-pairs-long", "raft-draws").on_loss({("raf", "gelu"): loss})
 
     league = model(BERT, "femto/bert-local", "league-bert")
     losses = by_seed("league-bert", "bert-femto-local").rename(columns=activation_in_label)
@@ -215,10 +219,10 @@ def _with_a_decaying_rate() -> Iterator[Test]:
 
 def _on_tasks() -> Iterator[Test]:
     learns = model(BERT, "nano/bert-pairs-long", "raft-tasks", table="raft-tasks-follow-ups")
-    if BESIDE_THE_PAPER not in raft_task_tables.SETTINGS:  # it comes first, since a claim shows the first of equals
-        study, subject = BESIDE_THE_PAPER.study, f"RAF minus GELU on {BESIDE_THE_PAPER.title}, {OVER_EIGHT}"
-        again = learns._replace(study=study, table=f"{study}-follow-ups")
-        yield again.on_score(subject, BESIDE_THE_PAPER.as_reported(RAF))
+    # This one comes first, since a claim shows the first of equals.
+    own_draws = learns._replace(study="raft-draws", table="raft-draws-follow-ups")
+    subject = f"RAF minus GELU on {BESIDE_THE_PAPER.title}, {OVER_EIGHT}"
+    yield own_draws.on_score(subject, BESIDE_THE_PAPER.as_reported(RAF))
     for setting, learning_on in raft_task_tables.learning_minus_fixed().items():
         control = learns.on_score(
             f"a quarter of the pre-training minus all of it, on {setting.title}",
