@@ -237,18 +237,24 @@ def test_a_control_stays_a_row_if_a_task_fails_for_all_other_models(runs):
     assert "Only gelu" not in str(findings(family))
 
 
-def test_the_manual_has_the_reports_intervals_and_verdicts(tmp_path):
-    parents = {(name, seed): model(tmp_path, name, seed) for name in ("gelu", "raf") for seed in range(920, 926)}
+def published_finetunings(folder, study, seeds):
+    parents = {(name, seed): model(folder, name, seed) for name in ("gelu", "raf") for seed in seeds}
     runs = []
-    for row in csv.DictReader((ROOT / "docs/results/raft-tasks-follow-ups.csv").read_text("utf-8").splitlines()):
+    for row in csv.DictReader((ROOT / f"docs/results/{study}-follow-ups.csv").read_text("utf-8").splitlines()):
         if row["model"] == "bert-pairs-long":
             parent = parents[row["activation"], int(row["pretraining_seed"])]
             scores = {row["task"]: 100 * float(row["score"])}
             size = None if row["train_size"] == "all" else 100
             runs += tuned(parent, scores, draw=int(row["seed"]), train_size=size, tune=row["tune"])
+    return runs
+
+
+def test_the_manual_has_the_reports_intervals_and_verdicts(tmp_path):
+    (with_100,) = suite_tables(compare(published_finetunings(tmp_path, "raft-draws", range(1200, 1206)), "gelu"))
+    runs = published_finetunings(tmp_path, "raft-tasks", range(920, 926))
     stated = PlannedComparison(activation="raf", against="raf (tune=fixed-activation)")
     claim = Claim(text="RAF is better.", activation="raf", task="squad")
-    with_100, with_all, on_squad = suite_tables(compare(runs, "gelu", stated=[stated], claim_of=claim.is_about))
+    _, with_all, on_squad = suite_tables(compare(runs, "gelu", stated=[stated], claim_of=claim.is_about))
     page = (ROOT / "docs/results/raft.md").read_text("utf-8").replace("\\", "")
     for row in (*with_100.rows, *with_all.rows, *on_squad.rows):
         assert " | ".join(row.cells[1:]) in page
