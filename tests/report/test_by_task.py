@@ -258,7 +258,8 @@ def test_the_manual_has_the_reports_intervals_and_verdicts(tmp_path):
     page = (ROOT / "docs/results/raft.md").read_text("utf-8").replace("\\", "")
     for row in (*with_100.rows, *with_all.rows, *on_squad.rows):
         assert " | ".join(row.cells[1:]) in page
-    assert " points | ".join(with_100.rows[1].cells[-2:]) in (ROOT / "README.md").read_text("utf-8")
+    *_, difference, verdict = with_100.rows[1].cells
+    assert verdict == "better" and f"{difference} points | supported" in (ROOT / "README.md").read_text("utf-8")
 
 
 def test_on_a_scale_of_losses_lower_is_better():
