@@ -43,8 +43,7 @@ def start_copying_heads(model: Gpt) -> None:
         H, C = attention.n_heads, attention.d_head
         for head in range(H - attention.n_copying, H):
             query, key, _ = attention.qkv.weight.view(3, H, C, -1)[:, head]  # (C, D) each
-            query *= math.sqrt(COPYING_SCORE * math.sqrt(C)) / query.norm()
-            key.copy_(query)
+            _make_equal(query, key, COPYING_SCORE, C)
 
 
 def _look_at_neighbour(attention: Attention, head: int) -> None:
@@ -80,5 +79,10 @@ def _look_for_equal_tokens(attention: Attention, head: int, segments: Tensor) ->
     unwanted = torch.cat((segments, torch.ones_like(segments[:1])))
     basis, _ = torch.linalg.qr(unwanted.T)  # (D, 3)
     query -= query @ basis @ basis.T
-    query *= math.sqrt(SCORE * math.sqrt(C)) / query.norm()  # an input of variance 1 gives itself SCORE
+    _make_equal(query, key, SCORE, C)
+
+
+def _make_equal(query: Tensor, key: Tensor, score: float, d_head: int) -> None:
+    """Gives a head's keys the weights of its queries, scaled so that an input of variance 1 gives itself `score`."""
+    query *= math.sqrt(score * math.sqrt(d_head)) / query.norm()
     key.copy_(query)

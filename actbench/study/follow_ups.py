@@ -11,6 +11,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 from pydantic import Discriminator, Field, Tag, model_validator
 
 from actbench.analysis.quantities import text_name
+from actbench.analysis.suites import TEXTS
 from actbench.config import FinetuneSettings, Recipe, SquadSettings
 from actbench.config.corpus import FilesCorpus
 from actbench.config.finetuning import FinetuneGrid, SquadGrid
@@ -202,7 +203,7 @@ class EvaluateFollowUp(TextFollowUp):
 
     @property
     def suite(self) -> str:
-        return "texts"
+        return TEXTS
 
 
 class AnalyzeFollowUp(TextFollowUp):

@@ -14,7 +14,7 @@ import warnings
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
 import torch
 import torch.distributed as dist
@@ -24,7 +24,6 @@ from lightning.fabric.strategies import DDPStrategy, ModelParallelStrategy, Stra
 from torch import Tensor, nn
 from torch.distributed.fsdp import fully_shard
 from torch.distributed.tensor import DTensor, distribute_tensor
-from torch.linalg import vector_norm
 from torch.nn.utils import clip_grads_with_norm_, get_total_norm
 
 from actbench.config import Recipe
@@ -217,12 +216,10 @@ def average_unsharded_gradients(model: nn.Module, world: World) -> None:
 def clip_gradients(parameters: list[nn.Parameter], limit: float) -> Tensor:
     """Scales all gradients so that their total norm is at most `limit`; returns the norm before."""
     parameters = [parameter for parameter in parameters if parameter.grad is not None]
-    sharded = [p for p in parameters if isinstance(p, DTensor)]
+    sharded = [p for p in parameters if isinstance(p.grad, DTensor)]
     if not sharded:
-        if parameters and parameters[0].is_cpu:
-            return _clip_one_by_one([cast(Tensor, p.grad) for p in parameters], limit)
         return torch.nn.utils.clip_grad_norm_(parameters, limit)
-    replicated = [p for p in parameters if not isinstance(p, DTensor)]
+    replicated = [p for p in parameters if not isinstance(p.grad, DTensor)]
     norm = get_total_norm([p.grad for p in sharded if p.grad is not None])
     norm = norm.full_tensor() if isinstance(norm, DTensor) else norm
     if replicated:
@@ -230,16 +227,6 @@ def clip_gradients(parameters: list[nn.Parameter], limit: float) -> Tensor:
     if math.isfinite(limit):
         clip_grads_with_norm_(sharded, limit, norm)
         clip_grads_with_norm_(replicated, limit, norm)
-    return norm
-
-
-def _clip_one_by_one(gradients: list[Tensor], limit: float) -> Tensor:
-    """Gives the bits of torch's `clip_grad_norm_`. That groups tensors for a GPU, which on a CPU only costs time."""
-    norm: Tensor = vector_norm(torch.stack([vector_norm(gradient) for gradient in gradients]))
-    scale = limit / (norm + 1e-6)
-    if scale < 1:
-        for gradient in gradients:
-            gradient.mul_(scale)
     return norm
 
 
