@@ -198,6 +198,11 @@ class Finding(NamedTuple):
     control: ControlTest | None = None
     holds_paper: bool | None = None  # whether the interval holds the claim's `published_points`
 
+    @property
+    def failed_control(self) -> ControlTest | None:
+        """The control, if the measure cannot tell it from the baseline."""
+        return self.control if self.control and not self.control.is_passed else None
+
 
 def changes(statements: Sequence[Statement]) -> Iterator[Change]:
     """Yields all changes from one statement to the next, oldest first. The first one states claims and comparisons."""
@@ -374,6 +379,6 @@ def on_difference(
     if claim.published_points is not None and difference.interval is not None:
         low, high = difference.interval
         finding = finding._replace(holds_paper=low <= claim.published_points <= high)
-    if control and not control.is_passed:
+    if finding.failed_control:
         return finding._replace(verdict="cannot be judged", why="the measure has not passed its control")
     return finding

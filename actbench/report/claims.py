@@ -147,8 +147,8 @@ def claim_text(
     context = [*published, *_scope(claimed), *cautions]
     opening = SHAPES_DIFFER if (claim.about, verdict) == ("shapes", "supported") else MEANING[verdict]
     for result in results:
-        if result.control and not result.control.is_passed:
-            opening += f" In this measure, {control_result(result.control)}."
+        if result.failed_control:
+            opening += f" In this measure, {control_result(result.failed_control)}."
             if amount := _amount_over_models([result], claim):
                 opening += f" The activations differ by {amount}."
     meaning = brief = " ".join([opening, *context])
@@ -228,7 +228,7 @@ def _within_margin(findings: Sequence[Finding]) -> list[str]:
     return [
         f"In {finding.model} the two differ by less than {finding.difference.margin:g} nats, which counts as level."
         for finding in findings
-        if finding.difference and finding.difference.is_level and (not finding.control or finding.control.is_passed)
+        if finding.difference and finding.difference.is_level and not finding.failed_control
     ]
 
 
@@ -308,8 +308,8 @@ def _reason(finding: Finding, claim: Claim) -> str:
         return f"{share}; permutation test of the layers within each seed, {_p(effect.p_value)}"
     if difference is None or difference.mean is None:
         return finding.why
-    if finding.control and not finding.control.is_passed:
-        return f"since {control_result(finding.control)}"
+    if finding.failed_control:
+        return f"since {control_result(finding.failed_control)}"
     over = f"{_amount(difference, claim)} over {plural(difference.pairs, 'seed')}"
     if finding.why == "too few seeds":
         return f"{over}; it takes {ENOUGH_PAIRS} to conclude"
