@@ -141,7 +141,7 @@ class HardwareSection(Section):
     compile: Literal["auto", "always", "never"] = "auto"
     """`auto`: `torch.compile` where there is a compiler and the run is long enough; if that fails, it trains without"""
     deterministic: bool = False
-    """torch's [deterministic algorithms](#determinism) on an NVIDIA GPU too; slower, and needs more memory"""
+    """torch's [deterministic algorithms](./models.md#determinism) on an NVIDIA GPU too; costs time and memory"""
     strategy: Literal["single", "ddp", "fsdp"] = "single"
     """[several devices for one run](scaling-out.md#one-run-on-several-devices)"""
     devices: Positive = 1
