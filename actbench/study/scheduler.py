@@ -1,7 +1,5 @@
 """Decides which of a study's tasks can start, and reports each one that ends."""
 
-import math
-import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -9,10 +7,11 @@ from pathlib import Path
 
 from actbench.errors import BadInput
 from actbench.messages import log
-from actbench.report.numbers import duration
+from actbench.report.numbers import duration, plural
 from actbench.store import Run, claim
 from actbench.study.graph import Graph
 from actbench.study.node import Node
+from actbench.study.pace import Pace, size_of
 from actbench.study.pairing import Partners
 from actbench.study.tasks import Task, TaskResult
 from actbench.training.runtime import hardware
@@ -28,9 +27,12 @@ class TaskEnded:
     summary: str
     has_failed: bool
     seconds_left: float | None  # None on a cluster, and at the end
+    follow_ups_left: int = 0  # those that `seconds_left` leaves out, since it is the time of the pre-trainings
 
     def __str__(self) -> str:
         left = "" if self.seconds_left is None else f"; about {duration(self.seconds_left)} left"
+        if left and self.follow_ups_left:
+            left += f", then {plural(self.follow_ups_left, 'follow-up')}"
         return f"[{self.done}/{self.total}] {self.task.title}: {self.summary}{left}"
 
 
@@ -53,9 +55,9 @@ class Scheduler:
         self.warned: set[str] = set()
         self.graph, self.retry, self.on_progress = graph, retry, on_progress
         self.jobs = jobs  # tasks at a time; None on a cluster, whose queue decides
-        self.began = time.monotonic()
+        self.pace = Pace(jobs or 1)
         self.submitted: dict[str, int | None] = {}  # by run id: its `_failed_at` when it was submitted
-        self.under_way: set[str] = set()  # the runs that were submitted and have not yet ended
+        self.under_way: dict[str, Task] = {}  # by run id: what was submitted and has not yet ended
         self.tuning: set[str] = set()  # the tuning runs among them
         self.unrecorded: dict[str, str] = {}  # failure reasons not stored in a run's folder, by run id
         self.total = self.done = 0  # tasks
@@ -83,7 +85,8 @@ class Scheduler:
     def ended(self, task: Task, result: TaskResult) -> list[Task]:
         """Reports a task's result and returns the newly runnable tasks."""
         self.done += 1
-        self.under_way -= set(task.run_ids)
+        for run_id in task.run_ids:
+            self.under_way.pop(run_id, None)
         for warning in result.warnings:
             self._warn_once(warning)
         runs = [Run(self.graph.runs / run_id) for run_id in task.run_ids]
@@ -92,7 +95,7 @@ class Scheduler:
             summary = self._record_failure(runs, result.reason or "it ended without a result")
         else:
             summary = "; ".join(filter(None, [_summary(runs), result.reason]))
-        self.on_progress(TaskEnded(task, self.done, self.total, summary, has_failed, self._seconds_left(task)))
+        self.on_progress(TaskEnded(task, self.done, self.total, summary, has_failed, *self._time_left(task)))
         run_id = task.parent or task.run_ids[0]
         if run_id in self.tuning:
             self.tuning.remove(run_id)
@@ -111,15 +114,29 @@ class Scheduler:
         nodes = [node for node in self.graph.nodes if node.model == task.recipe.name]
         return None if any(node.run.id in self.under_way for node in nodes) else task.recipe.name
 
-    def _seconds_left(self, task: Task) -> float | None:
-        """Assumes that the remaining tasks take as long as those that have ended."""
-        if self.jobs is None or self.done >= self.total:
-            return None
-        if task.shares_code and self.done <= self.jobs:  # most of the time so far went into compiling
-            return None
-        # With four jobs, the first four tasks all end after one task's time.
-        seconds_per_task = (time.monotonic() - self.began) / math.ceil(self.done / self.jobs)
-        return seconds_per_task * (self.total - self.done) / self.jobs
+    def _time_left(self, ended: Task) -> tuple[float | None, int]:
+        """The seconds that are left, and the number of follow-ups that they leave out.
+
+        Follow-ups come after the pre-trainings, and may take seconds or hours. So each kind is timed on its own.
+        """
+        if self.jobs is None:
+            return None, 0
+        pretrainings = [size_of(task.recipe) for task in self.under_way.values() if task.recipe]
+        if self.tuning:
+            pretrainings += [size_of(node.plans[0].recipe) for node in self.graph.nodes if node.tuning_runs]
+        n_follow_ups = max(0, self.total - self.done - len(pretrainings))
+        if ended.recipe is None:
+            if pretrainings:
+                return None, 0
+            self.pace.sizes.append(1)
+            return self.pace.seconds_for([1] * n_follow_ups), 0
+        if not pretrainings:
+            self.pace = Pace(self.jobs)
+            return None, 0
+        self.pace.sizes.append(size_of(ended.recipe))
+        if ended.shares_code and self.done <= self.jobs:  # most of the time so far went into compiling
+            return None, 0
+        return self.pace.seconds_for(pretrainings), n_follow_ups
 
     def _after_tuning(self) -> list[Task]:
         """Once all tuning runs have ended: those of rates that extend a grid or, without any, the runs that waited."""
@@ -144,7 +161,7 @@ class Scheduler:
                 if run_ids:
                     task = replace(task, run_ids=run_ids, shares_code=self._shares_code(task))
                     tasks.append(self.partners.added_to(task, node))
-                    self.under_way |= set(run_ids)
+                    self.under_way |= dict.fromkeys(run_ids, task)
                     self.submitted |= {run_id: _failed_at(self.graph.runs / run_id) for run_id in run_ids}
         return tasks
 

@@ -239,16 +239,28 @@ def test_the_runs_train_at_the_vertex_of_the_grid_and_the_report_says_so(tiny_re
     assert f">{full.recipe.optimizer.lr}<" in report.read_text(encoding="utf-8")
 
 
+def times_left(path, runs, jobs, clock_readings):
+    """The ends of a study's progress lines."""
+    launcher, messages = LocalLauncher(runs, None, jobs=jobs), []
+    launcher.outcome = lambda job: tasks.perform(job.task, runs)
+    with mock.patch("actbench.study.pace.time") as clock:
+        clock.monotonic.side_effect = clock_readings
+        carry_out(path, launcher, messages)
+    return [message.partition("; ")[2] for message in messages if message.startswith("[")]
+
+
 def test_progress_lines_say_how_long_is_left(study, no_report, tmp_path):
     """Four tasks of a minute each, two at a time."""
-    path, messages = study(experiment("gpt.yaml", ["gelu"], seeds=range(4))), []
-    launcher = LocalLauncher(tmp_path / "runs", None, jobs=2)
-    launcher.outcome = lambda job: tasks.perform(job.task, launcher.runs)
-    with mock.patch("actbench.study.scheduler.time") as clock:
-        clock.monotonic.side_effect = [0, 60, 60, 120]
-        carry_out(path, launcher, messages)
-    endings = [message.partition("; ")[2] for message in messages if message.startswith("[")]
+    path = study(experiment("gpt.yaml", ["gelu"], seeds=range(4)))
+    endings = times_left(path, tmp_path / "runs", 2, [0, 60, 60, 120, 120])
     assert endings == ["about 1.5 min left", "about 60 s left", "about 30 s left", ""]
+
+
+def test_the_time_left_goes_by_the_runs_lengths_and_times_follow_ups_apart(study, no_report, tmp_path):
+    """A step takes ten seconds, and a follow-up twelve. The first run is too short to tell."""
+    path = study({"recipe": "gpt.yaml", "axes": {"budget.steps": [1, 8, 2]}, "follow_ups": [PERPLEXITY]})
+    endings = times_left(path, tmp_path / "runs", 1, [0, 90, 110, 122, 134])
+    assert endings == ["", "about 20 s left, then 3 follow-ups", "", "about 24 s left", "about 12 s left", ""]
 
 
 @pytest.mark.parametrize(("first", "second"), [("fp32", "bf16"), ("bf16", "fp32")])
