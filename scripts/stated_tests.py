@@ -257,6 +257,8 @@ def _on_tasks() -> Iterator[Test]:
 
 def _of_polycom() -> Iterator[Test]:
     against_swiglu = ("poly_norm", "swiglu"), ("poly_relu", "swiglu")
+    deep = model(DECODER, "polycom/dense-quiet", "polycom-verdicts", "model.n_layers=4", "budget.steps=8000")
+    yield from deep.on_loss(_alone(by_seed("polycom-verdicts", "dense"), against_swiglu[0], ("poly_norm", "gelu")))
     long = model(DECODER, "polycom/dense-quiet", "polycom-claims-long", "budget.steps=6400")
     yield from long.on_loss(_alone(by_seed("polycom-claims-long", "polycom-dense-long"), *against_swiglu))
 
