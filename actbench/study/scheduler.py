@@ -26,7 +26,7 @@ class TaskEnded:
     total: int
     summary: str
     has_failed: bool
-    seconds_left: float | None  # None on a cluster, and at the end
+    seconds_left: float | None  # None on a cluster, at the end, and while too little is done to tell
     follow_ups_left: int = 0  # those that `seconds_left` leaves out, since it is the time of the pre-trainings
 
     def __str__(self) -> str:
