@@ -78,7 +78,8 @@ def with_interval(value: float | None, ends: Sequence[float] | None, digits: int
     """Formats a value with its interval, if it has one, as in "71.20 [70.10, 72.30]". For `sign`, see `fixed`."""
     if value is None:
         return NOTHING
-    show = fixed(digits_for([value, *(ends or ())], digits), sign)
+    # The ends set the precision: a mean near zero in a wide interval is known no better than any other.
+    show = fixed(digits_for(ends or [value], digits), sign)
     return show(value) if ends is None else f"{show(value)} [{show(ends[0])}, {show(ends[1])}]"
 
 
