@@ -1,17 +1,18 @@
-"""The claims of RAFT and PolyCom, each with its row of `make reproduce`, or else its test with the most training."""
+"""The claims of RAFT and of the README, each with its row of `make reproduce`, or else its longest test."""
 
 from collections import Counter
 from typing import NamedTuple
 
 import findings
+import polycom_tables
 from raft_task_tables import BESIDE_THE_PAPER, RAF
-from stated_tests import BERT, DECODER, MIXTURE, NO_VERDICT, OVER_EIGHT, Test, all_tests
+from stated_tests import BERT, DECODER, OVER_EIGHT, Test, all_tests
 
 from actbench.report.claims import ClaimRow
 from actbench.report.numbers import millions
 
 GAIN_ON_GLUE = 5.71  # RAFT's with 100 examples, in points
-ON_CLAIM = {"better": "supported", "differs": "supported", "worse": "refuted", "does not count": NO_VERDICT}
+ON_CLAIM = {"better": "supported", "differs": "supported", "worse": "refuted"}
 
 
 class Claim(NamedTuple):
@@ -29,12 +30,8 @@ class Claim(NamedTuple):
 
     @property
     def best_test(self) -> Test:
-        """The one with the most tokens a parameter; of equals the larger model, and then the one with AdamW."""
-
-        def training(test: Test) -> tuple[float, float, bool]:
-            return test.model.tokens_a_parameter, test.model.parameters, "Muon" not in test.model.remark
-
-        return max(self.tests, key=training)
+        """The one with the most tokens a parameter; of equals, the one in the larger model."""
+        return max(self.tests, key=lambda test: (test.model.tokens_a_parameter, test.model.parameters))
 
 
 def _remark_on_glue() -> str:
@@ -65,28 +62,23 @@ RAFT = [
 
 POLY_NORM = Claim("PolyNorm has a lower loss than SwiGLU", "−0.019", "PolyNorm minus SwiGLU", DECODER)
 POLY_RELU = Claim("PolyReLU has a lower loss than SwiGLU", "−0.012", "PolyReLU minus SwiGLU", DECODER)
-ZERO_SHOT = Claim("PolyNorm scores higher zero-shot", "+1.21 points", "gain of pre-training on ARC-Easy", DECODER)
-POLYCOM = [
-    POLY_NORM,
-    Claim("also in a mixture of experts", "−0.014", "PolyNorm minus SwiGLU", MIXTURE),
-    POLY_RELU,
-    Claim("PolyNorm has a lower loss than GELU", "−0.037", "PolyNorm minus GELU", DECODER),
-    Claim("PolyReLU has a lower loss than GELU", "−0.031", "PolyReLU minus GELU", DECODER),
-    ZERO_SHOT,
-    Claim("order 3 beats order 2", "chooses 3", "PolyReLU of order 3 minus order 2", DECODER),
-    Claim("order 4 adds nothing", "chooses 3", "PolyReLU of order 3 minus order 4", DECODER),
-    Claim("the weights have a higher rank", "higher", "effective rank, PolyNorm minus SwiGLU", DECODER),
-]
-IN_README = [RAF_ON_LOSS, SHAPES, POLY_NORM, POLY_RELU, RAF_ON_GLUE, RAF_ON_SQUAD, ZERO_SHOT]
+IN_README = [RAF_ON_LOSS, SHAPES, POLY_NORM, POLY_RELU, RAF_ON_GLUE, RAF_ON_SQUAD]
 
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
     return {
         "RAFT's claim": _table(RAFT, with_others=True),
-        "PolyCom's claim": _table(POLYCOM, with_others=True),
-        "the claim": _table(IN_README, with_others=False),
+        "the claim": _table(IN_README, with_others=False) + _on_sciq(),
     }
+
+
+def _on_sciq() -> str:
+    claim = next(claim for claim in polycom_tables.claims() if claim.task == "sciq")
+    row = polycom_tables.row_of(claim)
+    if polycom_tables.rows().finding(claim).failed_control:
+        row = row._replace(verdict="no verdict: a quarter of the steps scores as high")
+    return f"| {' | '.join(row)} |\n"
 
 
 def _table(claims: list[Claim], *, with_others: bool) -> str:
@@ -108,14 +100,7 @@ def _row(claim: Claim) -> ClaimRow:
     test = claim.best_test
     its_verdict = f"{_verdict(test)}; {claim.remark}" if claim.remark else _verdict(test)
     parameters, steps = millions(test.model.parameters), f"{test.model.steps:,}"
-    return ClaimRow(claim.text, claim.published, _result(test), its_verdict, parameters, steps)
-
-
-def _result(test: Test) -> str:
-    if test.verdict == "does not count":
-        task = test.subject.removeprefix("gain of pre-training on ")
-        return f"not measurable: pre-training itself gains only {test.result.removeprefix('+')} on {task}"
-    return test.result
+    return ClaimRow(claim.text, claim.published, test.result, its_verdict, parameters, steps)
 
 
 def _verdict(test: Test) -> str:

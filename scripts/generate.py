@@ -9,6 +9,7 @@ import decoder
 import finetuning_tables
 import ladder
 import league_figure
+import polycom_tables
 import raft_tables
 import raft_task_tables
 import reference
@@ -22,6 +23,7 @@ WITH_TABLES = (
     decoder,
     finetuning_tables,
     ladder,
+    polycom_tables,
     raft_tables,
     raft_task_tables,
     study_tables,

@@ -10,6 +10,7 @@ import finetuning_tables
 import ladder
 import league_tables
 import pandas as pd
+import polycom_tables
 import raft_tables
 import raft_task_tables
 from costs import counts_of
@@ -46,7 +47,8 @@ INTRODUCTION = """# The stated tests
 
 This table has all stated tests of the claims on [RAFT](../results/raft.md), [PolyCom](../results/polycom.md) and \
 [which activation to use](../results.md), whichever way they fell. \
-Those of [attention](../attention.md#does-a-kernel-replace-softmax) are on its page.
+Those of [attention](../attention.md#does-a-kernel-replace-softmax) are on its page. PolyCom's page has \
+[the further comparisons](../results/polycom.md#every-measure-against-swiglu-and-gelu) of `polycom-verdicts`.
 
 A difference is one of held-out losses, in nats, unless it says otherwise. Each interval has six paired seeds or \
 more, and is widened for the tests that its study stated with it. So runs that two studies share can have two \
@@ -54,7 +56,9 @@ intervals. Only a study with a margin can find two losses \
 [level](../statistics.md#better-worse-level-or-inconclusive). In `raft-tasks`, GLUE means \
 [the tasks that count](../results/raft.md#does-it-help-on-tasks), unless a row says otherwise, and all pairs \
 share three draws of 100 examples. The gains of \
-pre-training in `raft-instruments` rest on one pre-trained model. The head of a study's file has its command.
+pre-training in `raft-instruments` rest on one pre-trained model. The slopes of `polycom-claims` illustrate \
+PolyCom's theorem on deep networks, and do not test it. The two dense tests against SwiGLU in the study \
+`reproduce` were stated after their results were known. The head of a study's file has its command.
 """
 
 
@@ -127,7 +131,7 @@ def title(label: str) -> str:
 
 @cache
 def all_tests() -> list[Test]:
-    in_decoders = [*_of_polycom(), *_in_the_league(), *_in_the_decoders_of_try()]
+    in_decoders = [*_of_polycoms_page(), *_of_polycom(), *_in_the_league(), *_in_the_decoders_of_try()]
     return [*_in_main_job(), *_in_berts(), *_on_tasks(), *in_decoders, *_in_short_runs()]
 
 
@@ -255,10 +259,20 @@ def _on_tasks() -> Iterator[Test]:
         yield swapped.on_score(subject, difference)
 
 
+def _of_polycoms_page() -> Iterator[Test]:
+    rows, study = polycom_tables.rows(), polycom_tables.STUDY
+    for claim in polycom_tables.claims():
+        run = rows.runs[rows.runs["model"] == claim.model].iloc[0]
+        kind = MIXTURE if claim.model == "mixture" else DECODER
+        remark = "copies" if claim.model == "copying" else ""
+        table = f"{study}-runs" if claim.is_on_pretraining else f"{study}-follow-ups"
+        where = Model(kind, remark, run["parameters"], round(run["tokens"] / run["parameters"]), study, table)
+        row = polycom_tables.row_of(claim)
+        yield where.test(row.claim, row.ours, row.verdict)
+
+
 def _of_polycom() -> Iterator[Test]:
     against_swiglu = ("poly_norm", "swiglu"), ("poly_relu", "swiglu")
-    deep = model(DECODER, "polycom/dense-quiet", "polycom-verdicts", "model.n_layers=4", "budget.steps=8000")
-    yield from deep.on_loss(_alone(by_seed("polycom-verdicts", "dense"), against_swiglu[0], ("poly_norm", "gelu")))
     long = model(DECODER, "polycom/dense-quiet", "polycom-claims-long", "budget.steps=6400")
     yield from long.on_loss(_alone(by_seed("polycom-claims-long", "polycom-dense-long"), *against_swiglu))
 

@@ -1,6 +1,6 @@
 # PolyCom's claims on dense models, in a decoder for two CPU cores:
 #   actbench study run polycom-claims --jobs 2 --set 'corpus={source: files, files: [books]}' --data zero-shot=eval
-# docs/results/polycom.md has the results.
+# docs/reference/tests.md has the results.
 name: polycom-claims
 title: Do PolyCom's claims hold in a small dense decoder?
 about: >-
