@@ -7,6 +7,7 @@ import findings
 import polycom_tables
 from raft_task_tables import BESIDE_THE_PAPER, RAF
 from stated_tests import BERT, DECODER, OVER_EIGHT, Test, all_tests
+from study_tables import markdown
 
 from actbench.report.claims import ClaimRow
 from actbench.report.numbers import millions
@@ -85,15 +86,15 @@ def _table(claims: list[Claim], *, with_others: bool) -> str:
     headings = ["the paper", "ours [95 %]", "verdict", "parameters", "steps"]
     if with_others:
         headings += ["all our tests"]
-    text = f"| {' | '.join(headings)} |\n|{'---|' * (1 + len(headings))}\n"
     of_main_job = {row.claim: row for row in findings.rows()}
     assert of_main_job.keys() <= {claim.text for claim in IN_README}, "the README has every claim of the main job"
+    lines = []
     for claim in claims:
         cells = list(of_main_job.get(claim.text) or _row(claim))
         if with_others:
             cells.append(_tally(claim.tests))
-        text += f"| {' | '.join(cells)} |\n"
-    return text
+        lines.append(cells)
+    return markdown(headings, lines)
 
 
 def _row(claim: Claim) -> ClaimRow:

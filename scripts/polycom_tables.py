@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pandas as pd
 from collected import Collected, Measure, measure_of
-from study_tables import RESULTS
+from study_tables import RESULTS, markdown
 
 from actbench.analysis.claims import Claim
 from actbench.analysis.statistics import Difference
@@ -43,7 +43,7 @@ def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
     headings = ["the paper", "ours [95 %]", "verdict", "parameters", "steps"]
     return {
-        "PolyCom's claim": _markdown(headings, [list(row_of(claim)) for claim in claims()]),
+        "PolyCom's claim": markdown(headings, [list(row_of(claim)) for claim in claims()]),
         **{heading: _by_task(measure) for heading, measure in MEANS.items()},
         "zero-shot task": _items(),
         "difference in": _all_pairs(),
@@ -91,7 +91,7 @@ def _items() -> str:
         scores = [f"{100 * baseline['score']:.1f}", f"{baseline['bits_per_byte']:.3f}"]
         lines.append([_title(baseline["task"]), f"`{task['metric']}`", *counts, *scores])
     headings = ["metric", "items", "cut to fit the context", "bigrams: accuracy, %", "bigrams: bits per byte"]
-    return _markdown(headings, lines)
+    return markdown(headings, lines)
 
 
 def _all_pairs() -> str:
@@ -104,7 +104,7 @@ def _all_pairs() -> str:
         name = measured(measure.quantity, task) + (" of the copying decoder" if measure == Measure("copying") else "")
         lines.append([name, _cell(control.difference, measure, has_verdict=True), *cells])
     pairs = [spelled(f"{name} minus {rival}") for name, rival in PAIRS]
-    return _markdown(["a quarter of the steps minus all", *pairs], lines)
+    return markdown(["a quarter of the steps minus all", *pairs], lines)
 
 
 def _measures() -> Iterator[Measure]:
@@ -121,8 +121,3 @@ def _cell(difference: Difference | None, measure: Measure, *, has_verdict: bool)
     scale = WORDINGS[measure.quantity].scale
     verdict = in_words(verdict_on(difference, scale)) if has_verdict else NO_VERDICT
     return f"{with_interval(difference.mean, difference.interval, scale.digits - 1, '+')} {verdict}"
-
-
-def _markdown(headings: list[str], lines: list[list[str]]) -> str:
-    text = f"| {' | '.join(headings)} |\n|{'---|' * (1 + len(headings))}\n"
-    return text + "".join(f"| {' | '.join(cells)} |\n" for cells in lines)

@@ -55,6 +55,12 @@ def changes_to_gelu(first: pd.DataFrame, second: pd.DataFrame, names: list[str])
     return dict(zip(names, corrected(changes), strict=True))
 
 
+def markdown(headings: list[str], lines: list[list[str]]) -> str:
+    """A table without its first heading, which stands in the page."""
+    text = f"| {' | '.join(headings)} |\n|{'---|' * (1 + len(headings))}\n"
+    return text + "".join(f"| {' | '.join(cells)} |\n" for cells in lines)
+
+
 def difference_cell(difference: Difference, digits: int = 3) -> str:
     """A difference with its interval. An end that rounds to zero keeps its sign."""
     assert difference.mean is not None and difference.interval is not None
