@@ -50,9 +50,9 @@ This table has all stated tests of the claims on [RAFT](../results/raft.md), [Po
 Those of [attention](../attention.md#does-a-kernel-replace-softmax) are on its page. PolyCom's page has \
 [the further comparisons](../results/polycom.md#every-measure-against-swiglu-and-gelu) of `polycom-verdicts`.
 
-A difference is one of held-out losses, in nats, unless it says otherwise. Each interval has six paired seeds or \
-more, and is widened for the tests that its study stated with it. So runs that two studies share can have two \
-intervals. Only a study with a margin can find two losses \
+A difference is one of held-out losses, in nats, unless it says otherwise. Each verdict has six paired seeds or \
+more. An interval is widened for the tests that its study stated with it. So runs that two studies share can \
+have two intervals. Only a study with a margin can find two losses \
 [level](../statistics.md#better-worse-level-or-inconclusive). In `raft-tasks`, GLUE means \
 [the tasks that count](../results/raft.md#does-it-help-on-tasks), unless a row says otherwise, and all pairs \
 share three draws of 100 examples. The gains of \
