@@ -10,6 +10,7 @@ The commands call these from loop.py. Lightning's Trainer reaches them through t
 
 import json
 import math
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
@@ -70,6 +71,7 @@ class TrainingModule(pl.LightningModule):
         self._earlier_batches = 0  # that the Trainer's index leaves out: it starts anew in each epoch
         self._record: record.Record = {}
         self._stage: str | None = None  # what a Trainer is doing with it, as "fit"
+        self._has_begun = False  # the last fit has passed its checks, and has restored all of its checkpoint
         self._group_settings: list[dict[str, Any]] = []
         self._idle: list[nn.Parameter] = []  # frozen only for a fit, or a part of one
 
@@ -77,7 +79,10 @@ class TrainingModule(pl.LightningModule):
         """AdamW, or Muon beside it, with the recipe's groups of parameters."""
         if self._record.get("plain_adamw") and self.trainer.ckpt_path:
             return plain_adamw(self.model, self.recipe.optimizer)
-        return make_optimizer(self.model, self.recipe.optimizer)
+        learning = [parameter for parameter in self.model.parameters() if parameter.requires_grad]
+        optimizer = make_optimizer(self.model, self.recipe.optimizer)
+        self._idle += [parameter for parameter in learning if not parameter.requires_grad]
+        return optimizer
 
     def begin_step(
         self, optimizer: Optimizer, step: int, progress: float, batch: Batch, autocast: Autocast = nullcontext
@@ -161,6 +166,7 @@ class TrainingModule(pl.LightningModule):
         self.world = World(trainer.global_rank, trainer.world_size)
         self._end_stage()  # Lightning does not tear down after an exception
         self._stage = stage
+        self._has_begun = False
         for parts in ("_dropouts", "_routers", "_clipped_together"):  # the model may have changed since an earlier fit
             self.__dict__.pop(parts, None)
         if stage == "fit":
@@ -178,14 +184,15 @@ class TrainingModule(pl.LightningModule):
         if self._stage is None:  # `load_from_checkpoint`
             return
         resumes = self._stage == "fit"
+        changed = []
         if "recipe" in self._record:
             saved = read_recorded(self._record["recipe"], "the checkpoint's recipe")
             changed = record.changed_keys(saved, self.recipe, record.OF_STATE if resumes else record.OF_WEIGHTS)
-            if changed and resumes:
-                self._note_change(", ".join(changed), checkpoint["global_step"])
         elif resumes and is_users_model(self.model):
             self._record["plain_adamw"] = True
         self._hold_to_tokenizer()  # before weights of another vocabulary fail to load
+        if changed and resumes:
+            self._note_change(", ".join(changed), checkpoint["global_step"])
 
     def on_fit_start(self) -> None:
         """Notes the recipe's groups, which a checkpoint's are about to replace. Refuses a used Trainer."""
@@ -196,8 +203,6 @@ class TrainingModule(pl.LightningModule):
         self._group_settings = []
         for group in groups:
             self._group_settings.append({key: group[key] for key in GROUP_SETTINGS if key in group})
-            if group["unfreeze_after"]:
-                self._idle += group["params"]
         if not trainer.ckpt_path:
             self._record.pop("plain_adamw", None)
         if self._record.get("plain_adamw"):
@@ -234,6 +239,7 @@ class TrainingModule(pl.LightningModule):
             if trainer.ckpt_path and "data" in self._record and self._record["data"]["hash"] != tokens.hash:
                 self._note_change("the text of corpus", self.global_step)
             self._record["data"] = data_record(tokens.hash, tokens.facts)
+        self._has_begun = True
         self._stop_at_end()
 
     def on_before_batch_transfer(self, batch: Batch, dataloader_idx: int) -> Batch:
@@ -288,6 +294,9 @@ class TrainingModule(pl.LightningModule):
 
     def on_save_checkpoint(self, checkpoint: dict[str, Any]) -> None:
         """Adds the recipe and the tokenizer. The checkpoint is that of the last whole step."""
+        # OnExceptionCheckpoint would replace the file that a refused fit was to resume from, with a state of step 0.
+        if self.trainer.interrupted and not self._has_begun and (error := sys.exception()):
+            raise error
         checkpoint[record.KEY] = json.dumps({**self._record, "recipe": self.recipe.model_dump(mode="json")})
         if self._reads_by_step:
             record.rewind_to_step(checkpoint, self.global_step * self.trainer.accumulate_grad_batches)

@@ -68,6 +68,9 @@ def import_checkpoint(file: Path, runs: Path, *, trust_code: bool) -> Imported:
     code = code_hashes(recipe)
     if saved.record.get("code", code) != code:
         raise BadInput(Problem("the activation's code has changed since training", str(file), hint="put it back"))
+    if saved.record.get("has_other_modules"):
+        hint = "choose the activation in the recipe, as model.activation"
+        raise BadInput(Problem("its model has other modules than its recipe's", str(file), hint=hint))
     if saved.step != recipe.total_steps:
         note_departure(saved.record, f"it has {saved.step} of the recipe's {recipe.total_steps} steps")
         recipe = recipe.model_copy(update={"name": f"{recipe.name[:40]}-step{saved.step}"})

@@ -56,7 +56,9 @@ class PretrainingModule(TrainingModule):
         self.save_hyperparameters({"recipe": recipe.model_dump(mode="json"), "vocab_size": vocab_size})
         if tokens is not None:
             self._record["tokenizer"] = tokens.tokenizer_file.read_text(encoding="utf-8")
-        self._as_built = _fingerprint(self.model)
+        self._kinds = _kinds_of_modules(self.model)
+        self._as_built = _checksums(self.model), _frozen(self.model)
+        self._as_trained: list[int] | None = None  # the checksums at the end of the last fit
         self._first_step = 0  # of this fit
         self._step_began = 0.0
         self._unrecorded: list[Tensor] = []  # the losses since the last row
@@ -73,7 +75,7 @@ class PretrainingModule(TrainingModule):
         if isinstance(trainer.datamodule, PretrainingData):
             check_same_data(trainer.datamodule.recipe, self.recipe)
         is_untrained = not self._record.keys() & {"recipe", "seconds"}
-        if is_untrained and _fingerprint(self.model) != self._as_built:
+        if is_untrained and (_checksums(self.model), _frozen(self.model)) != self._as_built:
             note_departure(self._record, "its weights were changed or frozen before training")
         if isinstance(self.model, Bert):  # only fine-tuning uses the pooler, and DDP would wait for its gradient
             self._idle = [parameter for parameter in self.model.pooler.parameters() if parameter.requires_grad]
@@ -152,7 +154,19 @@ class PretrainingModule(TrainingModule):
         """Adds what `runs import` needs."""
         peak = max(self._record.get("peak_memory_bytes", 0), peak_memory_bytes(self.trainer.strategy.root_device.type))
         self._record["peak_memory_bytes"] = peak
+        self._record["has_other_modules"] = _kinds_of_modules(self.model) != self._kinds
+        if self._stage != "fit" and self._as_trained not in (None, _checksums(self.model)):
+            note_departure(self._record, "its weights were changed after training")
+            # What was measured at the last step is no longer true, so the import measures again.
+            rows = self._record.get("rows", [])
+            rows[:] = [row for row in rows if row["kind"] == "train" or row["step"] != self.global_step]
         super().on_save_checkpoint(checkpoint)
+
+    def teardown(self, stage: str) -> None:
+        """Notes the weights that a fit has left."""
+        super().teardown(stage)
+        if stage == "fit":
+            self._as_trained = _checksums(self.model)
 
     def _record_step(self, step: int) -> None:
         record = self._record
@@ -172,10 +186,13 @@ class PretrainingModule(TrainingModule):
         return {"tokens": step * self.recipe.tokens_per_step, "seconds": round(self._record["seconds"], 3)}
 
 
-def _fingerprint(model: nn.Module) -> list[tuple[int, bool]]:
-    """A checksum of each parameter, and whether it learns."""
-    parts = []
-    for parameter in model.parameters():
-        values = parameter.detach().float().cpu().numpy()
-        parts.append((zlib.crc32(values.tobytes()), parameter.requires_grad))
-    return parts
+def _checksums(model: nn.Module) -> list[int]:
+    return [zlib.crc32(parameter.detach().float().cpu().numpy().tobytes()) for parameter in model.parameters()]
+
+
+def _frozen(model: nn.Module) -> list[str]:
+    return [name for name, parameter in model.named_parameters() if not parameter.requires_grad]
+
+
+def _kinds_of_modules(model: nn.Module) -> list[str]:
+    return [type(module).__qualname__ for module in model.modules()]

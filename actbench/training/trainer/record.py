@@ -51,6 +51,7 @@ class Record(TypedDict, total=False):
     seconds: schema.Number
     timed_steps: int  # that `seconds` covers
     peak_memory_bytes: int
+    has_other_modules: bool  # than the recipe's model, so no run could load it
     departures: list[str]  # the reasons why these are not the weights that `pretrain` would give
 
 

@@ -2,6 +2,7 @@
 
 import json
 import re
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -120,6 +121,20 @@ def test_a_resume_refuses_the_keys_that_its_state_depends_on(file, half):
     assert all(f"{change.partition('=')[0]}: is" in message for change in changes)
 
 
+def test_a_refused_resume_leaves_the_checkpoint_of_an_exception_whole(file, half, corpus_file, capsys):
+    saved = Path("on_exception.ckpt")
+    saved.write_bytes(half.read_bytes())
+    saving = {"enable_checkpointing": True, "callbacks": [OnExceptionCheckpoint(".")]}
+    for changes, arguments, named in [
+        (["batch.accumulate=1"], {}, "batch.accumulate"),
+        ([text_of_half(corpus_file)], {}, "another tokenizer"),
+        ([], {"min_steps": 99}, "min_steps"),
+    ]:
+        assert named in refusal(partial(fit, load_recipe(file, changes), saved, **saving, **arguments))
+        assert saved.read_bytes() == half.read_bytes()
+    assert "followed from" not in capsys.readouterr().err
+
+
 def test_another_tokenizer_is_refused_with_the_way_to_the_models(file, half, corpus_file):
     text = text_of_half(corpus_file)
     other = load_recipe(file, [text])
@@ -157,6 +172,27 @@ def test_a_model_that_was_changed_before_its_fit_is_not_taken_for_the_recipes(fi
     trainer.fit(module, PretrainingData(recipe))
     trainer.save_checkpoint("changed.ckpt")
     assert imported("changed.ckpt").info["data"]["departures"] == ["its weights were changed or frozen before training"]
+
+
+def test_a_model_with_another_activation_than_its_recipes_is_not_imported(file):
+    recipe = load_recipe(file, ["budget.steps=3", "model.activation=gelu"])
+    module, trainer = PretrainingModule(recipe), Trainer(**QUIET)
+    module.model.layers[0].feed_forward.activation = actbench.activations.create("relu2")
+    trainer.fit(module, PretrainingData(recipe))
+    trainer.save_checkpoint("other.ckpt")
+    assert "other modules" in command("runs", "import", "other.ckpt", check=2).stderr
+
+
+def test_weights_that_were_changed_after_the_fit_are_validated_again(file):
+    module = fit(load_recipe(file, ["budget.steps=3"]))
+    module.requires_grad_(False)
+    module.trainer.save_checkpoint("trained.ckpt")
+    module.model.tokens.weight.zero_()
+    module.trainer.save_checkpoint("pruned.ckpt")
+    trained, pruned = imported("trained.ckpt"), imported("pruned.ckpt")
+    assert "departures" not in trained.info["data"]
+    assert pruned.info["data"]["departures"] == ["its weights were changed after training"]
+    assert pruned.summary["validation_loss"] != pytest.approx(trained.summary["validation_loss"], abs=0.01)
 
 
 def test_an_import_needs_the_text_only_for_a_step_that_was_not_validated(file, corpus_file):

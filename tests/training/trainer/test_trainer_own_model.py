@@ -126,3 +126,17 @@ def test_coefficients_that_are_swapped_in_between_two_fits_are_clipped_too(train
     before = copy.deepcopy(activation.state_dict())
     Trainer(**QUIET).fit(module, DataLoader([IDS], batch_size=None))
     torch.testing.assert_close(activation.state_dict(), before, rtol=0, atol=1e-12)
+
+
+def test_coefficients_that_one_fit_froze_learn_in_the_next(trained, model):
+    thawed = trained(model, "activation.frozen=true").model
+    after = trained(thawed).model
+    assert not have_same_weights(after.transformer.h[0].mlp.act, thawed.transformer.h[0].mlp.act)
+
+
+def test_coefficients_learn_after_a_refusal(trained, model):
+    module, loader = trained(model, "activation.unfreeze_after=1"), DataLoader([IDS], batch_size=None)
+    assert "make a new Trainer" in refusal(module.trainer.fit, module, loader)
+    before = copy.deepcopy(module.model)
+    Trainer(**QUIET).fit(module, loader)
+    assert not have_same_weights(module.model.transformer.h[0].mlp.act, before.transformer.h[0].mlp.act)
