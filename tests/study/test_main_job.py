@@ -86,6 +86,11 @@ def test_each_verdict_comes_with_its_last_run(job):
     assert [row.cells[1:] for row in second.rows] == final[2:3] and "provisional" not in second.to_text()
 
 
+def test_the_rows_of_claims_keep_the_keys_that_0_5_gave_a_script(job):
+    row = job.outcome.verdicts.followed_by.to_json()["rows"][2]
+    assert row["difference"].startswith("−0.0298 [") and "head start" in row["limit"]
+
+
 def test_the_last_screen_ends_with_the_claims_beside_the_papers_figures(job, capsys, monkeypatch):
     monkeypatch.setattr("actbench.cli.study.terminal_width", lambda: 80)
     _print_outcome(job.outcome)

@@ -89,7 +89,9 @@ def claims_table(claims: Sequence[ClaimText]) -> Table:
     numbers: dict[str, list[str]] = {}  # of the claims that a note is about
     for position, claim in enumerate(claims, start=1):
         cells = claim.row._replace(claim=f"{position}. {claim.text}") if len(claims) > 1 else claim.row
-        rows.append({key: cell or None for key, cell in cells._asdict().items()})
+        row = {key: cell or None for key, cell in cells._asdict().items()}
+        # No column shows these two, but scripts for 0.5.0 read them from `Outcome.verdicts`.
+        rows.append(row | {"difference": row["ours"], "limit": LIMIT if cells.steps else ""})
         reasons = claim.reasons if claim.verdict == "cannot be judged" else ()
         for note in (*reasons, *claim.cautions):
             numbers.setdefault(note, []).append(str(position))
