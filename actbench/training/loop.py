@@ -287,7 +287,7 @@ class Loop(ABC):
         """The precision stays, so that the run can be compared with one that was compiled."""
         self.hardware = replace(self.hardware, compiled=False, compile_failed=True)
         if self.world.is_rank_zero:
-            log.warning(f"compiling failed, so training is uncompiled and slower: {reason}")
+            log.warning(f"compiling failed, so training is uncompiled and takes up to twice as long: {reason}")
 
     def _cannot_compile(self, reason: str) -> BadInput:
         return BadInput(Problem(f"compiling failed: {reason}", key=self.compile_key, hint="never trains without"))

@@ -49,6 +49,7 @@ from actbench.training.runtime.processes import spawn
 from actbench.training.runtime.signals import Stop
 from actbench.training.warm_start import load_initial_weights
 
+STEPS_AT_ONCE = 16  # whose batches one core builds in a row, while their code is in its cache
 MAX_EXPONENT = 700  # exp overflows a little above this
 
 
@@ -138,6 +139,7 @@ class Pretraining(Loop):
         super().__init__(TrainingModule(model, recipe, world=world), fabric, writer, planned.hardware)
         self.compile(partial(compile_for_training, model, recipe, planned.hardware))
         self.prefetcher = Prefetcher(partial(_build_step, planned))
+        self._built: dict[int, list[Batch]] = {}  # by step, without the prefetcher
         self._first_log: tuple[int, float] | None = None  # (step, seconds); everything is compiled by then
 
     def describe(self) -> None:
@@ -170,9 +172,11 @@ class Pretraining(Loop):
 
     def micro_batches(self, step: int) -> list[Batch]:
         # A run on one core has none to spare, and the thread would only fight the step for Python's lock.
-        if self.hardware.device == "cpu" and self.hardware.threads == 1:
-            return _build_step(self.planned, step)
-        return self.prefetcher.get(step)
+        if self.hardware.device != "cpu" or self.hardware.threads > 1:
+            return self.prefetcher.get(step)
+        if step not in self._built:
+            self._built = {later: _build_step(self.planned, later) for later in range(step, step + STEPS_AT_ONCE)}
+        return self._built[step]
 
     def compute_gradients(self, batches: list[Batch]) -> list[Batch]:
         """Splits the micro-batches into pieces, and into more of them for as long as memory runs out."""

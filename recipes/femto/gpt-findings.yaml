@@ -3,6 +3,6 @@
 extends: gpt-long.yaml
 name: gpt-findings
 
-validation: {fraction: 0.05, sequences: 4096}
+validation: {fraction: 0.05, sequences: 4096, every_steps: 1950}
 checkpoint: {every_steps: 650}
 hardware: {compile: auto}

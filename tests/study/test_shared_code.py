@@ -189,13 +189,14 @@ def test_without_a_compiler_a_study_says_once_how_much_longer_it_takes(tiny_reci
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.xdist_group("both cores")
-def test_forks_with_two_threads_use_real_kernels_and_compile_more(tiny_recipe, study_file, installed, tmp_path):
+@pytest.mark.parametrize("threads", ["1", "2"])  # one graph, or one for each block
+def test_forks_use_real_kernels_and_compile_more(tiny_recipe, study_file, installed, tmp_path, threads):
     """Coefficients that are unfrozen need a graph that the template does not have."""
     model = SMALL["model"] | {"activation": {"name": "poly_relu"}}
     recipe = tiny_recipe("gpt", model=model, hardware=COMPILED, optimizer={"activation": {"unfreeze_after": 2}})
     study = study_file(baseline="poly_relu", experiments=[{"recipe": "gpt.yaml", "axes": {"seed": [1, 2]}}])
-    two_threads = partial(installed, check=0, timeout=600, OMP_NUM_THREADS="2")
-    assert "cannot be shared" not in two_threads("study", "run", study, "--jobs", 1).stderr
-    two_threads("pretrain", "-r", recipe, "--set", "seed=2", "--runs", "alone")
+    run = partial(installed, check=0, timeout=600, OMP_NUM_THREADS=threads)
+    assert "cannot be shared" not in run("study", "run", study, "--jobs", 1).stderr
+    run("pretrain", "-r", recipe, "--set", "seed=2", "--runs", "alone")
     (alone,) = (tmp_path / "alone").glob("*-s2-*")
-    assert results(tmp_path / "runs" / alone.name) == results(alone)
+    assert results(tmp_path / "runs" / alone.name) == results(alone) and Run(alone).info["hardware"]["compiled"]

@@ -1,7 +1,7 @@
 # What test_run_names.py pins. Add a line for a new recipe. A changed line means that stored runs are no longer found.
 pretraining:
-  femto/bert-findings: bert-findings-gelu-s0-0308a0a7
-  femto/gpt-findings: gpt-findings-gelu-s0-8371a546
+  femto/bert-findings: bert-findings-gelu-s0-2ad97d05
+  femto/gpt-findings: gpt-findings-gelu-s0-ce778c91
   femto/bert-local: bert-femto-local-gelu-s0-0e8534b2
   femto/bert: bert-femto-gelu-s0-d09ba2c2
   femto/gpt-deep: gpt-deep-gelu-s0-0ff1a70e

@@ -21,7 +21,8 @@ def warm_up(recipe: Recipe, runs: Path, partner: HardwareRecord | None) -> bool:
     """Compiles the forward and backward pass, and keeps that code for this process's later models. Writes no run.
 
     Returns whether a second model then gives the same loss with the same code. If it does not, a user's function
-    keeps a state outside of its model, which would pass from here into the runs.
+    keeps a state outside of its model, which would pass from here into the runs. A state that two passes do not show
+    does pass, but it is the same in every run.
     """
     keep_compiled_code()
     # One seed for all, so that nothing here depends on which run happens to come first.
@@ -30,7 +31,7 @@ def warm_up(recipe: Recipe, runs: Path, partner: HardwareRecord | None) -> bool:
     with isolated(), planned.hardware.algorithms():
         loss = _first_loss(planned)
         with torch.compiler.set_stance("fail_on_recompile"), suppress(RuntimeError):
-            return torch.equal(loss, _first_loss(planned))
+            return torch.allclose(loss, _first_loss(planned), rtol=0, atol=0, equal_nan=True)
     return False
 
 

@@ -19,7 +19,7 @@ from support.pretraining import plan_run, results, the_run, train
 from support.toy_finetuning import finetuned
 
 SECTIONS = {"budget": {"steps": 6}, "batch": {"accumulate": 2}, "hardware": {"compile": "auto", "device": "cpu"}}
-LINE = "warning: compiling failed, so training is uncompiled and slower: fatal error: no kernel\n"
+LINE = "warning: compiling failed, so training is uncompiled and takes up to twice as long: fatal error: no kernel\n"
 
 
 class Crash(BaseException):

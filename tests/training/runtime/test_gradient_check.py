@@ -19,7 +19,9 @@ from support.toy_finetuning import finetuned
 
 COMPILED = {"compile": "always", "device": "cpu", "precision": "fp32"}
 SECTIONS = {"budget": {"steps": 4}, "batch": {"accumulate": 2}, "hardware": COMPILED}
-WARNING = "warning: compiling failed, so training is uncompiled and slower: the compiled gradient of "
+WARNING = (
+    "warning: compiling failed, so training is uncompiled and takes up to twice as long: the compiled gradient of "
+)
 STATEFUL = """
 import torch
 
