@@ -351,8 +351,10 @@ def test_generated_parts_are_current_and_have_every_command_and_key(monkeypatch)
 
 
 def test_the_index_of_studies_has_each_once():
-    first_cells = re.findall(r"^\| [^|]*", (ROOT / "docs/reference/studies.md").read_text(), re.MULTILINE)
-    listed = re.findall(r"`([\w-]+)`", "".join(first_cells))
+    tables, superseded = (ROOT / "docs/reference/studies.md").read_text().split("## Superseded")
+    first_cells = re.findall(r"^\| [^|]*", tables, re.MULTILINE)
+    without_successors = re.sub(r"\(.*?\)", "", superseded)
+    listed = re.findall(r"`([\w-]+)`", "".join(first_cells) + without_successors)
     assert sorted(listed) == sorted(path.stem for path in ROOT.glob("recipes/studies/*.yaml"))
 
 
