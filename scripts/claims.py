@@ -6,9 +6,10 @@ from typing import NamedTuple
 import findings
 import polycom_tables
 from raft_task_tables import BESIDE_THE_PAPER, RAF
-from stated_tests import BERT, DECODER, OVER_EIGHT, Test, all_tests
+from stated_tests import BERT, OVER_EIGHT, Test, all_tests
 from study_tables import markdown
 
+from actbench.analysis.verdicts import NO_VERDICT
 from actbench.report.claims import ClaimRow
 from actbench.report.numbers import millions
 
@@ -60,41 +61,26 @@ RAFT = [
     Claim("and with all examples", "no verified figure", "RAF minus GELU on GLUE with all examples", BERT),
     RAF_ON_SQUAD,
 ]
-
-POLY_NORM = Claim("PolyNorm has a lower loss than SwiGLU", "−0.019", "PolyNorm minus SwiGLU", DECODER)
-POLY_RELU = Claim("PolyReLU has a lower loss than SwiGLU", "−0.012", "PolyReLU minus SwiGLU", DECODER)
-IN_README = [RAF_ON_LOSS, SHAPES, POLY_NORM, POLY_RELU, RAF_ON_GLUE, RAF_ON_SQUAD]
+HEADINGS = ["the paper", "ours [95 %]", "verdict", "parameters", "steps"]
 
 
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
+    of_main_job = {row.claim: row for row in findings.rows()}
+    of_raft = [[*(of_main_job.get(claim.text) or _row(claim)), _tally(claim.tests)] for claim in RAFT]
+    in_readme = [*of_main_job.values(), _row(RAF_ON_GLUE), _row(RAF_ON_SQUAD), _on_sciq()]
     return {
-        "RAFT's claim": _table(RAFT, with_others=True),
-        "the claim": _table(IN_README, with_others=False) + _on_sciq(),
+        "RAFT's claim": markdown([*HEADINGS, "all our tests"], of_raft),
+        "the claim": markdown(HEADINGS, [list(row) for row in in_readme]),
     }
 
 
-def _on_sciq() -> str:
+def _on_sciq() -> ClaimRow:
     claim = next(claim for claim in polycom_tables.claims() if claim.task == "sciq")
     row = polycom_tables.row_of(claim)
-    if polycom_tables.rows().finding(claim).failed_control:
-        row = row._replace(verdict="no verdict: a quarter of the steps scores as high")
-    return f"| {' | '.join(row)} |\n"
-
-
-def _table(claims: list[Claim], *, with_others: bool) -> str:
-    headings = ["the paper", "ours [95 %]", "verdict", "parameters", "steps"]
-    if with_others:
-        headings += ["all our tests"]
-    of_main_job = {row.claim: row for row in findings.rows()}
-    assert of_main_job.keys() <= {claim.text for claim in IN_README}, "the README has every claim of the main job"
-    lines = []
-    for claim in claims:
-        cells = list(of_main_job.get(claim.text) or _row(claim))
-        if with_others:
-            cells.append(_tally(claim.tests))
-        lines.append(cells)
-    return markdown(headings, lines)
+    if row.verdict.startswith(NO_VERDICT):
+        return row._replace(verdict=f"{NO_VERDICT}: a quarter of the steps scores as high")
+    return row
 
 
 def _row(claim: Claim) -> ClaimRow:

@@ -29,12 +29,11 @@ from study_tables import (
 from actbench.analysis.labels import MATCHED
 from actbench.analysis.layer_shapes import layer_effect
 from actbench.analysis.statistics import MARGIN, Difference, corrected
-from actbench.analysis.verdicts import Policy, in_words
+from actbench.analysis.verdicts import NO_VERDICT, Policy, in_words
 from actbench.config.placement import activation_in_label
 from actbench.report.numbers import fixed, millions
 
 BERT, DECODER, MIXTURE = "BERT", "decoder", "mixture of experts"
-NO_VERDICT = "no verdict"
 OVER_EIGHT = "over all eight tasks"
 IN_SHORT_RUNS = {  # the recipe and kind of each model of the study `reproduce`
     "bert-femto-local": ("femto/bert-local", BERT),
