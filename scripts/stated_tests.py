@@ -226,6 +226,8 @@ def _on_tasks() -> Iterator[Test]:
     own_draws = learns._replace(study="raft-draws", table="raft-draws-follow-ups")
     subject = f"RAF minus GELU on {BESIDE_THE_PAPER.title}, {OVER_EIGHT}"
     yield own_draws.on_score(subject, BESIDE_THE_PAPER.as_reported(RAF))
+    on_a_laptop = model(BERT, "nano/bert-pairs", "raft-glue", table="raft-glue-follow-ups")
+    yield on_a_laptop.on_score(subject, tested_alone(_mean_scores(on_a_laptop.table, "bert-pairs"), "raf", "gelu"))
     for setting, learning_on in raft_task_tables.learning_minus_fixed().items():
         control = learns.on_score(
             f"a quarter of the pre-training minus all of it, on {setting.title}",
@@ -366,6 +368,12 @@ def _gain_on_arc() -> float:
 def _scores(table: str, task: str) -> pd.DataFrame:
     """Percent, with a row for each pre-training seed."""
     runs = pd.read_csv(RESULTS / f"{table}.csv").query("task == @task")
+    return 100 * runs.pivot_table(index="pretraining_seed", columns="activation", values="score")
+
+
+def _mean_scores(table: str, name: str) -> pd.DataFrame:
+    """Like `_scores`, for the mean over all tasks of the model of that name."""
+    runs = pd.read_csv(RESULTS / f"{table}.csv").query("model == @name")
     return 100 * runs.pivot_table(index="pretraining_seed", columns="activation", values="score")
 
 
