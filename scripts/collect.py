@@ -20,6 +20,7 @@ from actbench.analysis.layer_shapes import POINTS
 from actbench.analysis.model_curves import IN_RANGE
 from actbench.analysis.quantities import rank_by_shape, text_name, values_of
 from actbench.analysis.suites import task_score
+from actbench.config.placement import short_name
 from actbench.store import Run, list_runs
 
 
@@ -88,7 +89,8 @@ def curve_rows(run: Run) -> list[dict[str, object]]:
 
 
 def _of_parent(run: Run) -> dict[str, object]:
-    return {"run": run.id, "model": run.recipe.name, "activation": run.activation, "pretraining_seed": run.recipe.seed}
+    activation = short_name(run.activation)  # a user's function without the name of its stored file
+    return {"run": run.id, "model": run.recipe.name, "activation": activation, "pretraining_seed": run.recipe.seed}
 
 
 def collect(folder: Path, table: Path, follow_up_table: Path | None = None) -> None:

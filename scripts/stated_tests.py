@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping
 from functools import cache
 from itertools import combinations
+from pathlib import Path
 from typing import NamedTuple
 
 import decoder
@@ -13,6 +14,7 @@ import pandas as pd
 import polycom_tables
 import raft_tables
 import raft_task_tables
+from collected import Collected, Measure
 from costs import counts_of
 from raft_task_tables import BESIDE_THE_PAPER, QUARTER, RAF, TELLING_GAIN
 from study_tables import (
@@ -29,6 +31,7 @@ from study_tables import (
 from actbench.analysis.labels import MATCHED
 from actbench.analysis.layer_shapes import layer_effect
 from actbench.analysis.statistics import MARGIN, Difference, corrected
+from actbench.analysis.suites import ZERO_SHOT
 from actbench.analysis.verdicts import NO_VERDICT, Policy, in_words
 from actbench.config.placement import activation_in_label
 from actbench.report.numbers import fixed, millions
@@ -130,7 +133,8 @@ def title(label: str) -> str:
 
 @cache
 def all_tests() -> list[Test]:
-    in_decoders = [*_of_polycoms_page(), *_of_polycom(), *_in_the_league(), *_in_the_decoders_of_try()]
+    of_polycom = [*_of_polycoms_page(), *_of_polycom_zero_shot(), *_of_polycom()]
+    in_decoders = [*of_polycom, *_in_the_league(), *_in_the_decoders_of_try()]
     return [*_in_main_job(), *_in_berts(), *_on_tasks(), *in_decoders, *_in_short_runs()]
 
 
@@ -226,8 +230,7 @@ def _on_tasks() -> Iterator[Test]:
     own_draws = learns._replace(study="raft-draws", table="raft-draws-follow-ups")
     subject = f"RAF minus GELU on {BESIDE_THE_PAPER.title}, {OVER_EIGHT}"
     yield own_draws.on_score(subject, BESIDE_THE_PAPER.as_reported(RAF))
-    on_a_laptop = model(BERT, "nano/bert-pairs", "raft-glue", table="raft-glue-follow-ups")
-    yield on_a_laptop.on_score(subject, tested_alone(_mean_scores(on_a_laptop.table, "bert-pairs"), "raf", "gelu"))
+    yield from _of_raft_glue(subject)
     for setting, learning_on in raft_task_tables.learning_minus_fixed().items():
         control = learns.on_score(
             f"a quarter of the pre-training minus all of it, on {setting.title}",
@@ -258,6 +261,26 @@ def _on_tasks() -> Iterator[Test]:
     swapped = Model("BERT-base", "RAF swapped in, not whitened", 110e6, 0, "raft-published", "raft-runs")
     for subject, difference in finetuning_tables.not_whitened().items():
         yield swapped.on_score(subject, difference)
+
+
+def _of_raft_glue(subject: str) -> Iterator[Test]:
+    """Its claim on the mean, and its loss, which the report corrects with the single tasks and the added function."""
+    bert = model(BERT, "nano/bert-pairs", "raft-glue")
+    runs = pd.read_csv(RESULTS / "raft-glue-follow-ups.csv").query("model == 'bert-pairs'")
+    mean = tested_alone(_in_percent(runs), "raf", "gelu")
+    yield bert._replace(table="raft-glue-follow-ups").on_score(subject, mean)
+    family = []
+    for results in (by_seed("raft-glue", "bert-pairs"), *(_in_percent(rows) for _, rows in runs.groupby("task"))):
+        family += [tested_alone(results, name, "gelu") for name in ("raf", "x_gelu")]
+    yield from bert.on_loss({("raf", "gelu"): corrected(family)[0]})
+
+
+def _of_polycom_zero_shot() -> Iterator[Test]:
+    study, pair = "polycom-zero-shot", ("poly_norm", "swiglu")
+    rows, copying = Collected(Path(study)), model(DECODER, "nano/gpt-copying", study, remark="copies")
+    mean = rows.differences(Measure("gpt-copying", "score", ZERO_SHOT))[pair]
+    yield copying._replace(table=f"{study}-follow-ups").on_score("PolyNorm minus SwiGLU on three zero-shot tasks", mean)
+    yield from copying.on_loss({pair: rows.differences(Measure("gpt-copying"))[pair]})
 
 
 def _of_polycoms_page() -> Iterator[Test]:
@@ -367,13 +390,11 @@ def _gain_on_arc() -> float:
 
 def _scores(table: str, task: str) -> pd.DataFrame:
     """Percent, with a row for each pre-training seed."""
-    runs = pd.read_csv(RESULTS / f"{table}.csv").query("task == @task")
-    return 100 * runs.pivot_table(index="pretraining_seed", columns="activation", values="score")
+    return _in_percent(pd.read_csv(RESULTS / f"{table}.csv").query("task == @task"))
 
 
-def _mean_scores(table: str, name: str) -> pd.DataFrame:
-    """Like `_scores`, for the mean over all tasks of the model of that name."""
-    runs = pd.read_csv(RESULTS / f"{table}.csv").query("model == @name")
+def _in_percent(runs: pd.DataFrame) -> pd.DataFrame:
+    """The mean score of each pre-training seed and activation."""
     return 100 * runs.pivot_table(index="pretraining_seed", columns="activation", values="score")
 
 
