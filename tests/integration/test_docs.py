@@ -76,6 +76,8 @@ def cheaply(command, folder):
     program, *words = shlex.split(re.sub(r" --minutes \d+", "", command))
     assert program == "actbench", command
     less = [*CHEAP.get(words[0], []), *CHEAP.get(" ".join(words[:2]), [])]
+    if words[0] == "study" and (folder / (copy := f"recipes/studies/{words[2]}.yaml")).exists():
+        words[2] = copy  # its name would mean the study that comes with actbench, at its full size
     if "--ladder" in command:
         less += ["--rungs", "2"]
     if "recall" in command:
