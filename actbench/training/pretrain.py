@@ -44,12 +44,11 @@ from actbench.training.runtime.distributed import World, connected, launch_varia
 from actbench.training.runtime.footprint import pieces_that_fit, possible_pieces
 from actbench.training.runtime.hardware import NO_COMPILER, compile_for_training, has_compiler
 from actbench.training.runtime.machine import is_out_of_memory, peak_memory_bytes
-from actbench.training.runtime.prefetch import Prefetcher
+from actbench.training.runtime.prefetch import prefetcher_for
 from actbench.training.runtime.processes import spawn
 from actbench.training.runtime.signals import Stop
 from actbench.training.warm_start import load_initial_weights
 
-STEPS_AT_ONCE = 16  # whose batches one core builds in a row, while their code is in its cache
 MAX_EXPONENT = 700  # exp overflows a little above this
 
 
@@ -138,8 +137,7 @@ class Pretraining(Loop):
         self.users_activations = sorted(short_name(name) for name in names if not is_built_in(name))
         super().__init__(TrainingModule(model, recipe, world=world), fabric, writer, planned.hardware)
         self.compile(partial(compile_for_training, model, recipe, planned.hardware))
-        self.prefetcher = Prefetcher(partial(_build_step, planned))
-        self._built: dict[int, list[Batch]] = {}  # by step, without the prefetcher
+        self.prefetcher = prefetcher_for(planned.hardware, partial(_build_step, planned))
         self._first_log: tuple[int, float] | None = None  # (step, seconds); everything is compiled by then
 
     def describe(self) -> None:
@@ -171,12 +169,7 @@ class Pretraining(Loop):
         self.world.on_rank_zero(commit)
 
     def micro_batches(self, step: int) -> list[Batch]:
-        # A run on one core has none to spare, and the thread would only fight the step for Python's lock.
-        if self.hardware.device != "cpu" or self.hardware.threads > 1:
-            return self.prefetcher.get(step)
-        if step not in self._built:
-            self._built = {later: _build_step(self.planned, later) for later in range(step, step + STEPS_AT_ONCE)}
-        return self._built[step]
+        return self.prefetcher.get(step)
 
     def compute_gradients(self, batches: list[Batch]) -> list[Batch]:
         """Splits the micro-batches into pieces, and into more of them for as long as memory runs out."""

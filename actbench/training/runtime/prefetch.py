@@ -1,9 +1,12 @@
-"""Builds the next step's batches in a thread, so that a GPU does not wait for them."""
+"""Builds batches ahead of their step: in a thread, so that a GPU does not wait for them, or in blocks on one core."""
 
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 
 from actbench.data.tokens.batches import Batch
+from actbench.training.runtime.hardware import Hardware
+
+STEPS_IN_A_BLOCK = 16
 
 
 class Prefetcher:
@@ -26,3 +29,27 @@ class Prefetcher:
     def close(self) -> None:
         """Ends the thread."""
         self._thread.shutdown(cancel_futures=True)
+
+
+class BlockPrefetcher:
+    """Returns `build(step)`. It builds several steps in a row, while the code for that is in the core's cache."""
+
+    def __init__(self, build: Callable[[int], list[Batch]]):
+        self._build = build
+        self._built: dict[int, list[Batch]] = {}
+
+    def get(self, step: int) -> list[Batch]:
+        """The micro-batches of a step."""
+        if step not in self._built:
+            self._built = {later: self._build(later) for later in range(step, step + STEPS_IN_A_BLOCK)}
+        return self._built[step]
+
+    def close(self) -> None:
+        """Drops the batches that were built ahead."""
+        self._built = {}
+
+
+def prefetcher_for(hardware: Hardware, build: Callable[[int], list[Batch]]) -> Prefetcher | BlockPrefetcher:
+    """A run on one core has none to spare, so a thread would only fight the step for Python's lock."""
+    has_one_core = hardware.device == "cpu" and hardware.threads == 1
+    return BlockPrefetcher(build) if has_one_core else Prefetcher(build)
