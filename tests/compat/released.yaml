@@ -37,7 +37,9 @@ built in:
     polycom-moe, polycom-paper, polycom-small, polycom-text-nano, polycom-text, raft-claim, raft-coefficients, raft-cola-check,
     raft-cola, raft-distilbert, raft-instruments, raft-local, raft-published, raft-text-two-cores, raft-text, raft, rebased-language,
     rebased-paper, rebased, reproduce, transfer-lasting, transfer-longer, transfer-quiet, transfer, nano/bert-pairs-long,
-    nano/bert-pairs, bert-pairs, lasting-rate, raft-decay, raft-length, raft-tasks]
+    nano/bert-pairs, bert-pairs, lasting-rate, raft-decay, raft-length, raft-tasks, femto/bert-findings, femto/gpt-findings,
+    nano/gpt-copying, polycom/moe-paper-fsdp, findings, polycom-verdicts, polycom-zero-shot, raft-draws, raft-glue, raft-narrow,
+    raft-paper]
   sigmoid: []
   silu: []
   softplus: [beta]
@@ -65,7 +67,7 @@ keys:
   Recipe.logging: [every_steps, ranks, tensorboard, trackio, wandb, mlflow]
   Recipe.model: [n_layers, d_model, n_heads, d_ff, dropout, activation, activation_overrides, ffn_width, activation_scale,
     attention, attention_start, init_std, family, positions, norm_placement, norm_eps, mask_fraction, ffn_in_std, embedding_norm,
-    head_gelu, layout, n_kv_heads, qk_norm, recency_bias, moe, rope_theta, tie_embeddings, init_outputs, pooling]
+    head_gelu, layout, n_kv_heads, qk_norm, recency_bias, moe, rope_theta, tie_embeddings, init_outputs, pooling, copying_heads]
   Recipe.model.activation: [name, matched_scale]
   Recipe.model.activation.matched_scale: [input, output]
   Recipe.model.activation_overrides: [layers, slot, name, matched_scale]
@@ -83,14 +85,15 @@ keys:
   SquadSettings: [train_size, tune, protocol, keep_weights, epochs, batch_size, accumulate, length, lr, activation_lr, activation_whiten,
     activation_clip_apart, weight_decay, activation_weight_decay, warmup_fraction, clip_norm, eps, eps_before_bias_correction,
     patience, precision, compile, logger, checkpoint_activations, max_query_length, doc_stride, n_best_size, max_answer_length]
-  Study: [name, title, about, note, claim, claims, baseline, comparisons, margin, exchange_rate, approximation, experiments]
+  Study: [name, title, about, note, claim, claims, baseline, comparisons, margin, exchange_rate, approximation, experiments,
+    baselines, controls, record]
   Study.approximation: [targets, activations, sizes, seeds]
-  Study.claim: [text, activation, against, model, task, direction, margin]
-  Study.claims: [text, activation, against, model, task, direction, margin]
+  Study.claim: [text, activation, against, model, task, direction, margin, measure, train_size, about, paper]
+  Study.claims: [text, activation, against, model, task, direction, margin, measure, train_size, about, paper]
   Study.comparisons: [activation, against]
   Study.experiments: [recipe, axes, grid, extend_grid, interpolate_grid, follow_ups]
   Study.experiments.follow_ups: [finetune, seeds, data, settings, grid, transfer, tasks, validation, text, label, kind, name,
-    corpus, eval, limit, analyze, sequences]
+    corpus, eval, limit, analyze, sequences, draws, optional]
   Study.experiments.follow_ups.grid: [epochs, batch_size, length, lr, activation_lr, weight_decay, activation_weight_decay,
     warmup_fraction, clip_norm, eps, patience, max_query_length, doc_stride, n_best_size, max_answer_length]
   Study.experiments.follow_ups.settings: [train_size, tune, protocol, keep_weights, epochs, batch_size, accumulate, length,
@@ -152,7 +155,7 @@ options:
   actbench runs: []
   actbench runs compare: [--runs, --json]
   actbench runs export: [--output, -o, --to-hf, --where, --with-parents, --no-weights, --with-checkpoints, --runs, --json]
-  actbench runs import: [--runs, --json]
+  actbench runs import: [--runs, --json, --trust-code]
   actbench runs import-hf: [--set, --runs, --json]
   actbench runs list: [--where, --sort, --descending, --limit, --columns, --runs, --json]
   actbench runs rm: [--where, --with-children, --dry-run, --yes, --runs, --json]
@@ -160,10 +163,10 @@ options:
   actbench runs test: [--where, --baseline, --difference, --grid, --power, --margin, --runs, --json]
   actbench runs trust: [--runs, --json]
   actbench study: []
-  actbench study plan: [--jobs, --runs, --json, --set, --data, --only]
-  actbench study report: [--runs, --json, --set, --data]
-  actbench study run: [--launcher, --jobs, --launcher-set, --retry, --runs, --json, --set, --data, --only]
-  actbench study status: [--watch, --runs, --json, --set, --data, --only]
+  actbench study plan: [--jobs, --runs, --json, --set, --data, --only, --add]
+  actbench study report: [--runs, --json, --set, --data, --add]
+  actbench study run: [--launcher, --jobs, --launcher-set, --retry, --runs, --json, --set, --data, --only, --add]
+  actbench study status: [--watch, --runs, --json, --set, --data, --only, --add]
   actbench try: [--against, --quick, --minutes, --steps, --seeds, --sizes, --thorough, --ladder, --rungs, --block, --margin,
     --optimizer, --recipe, -r, --set, --jobs, --launcher, --launcher-set, --markdown, --runs, --json]
   actbench verdict: [--baseline, --metric, --better, --by, -o, --output, --json]
@@ -204,20 +207,20 @@ parameters:
   actbench.store:find_run: [reference, root]
   actbench.store:identity_hash: [identity]
   actbench.store:list_runs: [root]
-  actbench.study:Changes: [keys, data]
-  actbench.study:Graph: [study, nodes, runs, required_texts]
-  actbench.study:LoadedStudy: [study, jobs, warnings]
+  actbench.study:Changes: [keys, data, activations]
+  actbench.study:Graph: [study, nodes, runs, required_texts, shared_code, added]
+  actbench.study:LoadedStudy: [study, jobs, warnings, added]
   actbench.study:Outcome: [report, finished, failed, verdicts]
   actbench.study:Study: [name, title, about, note, claim, claims, baseline, comparisons, margin, exchange_rate, approximation,
-    experiments]
-  actbench.study:TaskEnded: [task, done, total, summary, has_failed, seconds_left]
+    experiments, baselines, controls, record]
+  actbench.study:TaskEnded: [task, done, total, summary, has_failed, seconds_left, follow_ups_left]
   actbench.study:load_study: [path, changes]
   actbench.study:open_study: [path, runs, say, changes]
   actbench.study:plan_graph: [loaded, runs, say]
   actbench.study:report_study: [graph, say]
   actbench.study:run_study: [graph, launcher, say, retry, only, on_progress, on_verdicts]
   actbench.training.loop:TrainingModule: [model, recipe, loss, world]
-  actbench.training.plan:plan: [recipe, runs, say]
+  actbench.training.plan:plan: [recipe, runs, say, shares_code]
   actbench.training.pretrain:pretrain: [planned, resume, say]
   actbench:PretrainingData: [recipe]
   actbench:PretrainingModule: [recipe, vocab_size]
@@ -254,11 +257,11 @@ positions:
   actbench.store:find_run: [reference, root]
   actbench.store:identity_hash: [identity]
   actbench.store:list_runs: [root]
-  actbench.study:Changes: [keys, data]
-  actbench.study:Graph: [study, nodes, runs, required_texts]
-  actbench.study:LoadedStudy: [study, jobs, warnings]
+  actbench.study:Changes: [keys, data, activations]
+  actbench.study:Graph: [study, nodes, runs, required_texts, shared_code, added]
+  actbench.study:LoadedStudy: [study, jobs, warnings, added]
   actbench.study:Outcome: [report, finished, failed, verdicts]
-  actbench.study:TaskEnded: [task, done, total, summary, has_failed, seconds_left]
+  actbench.study:TaskEnded: [task, done, total, summary, has_failed, seconds_left, follow_ups_left]
   actbench.study:load_study: [path, changes]
   actbench.study:open_study: [path, runs, say, changes]
   actbench.study:plan_graph: [loaded, runs, say]
