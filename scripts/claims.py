@@ -6,7 +6,9 @@ from typing import NamedTuple
 import findings
 import polycom_tables
 from raft_task_tables import BESIDE_THE_PAPER, RAF
-from stated_tests import BERT, OVER_EIGHT, Test, all_tests
+from stated import BERT, Test
+from stated_on_berts import OVER_EIGHT
+from stated_tests import all_tests
 from study_tables import markdown
 
 from actbench.analysis.verdicts import NO_VERDICT
@@ -78,7 +80,7 @@ def tables() -> dict[str, str]:
 def _on_sciq() -> ClaimRow:
     claim = next(claim for claim in polycom_tables.claims() if claim.task == "sciq")
     row = polycom_tables.row_of(claim)
-    if row.verdict.startswith(NO_VERDICT):
+    if polycom_tables.rows().finding(claim).failed_control:
         return row._replace(verdict=f"{NO_VERDICT}: a quarter of the steps scores as high")
     return row
 
