@@ -28,6 +28,8 @@ $(TOOLS): $(INSTALLED)
 	$(INSTALL) -e '.[dev]'
 	@touch $@
 
+# The usual cache may hold a built-in text that was made with other versions of the libraries, and gives other digits.
+reproduce: export ACTBENCH_CACHE ?= $(CURDIR)/$(VENV)/cache
 reproduce: $(INSTALLED)  ## Test the README's claims on RAF, PolyNorm and PolyReLU in very small models; report in runs/reproduce/
 	$(BIN)/actbench study run recipes/studies/findings.yaml --jobs 0
 
