@@ -78,7 +78,7 @@ def tables() -> dict[str, str]:
 
 
 def _on_sciq() -> ClaimRow:
-    claim = next(claim for claim in polycom_tables.claims() if claim.task == "sciq")
+    claim = next(claim for claim in polycom_tables.rows().study.claims if claim.task == "sciq")
     row = polycom_tables.row_of(claim)
     if polycom_tables.rows().finding(claim).failed_control:
         return row._replace(verdict=f"{NO_VERDICT}: a quarter of the steps scores as high")

@@ -6,7 +6,7 @@ from functools import cache
 from pathlib import Path
 
 import pandas as pd
-from collected import Collected, Measure, measure_of
+from collected import Collected, Measure
 from study_tables import RESULTS, markdown
 
 from actbench.analysis.claims import Claim
@@ -34,16 +34,11 @@ def rows() -> Collected:
     return Collected(Path(STUDY))
 
 
-def claims() -> list[Claim]:
-    """The study's claims for which there are runs."""
-    return [claim for claim in rows().study.claims if rows().results(measure_of(claim), claim.activation)]
-
-
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
     headings = ["the paper", "ours [95 %]", "verdict", "parameters", "steps"]
     return {
-        "PolyCom's claim": markdown(headings, [list(row_of(claim)) for claim in claims()]),
+        "PolyCom's claim": markdown(headings, [list(row_of(claim)) for claim in rows().study.claims]),
         **{heading: _by_task(measure) for heading, measure in MEANS.items()},
         "zero-shot task": _items(),
         "difference in": _all_pairs(),
@@ -100,7 +95,7 @@ def _all_pairs() -> str:
         control, differences = rows().control(measure), rows().differences(measure)
         assert control is not None
         task = measure.task and _title(measure.task)
-        cells = [_cell(differences.get(pair), measure, has_verdict=control.is_passed) for pair in PAIRS]
+        cells = [_cell(differences[pair], measure, has_verdict=control.is_passed) for pair in PAIRS]
         name = measured(measure.quantity, task) + (" of the copying decoder" if measure == Measure("copying") else "")
         lines.append([name, _cell(control.difference, measure, has_verdict=True), *cells])
     pairs = [spelled(f"{name} minus {rival}") for name, rival in PAIRS]
@@ -115,9 +110,7 @@ def _measures() -> Iterator[Measure]:
     yield from INSIDE
 
 
-def _cell(difference: Difference | None, measure: Measure, *, has_verdict: bool) -> str:
-    if difference is None:
-        return "not run"
+def _cell(difference: Difference, measure: Measure, *, has_verdict: bool) -> str:
     scale = WORDINGS[measure.quantity].scale
     verdict = in_words(verdict_on(difference, scale)) if has_verdict else NO_VERDICT
     return f"{with_interval(difference.mean, difference.interval, scale.digits - 1, '+')} {verdict}"

@@ -25,7 +25,7 @@ def tests() -> list[Test]:
 
 def _of_polycoms_page() -> Iterator[Test]:
     rows, study = polycom_tables.rows(), polycom_tables.STUDY
-    for claim in polycom_tables.claims():
+    for claim in rows.study.claims:
         run = rows.runs[rows.runs["model"] == claim.model].iloc[0]
         kind = MIXTURE if claim.model == "mixture" else DECODER
         remark = "copies" if claim.model == "copying" else ""
