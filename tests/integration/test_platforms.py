@@ -33,3 +33,19 @@ def test_make_passes_over_a_python_that_the_pinned_torch_lacks(tmp_path):
     assert refused.returncode == 2 and "Python 3.11 to 3.14" in refused.stderr.splitlines()[0]
     install_python("python3.13", 13)
     assert "python3.13 -m venv" in make("--dry-run", "reproduce").stdout
+
+
+def test_make_reproduce_has_a_cache_of_its_own_unless_the_user_names_one(tmp_path):
+    """The usual one may hold the built-in text of other libraries."""
+    shutil.copy(ROOT / "Makefile", tmp_path)
+    command = tmp_path / ".venv" / "bin" / "actbench"
+    command.parent.mkdir(parents=True)
+    command.write_text('#!/bin/sh\necho "$ACTBENCH_CACHE"\n')
+    command.chmod(0o755)
+
+    def cache(**variables):
+        make = [shutil.which("make"), "--silent", "--assume-old=.venv/.installed", "reproduce"]
+        return subprocess.check_output(make, cwd=tmp_path, env=variables, text=True).strip()
+
+    assert cache() == str(tmp_path / ".venv" / "cache")
+    assert cache(ACTBENCH_CACHE="/scratch") == "/scratch"
