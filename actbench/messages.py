@@ -49,15 +49,21 @@ def sent_to(write: Say | None) -> Iterator[None]:
 
 
 @contextmanager
-def noting_warnings(warnings: list[str]) -> Iterator[None]:
-    """Also appends the body's warnings to a list."""
-    handler = _Lines(lambda line: warnings.append(line.removeprefix(WARNING)))
+def copying_warnings(write: Say) -> Iterator[None]:
+    """Also gives the body's warnings to `write`, each once."""
+    handler = _Lines(lambda line: write(line.removeprefix(WARNING)))
     handler.setLevel(logging.WARNING)
+    handler.addFilter(Once())
     log.addHandler(handler)
     try:
         yield
     finally:
         log.removeHandler(handler)
+
+
+def noting_warnings(warnings: list[str]) -> AbstractContextManager[None]:
+    """Also appends the body's warnings to a list, each once."""
+    return copying_warnings(warnings.append)
 
 
 @contextmanager
@@ -78,6 +84,12 @@ def only_from(level: int) -> AbstractContextManager[None]:
 def muted() -> AbstractContextManager[None]:
     """Drops all of the body's messages. It is for work that is done a second time, and has been reported."""
     return filtered(lambda record: False)
+
+
+def each_warning_once() -> AbstractContextManager[None]:
+    """Drops those of the body's warnings that it has given before."""
+    once = Once()
+    return filtered(lambda record: record.levelno < logging.WARNING or once(record))
 
 
 class Once:

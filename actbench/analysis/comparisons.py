@@ -8,6 +8,7 @@ from typing import Literal, get_args
 from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import ANALYSIS, TUNE, Cohort, SeedKey, Variant, cohorts, grouped, seed_key, setup
 from actbench.analysis.controls import ControlTest
+from actbench.analysis.courses import Course
 from actbench.analysis.labels import usual_partner, without_scale
 from actbench.analysis.leaks import discredited
 from actbench.analysis.quantities import MAIN, Quantity, main_quantity, values_of
@@ -61,6 +62,8 @@ class Comparison:
     stated: bool = False
     against: str | None = None  # the partner's label, unless that is the baseline as usual
     control: ControlTest | None = None  # if the study gives its model a control
+    course: Course | None = None  # if the study gives its model a first look
+    is_first_look: bool = False
 
     @property
     def fails_control(self) -> bool:

@@ -24,7 +24,7 @@ from actbench.cli.options import (
 from actbench.cli.output import print_json, print_rows, readable, terminal_width
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.files import RUNS, user_path
-from actbench.messages import log
+from actbench.messages import each_warning_once, log
 from actbench.report.numbers import duration, plural
 from actbench.report.tables.layout import aligned
 
@@ -129,13 +129,14 @@ def run(
     opened = open_launcher(launcher, study.runs, study.runs / loaded.study.name, options)
     if isinstance(opened, LocalLauncher):
         opened.prepare([job.recipe for job in loaded.jobs])
-    outcome = run_study(
-        plan_graph(loaded, study.runs),
-        opened,
-        retry=retry,
-        only=only or (),
-        on_verdicts=lambda table: log.info(f"\n{table.to_text(terminal_width(sys.stderr))}"),
-    )
+    with each_warning_once():  # a follow-up repeats some of those of planning
+        outcome = run_study(
+            plan_graph(loaded, study.runs),
+            opened,
+            retry=retry,
+            only=only or (),
+            on_verdicts=lambda table: log.info(f"\n{table.to_text(terminal_width(sys.stderr))}"),
+        )
     if study.as_json:
         print_json(outcome.facts())
     else:

@@ -37,7 +37,7 @@ from actbench.report.numbers import (
     with_interval,
 )
 from actbench.report.quantities import WORDINGS, control_result, measured, shape_notes
-from actbench.report.short_runs import Training, is_short, tokens_per_parameter, training_of
+from actbench.report.short_runs import Training, course_note, is_short, tokens_per_parameter, training_of
 from actbench.report.tables.scores import marked_task
 
 PROVISIONAL = "Verdicts are provisional: p-values are corrected only for the comparisons that are here."
@@ -89,7 +89,8 @@ class ClaimText:
 
     `tested` is the claim in exact terms, and when it was stated if that was before the first run was finished.
     `brief` is the `meaning` with the measured difference in place of its first sentence, if there is just one.
-    `cautions` are the sentences of the `meaning` that qualify the verdict.
+    `cautions` are the sentences of the `meaning` that qualify the verdict. `courses` say what has become of the
+    differences at the first look. With `has_one_length`, a difference had no first look, and may be a head start.
     """
 
     text: str
@@ -101,6 +102,8 @@ class ClaimText:
     data: dict[str, object]
     row: ClaimRow
     cautions: tuple[str, ...]
+    courses: tuple[str, ...]
+    has_one_length: bool
 
     @property
     def word(self) -> str:
@@ -154,7 +157,12 @@ def claim_text(
     meaning = brief = " ".join([opening, *context])
     if len(results) == 1 and is_judged:
         brief = " ".join([f"{row.ours}.", *context])
-    return ClaimText(claim.text, tested, verdict, meaning, brief, reasons, data, row, tuple(cautions))
+    differences = [each for each in claimed if claim.is_about(each) and training_of(each.variant.first)]
+    courses = tuple(course_note(each) for each in differences if each.course)
+    has_one_length = len(courses) < len(differences)
+    return ClaimText(
+        claim.text, tested, verdict, meaning, brief, reasons, data, row, tuple(cautions), courses, has_one_length
+    )
 
 
 def claim_row(claim: Claim, findings: Sequence[Finding], trainings: Sequence[Training]) -> ClaimRow:

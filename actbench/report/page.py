@@ -19,6 +19,7 @@ from actbench.analysis.claims import Claim, PlannedMean, Statement, preregistere
 from actbench.analysis.cohorts import ANALYSIS, seed_key
 from actbench.analysis.comparisons import Comparison, Family, PlannedComparison, compare
 from actbench.analysis.exchange import ShorterRuns
+from actbench.analysis.first_looks import add_first_looks
 from actbench.analysis.labels import label
 from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
 from actbench.errors import BadInput, plain
@@ -58,6 +59,7 @@ class StudyText:
     note: str = ""  # shown above the findings
     means: tuple[PlannedMean, ...] = ()  # those that its claims are about
     controls: Mapping[str, str] = field(default_factory=dict)  # by model
+    first_looks: Mapping[str, str] = field(default_factory=dict)  # by model
 
     def claim_of(self, comparison: Comparison) -> Claim | None:
         """Returns the claim about the comparison, if one was stated before any run was finished."""
@@ -119,6 +121,7 @@ def write_report(
     if not finished:
         raise BadInput("nothing to report: none of the runs is finished")
     family = compare(runs, baseline, chosen, text.comparisons, text.margin, text.claim_of, text.controls)
+    add_first_looks(family, text.first_looks)
     worth = worths(family, shorter or {})
     contents = Contents(folder, family, chosen)
     with_results = [run for run in runs if run.kind != ANALYSIS]

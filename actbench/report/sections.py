@@ -91,7 +91,7 @@ class Contents:
         runs: list[tuple[str, Run]] = []
         for comparison in self.family.pretraining:
             run = comparison.variant.first
-            if coefficients_learn(run) and not has_custom_block(run.recipe.model):
+            if coefficients_learn(run) and not has_custom_block(run.recipe.model) and not comparison.is_first_look:
                 runs.append((f"{comparison.variant.label} in {comparison.cohort.name}", run))
         if not runs:
             return None

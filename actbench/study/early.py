@@ -1,11 +1,13 @@
 """The verdicts that are known before a study has ended."""
 
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 
 from actbench.analysis.claims import Claim, Statement, preregistered_at
 from actbench.analysis.comparisons import Family, compare
 from actbench.config.placement import activation_in_label, short_name
 from actbench.report.claims import claim_text
+from actbench.report.numbers import join
 from actbench.report.page import StudyText
 from actbench.report.tables.table import Table
 from actbench.report.tables.verdicts import claims_table, verdicts_table
@@ -21,7 +23,11 @@ def verdicts_of_model(graph: Graph, model: str, statements: Sequence[Statement])
     claims = [claim_text(claim, family, statements) for claim in _claims_on(graph, model)]
     # The table is provisional while other runs may add tests, which are corrected together with these.
     n_to_come = sum(len(node.follow_ups) + (node.run.manifest is None) for node in nodes)
-    return verdicts_table(family, claims, n_to_come, worth={})
+    table = verdicts_table(family, claims, n_to_come, worth={}, is_last=False)
+    of_models = [long for long, short in graph.study.first_looks.items() if short == model]
+    if of_models:
+        return replace(table, title=f"A first look at {join(of_models)}, from short runs. {table.title}")
+    return table
 
 
 def verdicts_decided_by(task: Task, graph: Graph, under_way: Collection[str], statements: Sequence[Statement]) -> Table:
@@ -43,7 +49,7 @@ def verdicts_decided_by(task: Task, graph: Graph, under_way: Collection[str], st
         if any(node.run.id in task.run_ids for node in needed) and all(map(is_finished, needed)):
             family = _family(graph, list(filter(is_finished, of_model)), statements)
             decided.append(claim_text(claim, family, statements))
-    return claims_table([text for text in decided if text.verdict != "cannot be judged"])
+    return claims_table([text for text in decided if text.verdict != "cannot be judged"], is_last=False)
 
 
 def _claims_on(graph: Graph, model: str) -> list[Claim]:

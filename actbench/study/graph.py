@@ -23,6 +23,7 @@ from actbench.study.file import Changes, LoadedStudy, load_study
 from actbench.study.follow_ups import EvaluateFollowUp, FollowUp, announce, check_data, expected_runs, plan_follow_up
 from actbench.study.grid import Grid
 from actbench.study.labels import follow_up_titles, planned_labels
+from actbench.study.launchers.shared_code import code_key, keys_worth_sharing
 from actbench.study.node import Node, ShorterNode, TunedNode
 from actbench.study.reading.added import warn_of_left_out
 from actbench.study.schema import Study
@@ -31,7 +32,6 @@ from actbench.study.tasks import Task, plan_run
 from actbench.training.compat import candidate_names, folder_of, run_folder
 from actbench.training.hf.import_model import ImportPlan
 from actbench.training.plan import Plan
-from actbench.training.shared_code.keys import code_key, keys_worth_sharing
 
 MAX_EXTENSIONS = 6  # rates that are added to a grid: one that doubles them then reaches 64 times as far
 

@@ -109,7 +109,9 @@ def study_problems(study: Study, recipes: Sequence[Sequence[Recipe]]) -> Problem
     if wrong := list(_baselines_problems(study, runs)):
         yield from wrong
         return  # every claim would seem to lack its pairs
-    yield from _controls_problems(study, runs)
+    yield from _shorter_problems("controls", "control", study.controls, study, runs)
+    unpaired = list(_shorter_problems("first_looks", "first look", study.first_looks, study, runs))
+    yield from unpaired or _first_looks_problems(study)
     yield from _comparison_problems(study, runs)
     yield from _conflicting_claims(study)
     for key, claim in _claims_by_key(study):
@@ -130,16 +132,29 @@ def _baselines_problems(study: Study, runs: _PlannedRuns) -> Problems:
             yield f"baselines.{model}", f"no run of {model} has '{baseline}'", runs.suggest(baseline, [model])
 
 
-def _controls_problems(study: Study, runs: _PlannedRuns) -> Problems:
-    for model, control in study.controls.items():
-        key, baseline = f"controls.{model}", study.baseline_of(model)
-        unknown = [name for name in (model, control) if name not in runs.models]
+def _shorter_problems(heading: str, noun: str, pairs: dict[str, str], study: Study, runs: _PlannedRuns) -> Problems:
+    """Finds a control or a first look that cannot be paired with its model."""
+    for model, shorter in pairs.items():
+        key, baseline = f"{heading}.{model}", study.baseline_of(model)
+        unknown = [name for name in (model, shorter) if name not in runs.models]
         if unknown:
             yield key, f"no run has the model '{unknown[0]}'", nearest(unknown[0], runs.models)
-        elif control == model:
-            yield key, "a model cannot be its own control", "give the shorter runs another name"
-        elif not runs.seeds(model, baseline) & runs.seeds(control, baseline):
-            yield key, f"{control} has no run of '{baseline}' on a seed of {model}", "give both the same seeds"
+        elif shorter == model:
+            yield key, f"a model cannot be its own {noun}", "give the shorter runs another name"
+        elif not runs.seeds(model, baseline) & runs.seeds(shorter, baseline):
+            yield key, f"{shorter} has no run of '{baseline}' on a seed of {model}", "give both the same seeds"
+
+
+def _first_looks_problems(study: Study) -> Problems:
+    """Finds a first look that compares with another baseline, and a claim that would be judged on a first look."""
+    for model, first_look in study.first_looks.items():
+        baseline = study.baseline_of(model)
+        if study.baseline_of(first_look) != baseline:
+            hint = f"add {first_look}: {baseline} to baselines"
+            yield f"first_looks.{model}", f"{first_look} has another baseline than {model}", hint
+    for key, claim in _claims_by_key(study):
+        if study.first_looks and claim.model is None:
+            yield key, "the claim is about all models, and so about a first look too", f"name its model in {key}.model"
 
 
 def _missing_baseline(study: Study, i: int, models: set[str], runs: _PlannedRuns) -> Problems:

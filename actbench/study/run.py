@@ -93,6 +93,10 @@ def _run_study(
     scheduler = Scheduler(part, retry, jobs, on_progress, study=graph)
     tasks = scheduler.first_tasks()
     log.info(f"finished runs: {finished}; tasks to do: {scheduler.total}")
+    if isinstance(launcher, LocalLauncher):
+        launcher.on_warning = scheduler.warn_once
+        if launcher.logs and tasks:
+            log.info(f"each task writes its steps to a file in {launcher.logs}")
 
     def ended(task: Task, result: TaskResult) -> list[Task]:
         following = scheduler.ended(task, result)
@@ -157,6 +161,7 @@ def _report(graph: Graph) -> Outcome:
         study.note,
         graph.claimed_means,
         study.controls,
+        study.first_looks,
     )
     fits = None
     if study.approximation is not None:

@@ -1,5 +1,6 @@
 """Decides which of a study's tasks can start, and reports each one that ends."""
 
+import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -14,6 +15,7 @@ from actbench.study.node import Node
 from actbench.study.pace import Pace, size_of
 from actbench.study.pairing import Partners
 from actbench.study.tasks import Task, TaskResult
+from actbench.training.plan import Plan
 from actbench.training.runtime import hardware
 
 
@@ -52,7 +54,7 @@ class Scheduler:
     ):
         """`study` is the whole, if `graph` has only a part of it."""
         self.study = study or graph
-        self.warned: set[str] = set()
+        self.warned: set[tuple[str, str]] = set()
         self.graph, self.retry, self.on_progress = graph, retry, on_progress
         self.jobs = jobs  # tasks at a time; None on a cluster, whose queue decides
         self.pace = Pace(jobs or 1)
@@ -88,7 +90,7 @@ class Scheduler:
         for run_id in task.run_ids:
             self.under_way.pop(run_id, None)
         for warning in result.warnings:
-            self._warn_once(warning)
+            self.warn_once(task, warning)
         runs = [Run(self.graph.runs / run_id) for run_id in task.run_ids]
         has_failed = any(run.manifest is None for run in runs)
         if has_failed:
@@ -133,9 +135,10 @@ class Scheduler:
         if not pretrainings:
             self.pace = Pace(self.jobs)
             return None, 0
-        self.pace.sizes.append(size_of(ended.recipe))
         if ended.shares_code and self.done <= self.jobs:  # most of the time so far went into compiling
+            self.pace = Pace(self.jobs)
             return None, 0
+        self.pace.sizes.append(size_of(ended.recipe))
         return self.pace.seconds_for(pretrainings), n_follow_ups
 
     def _after_tuning(self) -> list[Task]:
@@ -159,26 +162,36 @@ class Scheduler:
             for task in self.graph.next_tasks(node, retry=self.retry):
                 run_ids = tuple(run_id for run_id in task.run_ids if run_id not in self.submitted)
                 if run_ids:
-                    task = replace(task, run_ids=run_ids, shares_code=self._shares_code(task))
+                    task = replace(task, run_ids=run_ids, shares_code=self._shares_code(task, node))
                     tasks.append(self.partners.added_to(task, node))
                     self.under_way |= dict.fromkeys(run_ids, task)
                     self.submitted |= {run_id: _failed_at(self.graph.runs / run_id) for run_id in run_ids}
         return tasks
 
-    def _shares_code(self, task: Task) -> bool:
+    def _shares_code(self, task: Task, node: Node) -> bool:
         """Whether the task's run is compiled together with others. Warns if it would be, but for the compiler."""
         is_local = self.jobs is not None
         if not is_local or task.recipe is None or not self.study.shares_code(task.recipe):
             return False
-        if not hardware.has_compiler("cpu"):
-            self._warn_once(hardware.NO_COMPILER)
+        if isinstance(node.plan, Plan) and not hardware.has_compiler(node.plan.hardware.device):
+            self.warn_once(task, hardware.NO_COMPILER)
             return False
         return True
 
-    def _warn_once(self, warning: str) -> None:
-        if warning not in self.warned:  # most runs of a study would give the same
-            self.warned.add(warning)
+    def warn_once(self, task: Task, warning: str) -> None:
+        """Passes on a task's warning, unless another has given it.
+
+        The follow-ups of a model's runs give the same warnings, but for the run's name and for counts that depend on
+        the seed, such as that of the examples that are too long. What stands before a colon says what it is about.
+        """
+        model, kind = "", warning
+        if task.parent:
+            model = Run(self.graph.runs / task.parent).info["recipe"]["name"]
+            subject, _, rest = warning.replace(task.parent, "").partition(": ")
+            kind = subject + re.sub(r"\d[\d,.]*", "", rest)
+        if self.warned.isdisjoint({(model, kind), ("", warning)}):
             log.warning(warning)
+        self.warned |= {(model, kind), ("", warning)}
 
     def _record_failure(self, runs: list[Run], reason: str) -> str:
         """Records the reason in the folder of each of a task's runs that has failed, and returns a summary."""

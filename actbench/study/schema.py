@@ -62,6 +62,9 @@ class Study(Section):
     controls: dict[str, str] = Field(default_factory=dict)
     """for some models, the same with less training, by their recipes' names, as in `{gpt-nano: gpt-quarter}`. A measure
     that [cannot tell the two apart](statistics.md#controls) gives no verdict"""
+    first_looks: dict[str, str] = Field(default_factory=dict)
+    """for some models, the same with fewer steps and on the same seeds, by their recipes' names, as in
+    `{gpt-nano: gpt-short}`. The study then says [how much of an early lead is left](studies.md#a-first-look)"""
     comparisons: Several[PlannedComparison] = ()
     """extra pairs, each as `{activation: poly_norm, against: swiglu}`"""
     margin: PositiveFloat = MARGIN

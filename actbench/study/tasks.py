@@ -47,7 +47,7 @@ class TaskResult:
     failure: str | None = None  # why it failed
     where: str = ""  # to read more, as in "see logs/pretrain.log"
     again: bool = False  # it did not fail, but its task must be submitted again
-    warnings: tuple[str, ...] = ()  # of a pre-training, for a user who does not see its log
+    warnings: tuple[str, ...] = ()  # for a user who does not see its log
 
     @property
     def reason(self) -> str:
@@ -84,11 +84,11 @@ def perform(task: Task, runs: Path) -> TaskResult:
         failure = None
         try:
             partner = Run(runs / task.partner).info["hardware"] if task.partner else None
-            if task.recipe is not None:
-                with noting_warnings(warnings):
+            with noting_warnings(warnings):
+                if task.recipe is not None:
                     _pretrain(task.recipe, task.run_ids, runs, partner, task.shares_code)
-            elif task.follow_up is not None:
-                _follow_up(task.follow_up, Run(runs / task.parent), task.run_ids, runs, partner)
+                elif task.follow_up is not None:
+                    _follow_up(task.follow_up, Run(runs / task.parent), task.run_ids, runs, partner)
         except Interrupted:
             raise
         except ActbenchError as error:
@@ -100,7 +100,7 @@ def perform(task: Task, runs: Path) -> TaskResult:
             failure = f"{type(error).__name__}: {error}"[:MAX_REASON]
         running = [run_id for run_id in task.run_ids if Run(runs / run_id).status == "running"]
         for run_id in running:
-            log.info(f"{run_id}: another process is working on it; waiting for its result")
+            log.warning(f"{run_id}: another process is working on it; waiting for its result")
             while Run(runs / run_id).status == "running":
                 time.sleep(POLL_S)
         unfinished = tuple(run_id for run_id in task.run_ids if Run(runs / run_id).status == "interrupted")

@@ -116,8 +116,6 @@ def try_activations(
 
 def _machine(launcher: str, options: dict[str, str], runs: Path) -> Machine:
     is_local = launcher == "local"
-    if is_local:  # quiet, because the steps of thirty runs would bury the table
-        options = {"quiet": "true", **options}
 
     def open_with_jobs(jobs: int, runs: Path, folder: Path) -> launchers.Launcher:
         return launchers.open_launcher(launcher, runs, folder, {**options, "jobs": str(jobs)})
@@ -219,7 +217,7 @@ def _names(given: str | Sequence[str], argument: str) -> tuple[str, ...]:
     if isinstance(given, str):
         given = split_activations(given)
     if not isinstance(given, Sequence) or not given or not all(isinstance(name, str) for name in given):
-        hint = "each run has a process of its own, so put a function into a file, and name it as 'mine.py:function'"
+        hint = "the runs train in other processes, so put a function into a file, and name it as 'mine.py:function'"
         raise BadInput(Problem("expected one name or more", argument, hint=hint))
     return tuple(map(with_plain_name, given))
 

@@ -7,10 +7,12 @@ about: >-
   Runs with the same seed start from the same weights and see the same batches: they differ in the activation alone. A very
   small decoder is trained with SwiGLU, PolyNorm and PolyReLU, and a very small BERT with GELU and RAF. The BERT's attention
   starts local; that start is actbench's, and not RAFT's. Each model has six seeds, the fewest that can show a difference,
-  and none of them was used to choose its recipe.
+  and none of them was used to choose its recipe. The BERT is also trained for a seventh of its steps, which shows how much
+  of an early lead is left at the end.
   The papers' models are about a thousand times as large or more, so a verdict here neither confirms nor refutes their results.
 baseline: gelu
 baselines: {gpt-findings: swiglu}
+first_looks: {bert-findings: bert-first-look}
 
 claims:                        # stated before the runs; each is tested alone
   - {text: RAF gives a BERT a lower loss than GELU, paper: lower, activation: raf, model: bert-findings}
@@ -19,6 +21,15 @@ claims:                        # stated before the runs; each is tested alone
   - {text: PolyReLU has a lower loss than SwiGLU, paper: -0.012, activation: poly_relu, model: gpt-findings}
 
 experiments:                   # an activation's seeds follow each other, because they share compiled code
+  - recipe: ../femto/bert-findings.yaml
+    axes:
+      name: [bert-first-look]
+      budget.steps: [600]
+      budget.tokens: [null]    # --set may give the long runs another kind of budget
+      budget.minutes: [null]
+      model.activation.name: [gelu, raf]
+      seed: [1100, 1101, 1102, 1103, 1104, 1105]
+
   - recipe: ../femto/bert-findings.yaml
     axes:
       model.activation.name: [gelu, raf]

@@ -14,7 +14,7 @@ import pytest
 from actbench import try_activations
 from actbench.config import load_recipe
 from actbench.store import Run
-from actbench.study.launchers import AGAIN, local, open_launcher, run_tasks, template
+from actbench.study.launchers import AGAIN, local, open_launcher, run_tasks, worker
 from actbench.study.tasks import Task, TaskResult
 from actbench.training.plan import plan
 from support.commands import COMMAND
@@ -125,9 +125,9 @@ def test_each_local_job_has_its_share_of_cores_and_gpus(tiny_recipe, runs, monke
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "4,5, 6,7")
     monkeypatch.setattr("torch.cuda.device_count", lambda: 3)
     monkeypatch.setattr("torch.get_num_threads", lambda: 9)
-    monkeypatch.setattr(template, "use_threads", lambda threads: os.environ.update(THREADS=str(threads)))
+    monkeypatch.setattr(worker, "use_threads", lambda threads: os.environ.update(THREADS=str(threads)))
     monkeypatch.setattr(
-        template, "perform", lambda *_: TaskResult("{THREADS} {CUDA_VISIBLE_DEVICES}".format_map(os.environ))
+        worker, "perform", lambda *_: TaskResult("{THREADS} {CUDA_VISIBLE_DEVICES}".format_map(os.environ))
     )
     launcher = local.LocalLauncher(runs, None, jobs=4)
     launcher._context = multiprocessing.get_context("fork")  # so that the jobs have these patches
@@ -183,6 +183,17 @@ def pairs_on_two_rungs(**where):
     small = {"steps": 2, "seeds": 2, "changes": ["validation.sequences=8", "batch.sequences=2"]}
     summary = try_activations("raf", against="gelu", ladder=True, rungs=2, **small, **where)
     return [result.as_written.pairs for result in summary.results if not result.is_baseline]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("option", ["gpus_per_node", "gpus_per_task"])
+def test_slurm_gives_a_job_the_gpu_that_it_asks_for(slurm_cluster, runs, monkeypatch, option):
+    for name, value in slurm_cluster.items():
+        monkeypatch.setenv(name, value)
+    launcher = open_launcher("slurm", runs, runs / "study", {option: "1", "setup": f"env >{runs}/environment"})
+    (job,) = launcher.submit([Task("nothing", ())])
+    assert outcome(launcher, job) == "" and "SLURM_GPUS_ON_NODE=1" in (runs / "environment").read_text()
+    wait_for(lambda: not slurm_command("squeue --noheader"))
 
 
 @pytest.mark.timeout(900)
@@ -284,6 +295,7 @@ def test_sbatch_gets_options_as_typed_and_nothing_of_the_calling_job(tmp_path, m
     open_launcher("slurm", tmp_path, tmp_path, {"account": "0123", "exclusive": "false"}).submit([Task("a", ())])
     script, environment = ((tmp_path / name).read_text() for name in ("script", "env"))
     assert "--account=0123" in script and "exclusive" not in script and " -P " in script
+    assert "#SBATCH --ntasks=1\n" in script
     assert "SLURM_JOB_ID" not in environment and "SLURM_CONF" in environment and os.environ["SLURM_JOB_ID"] == "7"
 
 

@@ -53,7 +53,8 @@ def test_no_number_of_tokens_a_parameter_lifts_that_limit(tmp_path):
     family = compare(runs, "gelu")
     claim = claim_text(Claim(text="RAF wins.", activation="raf"), family)
     differences, claims = verdicts_table(family, [claim], 0, {}).to_text().split("\nClaims\n")
-    assert "head start" in differences and "head start" in claims and not claim.data["short_runs"]
+    assert "head start" not in differences and "head start" in claims and not claim.data["short_runs"]
+    assert "head start" in verdicts_table(family, [], 0, {}).to_text()
     runs[0].summary["tokens"] //= 2
     assert is_short(runs[0])
     runs[0].info["recipe"]["start"] = {"run": "earlier"}

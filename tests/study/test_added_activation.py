@@ -42,7 +42,7 @@ def all_but_activation(job):
         ("raft-glue", 6),
         ("polycom-zero-shot", 6),
         ("raft-decay", 6),  # only the recipe names the baseline
-        ("findings", 12),  # each model has its own baseline
+        ("findings", 18),  # each model has its own baseline
         ("polycom-ablations", 6),  # the baseline has many variants
         ("bert-pairs", 3),  # nothing is compared so far
     ],

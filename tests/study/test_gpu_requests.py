@@ -20,9 +20,9 @@ def pretraining(recipe, *keys):
 def warnings_of(launcher, *tasks):
     """Submits the tasks twice, which must not repeat a warning."""
     warnings = []
-    with noting_warnings(warnings):
-        launcher.submit(tasks)
-        launcher.submit(tasks)
+    for _ in range(2):
+        with noting_warnings(warnings):
+            launcher.submit(tasks)
     return warnings
 
 

@@ -13,7 +13,8 @@ from collect import collect
 
 from actbench.cli.study import _print_outcome
 from actbench.report.sections import Contents, Picture
-from actbench.study import Graph, load_study, run_study
+from actbench.study import Changes, Graph, load_study, run_study
+from actbench.study.launchers.shared_code import code_key
 from actbench.study.node import Node
 from actbench.study.selection import select
 from support import fake_runs
@@ -22,7 +23,8 @@ from support.paths import ROOT
 from support.studies import CopyingLauncher, experiment
 
 GAINS = {"raf": -0.002, "poly_norm": -0.03, "poly_relu": 0.03}
-STEPS = {"gpt-findings": 20, "bert-findings": 40}
+EARLY_GAIN = -0.038  # of RAF, on top of its lasting one
+STEPS = {"gpt-findings": 20, "bert-findings": 40, "bert-first-look": 10}
 
 
 def graph_of(name, runs, folder):
@@ -44,6 +46,8 @@ def job(tmp_path_factory, without_figures):
     for planned in load_study(Path("findings")).jobs:
         model, name, seed = planned.recipe.name, planned.recipe.model.activation.name, planned.recipe.seed
         loss = 5 + GAINS[name] + fake_runs.NOISE[seed % 6] if name in GAINS else 5.0
+        if (model, name) == ("bert-first-look", "raf"):
+            loss += EARLY_GAIN
         runs.append(fake_runs.pretrain(source, name, seed, name=model, layers=2, steps=STEPS[model], loss=loss))
     launcher = CopyingLauncher(source, folder)
     earlier = graph_of("reproduce", [fake_runs.pretrain(source, steps=20)], folder)
@@ -57,7 +61,7 @@ def job(tmp_path_factory, without_figures):
 def test_make_reproduce_trains_six_seeds_of_one_activation_after_another():
     (file,) = re.findall(r"study run (\S+)", (ROOT / "Makefile").read_text())
     planned = [(job.recipe.model.activation.name, job.recipe.seed) for job in load_study(ROOT / file).jobs]
-    names = ("gelu", "raf", "swiglu", "poly_norm", "poly_relu")
+    names = ("gelu", "raf", "gelu", "raf", "swiglu", "poly_norm", "poly_relu")
     assert planned == [(name, seed) for name in names for seed in range(1100, 1106)]
 
 
@@ -74,16 +78,38 @@ def test_each_model_has_its_own_baseline(job):
     assert "nats better than swiglu" in text and "difference of raf to gelu" in text
     assert not re.search("no finished run|comparison is possible", text)
     data = json.loads((job.report / "tables.json").read_text("utf-8"))
-    assert data["baseline"] == "gelu" and data["baselines"] == {"bert-findings": "gelu", "gpt-findings": "swiglu"}
+    assert data["baseline"] == "gelu"
+    assert data["baselines"] == {"bert-findings": "gelu", "bert-first-look": "gelu", "gpt-findings": "swiglu"}
     assert {node.activation for node in select(job.graph, ["poly_norm"]).nodes} == {"swiglu", "poly_norm"}
 
 
 def test_each_verdict_comes_with_its_last_run(job):
-    first, second = (event for event in job.events if not isinstance(event, int))
-    assert [job.events[job.events.index(table) - 1] for table in (first, second)] == [12, 24]
+    look, first, second = (event for event in job.events if not isinstance(event, int))
+    assert [job.events[job.events.index(table) - 1] for table in (look, first, second)] == [12, 24, 36]
+    assert look.title.startswith("A first look at bert-findings") and "first look" not in first.title
     final = [row.cells[1:] for row in job.outcome.verdicts.followed_by.rows]
     assert [row.cells[1:] for row in first.followed_by.rows] == final[:2]
     assert [row.cells[1:] for row in second.rows] == final[2:3] and "provisional" not in second.to_text()
+
+
+def test_the_first_look_has_the_compiled_code_of_the_long_runs():
+    recipes = [job.recipe for job in load_study(Path("findings")).jobs]
+    assert [recipe.total_steps for recipe in recipes[:24]] == [600] * 12 + [4200] * 12
+    assert list(map(code_key, recipes[:12])) == list(map(code_key, recipes[12:24]))
+
+
+@pytest.mark.parametrize("keys", [("budget.steps=2",), ("budget.steps=", "budget.tokens=9000")])
+def test_the_long_runs_still_take_any_budget(keys):
+    assert len(load_study(Path("findings"), Changes(keys)).jobs) == 42
+
+
+def test_the_ending_says_how_much_of_the_early_lead_is_left_and_doubts_only_the_others(job):
+    tables = [event for event in job.events if not isinstance(event, int)]
+    screen = " ".join("".join(table.to_text() for table in (*tables, job.outcome.verdicts)).split())
+    measured = "raf leads gelu by 0.040 nats after 10 steps. After 40 steps, 5 % [−32, 26] of that lead is left."
+    assert screen.count(measured) == 1 and f"Claim 1: In bert-findings, {measured}" in screen
+    assert screen.count("head start") == 1 and "Claims 3 and 4: A lead may be a head start" in screen
+    assert "of that lead is left" in (job.report / "report.md").read_text("utf-8").partition("# Appendix")[0]
 
 
 def test_the_rows_of_claims_keep_the_keys_that_0_5_gave_a_script(job):
@@ -94,7 +120,7 @@ def test_the_rows_of_claims_keep_the_keys_that_0_5_gave_a_script(job):
 def test_the_last_screen_ends_with_the_claims_beside_the_papers_figures(job, capsys, monkeypatch):
     monkeypatch.setattr("actbench.cli.study.terminal_width", lambda: 80)
     _print_outcome(job.outcome)
-    screen = capsys.readouterr().out.splitlines()[-20:]
+    screen = capsys.readouterr().out.splitlines()[-23:]
     assert "Claims" in screen and max(map(len, screen)) <= 80
     assert [" ".join(line.split()) for line in screen[-4:]] == [
         "3. PolyNorm has a lower loss than SwiGLU",
@@ -127,6 +153,8 @@ SHAPES = {"text": "They differ.", "activation": "raf", "about": "shapes"}
     [
         ({"baselines": {"gtp": "swiglu"}}, "baselines.gtp.*'gpt'"),
         ({"baselines": {"gpt": "swigul"}}, "baselines.gpt.*did you mean 'swiglu'"),
+        ({"first_looks": {"gpt": "gtp"}}, "first_looks.gpt.*did you mean 'gpt'"),
+        ({"first_looks": {"gpt": "gpt"}}, "first_looks.gpt.*its own first look"),
         ({"exchange_rate": True}, "exchange_rate.*one baseline"),
         ({"record": "tables.json"}, "record.*stated-NAME.json"),
         ({"claim": {"text": "It wins.", "activation": "swiglu"}}, "claim.activation.*baseline itself"),
@@ -138,5 +166,22 @@ SHAPES = {"text": "They differ.", "activation": "raf", "about": "shapes"}
 def test_a_mistake_in_its_keys_gets_one_error(study_file, tiny_recipe, keys, words):
     tiny_recipe("gpt", name="gpt", model={"n_layers": 2})
     good = {"experiments": [experiment("gpt.yaml", ["swiglu", "raf"], range(6))], "baselines": {"gpt": "swiglu"}}
+    (line,) = refusal(load_study, study_file(**good | keys)).splitlines()
+    assert re.search(words, line)
+
+
+@pytest.mark.parametrize(
+    ("keys", "words"),
+    [
+        ({"claim": {"text": "It wins.", "activation": "raf"}}, "claim.*first look too.*claim.model"),
+        ({"baselines": {"short": "raf"}}, "first_looks.gpt.*add short: gelu to baselines"),
+    ],
+)
+def test_a_first_look_has_its_models_baseline_and_decides_no_claim(study_file, tiny_recipe, keys, words):
+    tiny_recipe("gpt", name="gpt")
+    long, short = experiment("gpt.yaml", seeds=range(6)), experiment("gpt.yaml", seeds=range(6))
+    short["axes"] |= {"name": ["short"], "budget.steps": [1]}
+    good = {"experiments": [short, long], "first_looks": {"gpt": "short"}}
+    assert load_study(study_file(**good)).study.first_looks
     (line,) = refusal(load_study, study_file(**good | keys)).splitlines()
     assert re.search(words, line)

@@ -1,30 +1,31 @@
 """A local study compiles once for all seeds, rates and lengths, and each run is still as if it had trained alone."""
 
 import multiprocessing
+import os
 import signal
 import time
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from unittest import mock
 
-import psutil
 import pytest
 import torch
 
+from actbench.config import load_recipe
+from actbench.errors import Diverged
+from actbench.messages import log
 from actbench.store import Run
 from actbench.study import load_study
 from actbench.study.launchers import run_tasks
 from actbench.study.launchers.local import LocalLauncher
+from actbench.study.launchers.shared_code import can_train_in_turn, code_key, keys_worth_sharing
 from actbench.study.scheduler import Scheduler
 from actbench.training import plan
+from actbench.training.pretrain import Pretraining
 from actbench.training.runtime import hardware
-from actbench.training.shared_code.keys import can_fork, keys_worth_sharing
 from support.pretraining import results, train
 from support.studies import experiment, planned
-
-pytestmark = pytest.mark.skipif(
-    not can_fork(), reason="runs are forked from a template only on Linux, and without a GPU"
-)
 
 SMALL = {"model": {"n_layers": 1, "dropout": 0.0}, "budget": {"steps": 6}}
 COMPILED = {"compile": "always", "device": "cpu", "precision": "fp32"}
@@ -90,7 +91,7 @@ def trained(study, jobs=1):
 def test_seeds_rates_and_lengths_share_one_graph(tiny_recipe, study_file, graphs):
     recipe = tiny_recipe(**SMALL, hardware=COMPILED)
     axes = {"seed": [1, 2], "model.activation.name": ["gelu", "raf"]}
-    others = {"name": ["other"], "optimizer.lr": [3e-3], "budget.steps": [3], **axes, "seed": [1]}
+    others = {"optimizer.lr": [3e-3], "budget.steps": [3], **axes, "seed": [1]}
     study = study_file(experiments=[{"recipe": "bert.yaml", "axes": each} for each in (axes, others)])
     before = set(multiprocessing.active_children())
     runs = trained(study)
@@ -100,14 +101,12 @@ def test_seeds_rates_and_lengths_share_one_graph(tiny_recipe, study_file, graphs
     assert results(runs[3].folder) == results(train(recipe, "seed=2", "model.activation.name=raf", runs="alone").folder)
 
 
-@pytest.mark.parametrize(("code", "is_shared"), [(LEAKING, True), (COUNTING, False)], ids=["leaking", "counting"])
-def test_a_users_code_leaks_nothing_into_a_run(tiny_recipe, study_file, tmp_path, graphs, capsys, code, is_shared):
+@pytest.mark.parametrize("code", [LEAKING, COUNTING], ids=["leaking", "counting"])
+def test_a_users_code_leaks_nothing_into_a_run(tiny_recipe, study_file, tmp_path, graphs, code):
     (tmp_path / "mine.py").write_text(code)
     mine = f"{tmp_path}/mine.py:mine"
     recipe = tiny_recipe("gpt", **SMALL, hardware=COMPILED)
     _, second = trained(study_file(baseline="mine", experiments=[experiment("gpt.yaml", [mine], seeds=(1, 2))]))
-    assert (graphs() == 1) == is_shared
-    assert capsys.readouterr().err.count("cannot be shared") == (not is_shared)
     alone = train(recipe, "seed=2", f"model.activation.name={mine}", runs="alone")
     assert results(second.folder) == results(alone.folder)
 
@@ -120,7 +119,7 @@ def wait_until(condition):
     return value
 
 
-def test_a_crash_costs_one_run_and_a_stop_none(tiny_recipe, study_file, tmp_path, graphs):
+def test_neither_a_crash_nor_a_stop_costs_a_run(tiny_recipe, study_file, tmp_path, graphs):
     recipe = tiny_recipe(**SMALL | {"budget": {"steps": 150}}, hardware=COMPILED, checkpoint={"every_steps": 1000})
     study = study_file(experiments=[experiment(activations=["gelu"], seeds=(1, 2))])
     launcher = launcher_for(study)
@@ -130,14 +129,110 @@ def test_a_crash_costs_one_run_and_a_stop_none(tiny_recipe, study_file, tmp_path
         return launcher.outcome(job) or Run(tmp_path / "runs" / job.task.run_ids[0]).metrics()
 
     wait_until(lambda: has_begun(crashing))
-    (fork,) = psutil.Process(crashing.process.pid).children()
-    fork.kill()
-    assert "SIGKILL" in wait_until(lambda: launcher.outcome(crashing)).failure
+    crashing.process.kill()
+    assert wait_until(lambda: launcher.outcome(crashing)).failure is None
     wait_until(lambda: has_begun(stopped))
     launcher.stop(signal.SIGINT)
     run = Run(tmp_path / "runs" / stopped.task.run_ids[0])
-    assert graphs() == 1 and run.status == "interrupted" and (run.folder / "checkpoints" / "last.ckpt").exists()
+    assert run.status == "interrupted" and (run.folder / "checkpoints" / "last.ckpt").exists()
     assert results(trained(study)[1].folder) == results(train(recipe, "seed=2", runs="alone").folder)
+
+
+@pytest.fixture
+def attempts(tmp_path, monkeypatch):
+    """Calls `fault(run)` as each training begins. Returns a function that lists each one's seed and process."""
+    record, run = tmp_path / "attempts", Pretraining.run
+
+    def plant(fault):
+        def run_with_fault(self, stop):
+            with record.open("a") as file:
+                file.write(f"{self.recipe.seed} {os.getpid()}\n")
+            fault(self)
+            run(self, stop)
+
+        monkeypatch.setattr(Pretraining, "run", run_with_fault)
+        return lambda: [tuple(map(int, line.split())) for line in record.read_text().splitlines()]
+
+    return plant
+
+
+def test_a_run_that_fails_in_a_worker_is_done_alone_like_all_later_ones(
+    tiny_recipe, study_file, graphs, attempts, capsys
+):
+    def fail_in_a_worker(training):
+        if hardware._keeps_code and training.recipe.seed > 1:
+            raise RuntimeError("no threads here")
+
+    recipe = tiny_recipe(**SMALL, hardware=COMPILED)
+    made = attempts(fail_in_a_worker)
+    runs = trained(study_file(experiments=[experiment(activations=["gelu"], seeds=(1, 2, 3, 4))]))
+    seeds, processes = zip(*made(), strict=True)
+    assert seeds == (1, 2, 2, 3, 4) and processes[0] == processes[1] and len(set(processes)) == 4
+    assert capsys.readouterr().err.count("process of its own: RuntimeError: no threads here") == 1
+    assert results(runs[1].folder) == results(train(recipe, "seed=2", runs="alone").folder)
+
+
+@pytest.mark.parametrize(("error", "seeds"), [(Diverged, (1, 2, 3)), (ValueError, (1, 1, 2, 3))])
+def test_a_run_that_is_at_fault_itself_still_fails(tiny_recipe, study_file, graphs, attempts, capsys, error, seeds):
+    def fail_first_seed(training):
+        if training.recipe.seed == 1:
+            raise error("its own fault")
+
+    tiny_recipe(**SMALL, hardware=COMPILED)
+    made = attempts(fail_first_seed)
+    runs = trained(study_file(experiments=[experiment(activations=["gelu"], seeds=(1, 2, 3))]))
+    assert [run.manifest is not None for run in runs] == [False, True, True]
+    made_seeds, processes = zip(*made(), strict=True)
+    assert made_seeds == seeds and processes[0] != processes[-2] == processes[-1]
+    assert "warning" not in capsys.readouterr().err
+
+
+def test_one_job_ends_a_model_before_it_keeps_code_for_the_next(tiny_recipe, study_file, tmp_path, graphs, capsys):
+    tiny_recipe(**SMALL, hardware=COMPILED)
+    short, long = experiment(), experiment()
+    short["axes"] |= {"name": ["short"], "budget.steps": [2]}
+    study, ended = study_file(experiments=[short, long]), []
+    run_tasks(launcher_for(study), tasks_of(study), lambda task, _: ended.append(task.recipe) or [], "stopped")
+    assert [recipe.total_steps for recipe in ended] == [2, 2, 6, 6] and graphs() == 3
+    assert capsys.readouterr().err.count("once for all its runs") == 2
+
+
+def test_a_run_with_a_logger_gets_a_process_of_its_own(tiny_recipe):
+    assert can_train_in_turn(load_recipe(tiny_recipe()))
+    assert not can_train_in_turn(load_recipe(tiny_recipe(), ["logging.trackio=true"]))
+
+
+def test_a_warning_reaches_the_user_while_its_run_goes_on(tiny_recipe, study_file, tmp_path, graphs, attempts):
+    def warn_and_wait(training):
+        log.warning("this is slow")
+        wait_until((tmp_path / "heard").exists)
+
+    tiny_recipe(**SMALL)
+    attempts(warn_and_wait)
+    study = study_file(experiments=[experiment(activations=["gelu"])])
+    launcher = launcher_for(study)
+    launcher.logs = tmp_path / "logs"
+    launcher.on_warning = lambda task, warning: (tmp_path / "heard").write_text(warning)
+    run_tasks(launcher, tasks_of(study), lambda task, result: [], "stopped")
+    assert (tmp_path / "heard").read_text() == "this is slow" and planned(study).finished()
+
+
+def test_a_worker_whose_compiler_has_failed_trains_no_other_run(tiny_recipe, study_file, graphs, attempts):
+    def stop_compiling(training):
+        if training.recipe.seed == 1:
+            training._fall_back("it is broken")
+
+    tiny_recipe(**SMALL, hardware=COMPILED)
+    made = attempts(stop_compiling)
+    runs = trained(study_file(experiments=[experiment(activations=["gelu"], seeds=(1, 2))]))
+    assert [run.info["hardware"]["compiled"] for run in runs] == [False, True]
+    assert len({process for _, process in made()}) == 2
+
+
+@pytest.mark.parametrize("change", ["batch.sequences=4", "batch.length=16", "model.d_ff=48", "hardware.precision=bf16"])
+def test_another_shape_or_precision_is_other_code(tiny_recipe, change):
+    file = tiny_recipe()
+    assert code_key(load_recipe(file, [change])) != code_key(load_recipe(file))
 
 
 def test_compiling_pays_for_runs_together_whichever_are_finished(tiny_recipe, study_file, graphs, monkeypatch):
@@ -164,17 +259,18 @@ def test_compiling_pays_for_runs_together_whichever_are_finished(tiny_recipe, st
 def test_the_compiler_is_readied_only_on_a_spare_core_and_for_compiled_runs(tmp_path, study, jobs, processes):
     launcher = LocalLauncher(tmp_path, None, jobs)
     launcher._context = mock.Mock()
-    with mock.patch("actbench.training.shared_code.keys.has_compiler", return_value=True):
+    with mock.patch("actbench.study.launchers.shared_code.has_compiler", return_value=True):
         launcher.prepare([job.recipe for job in load_study(Path(study)).jobs])
     assert launcher._context.Process.call_count == processes
 
 
-def test_no_run_is_forked_beside_a_gpu(tiny_recipe, study_file, graphs):
+@pytest.mark.parametrize(("device", "n_keys"), [("cpu", 2), ("cuda", 2), ("mps", 0)])
+def test_code_is_shared_on_each_device_that_compiles(tiny_recipe, study_file, graphs, monkeypatch, device, n_keys):
+    monkeypatch.setattr("actbench.study.launchers.shared_code.has_compiler", lambda device: device != "mps")
     tiny_recipe(**SMALL, hardware=COMPILED)
     plans = [node.plan for node in planned(study_file(experiments=[experiment(seeds=(1, 2))])).nodes]
-    assert len(keys_worth_sharing(plans)) == 2
-    with mock.patch("torch.accelerator.device_count", return_value=1):
-        assert not keys_worth_sharing(plans)
+    plans = [replace(plan, hardware=replace(plan.hardware, device=device)) for plan in plans]
+    assert len(keys_worth_sharing(plans)) == n_keys
 
 
 def test_without_a_compiler_a_study_says_once_how_much_longer_it_takes(tiny_recipe, study_file, monkeypatch, capsys):
@@ -190,13 +286,13 @@ def test_without_a_compiler_a_study_says_once_how_much_longer_it_takes(tiny_reci
 @pytest.mark.timeout(900)
 @pytest.mark.xdist_group("both cores")
 @pytest.mark.parametrize("threads", ["1", "2"])  # one graph, or one for each block
-def test_forks_use_real_kernels_and_compile_more(tiny_recipe, study_file, installed, tmp_path, threads):
-    """Coefficients that are unfrozen need a graph that the template does not have."""
+def test_real_kernels_give_a_worker_the_bits_of_a_run_alone(tiny_recipe, study_file, installed, tmp_path, threads):
+    """Coefficients that are unfrozen need a second graph, which the second run must not take too early."""
     model = SMALL["model"] | {"activation": {"name": "poly_relu"}}
     recipe = tiny_recipe("gpt", model=model, hardware=COMPILED, optimizer={"activation": {"unfreeze_after": 2}})
     study = study_file(baseline="poly_relu", experiments=[{"recipe": "gpt.yaml", "axes": {"seed": [1, 2]}}])
     run = partial(installed, check=0, timeout=600, OMP_NUM_THREADS=threads)
-    assert "cannot be shared" not in run("study", "run", study, "--jobs", 1).stderr
+    assert "warning" not in run("study", "run", study, "--jobs", 1).stderr
     run("pretrain", "-r", recipe, "--set", "seed=2", "--runs", "alone")
     (alone,) = (tmp_path / "alone").glob("*-s2-*")
     assert results(tmp_path / "runs" / alone.name) == results(alone) and Run(alone).info["hardware"]["compiled"]

@@ -304,3 +304,19 @@ def test_a_warning_that_runs_give_in_their_logs_is_passed_on_once(study, launche
     launcher.outcome = in_its_log
     carry_out(study(experiment()), launcher, messages=(messages := []))
     assert messages.count("warning: this is slow") == 1
+
+
+def test_a_study_prints_a_line_for_each_task_and_each_warning_once(study, actbench, tmp_path):
+    """Each run's fine-tuning warns of the length, and of its own number of cut examples."""
+    follow_up = finetuning(tmp_path, tasks=("sst2", "mrpc"), length=512) | {"draws": "per_pair"}
+    for split in ("train", "dev"):
+        rows = "".join(f"{'stone ' * 2 * n}{split}\t{n % 2}\n" for n in range(40))
+        (tmp_path / "SST-2" / f"{split}.tsv").write_text(f"sentence\tlabel\n{rows}")
+    path = study(experiment(activations=["gelu"], seeds=(0, 1), follow_ups=[follow_up]))
+    lines = actbench("study", "run", path, check=0).stderr.splitlines()
+    while_running = lines[lines.index("finished runs: 0; tasks to do: 4") + 2 : -2]
+    warnings = [line for line in while_running if line.startswith("warning: ")]
+    assert [line[:5] for line in while_running if line not in warnings] == ["[1/4]", "[2/4]", "[3/4]", "[4/4]"]
+    for words in ("length is 32, not 512", "examples are cut"):
+        assert sum(words in line for line in warnings) == 1
+    assert "epoch  1 of 1" in "".join(file.read_text() for file in (tmp_path / "runs/small/logs").iterdir())

@@ -33,7 +33,8 @@ SelectType=select/cons_tres
 SelectTypeParameters=CR_CPU
 SlurmdParameters=config_overrides
 ReturnToService=2
-NodeName=node1 NodeHostname={host} NodeAddr=127.0.0.1 CPUs=3 State=UNKNOWN
+GresTypes=gpu
+NodeName=node1 NodeHostname={host} NodeAddr=127.0.0.1 CPUs=3 Gres=gpu:1 State=UNKNOWN
 PartitionName=all Nodes=ALL Default=YES MaxTime=INFINITE State=UP
 """
 
@@ -54,6 +55,7 @@ def slurm(folder):
         ports = first.getsockname()[1], second.getsockname()[1]
     host = socket.gethostname().partition(".")[0]
     (folder / "slurm.conf").write_text(CONFIGURATION.format(host=host, folder=folder, ports=ports))
+    (folder / "gres.conf").write_text("Name=gpu File=/dev/null\n")  # any device's file passes for a GPU
     variables = {"SLURM_CONF": str(folder / "slurm.conf"), "PATH": PATH}
     env = {**os.environ, **variables}
     subprocess.run(["mungekey", "--create", "--keyfile", folder / "munge.key"], env=env, check=True)

@@ -28,9 +28,17 @@ MEANS_APART = "The means over tasks are corrected among themselves."
 
 
 def verdicts_table(
-    family: Family, claims: Sequence[ClaimText], not_begun: int, worth: Mapping[Comparison, Worth]
+    family: Family,
+    claims: Sequence[ClaimText],
+    not_begun: int,
+    worth: Mapping[Comparison, Worth],
+    *,
+    is_last: bool = True,
 ) -> Table:
-    """A row for each paired difference, followed by the tables of tasks and claims. `not_begun` runs are missing."""
+    """A row for each paired difference, followed by the tables of tasks and claims. `not_begun` runs are missing.
+
+    Only the last tables of a study say that a lead may be a head start, and they say it once.
+    """
     diverged = [run.id for run in family.unfinished if run.diverged]
     rows = []
     by_cohort = grouped(family.all + family.means, lambda comparison: comparison.cohort)
@@ -60,7 +68,8 @@ def verdicts_table(
         number("p", show=p_value),
         text("verdict", show=in_words),
     ]
-    notes = length_notes(family.all)
+    notes = length_notes(family.all, with_limit=is_last and not any(claim.has_one_length for claim in claims))
+    notes = [note for note in notes if all(note not in claim.courses for claim in claims)]
     notes.append(f"{CORRECTED} {PROVISIONAL}" if not_begun or family.unfinished else CORRECTED)
     if any(comparison.difference for comparison in family.means):
         notes.append(MEANS_APART)
@@ -75,7 +84,8 @@ def verdicts_table(
     for comparison, of_activation in worth.items():
         notes.append(worth_sentence(f"In {comparison.cohort.name}, {comparison.variant.label}", of_activation))
     differences = Table.of("verdicts", TITLE, columns, rows, notes)
-    tables = [table for table in (differences, *suite_tables(family), claims_table(claims)) if table.rows]
+    tables = [differences, *suite_tables(family), claims_table(claims, is_last=is_last)]
+    tables = [table for table in tables if table.rows]
     return _chained(*tables) if tables else differences
 
 
@@ -83,7 +93,7 @@ def _chained(first: Table, *others: Table) -> Table:
     return replace(first, followed_by=_chained(*others)) if others else first
 
 
-def claims_table(claims: Sequence[ClaimText]) -> Table:
+def claims_table(claims: Sequence[ClaimText], *, is_last: bool = True) -> Table:
     """A row for each claim: the paper's figure, ours, the verdict, and the size and length at which it holds."""
     rows = []
     numbers: dict[str, list[str]] = {}  # of the claims that a note is about
@@ -93,12 +103,13 @@ def claims_table(claims: Sequence[ClaimText]) -> Table:
         # No column shows these two, but scripts for 0.5.0 read them from `Outcome.verdicts`.
         rows.append(row | {"difference": row["ours"], "limit": LIMIT if cells.steps else ""})
         reasons = claim.reasons if claim.verdict == "cannot be judged" else ()
-        for note in (*reasons, *claim.cautions):
+        limit = [LIMIT] if is_last and claim.has_one_length else []
+        for note in (*claim.courses, *limit, *reasons, *claim.cautions):
             numbers.setdefault(note, []).append(str(position))
     columns = [text("claim"), number("ours [95 %]", "ours"), text("verdict"), number("parameters"), number("steps")]
     if any(claim.row.paper for claim in claims):
         columns.insert(1, number("the paper", "paper"))
-    notes = [LIMIT] if any(claim.row.steps for claim in claims) else []
+    notes = []
     for note, of_note in numbers.items():
         which = f"Claim{'s' if len(of_note) > 1 else ''} {join(of_note)}"
         notes.append(note if len(of_note) == len(claims) else f"{which}: {note}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from multiprocessing.connection import Connection
@@ -16,19 +16,19 @@ from typing import Any
 from actbench.config import Recipe
 from actbench.config.section import Positive, Section
 from actbench.messages import log
-from actbench.store import identity_hash
-from actbench.study.launchers.template import Compiled, Order, do_task, prepare_compiler, result_of, serve_as_template
+from actbench.store import Run, identity_hash
+from actbench.study.launchers.shared_code import can_train_in_turn, code_key, compiles_tiny_models
+from actbench.study.launchers.worker import Order, do_task, prepare_compiler, result_of, train_in_turn
 from actbench.study.tasks import Task, TaskResult
 from actbench.training.identity import activation_tag
 from actbench.training.runtime import footprint, machine
 from actbench.training.runtime.hardware import choose
 from actbench.training.runtime.machine import visible_gpus
 from actbench.training.runtime.processes import fork_server
-from actbench.training.shared_code.keys import code_key, compiles_tiny_models
 
 # A fork server imports these once and forks a clean process per task, which has no import cost and inherits no other
 # task's memory or threads.
-PRELOADED = ["actbench.training.pretrain", "actbench.training.finetuning.finetune", "actbench.study.launchers.template"]
+PRELOADED = ["actbench.training.pretrain", "actbench.training.finetuning.finetune", "actbench.study.launchers.worker"]
 JOBS_PER_GPU = 4  # of models so small that their kernels leave it idle most of the time
 SMALL_FOR_GPU = 5_000_000  # parameters
 
@@ -37,7 +37,7 @@ class Options(Section):
     """The options of --launcher-set."""
 
     jobs: Positive = 1  # how many tasks at once
-    quiet: bool = False  # whether a single job also writes its messages to a log, as several jobs do
+    quiet: bool = True  # whether a single job writes its messages to a log, as several jobs do
 
 
 def open_launcher(runs: Path, folder: Path, options: Options) -> LocalLauncher:
@@ -51,17 +51,24 @@ class Job:
 
     task: Task
     log: Path | None
-    code: str | None = None  # the key of the compiled code that it shares with others. Its process is then a template
-    is_compiling: bool = False  # its template has not yet begun a run
+    code: str | None = None  # the key of the compiled code that it shares with others. Its process is then a worker
+    failure_in_worker: str | None = None  # why it is done once more, in a process of its own
+    sent: TaskResult | None = None  # by its process, which may not have ended yet
     process: Any = None
     pipe: tuple[Connection, ...] = ()  # both ends stay open here, so that a killed process is no end of file
     gpus: list[str] = field(default_factory=list)
 
+    @property
+    def model(self) -> str | None:
+        """The name of a pre-training's recipe."""
+        return self.task.recipe.name if self.task.recipe else None
+
 
 class LocalLauncher:
-    """Forks a process for each task. Where several run at once, each writes its messages to a file in `folder`/logs.
+    """Forks a process for each task. It writes its messages to a file in `folder`/logs, unless it is the only job
+    and not `quiet`. Its warnings then go to `on_warning` too, at once.
 
-    Tasks start in their order, except that runs which share compiled code follow each other in one template.
+    Tasks start in their order, except that runs which share compiled code follow each other in one worker.
     """
 
     def __init__(self, runs: Path, folder: Path | None, jobs: int = 1, quiet: bool = False):
@@ -69,6 +76,9 @@ class LocalLauncher:
         self.logs = folder / "logs" if folder and (quiet or jobs > 1) else None
         self.queued: list[Job] = []
         self.running: list[Job] = []
+        self.on_warning: Callable[[Task, str], None] = lambda task, warning: log.warning(warning)
+        self.announced: set[str] = set()  # the keys of the code that has been compiled
+        self.has_workers = True  # until a run has failed in one, and succeeded alone
 
     @cached_property
     def _context(self) -> ForkServerContext:
@@ -84,8 +94,7 @@ class LocalLauncher:
         jobs = []
         for task in tasks:
             log_file = self.logs / log_name(task) if self.logs else None
-            code = code_key(task.recipe) if task.recipe and task.shares_code else None
-            jobs.append(Job(task, log_file, code))
+            jobs.append(Job(task, log_file, self._shared_code(task)))
         self.queued += jobs
         return jobs
 
@@ -95,10 +104,15 @@ class LocalLauncher:
             self._start(self._next_job())
         if job.process is None:
             return None
-        result = self._result_of_template(job) if job.code else self._result_of_process(job)
+        result = self._result(job)
         if result is None:
             return None
-        self._release(job)
+        self._release(job, result)
+        if result.failure is not None and job.code and not self._run(job).diverged:
+            self._queue_alone(job, result.failure)
+            return None
+        if result.failure is None and job.failure_in_worker is not None:
+            self._stop_sharing(job)
         return replace(result, where=f"see {job.log}") if job.log and job.log.exists() else result
 
     def stop(self, signal_number: int) -> None:
@@ -110,20 +124,26 @@ class LocalLauncher:
         self.running.clear()
         self.queued.clear()
 
+    def _shared_code(self, task: Task) -> str | None:
+        """The key of the task's compiled code; None if it gets a process of its own."""
+        if self.has_workers and task.shares_code and task.recipe and can_train_in_turn(task.recipe):
+            return code_key(task.recipe)
+        return None
+
     def _next_job(self) -> Job:
-        """The first queued job whose code no template has. Only if there is none is the same code loaded twice."""
-        in_templates = {job.code for job in self.running if job.code}
-        return next((job for job in self.queued if job.code not in in_templates), self.queued[0])
+        """The first queued job whose code no worker has. Only if there is none is the same code loaded twice."""
+        in_workers = {job.code for job in self.running if job.code}
+        return next((job for job in self.queued if job.code not in in_workers), self.queued[0])
 
     def _start(self, job: Job) -> None:
         jobs_on = Counter(gpu for other in self.running for gpu in other.gpus)
         devices = job.task.recipe.hardware.devices if job.task.recipe else 1
         job.gpus = sorted(visible_gpus(), key=lambda gpu: jobs_on[gpu])[:devices]
         job.pipe = self._context.Pipe()
-        job.is_compiling = job.code is not None
-        if job.code and all(other.code != job.code for other in self.running):
+        if job.code and job.code not in self.announced:
+            self.announced.add(job.code)
             log.info(f"compiling {_subject(job)}, once for all its runs")
-        target = serve_as_template if job.code else do_task
+        target = train_in_turn if job.code else do_task
         job.process = self._context.Process(target=target, args=(job.pipe[1], self._order(job)))
         self.queued.remove(job)
         self.running.append(job)  # before starting it, so that a signal here leaves no orphan
@@ -134,65 +154,79 @@ class LocalLauncher:
             job.log.parent.mkdir(parents=True, exist_ok=True)
         return Order(job.task, self.runs, job.log, max(1, machine.threads() // self.jobs), job.gpus)
 
-    def _result_of_process(self, job: Job) -> TaskResult | None:
-        if job.process.is_alive():
-            return None
-        return result_of(_received(job), job.process.exitcode)
-
-    def _result_of_template(self, job: Job) -> TaskResult | None:
+    def _result(self, job: Job) -> TaskResult | None:
+        """None until the job's process has ended or, if it is a worker, has sent a result."""
         has_ended = not job.process.is_alive()  # asked first, so that its last message cannot be missed
-        message = _received(job)
-        if isinstance(message, Compiled):
-            job.is_compiling = False
-            if message.obstacle:
-                self._queue_without_template(job, message.obstacle)
-            return None
-        if message is not None or not has_ended:
-            return message
-        result = result_of(None, job.process.exitcode)
-        if job.is_compiling:
-            self._queue_without_template(job, result.reason)
-            return None
-        return result
+        while job.pipe[0].poll():
+            message = job.pipe[0].recv()
+            if isinstance(message, TaskResult):
+                job.sent = message
+            else:
+                self.on_warning(job.task, message)
+        if has_ended:
+            return result_of(job.sent, job.process.exitcode)
+        return job.sent if job.code else None
 
-    def _queue_without_template(self, job: Job, reason: str) -> None:
-        """Gives a process of its own to the job, whose template was of no use, and to all that have its code."""
-        log.warning(f"the compiled code of {_subject(job)} cannot be shared, so each run starts anew: {reason}")
-        for other in (job, *self._queued_like(job)):
-            other.code = None
-        self._release(job)
-        job.process = None
-        self.queued.insert(0, job)
+    def _run(self, job: Job) -> Run:
+        """The run of a pre-training."""
+        return Run(self.runs / job.task.run_ids[0])
 
-    def _release(self, job: Job) -> None:
-        """Hands the job's template on to the next run with the same code. Any other process ends here."""
-        waiting = self._queued_like(job)
-        if waiting and job.process.is_alive():
-            successor = waiting[0]
+    def _release(self, job: Job, result: TaskResult) -> None:
+        """Hands the job's worker on to the next run with the same code. Any other process ends here."""
+        successor = self._successor(job)
+        if successor and self._leaves_worker_sound(job, result):
             successor.process, successor.pipe, successor.gpus = job.process, job.pipe, job.gpus
             self.queued.remove(successor)
             self.running.append(successor)
             job.pipe[0].send(self._order(successor))
         else:
-            job.process.kill()  # a template has nothing to save
+            job.pipe[0].send(None)
             job.process.join()
             for end in job.pipe:
                 end.close()
         self.running.remove(job)
 
-    def _queued_like(self, job: Job) -> list[Job]:
-        return [other for other in self.queued if job.code and other.code == job.code]
+    def _successor(self, job: Job) -> Job | None:
+        """The next run with the job's code, unless that is another model's while runs of this one lack a worker.
+
+        A first look would otherwise wait for its model's long runs.
+        """
+        alike = [other for other in self.queued if job.code and other.code == job.code]
+        if not alike:
+            return None
+        in_workers = {other.code for other in self.running if other.code}
+        waiting = {other.model for other in self.queued if other.code not in in_workers}
+        return alike[0] if alike[0].model == job.model or job.model not in waiting else None
+
+    def _leaves_worker_sound(self, job: Job, result: TaskResult) -> bool:
+        """After an error, also one of the compiler that the run has survived, the worker's state is not known."""
+        if result.failure is not None or not job.process.is_alive():
+            return False
+        run = self._run(job)
+        return run.manifest is not None and run.info["hardware"]["compiled"]
+
+    def _queue_alone(self, job: Job, failure: str) -> None:
+        """A speed-up must not cost a result. So a run that has failed in a worker is next, in a process of its own."""
+        job.code = job.process = job.sent = None
+        job.failure_in_worker = failure
+        self.queued.insert(0, job)
+
+    def _stop_sharing(self, job: Job) -> None:
+        """The job has succeeded alone, so its worker was at fault. The runs are still compiled, and keep their bits."""
+        if self.has_workers:
+            log.warning(
+                f"{_subject(job)} failed with shared code and succeeded alone, so each run now gets a process of "
+                f"its own: {job.failure_in_worker}"
+            )
+        self.has_workers = False
+        for other in self.queued:
+            other.code = None
 
 
 def _subject(job: Job) -> str:
     """The model and the activation of a job that shares its code."""
     assert job.task.recipe is not None
     return f"{job.task.recipe.name} with {activation_tag(job.task.recipe.model)}"
-
-
-def _received(job: Job) -> Any:
-    """The next message from the job's process; None if there is none yet."""
-    return job.pipe[0].recv() if job.pipe[0].poll() else None
 
 
 def log_name(task: Task) -> str:

@@ -91,7 +91,8 @@ def open_launcher(runs: Path, folder: Path, options: CheckedOptions) -> SlurmLau
     values = options.model_dump(exclude={"keep_jobs", "max_num_timeout"}, exclude_none=True)
     if not options.exclusive:
         del values["exclusive"]
-    values["additional_parameters"] = {"requeue": True, **(options.additional_parameters or {})}
+    # sbatch takes gpus_per_task only with a number of tasks.
+    values["additional_parameters"] = {"requeue": True, "ntasks": 1, **(options.additional_parameters or {})}
     if "cpus_per_gpu" not in values:
         cpus = values.setdefault("cpus_per_task", 1)
         values["srun_args"] = [f"--cpus-per-task={cpus}", *(options.srun_args or [])]  # since 22.05 not inherited
@@ -216,7 +217,7 @@ class SlurmLauncher:
         self.active.discard(job)
         if result.failure is not None:
             return replace(result, where=f"job {job}, log: {paths.stderr}")
-        return TaskResult(again=result.again or job in self.partial)
+        return replace(result, again=result.again or job in self.partial)
 
     def stop(self, signal_number: int) -> None:
         """After Ctrl-C and without `keep_jobs`, makes all jobs save their state and exit. Otherwise they continue."""

@@ -4,11 +4,14 @@ import logging
 import os
 import re
 import shutil
+import sys
+import sysconfig
 import time
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from importlib.util import find_spec
+from pathlib import Path
 from typing import Any, cast
 
 import torch
@@ -37,7 +40,9 @@ TINY_COMPILER: dict[str, Any] = {
 }
 # Logs a traceback if a backward graph of any shape does not compile. The backward pass then raises the same error.
 BACKWARD_LOG = "torch._functorch._aot_autograd.graph_compile"
-NO_COMPILER = "training without a compiler: slower, a small model takes up to twice as long (install g++ or clang++)"
+USUAL_CXX = "clang++" if sys.platform == "darwin" else "g++"  # torch calls this, or what CXX names, and no other
+GET_CXX = f"install {USUAL_CXX}, or name another C++ compiler in CXX"
+NO_COMPILER = f"training without a compiler: slower, a small model takes up to twice as long ({GET_CXX})"
 
 SINGLE: dict[str, Any] = {"strategy": "single", "devices": 1, "nodes": 1}
 # The values that a run's record leaves out.
@@ -115,7 +120,8 @@ def choose(section: HardwareSection, width: int | None = None, *, compile_key: s
     if device == "mps" and section.processes > 1:
         raise BadInput(Problem("mps supports only one device", key="hardware.strategy", hint="single"))
     if section.compile == "always" and not has_compiler(device):
-        raise BadInput(Problem(f"no compiler found for {device}", key=compile_key, hint="use auto or never"))
+        hint = f"{GET_CXX}; or use auto or never" if device == "cpu" else "use auto or never"
+        raise BadInput(Problem(f"no compiler found for {device}", key=compile_key, hint=hint))
     compiled = section.compile != "never" and has_compiler(device)
     precision = section.precision
     if precision == "auto":
@@ -154,7 +160,7 @@ def has_compiler(device: str) -> bool:
     """Whether torch can compile: it needs a C++ compiler for the CPU, triton and a C compiler for CUDA."""
     if device == "cuda":
         return find_spec("triton") is not None and any(map(shutil.which, ("cc", "gcc", "clang")))
-    return device == "cpu" and any(map(shutil.which, (os.environ.get("CXX", "g++"), "g++", "clang++")))
+    return device == "cpu" and shutil.which(os.environ.get("CXX", USUAL_CXX)) is not None
 
 
 def compiler_error(error: Exception) -> str:
@@ -162,7 +168,13 @@ def compiler_error(error: Exception) -> str:
     if "Python.h" in str(error):
         return "Python's headers are missing (on Debian and Ubuntu: apt install python3-dev)"
     diagnostic = re.search(r": ((?:fatal )?error: .{1,200})", str(error))
-    return diagnostic[1] if diagnostic else first_line(error).rstrip(":")
+    if diagnostic is None:
+        return first_line(error).rstrip(":")
+    # torch gives the linker these folders without quotes (pytorch/pytorch#191010).
+    for folder in (str(Path(torch.__file__).parent), sysconfig.get_config_var("LIBDIR") or ""):
+        if " " in folder and re.search(r"\bld\b|linker", str(error)):
+            return f"torch cannot link with a space in the path '{folder}', so install it in a folder without one"
+    return diagnostic[1]
 
 
 def compile_for_training(model: Bert | Gpt, recipe: Recipe, hardware: Hardware) -> None:
@@ -238,18 +250,20 @@ def warm_up_compiler(model: Finetuned, batch_sizes: Collection[int]) -> None:
 
 
 def keep_compiled_code() -> None:
-    """Has the later models of this process and of its forks use the graphs of its first, which must be like them."""
+    """Has the later models of this process use the graphs of its first, which must be like them."""
     global _keeps_code
     _keeps_code = True
-    COMPILER["compile_threads"] = 1  # a fork would inherit the compiler's pool without its threads, and wait for them
 
 
 def reset_compiler(n_layers: int) -> None:
-    """Clears compiled graphs, which would otherwise count against the next model's recompile limit."""
-    if not _keeps_code:
-        torch.compiler.reset()
+    """Keeps earlier models' graphs from counting against the next one's recompile limit, past which it runs eagerly."""
     config = torch.compiler.config
-    config.recompile_limit = max(config.recompile_limit, GRAPHS_PER_LAYER * n_layers)
+    n_graphs = GRAPHS_PER_LAYER * n_layers
+    if _keeps_code:
+        config.recompile_limit += n_graphs
+    else:
+        torch.compiler.reset()
+        config.recompile_limit = max(config.recompile_limit, n_graphs)
 
 
 def _compile_method(module: nn.Module, method: str, *, dynamic: bool, **options: Any) -> None:

@@ -258,3 +258,26 @@ def test_openmp_takes_the_wait_policy(installed, tiny_recipe, monkeypatch):
     monkeypatch.delenv("OMP_WAIT_POLICY", raising=False)
     shown = installed("pretrain", "-r", tiny_recipe(), "--dry-run", check=0, OMP_DISPLAY_ENV="verbose").stderr
     assert set(re.findall(r"GOMP_SPINCOUNT = '(\d+)'", shown)) == {"0"}
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="on a Mac, torch calls clang++")
+@pytest.mark.parametrize(
+    ("installed", "cxx", "is_found"),
+    [("g++", None, True), ("clang++", None, False), ("clang++", "clang++", True), ("g++", "clang++", False)],
+)
+def test_only_the_compiler_that_torch_would_call_counts(tmp_path, monkeypatch, installed, cxx, is_found):
+    (tmp_path / installed).touch(mode=0o755)
+    monkeypatch.setattr(os, "environ", {"PATH": str(tmp_path)} | ({"CXX": cxx} if cxx else {}))
+    assert hardware.has_compiler("cpu") == is_found
+    if not is_found:
+        assert "install g++, or name another C++ compiler in CXX" in refusal(
+            hardware.choose, HardwareSection(device="cpu", compile="always")
+        )
+
+
+def test_a_space_in_the_path_of_torch_is_named_where_linking_fails(monkeypatch):
+    linking = RuntimeError("/usr/bin/ld: cannot find Projects/torch/lib\ncollect2: error: ld returned 1 exit status")
+    assert hardware.compiler_error(linking) == "error: ld returned 1 exit status"
+    monkeypatch.setattr(torch, "__file__", "/home/My Projects/torch/__init__.py")
+    assert "a space in the path '/home/My Projects/torch'" in hardware.compiler_error(linking)
+    assert hardware.compiler_error(RuntimeError("main.cpp:3: error: no such type")) == "error: no such type"

@@ -1,0 +1,39 @@
+"""Joins a model's comparisons to those of its first look: the same model and seeds, after fewer steps."""
+
+from collections.abc import Mapping
+
+from actbench.analysis.cohorts import grouped, setup
+from actbench.analysis.comparisons import Comparison, Family, results
+from actbench.analysis.courses import course_of
+from actbench.analysis.estimates import pair_up
+from actbench.analysis.statistics import mean_by_pretraining
+
+
+def add_first_looks(family: Family, first_looks: Mapping[str, str]) -> None:
+    """Marks the first looks, and gives each difference in their models' validation loss its course."""
+    on_loss = [each for each in family.all if each.cohort.measure == "pretrain"]
+    by_model = grouped(on_loss, lambda each: each.variant.first.recipe.name)
+    for model, first_look in first_looks.items():
+        early_ones = by_model.get(first_look, [])
+        for early in early_ones:
+            early.is_first_look = True
+        for late in by_model.get(model, []):
+            for early in early_ones:
+                if late.partner and _without_length(early) == _without_length(late) and _steps(early) < _steps(late):
+                    late.course = course_of(_by_seed(early), _by_seed(late), _steps(early), _steps(late))
+
+
+def _without_length(comparison: Comparison) -> object:
+    """What a first look shares with its model. The best rate depends on the length, so that may differ too."""
+    sides = comparison.variant.label, comparison.partner.label if comparison.partner else None
+    return sides, setup(comparison.variant.first, ["budget.steps", "budget.tokens", "budget.minutes", "optimizer.lr"])
+
+
+def _by_seed(comparison: Comparison) -> dict[int, float]:
+    """The differences of its pairs."""
+    assert comparison.partner is not None
+    return mean_by_pretraining(pair_up(results(comparison.variant), results(comparison.partner)))
+
+
+def _steps(comparison: Comparison) -> int:
+    return comparison.variant.first.summary["steps"]

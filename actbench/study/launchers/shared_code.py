@@ -1,0 +1,71 @@
+"""Which runs can share their compiled code, and whether compiling pays for them together.
+
+Compiling a small model takes about as long as training it. But six seeds of one recipe compile to the same code. So a
+local study compiles once, in a worker that then trains those runs in turn (worker.py).
+"""
+
+from collections.abc import Sequence
+
+from actbench.activations.registry import is_built_in
+from actbench.config import Recipe
+from actbench.config.placement import coefficient_settings, placement
+from actbench.nn.size import with_gelu
+from actbench.training.plan import Plan, is_long_enough_to_compile
+from actbench.training.runtime.hardware import choose, has_compiler, is_tiny
+from actbench.training.runtime.loggers import enabled_loggers
+
+SECTIONS = {"model", "corpus", "tokenizer", "batch", "hardware"}  # of a recipe: these decide what a step computes
+
+
+def code_key(recipe: Recipe) -> str:
+    """Is equal for recipes that compile to the same code, such as those that differ only in seed, rate or length."""
+    settings = coefficient_settings(recipe.optimizer, list(placement(recipe.model)))
+    frozen = [slot for slot, setting in settings.items() if setting.frozen or setting.unfreeze_after]
+    return f"{recipe.model_dump_json(include=SECTIONS)} {frozen}"
+
+
+def keys_worth_sharing(plans: Sequence[Plan]) -> frozenset[str]:
+    """The `code_key`s of those runs of a study that are compiled once for several.
+
+    If that pays for one activation, it holds for all in the same model, so that the runs of a pair agree.
+    """
+    by_key: dict[str, list[Plan]] = {}
+    for plan in filter(_can_share, plans):
+        by_key.setdefault(code_key(plan.recipe), []).append(plan)
+    models = {_model_key(group[0].recipe) for group in by_key.values() if len(group) > 1 and _pays(group)}
+    return frozenset(key for key, group in by_key.items() if _model_key(group[0].recipe) in models)
+
+
+def compiles_tiny_models(recipes: Sequence[Recipe]) -> bool:
+    """Whether tiny models among these runs will share code for the CPU, as far as that is known before planning."""
+    tiny = [recipe for recipe in recipes if is_tiny(recipe) and recipe.hardware.compile != "never"]
+    if len(tiny) < 2 or not has_compiler("cpu") or not is_long_enough_to_compile(tiny, "cpu"):
+        return False
+    return choose(tiny[0].hardware, tiny[0].model.d_model).device == "cpu"
+
+
+def can_train_in_turn(recipe: Recipe) -> bool:
+    """Whether a run of the recipe leaves nothing in its process that could change the next one.
+
+    A user's activation might, by a counter or a cache in its module. So each of its runs gets a new process, which
+    loads the code from torch's cache on disk. Loggers have such a state too: trackio keeps its first folder.
+    """
+    is_shipped = all(is_built_in(spec.name) for spec in placement(recipe.model).values())
+    return is_shipped and not enabled_loggers(recipe.logging)
+
+
+def _can_share(plan: Plan) -> bool:
+    device = plan.hardware.device
+    is_compilable = device == "cpu" or has_compiler(device)  # of a CPU without one, the study says what it costs
+    return is_compilable and plan.hardware.strategy == "single" and plan.recipe.hardware.compile != "never"
+
+
+def _pays(group: Sequence[Plan]) -> bool:
+    recipes = [plan.recipe for plan in group]
+    return recipes[0].hardware.compile == "always" or is_long_enough_to_compile(recipes, group[0].hardware.device)
+
+
+def _model_key(recipe: Recipe) -> str:
+    """Like `code_key`, but the same for every activation."""
+    without_activation = recipe.model_copy(update={"model": with_gelu(recipe.model)})
+    return without_activation.model_dump_json(include=SECTIONS, exclude={"model": {"activation_scale"}})

@@ -1,0 +1,55 @@
+"""What is said of an early lead, once the same seeds have been trained for longer."""
+
+import re
+
+import numpy as np
+import pytest
+from scipy import stats
+
+from actbench.analysis.comparisons import compare
+from actbench.analysis.courses import ratio_interval
+from actbench.analysis.first_looks import add_first_looks
+from actbench.report.short_runs import length_notes
+from support import fake_runs
+
+
+def test_the_interval_ends_where_a_t_test_rejects_the_ratio():
+    random = np.random.default_rng(0)
+    early = random.normal(-0.03, 0.008, 6)
+    late = 0.3 * early + random.normal(0, 0.004, 6)
+    low, high = ratio_interval(list(late), list(early))
+    assert low < late.mean() / early.mean() < high
+    for ratio in (low, high):
+        assert stats.ttest_1samp(late - ratio * early, 0).pvalue == pytest.approx(0.05)
+
+
+def notes_on(root, early, late, seeds=6, early_steps=5, early_layers=1):
+    runs = []
+    for name, steps, layers, gain in (("short", early_steps, early_layers, early), ("long", 10, 1, late)):
+        losses = {"gelu": [5.0] * seeds, "raf": [5 + gain + noise / 10 for noise in fake_runs.NOISE[:seeds]]}
+        runs += fake_runs.over_seeds(root, losses, name=name, layers=layers, steps=steps)
+    family = compare(runs, "gelu")
+    add_first_looks(family, {"long": "short"})
+    return " ".join(length_notes(family.all))
+
+
+@pytest.mark.parametrize(
+    ("early", "late", "seeds", "words"),
+    [
+        (-0.04, -0.01, 6, r"by 0.040 nats after 5 steps. After 10 steps, 25 % \[23, 27\] of that lead is left"),
+        (-0.04, 0.01, 6, "none of that lead is left: −25 %"),
+        (-0.04, 0.0003, 6, r"that lead is at −1 % \[−\d, \d\] of its size"),  # some of it may be left
+        (-0.04, -0.08, 6, "that lead is at 200 %"),
+        (0.04, -0.01, 6, r"raf minus gelu is \+0.040 .* after 5 steps, and −0.010 .* after 10 steps"),
+        (-0.04, -0.01, 3, "raf minus gelu is −0.040"),  # too few seeds for a sure lead
+    ],
+)
+def test_only_a_sure_early_lead_has_a_share_that_is_left(tmp_path, early, late, seeds, words):
+    notes = notes_on(tmp_path, early, late, seeds)
+    assert re.search(words, notes) and "may be a head start" not in notes
+
+
+@pytest.mark.parametrize("other", [{"early_steps": 15}, {"early_layers": 2}])
+def test_a_longer_training_or_another_model_is_no_first_look(tmp_path, other):
+    notes = notes_on(tmp_path, -0.04, -0.01, **other)
+    assert "may be a head start" in notes and "is left" not in notes
