@@ -20,7 +20,7 @@ from typer.main import get_command
 
 from actbench import __version__
 from actbench.cli.main import COMMANDS, app
-from actbench.config import Recipe
+from actbench.config import Recipe, load_recipe
 from actbench.config.reading.resolve import read_chain
 from actbench.study import load_study
 from support import nli_files, request_files, squad_files, trainer_logs
@@ -28,6 +28,7 @@ from support.commands import COMMAND
 from support.paths import ROOT
 from support.pretraining import train
 from support.tiny import write_recipe
+from support.trainer import fit
 
 CHEAP = {
     "pretrain": ["--set", "budget.steps=2", "--set", "batch.length=32", "--set", "validation.sequences=32"],
@@ -145,13 +146,15 @@ def trained(tmp_path_factory, corpus_file):
 @pytest.mark.slow
 @pytest.mark.timeout(1800)  # some twenty commands a page
 @pytest.mark.parametrize("page", RUN)
-def test_commands_work_as_they_stand(actbench, trained, tmp_path, page):
+def test_commands_work_as_they_stand(actbench, trained, tiny_recipe, tmp_path, page):
     for block in [*blocks(page, "python"), *blocks(page, "yaml")]:
         if file := re.match(r"# (\w+\.(py|yaml))\n", block):
             (tmp_path / file[1]).write_text(block)
     copy_small_studies(tmp_path)
     if page.startswith("docs"):
         shutil.copytree(trained, tmp_path / "runs")
+    if page == "docs/python.md":
+        fit(load_recipe(tiny_recipe()), max_steps=1).trainer.save_checkpoint(tmp_path / "model.ckpt")
     if page == "docs/runs.md":
         actbench(*cheaply("actbench finetune probes --from bert-nano-local-raf-s0 --train-size 20", tmp_path), check=0)
     write_readers_files(tmp_path)

@@ -1,6 +1,9 @@
 """What Lightning's Trainer cannot follow of a recipe. Each refusal names the recipe's key or the Trainer's argument."""
 
+import io
 import math
+import os
+from collections.abc import Mapping
 from typing import Any, NoReturn
 
 import torch
@@ -167,6 +170,8 @@ def check_place_in_step(recipe: Recipe, batch_index: int, n_accumulated: int) ->
 def check_whole_step(recipe: Recipe, n_accumulated: int) -> None:
     """Raises BadInput if the Trainer ends a step after another number of micro-batches than the recipe's."""
     accumulate = recipe.batch.accumulate
+    if n_accumulated == 0:
+        _refuse("training_step", "leaves out the recipe's step", "call super().training_step, or set compute_loss")
     if n_accumulated != accumulate:
         message = f"is {accumulate}, but the Trainer ends a step after {n_accumulated} of its micro-batches"
         hint = f"make limit_train_batches a multiple of {accumulate}, and let no callback change the accumulation"
@@ -214,6 +219,32 @@ def warn_of_unused_keys(trainer: Trainer, model: nn.Module, recipe: Recipe) -> N
         keys.append("logging.ranks")
     if keys:
         warn(trainer, f"the Trainer goes by its own arguments, and does not follow {', '.join(keys)}")
+
+
+def warn_of_global_seed(trainer: Trainer, recipe: Recipe) -> None:
+    """Lightning's `seed_everything` leaves its seed in this variable."""
+    seed = os.environ.get("PL_GLOBAL_SEED", str(recipe.seed))
+    if seed != str(recipe.seed):
+        problem = f"seed_everything({seed}) has no effect: weights, batches and dropout follow the recipe's seed"
+        warn(trainer, f'{problem}, {recipe.seed} (use load_recipe(path, ["seed={seed}"]))')
+
+
+def warn_of_unsafe_arguments(trainer: Trainer, arguments: Mapping[str, Any]) -> None:
+    """Names the saved hyperparameters that would keep a checkpoint from being read as plain data."""
+    if names := [name for name, value in arguments.items() if not _is_plain(value)]:
+        problem = f"`runs import` will refuse its checkpoints: the hyperparameters {names} are more than plain data"
+        warn(trainer, f"{problem} (use save_hyperparameters(ignore={names}))")
+
+
+def _is_plain(value: object) -> bool:
+    file = io.BytesIO()
+    try:
+        torch.save(value, file)
+        file.seek(0)
+        torch.load(file, weights_only=True)
+    except Exception:  # pickling a user's object may raise anything
+        return False
+    return True
 
 
 def warn(trainer: Trainer, message: str) -> None:

@@ -37,7 +37,7 @@ from actbench.training.pretrain import MAX_EXPONENT
 from actbench.training.results import activation_inputs, unigram_loss
 from actbench.training.runtime.machine import peak_memory_bytes
 from actbench.training.trainer.data import plan_for_trainer
-from actbench.training.trainer.record import NO_TOKENIZER, Record, note_departure, read_record
+from actbench.training.trainer.record import KEY, NO_TOKENIZER, Record, note_departure, read_record, uncompiled_name
 
 PASSES_IN_A_STEP = 3  # a backward pass costs about two forward passes
 
@@ -116,10 +116,12 @@ def _read(file: Path, trust_code: bool) -> Saved:
     try:
         arguments = checkpoint["hyper_parameters"]
         vocab_size = int(arguments["vocab_size"])
+        if not isinstance(arguments["recipe"], dict):  # a subclass takes it in another form, such as a file's name
+            arguments = json.loads(checkpoint[KEY])
         written = json.loads(json.dumps(arguments["recipe"]))  # a name in bytes would pass for text later, unchecked
         names = list(_code_in(written["model"]))
         step = int(checkpoint["global_step"])
-        weights = {name.removeprefix("model."): weight for name, weight in checkpoint["state_dict"].items()}
+        weights = _weights_of_model(checkpoint["state_dict"])
     except (LookupError, TypeError, ValueError, AttributeError):
         hint = "for a model of transformers, use save_pretrained and then actbench runs import-hf"
         raise BadInput(Problem("is not a Trainer's checkpoint of a PretrainingModule", where, hint=hint)) from None
@@ -131,6 +133,12 @@ def _read(file: Path, trust_code: bool) -> Saved:
     # Unlike in a run's record, the recipe's name is checked too, because it becomes that of a folder.
     recipe = read_recorded_settings(written, Recipe, where)
     return Saved(recipe, vocab_size, step, weights, read_record(checkpoint, where))
+
+
+def _weights_of_model(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
+    """Leaves out what a subclass keeps beside its `model`, such as a metric's sums."""
+    names = [name for name in state if name.startswith("model.")]
+    return {uncompiled_name(name).removeprefix("model."): state[name] for name in names}
 
 
 def _code_in(value: object) -> Iterator[str]:

@@ -15,13 +15,15 @@ from actbench.config import Recipe
 from actbench.config.reading.resolve import read_recorded
 from actbench.data.tokens.batches import Batch
 from actbench.data.tokens.packing import prepare_recipe
+from actbench.errors import BadInput, Problem
+from actbench.messages import log
 from actbench.nn.attention import use_fused_dropout
 from actbench.nn.bert import Bert
 from actbench.store import environment
 from actbench.store.rows import Clock
 from actbench.training.activation_record import coefficients_row, gradients
 from actbench.training.identity import code_hashes
-from actbench.training.module import TrainingModule
+from actbench.training.module import TrainingModule, own_loss
 from actbench.training.pretrain import initial_model
 from actbench.training.runtime.machine import peak_memory_bytes
 from actbench.training.trainer.checks import (
@@ -30,9 +32,13 @@ from actbench.training.trainer.checks import (
     check_place_in_step,
     check_same_data,
     check_whole_step,
+    warn,
+    warn_of_global_seed,
+    warn_of_unsafe_arguments,
 )
 from actbench.training.trainer.data import PretrainingData, is_whole_epoch
-from actbench.training.trainer.record import note_departure
+from actbench.training.trainer.record import edited_activations, note_departure, uncompiled_name
+from actbench.training.trainer.watch import Watch, gradient_norm, optimizer_settings
 from actbench.training.warm_start import follows_a_swap
 
 
@@ -56,6 +62,9 @@ class PretrainingModule(TrainingModule):
         self.save_hyperparameters({"recipe": recipe.model_dump(mode="json"), "vocab_size": vocab_size})
         if tokens is not None:
             self._record["tokenizer"] = tokens.tokenizer_file.read_text(encoding="utf-8")
+        self._vocab_size = vocab_size
+        self._code = code_hashes(recipe)  # of the user's activations in `model`, whatever becomes of their files
+        self._watch = Watch(type(self).__name__)
         self._kinds = _kinds_of_modules(self.model)
         self._as_built = _checksums(self.model), _frozen(self.model)
         self._as_trained: list[int] | None = None  # the checksums at the end of the last fit
@@ -74,12 +83,36 @@ class PretrainingModule(TrainingModule):
         check_agreement(trainer, self.recipe)
         if isinstance(trainer.datamodule, PretrainingData):
             check_same_data(trainer.datamodule.recipe, self.recipe)
+        warn_of_global_seed(trainer, self.recipe)
+        warn_of_unsafe_arguments(trainer, self._arguments)
+        self._check_modules()
         is_untrained = not self._record.keys() & {"recipe", "seconds"}
         if is_untrained and (_checksums(self.model), _frozen(self.model)) != self._as_built:
             note_departure(self._record, "its weights were changed or frozen before training")
         if isinstance(self.model, Bert):  # only fine-tuning uses the pooler, and DDP would wait for its gradient
             self._idle = [parameter for parameter in self.model.pooler.parameters() if parameter.requires_grad]
             self.model.pooler.requires_grad_(False)
+
+    def configure_optimizers(self) -> torch.optim.AdamW:
+        optimizer = super().configure_optimizers()
+        self._watch.note("optimiser", optimizer_settings(optimizer))
+        return optimizer
+
+    def on_load_checkpoint(self, checkpoint: dict[str, Any]) -> None:
+        """Takes weights with or without the wrapper of torch.compile. Refuses to resume with an edited activation."""
+        super().on_load_checkpoint(checkpoint)
+        names = {uncompiled_name(name): name for name in self.state_dict()}
+        weights = checkpoint["state_dict"].items()
+        checkpoint["state_dict"] = {names.get(uncompiled_name(name), name): weight for name, weight in weights}
+        if edited := edited_activations(self._record, self.recipe, self._code):
+            message = f"the code of {' and '.join(edited)} has changed since this checkpoint was trained"
+            if self._stage == "fit":
+                raise BadInput(Problem(message, key="ckpt_path", hint="put it back, or start again"))
+            log.warning(f"{message}, so its results may differ")
+
+    def on_fit_start(self) -> None:
+        super().on_fit_start()
+        self._watch.check("optimiser", optimizer_settings(self.trainer.optimizers[0]), self._record)
 
     def on_train_start(self) -> None:
         """Begins the record from which `runs import` describes a run, or goes on with a checkpoint's."""
@@ -97,7 +130,7 @@ class PretrainingModule(TrainingModule):
         if self.recipe.start:
             record["swapped"] = follows_a_swap(self.recipe)
         record.setdefault("rows", [])
-        record["code"] = code_hashes(self.recipe)
+        record["code"] = self._code
         record["environment"] = environment()
         record["hardware"] = {
             "device": self.device.type,
@@ -115,6 +148,40 @@ class PretrainingModule(TrainingModule):
         if not self.losses:
             self._step_began = time.perf_counter()
         super().on_train_batch_start(batch, batch_idx)
+
+    # These five only watch a step.
+
+    def begin_step(self, optimizer: Optimizer, *arguments: Any, **keywords: Any) -> None:
+        super().begin_step(optimizer, *arguments, **keywords)
+        self._watch.note("optimiser", optimizer_settings(optimizer))
+
+    def training_step(self, batch: Batch, batch_index: int) -> Tensor:
+        # Building a batch again takes time, so that is done only for some.
+        if self._reads_by_step and self.global_step % self.recipe.logging.every_steps == 0:
+            self._watch.note("batches", self.trainer.train_dataloader.batch(self._next_batch))
+            self._watch.check("batches", batch, self._record)
+        if self.compute_loss is not own_loss:
+            self._watch.depart("loss", self._record)
+        loss = super().training_step(batch, batch_index)
+        self._watch.note("loss", loss.detach() / self.trainer.accumulate_grad_batches)  # as the Trainer divides it
+        return loss
+
+    def backward(self, loss: Tensor, *arguments: Any, **keywords: Any) -> None:
+        self._watch.check("loss", loss.detach(), self._record)
+        super().backward(loss, *arguments, **keywords)
+        self._watch.note("gradients", gradient_norm(self.parameters()))
+
+    def clip(self, optimizer: Optimizer) -> Tensor | None:
+        self._watch.check("gradients", gradient_norm(self.parameters()), self._record)
+        norm = super().clip(optimizer)
+        self._watch.note("gradients", gradient_norm(self.parameters()))
+        return norm
+
+    def configure_gradient_clipping(self, optimizer: Optimizer, *arguments: Any, **keywords: Any) -> None:
+        """Lightning calls this last before the update, after every `on_before_optimizer_step`."""
+        super().configure_gradient_clipping(optimizer, *arguments, **keywords)
+        self._watch.check("gradients", gradient_norm(self.parameters()), self._record)
+        self._watch.check("optimiser", optimizer_settings(optimizer), self._record)
 
     def take_step(self, optimizer: Optimizer) -> None:
         """Raises BadInput rather than take a step on a part of the recipe's batch, or on more."""
@@ -155,6 +222,7 @@ class PretrainingModule(TrainingModule):
         peak = max(self._record.get("peak_memory_bytes", 0), peak_memory_bytes(self.trainer.strategy.root_device.type))
         self._record["peak_memory_bytes"] = peak
         self._record["has_other_modules"] = _kinds_of_modules(self.model) != self._kinds
+        checkpoint["hyper_parameters"] = self._arguments
         if self._stage != "fit" and self._as_trained not in (None, _checksums(self.model)):
             note_departure(self._record, "its weights were changed after training")
             # What was measured at the last step is no longer true, so the import measures again.
@@ -167,6 +235,24 @@ class PretrainingModule(TrainingModule):
         super().teardown(stage)
         if stage == "fit":
             self._as_trained = _checksums(self.model)
+
+    @property
+    def _arguments(self) -> dict[str, Any]:
+        """The hyperparameters as plain data. A subclass's `save_hyperparameters()` puts the Recipe itself there."""
+        arguments = {**self.hparams, "vocab_size": self._vocab_size}
+        if isinstance(arguments.get("recipe"), Recipe | Mapping):
+            arguments["recipe"] = self.recipe.model_dump(mode="json")
+        return arguments
+
+    def _check_modules(self) -> None:
+        """Warns before the first step if the model is no longer made as the recipe says."""
+        if _kinds_of_modules(self.model) != self._kinds:
+            problem = "the model has other modules than its recipe's, so `runs import` will refuse its checkpoints"
+            warn(self.trainer, f"{problem}: only a module that is changed in the same way can load them")
+        elif any(name != uncompiled_name(name) for name in self.model.state_dict()):
+            note_departure(self._record, "torch.compile wrapped its model")
+            problem = "torch.compile renames the modules that it wraps, and dropout goes by their names"
+            warn(self.trainer, f"{problem}: this is no pair of a plain training (module.model.compile() keeps them)")
 
     def _record_step(self, step: int) -> None:
         record = self._record
@@ -191,8 +277,12 @@ def _checksums(model: nn.Module) -> list[int]:
 
 
 def _frozen(model: nn.Module) -> list[str]:
-    return [name for name, parameter in model.named_parameters() if not parameter.requires_grad]
+    return [uncompiled_name(name) for name, parameter in model.named_parameters() if not parameter.requires_grad]
 
 
 def _kinds_of_modules(model: nn.Module) -> list[str]:
-    return [type(module).__qualname__ for module in model.modules()]
+    """Leaves out the wrappers of torch.compile: the module within has the same plain name, and takes their place."""
+    kinds = {}
+    for name, module in model.named_modules():
+        kinds[uncompiled_name(f"{name}.").strip(".")] = type(module).__qualname__
+    return list(kinds.values())

@@ -8,7 +8,7 @@ from tokenizers import Tokenizer
 from typing_extensions import TypedDict
 
 from actbench.config import Recipe
-from actbench.config.placement import short_name
+from actbench.config.placement import placement, short_name
 from actbench.data.tokens.packing import cached_tokenizer
 from actbench.data.tokens.tokenizer import identity
 from actbench.errors import BadInput, Problem
@@ -90,6 +90,17 @@ def _values(recipe: Recipe) -> dict[str, Any]:
     for spec in (values["model"]["activation"], *values["model"]["activation_overrides"]):
         spec["name"] = short_name(spec["name"])  # a user's file may have moved
     return dict(flat(values))
+
+
+def edited_activations(record: Record, recipe: Recipe, code: Mapping[str, str]) -> list[str]:
+    """The names of the user's activations whose `code`, by slot, is not what the record's weights were trained with."""
+    trained_with, placed = record.get("code", {}), placement(recipe.model)
+    return sorted({placed[slot].name for slot in code if trained_with.get(slot, code[slot]) != code[slot]})
+
+
+def uncompiled_name(name: str) -> str:
+    """A weight's name without what `torch.compile(module)` puts into it."""
+    return name.replace("_orig_mod.", "")
 
 
 def check_tokenizer(of_model: str, of_data: str) -> None:

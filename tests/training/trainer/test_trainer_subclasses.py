@@ -1,0 +1,172 @@
+"""A checkpoint says what has trained it, and can be loaded whatever a script has done to the module."""
+
+import json
+from pathlib import Path
+
+import pytest
+import torch
+from lightning.pytorch import Trainer
+from lightning.pytorch.callbacks import LambdaCallback
+
+from actbench import PretrainingData, PretrainingModule
+from actbench.config import load_recipe
+from actbench.evaluation.load import load
+from actbench.store import Run
+from support.commands import command
+from support.faults import refusal
+from support.trainer import ALL_ON, QUIET, fit, have_same_weights
+
+pytestmark = pytest.mark.filterwarnings("ignore:::lightning")
+
+
+@pytest.fixture
+def file(tiny_recipe, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    return tiny_recipe("gpt", **ALL_ON | {"budget": {"steps": 3}})
+
+
+def fitted(module, ckpt_path=None, **arguments):
+    """Trains the module, and saves it as model.ckpt."""
+    trainer = Trainer(**QUIET | arguments)
+    trainer.fit(module, PretrainingData(module.recipe), ckpt_path=ckpt_path)
+    trainer.save_checkpoint("model.ckpt")
+    return module
+
+
+def imported():
+    (name,) = json.loads(command("runs", "import", "model.ckpt", "--runs", "runs", "--json").stdout)["imported"]
+    return Run(Path("runs", name))
+
+
+@pytest.mark.parametrize("part", ["model", "layer"])
+def test_a_model_that_torch_compile_has_wrapped_loads_resumes_and_is_imported(file, capsys, part):
+    def wrapped():
+        module = PretrainingModule(load_recipe(file))
+        if part == "model":
+            module.model = torch.compile(module.model, backend="eager")
+        else:
+            module.model.layers[0] = torch.compile(module.model.layers[0], backend="eager")
+        return module
+
+    with torch.compiler.set_stance("force_eager"):
+        fitted(wrapped(), max_steps=1)
+        module = fitted(wrapped(), "model.ckpt")
+    assert "module.model.compile() keeps them" in capsys.readouterr().err
+    run = imported()
+    assert run.info["data"]["departures"] == ["torch.compile wrapped its model"]
+    assert have_same_weights(load(run), module)
+    assert have_same_weights(PretrainingModule.load_from_checkpoint("model.ckpt"), module)
+
+
+class Logging(PretrainingModule):
+    """Overrides much, and trains as its parent does."""
+
+    def __init__(self, recipe, vocab_size=None, note="plain"):
+        super().__init__(load_recipe(Path(recipe)) if isinstance(recipe, str) else recipe, vocab_size)
+        self.save_hyperparameters()
+        self.register_buffer("seen", torch.zeros(()))
+
+    def configure_optimizers(self):
+        return [super().configure_optimizers()]
+
+    def training_step(self, batch, batch_index):
+        self.seen += 1
+        return {"loss": super().training_step(batch, batch_index)}
+
+
+@pytest.mark.parametrize("given", [load_recipe, str])
+def test_a_subclass_that_saves_its_arguments_and_only_logs_is_a_plain_run(file, capsys, given):
+    module = fitted(Logging(given(file), note="mine"))
+    assert "warning" not in capsys.readouterr().err and "departures" not in imported().info["data"]
+    loaded = Logging.load_from_checkpoint("model.ckpt")
+    assert loaded.hparams.note == "mine" and have_same_weights(loaded, module)
+
+
+def test_a_fit_says_beforehand_why_its_checkpoint_will_not_be_imported(file, capsys):
+    module = Logging(load_recipe(file), note=Path("notes"))
+    module.model.layers[0].feed_forward.activation = torch.nn.Tanh()
+    before = LambdaCallback(on_train_start=lambda *_: warnings.append(capsys.readouterr().err))
+    warnings = []
+    fitted(module, callbacks=[before])
+    assert "ignore=['note']" in warnings[0] and "other modules than its recipe's" in warnings[0]
+
+
+class LatePenalty(PretrainingModule):
+    def training_step(self, batch, batch_index):
+        return super().training_step(batch, batch_index) + 1e-3 * self.global_step * self.model.tokens.weight.norm()
+
+
+class OwnLoss(PretrainingModule):
+    def on_train_epoch_start(self):
+        self.compute_loss = lambda model, batch: model(**batch) ** 2
+
+
+class NoDecay(PretrainingModule):
+    def configure_optimizers(self):
+        optimizer = super().configure_optimizers()
+        optimizer.param_groups[0]["weight_decay"] += 0.1
+        return optimizer
+
+
+class OwnRate(PretrainingModule):
+    def on_before_optimizer_step(self, optimizer):
+        optimizer.param_groups[0]["lr"] = 1e-4
+
+
+class EarlyEdit(PretrainingModule):
+    def on_after_backward(self):
+        self.model.tokens.weight.grad.zero_()
+
+
+class LateEdit(PretrainingModule):
+    def on_before_optimizer_step(self, optimizer):
+        self.model.tokens.weight.grad.mul_(2)
+
+
+class Reversed(PretrainingModule):
+    def on_after_batch_transfer(self, batch, dataloader_idx):
+        return {**batch, "tokens": batch["tokens"].flip(1)}
+
+
+@pytest.mark.parametrize(
+    ("subclass", "what"),
+    [
+        (LatePenalty, "loss"),
+        (OwnLoss, "loss"),
+        (NoDecay, "optimiser"),
+        (OwnRate, "optimiser"),
+        (EarlyEdit, "gradients"),
+        (LateEdit, "gradients"),
+        (Reversed, "batches"),
+    ],
+)
+def test_a_subclass_that_trains_otherwise_is_no_pair(file, subclass, what):
+    fitted(subclass(load_recipe(file)))
+    assert imported().info["data"]["departures"] == [f"{subclass.__name__} or a callback changed its {what}"]
+
+
+def test_a_step_without_the_recipes_is_refused_by_its_name(file):
+    class Replaced(PretrainingModule):
+        def training_step(self, batch, batch_index):
+            return self.model(**batch)
+
+    assert "super().training_step" in refusal(fitted, Replaced(load_recipe(file, ["batch.accumulate=1"])))
+
+
+def test_weights_do_not_go_on_with_an_edited_activation(file, capsys):
+    Path("mine.py").write_text("def bent(x):\n    return x.relu()\n")
+    recipe = load_recipe(file, ["model.activation=mine.py:bent"])
+    fitted(PretrainingModule(recipe), max_steps=1)
+    Path("mine.py").write_text("def bent(x):\n    # only a comment\n    return x.relu()\n")
+    assert fit(recipe, "model.ckpt").trainer.global_step == 3
+    Path("mine.py").write_text("def bent(x):\n    return x.sin()\n")
+    assert "mine.py:bent has changed" in refusal(fit, recipe, "model.ckpt")
+    PretrainingModule.load_from_checkpoint("model.ckpt")
+    assert capsys.readouterr().err.count("mine.py:bent has changed") == 1
+
+
+@pytest.mark.parametrize(("seed", "n_warnings"), [("7", 1), ("0", 0)])
+def test_another_global_seed_is_said_to_have_no_effect(file, capsys, monkeypatch, seed, n_warnings):
+    monkeypatch.setenv("PL_GLOBAL_SEED", seed)  # as seed_everything does
+    fit(load_recipe(file), max_steps=1)
+    assert capsys.readouterr().err.count(f"seed_everything({seed}) has no effect") == n_warnings
