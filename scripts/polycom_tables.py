@@ -14,7 +14,7 @@ from actbench.analysis.statistics import Difference
 from actbench.analysis.suites import TEXTS, ZERO_SHOT
 from actbench.analysis.verdicts import NO_VERDICT, in_words
 from actbench.report.claims import ClaimRow, claim_row
-from actbench.report.numbers import with_interval
+from actbench.report.numbers import difference_cell
 from actbench.report.quantities import WORDINGS, measured
 from actbench.report.spelling import spelled, task_title
 from actbench.report.tables.by_task import SUBSET, task_table, verdict_on
@@ -52,7 +52,7 @@ def row_of(claim: Claim) -> ClaimRow:
     verdict = row.verdict
     if finding.failed_control:
         control = finding.failed_control.difference
-        amount = with_interval(control.mean, control.interval, WORDINGS[claim.quantity].scale.digits, "+")
+        amount = difference_cell(control, WORDINGS[claim.quantity].scale.digits)
         verdict = f"{NO_VERDICT}: a quarter of the steps is not surely worse, at {amount}"
     if finding.holds_paper is not None:
         verdict += f"; our interval {'holds' if finding.holds_paper else 'excludes'} the paper's figure"
@@ -113,4 +113,4 @@ def _measures() -> Iterator[Measure]:
 def _cell(difference: Difference, measure: Measure, *, has_verdict: bool) -> str:
     scale = WORDINGS[measure.quantity].scale
     verdict = in_words(verdict_on(difference, scale)) if has_verdict else NO_VERDICT
-    return f"{with_interval(difference.mean, difference.interval, scale.digits - 1, '+')} {verdict}"
+    return f"{difference_cell(difference, scale.digits - 1)} {verdict}"

@@ -5,10 +5,11 @@ from typing import NamedTuple
 import numpy as np
 import pandas as pd
 from costs import counts_of
-from study_tables import RESULTS, by_seed, changes_to_gelu, difference_cell, tested_alone, verdict
+from study_tables import RESULTS, by_seed, changes_to_gelu, tested_alone, verdict
 
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import Difference
+from actbench.report.numbers import difference_cell
 
 
 class Lengths(NamedTuple):

@@ -8,12 +8,12 @@ from functools import cache
 from typing import NamedTuple
 
 import pandas as pd
-from study_tables import RESULTS, difference_cell
+from study_tables import RESULTS
 
 from actbench.analysis.statistics import Difference, corrected
 from actbench.analysis.task_means import Results, mean_difference, shared_draws, task_means
 from actbench.data.tasks.glue import GROUPS
-from actbench.report.numbers import SCORE
+from actbench.report.numbers import SCORE, difference_cell
 from actbench.report.spelling import task_title
 from actbench.report.tables.by_task import SUBSET, TaskRow, task_table
 

@@ -8,13 +8,13 @@ import pandas as pd
 import raft_tables
 from costs import counts_of
 from raft_task_tables import TELLING_GAIN
-from study_tables import RESULTS, Pair, difference_cell, tested_alone, verdict
+from study_tables import RESULTS, Pair, tested_alone, verdict
 
 from actbench.analysis.labels import MATCHED
 from actbench.analysis.layer_shapes import layer_effect
 from actbench.analysis.statistics import Difference
 from actbench.analysis.verdicts import Policy, in_words
-from actbench.report.numbers import fixed
+from actbench.report.numbers import difference_cell, fixed
 
 BERT, DECODER, MIXTURE = "BERT", "decoder", "mixture of experts"
 

@@ -8,10 +8,11 @@ import raft_tables
 import raft_task_tables
 from raft_task_tables import BESIDE_THE_PAPER, QUARTER, RAF
 from stated import BERT, Model, Test, each_alone, in_percent, model, scores_on
-from study_tables import RESULTS, Pair, by_seed, difference_cell, tested_alone, tested_together, verdict
+from study_tables import RESULTS, Pair, by_seed, tested_alone, tested_together, verdict
 
 from actbench.analysis.statistics import MARGIN, Difference, corrected
 from actbench.config.placement import activation_in_label
+from actbench.report.numbers import difference_cell
 
 OVER_EIGHT = "over all eight tasks"
 

@@ -11,11 +11,12 @@ import pandas as pd
 import polycom_tables
 from collected import Collected, Measure
 from stated import DECODER, MIXTURE, Model, Test, each_alone, model, scores_on
-from study_tables import RESULTS, Pair, by_seed, changes_to_gelu, difference_cell, tested_alone, tested_together
+from study_tables import RESULTS, Pair, by_seed, changes_to_gelu, tested_alone, tested_together
 
 from actbench.analysis.statistics import MARGIN, Difference
 from actbench.analysis.suites import ZERO_SHOT
 from actbench.analysis.verdicts import NO_VERDICT
+from actbench.report.numbers import difference_cell
 
 
 def tests() -> list[Test]:

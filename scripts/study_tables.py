@@ -8,7 +8,7 @@ import pandas as pd
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import Difference, corrected, paired_difference
 from actbench.analysis.verdicts import in_words
-from actbench.report.numbers import fixed
+from actbench.report.numbers import difference_cell
 
 Pair = tuple[str, str]  # the labels of an activation and of the one that it is compared with
 
@@ -59,13 +59,6 @@ def markdown(headings: list[str], lines: list[list[str]]) -> str:
     """A table without its first heading, which stands in the page."""
     text = f"| {' | '.join(headings)} |\n|{'---|' * (1 + len(headings))}\n"
     return text + "".join(f"| {' | '.join(cells)} |\n" for cells in lines)
-
-
-def difference_cell(difference: Difference, digits: int = 3) -> str:
-    """A difference with its interval. An end that rounds to zero keeps its sign."""
-    assert difference.mean is not None and difference.interval is not None
-    mean, low, high = map(fixed(digits, "+"), (difference.mean, *difference.interval))
-    return f"{mean} [{low}, {high}]"
 
 
 def verdict(difference: Difference) -> str:

@@ -13,6 +13,8 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 from torch.utils.checkpoint import checkpoint
 
+from actbench.activations.plain_code import Code, NotWritten
+
 Sharing = Literal["layer", "channel"] | Annotated[int, Field(ge=1, le=65536)]
 LOW_PRECISION = (torch.bfloat16, torch.float16)
 PROBES = 8  # number of elements averaged to plot a row-wise function
@@ -41,6 +43,7 @@ class Activation(nn.Module):
     """
 
     name: ClassVar[str] = ""
+    spelling: ClassVar[str] = ""  # a built-in activation's name in figures and LaTeX, as its paper writes it
     formula: ClassVar[str] = ""  # LaTeX, of compute
     source: ClassVar[str] = ""  # who proposed it: authors, year, where
     symbols: ClassVar[Mapping[str, str]] = {}  # parameter name -> its LaTeX symbol in the formula
@@ -141,6 +144,13 @@ class Activation(nn.Module):
 
     def _with_unit_value(self, x: Tensor) -> Tensor:
         return self.compute(x, torch.ones_like(x)) if self.gated else self.compute(x)
+
+    def plain_formula(self, x: str, code: Code) -> str:
+        """A built-in activation of the variable `x` as a PyTorch expression, with its coefficients as constants.
+
+        A gated one leaves out its value. Raises NotWritten.
+        """
+        raise NotWritten(f"{self.name} has no written form")
 
     @classmethod
     def expand(cls, options: Mapping[str, Any]) -> list[dict[str, Any]]:

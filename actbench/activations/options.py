@@ -1,4 +1,11 @@
-"""Builds an activation from its name and options, as a recipe gives them, and says what is wrong with these."""
+"""Turns a recipe's activation into a module, or says which key is wrong.
+
+A recipe has only text: `activation: {name: raf, degrees: [3, 2]}`. `create("raf", degrees=[3, 2])` builds that RAF.
+
+A mistake, such as `degree: [3, 2]`, must be found before a study has trained for an hour, and reported at its line.
+The options are the arguments of the class's constructor, so `option_problems` tries them: it builds the activation
+and, if that is a user's, runs it. If the constructor raises, it leaves out each option in turn to find the culprit.
+"""
 
 from __future__ import annotations
 

@@ -47,7 +47,7 @@ class FinetuneResult(Summary):
     seed: int
 
 
-class Estimate(NamedTuple):
+class Bootstrapped(NamedTuple):
     """A number and its interval; the interval is None below ENOUGH_PAIRS seeds."""
 
     value: float
@@ -157,17 +157,17 @@ def how_counted(sets: Mapping[str, Collection[str]]) -> str:
     return "; ".join(["Each task counts with one number, its headline score", *several]) + "."
 
 
-def interquartile_mean(scores: Array) -> Estimate:
+def interquartile_mean(scores: Array) -> Bootstrapped:
     """Returns the mean of the middle half of all scores: hardly moved by outliers, and steadier than the median."""
     return _estimate(lambda seeds: _iqm(scores[seeds]), len(scores))
 
 
-def interquartile_difference(treatment: Array, baseline: Array) -> Estimate:
+def interquartile_difference(treatment: Array, baseline: Array) -> Bootstrapped:
     """Returns treatment's interquartile mean minus that of the baseline over the same seeds and tasks, (S, T) each."""
     return _estimate(lambda seeds: _iqm(treatment[seeds]) - _iqm(baseline[seeds]), len(treatment))
 
 
-def probability_of_improvement(treatment: Array, baseline: Array) -> Estimate:
+def probability_of_improvement(treatment: Array, baseline: Array) -> Bootstrapped:
     """Returns the probability that a treatment run beats a baseline run on a random task; (S, T) each.
 
     Compares runs of different seeds, as runs of one seed are correlated; with only one seed, its two runs are compared
@@ -202,14 +202,14 @@ def _iqm(scores: Array) -> Array:
     return np.asarray(stats.trim_mean(scores.reshape(*scores.shape[:-2], -1), 0.25, axis=-1))
 
 
-def _estimate(statistic: Callable[[NDArray[np.intp]], Array], n_seeds: int) -> Estimate:
+def _estimate(statistic: Callable[[NDArray[np.intp]], Array], n_seeds: int) -> Bootstrapped:
     """Returns the value and bootstrap interval of a `statistic` that maps seed indices (..., S) to (...)."""
     seeds = np.arange(n_seeds)
     value = float(statistic(seeds))
     if n_seeds < ENOUGH_PAIRS:
-        return Estimate(value, None)
+        return Bootstrapped(value, None)
     low, high = _bootstrap(seeds, lambda resampled, axis: statistic(resampled.astype(np.intp)))
-    return Estimate(value, (float(low), float(high)))
+    return Bootstrapped(value, (float(low), float(high)))
 
 
 def _bootstrap(sample: NDArray[Any], statistic: Callable[..., Array]) -> tuple[Array, Array]:

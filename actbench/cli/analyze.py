@@ -30,7 +30,7 @@ SequencesOption = Annotated[int, typer.Option(min=1, help="Number of sequences, 
 
 
 @dataclass(frozen=True)
-class Options:
+class AnalysisOptions:
     """The options of every analysis of runs."""
 
     run: RunsArgument
@@ -44,7 +44,7 @@ class Options:
 
 @app.command()
 @shared_options
-def rank(options: Options) -> None:
+def rank(options: AnalysisOptions) -> None:
     """Rank of the feed-forward matrices by layer: effective rank, share of singular values above 1 %, stable rank.
 
     For runs trained with logging.ranks, a second figure, FILE-training, shows the ranks over training, and with
@@ -57,7 +57,7 @@ def rank(options: Options) -> None:
 
 @app.command()
 @shared_options
-def similarity(options: Options, corpus: CorpusOption = None, sequences: SequencesOption = 256) -> None:
+def similarity(options: AnalysisOptions, corpus: CorpusOption = None, sequences: SequencesOption = 256) -> None:
     """Cosine similarity of hidden states between layers, as a heat map; FILE-adjacent shows each layer and the next.
 
     Example: actbench analyze similarity gpt-nano-gelu-s0 gpt-nano-poly_norm-s0 -o similarity.svg
@@ -67,7 +67,7 @@ def similarity(options: Options, corpus: CorpusOption = None, sequences: Sequenc
 
 @app.command()
 @shared_options
-def activity(options: Options, corpus: CorpusOption = None, sequences: SequencesOption = 256) -> None:
+def activity(options: AnalysisOptions, corpus: CorpusOption = None, sequences: SequencesOption = 256) -> None:
     """Dead units, gradient norms by layer, and, as FILE-histograms, the inputs and outputs of each activation.
 
     Example: actbench analyze activity gpt-nano-gelu-s0 gpt-nano-poly_norm-s0 -o activity.svg
@@ -77,7 +77,7 @@ def activity(options: Options, corpus: CorpusOption = None, sequences: Sequences
 
 @app.command()
 @shared_options
-def coefficients(options: Options) -> None:
+def coefficients(options: AnalysisOptions) -> None:
     """How the coefficients of learnable activations moved over training, by layer.
 
     Example: actbench analyze coefficients bert-nano-local-raf-s0 -o coefficients.svg
@@ -143,7 +143,7 @@ def approximation(
     print_tables([slopes, errors], [output], as_json)
 
 
-def _analyze(analysis: Analysis, options: Options, corpus: list[str] | None = None, sequences: int = 1) -> None:
+def _analyze(analysis: Analysis, options: AnalysisOptions, corpus: list[str] | None = None, sequences: int = 1) -> None:
     """Analyses the runs, draws the figures (additional ones as FILE-name), and prints the tables."""
     from actbench.evaluation.kinds import check_pretrained
 

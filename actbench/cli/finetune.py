@@ -29,7 +29,7 @@ app = typer.Typer(no_args_is_help=True, help="Fine-tune a pre-trained BERT.")
 
 
 @dataclass(frozen=True)
-class Options:
+class FinetuneOptions:
     """The options that all tasks share: the model, how it is fine-tuned, and the folder of its runs."""
 
     from_run: Annotated[
@@ -92,7 +92,7 @@ class Options:
 @app.command()
 @shared_options
 def glue(
-    options: Options,
+    options: FinetuneOptions,
     tasks: Annotated[
         str,
         typer.Option(help="Comma-separated: cola,sst2,mrpc,stsb,qqp,mnli,qnli,rte,wnli; raft (all but wnli), or all."),
@@ -121,7 +121,7 @@ def glue(
 @app.command()
 @shared_options
 def table(
-    options: Options,
+    options: FinetuneOptions,
     data: Annotated[
         str, typer.Option(help="A CSV, TSV, JSON Lines or Parquet file, or a folder with train and validation files.")
     ],
@@ -150,7 +150,7 @@ def table(
 @app.command()
 @shared_options
 def probes(
-    options: Options,
+    options: FinetuneOptions,
     tasks: Annotated[
         str, typer.Option(help="Comma-separated: probe_swap,probe_order,probe_overlap,probe_shuffle, or all.")
     ] = "all",
@@ -167,7 +167,7 @@ def probes(
 @app.command()
 @shared_options
 def squad(
-    options: Options,
+    options: FinetuneOptions,
     version: Annotated[str, typer.Option(metavar="1.1|2.0", help="2.0 has questions without an answer.")] = "1.1",
     data: Annotated[
         str, typer.Option(help="A folder with train-v1.1.json and dev-v1.1.json (or v2.0), or 'hub' to download.")
@@ -193,7 +193,7 @@ def _task_names(text: str, known: list[str], groups: Mapping[str, Sequence[str]]
     return list(dict.fromkeys(task for name in names for task in groups.get(name, [name])))
 
 
-def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
+def _finetune(options: FinetuneOptions, task_keys: dict[str, Any]) -> None:
     """Checks the options before it loads the tasks' data, fine-tunes, and prints the scores.
 
     `task_keys` specifies the tasks and their data, with the keys of a study's follow-up.
@@ -243,7 +243,7 @@ def _finetune(options: Options, task_keys: dict[str, Any]) -> None:
         raise RunFailed("\n".join(lines))
 
 
-def _follow_up(options: Options, task_keys: dict[str, Any]) -> AnyFinetuning:
+def _follow_up(options: FinetuneOptions, task_keys: dict[str, Any]) -> AnyFinetuning:
     """Converts the options to a study's follow-up. --set overrides the dedicated options."""
     from actbench.config import FinetuneSettings, SquadSettings
     from actbench.config.finetuning import FinetuneGrid, SquadGrid, read_grid
@@ -274,7 +274,7 @@ def _follow_up(options: Options, task_keys: dict[str, Any]) -> AnyFinetuning:
     return validate(Source(section), SquadFollowUp) if is_squad else validate(Source(section), LabelsFollowUp)
 
 
-def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: AnyFinetuning, options: Options) -> None:
+def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: AnyFinetuning, options: FinetuneOptions) -> None:
     """Trains the unfinished runs in several processes, each with a share of the cores. Their folders have the results.
 
     Raises Interrupted after a signal; finished runs are kept.
@@ -297,7 +297,7 @@ def _train_in_jobs(plans: Sequence[FinetunePlan], follow_up: AnyFinetuning, opti
     run_tasks(LocalLauncher(options.runs, None, options.jobs), tasks, ended, f"stopped; {HOW_TO_RESUME}")
 
 
-def _parent(options: Options) -> Run | ImportPlan:
+def _parent(options: FinetuneOptions) -> Run | ImportPlan:
     """The run to fine-tune, or the plan to import a pretrained checkpoint."""
     from actbench.config.schema import BertSection
     from actbench.training.hf.import_model import PREFIX, plan_checkpoint

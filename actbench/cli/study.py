@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from rich.text import Text
 
     from actbench.study import Changes, Graph, Outcome
-    from actbench.study.estimate import Estimate
+    from actbench.study.estimate import StudyCost
     from actbench.study.status import Progress
 
 app = typer.Typer(no_args_is_help=True, help="Many runs as one experiment.")
@@ -51,7 +51,7 @@ OnlyOption = Annotated[
 
 
 @dataclass(frozen=True)
-class Options:
+class StudyOptions:
     """A study file, its overrides, and the locations of its runs and data."""
 
     file: Annotated[Path, typer.Argument(help="A study file, or one that comes with actbench, as in findings.")]
@@ -103,7 +103,7 @@ class Options:
 @app.command()
 @shared_options
 def run(
-    study: Options,
+    study: StudyOptions,
     launcher: LauncherOption = "local",
     jobs: Annotated[
         int | None, typer.Option(min=0, help="Number of parallel runs, which share the cores; 0: as many as fit.")
@@ -161,7 +161,7 @@ def _print_outcome(outcome: Outcome) -> None:
 
 @app.command()
 @shared_options
-def report(study: Options) -> None:
+def report(study: StudyOptions) -> None:
     """Write a report of the finished runs.
 
     Example: actbench study report findings
@@ -181,7 +181,7 @@ def report(study: Options) -> None:
 @app.command()
 @shared_options
 def plan(
-    study: Options,
+    study: StudyOptions,
     jobs: Annotated[int, typer.Option(min=1, help="Runs in parallel.")] = 1,
     *,
     only: OnlyOption = None,
@@ -203,7 +203,7 @@ def plan(
     warn_of_few_seeds(graph)
 
 
-def _print_estimate(total: Estimate) -> None:
+def _print_estimate(total: StudyCost) -> None:
     rows = []
     for part in total["parts"]:
         unfinished = part["runs"] > part["finished"]
@@ -242,7 +242,7 @@ def _training_time(hours: float | None) -> str:
 @app.command()
 @shared_options
 def status(
-    study: Options,
+    study: StudyOptions,
     watch: Annotated[bool, typer.Option("--watch", help="Refresh until the study is finished.")] = False,
     *,
     only: OnlyOption = None,

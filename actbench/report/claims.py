@@ -27,6 +27,7 @@ from actbench.report.caveats import draw_notes
 from actbench.report.findings import size_notes
 from actbench.report.numbers import (
     count,
+    difference_cell,
     digits_for,
     fixed,
     join,
@@ -34,7 +35,6 @@ from actbench.report.numbers import (
     p_value,
     plural,
     value_range,
-    with_interval,
 )
 from actbench.report.quantities import WORDINGS, control_result, measured, shape_notes
 from actbench.report.short_runs import Training, course_note, is_short, tokens_per_parameter, training_of
@@ -242,7 +242,7 @@ def _within_margin(findings: Sequence[Finding]) -> list[str]:
 
 def _amount(difference: Difference, claim: Claim) -> str:
     scale = WORDINGS[claim.quantity].scale
-    return scale.with_unit(with_interval(difference.mean, difference.interval, scale.digits, "+"))
+    return scale.with_unit(difference_cell(difference, scale.digits))
 
 
 def _share(effects: Sequence[LayerEffect]) -> str:

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import torch
 
+from actbench.activations.plain_code import NotWritten, body_of
 from actbench.analysis.cohorts import cohorts
-from actbench.analysis.formula.exact import NotWritten, body_of
 from actbench.analysis.formula.learned import Learned, disagreement, learned_functions
 from actbench.analysis.formula.simple import fit_families
 from actbench.analysis.grids import GRID_SEED

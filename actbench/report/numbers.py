@@ -3,7 +3,10 @@
 import math
 from collections.abc import Callable, Iterable, Sequence
 from statistics import fmean, stdev
-from typing import NamedTuple, TypedDict
+from typing import TYPE_CHECKING, NamedTuple, TypedDict
+
+if TYPE_CHECKING:
+    from actbench.analysis.statistics import Difference
 
 MINUS, NOTHING = "\N{MINUS SIGN}", "\N{EN DASH}"
 SIGNIFICANT, MAX_DIGITS = 2, 10  # a number that needs more digits than the maximum is rounding error, shown as zero
@@ -81,6 +84,13 @@ def with_interval(value: float | None, ends: Sequence[float] | None, digits: int
     # The ends set the precision: a mean near zero in a wide interval is known no better than any other.
     show = fixed(digits_for(ends or [value], digits), sign)
     return show(value) if ends is None else f"{show(value)} [{show(ends[0])}, {show(ends[1])}]"
+
+
+def difference_cell(difference: "Difference | None", digits: int = 3) -> str:
+    """Formats a difference with its corrected interval, as in "−0.021 [−0.031, −0.011]"."""
+    if difference is None:
+        return NOTHING
+    return with_interval(difference.mean, difference.interval, digits, "+")
 
 
 def interval(ends: Sequence[float], digits: int) -> str:

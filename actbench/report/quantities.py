@@ -8,7 +8,7 @@ from actbench.analysis.controls import ControlTest
 from actbench.analysis.quantities import BETTER, MATRICES, Quantity, rank_by_shape
 from actbench.analysis.suites import TEXTS, TITLES, ZERO_SHOT
 from actbench.analysis.verdicts import ENOUGH_PAIRS
-from actbench.report.numbers import LOSS, SCORE, Scale, join, plural, significant, with_interval
+from actbench.report.numbers import LOSS, SCORE, Scale, difference_cell, join, plural, significant
 
 
 class Wording(NamedTuple):
@@ -57,7 +57,7 @@ def control_result(test: ControlTest) -> str:
         return f"the control {test.model} has {plural(difference.pairs, 'paired seed')}, and it takes {ENOUGH_PAIRS}"
     surely = "surely" if test.is_passed else "not surely"
     relation = "worse than" if test.quantity in BETTER else "different from"
-    amount = scale.with_unit(with_interval(difference.mean, difference.interval, scale.digits, "+"))
+    amount = scale.with_unit(difference_cell(difference, scale.digits))
     return f"the control {test.model} is {surely} {relation} the baseline: {amount}"
 
 

@@ -2,42 +2,9 @@
 
 import re
 
+from actbench.activations.registry import built_in_classes
 from actbench.store import identity_hash
 
-SPELLINGS = {
-    "apl": "APL",
-    "bilinear": "Bilinear",
-    "clamped_swiglu": "clamped SwiGLU",
-    "elu": "ELU",
-    "geglu": "GEGLU",
-    "gelu": "GELU",
-    "glu": "GLU",
-    "leaky_relu": "Leaky ReLU",
-    "leaky_relu2": "Leaky ReLU²",
-    "mish": "Mish",
-    "poly_norm": "PolyNorm",
-    "poly_norm_glu": "PolyNorm-GLU",
-    "poly_prelu": "PolyPReLU",
-    "poly_relu": "PolyReLU",
-    "poly_relu_norm": "PolyReLUNorm",
-    "polycom": "PolyCom",
-    "prelu": "PReLU",
-    "raf": "RAF",
-    "rbf": "RBF",
-    "reglu": "ReGLU",
-    "relu": "ReLU",
-    "relu2": "ReLU²",
-    "selu": "SELU",
-    "sigmoid": "sigmoid",
-    "silu": "SiLU",
-    "softplus": "softplus",
-    "splash": "SPLASH",
-    "srelu": "SReLU",
-    "swiglu": "SwiGLU",
-    "swish_beta": "Swish-β",
-    "tanh": "tanh",
-    "xielu": "xIELU",
-}
 TASK_SPELLINGS = {
     "cola": "CoLA",
     "sst2": "SST-2",
@@ -70,9 +37,15 @@ MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255
 WORD = re.compile(r"(?<![\w=.:/\\-])\w+(?![\w=/\\-]|[.:]\w)")
 
 
+def spellings() -> dict[str, str]:
+    """Each built-in activation's, by its name."""
+    return {name: cls.spelling for name, cls in built_in_classes().items()}
+
+
 def spelled(text: str) -> str:
     """Returns the text with each built-in activation spelled as in its paper: "RAF (init=relu) minus GELU"."""
-    return WORD.sub(lambda word: SPELLINGS.get(word[0], word[0]), text)
+    by_name = spellings()
+    return WORD.sub(lambda word: by_name.get(word[0], word[0]), text)
 
 
 def task_title(task: str) -> str:

@@ -62,7 +62,7 @@ class Part(TypedDict):
     basis: str  # the source of the estimate
 
 
-class Estimate(TypedDict):
+class StudyCost(TypedDict):
     """What a study still needs: the sums over its `parts`."""
 
     runs: int
@@ -75,7 +75,7 @@ class Estimate(TypedDict):
     parts: list[Part]
 
 
-def estimate(graph: Graph, jobs: int = 1) -> Estimate:
+def estimate(graph: Graph, jobs: int = 1) -> StudyCost:
     """Estimates what the study still needs with `jobs` runs at a time. Trains nothing."""
     timings = _timings(graph.runs)
     groups = status_by_node(graph)

@@ -1,7 +1,9 @@
-"""The training loop of pre-training and fine-tuning: batch, forward, backward, clip, step, log, validate, save."""
+"""The training loop of pre-training and fine-tuning: batch, forward, backward, clip, step, log, validate, save.
+
+Begin with `Loop.run`. The rules of a step are in module.py, and the fallback from the compiler in runtime/.
+"""
 
 import contextlib
-import gc
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -15,26 +17,24 @@ from torch import Tensor, nn
 
 from actbench.config import Recipe
 from actbench.data.tokens.batches import Batch
-from actbench.errors import ActbenchError, BadInput, Diverged, Interrupted, Leaked, Problem, RunFailed
-from actbench.messages import log
+from actbench.errors import Diverged, Interrupted, Leaked, RunFailed
 from actbench.nn.attention import use_fused_dropout
-from actbench.nn.moe.router import take_decisions
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import write_json
 from actbench.store.rows import Row
 from actbench.training import checkpoint
 from actbench.training.activation_record import Gradients, gradients
 from actbench.training.divergence import watch_finite
-from actbench.training.module import TrainingModule
+from actbench.training.module import RecipeModule
+from actbench.training.runtime.compiler_guard import CompilerGuard
 from actbench.training.runtime.distributed import (
-    abandon_sharded_passes,
     average_unsharded_gradients,
 )
-from actbench.training.runtime.gradient_check import disagreement, snapshot, take_reference
-from actbench.training.runtime.hardware import Hardware, compiler_error
+from actbench.training.runtime.hardware import Hardware
 from actbench.training.runtime.loggers import Logger, enabled_loggers, log_row, open_loggers
-from actbench.training.runtime.machine import is_out_of_memory, use_huge_pages
+from actbench.training.runtime.machine import use_huge_pages
 from actbench.training.runtime.signals import Stop, stoppable
+from actbench.training.trainer.module import TrainingModule as TrainingModule  # released here
 
 
 class Loop(ABC):
@@ -50,25 +50,25 @@ class Loop(ABC):
     compile_key = "hardware.compile"  # the user's name for that setting
     loggers: Sequence[Logger] = ()
 
-    def __init__(self, module: TrainingModule, fabric: Fabric, writer: RunWriter, hardware: Hardware):
+    def __init__(self, module: RecipeModule, fabric: Fabric, writer: RunWriter, hardware: Hardware):
         self.recipe = module.recipe
         self.world = module.world
         self.fabric = fabric
         self.writer = writer
         self.module = module
-        self.hardware = self.recorded_hardware = hardware  # they differ for a moment after a fallback
+        module.pieces = hardware.pieces
+        self.recorded_hardware = hardware  # as run.json has it
         self.model: Any = module.model
         use_fused_dropout(self.model, hardware.fused_dropout)
         if hardware.strategy != "fsdp":  # FSDP moves a block at a time: the whole model may not fit
             module.to(fabric.device)
-        self.wrapped = fabric.setup_module(module, move_to_device=False)
+        self.compiler = CompilerGuard(module, fabric, hardware, self.compile_key)
         self.optimizer = module.configure_optimizers()
         # The weights whose gradients are sparse, which AdamW does not take. Only fine-tuning has one.
         self.sparse = [part.weight for part in self.model.modules() if isinstance(part, nn.Embedding) and part.sparse]
         self.step, self.seconds = 0, 0.0  # of training, without validation
         self.start_up = 0.0  # seconds of each process's first step, which compiles; excluded from the budget
         self.pending_validation: Gradients | None = None  # the coefficients' gradients, while a validation is pending
-        self._checked_graph: object = None  # describes the last graph whose compiled gradient was checked
 
     @abstractmethod
     def describe(self) -> None:
@@ -132,80 +132,41 @@ class Loop(ABC):
 
     def run(self, stop: Stop) -> None:
         """Trains until the budget is used up. Raises Interrupted after a signal, with the state saved."""
-        recipe = self.recipe
-        module = self.module
-        optimizer = self.optimizer
-        total_steps = self.recipe.total_steps
+        recipe, module, optimizer = self.recipe, self.module, self.optimizer
         self._validate_if_pending(stop)
         first_step = self.step + 1
         while self.progress < 1:
             began = time.perf_counter()
             batches = self.fabric.to_device(self.micro_batches(self.step))
-            module.begin_step(optimizer, self.step, self.progress, batches[0], self.fabric.autocast)
-            batches = self.compute_gradients(batches)
-            may_validate = total_steps in (None, self.step + 1) or (self.step + 1) % recipe.validation.every_steps == 0
-            coefficient_gradients = gradients(self.model) if may_validate else {}
+            module.begin_step(optimizer, self.step, self.progress, batches[0], self.fabric.autocast)  # sets the rates
+            batches = self.compute_gradients(batches)  # by `forward_backward`
+            coefficient_gradients = gradients(self.model) if self._may_validate_after_step else {}
             grad_norm = module.clip(optimizer)
             if grad_norm is None:
                 self._fail_step(batches)
             module.take_step(optimizer)
             self.step += 1
-            if self.step == first_step and self.hardware.compiled and self.hardware.device == "cpu":
-                use_huge_pages()
+            signal = self._end_step(began, stop, is_first=self.step == first_step)
 
-            # Synchronise the processes: their clocks differ, and a signal may reach only one of them.
-            signals, seconds = zip(*self.world.all_gather((stop.number or 0, time.perf_counter() - began)), strict=True)
-            self.seconds += seconds[0]
-            self.start_up += seconds[0] if self.step == first_step else 0.0
             if self._due(recipe.logging.every_steps):
                 self.log(grad_norm)
             if self._due(recipe.validation.every_steps):
-                self.pending_validation = coefficient_gradients
+                self.pending_validation = coefficient_gradients  # after a signal, the resumed run makes up for it
             if self.hardware != self.recorded_hardware:
                 self._record_hardware()
-            if max(signals):
-                self._interrupt(max(signals))
+            if signal:
+                self._interrupt(signal)
             self._validate_if_pending(stop)
             if self.saves_regularly and self._due(recipe.checkpoint.every_steps):
                 self.save()
 
     def compute_gradients(self, batches: list[Batch]) -> list[Batch]:
         """Computes the gradients of a step from its micro-batches, and returns the batch of each pass."""
-        passes = partial(self.forward_backward, batches)
         # The compiler starts anew with other pieces, other inputs, or more groups of parameters that learn.
         n_learning = sum(group["params"][0].requires_grad for group in self.optimizer.param_groups)
         graph = (self.module.pieces, list(batches[0]), n_learning)
-        if not self.hardware.compiled or graph == self._checked_graph:
-            self.compiled_if_possible(passes)
-        elif self._check_compiler(passes):
-            self._checked_graph = graph
+        self.compiler.run_step(partial(self.forward_backward, batches), graph, self.step)
         return batches
-
-    def _check_compiler(self, passes: Callable[[], object]) -> bool:
-        """Runs the passes without the compiler and then with it. If their gradients differ, stops compiling.
-
-        Returns False if the next step must be checked too.
-        """
-        n_losses = len(self.module.losses)
-        restore_model = snapshot(self.model)
-        with torch.compiler.set_stance("force_eager"):
-            passes()
-        reference = take_reference(self.model, self.fabric.device)
-        self._forget_passes(n_losses)
-        restore_model()
-        if self.hardware.device == "cuda":  # the run's peak is that of its compiled steps
-            torch.cuda.reset_peak_memory_stats()
-
-        self.compiled_if_possible(passes)
-        if not self.hardware.compiled:
-            return True
-        if reason := disagreement(self.model, reference, self.hardware.precision, self.world):
-            self._forget_passes(n_losses)
-            restore_model()
-            self._fall_back(f"{reason} (torch {torch.__version__})")
-            self.compiled_if_possible(passes)
-        # Matrices that start at zero hide all that comes before them, until they have taken a step.
-        return self.step > 0 or not any(self.world.all_gather(reference.has_zeros))
 
     @property
     def _first_pass(self) -> int:
@@ -214,6 +175,7 @@ class Loop(ABC):
 
     def forward_backward(self, batches: Sequence[Batch]) -> None:
         """Accumulates the gradients of the micro-batches of this step."""
+        wrapped = self.compiler.wrapped  # the module, within what Fabric needs for several processes
         first = self._first_pass
         splits_experts_batch = self.module.pieces > 1 and getattr(self.recipe.model, "moe", None)
         if self.recipe.looks_ahead or splits_experts_batch:
@@ -221,76 +183,36 @@ class Loop(ABC):
                 self.module.measure_expert_loads(batches, first)
         for number, batch in enumerate(batches, start=first):
             defers_sync = self.recipe.hardware.strategy == "ddp" and batch is not batches[-1]
-            with self.fabric.no_backward_sync(self.wrapped, enabled=defers_sync):
+            with self.fabric.no_backward_sync(wrapped, enabled=defers_sync):
                 with self.fabric.autocast():
-                    loss = self.wrapped.training_step(batch, number)
+                    loss = wrapped.training_step(batch, number)
                 self.fabric.backward(loss / len(batches))
         for weight in self.sparse:
             weight.grad = None if weight.grad is None else weight.grad.to_dense()
         if self.recipe.hardware.strategy == "fsdp":
             average_unsharded_gradients(self.model, self.world)
 
-    def compile(self, compile_model: Callable[[], object]) -> None:
-        """Has the model compiled, if the run is. The compiler does most of its work later, in the passes."""
-        if self.hardware.compiled:
-            try:
-                compile_model()
-            except Exception as error:
-                self._stop_compiling(compiler_error(error))
+    @property
+    def _may_validate_after_step(self) -> bool:
+        """Under a budget in minutes, any step may turn out to be the last."""
+        step = self.step + 1
+        return self.recipe.total_steps in (None, step) or step % self.recipe.validation.every_steps == 0
 
-    def compiled_if_possible(self, passes: Callable[[], object]) -> None:
-        """Runs forward and backward passes; if they fail when compiled, runs them again, and all later ones, without.
+    def _end_step(self, began: float, stop: Stop, *, is_first: bool) -> int:
+        """Counts the step's time. Returns the number of a signal that any process has got, or 0."""
+        if is_first and self.compiler.is_compiling and self.fabric.device.type == "cpu":
+            use_huge_pages()
+        # All processes must agree: their clocks differ, and a signal may reach only one of them.
+        signals, seconds = zip(*self.world.all_gather((stop.number or 0, time.perf_counter() - began)), strict=True)
+        self.seconds += seconds[0]
+        self.start_up += seconds[0] if is_first else 0.0
+        return int(max(signals))
 
-        Any pass may compile, the backward one too, and a failure can have any type. It was the compiler's if the same
-        passes succeed without it.
-        """
-        reason = None
-        if self.hardware.compiled:
-            n_losses = len(self.module.losses)
-            try:
-                passes()
-                return
-            except Exception as error:
-                if isinstance(error, ActbenchError) or is_out_of_memory(error):
-                    raise
-                if not self.world.all_arrive():  # the others are in the middle of the step
-                    raise
-                reason = compiler_error(error)
-            self._discard_passes(n_losses, reason)
-        with torch.compiler.set_stance("force_eager"):
-            passes()
-        if reason is not None:
-            self._stop_compiling(reason)
-
-    def _discard_passes(self, n_losses: int, reason: str) -> None:
-        """Undoes passes that ended in an error; there were `n_losses` losses before them."""
-        if self.hardware.strategy == "fsdp" and not abandon_sharded_passes(self.model):
-            raise self._cannot_compile(reason)
-        self._forget_passes(n_losses)
-
-    def _forget_passes(self, n_losses: int) -> None:
-        """Drops the gradients and the losses of the passes since there were `n_losses` losses."""
-        if self.hardware.strategy == "ddp":  # its wrapper would wait for missing gradients, or regroup its sums
-            del self.wrapped
-            gc.collect()
-            self.wrapped = self.fabric.setup_module(self.module, move_to_device=False)
-        self.model.zero_grad()
-        take_decisions(self.model)  # those of a failed pass would keep all of its tensors alive
-        del self.module.losses[n_losses:]
-
-    def _stop_compiling(self, reason: str) -> None:
-        if self.recipe.hardware.compile == "always":
-            raise self._cannot_compile(reason)
-        self._fall_back(reason)
-
-    def _fall_back(self, reason: str) -> None:
-        """The precision stays, so that the run can be compared with one that was compiled."""
-        self.hardware = replace(self.hardware, compiled=False, compile_failed=True)
-        if self.world.is_rank_zero:
-            log.warning(f"compiling failed, so training is uncompiled and takes up to twice as long: {reason}")
-
-    def _cannot_compile(self, reason: str) -> BadInput:
-        return BadInput(Problem(f"compiling failed: {reason}", key=self.compile_key, hint="never trains without"))
+    @property
+    def hardware(self) -> Hardware:
+        """What the run trains with now. It may have given up compiling, or have split its batches further."""
+        hardware = replace(self.compiler.hardware, pieces=self.module.pieces)
+        return replace(hardware, compiled=False, compile_failed=True) if self.compiler.has_failed else hardware
 
     def _record_hardware(self) -> None:
         """Corrects run.json. A checkpoint first gives up its hash of that file, so that a crash loses nothing."""

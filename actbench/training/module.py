@@ -5,12 +5,11 @@
     clip            clips the gradients
     take_step       updates the weights
 
-The commands call these from loop.py. Lightning's Trainer reaches them through the hooks at the end of the class.
+The commands call these from loop.py. For Lightning's Trainer, `TrainingModule` in trainer/module.py adds the hooks
+that call them.
 """
 
-import json
 import math
-import sys
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
@@ -23,22 +22,15 @@ from torch.optim import Optimizer
 
 from actbench.activations.whitening import whiten_gradients, whitened_step
 from actbench.config import Recipe
-from actbench.config.reading.resolve import read_recorded
-from actbench.data.tokens.batches import Batch, TrainingStream
-from actbench.errors import Diverged
+from actbench.data.tokens.batches import Batch
 from actbench.nn.dropout import Dropout, set_keys
-from actbench.nn.moe.router import ROUTER_LOSSES, Router, take_decisions, with_router_losses
-from actbench.store.schema import data_record
-from actbench.training.optimization.any_model import is_users_model
+from actbench.nn.moe.router import Router, take_decisions, with_router_losses
 from actbench.training.optimization.coefficients import clipped_together, measure_whitening
-from actbench.training.optimization.optimizer import make_optimizer, plain_adamw, set_eps, set_learning_rates, unfreeze
+from actbench.training.optimization.optimizer import make_optimizer, set_eps, set_learning_rates, unfreeze
 from actbench.training.runtime.distributed import World, clip_gradients
 from actbench.training.runtime.hardware import seed_generators
-from actbench.training.trainer import checks, record
-from actbench.training.trainer.data import PretrainingData, TrainingBatches
 
 Autocast = Callable[[], AbstractContextManager[Any]]
-GROUP_SETTINGS = ("peak_lr", "weight_decay", "betas", "eps")  # after a resume, these are the recipe's
 
 
 def own_loss(model: nn.Module, batch: Batch) -> Tensor:
@@ -47,8 +39,8 @@ def own_loss(model: nn.Module, batch: Batch) -> Tensor:
     return loss
 
 
-class TrainingModule(pl.LightningModule):
-    """Trains any model by a recipe's optimiser, schedule, clipping and accumulation. `loss` defaults to its own.
+class RecipeModule(pl.LightningModule):
+    """A model with its loss, and its recipe's optimiser, schedule and clipping.
 
     `losses` has a tensor for each micro-batch since the last log: the loss, then the routers' losses, if there are any.
     """
@@ -68,21 +60,10 @@ class TrainingModule(pl.LightningModule):
         self.losses: list[Tensor] = []
         self.expert_loads: list[Tensor] | None = None  # by router, of the whole step
         self.pieces = 1  # forward passes for each micro-batch, which is split if it does not fit into memory
-        self._earlier_batches = 0  # that the Trainer's index leaves out: it starts anew in each epoch
-        self._record: record.Record = {}
-        self._stage: str | None = None  # what a Trainer is doing with it, as "fit"
-        self._has_begun = False  # the last fit has passed its checks, and has restored all of its checkpoint
-        self._group_settings: list[dict[str, Any]] = []
-        self._idle: list[nn.Parameter] = []  # frozen only for a fit, or a part of one
 
     def configure_optimizers(self) -> torch.optim.AdamW:
         """AdamW, or Muon beside it, with the recipe's groups of parameters."""
-        if self._record.get("plain_adamw") and self.trainer.ckpt_path:
-            return plain_adamw(self.model, self.recipe.optimizer)
-        learning = [parameter for parameter in self.model.parameters() if parameter.requires_grad]
-        optimizer = make_optimizer(self.model, self.recipe.optimizer)
-        self._idle += [parameter for parameter in learning if not parameter.requires_grad]
-        return optimizer
+        return make_optimizer(self.model, self.recipe.optimizer)
 
     def begin_step(
         self, optimizer: Optimizer, step: int, progress: float, batch: Batch, autocast: Autocast = nullcontext
@@ -102,7 +83,7 @@ class TrainingModule(pl.LightningModule):
 
     def training_step(self, batch: Batch, batch_index: int) -> Tensor:
         """The loss of a micro-batch, with the routers' losses. `batch_index` counts from the start of training."""
-        self.seed_forward(self._earlier_batches + batch_index)
+        self.seed_forward(batch_index)
         loss = self.compute_loss(self.model, batch)
         total, router_losses = with_router_losses(loss, self._routers, self.world.average, self.expert_loads)
         self.losses.append(torch.stack([loss.detach(), *router_losses]))
@@ -157,191 +138,3 @@ class TrainingModule(pl.LightningModule):
     @cached_property
     def _clipped_together(self) -> list[list[nn.Parameter]]:
         return clipped_together(self.model, self.recipe.optimizer)
-
-    # The hooks of Lightning's Trainer, in the order in which it calls them.
-
-    def setup(self, stage: str) -> None:
-        """Gives the Trainer the recipe's accumulation, unless it has its own. Refuses what it cannot follow."""
-        trainer = self.trainer
-        self.world = World(trainer.global_rank, trainer.world_size)
-        self._end_stage()  # Lightning does not tear down after an exception
-        self._stage = stage
-        self._has_begun = False
-        for parts in ("_dropouts", "_routers", "_clipped_together"):  # the model may have changed since an earlier fit
-            self.__dict__.pop(parts, None)
-        if stage == "fit":
-            if not self.training:  # an exception in a validation leaves it so, and it would train without dropout
-                self.train()
-            if trainer.accumulate_grad_batches == 1:
-                trainer.accumulate_grad_batches = self.recipe.batch.accumulate
-            checks.check_trainer(trainer, self.recipe)
-            checks.check_users_model(trainer, self.model, self.recipe.optimizer)
-            checks.warn_of_unused_keys(trainer, self.model, self.recipe)
-
-    def on_load_checkpoint(self, checkpoint: dict[str, Any]) -> None:
-        """Names the keys in which the recipe differs from the checkpoint's. Raises BadInput if they cannot change."""
-        self._record = record.read_record(checkpoint, "ckpt_path")
-        if self._stage is None:  # `load_from_checkpoint`
-            return
-        resumes = self._stage == "fit"
-        changed = []
-        if "recipe" in self._record:
-            saved = read_recorded(self._record["recipe"], "the checkpoint's recipe")
-            changed = record.changed_keys(saved, self.recipe, record.OF_STATE if resumes else record.OF_WEIGHTS)
-        elif resumes and is_users_model(self.model):
-            self._record["plain_adamw"] = True
-        self._hold_to_tokenizer()  # before weights of another vocabulary fail to load
-        if changed and resumes:
-            self._note_change(", ".join(changed), checkpoint["global_step"])
-
-    def on_fit_start(self) -> None:
-        """Notes the recipe's groups, which a checkpoint's are about to replace. Refuses a used Trainer."""
-        trainer = self.trainer
-        checks.check_unused(trainer)
-        checks.check_groups(trainer)
-        groups = trainer.optimizers[0].param_groups
-        self._group_settings = []
-        for group in groups:
-            self._group_settings.append({key: group[key] for key in GROUP_SETTINGS if key in group})
-        if not trainer.ckpt_path:
-            self._record.pop("plain_adamw", None)
-        if self._record.get("plain_adamw"):
-            keys = "optimizer.kind and optimizer.activation"
-            checks.warn(trainer, f"this training began with plain AdamW, and goes on with it, whatever {keys} say")
-        else:
-            checks.check_frozen_coefficients(trainer, self.model, self.recipe.optimizer)
-        self._hold_to_tokenizer()
-        data = trainer.datamodule
-        if isinstance(data, PretrainingData) and (other := checks.other_data_keys(data.recipe, self.recipe)):
-            checks.warn(trainer, f"the module's recipe and the data module's differ in {', '.join(other)}")
-
-    def on_validation_start(self) -> None:
-        """Raises BadInput if `Trainer.validate` was given a text with another tokenizer."""
-        if self._stage != "fit":
-            self._hold_to_tokenizer()
-
-    def on_train_start(self) -> None:
-        """Readies the module for its first batch, also after a resume."""
-        trainer = self.trainer
-        self.losses.clear()
-        for group, settings in zip(trainer.optimizers[0].param_groups, self._group_settings, strict=False):
-            group.update(settings)
-        loader = trainer.train_dataloader
-        checks.check_loader(loader, self.recipe)
-        if isinstance(loader, TrainingStream):
-            checks.share_of_batch(loader, trainer)
-        if self._reads_by_step:
-            checks.check_recipes_batches(trainer)
-            checks.check_whole_epochs(trainer)
-        checks.check_epochs(trainer, self.recipe)
-        if isinstance(trainer.datamodule, PretrainingData):
-            tokens = trainer.datamodule.planned.tokens
-            if trainer.ckpt_path and "data" in self._record and self._record["data"]["hash"] != tokens.hash:
-                self._note_change("the text of corpus", self.global_step)
-            self._record["data"] = data_record(tokens.hash, tokens.facts)
-        self._has_begun = True
-        self._stop_at_end()
-
-    def on_before_batch_transfer(self, batch: Batch, dataloader_idx: int) -> Batch:
-        """Takes the batch that is due from a plan's bare stream, which would start anew after a resume."""
-        loader = self.trainer.train_dataloader
-        if self.trainer.training and isinstance(loader, TrainingStream):
-            return loader.batch(self._next_batch)
-        return batch
-
-    def on_train_batch_start(self, batch: Batch, batch_idx: int) -> None:
-        """Begins a step, if this is its first micro-batch."""
-        trainer = self.trainer
-        first = self._next_batch
-        self._earlier_batches = first - batch_idx
-        if self.losses:
-            return
-        checks.check_groups(trainer)
-        autocast = trainer.precision_plugin.forward_context
-        self.begin_step(trainer.optimizers[0], self.global_step, self._progress, batch, autocast)
-        if self.recipe.looks_ahead:
-            numbers = range(first, first + trainer.accumulate_grad_batches)
-            batches = [trainer.train_dataloader.batch(number) for number in numbers]
-            with autocast():
-                self.measure_expert_loads(trainer.strategy.batch_to_device(batches), first)
-
-    def optimizer_step(
-        self, epoch: int, batch_idx: int, optimizer: Optimizer, optimizer_closure: Callable[[], Any]
-    ) -> None:
-        """Ends a step and logs it. Raises Diverged rather than take a step that is not finite."""
-        optimizer_closure()  # the forward and backward pass of the last micro-batch
-        grad_norm = self.clip(optimizer)
-        if grad_norm is None:
-            raise Diverged(f"the loss or its gradient is no longer finite at step {self.global_step + 1}")
-        self.take_step(optimizer)
-
-        loss, *router_losses = torch.stack(self.losses).mean(0)
-        self.losses.clear()
-        self.log("train_loss", loss, prog_bar=True, sync_dist=True)
-        self.log_dict(dict(zip(ROUTER_LOSSES, router_losses, strict=False)), sync_dist=True)
-        self.log_dict({"grad_norm": grad_norm, "lr": optimizer.param_groups[0]["lr"]})
-
-    def configure_gradient_clipping(
-        self, optimizer: Optimizer, gradient_clip_val: float | None = None, gradient_clip_algorithm: str | None = None
-    ) -> None:
-        """`clip` has applied the recipe's limit. This leaves to Lightning only another one, which the Trainer has."""
-        if gradient_clip_val != self.recipe.optimizer.clip_norm or gradient_clip_algorithm == "value":
-            super().configure_gradient_clipping(optimizer, gradient_clip_val, gradient_clip_algorithm)
-
-    def on_train_batch_end(self, outputs: Any, batch: Batch, batch_idx: int) -> None:
-        """Ends training at the recipe's budget or at `max_steps`. The Trainer then validates a last time, and saves."""
-        self._stop_at_end()
-
-    def on_save_checkpoint(self, checkpoint: dict[str, Any]) -> None:
-        """Adds the recipe and the tokenizer. The checkpoint is that of the last whole step."""
-        # OnExceptionCheckpoint would replace the file that a refused fit was to resume from, with a state of step 0.
-        if self.trainer.interrupted and not self._has_begun and (error := sys.exception()):
-            raise error
-        checkpoint[record.KEY] = json.dumps({**self._record, "recipe": self.recipe.model_dump(mode="json")})
-        if self._reads_by_step:
-            record.rewind_to_step(checkpoint, self.global_step * self.trainer.accumulate_grad_batches)
-
-    def teardown(self, stage: str) -> None:
-        """Lets those parameters learn again that were frozen only for the fit."""
-        self._end_stage()
-
-    def _end_stage(self) -> None:
-        self._stage = None
-        while self._idle:
-            self._idle.pop().requires_grad_(True)
-
-    def _note_change(self, what: str, step: int) -> None:
-        checks.warn(self.trainer, f"changed since the checkpoint, and followed from step {step + 1} on: {what}")
-        record.note_departure(self._record, f"{what} changed after step {step}")
-
-    def _hold_to_tokenizer(self) -> None:
-        """The model keeps the first tokenizer that it is trained with. Raises BadInput if the data has another."""
-        data = self.trainer.datamodule
-        if not isinstance(data, PretrainingData):
-            return
-        if "recipe" in self._record and "tokenizer" not in self._record:
-            checks.warn(self.trainer, record.NO_TOKENIZER)
-        of_data = data.planned.tokens.tokenizer_file.read_text(encoding="utf-8")
-        record.check_tokenizer(self._record.get("tokenizer", of_data), of_data)
-        if self._stage == "fit":
-            self._record["tokenizer"] = of_data
-
-    def _stop_at_end(self) -> None:
-        trainer = self.trainer
-        if self._progress >= 1 or self.global_step == trainer.max_steps:
-            trainer.should_stop = True
-            trainer.fit_loop.min_epochs = 0  # `min_steps` sets it to 1, and the Trainer would then not stop here
-
-    @property
-    def _reads_by_step(self) -> bool:
-        """Whether the batches are a recipe's, whose place follows from the step."""
-        return isinstance(self.trainer.train_dataloader, TrainingBatches | TrainingStream)
-
-    @property
-    def _next_batch(self) -> int:
-        """The number of the Trainer's next micro-batch, from the start of training."""
-        return int(self.global_step * self.trainer.accumulate_grad_batches + len(self.losses))
-
-    @property
-    def _progress(self) -> float:
-        return float(self.global_step / self.recipe.total_steps)

@@ -37,7 +37,7 @@ from actbench.training.block_notes import describe_blocks
 from actbench.training.causality import sees_later_tokens
 from actbench.training.identity import code_hashes
 from actbench.training.loop import Loop
-from actbench.training.module import TrainingModule
+from actbench.training.module import RecipeModule
 from actbench.training.plan import Plan, plan
 from actbench.training.results import activation_inputs, describe_run, save_results, summary
 from actbench.training.runtime.distributed import World, connected, launch_variables
@@ -135,8 +135,8 @@ class Pretraining(Loop):
         self.block_lines = describe_blocks(recipe.model)
         names = {spec.name for spec in placement(recipe.model).values()}
         self.users_activations = sorted(short_name(name) for name in names if not is_built_in(name))
-        super().__init__(TrainingModule(model, recipe, world=world), fabric, writer, planned.hardware)
-        self.compile(partial(compile_for_training, model, recipe, planned.hardware))
+        super().__init__(RecipeModule(model, recipe, world=world), fabric, writer, planned.hardware)
+        self.compiler.compile(partial(compile_for_training, model, recipe, planned.hardware))
         self.prefetcher = prefetcher_for(planned.hardware, partial(_build_step, planned))
         self._first_log: tuple[int, float] | None = None  # (step, seconds); everything is compiled by then
 
@@ -175,16 +175,15 @@ class Pretraining(Loop):
         """Splits the micro-batches into pieces, and into more of them for as long as memory runs out."""
         n_losses = len(self.module.losses)
         while True:
-            self.module.pieces = self.hardware.pieces
             try:
-                return super().compute_gradients(split_batches(batches, self.hardware.pieces))
+                return super().compute_gradients(split_batches(batches, self.module.pieces))
             except (RuntimeError, MemoryError) as error:
-                finer = [pieces for pieces in possible_pieces(self.recipe) if pieces > self.hardware.pieces]
+                finer = [pieces for pieces in possible_pieces(self.recipe) if pieces > self.module.pieces]
                 if not is_out_of_memory(error) or not finer:
                     raise
             # Only here, after the except clause, has the error let go of the tensors of the failed pass.
-            self._discard_passes(n_losses, "out of memory")
-            self.hardware = replace(self.hardware, pieces=finer[0])
+            self.compiler.discard_passes(n_losses, "out of memory")
+            self.module.pieces = finer[0]
             self.planned = replace(self.planned, hardware=self.hardware)
             log.warning(f"out of memory at step {self.step + 1}: going on with each micro-batch in {finer[0]} pieces")
 

@@ -1,4 +1,12 @@
-"""Continued pre-training of a finished run or a pretrained checkpoint on another corpus."""
+"""`pretrain --from`: trains a finished run or a published model further, perhaps with another activation.
+
+    actbench pretrain --recipe nano/bert --from hf:bert-base-uncased --set model.activation=raf
+
+The recipe describes a model of its own, but BERT's weights fit only BERT's. So `warm_start_recipe` keeps the recipe's
+text, budget and optimiser, and takes the model and the tokenizer from the run that it starts from, its *parent*.
+`--set` may change only what the weights do not depend on. Here that is the activation: RAF is *swapped in* for GELU,
+and starts as a fit to it. `load_initial_weights` then copies all of the parent's weights but the activation's.
+"""
 
 import json
 from collections.abc import Iterable, Iterator, Sequence

@@ -9,7 +9,7 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.estimates import Estimate, Interval, holm_corrected, pair_up, paired, welch
 from actbench.analysis.verdicts import ENOUGH_PAIRS, Direction, Policy, Verdict, decide
 from actbench.errors import BadInput, Problem
-from actbench.verdict.runs import Run
+from actbench.verdict.runs import LoggedRun
 from actbench.verdict.screening import counted
 
 Better = Direction
@@ -22,11 +22,11 @@ HIGHER = {"acc", "accuracy", "f1", "score", "core", "hellaswag", "bleu", "auc", 
 class Comparison:
     """A variant against the baseline, with the runs that the test has used. Welch's test has no `pairs`."""
 
-    runs: list[Run]
-    baseline_runs: list[Run]
+    runs: list[LoggedRun]
+    baseline_runs: list[LoggedRun]
     pairs: int
     estimate: Estimate
-    failures: Sequence[Run] = ()  # the runs of either side that diverged or crashed
+    failures: Sequence[LoggedRun] = ()  # the runs of either side that diverged or crashed
     p: float | None = None  # this and the interval are corrected for all comparisons
     interval: Interval | None = None
 
@@ -54,13 +54,13 @@ def direction(metric: str) -> Better:
     return "lower" if words & LOWER else "higher"
 
 
-def by_seed(runs: Sequence[Run]) -> dict[str, float]:
+def by_seed(runs: Sequence[LoggedRun]) -> dict[str, float]:
     """The independent values: one for each seed, and one for each run whose seed is unknown."""
     groups = grouped(runs, lambda run: run.seed or run.source)
     return {seed: fmean(run.value for run in group) for seed, group in groups.items()}
 
 
-def compare(runs: Sequence[Run], baseline: str) -> list[Comparison]:
+def compare(runs: Sequence[LoggedRun], baseline: str) -> list[Comparison]:
     """Compares the variants of each model with its baseline. A run that no test can use gets a fault."""
     comparisons: list[Comparison] = []
     failed = grouped([run for run in runs if run.failure], lambda run: (run.model, run.variant))
@@ -90,7 +90,7 @@ def _is_worth_pairing(pairs: int, n: int, m: int) -> bool:
     return pairs >= 2 and 2 * pairs > (n + m) / 2
 
 
-def _test(runs: list[Run], baseline_runs: list[Run]) -> Comparison:
+def _test(runs: list[LoggedRun], baseline_runs: list[LoggedRun]) -> Comparison:
     values, baseline_values = by_seed(runs), by_seed(baseline_runs)
     differences = pair_up(values, baseline_values)
     seeds = differences.keys()

@@ -5,7 +5,7 @@ from collections import deque
 from statistics import median
 
 from actbench.verdict.names import TIMES, TRAINING_LOSSES, TRAINING_TIMES, first_of, name_of
-from actbench.verdict.runs import Entry, Run
+from actbench.verdict.runs import Entry, LoggedRun
 
 TIMED_STEPS = 1000  # the last steps, whose median stands in for a total time that is not logged
 
@@ -18,7 +18,7 @@ class Log:
 
     def __init__(self, source: str, variant: str, metric: str):
         self.source, self.variant, self.metric = source, variant, metric
-        self.runs: list[Run] = []
+        self.runs: list[LoggedRun] = []
         self.seed: str | None = None
         self.step: int | None = None
         self.epoch: float | None = None
@@ -71,7 +71,7 @@ class Log:
             self.has_steps_per_epoch = True
             self.step = self.runs[-1].first_step = self.runs[-1].planned_steps = None
         if not self.runs or self._starts_after(self.runs[-1]):
-            self.runs.append(Run(self.source, self.variant, seed=self.seed))
+            self.runs.append(LoggedRun(self.source, self.variant, seed=self.seed))
             self.extremes, self.curve = (value, value), 0
         elif self._since(self.runs[-1].step, self.runs[-1].epoch) < 0 and value in self.extremes:
             return  # a summary recalls the best checkpoint
@@ -95,7 +95,7 @@ class Log:
         elif self.history:
             run.fingerprint = hash((self.curve, self.history, run.seed))
 
-    def _follow(self, run: Run, entry: Entry, is_measured: bool) -> None:
+    def _follow(self, run: LoggedRun, entry: Entry, is_measured: bool) -> None:
         """Notes what the log says about a run from its last validation on."""
         numbers = entry.numbers
         if self._since(run.step, run.epoch) < 0:  # the next run has begun
@@ -122,10 +122,10 @@ class Log:
             return self.epoch - epoch
         return math.nan
 
-    def _counts_steps_anew(self, run: Run) -> bool:
+    def _counts_steps_anew(self, run: LoggedRun) -> bool:
         return self._since(None, run.epoch) >= 1 and self._since(run.first_step, None) <= 0
 
-    def _starts_after(self, run: Run) -> bool:
+    def _starts_after(self, run: LoggedRun) -> bool:
         """Whether a new run has begun. One that is resumed goes back too, but not to its start."""
         if self._since(run.first_step, run.first_epoch) > 0:
             return False

@@ -25,7 +25,7 @@ from actbench.verdict.names import (
     seed_in,
     words_of,
 )
-from actbench.verdict.runs import SUMS_UP, TIME_BUDGET, Run
+from actbench.verdict.runs import SUMS_UP, TIME_BUDGET, LoggedRun
 from actbench.verdict.variants import Variants
 
 TRAINER_STATE = "trainer_state.json"
@@ -43,7 +43,7 @@ class _Record:
     """What one file holds of one run."""
 
     path: Path
-    run: Run
+    run: LoggedRun
     subfolder: Path | None  # None directly in the variant's folder
     has_training: bool = False
     error: BadInput | None = None
@@ -59,7 +59,7 @@ class _Record:
         return _without_numbers(self.path.name)
 
 
-def read_folders(variants: Variants, metrics: Sequence[str]) -> tuple[str, list[Run]]:
+def read_folders(variants: Variants, metrics: Sequence[str]) -> tuple[str, list[LoggedRun]]:
     """Returns the first of the metrics that is logged, and all runs and side files. Raises BadInput if none is."""
     logs = {variant: _logs_of(places) for variant, places in variants.items()}
     names: set[str] = set()
@@ -67,7 +67,7 @@ def read_folders(variants: Variants, metrics: Sequence[str]) -> tuple[str, list[
     for metric in metrics:
         if metric != metrics[0] and not name_of(metric, names):  # the first pass has not seen it
             continue
-        runs: list[Run] = []
+        runs: list[LoggedRun] = []
         for variant, of_variant in logs.items():
             records: list[_Record] = []
             for folder, paths in of_variant:
@@ -141,10 +141,10 @@ def _read_log(paths: Sequence[Path], folder: Path, log: Log, names: set[str]) ->
                 if value % 1 and len(names) < KEPT_NAMES * (1 + is_held_out(name)):
                     names.add(name)
         fault, last_loss = f"it has no {log.metric}", log.training_loss or 0
-        runs = log.runs or [Run(str(path), log.variant, seed=log.seed, later_loss=last_loss, fault=fault)]
+        runs = log.runs or [LoggedRun(str(path), log.variant, seed=log.seed, later_loss=last_loss, fault=fault)]
     except BadInput as unreadable:
         error = BadInput(unreadable.problems)  # without the traceback, which holds the file's buffers
-        runs = [Run(error.problems[0].where, log.variant, fault=error.problems[0].message)]
+        runs = [LoggedRun(error.problems[0].where, log.variant, fault=error.problems[0].message)]
     if len(runs) > 1:
         for number, run in enumerate(runs, start=1):
             run.source += f" (run {number})"
@@ -155,7 +155,7 @@ def _read_log(paths: Sequence[Path], folder: Path, log: Log, names: set[str]) ->
     return [_Record(path, run, subfolder, log.training_loss is not None, error) for run in runs]
 
 
-def _runs_of(records: Sequence[_Record]) -> list[Run]:
+def _runs_of(records: Sequence[_Record]) -> list[LoggedRun]:
     """Returns a variant's runs, among which all that is no run of its own is marked as a side file."""
     for subfolder, together in grouped(records, lambda record: record.subfolder).items():
         seeds = {record.run.seed for record in together} - {None}
@@ -179,7 +179,7 @@ def _measured(records: Sequence[_Record]) -> list[_Record]:
     return [record for record in records if not record.run.fault]
 
 
-def _pass_over(run: Run, reason: str) -> None:
+def _pass_over(run: LoggedRun, reason: str) -> None:
     run.is_side_file, run.fault = True, reason
 
 
@@ -193,7 +193,7 @@ def _main_format(records: Sequence[_Record]) -> str:
     return n_validations.most_common(1)[0][0]
 
 
-def _join_parts(runs: Sequence[Run]) -> None:
+def _join_parts(runs: Sequence[LoggedRun]) -> None:
     """A resumed run's log takes up near the end of the one before, whereas a repetition starts where that started."""
     for earlier, later in pairwise(sorted(runs, key=lambda run: (run.end, run.start))):
         if earlier.unit != later.unit or len({earlier.planned_steps, later.planned_steps} - {None}) > 1:

@@ -36,7 +36,7 @@ class Entry:
 
 
 @dataclass
-class Run:
+class LoggedRun:
     """A run's last value of the metric, and what tells whether it can be compared with others."""
 
     source: str  # its file, or its row

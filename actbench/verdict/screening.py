@@ -7,17 +7,17 @@ from collections.abc import Iterable, Sequence
 from statistics import median_low, mode
 
 from actbench.analysis.cohorts import grouped
-from actbench.verdict.runs import SAME_LENGTH, TIME_BUDGET, Run, show_label
+from actbench.verdict.runs import SAME_LENGTH, TIME_BUDGET, LoggedRun, show_label
 
 OUTLIER = 0.2  # of a variant's median. Seeds move a language model's loss by far less.
 
 
-def counted(runs: Iterable[Run]) -> list[Run]:
+def counted(runs: Iterable[LoggedRun]) -> list[LoggedRun]:
     """The runs that have no fault."""
     return [run for run in runs if not run.fault]
 
 
-def screen(runs: Sequence[Run], *, is_table: bool) -> None:
+def screen(runs: Sequence[LoggedRun], *, is_table: bool) -> None:
     """Sets the runs' faults and cautions."""
     for run in runs:
         if not math.isfinite(run.value) and not run.fault:
@@ -42,9 +42,9 @@ def screen(runs: Sequence[Run], *, is_table: bool) -> None:
         _screen_seeds(of_variant, is_table)
 
 
-def _screen_copies(runs: Sequence[Run]) -> None:
+def _screen_copies(runs: Sequence[LoggedRun]) -> None:
     """A copied file keeps its variant or its seed. Runs that differ in both may only tie."""
-    originals: dict[int | None, Run] = {}
+    originals: dict[int | None, LoggedRun] = {}
     for run in runs:
         original = originals.setdefault(run.fingerprint, run)
         if original is run or run.fingerprint is None:
@@ -55,7 +55,7 @@ def _screen_copies(runs: Sequence[Run]) -> None:
             run.fault = f"it is a duplicate, with the same numbers as {original.source}"
 
 
-def _screen_plans(runs: Sequence[Run]) -> None:
+def _screen_plans(runs: Sequence[LoggedRun]) -> None:
     """A run that planned other steps than most of its variant is another experiment, such as a smoke test."""
     plans = sorted((run.planned_steps for run in runs if run.planned_steps), reverse=True)
     usual = mode(plans or [0])
@@ -64,7 +64,7 @@ def _screen_plans(runs: Sequence[Run]) -> None:
             run.fault = f"it has {run.planned_steps:,} steps, and the others of {run.variant} {usual:,}"
 
 
-def _screen_ends(runs: Sequence[Run], ends: Sequence[float]) -> None:
+def _screen_ends(runs: Sequence[LoggedRun], ends: Sequence[float]) -> None:
     """Leaves out the runs that did not use their variant's budget. `ends` has those of all variants, in order."""
 
     def n_near(end: float, fraction: float = 0) -> int:
@@ -92,7 +92,7 @@ def _screen_ends(runs: Sequence[Run], ends: Sequence[float]) -> None:
             run.fault = f"it has {show_label(run.end)} {run.unit}s, and the others of {run.variant} {show_label(usual)}"
 
 
-def _doubt_end(run: Run) -> None:
+def _doubt_end(run: LoggedRun) -> None:
     if run.step is None:
         return
     margin = run.step * (1 + SAME_LENGTH) + 1  # some trainers count from zero
@@ -102,14 +102,14 @@ def _doubt_end(run: Run) -> None:
         run.cautions.append(f"was last measured at step {run.step:,}, but trained on to step {run.trained_steps:,}")
 
 
-def _screen_unlabelled(runs: Sequence[Run]) -> None:
+def _screen_unlabelled(runs: Sequence[LoggedRun]) -> None:
     usual = max(run.n_validations for run in runs)
     for run in runs:
         if run.n_validations < usual:
             run.cautions.append(f"has {run.n_validations} of {usual} validations, and may be cut off")
 
 
-def _screen_values(runs: Sequence[Run]) -> None:
+def _screen_values(runs: Sequence[LoggedRun]) -> None:
     """Only names an outlier: to drop runs for their results would bias the test."""
     usual = median_low(run.value for run in runs)
     for run in runs:
@@ -117,7 +117,7 @@ def _screen_values(runs: Sequence[Run]) -> None:
             run.cautions.append(f"ends at {run.value:g}, and the median at {usual:g}: either may have diverged")
 
 
-def _screen_seeds(runs: Sequence[Run], is_table: bool) -> None:
+def _screen_seeds(runs: Sequence[LoggedRun], is_table: bool) -> None:
     """A seed that occurs twice is a repetition in a folder, but in a table mostly another learning rate or size."""
     n_with_seed = Counter(run.seed for run in runs)
     for run in runs:

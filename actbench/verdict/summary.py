@@ -15,7 +15,7 @@ from actbench.report.tables.table import Table, number, text
 from actbench.verdict.comparison import Better, Comparison, by_seed, compare, direction
 from actbench.verdict.logs import read_folders
 from actbench.verdict.names import DEFAULT_METRICS, TRAINING_LOSSES, canonical
-from actbench.verdict.runs import Run, show_label
+from actbench.verdict.runs import LoggedRun, show_label
 from actbench.verdict.screening import counted, screen
 from actbench.verdict.table import read_table
 from actbench.verdict.variants import variants_in, variants_of
@@ -37,9 +37,9 @@ class Summary:
     metric: str
     better: Better
     baseline: str
-    runs: list[Run]
+    runs: list[LoggedRun]
     comparisons: list[Comparison]
-    side_files: list[Run]
+    side_files: list[LoggedRun]
 
     def facts(self) -> dict[str, object]:
         """The JSON data of `actbench verdict --json`. What `try` has too, has its key."""
@@ -106,7 +106,7 @@ class Summary:
                 yield f"Left out {_sources(runs)}: {fault}."
         for reason, files in grouped(self.side_files, lambda run: run.fault).items():
             yield f"Passed over {_sources(files)}: {reason}."
-        doubtful: dict[str, list[Run]] = {}
+        doubtful: dict[str, list[LoggedRun]] = {}
         for run in counted(self.runs):
             for caution in run.cautions:
                 doubtful.setdefault(caution, []).append(run)
@@ -131,7 +131,7 @@ class Summary:
                 sentences.append(f"{self._label(runs[0])} has no verdict: {self._how_many_failed(failures)}.")
         return sentences
 
-    def _how_many_failed(self, failures: Sequence[Run]) -> str:
+    def _how_many_failed(self, failures: Sequence[LoggedRun]) -> str:
         clauses = []
         for (variant, failure), failed in grouped(failures, lambda run: (run.variant, run.failure)).items():
             total = sum((run.model, run.variant) == (failed[0].model, variant) for run in self.runs)
@@ -159,7 +159,7 @@ class Summary:
             sentence += f". That is without the {len(left_out)} left out above"
         return f"{sentence}."
 
-    def _label(self, run: Run) -> str:
+    def _label(self, run: LoggedRun) -> str:
         has_several_models = len({each.runs[0].model for each in self.comparisons}) > 1
         return f"{run.variant} in {run.model}" if has_several_models else run.variant
 
@@ -194,7 +194,7 @@ def summarise(
     return Summary(metric, better or direction(metric), baseline, runs, comparisons, side_files)
 
 
-def _variant_facts(runs: Sequence[Run]) -> dict[str, Any]:
+def _variant_facts(runs: Sequence[LoggedRun]) -> dict[str, Any]:
     values = by_seed(runs).values()
     return {
         "model": runs[0].model or None,
@@ -208,15 +208,15 @@ def _variant_facts(runs: Sequence[Run]) -> dict[str, Any]:
     }
 
 
-def _unit(runs: Sequence[Run]) -> str:
+def _unit(runs: Sequence[LoggedRun]) -> str:
     return next((run.unit for run in runs if run.unit), "")
 
 
-def _ends(runs: Sequence[Run], unit: str) -> str:
+def _ends(runs: Sequence[LoggedRun], unit: str) -> str:
     return value_range([run.end for run in runs if run.unit == unit], show_label)
 
 
-def _sources(runs: Sequence[Run]) -> str:
+def _sources(runs: Sequence[LoggedRun]) -> str:
     names = [run.source for run in runs[:MAX_FILE_PROBLEMS]]
     if len(runs) > len(names):
         names.append(f"{len(runs) - len(names)} more")

@@ -30,7 +30,7 @@ from actbench.verdict.names import (
     no_metric,
     seed_in,
 )
-from actbench.verdict.runs import SUMS_UP, Run, parse_count, parse_number
+from actbench.verdict.runs import SUMS_UP, LoggedRun, parse_count, parse_number
 
 Cells = dict[str, str]
 
@@ -47,7 +47,7 @@ UNFINISHED = ("killed", "running", "interrupted", "preempted", "cancel", "timeou
 ENOUGH_DECIMALS = 4  # more of them vanish in the noise between seeds
 
 
-def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str | None) -> tuple[str, list[Run]]:
+def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str | None) -> tuple[str, list[LoggedRun]]:
     """Returns the first of the metrics that is a column, and the runs. `by` has the columns that name a variant."""
     if path.suffix in (".log", ".out") or format_of(path) == "events":
         hint = "give a folder of logs for each variant, the baseline first, or one table of runs"
@@ -98,9 +98,9 @@ def _seed_column(rows: Sequence[Cells]) -> str:
     return first_of(SEEDS, rows[0]) or varied
 
 
-def _ends_of_curves(runs: Sequence[Run], rows: dict[str, Cells], metric: str) -> list[Run]:
+def _ends_of_curves(runs: Sequence[LoggedRun], rows: dict[str, Cells], metric: str) -> list[LoggedRun]:
     """The last row of each run, if the table has a row for each epoch or step; else nothing."""
-    curves: dict[object, list[Run]] = {}
+    curves: dict[object, list[LoggedRun]] = {}
     n_seen: Counter[object] = Counter()
     for row in runs:
         cells = rows[row.source]
@@ -120,7 +120,7 @@ def _ends_of_curves(runs: Sequence[Run], rows: dict[str, Cells], metric: str) ->
     return ends
 
 
-def _are_curves(curves: Sequence[Sequence[Run]]) -> bool:
+def _are_curves(curves: Sequence[Sequence[LoggedRun]]) -> bool:
     """Validations begin early and follow a schedule. The ends of runs that stop at different steps do not."""
     intervals: list[tuple[float, float]] = []
     for curve in curves:
@@ -132,7 +132,7 @@ def _are_curves(curves: Sequence[Sequence[Run]]) -> bool:
     return 2 * max(n_even, n_shared) > max(len(intervals), len(curves))
 
 
-def _doubt_rows(runs: Sequence[Run], rows: Sequence[Cells], naming: Sequence[str]) -> None:
+def _doubt_rows(runs: Sequence[LoggedRun], rows: Sequence[Cells], naming: Sequence[str]) -> None:
     """Names the rows of a variant that may not be independent repetitions of one training."""
     varied = [name for name in _nested(SETTINGS, rows[0]) if len({cells[name] for cells in rows}) > 1]
     n_equal = Counter(tuple(cells.values()) for cells in rows)
@@ -144,7 +144,7 @@ def _doubt_rows(runs: Sequence[Run], rows: Sequence[Cells], naming: Sequence[str
             run.cautions.append("is counted, but equals another row")
 
 
-def _doubt_precision(runs: Sequence[Run], rows: Sequence[Cells], metric: str, naming: Sequence[str]) -> None:
+def _doubt_precision(runs: Sequence[LoggedRun], rows: Sequence[Cells], metric: str, naming: Sequence[str]) -> None:
     """Names the rows that were trained in another precision than most, and those whose result is rounded more."""
     for name in _nested(PRECISIONS, rows[0]):
         is_score = any(re.match(r"0[.,]\d", cells[name]) for cells in rows)  # as in precision and recall
@@ -189,11 +189,11 @@ def _variant_column(rows: Sequence[Cells], baseline: str | None) -> str:
     return first_of([*VARIANTS, *with_baseline], with_baseline) or first_of(usual, varied) or VARIANTS[0]
 
 
-def _run(where: str, cells: Cells, metric: str, naming: Sequence[str], seed_column: str) -> Run:
+def _run(where: str, cells: Cells, metric: str, naming: Sequence[str], seed_column: str) -> LoggedRun:
     def cell(names: Sequence[str]) -> str:
         return cells.get(first_of(names, cells), "")
 
-    run = Run(where, step=parse_count(cell(STEPS), where), line=f"{where}: {metric} {cells[metric]}")
+    run = LoggedRun(where, step=parse_count(cell(STEPS), where), line=f"{where}: {metric} {cells[metric]}")
     run.variant = ",".join(_without_seed(cells[name]) if name in NAMES else cells[name] for name in naming)
     run.model = " ".join(cells[name] for name in MODELS if cells.get(name) and name not in naming)
     seed = cell([seed_column]).strip("-") or seed_in(cell(NAMES)) or ""

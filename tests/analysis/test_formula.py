@@ -13,7 +13,7 @@ from torch.nn import functional as F
 import actbench
 from actbench.activations import available, create, has_coefficients
 from actbench.activations.base import Scale
-from actbench.analysis.formula.exact import body_of
+from actbench.activations.plain_code import body_of
 from actbench.analysis.formula.learned import Learned, disagreement
 from actbench.analysis.formula.simple import fit_families
 from actbench.config import load_recipe

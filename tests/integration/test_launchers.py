@@ -302,7 +302,7 @@ def test_sbatch_gets_options_as_typed_and_nothing_of_the_calling_job(tmp_path, m
 def test_times_are_read_as_slurm_reads_them():
     slurm = pytest.importorskip("actbench.study.launchers.slurm")
     times = {"90": 90, "1:30": 2, "2:00:00": 120, "1-0": 1440, "1-12:30": 2190, "0-0:0:1": 1, "1-2:3:4": 1564, "0": 0}
-    assert {text: slurm.Options(time=text).time for text in times} == times
+    assert {text: slurm.SlurmOptions(time=text).time for text in times} == times
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,12 @@
-"""Claims and tables on other texts, bits per byte, rank and similarity, their control, and the same from rows."""
+"""A claim can be about any measure of a run: its loss on other texts, a score, bits per byte, rank or similarity.
+
+All tests read one made-up study, in which the right answers are known. SiLU is better than SwiGLU by GAINS, one number
+for each seed, and every measure shows a fixed multiple of that: a gain of 2 is 0.2 nats of loss, and 2 points on SciQ.
+So `{"task": "sciq"}` in CLAIMS must be supported, with a difference of GAIN.
+
+The model `quarter` is the control: SwiGLU after fewer steps. PIQA and the similarity are made not to show that it is
+worse, so claims on those two must get no verdict.
+"""
 
 import shutil
 from datetime import UTC, datetime

@@ -2,13 +2,14 @@
 
 import pytest
 
-from actbench.activations import available
+from actbench.activations import available, get
 from actbench.activations.registry import is_built_in
-from actbench.report.spelling import SPELLINGS, spelled
+from actbench.report.spelling import spelled, spellings
 
 
 def test_every_built_in_activation_has_a_spelling():
-    assert set(SPELLINGS) == set(filter(is_built_in, available()))
+    for name in filter(is_built_in, available()):
+        assert spellings()[name] == vars(get(name))["spelling"], "a subclass needs its own"
 
 
 @pytest.mark.parametrize(

@@ -17,10 +17,10 @@ from support.paths import ROOT
 IMPORTS = """
 from actbench.trial.results.result import ResultFacts
 from actbench.store import Run, RunWriter
-from actbench.study.estimate import Estimate
+from actbench.study.estimate import StudyCost
 from actbench.training.plan import Plan
 
-def use(run: Run, writer: RunWriter, plan: Estimate, planned: Plan, row_of_try: ResultFacts) -> None:
+def use(run: Run, writer: RunWriter, plan: StudyCost, planned: Plan, row_of_try: ResultFacts) -> None:
 """
 # Each line has its key in the place of KEY.
 USES = {

@@ -220,7 +220,7 @@ def test_a_warning_reaches_the_user_while_its_run_goes_on(tiny_recipe, study_fil
 def test_a_worker_whose_compiler_has_failed_trains_no_other_run(tiny_recipe, study_file, graphs, attempts):
     def stop_compiling(training):
         if training.recipe.seed == 1:
-            training._fall_back("it is broken")
+            training.compiler.fall_back("it is broken")
 
     tiny_recipe(**SMALL, hardware=COMPILED)
     made = attempts(stop_compiling)

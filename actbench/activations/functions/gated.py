@@ -11,6 +11,7 @@ from actbench.activations.base import Activation, set_inner
 from actbench.activations.context import seeded
 from actbench.activations.functions.poly_norm import PolyNorm
 from actbench.activations.options import inner_activation
+from actbench.activations.plain_code import Code
 from actbench.activations.registry import register
 
 SHAZEER = "Shazeer 2020, GLU Variants Improve Transformer, arXiv 2002.05202"
@@ -33,6 +34,7 @@ class _Gated(Activation):
 class SwiGLU(_Gated):
     """A value gated by SiLU, as in LLaMA."""
 
+    spelling = "SwiGLU"
     formula = r"g\,\sigma(g)\,v"
     source = SHAZEER
 
@@ -44,6 +46,7 @@ class SwiGLU(_Gated):
 class GEGLU(_Gated):
     """A value gated by GELU, exact or by its tanh approximation."""
 
+    spelling = "GEGLU"
     formula = r"g\,\Phi(g)\,v"
     source = SHAZEER
 
@@ -59,6 +62,7 @@ class GEGLU(_Gated):
 class ReGLU(_Gated):
     """A value gated by ReLU."""
 
+    spelling = "ReGLU"
     formula = r"\max(0, g)\,v"
     source = SHAZEER
 
@@ -70,6 +74,7 @@ class ReGLU(_Gated):
 class Bilinear(_Gated):
     """The product of the gate and the value, with no other non-linearity."""
 
+    spelling = "Bilinear"
     formula = r"g\,v"
     source = SHAZEER
 
@@ -81,6 +86,7 @@ class Bilinear(_Gated):
 class ClampedSwiGLU(Activation):
     """The SwiGLU of gpt-oss: a steeper sigmoid, both inputs clamped at `limit`, and 1 added to the value."""
 
+    spelling = "clamped SwiGLU"
     formula = (
         r"\bar{g}\,\sigma(\alpha \bar{g})\,(\bar{v} + 1), \quad \bar{g} = \min(g, L), "
         r"\quad \bar{v} = \max(-L, \min(v, L))"
@@ -106,6 +112,7 @@ class GLU(_Gated):
     `inner` is its name and `inner_options` its options. Raises ValueError when there is no such activation.
     """
 
+    spelling = "GLU"
     formula = r"\rho(g)\,v"
     source = "Dauphin, Fan, Auli & Grangier 2017, Language Modeling with Gated Convolutional Networks, arXiv 1612.08083"
     inner: Activation
@@ -121,11 +128,15 @@ class GLU(_Gated):
         """The inner activation's graph."""
         return self.inner.curve(x, inputs)
 
+    def plain_formula(self, x: str, code: Code) -> str:
+        return code.call(self.inner, x)
+
 
 @register("poly_norm_glu")
 class PolyNormGLU(PolyNorm):
     """A value gated by PolyNorm; the options are those of poly_norm."""
 
+    spelling = "PolyNorm-GLU"
     formula = (
         r"v \left(a_0 + \sum_{i=1}^{r} a_i\, n(g^i)\right), \quad n(u) = \frac{u}{\sqrt{\overline{u^2} + \epsilon}}"
     )

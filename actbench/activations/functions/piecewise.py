@@ -9,6 +9,7 @@ from pydantic import Field
 from torch import Tensor
 
 from actbench.activations.base import ElementwiseActivation, Sharing
+from actbench.activations.plain_code import Code, number, weighted_sum
 from actbench.activations.registry import register
 
 
@@ -16,6 +17,7 @@ from actbench.activations.registry import register
 class PReLU(ElementwiseActivation):
     """A leaky ReLU whose slope is learned, from 1/4; weight decay would pull it towards ReLU, the paper uses none."""
 
+    spelling = "PReLU"
     formula = r"\max(0, x) + s \min(0, x)"
     source = "He, Zhang, Ren & Sun 2015, Delving Deep into Rectifiers, ICCV, arXiv 1502.01852"
     symbols: ClassVar = {"slope": "s"}
@@ -27,6 +29,9 @@ class PReLU(ElementwiseActivation):
     def compute(self, x: Tensor) -> Tensor:
         return x.relu() - self.spread(self.slope) * (-x).relu()
 
+    def plain_formula(self, x: str, code: Code) -> str:
+        return f"F.leaky_relu({x}, {number(self.slope)})"
+
 
 @register("srelu")
 class SReLU(ElementwiseActivation):
@@ -37,6 +42,7 @@ class SReLU(ElementwiseActivation):
     to 1 - a_r, from the second. If the thresholds cross, both terms apply between them.
     """
 
+    spelling = "SReLU"
     formula = r"x + (a_r - 1) \max(0, x - t_r) + (1 - a_l) \max(0, t_l - x)"
     source = "Jin et al. 2016, Deep Learning with S-shaped Rectified Linear Activation Units, AAAI, arXiv 1512.07030"
     symbols: ClassVar = {"left": "t_l", "left_slope": "a_l", "right": "t_r", "right_slope": "a_r"}
@@ -51,6 +57,10 @@ class SReLU(ElementwiseActivation):
         t_r, a_r = self.spread(self.right), self.spread(self.right_slope)
         return x + (a_r - 1) * (x - t_r).relu() + (1 - a_l) * (t_l - x).relu()
 
+    def plain_formula(self, x: str, code: Code) -> str:
+        hinges = [f"F.relu({x} - {number(self.right)})", f"F.relu({number(self.left)} - {x})"]
+        return f"{x} + {weighted_sum([0, self.right_slope - 1, 1 - self.left_slope], hinges)}"
+
 
 @register("apl")
 class APL(ElementwiseActivation):
@@ -61,6 +71,7 @@ class APL(ElementwiseActivation):
     coefficients; here that is their default weight decay.
     """
 
+    spelling = "APL"
     formula = r"\max(0, x) + \sum_{s=1}^{S} a_s \max(0, b_s - x)"
     source = "Agostinelli, Hoffman, Sadowski & Baldi 2015, Learning Activation Functions to Improve Deep Neural \
 Networks, ICLR workshop, arXiv 1412.6830"
@@ -83,6 +94,10 @@ Networks, ICLR workshop, arXiv 1412.6830"
             total = total + slope * (hinge - x).relu()
         return total
 
+    def plain_formula(self, x: str, code: Code) -> str:
+        hinges = [f"F.relu({number(b)} - {x})" for b in self.hinges]
+        return f"F.relu({x}) + {weighted_sum([0, *self.slopes], hinges)}"
+
 
 @register("splash")
 class Splash(ElementwiseActivation):
@@ -93,6 +108,7 @@ class Splash(ElementwiseActivation):
     data. Raises ValueError for hinges that do not ascend from 0.
     """
 
+    spelling = "SPLASH"
     formula = r"\sum_{s} a^{+}_s \max(0, x - b_s) + \sum_{s} a^{-}_s \max(0, -x - b_s)"
     source = "Tavakoli, Agostinelli & Baldi 2021, SPLASH: Learnable Activation Functions for Improving Accuracy and \
 Adversarial Robustness, Neural Networks 140, arXiv 2006.08947"
@@ -116,6 +132,10 @@ Adversarial Robustness, Neural Networks 140, arXiv 2006.08947"
         for hinge, a_r, a_l in zip(self.hinges, self.terms(self.right), self.terms(self.left), strict=True):
             total = total + a_r * (x - hinge).relu() + a_l * (-hinge - x).relu()
         return total
+
+    def plain_formula(self, x: str, code: Code) -> str:
+        hinges = [f"F.relu({sign}{x} - {number(b)})" for sign in ("", "-") for b in self.hinges]
+        return weighted_sum([0, *self.right, *self.left], hinges)
 
 
 def hinges_from(inputs: Tensor, count: int) -> list[float]:

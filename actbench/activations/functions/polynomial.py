@@ -1,6 +1,8 @@
-"""Polynomials of an inner function: PolyCom (Zhuo et al. 2025, arXiv 2411.03884), coefficients a_1..a_r and a_0.
+"""PolyReLU (Zhuo et al. 2025, arXiv 2411.03884), and other polynomials of an inner function.
 
-All start at a_i = 1/r and a_0 = 0; the paper takes r = 3. PolyNorm and its relatives are in `poly_norm.py`.
+    PolyReLU(x) = a_0 + a_1 relu(x) + a_2 relu(x)^2 + a_3 relu(x)^3
+
+All start at a_0 = 0 and a_i = 1/r, where the paper takes the order r = 3. PolyNorm is in poly_norm.py.
 """
 
 from typing import Any, ClassVar, Literal
@@ -9,8 +11,10 @@ import torch
 from torch import Tensor
 
 from actbench.activations.base import Activation, ElementwiseActivation, Sharing, horner, set_inner
-from actbench.activations.functions.poly_norm import SYMBOLS, ZHUO, Order, RowNorm
+from actbench.activations.functions.poly_norm import SYMBOLS, Order, polynomial_of_norms
+from actbench.activations.functions.row_norm import ZHUO, RowNorm
 from actbench.activations.options import inner_activation
+from actbench.activations.plain_code import Code, number, polynomial, powers, weighted_sum
 from actbench.activations.registry import register
 from actbench.activations.validation import validate_options
 from actbench.errors import BadInput
@@ -24,8 +28,8 @@ class _Polynomial(ElementwiseActivation):
 
     def __init__(self, order: Order = 3, sharing: Sharing = "layer", width: int | None = None):
         super().__init__(sharing, width)
-        self.weight = self.coefficient([1.0 / order] * order)
-        self.bias = self.coefficient(0.0)
+        self.weight = self.coefficient([1.0 / order] * order)  # a_1 .. a_r
+        self.bias = self.coefficient(0.0)  # a_0
 
     def coefficients(self) -> tuple[Tensor, ...]:
         """a_0, a_1, ..., a_r, each () or (F,)."""
@@ -36,16 +40,21 @@ class _Polynomial(ElementwiseActivation):
 class PolyReLU(_Polynomial):
     """A polynomial of the positive part of x."""
 
+    spelling = "PolyReLU"
     formula = r"a_0 + \sum_{i=1}^{r} a_i \max(0, x)^i"
 
     def compute(self, x: Tensor) -> Tensor:
         return horner(self.coefficients(), x.relu())
+
+    def plain_formula(self, x: str, code: Code) -> str:
+        return polynomial(self.coefficients(), code.variable(f"F.relu({x})"))
 
 
 @register("poly_prelu")
 class PolyPReLU(_Polynomial):
     """A polynomial of a PReLU, whose slope s below zero is learned too, from 1/4; one of PolyCom's ablations."""
 
+    spelling = "PolyPReLU"
     formula = r"a_0 + \sum_{i=1}^{r} a_i (\max(0, x) + s \min(0, x))^i"
     symbols: ClassVar = {**SYMBOLS, "slope": "s"}
 
@@ -55,6 +64,9 @@ class PolyPReLU(_Polynomial):
 
     def compute(self, x: Tensor) -> Tensor:
         return horner(self.coefficients(), x.relu() - self.spread(self.slope) * (-x).relu())
+
+    def plain_formula(self, x: str, code: Code) -> str:
+        return polynomial(self.coefficients(), code.variable(f"F.leaky_relu({x}, {number(self.slope)})"))
 
 
 @register("polycom")
@@ -66,6 +78,7 @@ class PolyCom(_Polynomial):
     there is no such activation.
     """
 
+    spelling = "PolyCom"
     formula = (
         r"a_0 + \sum_{i=1}^{r} a_i\, \rho(x)^i \ \ (\mathrm{I}), \quad "
         r"a_0 + \sum_{i=1}^{r} a_i\, \rho(x^i) \ \ (\mathrm{II})"
@@ -95,7 +108,7 @@ class PolyCom(_Polynomial):
         if self.kind == 1:
             return horner(self.coefficients(), self.inner.compute(x))
         if isinstance(self.inner, RowNorm):
-            return self.inner.polynomial(x, self.coefficients())
+            return polynomial_of_norms(x, self.coefficients(), self.inner)
         total, *weights = self.coefficients()
         power = torch.ones_like(x)
         for a in weights:
@@ -112,3 +125,9 @@ class PolyCom(_Polynomial):
             inner = self.inner.curve(x, inputs) ** i if self.kind == 1 else self.inner.curve(x**i, inputs**i)
             total = total + a * inner
         return total
+
+    def plain_formula(self, x: str, code: Code) -> str:
+        if self.kind == 1:
+            return polynomial(self.coefficients(), code.variable(code.call(self.inner, x)))
+        terms = [code.call(self.inner, code.variable(power)) for power in powers(x, len(self.weight))]
+        return weighted_sum(self.coefficients(), [f"({term})" for term in terms])

@@ -10,6 +10,7 @@ from torch import Tensor
 
 from actbench.activations.base import ElementwiseActivation, Sharing, horner
 from actbench.activations.options import inner_activation
+from actbench.activations.plain_code import Code, number
 from actbench.activations.registry import register
 
 Finite = Annotated[float, Field(ge=-1e6, le=1e6)]
@@ -29,6 +30,7 @@ class RBF(ElementwiseActivation):
     unsuitable `init`.
     """
 
+    spelling = "RBF"
     formula = r"\sum_{k=1}^{K} w_k \exp\left(-\frac{(x - c_k)^2}{2 h^2}\right)"
     source = "Ma, Yang & Yang 2024, Random Feature Models with Learnable Activation Functions, arXiv 2411.19468"
     symbols: ClassVar = {"weight": r"w_1, \dots, w_K"}
@@ -80,3 +82,8 @@ class RBF(ElementwiseActivation):
         values = target.compute(self.low + self.spacing * steps)
         weights: list[float] = torch.linalg.lstsq(basis, values[:, None]).solution.flatten().tolist()
         return weights
+
+    def plain_formula(self, x: str, code: Code) -> str:
+        steps = code.variable(f"({x} - {number(self.low)}) / {number(self.spacing)}")
+        weights = ", ".join(map(number, self.weight))
+        return f"sum(w * torch.exp(-0.5 * ({steps} - k) ** 2) for k, w in enumerate([{weights}]))"

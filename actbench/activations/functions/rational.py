@@ -1,4 +1,14 @@
-"""Rational activation functions: a polynomial over a positive one, learned for each layer (RAFT)."""
+"""RAF, the rational activation function of RAFT (Fang et al. 2023, arXiv 2208.14111). Each layer learns its own:
+
+             P(x)     a_0 + a_1 x + ... + a_5 x^5
+    RAF(x) = ---- = -------------------------------
+             Q(x)   1 + |b_1 x| + ... + |b_4 x^4|
+
+Q is at least 1, so the function has no pole. The ten coefficients start as a fit to GELU.
+
+`Rational` is that formula. `RAF` adds what a recipe can choose: the start, other denominators, and what happens far
+from zero. `_EagerRAF` is a faster form for a CPU without a compiler.
+"""
 
 import functools
 from collections.abc import Mapping, Sequence
@@ -8,16 +18,42 @@ from typing import Annotated, Any, ClassVar, Literal
 
 import torch
 from pydantic import Field
-from torch import Tensor
+from torch import Tensor, nn
 
 from actbench.activations.base import Activation, ElementwiseActivation, Sharing, horner
 from actbench.activations.eager import EagerForm, derivative, horner_in_place, power_sums
 from actbench.activations.functions.coefficients import Entry, load, names_file, read
 from actbench.activations.functions.fitting import ALIASES, C_OFFSET, MAX_DEGREE, Version, fit, function_of
 from actbench.activations.options import refuse_import_path
+from actbench.activations.plain_code import Code, number, polynomial
 from actbench.activations.registry import get, is_built_in, register
 from actbench.activations.validation import validate_options
 from actbench.errors import BadInput
+
+
+class Rational(ElementwiseActivation):
+    """P(x) / Q(x), as in the paper."""
+
+    numerator: nn.Parameter  # a_0 .. a_m
+    denominator: nn.Parameter  # b_1 .. b_n
+
+    def compute(self, x: Tensor) -> Tensor:
+        """(..., F) -> (..., F), element by element."""
+        a = self.terms(self.numerator)
+        b = self.terms(_magnitude(self.denominator))
+        return self.ratio(a, b, x)
+
+    def ratio(self, a: Sequence[Tensor], b: Sequence[Tensor], x: Tensor) -> Tensor:
+        """`b` are |b_1| .. |b_n|. Since |b_j x^j| = |b_j| |x|^j, Q is a polynomial in |x|."""
+        q: Tensor = horner([1.0, *b], x.abs())  # 1 + |b_1| |x| + |b_2| |x|^2 + ...
+        p: Tensor = horner(a, x)  # a_0 + a_1 x + a_2 x^2 + ...
+        return p / q
+
+
+def _magnitude(value: Tensor) -> Tensor:
+    """|value|, with the derivative 1 at zero: with torch's, which is 0 there, a b_j of zero would never move."""
+    return torch.where(value >= 0, value, -value)
+
 
 Finite = Annotated[float, Field(allow_inf_nan=False)]
 
@@ -36,7 +72,7 @@ DENOMINATORS: dict[Version, str] = {
 
 
 @register("raf")
-class RAF(ElementwiseActivation):
+class RAF(Rational):
     """RAFT's rational function, ten scalars per layer at degrees (5, 4). Its denominator by `version`, with S = b_1 x +
     ... + b_n x^n. A: 1 + |b_1 x| + ... + |b_n x^n|. B: 1 + |S|. C: 0.1 + |b_0 + S|. D: B, and in training each
     coefficient is multiplied by a random number from [0.9, 1.1], one for the whole input (the CUDA kernel of
@@ -51,6 +87,7 @@ class RAF(ElementwiseActivation):
     powers would overflow. Raises ValueError for options that do not fit together.
     """
 
+    spelling = "RAF"
     formula = FORMULA % DENOMINATORS["A"]
     source = (
         "Fang et al. 2023, Transformers with Learnable Activation Functions, Findings of EACL, "
@@ -103,11 +140,16 @@ class RAF(ElementwiseActivation):
 
     def compute(self, x: Tensor) -> Tensor:
         """P(x) / Q(x), (..., F) -> (..., F)."""
+        if self._is_as_in_paper:
+            return super().compute(x)
         return self._with_coefficients(x, self.numerator, self.denominator)
 
+    @property
+    def _is_as_in_paper(self) -> bool:
+        return self.version == "A" and self.outside == "extrapolate" and max(self.degrees) <= SAFE_DEGREE
+
     def _compute_eagerly(self, *inputs: Tensor) -> Tensor:
-        is_as_in_raft = self.version == "A" and self.outside == "extrapolate" and self.sets is None
-        if type(self) is RAF and is_as_in_raft and 2 <= min(self.degrees) <= max(self.degrees) <= SAFE_DEGREE:
+        if type(self) is RAF and self._is_as_in_paper and self.sets is None and min(self.degrees) >= 2:
             return _EagerRAF(self)(*inputs, self.numerator, self.denominator)
         return self.compute(*inputs)
 
@@ -121,21 +163,23 @@ class RAF(ElementwiseActivation):
             low, high = self._ends(x)
             inside = x.clamp(low, high)
             slope = torch.where(x > 0, self._slope(a, b, high), self._slope(a, b, low))
-            return self._ratio(a, b, inside) + slope * (x - inside)
+            return self.ratio(a, b, inside) + slope * (x - inside)
         if max(self.degrees) > SAFE_DEGREE:
             limit = torch.finfo(x.dtype).max ** (0.9 / max(self.degrees))
             x = x.clamp(-limit, limit)
-        return self._ratio(a, b, x)
+        return self.ratio(a, b, x)
 
     def _ends(self, x: Tensor) -> Sequence[Any]:
         if self.range_tensors and torch.compiler.is_compiling():
             return [x.new_zeros(()) + end for end in self.range_tensors]  # a scalar on the CPU adds to any device's
         return self.range
 
-    def _ratio(self, a: Sequence[Tensor], b: Sequence[Tensor], x: Tensor) -> Tensor:
+    def ratio(self, a: Sequence[Tensor], b: Sequence[Tensor], x: Tensor) -> Tensor:
         """P(x) / Q(x); for version A, `b` are the magnitudes."""
-        inner = horner(self._inner(b), x.abs() if self.version == "A" else x)
-        ratio: Tensor = horner(a, x) / (inner if self.version in "AN" else self._offset + _magnitude(inner))
+        if self.version == "A":
+            return super().ratio(a, b, x)
+        inner = horner(self._inner(b), x)
+        ratio: Tensor = horner(a, x) / (inner if self.version == "N" else self._offset + _magnitude(inner))
         return ratio
 
     def _inner(self, b: Sequence[Tensor]) -> Sequence[Tensor | float]:
@@ -166,6 +210,26 @@ class RAF(ElementwiseActivation):
             q = self._offset + _magnitude(q)
         slope: Tensor = (dp - p / q * dq) / q
         return slope
+
+    def plain_formula(self, x: str, code: Code) -> str:
+        """Version D is version B here: its noise is for training the coefficients."""
+        low, high = self.range
+        inside = x if self.outside == "extrapolate" else code.variable(f"{x}.clamp({low}, {high})")
+        b = self.denominator
+        p = code.variable(polynomial(self.numerator, inside), "p")
+        if self.version == "A":
+            q = polynomial([1, *b.abs()], code.variable(f"{inside}.abs()"))
+        elif self.version == "N":
+            q = polynomial([1, *b], inside)
+        elif self.version == "C":
+            q = f"{C_OFFSET} + ({polynomial(b, inside)}).abs()"
+        else:
+            q = f"1 + ({inside} * ({polynomial(b, inside)})).abs()"
+        ratio = f"{p} / {code.variable(q, 'q')}"
+        if self.outside == "extrapolate":
+            return ratio
+        slope = f"torch.where({x} > 0, {number(self.slope_at(high))}, {number(self.slope_at(low))})"
+        return f"{ratio} + {slope} * ({x} - {inside})"
 
     @classmethod
     def expand(cls, options: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -257,11 +321,6 @@ def _derivative_terms(coefficients: Sequence[Tensor | float]) -> list[Tensor | f
     """Returns the coefficients of a polynomial's derivative."""
     terms = [power * coefficient for power, coefficient in enumerate(coefficients)]
     return terms[1:] or [0.0]
-
-
-def _magnitude(value: Tensor) -> Tensor:
-    """|value|, with the derivative 1 at zero: with torch's, which is 0 there, a b_j of zero would never move."""
-    return torch.where(value >= 0, value, -value)
 
 
 def _with_entry(options: Mapping[str, Any], entry: Entry) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from actbench.activations.base import ElementwiseActivation, Sharing
+from actbench.activations.plain_code import Code, number
 from actbench.activations.registry import register
 
 
@@ -15,6 +16,7 @@ from actbench.activations.registry import register
 class SwishBeta(ElementwiseActivation):
     """x times the sigmoid of beta x, beta from 1: SiLU at the start."""
 
+    spelling = "Swish-β"
     formula = r"x\, \sigma(\beta x)"
     source = "Ramachandran, Zoph & Le 2017, Searching for Activation Functions, arXiv 1710.05941"
     symbols: ClassVar = {"beta": r"\beta"}
@@ -26,6 +28,9 @@ class SwishBeta(ElementwiseActivation):
     def compute(self, x: Tensor) -> Tensor:
         return x * torch.sigmoid(self.spread(self.beta) * x)
 
+    def plain_formula(self, x: str, code: Code) -> str:
+        return f"{x} * torch.sigmoid({number(self.beta)} * {x})"
+
 
 @register("xielu")
 class XIELU(ElementwiseActivation):
@@ -35,6 +40,7 @@ class XIELU(ElementwiseActivation):
     off at x = -1e-6, all as in the paper.
     """
 
+    spelling = "xIELU"
     formula = r"\alpha_p x^2 + \beta x \ \ (x > 0), \quad \alpha_n (e^x - 1 - x) + \beta x \ \ (x \leq 0)"
     source = "Huang & Schlag 2024, Deriving Activation Functions Using Integration, arXiv 2411.13010"
     symbols: ClassVar = {"p": r"p, \ \alpha_p = \ln(1 + e^p)", "n": r"n, \ \alpha_n = \beta + \ln(1 + e^n)"}
@@ -49,3 +55,8 @@ class XIELU(ElementwiseActivation):
         alpha_p, alpha_n = F.softplus(self.spread(self.p)), self.BETA + F.softplus(self.spread(self.n))
         below = alpha_n * (torch.expm1(x.clamp(max=self.EPS)) - x)
         return torch.where(x > 0, alpha_p * x * x, below) + self.BETA * x
+
+    def plain_formula(self, x: str, code: Code) -> str:
+        above = f"{number(F.softplus(self.p))} * {x} * {x}"
+        below = f"{number(self.BETA + F.softplus(self.n))} * (torch.expm1({x}.clamp(max={self.EPS})) - {x})"
+        return f"torch.where({x} > 0, {above}, {below}) + {self.BETA} * {x}"

@@ -1,6 +1,12 @@
 """The table that papers print: a row for each activation, a column for each task, then their mean and its verdict.
 
-`task_table` takes plain numbers, on any scale. `suite_tables` fills it from runs.
+    activation  CoLA  RTE   mean  Δ mean [95 %]      verdict
+    gelu         4.1  52.3  28.2
+    raf          5.0  53.1  29.1  +0.9 [−0.4, +2.1]  inconclusive
+
+Tasks that share such a mean are a *suite*, such as GLUE with 100 examples (analysis/suites.py). `task_table` lays out
+plain numbers, and `suite_tables` fills it from runs. Each function `_on_...` writes one of the notes beneath it, which
+say what the numbers leave out.
 """
 
 from collections import Counter
@@ -18,7 +24,7 @@ from actbench.analysis.task_means import Results, mean_difference, seed_means, t
 from actbench.analysis.verdicts import NO_VERDICT, UNTESTED, Policy, in_words
 from actbench.report.caveats import draw_notes
 from actbench.report.findings import size_notes
-from actbench.report.numbers import Scale, fixed, join, plural, value_range, with_interval
+from actbench.report.numbers import Scale, difference_cell, fixed, join, plural, value_range
 from actbench.report.quantities import WORDINGS, control_notes, shape_notes
 from actbench.report.spelling import slug, task_title
 from actbench.report.tables.scores import task_marks
@@ -127,7 +133,7 @@ def _values(row: TaskRow, tasks: Sequence[str], scale: Scale) -> dict[str, objec
 
 
 def _amount(difference: Difference, scale: Scale) -> str:
-    return with_interval(difference.mean, difference.interval, scale.digits - 1, "+")
+    return difference_cell(difference, scale.digits - 1)
 
 
 def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Comparison]) -> list[TaskRow]:

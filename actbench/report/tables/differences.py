@@ -9,6 +9,7 @@ from actbench.analysis.statistics import ENOUGH_PAIRS, MAX_SEEDS, Difference, Sp
 from actbench.analysis.verdicts import in_words
 from actbench.report.numbers import (
     SCORE,
+    difference_cell,
     digits_for,
     fixed,
     interval,
@@ -16,7 +17,6 @@ from actbench.report.numbers import (
     plural,
     scale_of,
     significant,
-    with_interval,
 )
 from actbench.report.quantities import WORDINGS, control_notes, measured, shape_notes
 from actbench.report.tables import scores as score_tables
@@ -287,7 +287,7 @@ def _difference_row(comparison: Comparison) -> dict[str, object]:
     row = {**row_of(comparison), "difference": asdict(difference)}
     row |= pair_of(comparison.variant.label, comparison.against)
     row["_of"] = _subject(comparison) or "pre-training"
-    row["_change"] = with_interval(difference.mean, difference.interval, digits, "+")
+    row["_change"] = difference_cell(difference, digits)
     row["_pairs"] = _format_pairs(difference, difference.caution)
     if difference.bootstrap_interval_95 is not None:
         row["_bootstrap"] = interval(difference.bootstrap_interval_95, digits)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from actbench.config.reading.resolve import apply_overrides, validate
+from actbench.config.reading.resolve import apply_overrides
 from actbench.config.reading.yaml_source import Source
 from actbench.errors import BadInput, Problem, nearest
 from actbench.study.tasks import AGAIN as AGAIN  # released here
@@ -73,5 +73,5 @@ def open_launcher(name: str, runs: Path, folder: Path, options: Mapping[str, str
     if "jobs" in options and name != "local":
         raise BadInput(Problem("only the local launcher takes it", "--jobs", hint="on a cluster, use --launcher-set"))
     source = apply_overrides(Source({}), [f"{key}={text}" for key, text in options.items()], "--launcher-set")
-    launcher: Launcher = module.open_launcher(runs, folder, validate(source, module.Options))
+    launcher: Launcher = module.open_launcher(runs, folder, source)
     return launcher

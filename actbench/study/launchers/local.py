@@ -14,6 +14,8 @@ from threading import Thread
 from typing import Any
 
 from actbench.config import Recipe
+from actbench.config.reading.resolve import validate
+from actbench.config.reading.yaml_source import Source
 from actbench.config.section import Positive, Section
 from actbench.messages import log
 from actbench.store import Run, identity_hash
@@ -33,15 +35,16 @@ JOBS_PER_GPU = 4  # of models so small that their kernels leave it idle most of 
 SMALL_FOR_GPU = 5_000_000  # parameters
 
 
-class Options(Section):
+class LocalOptions(Section):
     """The options of --launcher-set."""
 
     jobs: Positive = 1  # how many tasks at once
     quiet: bool = True  # whether a single job writes its messages to a log, as several jobs do
 
 
-def open_launcher(runs: Path, folder: Path, options: Options) -> LocalLauncher:
+def open_launcher(runs: Path, folder: Path, given: Source) -> LocalLauncher:
     """Opens the local launcher, which has no requirements."""
+    options = validate(given, LocalOptions)
     return LocalLauncher(runs, folder, options.jobs, options.quiet)
 
 

@@ -12,6 +12,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from actbench.config.reading.resolve import validate
+from actbench.config.reading.yaml_source import Source
 from actbench.config.section import Section
 from actbench.errors import BadInput, Interrupted, Problem
 from actbench.messages import log
@@ -26,7 +28,7 @@ import ray
 Number = int | float
 
 
-class Options(Section):
+class RayOptions(Section):
     """The options of --launcher-set, with Ray's names. A task waits until a node has these resources free."""
 
     address: str = "auto"
@@ -49,8 +51,9 @@ class Site(NamedTuple):
     threads: int
 
 
-def open_launcher(runs: Path, folder: Path, options: Options) -> RayLauncher:
+def open_launcher(runs: Path, folder: Path, given: Source) -> RayLauncher:
     """Connects to the cluster at `address`. Raises BadInput where there is none, and for options that Ray refuses."""
+    options = validate(given, RayOptions)
     address, needs = options.address, options.model_dump(exclude={"address"}, exclude_none=True)
     host, colon, port = address.rpartition(":")
     try:
@@ -68,7 +71,7 @@ def open_launcher(runs: Path, folder: Path, options: Options) -> RayLauncher:
     return RayLauncher(remote, site, options.num_gpus)
 
 
-def _warn_if_no_node_fits(options: Options) -> None:
+def _warn_if_no_node_fits(options: RayOptions) -> None:
     wanted = {"CPU": options.num_cpus, "GPU": options.num_gpus, "memory": options.memory or 0}
     wanted |= options.resources or {}
     if options.accelerator_type:

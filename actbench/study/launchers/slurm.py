@@ -25,6 +25,8 @@ from submitit import JobEnvironment, SlurmExecutor
 from submitit.core.utils import FailedJobError, JobPaths, pickle_load
 from submitit.helpers import Checkpointable, DelayedSubmission, clean_env
 
+from actbench.config.reading.resolve import validate
+from actbench.config.reading.yaml_source import Source
 from actbench.config.section import Integer, Positive, Section
 from actbench.errors import BadInput, Interrupted, Problem, RunFailed
 from actbench.study.launchers.gpus import GpuRequest, gpus_in_sbatch
@@ -83,11 +85,14 @@ class CheckedOptions(Section):
     additional_parameters: dict[str, Any] | None = None
 
 
-Options = create_model("Options", __base__=CheckedOptions, **dict.fromkeys(SBATCH_OPTIONS, (str | None, None)))  # type: ignore[call-overload]
+SlurmOptions = create_model(
+    "SlurmOptions", __base__=CheckedOptions, **dict.fromkeys(SBATCH_OPTIONS, (str | None, None))
+)  # type: ignore[call-overload]
 
 
-def open_launcher(runs: Path, folder: Path, options: CheckedOptions) -> SlurmLauncher:
+def open_launcher(runs: Path, folder: Path, given: Source) -> SlurmLauncher:
     """Raises BadInput where there is no Slurm, or its controller does not answer."""
+    options = validate(given, SlurmOptions)
     values = options.model_dump(exclude={"keep_jobs", "max_num_timeout"}, exclude_none=True)
     if not options.exclusive:
         del values["exclusive"]

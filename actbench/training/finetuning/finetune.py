@@ -33,7 +33,8 @@ from actbench.training.activation_record import Gradients, coefficients, coeffic
 from actbench.training.finetuning.plan import HOW_TO_RESUME, FinetunePlan
 from actbench.training.finetuning.trainable import set_trainable
 from actbench.training.finetuning.warnings import Warnings
-from actbench.training.loop import Loop, TrainingModule
+from actbench.training.loop import Loop
+from actbench.training.module import RecipeModule
 from actbench.training.runtime.distributed import fabric_on
 from actbench.training.runtime.hardware import Hardware, choose, compile_for_any_shape, reset_compiler, warm_up_compiler
 from actbench.training.runtime.machine import return_freed_memory
@@ -119,13 +120,13 @@ class Finetuning(Loop):
         fabric = fabric_on(hardware)
         # A dense gradient of the embeddings for each micro-batch is slow on a CPU. Apple's GPU has no other.
         encoder.tokens.sparse = recipe.batch.accumulate > 1 and fabric.device.type == "cpu"
-        super().__init__(TrainingModule(model, recipe, loss), fabric, writer, hardware)
+        super().__init__(RecipeModule(model, recipe, loss), fabric, writer, hardware)
         self.epochs = self.best_epoch = 0
         self.best_score = -math.inf
         self.null_threshold: float | None = None  # SQuAD 2.0's, of the best epoch
-        self.compile(partial(compile_for_any_shape, encoder))
+        self.compiler.compile(partial(compile_for_any_shape, encoder))
         if self.hardware.compiled:
-            self.compiled_if_possible(self._warm_up_compiler)
+            self.compiler.run(self._warm_up_compiler)
 
     def _warm_up_compiler(self) -> None:
         first_and_last = (*self.micro_batches(0), *self.micro_batches(self.recipe.validation.every_steps - 1))

@@ -183,7 +183,7 @@ def _strategy(recipe: Recipe, hardware: Hardware) -> Strategy:
 
 
 def _shard(module: nn.Module, mesh: Any) -> nn.Module:
-    """Shards a TrainingModule's model block by block, but not the coefficients of its activations.
+    """Shards a RecipeModule's model block by block, but not the coefficients of its activations.
 
     The model is on the CPU. FSDP moves each block to the device as it shards it, so that only one is whole there.
     """

@@ -23,7 +23,7 @@ from actbench.store import environment
 from actbench.store.rows import Clock
 from actbench.training.activation_record import coefficients_row, gradients
 from actbench.training.identity import code_hashes
-from actbench.training.module import TrainingModule, own_loss
+from actbench.training.module import own_loss
 from actbench.training.pretrain import initial_model
 from actbench.training.runtime.machine import peak_memory_bytes
 from actbench.training.trainer.checks import (
@@ -37,6 +37,7 @@ from actbench.training.trainer.checks import (
     warn_of_unsafe_arguments,
 )
 from actbench.training.trainer.data import PretrainingData, is_whole_epoch
+from actbench.training.trainer.module import TrainingModule
 from actbench.training.trainer.record import edited_activations, note_departure, uncompiled_name
 from actbench.training.trainer.watch import Watch, gradient_norm, optimizer_settings
 from actbench.training.warm_start import follows_a_swap

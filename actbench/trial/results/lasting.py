@@ -3,10 +3,10 @@
 from dataclasses import replace
 
 from actbench.analysis.statistics import Difference
+from actbench.report.numbers import difference_cell
 from actbench.trial.results.advice import Commands, failed_runs, next_step, without_gain
 from actbench.trial.results.evidence import WINS, lies_below
 from actbench.trial.results.result import Result
-from actbench.trial.results.table import difference_cell
 
 
 def after_first_look(first: Result, baseline: str, commands: Commands) -> str:

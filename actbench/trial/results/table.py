@@ -4,8 +4,7 @@ from collections.abc import Sequence
 
 from actbench.activations.base import UNSCALED
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.statistics import Difference
-from actbench.report.numbers import NOTHING, count, digits_for, fixed, interval, join, plural
+from actbench.report.numbers import count, difference_cell, join, plural
 from actbench.report.tables.table import Table, number, text
 from actbench.trial.results.result import Result
 
@@ -101,14 +100,6 @@ def _row(result: Result, baseline: str) -> dict[str, str]:
         MATCHED: matched,
         "verdict": verdict,
     }
-
-
-def difference_cell(difference: Difference | None) -> str:
-    if difference is None or difference.mean is None:
-        return NOTHING
-    ends = difference.interval
-    mean = fixed(digits_for(ends or (), DIGITS), "+")(difference.mean)
-    return mean if ends is None else f"{mean} {interval(ends, DIGITS)}"
 
 
 def _notes(results: Sequence[Result], baseline: str, margin: float, failed: Sequence[str]) -> list[str]:

@@ -12,7 +12,7 @@ from actbench.nn import recompute
 from actbench.nn.build import build
 from actbench.nn.dropout import Dropout, set_keys
 from actbench.nn.moe.router import Router
-from actbench.training.module import TrainingModule
+from actbench.training.module import RecipeModule
 from actbench.training.runtime import footprint
 from actbench.training.runtime.hardware import Hardware
 from support.pretraining import train
@@ -23,7 +23,7 @@ SHORT = {"budget": {"steps": 3}, "optimizer": {"lr": 1e-2}, "hardware": {"precis
 
 def with_room_for(sequences, monkeypatch):
     """From the third pass on, a larger batch runs out of memory at the very end of its backward pass."""
-    training_step = TrainingModule.training_step
+    training_step = RecipeModule.training_step
 
     def step(self, batch, number):
         loss = training_step(self, batch, number)
@@ -32,7 +32,7 @@ def with_room_for(sequences, monkeypatch):
             raise torch.OutOfMemoryError("CUDA out of memory")
         return loss
 
-    monkeypatch.setattr(TrainingModule, "training_step", step)
+    monkeypatch.setattr(RecipeModule, "training_step", step)
 
 
 def numbers(run):
@@ -79,9 +79,9 @@ def test_a_failed_pass_leaves_no_tensors_with_the_routers(tiny_recipe, monkeypat
         measure_expert_loads(self, batches, first)
 
     alive = []
-    training_step, measure_expert_loads = TrainingModule.training_step, TrainingModule.measure_expert_loads
-    monkeypatch.setattr(TrainingModule, "training_step", fail_once)
-    monkeypatch.setattr(TrainingModule, "measure_expert_loads", measure)
+    training_step, measure_expert_loads = RecipeModule.training_step, RecipeModule.measure_expert_loads
+    monkeypatch.setattr(RecipeModule, "training_step", fail_once)
+    monkeypatch.setattr(RecipeModule, "measure_expert_loads", measure)
     train(tiny_recipe("gpt", **SHORT, model=EXPERTS))
     assert left_behind and alive == [False] * 3
 

@@ -12,7 +12,7 @@ from torch.utils.data import DataLoader
 import actbench
 from actbench.config import load_recipe
 from actbench.config.schema import ActivationOptimizer, OptimizerSection
-from actbench.training.module import TrainingModule
+from actbench.training.loop import TrainingModule
 from actbench.training.optimization.muon import block_matrices
 from actbench.training.optimization.optimizer import plain_adamw
 from support.faults import refusal

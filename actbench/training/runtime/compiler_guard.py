@@ -1,0 +1,136 @@
+"""Keeps the compiler from costing a result.
+
+Compiling can fail in any pass, and compiled code can give a wrong gradient without any error. In both cases the step is
+computed again without the compiler, and so are all later ones.
+"""
+
+import gc
+from collections.abc import Callable
+
+import torch
+from lightning.fabric import Fabric
+
+from actbench.errors import ActbenchError, BadInput, Problem
+from actbench.messages import log
+from actbench.nn.moe.router import take_decisions
+from actbench.training.module import RecipeModule
+from actbench.training.runtime.distributed import abandon_sharded_passes
+from actbench.training.runtime.gradient_check import disagreement, snapshot, take_reference
+from actbench.training.runtime.hardware import Hardware, compiler_error
+from actbench.training.runtime.machine import is_out_of_memory
+
+Passes = Callable[[], object]  # forward and backward passes, which leave their gradients in the model
+
+
+class CompilerGuard:
+    """Runs a training's passes: compiled if `hardware` says so, and for as long as that works.
+
+    `key` is the user's name for the setting that turns compiling on.
+    """
+
+    def __init__(self, module: RecipeModule, fabric: Fabric, hardware: Hardware, key: str):
+        self.module, self.fabric, self.key = module, fabric, key
+        self.hardware = hardware  # as the training began
+        self.wrapped = fabric.setup_module(module, move_to_device=False)  # passes that are undone need a new wrapper
+        self.has_failed = False
+        self._checked_graph: object = None  # the last one whose compiled gradient was checked
+
+    @property
+    def is_compiling(self) -> bool:
+        return self.hardware.compiled and not self.has_failed
+
+    def compile(self, compile_model: Callable[[], object]) -> None:
+        """Has the model compiled, if the run is. The compiler does most of its work later, in the passes."""
+        if self.is_compiling:
+            try:
+                compile_model()
+            except Exception as error:
+                self._stop_compiling(compiler_error(error))
+
+    def run_step(self, passes: Passes, graph: object, step: int) -> None:
+        """Runs the passes of a step. `graph` describes what is compiled: each new one has its gradient checked."""
+        if not self.is_compiling or graph == self._checked_graph:
+            self.run(passes)
+        elif self._check_gradient(passes, step):
+            self._checked_graph = graph
+
+    def run(self, passes: Passes) -> None:
+        """Runs the passes. If they fail when compiled, runs them again, and all later ones, without the compiler.
+
+        Any pass may compile, the backward one too, and a failure can have any type. It was the compiler's if the same
+        passes succeed without it.
+        """
+        reason = None
+        if self.is_compiling:
+            n_losses = len(self.module.losses)
+            try:
+                passes()
+                return
+            except Exception as error:
+                if isinstance(error, ActbenchError) or is_out_of_memory(error):
+                    raise
+                if not self.module.world.all_arrive():  # the others are in the middle of the step
+                    raise
+                reason = compiler_error(error)
+            self.discard_passes(n_losses, reason)
+        with torch.compiler.set_stance("force_eager"):
+            passes()
+        if reason is not None:
+            self._stop_compiling(reason)
+
+    def _check_gradient(self, passes: Passes, step: int) -> bool:
+        """Runs the passes without the compiler and then with it. If their gradients differ, stops compiling.
+
+        Returns False if the next step must be checked too.
+        """
+        model, world = self.module.model, self.module.world
+        n_losses = len(self.module.losses)
+        restore_model = snapshot(model)
+        with torch.compiler.set_stance("force_eager"):
+            passes()
+        reference = take_reference(model, self.fabric.device)
+        self._forget_passes(n_losses)
+        restore_model()
+        if self.hardware.device == "cuda":  # the run's peak is that of its compiled steps
+            torch.cuda.reset_peak_memory_stats()
+
+        self.run(passes)
+        if self.has_failed:
+            return True
+        if reason := disagreement(model, reference, self.hardware.precision, world):
+            self._forget_passes(n_losses)
+            restore_model()
+            self.fall_back(f"{reason} (torch {torch.__version__})")
+            self.run(passes)
+        # Matrices that start at zero hide all that comes before them, until they have taken a step.
+        return step > 0 or not any(world.all_gather(reference.has_zeros))
+
+    def discard_passes(self, n_losses: int, reason: str) -> None:
+        """Undoes passes that ended in an error; there were `n_losses` losses before them."""
+        if self.hardware.strategy == "fsdp" and not abandon_sharded_passes(self.module.model):
+            raise self._cannot_compile(reason)
+        self._forget_passes(n_losses)
+
+    def _forget_passes(self, n_losses: int) -> None:
+        """Drops the gradients and the losses of the passes since there were `n_losses` losses."""
+        if self.hardware.strategy == "ddp":  # its wrapper would wait for missing gradients, or regroup its sums
+            del self.wrapped
+            gc.collect()
+            self.wrapped = self.fabric.setup_module(self.module, move_to_device=False)
+        self.module.model.zero_grad()
+        take_decisions(self.module.model)  # those of a failed pass would keep all of its tensors alive
+        del self.module.losses[n_losses:]
+
+    def _stop_compiling(self, reason: str) -> None:
+        if self.module.recipe.hardware.compile == "always":
+            raise self._cannot_compile(reason)
+        self.fall_back(reason)
+
+    def fall_back(self, reason: str) -> None:
+        """Goes on without the compiler. The precision stays, so that the run can be compared with a compiled one."""
+        self.has_failed = True
+        if self.module.world.is_rank_zero:
+            log.warning(f"compiling failed, so training is uncompiled and takes up to twice as long: {reason}")
+
+    def _cannot_compile(self, reason: str) -> BadInput:
+        return BadInput(Problem(f"compiling failed: {reason}", key=self.key, hint="never trains without"))
