@@ -268,3 +268,20 @@ def test_on_a_scale_of_losses_lower_is_better():
     row = TaskRow("silu", silu, mean_difference(silu, gelu, ["books"]))
     (shown,) = task_table("texts", "Losses", {"books": "books"}, [row], LOSS).rows
     assert shown.cells == ("silu", "2.980", "−0.020 [−0.031, −0.009]", "better")
+
+
+def test_the_interval_of_a_mean_is_widened_for_the_tables_other_rows(runs):
+    """SiLU has the smaller p of two rows, so Holm's method tests it at 2.5 %."""
+    table = suite_tables(compare(runs, "gelu"))[0]
+    low, high = stats.ttest_1samp(GAINS, 0).confidence_interval(0.975)
+    assert table.rows[2].cells[-2] == f"+2.0 [{low:+.1f}, {high:+.1f}]"
+
+
+def test_mnli_counts_in_a_mean_with_both_of_its_development_sets(tmp_path):
+    parent = model(tmp_path, "gelu")
+    sets = {"matched": {"accuracy": 0.6}, "mismatched": {"accuracy": 0.8}}
+    mnli = fake_runs.finetune(
+        tmp_path, parent, "mnli", score=0.6, scores=sets, stand_in=False, settings={"train_size": 100}
+    )
+    (table,) = suite_tables(compare([parent, mnli, *tuned(parent, {"rte": 50})], "gelu"))
+    assert table.rows[0].cells == ("gelu", "70.0", "50.0", "60.0")

@@ -85,9 +85,9 @@ class CheckedOptions(Section):
     additional_parameters: dict[str, Any] | None = None
 
 
-SlurmOptions = create_model(
+SlurmOptions = create_model(  # type: ignore[call-overload]
     "SlurmOptions", __base__=CheckedOptions, **dict.fromkeys(SBATCH_OPTIONS, (str | None, None))
-)  # type: ignore[call-overload]
+)
 
 
 def open_launcher(runs: Path, folder: Path, given: Source) -> SlurmLauncher:
