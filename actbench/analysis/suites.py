@@ -75,7 +75,11 @@ def suites(cohorts: Iterable[Cohort]) -> list[Suite]:
     """Groups the cohorts of fine-tunings, zero-shot tasks, other texts and analyses. Each is in one suite."""
     measured = [cohort for cohort in cohorts if cohort.measure in ("finetune", "zero-shot", "evaluate", "analyze")]
     measured = [cohort for cohort in measured if cohort.text != HELD_OUT]
-    groups = grouped(measured, lambda cohort: (get_args(Quantity).index(cohort.quantity), _heading(cohort)))
+
+    def table_of(cohort: Cohort) -> tuple[int, str]:
+        return get_args(Quantity).index(cohort.quantity), _heading(cohort) + _if_trial(cohort, measured)
+
+    groups = grouped(measured, table_of)
     results = []
     for (_, heading), alike in sorted(groups.items()):
         for setting, of_setting in _by_setting(alike).items():
@@ -121,6 +125,18 @@ def _kind(cohort: Cohort) -> str:
 def _heading(cohort: Cohort) -> str:
     title = TITLES.get(_kind(cohort), "")
     return title if cohort.train_size is None else f"{title} with {cohort.train_size} examples"
+
+
+def _if_trial(cohort: Cohort, cohorts: Sequence[Cohort]) -> str:
+    """Sets a zero-shot task apart if its model has more items of it too, as after a trial with a small --limit."""
+    if cohort.measure != "zero-shot":
+        return ""
+    items = cohort.runs[0].summary["items"]
+    for other in cohorts:
+        is_same_task = (other.measure, other.model, other.task) == (cohort.measure, cohort.model, cohort.task)
+        if is_same_task and other.runs[0].summary["items"] > items:
+            return f", only {items:,} items"
+    return ""
 
 
 def _by_setting(cohorts: Sequence[Cohort]) -> dict[str, list[Cohort]]:

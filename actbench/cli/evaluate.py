@@ -207,7 +207,7 @@ def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
     """Prints each model's scores and, if it has all of several tasks, their mean."""
     from actbench.analysis.cohorts import grouped
     from actbench.analysis.suites import task_score
-    from actbench.report.tables.scores import marked_task
+    from actbench.report.tables.scores import ON_CONSTANT, marked_task
 
     results, means, rows, notes = [], [], [], []
     for model, runs in grouped(finished, lambda run: run.info["parent"]).items():
@@ -227,6 +227,8 @@ def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
         return
     if rows:
         print_rows(("run", "task", "metric", "value", "standard error", "items", "cut"), rows)
+    if any(run.answers_constantly for run in finished):
+        notes.append(ON_CONSTANT)
     if any("bits_per_byte" in run.summary for run in finished):
         notes.append("bits_per_byte is the loss on the right answer: lower is better.")
     if any(run.summary["cut_items"] for run in finished):
@@ -237,8 +239,11 @@ def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
 
 def _zero_shot_rows(evaluation: Run) -> list[list[str]]:
     """Returns a row for each metric."""
+    from actbench.report.tables.scores import CONSTANT
+
     summary = evaluation.summary
     task = f"{summary['task']} (subset)" if evaluation.info["data"]["subset"] else summary["task"]
+    task += CONSTANT if evaluation.answers_constantly else ""
     metrics: dict[str, object] = dict(summary["scores"])
     errors = dict(summary["standard_errors"])
     if "perplexity" in summary:

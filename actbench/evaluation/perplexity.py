@@ -14,7 +14,7 @@ from actbench.data.tokens.batches import Batch, fixed_batches
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.load import check_pretrained, has_untrained_head
-from actbench.evaluation.text import Text
+from actbench.evaluation.text import Text, warn_of_unscored_bytes
 from actbench.messages import log
 from actbench.nn.bert import Bert
 from actbench.nn.gpt import Gpt
@@ -139,7 +139,12 @@ def plan_perplexity(
     identity = {"measure": "perplexity", **text.identity, **text.other_length}
     record: EvaluationFacts = {"kind": "evaluate", "data": text.record}
     measure = partial(_measure, text)
-    return Evaluation(parent, "perplexity", runs, identity, record, measure, warn=text.warn_if_trained_on)
+    return Evaluation(parent, "perplexity", runs, identity, record, measure, warn=partial(_warn, text))
+
+
+def _warn(text: Text) -> None:
+    text.warn_if_trained_on()
+    warn_of_unscored_bytes(text.parent)
 
 
 def _measure(text: Text, model: Bert | Gpt) -> Result:

@@ -16,7 +16,7 @@ from actbench.data.corpus.overlap import trained_file
 from actbench.data.corpus.source import Source, unless_blank
 from actbench.data.tokens.batches import Sequences, cut
 from actbench.data.tokens.document_encoder import Encoder
-from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN, unknown_share
+from actbench.data.tokens.information_loss import TOLERATED_UNKNOWN, ignored_differences, unknown_share
 from actbench.data.tokens.packing import prepare
 from actbench.data.tokens.token_corpus import checked_files, text_bytes
 from actbench.data.tokens.token_files import FileTokens, Packed
@@ -225,6 +225,15 @@ def end_marks_of(run: Run, literal_end: bool | None) -> tuple[str, ...]:
     if literal_end is None:
         literal_end = reads_end_literally(run.recipe.corpus)
     return () if literal_end else end_marks(load_tokenizer_once(run.file(TOKENIZER)))
+
+
+def warn_of_unscored_bytes(run: Run) -> None:
+    """Warns if a decoder's bits per byte leave out a part of the text, because its tokenizer does."""
+    if run.recipe.model.family != "gpt":
+        return
+    if ignored := ignored_differences(load_tokenizer_once(run.file(TOKENIZER))):
+        consequence = "so its bits per byte are too low to compare with another tokenizer's"
+        log.warning(f"the tokenizer of {run.id} drops {' and '.join(ignored)}, {consequence}")
 
 
 def warn_of_unknown(tokens: np.ndarray, name: str, run: Run) -> None:

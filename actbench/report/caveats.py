@@ -175,7 +175,7 @@ def _hollow_scores(runs: Sequence[Run]) -> Iterator[str]:
             shares += [share for name, share in run.summary.get("truncated", {}).items() if name != "train"]
         if max(shares, default=0.0) >= MANY_CUT:
             yield f"On {task}, {max(shares):.0%} of the scored examples are longer than a model reads, and were cut."
-        n_constant = sum(any(run.summary.get("constant_answer", {}).values()) for run in of_task)
+        n_constant = sum(run.answers_constantly for run in of_task)
         if n_constant:
             yield (
                 f"On {task}, every example gets the same answer in {n_constant} of {plural(len(of_task), 'run')}. "

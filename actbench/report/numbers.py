@@ -47,8 +47,8 @@ def digits_for(values: Iterable[float], usual: int) -> int:
 
 
 def fixed(digits: int, sign: str = "") -> Callable[[float], str]:
-    """Formats a number with `digits` decimals: 0.021 or −0.021; with the sign "+", +0.021."""
-    return lambda value: f"{value:{sign},.{digits}f}".replace("-", MINUS)
+    """Formats a number with `digits` decimals: 0.021 or −0.021; with the sign "+", +0.021. Zero has no minus."""
+    return lambda value: f"{value:{sign}z,.{digits}f}".replace("-", MINUS)
 
 
 def significant(value: float, digits: int, sign: str = "") -> str:

@@ -5,7 +5,7 @@ import hashlib
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from importlib.resources import files
 from itertools import chain
 from pathlib import Path
@@ -28,7 +28,7 @@ from actbench.report.claims import PROVISIONAL, ClaimText, claim_text, late_chan
 from actbench.report.findings import describe_runs, findings
 from actbench.report.numbers import plural
 from actbench.report.sections import Contents, Picture, Section
-from actbench.report.short_runs import length_notes
+from actbench.report.short_runs import length_notes, model_notes
 from actbench.report.tables.by_task import suite_tables
 from actbench.report.tables.scores import unigram_notes
 from actbench.report.tables.table import Table, markdown
@@ -154,7 +154,7 @@ def write_report(
     tables.sort(key=lambda table: 3 if table in report.by_task else last.get(table.name.partition("-")[0], 0))
     figures = [item.file for item in report.items if isinstance(item, Picture) and not item.problem]
     for_papers = [f"{file.removesuffix('.svg')}.pdf" for file in figures]
-    written = [*figures, *_write_tables(tables, folder), *for_papers]
+    written = [*figures, *_write_tables(tables, folder, [*model_notes(family.cohorts), text.note]), *for_papers]
     for file in _files_of_last_report(folder) - set(written):
         (folder / file).unlink(missing_ok=True)
     claims = [claim.data for claim in report.claims]
@@ -172,7 +172,7 @@ def write_report(
         "setup": [table.to_json() for table in tables if table.name.startswith("setup")],
     }
     write_json(folder / "tables.json", data)
-    return verdicts_table(family, report.claims, text.not_begun, worth)
+    return verdicts_table(family, report.claims, text.not_begun, worth, note=text.note)
 
 
 def _on_first_screen(contents: Contents, text: StudyText) -> list[Comparison]:
@@ -201,11 +201,14 @@ def _not_started(n_runs: int, family: Family) -> list[str]:
     return [f"{caveat} {PROVISIONAL}" if has_verdicts else caveat]
 
 
-def _write_tables(tables: Sequence[Table], folder: Path) -> list[str]:
-    """Writes each table as LaTeX and as CSV, and returns the files' names within the folder."""
+def _write_tables(tables: Sequence[Table], folder: Path, context: Sequence[str]) -> list[str]:
+    """Writes each table as LaTeX and as CSV, and returns the files' names within the folder.
+
+    In a paper, a table stands without the report around it. So its LaTeX also has the notes in `context`.
+    """
     contents = {}
     for table in tables:
-        contents[f"tables/{table.name}.tex"] = table.to_latex()
+        contents[f"tables/{table.name}.tex"] = replace(table, notes=(*table.notes, *filter(None, context))).to_latex()
         contents[f"tables/{table.name}.csv"] = table.to_csv()
     for file, content in contents.items():
         write_text(folder / file, content)

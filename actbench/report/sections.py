@@ -119,7 +119,8 @@ class Contents:
         checkpoints = [cohort for cohort in family.cohorts if cohort.measure == "finetune" and cohort.from_checkpoint]
         losses: list[Picture] = []
         for cohort in models:
-            losses += [self._losses(cohort), *self._differences_over_training(cohort)]
+            if any(run.summary["steps"] > 1 for run in cohort.runs):  # an untrained control has no curve
+                losses += [self._losses(cohort), *self._differences_over_training(cohort)]
         activations: list[Picture] = []
         for cohort in models + checkpoints:
             activations += self._activations(cohort)

@@ -6,10 +6,11 @@ No length is known to be enough: in a narrow BERT, a sure lead at 30 tokens a pa
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from actbench.analysis.cohorts import Cohort, grouped
 from actbench.analysis.comparisons import Comparison
 from actbench.analysis.statistics import Difference
 from actbench.analysis.verdicts import LIMIT
-from actbench.report.numbers import LOSS, join, significant, value_range, with_interval
+from actbench.report.numbers import LOSS, join, millions, plural, significant, value_range, with_interval
 from actbench.store import Run
 
 SHORT = 10  # tokens a parameter
@@ -43,6 +44,17 @@ def is_short(run: Run) -> bool:
     if length is None or run.pretraining.info["recipe"].get("start"):
         return False
     return round(length, 1) < SHORT
+
+
+def model_notes(cohorts: Iterable[Cohort]) -> list[str]:
+    """A note with the size and the steps of each model that was pre-trained here; none if there is no such model."""
+    described = []
+    for model, of_model in grouped(cohorts, lambda cohort: cohort.model).items():
+        trainings = [training_of(variant.first) for cohort in of_model for variant in cohort.variants]
+        if known := list(filter(None, trainings)):
+            size = value_range([training.parameters for training in known], millions)
+            described.append(f"{model} has {size} parameters, and {plural(known[0].steps, 'step')} of pre-training")
+    return [f"{'; '.join(described)}."] if described else []
 
 
 def length_notes(comparisons: Iterable[Comparison], *, with_limit: bool = True) -> list[str]:

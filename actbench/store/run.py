@@ -229,6 +229,11 @@ class Run:
         return self.read("failure.json", schema.Failure)["reason"] if exists else ""
 
     @property
+    def answers_constantly(self) -> bool:
+        """Whether a finished run gave every example of a set the same answer, so that its score is a constant's."""
+        return any(self.summary.get("constant_answer", {}).values())
+
+    @property
     def is_training(self) -> bool:
         """Whether it is a pre-training or a fine-tuning, and not a measurement of one."""
         return self.kind in ("pretrain", "finetune")

@@ -218,12 +218,14 @@ def _failed_at(folder: Path) -> int | None:
 
 def _summary(runs: list[Run]) -> str:
     """A few words on the results of a task whose runs are finished."""
+    n_constant = sum(run.answers_constantly for run in runs)
     if len(runs) > 1:
-        return f"{len(runs)} runs finished"
+        return f"{len(runs)} runs finished" + (f", {n_constant} with a constant answer" if n_constant else "")
     summary = runs[0].summary
     if runs[0].imported:
         return "imported"
     if "validation_loss" in summary:
         return f"validation loss {summary['validation_loss']:.4f} after {summary['seconds']:.0f} s"
     metric, value = summary["headline"]["metric"], summary["headline"]["value"]
-    return f"{metric} not finite" if value is None else f"{metric} {value:.4f}"
+    remark = " (a constant answer)" if n_constant else ""
+    return f"{metric} not finite" if value is None else f"{metric} {value:.4f}{remark}"

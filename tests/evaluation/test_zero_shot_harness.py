@@ -57,6 +57,8 @@ def harness(tmp_path, monkeypatch):
     for name, kind in {**KINDS, "sciq": CHOICE}.items():
         source = {"data_files": {"test": str(tmp_path / f"{name}.jsonl")}, "cache_dir": str(tmp_path / "cache")}
         config = {"task": name, "dataset_path": "json", "dataset_kwargs": source, "test_split": "test", **kind}
+        if name == "lambada":  # as in the real harness
+            config |= {"task": "lambada_openai", "tag": [name]}
         (tmp_path / f"{name}.yaml").write_text(json.dumps(config))
     (tmp_path / "both.yaml").write_text(json.dumps({"group": "both", "task": ["pick", "blimp"]}))
     monkeypatch.setattr(harness, "manager", lambda: TaskManager(include_defaults=False, include_path=tmp_path))
@@ -77,7 +79,8 @@ def test_the_harness_has_the_same_scores_with_the_exported_model_and_with_ours(h
     export_model(decoder, tmp_path / "model")
     model = HFLM(str(tmp_path / "model"), batch_size=4, device="cpu")
     output = harness.evaluate(model, harness.manager().load([name]), bootstrap_iters=10)
-    samples, values = sorted(output["samples"][name], key=lambda sample: sample["doc_id"]), output["results"][name]
+    ((task, samples),) = output["samples"].items()
+    samples, values = sorted(samples, key=lambda sample: sample["doc_id"]), output["results"][task]
     for line, sample in zip(from_files.file("items.jsonl").read_text().splitlines(), samples, strict=True):
         assert json.loads(line)["log_likelihoods"] == pytest.approx(
             [nats for ((nats, _),) in sample["resps"]], rel=1e-4

@@ -101,9 +101,8 @@ def zero_shot(root, parent, task, score, **summary):
     about = {"task": {"name": task, "stand_in": False}, "data": {"hash": "c0ffee14", "subset": False}}
     result = {"task": task, "scores": {"acc": score}, "headline": {"metric": "acc", "value": score}}
     result |= {"standard_errors": {"acc": 0.01}, "items": 100, **summary}
-    return follow_up(
-        root / f"{parent.id}-{task}", parent, {"kind": "evaluate", "measure": "zero-shot", **about}, result
-    )
+    folder = root / f"{parent.id}-{task}-{result['items']}"
+    return follow_up(folder, parent, {"kind": "evaluate", "measure": "zero-shot", **about}, result)
 
 
 def perplexity(root, parent, text="some text", loss=None):

@@ -32,6 +32,19 @@ def unknown_share(tokenizer: Tokenizer, tokens: np.ndarray) -> float:
     return count / max(1, len(tokens))
 
 
+def ignored_differences(tokenizer: Tokenizer) -> list[str]:
+    """Names what two texts may differ in and still get the same tokens: case, white space, both or neither."""
+
+    def are_same(first: str, second: str) -> bool:
+        return bool(tokenizer.encode(first).ids == tokenizer.encode(second).ids)
+
+    is_ignored = {
+        "case": are_same("The sea", "the sea"),
+        "white space": are_same("the  sea", "the sea") or are_same("the\nsea", "the sea"),
+    }
+    return [name for name in is_ignored if is_ignored[name]]
+
+
 def removed_marks(tokenizer: Tokenizer, texts: Iterable[str]) -> RemovedMarks | None:
     """Measures the marks that the tokenizer removes from the texts; None if they are too few to matter.
 

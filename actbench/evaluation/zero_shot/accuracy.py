@@ -10,13 +10,15 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, cast
 
+import numpy as np
+
 from actbench.data.corpus.end_marks import has_mark
 from actbench.data.tasks.requests import BLIMP, MAIN_METRICS, RequestTask, load_blimp, load_requests, task_folder
 from actbench.errors import BadInput, Problem, nearest
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.load import check_reads_text, start_tokens
 from actbench.evaluation.task_warnings import warn_of_constant
-from actbench.evaluation.text import end_marks_of
+from actbench.evaluation.text import end_marks_of, warn_of_unknown, warn_of_unscored_bytes
 from actbench.evaluation.zero_shot.metrics import gives_one_answer, summarize
 from actbench.evaluation.zero_shot.scoring import Scorer, check_decoder
 from actbench.evaluation.zero_shot.task_names import LOCAL, HarnessTask
@@ -82,7 +84,7 @@ def plan_zero_shot(
     """
     check_decoder(parent)
     check_reads_text(parent)
-    plans = []
+    plans: list[Evaluation] = []
     for task in tasks:
         identity: dict[str, Any] = {"measure": "zero-shot", "task": task.name}
         reading = _reading(parent, task, literal_end)
@@ -104,7 +106,10 @@ def plan_zero_shot(
             "data": _data_record(parent, reading, {}),
         }
         measure = partial(_measure, parent, task, batch_size, literal_end)
-        plans.append(_stored_or_renewed(Evaluation(parent, task.name, runs, identity, record, measure), renew))
+        plan = Evaluation(parent, task.name, runs, identity, record, measure)
+        if not plans:  # once for all tasks
+            plan = replace(plan, warn=partial(warn_of_unscored_bytes, parent))
+        plans.append(_stored_or_renewed(plan, renew))
     return plans
 
 
@@ -156,10 +161,11 @@ def _measure(
             log.warning(f"the requests of {task.name} have {shots} examples each: this is not a zero-shot score")
         kind = task.kind
         summary, item_lines = _score_requests(task, scorer)
-        if "constant_answer" in summary:
-            warn_of_constant(task.name, f"{parent.id} gives")
         facts = task.facts
         files = {"items.jsonl": item_lines}
+    warn_of_unknown(np.array(scorer.first_tokens), task.name, parent)
+    if "constant_answer" in summary:
+        warn_of_constant(task.name, f"{parent.id} gives")
     task_record: TaskRecord = {
         "name": task.name,
         "kind": kind,

@@ -26,7 +26,7 @@ from actbench.errors import BadInput, Problem, RunFailed, did_you_mean, first_li
 from actbench.evaluation.generation import complete
 from actbench.evaluation.load import load_on_device
 from actbench.evaluation.zero_shot.harness_items import Sample, each_once, scored_items
-from actbench.evaluation.zero_shot.metrics import bits_per_byte, summarize
+from actbench.evaluation.zero_shot.metrics import bits_per_byte, gives_one_answer, summarize
 from actbench.evaluation.zero_shot.scoring import Request, Scorer
 from actbench.evaluation.zero_shot.task_names import LOCAL, HarnessTask
 from actbench.files import user_path
@@ -35,6 +35,7 @@ from actbench.store.schema import Summary
 
 # A task that is not in MAIN_METRICS counts with the first of these that it reports.
 HEADLINES = ("acc", "acc_norm", "exact_match", "f1", "mcc", "acc_bytes")
+IN_HARNESS = {"lambada": "lambada_openai"}  # there, "lambada" is the tag of two tasks
 RESAMPLES = 100  # bootstrap iterations for metrics that are not a mean over items
 MAX_GENERATED = 256  # tokens, unless the task says
 
@@ -143,7 +144,8 @@ def score_task(task: HarnessTask, scorer: Scorer) -> tuple[Summary, dict[str, An
     task that reports none of the metrics in HEADLINES.
     """
     _seed()
-    loaded = _load(task.name)
+    name = IN_HARNESS.get(task.name, task.name)
+    loaded = _load(name)
     model = ActbenchLM(scorer=scorer)
     os.environ["DISABLE_MULTIPROC"] = "1"  # or the harness forks to bootstrap while torch's threads are running
     try:
@@ -153,7 +155,7 @@ def score_task(task: HarnessTask, scorer: Scorer) -> tuple[Summary, dict[str, An
         raise BadInput(Problem(str(error), task.name)) from error
     items = sum(count["effective"] for count in output["n-samples"].values())
     all_items = sum(count["original"] for count in output["n-samples"].values())
-    summary = _summary_with_bits(task.name, loaded["tasks"], output, items)
+    summary = _summary_with_bits(name, loaded["tasks"], output, items)
     summary["cut_items"] = sum(model.has_cut(sample) for _, sample in each_once(output["samples"]))
     samples = list(chain.from_iterable(output["samples"].values()))
     data = {
@@ -179,7 +181,10 @@ def _summary_with_bits(name: str, tasks: dict[str, Any], output: dict[str, Any],
         computed = summarize(*scored)
         results[f"{metric},none"] = computed["scores"].get(metric)
         results[f"{metric}_stderr,none"] = computed["standard_errors"].get(metric)
-    return _summary(name, results, items) | bits_per_byte(*scored)
+    summary = _summary(name, results, items) | bits_per_byte(*scored)
+    if scored[0].kind == "choice" and gives_one_answer(*scored):
+        summary["constant_answer"] = {name: True}
+    return summary
 
 
 def _summary(name: str, results: dict[str, Any], items: int) -> Summary:
@@ -244,7 +249,7 @@ def _load(name: str) -> Any:
     except Exception as error:  # every data set's loader raises its own
         message = f"the task's data set cannot be loaded: {type(error).__name__}: {first_line(error)}"
         hint = "lm-evaluation-harness reads it from the Hugging Face hub, which needs a network"
-        if name in LOCAL:
+        if name in (*LOCAL, *IN_HARNESS.values()):
             hint += "; --data DIR reads files instead"
         raise BadInput(Problem(message, name, hint=hint)) from error
     tasks = loaded["tasks"]

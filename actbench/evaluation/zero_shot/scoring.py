@@ -23,6 +23,7 @@ from actbench.nn.gpt import Gpt
 from actbench.store import Run
 
 CHUNK = 4  # logits are computed for CHUNK * D tokens at a time, as in the loss
+SAMPLE = 100_000  # tokens, which tell how many a tokenizer does not know
 
 
 class Request(NamedTuple):
@@ -52,6 +53,7 @@ class Scorer:
         self.tokenizer.encode_special_tokens = True  # as in training: all but the end marks is text
         self.start = start_tokens(run)
         special = special_tokens(self.tokenizer)
+        self.first_tokens: list[int] = []  # of all texts that it has read
         self._run_id = run.id
         self._end = special.end
         self.end_marks = () if special.end is None else end_marks_of(run, literal_end)
@@ -82,6 +84,8 @@ class Scorer:
             if number:
                 tokens.append(self.end_of_text)
             tokens += self.tokenizer.encode(document, add_special_tokens=False).ids
+        if len(self.first_tokens) < SAMPLE:
+            self.first_tokens += tokens
         return tokens
 
     def encode(self, context: str, continuation: str) -> Request:

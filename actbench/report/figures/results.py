@@ -90,7 +90,8 @@ def plot_differences(comparisons: Sequence[Comparison], colour_of: Mapping[str, 
             _draw_intervals(ax, _dots(group), colour_of, SHORTEST_AXIS[scale_of(cohort.task).unit])
             ax.set_title(" ".join(cohort.title))
         better = "points; right is better" if comparisons[0].cohort.task else "nats per token; left is better"
-        axes[-1, 0].set_xlabel(f"difference to the baseline, in {better}")
+        measure = "score" if comparisons[0].cohort.task else "loss"
+        axes[-1, 0].set_xlabel(f"{measure} minus the baseline's, in {better}")
     save(figure, path)
 
 

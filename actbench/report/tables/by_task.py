@@ -11,7 +11,7 @@ say what the numbers leave out.
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 
 from actbench.analysis.aggregates import how_counted
 from actbench.analysis.cohorts import grouped
@@ -19,15 +19,15 @@ from actbench.analysis.comparisons import Comparison, Family, results
 from actbench.analysis.controls import ControlTest
 from actbench.analysis.quantities import BETTER
 from actbench.analysis.statistics import Difference, spread
-from actbench.analysis.suites import GLUE, Suite, with_controls
+from actbench.analysis.suites import GLUE, Suite, SuiteVariant, with_controls
 from actbench.analysis.task_means import Results, mean_difference, seed_means, task_means
 from actbench.analysis.verdicts import NO_VERDICT, UNTESTED, Policy, in_words
 from actbench.report.caveats import draw_notes
 from actbench.report.findings import size_notes
-from actbench.report.numbers import Scale, difference_cell, fixed, join, plural, value_range
+from actbench.report.numbers import Scale, difference_cell, digits_for, fixed, join, plural, value_range
 from actbench.report.quantities import WORDINGS, control_notes, shape_notes
 from actbench.report.spelling import slug, task_title
-from actbench.report.tables.scores import task_marks
+from actbench.report.tables.scores import constant_mark, constant_notes, task_marks, wordpiece_notes
 from actbench.report.tables.table import Column, Table, number, text
 
 EXPORTED = ("mean", "interval", "interval_95", "p_value", "holm_p", "pairs", "dropped")  # of a difference
@@ -44,6 +44,7 @@ class TaskRow:
     against: str | None = None
     runs: tuple[str, ...] = ()
     withheld: str = ""  # what stands in the place of its verdict
+    marks: Mapping[str, str] = field(default_factory=dict)  # by task: what follows its score
 
 
 def task_table(name: str, title: str, headings: Mapping[str, str], rows: Sequence[TaskRow], scale: Scale) -> Table:
@@ -51,7 +52,8 @@ def task_table(name: str, title: str, headings: Mapping[str, str], rows: Sequenc
     tasks, show = list(headings), fixed(scale.digits - 1)
 
     def task_column(task: str) -> Column:
-        return number(headings[task], lambda row: row["tasks"][task], show)
+        plain = number(headings[task], lambda row: row["tasks"][task], show)
+        return number(plain.title, lambda row: plain.cell(row) + row["_marks"].get(task, ""))
 
     columns = [text("activation"), *map(task_column, tasks)]
     if len(tasks) > 1:
@@ -59,7 +61,9 @@ def task_table(name: str, title: str, headings: Mapping[str, str], rows: Sequenc
     if any(row.difference for row in rows):
         columns.append(number("Δ mean [95 %]" if len(tasks) > 1 else "Δ [95 %]", "_difference"))
         columns.append(text("verdict", show=in_words))
-    return Table.of(name, title, columns, [_values(row, tasks, scale) for row in rows])
+    ends = [end for row in rows if row.difference for end in row.difference.interval or ()]
+    digits = digits_for(ends, scale.digits - 1)  # one number of them for the whole column
+    return Table.of(name, title, columns, [_values(row, tasks, scale, digits) for row in rows])
 
 
 def verdict_on(difference: Difference, scale: Scale) -> str:
@@ -91,6 +95,7 @@ def suite_tables(family: Family) -> list[Table]:
         table = task_table(_name(suite), f"{where}: {wording.title}", _headings(suite), rows, wording.scale)
         notes = [
             *_on_scores(suite, rows),
+            *_on_hollow_results(suite, controls),
             *_on_cut_items(suite),
             *_on_differences(comparisons, rows, family),
             *_on_missing_runs(rows),
@@ -116,7 +121,7 @@ def _name(suite: Suite) -> str:
     return f"tasks-{suite.task}-{first.train_size}" if isinstance(first.train_size, int) else f"tasks-{suite.task}"
 
 
-def _values(row: TaskRow, tasks: Sequence[str], scale: Scale) -> dict[str, object]:
+def _values(row: TaskRow, tasks: Sequence[str], scale: Scale, digits: int) -> dict[str, object]:
     means = seed_means(row.results, tasks)
     values: dict[str, object] = {
         "activation": row.label,
@@ -124,16 +129,18 @@ def _values(row: TaskRow, tasks: Sequence[str], scale: Scale) -> dict[str, objec
         "over_tasks": asdict(spread(means)) if means else None,
         "against": row.against,
         "runs": row.runs,
+        "_marks": row.marks,
     }
     if row.difference is not None:
         values["difference"] = {key: getattr(row.difference, key) for key in EXPORTED}
-        values["_difference"] = _amount(row.difference, scale)
+        values["_difference"] = difference_cell(row.difference, digits)
         values["verdict"] = row.withheld or verdict_on(row.difference, scale)
     return values
 
 
-def _amount(difference: Difference, scale: Scale) -> str:
-    return difference_cell(difference, scale.digits - 1)
+def _row_of(label: str, variant: SuiteVariant, suite: Suite) -> TaskRow:
+    marks = {task: constant_mark(part) for task, part in variant.parts.items() if suite.quantity == "score"}
+    return TaskRow(label, variant.results, runs=variant.ids, marks=marks)
 
 
 def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Comparison]) -> list[TaskRow]:
@@ -141,7 +148,7 @@ def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Compari
     usual = {comparison.variant.label: comparison for comparison in comparisons if not comparison.stated}
     baseline, rows = None, []
     for variant in suite.rows:
-        row = TaskRow(variant.label, variant.results, runs=variant.ids)
+        row = _row_of(variant.label, variant, suite)
         comparison = usual.get(variant.label)
         if comparison and comparison.is_baseline:
             baseline = row
@@ -152,9 +159,7 @@ def _rows(suite: Suite, controls: Sequence[Suite], comparisons: Sequence[Compari
     rows.sort(key=lambda row: row is not baseline)
     for control in controls:
         (variant,) = control.rows
-        row = TaskRow(
-            control.model, variant.results, runs=variant.ids, withheld=UNTESTED if control.from_checkpoint else ""
-        )
+        row = replace(_row_of(control.model, variant, suite), withheld=UNTESTED if control.from_checkpoint else "")
         if len(suite.tasks) == 1:  # the other rows then have its headline score
             row = replace(row, results={task: results(variant.parts[task], suite.quantity) for task in suite.tasks})
         if baseline and set(suite.tasks) <= set(control.tasks):
@@ -187,15 +192,21 @@ def _on_scores(suite: Suite, rows: Sequence[TaskRow]) -> Iterator[str]:
         sentences.append(f"A task with {SUBSET} is a subset of the published set.")
     if suite.quantity != "score":
         sentences.append(WORDINGS[suite.quantity].definition)
-    elif suite.task != GLUE:
+    else:
         by_metric = grouped(runs, lambda task: runs[task].summary["headline"]["metric"])
         metrics = [f"{metric} on {join(map(task_title, tasks))}" for metric, tasks in by_metric.items()]
         sentences.append(f"The metric is {'; '.join(metrics)}.")
-    elif len(runs) > 1:
+    if suite.task == GLUE and len(runs) > 1:
         sentences.append(how_counted({task: list(run.scores) for task, run in runs.items()}))
     yield " ".join(filter(None, sentences))
     if lacking := [label for label, n in n_seeds.items() if not n]:
         yield f"No mean for {join(lacking)}: no seed has all the tasks."
+
+
+def _on_hollow_results(suite: Suite, controls: Sequence[Suite]) -> list[str]:
+    if suite.quantity == "bits_per_byte":
+        return wordpiece_notes([suite])
+    return constant_notes(variant for each in (suite, *controls) for variant in each.rows)
 
 
 def _on_cut_items(suite: Suite) -> Iterator[str]:
@@ -225,7 +236,7 @@ def _on_differences(comparisons: Sequence[Comparison], rows: Sequence[TaskRow], 
         if comparison.stated and difference:
             scale = WORDINGS[comparison.cohort.quantity].scale
             verdict = withheld(comparison) or verdict_on(difference, scale)
-            yield f"{_pair(comparison)}: {_amount(difference, scale)}, {in_words(verdict)}."
+            yield f"{_pair(comparison)}: {difference_cell(difference, scale.digits - 1)}, {in_words(verdict)}."
         elif comparison.against:
             yield f"{label} is compared with {comparison.against} instead."
 

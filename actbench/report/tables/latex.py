@@ -25,6 +25,7 @@ ESCAPES: dict[str, str | int | None] = {
     '"': "''",
     "\N{MINUS SIGN}": "$-$",
     "\N{EN DASH}": "--",
+    "\N{DAGGER}": r"$^\dagger$",
     "\N{PLUS-MINUS SIGN}": r"$\pm$",
     "\N{MULTIPLICATION SIGN}": r"$\times$",
     "\N{SUPERSCRIPT TWO}": "$^2$",

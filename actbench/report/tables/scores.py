@@ -8,7 +8,7 @@ from actbench.analysis.cohorts import Cohort, Variant
 from actbench.analysis.comparisons import Comparison, Family, results
 from actbench.analysis.grids import tuning_mode
 from actbench.analysis.statistics import Spread, spread
-from actbench.analysis.suites import TITLES, Suite
+from actbench.analysis.suites import TITLES, Suite, SuiteVariant
 from actbench.config.finetuning import FULL
 from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural
 from actbench.report.tables.table import Column, Table, number, text
@@ -19,6 +19,8 @@ MODEL, TASK, ACTIVATION = text("model"), text("task", "_task"), text("activation
 PAIR = text("activation", "_pair")
 MEAN_LOSS, PERPLEXITY = number("loss", show=mean_and_sd(LOSS.digits)), number("perplexity", show=fixed(2))
 MEAN_SCORE = number("score", "score_percent", mean_and_sd(SCORE.digits))
+CONSTANT = "\N{DAGGER}"  # marks a score
+ON_CONSTANT = f"{CONSTANT}: one run or more gives every example the same answer, and so has the score of a constant."
 ZERO_SHOT = (
     "acc: the right continuation is the likeliest, or a last word is what greedy decoding gives. acc_norm, acc_bytes: "
     "likelihoods divided by the continuation's characters or bytes. BLiMP: mean over paradigms. se: the standard error "
@@ -67,6 +69,17 @@ def task_marks(run: Run) -> list[str]:
     shots = data.get("shots")
     marks = {"stand-in": run.info["task"]["stand_in"], "subset": data.get("subset"), f"{shots}-shot": shots}
     return [mark for mark, applies in marks.items() if applies]
+
+
+def constant_mark(variant: Variant) -> str:
+    """The mark of a score that a constant answer has a part in; empty for any other."""
+    parts = variant.parts.values() if isinstance(variant, SuiteVariant) else [variant]
+    return CONSTANT if any(run.answers_constantly for part in parts for run in part.runs.values()) else ""
+
+
+def constant_notes(variants: Iterable[Variant | None]) -> list[str]:
+    """The note that explains the mark, if one of the variants has it."""
+    return [ON_CONSTANT] if any(constant_mark(variant) for variant in variants if variant) else []
 
 
 def unigram_notes(compared: Iterable[Cohort]) -> list[str]:
@@ -173,6 +186,7 @@ def finetuning_table(family: Family) -> Table:
     if trained:
         counts = ", ".join(f"{label} {number}" for label, number in sorted(trained))
         notes.append(f"Parameters trained besides the head: {counts}.")
+    notes += constant_notes(comparison.variant for comparison in family.finetuning)
     title = "Fine-tuning: headline score in percent, mean ± sd over pre-training seeds; higher is better"
     columns = _score_columns(number("examples", "train_examples", fixed(0)))
     return Table.of("finetuning", title, columns, rows, [*notes, *_omissions(family, "finetune")])
@@ -199,6 +213,7 @@ def transfer_table(family: Family) -> Table:
             notes.append(f"{where}: {plural(data['without_label'], 'row')} without an agreed label left out.")
         if data.get("without_answer"):
             notes.append(f"{where}: {data['without_answer']:,} questions have no answer.")
+    notes += constant_notes(comparison.variant for comparison in family.transfer)
     title = "Transfer: headline score in percent without learning from the data, mean ± sd over pre-training seeds"
     columns = _score_columns(number("tested on", "examples", fixed(0)))
     return Table.of("transfer", title, columns, rows, dict.fromkeys(notes))
@@ -220,7 +235,17 @@ def evaluation_table(family: Family) -> Table:
     bits = number("bits per byte", "bits_per_byte", fixed(4))
     columns = [MODEL, text("text"), ACTIVATION, number("seeds", "loss.seeds"), MEAN_LOSS, PERPLEXITY, bits]
     title = "Evaluation: loss on whole texts, mean ± sd over seeds; lower is better"
-    return Table.of("evaluation", title, columns, rows, _omissions(family, "evaluate"))
+    notes = [*wordpiece_notes(each.cohort for each in family.evaluation), *_omissions(family, "evaluate")]
+    return Table.of("evaluation", title, columns, rows, notes)
+
+
+def wordpiece_notes(compared: Iterable[Cohort]) -> list[str]:
+    """A note on the decoders whose bits per byte leave out a part of the text."""
+    recipes = {cohort.model: cohort.runs[0].recipe for cohort in compared}
+    lossy = [name for name, each in recipes.items() if (each.model.family, each.tokenizer.kind) == ("gpt", "wordpiece")]
+    if not lossy:
+        return []
+    return [f"WordPiece drops white space, so the bits per byte of {join(lossy)} are too low to compare with others."]
 
 
 def zero_shot_table(family: Family) -> Table:
@@ -243,7 +268,7 @@ def zero_shot_table(family: Family) -> Table:
         )
     error = number("se", "standard_error_percent", fixed(SCORE.digits))
     title = "Zero-shot: headline score in percent, mean ± sd over seeds; higher is better"
-    notes = [ZERO_SHOT, *_omissions(family, "zero-shot")]
+    notes = [ZERO_SHOT, *constant_notes(each.variant for each in family.zero_shot), *_omissions(family, "zero-shot")]
     return Table.of("zero-shot", title, _score_columns(number("items", show=fixed(0)), error), rows, notes)
 
 
@@ -259,6 +284,7 @@ def _scores(comparison: Comparison, also: str = "") -> dict[str, object]:
         "score_percent": asdict(comparison.value),
         "other_scores_percent": others,
         "_other_scores": ", ".join(words) or None,
+        "_mark": constant_mark(comparison.variant),
     }
 
 
@@ -278,7 +304,8 @@ def _other_scores(variant: Variant) -> dict[str, float]:
 
 def _score_columns(examples: Column, error: Column | None = None) -> list[Column]:
     """The columns of a table of scores; zero-shot ones have an error, and one run for each seed."""
-    score = [MEAN_SCORE, error] if error else [number("runs", lambda row: len(row["runs"])), MEAN_SCORE]
+    marked = number(MEAN_SCORE.title, lambda row: MEAN_SCORE.cell(row) + row["_mark"])
+    score = [marked, error] if error else [number("runs", lambda row: len(row["runs"])), marked]
     seeds = number("seeds", "score_percent.seeds")
     return [MODEL, TASK, ACTIVATION, text("metric"), examples, seeds, *score, text("other scores", "_other_scores")]
 

@@ -15,7 +15,15 @@ from actbench.report.numbers import join, p_value, scale_of, with_interval
 from actbench.report.quantities import control_notes
 from actbench.report.short_runs import length_notes
 from actbench.report.tables.by_task import suite_tables, verdict_on, withheld
-from actbench.report.tables.scores import ACTIVATION, MODEL, recall_accuracy, row_of, task_name
+from actbench.report.tables.scores import (
+    ACTIVATION,
+    MODEL,
+    ON_CONSTANT,
+    constant_mark,
+    recall_accuracy,
+    row_of,
+    task_name,
+)
 from actbench.report.tables.table import Table, number, text
 from actbench.report.tables.worth import worth_sentence
 
@@ -34,10 +42,12 @@ def verdicts_table(
     worth: Mapping[Comparison, Worth],
     *,
     is_last: bool = True,
+    note: str = "",
 ) -> Table:
     """A row for each paired difference, followed by the tables of tasks and claims. `not_begun` runs are missing.
 
-    Only the last tables of a study say that a lead may be a head start, and they say it once.
+    Only the last tables of a study say that a lead may be a head start, and they say it once. The study's `note`
+    goes to the very last, and so stays on the screen.
     """
     diverged = [run.id for run in family.unfinished if run.diverged]
     rows = []
@@ -51,6 +61,7 @@ def verdicts_table(
         interval = difference.interval or difference.interval_95
         row = {
             "result": _result(comparison),
+            "_mark": constant_mark(comparison.variant) or constant_mark(comparison.partner),
             "against": comparison.partner.label,
             "pairs": difference.pairs,
             "difference": with_interval(difference.mean, interval, scale.digits, "+"),
@@ -60,7 +71,7 @@ def verdicts_table(
         rows.append(row_of(comparison) | row)
     columns = [
         MODEL,
-        text("result"),
+        text("result", lambda row: row["result"] + row["_mark"]),
         ACTIVATION,
         text("against"),
         number("pairs"),
@@ -75,6 +86,8 @@ def verdicts_table(
         notes.append(MEANS_APART)
     if diverged:
         notes.append(f"The verdicts cover only the runs that survived. These diverged: {join(diverged)}.")
+    if any(row["_mark"] for row in rows):
+        notes.append(ON_CONSTANT)
     notes += size_notes(family.all)
     notes += control_notes(family.pretraining + family.transfer)  # the others stand beneath their own tables
     for comparison in family.pretraining:
@@ -86,6 +99,8 @@ def verdicts_table(
     differences = Table.of("verdicts", TITLE, columns, rows, notes)
     tables = [differences, *suite_tables(family), claims_table(claims, is_last=is_last)]
     tables = [table for table in tables if table.rows]
+    if note and tables:
+        tables[-1] = replace(tables[-1], notes=(note, *tables[-1].notes))
     return _chained(*tables) if tables else differences
 
 

@@ -1,0 +1,83 @@
+"""A table says what its scores hide, and its LaTeX needs no report around it."""
+
+import re
+
+import pytest
+
+from actbench.analysis.comparisons import compare
+from actbench.analysis.statistics import t_test
+from actbench.report.numbers import SCORE
+from actbench.report.page import StudyText, write_report
+from actbench.report.tables.by_task import TaskRow, suite_tables, task_table
+from actbench.report.tables.differences import result_tables
+from actbench.study.scheduler import _summary
+from support import fake_runs
+
+NOTE = "These models merely guess."
+
+
+@pytest.fixture(scope="module")
+def runs(tmp_path_factory):
+    """SiLU's model answers every example of CoLA alike. The control has one step."""
+    root, runs = tmp_path_factory.mktemp("runs"), []
+    for activation in ("gelu", "silu"):
+        parent = fake_runs.pretrain(root, activation, layers=1, steps=20)
+        cola, rte = (fake_runs.finetune(root, parent, task, score=0.5, stand_in=False) for task in ("cola", "rte"))
+        cola.summary["constant_answer"] = {"dev": activation == "silu"}
+        runs += [parent, cola, rte]
+    runs.append(fake_runs.pretrain(root, "gelu", layers=1, steps=5, name="untrained"))
+    runs[-1].summary["steps"] = 1
+    return runs
+
+
+@pytest.fixture(scope="module")
+def report(runs, tmp_path_factory):
+    """Its folder, and the end of the study."""
+    folder = tmp_path_factory.mktemp("report")
+    return folder, write_report(folder, StudyText("Title", "", note=NOTE), runs, "gelu").to_text(80)
+
+
+def test_a_constant_answer_is_marked_wherever_its_score_is_shown(runs, report):
+    folder, screen = report
+    assert re.search(r"gelu +50.0 +50.0 +50.0", screen) and re.search(r"silu +50.0† +50.0 +50.0", screen)
+    assert "cola†" in screen and "rte†" not in screen and screen.count("†: one run or more") == 2
+    assert r"50.0$^\dagger$" in (folder / "tables/tasks-glue-300.tex").read_text("utf-8")
+    (scores,) = (table for table in result_tables(compare(runs, "gelu")) if table.name == "finetuning")
+    assert [row.values["activation"] for row in scores.rows if "50.00†" in row.cells] == ["silu"]
+    assert "the same answer" in scores.to_text()
+    assert _summary(runs[4:6]) == "2 runs finished, 1 with a constant answer" and "constant" not in _summary(runs[1:2])
+
+
+def test_latex_has_the_model_the_metrics_and_the_note_which_the_terminal_prints_too(report):
+    folder, screen = report
+    for name in ("tasks-glue-300", "pretraining-differences"):
+        latex = (folder / f"tables/{name}.tex").read_text("utf-8")
+        assert "bert-nano has 0.43 M parameters, and 20 steps of pre-training" in latex and NOTE in latex
+    assert "accuracy on CoLA and RTE" in (folder / "tables/tasks-glue-300.tex").read_text("utf-8")
+    assert NOTE in "\n".join(screen.splitlines()[-20:])
+
+
+def test_a_figure_names_its_measure_and_a_model_of_one_step_has_no_chart(report):
+    folder, _ = report
+    assert "loss minus the baseline" in (folder / "figures/overview.svg").read_text("utf-8")
+    assert [file.name for file in folder.glob("figures/*-loss.svg")] == ["bert-nano-loss.svg"]
+
+
+def test_a_column_has_one_number_of_digits_and_no_negative_zero():
+    rows = [
+        TaskRow("near", {"cola": {(0, 0): -0.01}}, t_test([0.52, 0.6])),  # its interval begins at 0.05
+        TaskRow("nearer", {"cola": {(0, 0): 2.0}}, t_test([0.47, 0.55])),  # and this one at 0.002
+    ]
+    table = task_table("t", "T", {"cola": "CoLA"}, rows, SCORE)
+    assert [row.cells[1] for row in table.rows] == ["0.0", "2.0"]
+    assert {len(digits) for row in table.rows for digits in re.findall(r"\.(\d+)", row.cells[2])} == {4}
+
+
+def test_a_trial_on_few_items_leaves_the_mean_of_the_whole_evaluation(tmp_path):
+    parent = fake_runs.pretrain(tmp_path, layers=1, steps=20)
+    runs = [parent]
+    for task, items, score in (("piqa", 3, 0.0), ("piqa", 180, 0.5), ("sciq", 3, 1.0), ("sciq", 100, 0.7)):
+        runs.append(fake_runs.zero_shot(tmp_path, parent, task, score, items=items))
+        runs[-1].info["data"] |= {"hash": f"{task}{items}", "subset": items < 180}
+    whole, trial = suite_tables(compare(runs, "gelu"))
+    assert whole.rows[0].cells == ("gelu", "50.0", "70.0", "60.0") and "only 3 items" in trial.title
