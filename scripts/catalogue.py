@@ -1,5 +1,6 @@
 """Writes the manual's catalogue of activations from the registry: `python scripts/catalogue.py docs`."""
 
+import json
 import re
 import sys
 from collections.abc import Sequence
@@ -8,9 +9,10 @@ from pathlib import Path
 from jinja2 import Environment, FileSystemLoader
 from matplotlib.figure import Figure
 
-from actbench.activations import available, distribution
+from actbench.activations import available, distribution, get
 from actbench.activations.describe import LIMIT, Description, describe, graph
 from actbench.report.figures.drawing import save, style
+from actbench.report.spelling import SPELLINGS_FILE
 from actbench.store.atomic import write_text
 
 PAGE, FIGURES = "activations.md", "figures/activations"
@@ -24,6 +26,12 @@ def write(folder: Path) -> None:
     for activation in activations:
         draw(activation.name, folder / FIGURES / f"{activation.name}.svg")
     write_text(folder / PAGE, page(activations))
+
+
+def write_spellings() -> None:
+    """Writes the file from which figures and LaTeX take each activation's spelling."""
+    spellings = {name: get(name).spelling for name in available() if distribution(name) is None}
+    write_text(SPELLINGS_FILE, json.dumps(spellings, indent=2, ensure_ascii=False) + "\n")
 
 
 def catalogue() -> list[Description]:
@@ -68,4 +76,5 @@ def _linked(source: str) -> str:
 
 
 if __name__ == "__main__":
+    write_spellings()
     write(Path(sys.argv[1]))

@@ -74,7 +74,7 @@ PYTHON: dict[str, list[str] | None] = {  # names by module; None: its `__all__`
     "actbench.config": ["load_recipe", "dump"],
     "actbench.training.plan": ["plan"],
     "actbench.training.pretrain": ["pretrain"],
-    "actbench.training.loop": ["TrainingModule"],
+    "actbench.training.loop": ["TrainingModule", "RecipeModule"],
     "actbench.study": None,
     "actbench.store": ["Run", "find_run", "list_runs"],
 }

@@ -59,12 +59,6 @@ def available() -> list[str]:
     return sorted({*_registered, *plugins().names})
 
 
-def built_in_classes() -> dict[str, type[Activation]]:
-    """The activations that ship with actbench, by name. No plug-in is loaded."""
-    _load_built_in()
-    return {name: cls for name, cls in _registered.items() if cls.__module__.startswith(f"{PACKAGE}.")}
-
-
 def plain_name(name: str) -> str:
     """The registered name that `name` spells in another way: "poly_norm" for "PolyNorm". Any other stays as it is.
 

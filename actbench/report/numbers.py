@@ -47,8 +47,14 @@ def digits_for(values: Iterable[float], usual: int) -> int:
 
 
 def fixed(digits: int, sign: str = "") -> Callable[[float], str]:
-    """Formats a number with `digits` decimals: 0.021 or −0.021; with the sign "+", +0.021. Zero has no minus."""
-    return lambda value: f"{value:{sign}z,.{digits}f}".replace("-", MINUS)
+    """Formats a number with `digits` decimals: 0.021 or −0.021; with the sign "+", +0.021."""
+
+    def show(value: float) -> str:
+        text = f"{value:{sign},.{digits}f}"
+        is_zero = not text.strip("-0.")  # a minus would then say more than the digits show
+        return text.replace("-", "" if is_zero else MINUS)
+
+    return show
 
 
 def significant(value: float, digits: int, sign: str = "") -> str:

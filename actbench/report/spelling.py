@@ -1,10 +1,14 @@
 """The papers' spellings of activations and tasks, and names that are safe for files. Data keep the registered names."""
 
+import json
 import re
+from pathlib import Path
 
-from actbench.activations.registry import built_in_classes
 from actbench.store import identity_hash
 
+# `make docs` copies each built-in class's `spelling` here. Asking the classes would import torch for every figure.
+SPELLINGS_FILE = Path(__file__).with_name("spellings.json")
+SPELLINGS: dict[str, str] = json.loads(SPELLINGS_FILE.read_text(encoding="utf-8"))
 TASK_SPELLINGS = {
     "cola": "CoLA",
     "sst2": "SST-2",
@@ -37,15 +41,9 @@ MAX_SLUG = 100  # characters; a file name holds up to two slugs, and at most 255
 WORD = re.compile(r"(?<![\w=.:/\\-])\w+(?![\w=/\\-]|[.:]\w)")
 
 
-def spellings() -> dict[str, str]:
-    """Each built-in activation's, by its name."""
-    return {name: cls.spelling for name, cls in built_in_classes().items()}
-
-
 def spelled(text: str) -> str:
     """Returns the text with each built-in activation spelled as in its paper: "RAF (init=relu) minus GELU"."""
-    by_name = spellings()
-    return WORD.sub(lambda word: by_name.get(word[0], word[0]), text)
+    return WORD.sub(lambda word: SPELLINGS.get(word[0], word[0]), text)
 
 
 def task_title(task: str) -> str:

@@ -15,7 +15,7 @@ from actbench.analysis.cohorts import cohorts
 from actbench.config import load_recipe
 from actbench.config.approximation import ApproximationSection
 from actbench.config.placement import find_copy
-from actbench.report.spelling import spellings
+from actbench.report.spelling import SPELLINGS
 from actbench.study import load_study, open_study
 from actbench.study.file import Changes
 from actbench.study.selection import select
@@ -104,7 +104,7 @@ def test_a_verdict_finds_its_baseline_in_any_spelling(write):
 
 
 def test_what_a_figure_calls_an_activation_can_be_typed():
-    for name, spelling in spellings().items():
+    for name, spelling in SPELLINGS.items():
         assert get(spelling) is get(name) or hasattr(nn, spelling), spelling
 
 

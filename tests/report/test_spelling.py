@@ -4,12 +4,12 @@ import pytest
 
 from actbench.activations import available, get
 from actbench.activations.registry import is_built_in
-from actbench.report.spelling import spelled, spellings
+from actbench.report.spelling import SPELLINGS, spelled
 
 
 def test_every_built_in_activation_has_a_spelling():
-    for name in filter(is_built_in, available()):
-        assert spellings()[name] == vars(get(name))["spelling"], "a subclass needs its own"
+    of_classes = {name: vars(get(name))["spelling"] for name in filter(is_built_in, available())}  # none inherited
+    assert of_classes == SPELLINGS, "run `make docs`"
 
 
 @pytest.mark.parametrize(

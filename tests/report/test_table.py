@@ -67,7 +67,7 @@ def test_control_characters_reach_no_file():
 def test_small_numbers_do_not_look_like_zero_and_large_ones_are_short():
     assert with_interval(0.00009, (0.00003, 0.00015), 4, "+") == "+0.000090 [+0.000030, +0.000150]"
     assert with_interval(2e-16, (-0.1, 0.1), 4, "+") == "+0.0000 [−0.1000, +0.1000]"
-    assert with_interval(-0.0041, (-0.7601, 0.752), 1, "+") == "+0.0 [−0.8, +0.8]"
+    assert with_interval(-0.0041, (-0.7601, 0.752), 1, "+") == "0.0 [−0.8, +0.8]"
     spreads = [{"mean": 5.0123, "sd": sd} for sd in (0.004, 0.0000117, 4e-16, None)]
     assert [*map(mean_and_sd(4), spreads)] == ["5.0123 ± 0.0040", "5.012300 ± 0.000012", "5.0123 ± 0.0000", "5.0123"]
     assert [*map(count, (999, 999_400, 1.64e6, 999_981_056))] == ["999", "999,400", "1.64 M", "1 B"]

@@ -182,7 +182,7 @@ def test_a_run_that_another_process_holds_is_waited_for(study, monkeypatch):
     """If that process leaves the run unfinished, this one resumes it. If it fails, its reason stands."""
     graph, other = planned(study({**ONE_RUN, "follow_ups": [PERPLEXITY]})), ExitStack()
     (node,) = graph.nodes
-    monkeypatch.setattr(tasks.log, "info", lambda message: other.close())
+    monkeypatch.setattr(tasks.log, "warning", lambda message: other.close())
     monkeypatch.setattr("actbench.store.writer.LOCK_TIMEOUT_S", 0)
     other.enter_context(claim(node.run.folder))
     assert tasks.perform(*graph.next_tasks(node, retry=False), graph.runs) == TaskResult() and node.run.manifest

@@ -1,4 +1,4 @@
-"""PolyNorm (Zhuo et al. 2025, arXiv 2411.03884): a polynomial in which each power is normalised over its row.
+"""Polynomials of a normalised row: PolyNorm (Zhuo et al. 2025, arXiv 2411.03884) normalises each power of its input.
 
     PolyNorm(x) = a_0 + a_1 n(x) + a_2 n(x^2) + a_3 n(x^3),    n(u) = u / sqrt(mean(u^2) + eps)
 

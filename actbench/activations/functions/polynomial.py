@@ -1,4 +1,4 @@
-"""PolyReLU (Zhuo et al. 2025, arXiv 2411.03884), and other polynomials of an inner function.
+"""Polynomials of an inner function: PolyReLU (Zhuo et al. 2025, arXiv 2411.03884) and its relatives.
 
     PolyReLU(x) = a_0 + a_1 relu(x) + a_2 relu(x)^2 + a_3 relu(x)^3
 

@@ -1,4 +1,4 @@
-"""RAF, the rational activation function of RAFT (Fang et al. 2023, arXiv 2208.14111). Each layer learns its own:
+"""Rational activation functions: RAF, of RAFT (Fang et al. 2023, arXiv 2208.14111). Each layer learns its own.
 
              P(x)     a_0 + a_1 x + ... + a_5 x^5
     RAF(x) = ---- = -------------------------------

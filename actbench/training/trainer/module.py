@@ -28,7 +28,7 @@ GROUP_SETTINGS = ("peak_lr", "weight_decay", "betas", "eps")  # after a resume, 
 class TrainingModule(RecipeModule):
     """Trains any model by a recipe's optimiser, schedule, clipping and accumulation. `loss` defaults to its own.
 
-    `losses` has a tensor for each micro-batch since the last log: the loss, then the routers' losses, if there are any.
+    It is a `RecipeModule` with the hooks of Lightning's Trainer.
     """
 
     def __init__(
