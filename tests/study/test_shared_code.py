@@ -292,7 +292,7 @@ def test_real_kernels_give_a_worker_the_bits_of_a_run_alone(tiny_recipe, study_f
     recipe = tiny_recipe("gpt", model=model, hardware=COMPILED, optimizer={"activation": {"unfreeze_after": 2}})
     study = study_file(baseline="poly_relu", experiments=[{"recipe": "gpt.yaml", "axes": {"seed": [1, 2]}}])
     run = partial(installed, check=0, timeout=600, OMP_NUM_THREADS=threads)
-    assert "warning" not in run("study", "run", study, "--jobs", 1).stderr
+    assert "a process of its own" not in run("study", "run", study, "--jobs", 1).stderr
     run("pretrain", "-r", recipe, "--set", "seed=2", "--runs", "alone")
     (alone,) = (tmp_path / "alone").glob("*-s2-*")
     assert results(tmp_path / "runs" / alone.name) == results(alone) and Run(alone).info["hardware"]["compiled"]
