@@ -72,7 +72,8 @@ def test_the_remedy_for_biases_removes_all_of_them_and_nothing_else(name, remedy
     assert said_first(Trial((f"{FILE}:{name}",), block=True)).endswith(remedy)
 
 
-def test_the_last_lines_repeat_the_remedies(tiny_recipe, monkeypatch):
+def test_the_last_lines_repeat_the_remedies(tiny_recipe, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
     blocks = (f"{FILE}:Growth(growth=4.0)", f"{FILE}:Gated(with_bias=True)")
     recipe = tiny_recipe("gpt", budget={"steps": 1})
