@@ -122,10 +122,11 @@ def swap(
     `sample` is what the model is called with: a tensor, a tuple of arguments, or a dict of them by name. On the inputs
     that it gives each block, the coefficients are whitened and, with `fit`, start as near to the old function as they
     can. `where` chooses activations by name instead, as "*.mlp.act" does. `options` are the activation's, and a
-    starting value among them is kept. They may also follow its name, as in "raf(degrees=[3, 2])".
+    starting value among them is kept. They may also follow its name, as in "raf(degrees=[3, 2])". Gated blocks
+    also take any function of a gate and a value.
 
-    That suits a trained model. With `from_scratch`, nothing is fitted or whitened: the activation starts as in `try`,
-    and may be gated if the blocks are. A `matched_scale` of {"input": k, "output": c} then makes it c f(k x).
+    That suits a trained model. With `from_scratch`, nothing is fitted or whitened: the activation starts as in `try`.
+    A `matched_scale` of {"input": k, "output": c} then makes it c f(k x).
     `plain_blocks` first turns gated blocks, as LLaMA's, into plain ones of their size, in which `try` trains a function
     of one input.
 

@@ -60,7 +60,7 @@ class Claim(Section):
     train_size: Annotated[Positive | Literal["all"] | None, BeforeValidator(_a_size)] = None
     """only the fine-tunings with this many examples; null: the claim must hold with each number that the study has"""
     direction: Literal["lower", "higher"] | None = None
-    """than the rival; null: the better one. Rank and similarity have none"""
+    """than the rival; null: the better one. The measures of an analysis have none"""
     margin: NonNegativeFloat = 0.0
     """the minimum difference, in the measure's unit"""
     about: Literal["result", "shapes"] = "result"

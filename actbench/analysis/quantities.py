@@ -10,9 +10,11 @@ from typing import Literal
 
 from actbench.errors import BadInput
 from actbench.store import FINDINGS, Run
-from actbench.store.findings import RankFindings, SimilarityFindings
+from actbench.store.findings import RankFindings, SimilarityFindings, UnitsFindings
 
-Quantity = Literal["loss", "score", "bits_per_byte", "rank_up", "rank_down", "similarity"]
+Quantity = Literal[
+    "loss", "score", "bits_per_byte", "rank_up", "rank_down", "similarity", "units_needed", "largest_input"
+]
 
 MAIN: tuple[Quantity, ...] = ("loss", "score")  # one of them is a run's result, unless it is an analysis
 BETTER: dict[Quantity, Literal["lower", "higher"]] = {"loss": "lower", "score": "higher", "bits_per_byte": "lower"}
@@ -53,6 +55,10 @@ def _of_analysis(run: Run) -> dict[Quantity, float]:
         cosines = run.read(FINDINGS, SimilarityFindings)["cosines"]
         layers = range(1, len(cosines))  # 0 is the embeddings
         samples["similarity"] = [cosines[i][j] for i, j in combinations(layers, 2)]
+    elif run.info["analysis"]["name"] == "units":
+        slots = run.read(FINDINGS, UnitsFindings)["slots"].values()
+        samples["units_needed"] = [100 * slot["share_needed"] for slot in slots]
+        samples["largest_input"] = [max(slot["largest_input"] for slot in slots)]
     return {quantity: fmean(values) for quantity, values in samples.items() if values}
 
 

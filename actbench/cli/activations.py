@@ -111,7 +111,7 @@ def check(
     from actbench.activations.custom.check import Verdict, check
     from actbench.activations.notation import name_and_options
 
-    given, results, failed = _options(set_), [], []
+    given, results, failed, not_loaded = _options(set_), [], [], []
     for text in name or available():
         try:
             activation, options = name_and_options(text, given)
@@ -120,9 +120,10 @@ def check(
             if source_file(activation) and all(verdict.status != "fail" for verdict in verdicts):
                 verdicts.append(_copy(activation, options))
         except BadInput as error:
-            if name:
+            if name == [text]:
                 raise
-            verdicts = [Verdict("loads", "fail", str(error))]  # a broken plug-in, not requested by name
+            verdicts = [Verdict("loads", "fail", str(error))]
+            not_loaded += error.problems
         if any(verdict.status == "fail" for verdict in verdicts):
             failed.append(text)
         elif not is_block(options):  # its matrices cannot be compared with GELU alone
@@ -133,6 +134,8 @@ def check(
             print("\n".join([text, *lines]), flush=True)
     if as_json:
         print_json({"activations": results})
+    if name and not_loaded:  # without names it is a broken plug-in, which is no fault of the command
+        raise BadInput(not_loaded)
     if failed:
         raise RunFailed(f"{len(failed)} of {len(results)} activations fail: {', '.join(failed)}")
 

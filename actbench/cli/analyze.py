@@ -9,12 +9,15 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from actbench.cli.options import (
+    PUBLISHED,
     CorpusOption,
     JsonOption,
     RunsArgument,
     RunsOption,
+    check_text_is_named,
     find_runs_of_kind,
     parse_seeds,
+    runs_or_imports,
     shared_options,
 )
 from actbench.cli.output import TableOption, beside, print_tables, write_table
@@ -22,11 +25,15 @@ from actbench.errors import BadInput, Problem
 from actbench.files import RUNS
 
 if TYPE_CHECKING:
+    from actbench.analysis.cohorts import Variant
     from actbench.evaluation.inspection.measurements import Analysis
 
 app = typer.Typer(no_args_is_help=True, help="Inspect trained models.")
 
-SequencesOption = Annotated[int, typer.Option(min=1, help="Number of sequences, spread over the text.")]
+SequencesOption = Annotated[
+    int | None,
+    typer.Option(min=1, help="Number of sequences, spread over the text. Default: 256; for hf:MODEL, 8,192 tokens."),
+]
 
 
 @dataclass(frozen=True)
@@ -57,7 +64,7 @@ def rank(options: AnalysisOptions) -> None:
 
 @app.command()
 @shared_options
-def similarity(options: AnalysisOptions, corpus: CorpusOption = None, sequences: SequencesOption = 256) -> None:
+def similarity(options: AnalysisOptions, corpus: CorpusOption = None, sequences: SequencesOption = None) -> None:
     """Cosine similarity of hidden states between layers, as a heat map; FILE-adjacent shows each layer and the next.
 
     Example: actbench analyze similarity gpt-nano-gelu-s0 gpt-nano-poly_norm-s0 -o similarity.svg
@@ -67,8 +74,11 @@ def similarity(options: AnalysisOptions, corpus: CorpusOption = None, sequences:
 
 @app.command()
 @shared_options
-def activity(options: AnalysisOptions, corpus: CorpusOption = None, sequences: SequencesOption = 256) -> None:
-    """Dead units, gradient norms by layer, and, as FILE-histograms, the inputs and outputs of each activation.
+def activity(options: AnalysisOptions, corpus: CorpusOption = None, sequences: SequencesOption = None) -> None:
+    """How many units each block needs, its largest input, dead units, and gradient norms, by layer.
+
+    FILE-units has the first two, and FILE-histograms the inputs and outputs of each activation. A published model is
+    named as hf:MODEL, with --corpus.
 
     Example: actbench analyze activity gpt-nano-gelu-s0 gpt-nano-poly_norm-s0 -o activity.svg
     """
@@ -143,38 +153,67 @@ def approximation(
     print_tables([slopes, errors], [output], as_json)
 
 
-def _analyze(analysis: Analysis, options: AnalysisOptions, corpus: list[str] | None = None, sequences: int = 1) -> None:
+def _analyze(
+    analysis: Analysis, options: AnalysisOptions, corpus: list[str] | None = None, sequences: int | None = None
+) -> None:
     """Analyses the runs, draws the figures (additional ones as FILE-name), and prints the tables."""
     from actbench.evaluation.kinds import check_pretrained
 
-    parents = find_runs_of_kind(options.run, options.runs, check_pretrained)
+    if analysis != "rank":
+        check_text_is_named(options.run, corpus)
+    parents = runs_or_imports(options.run, options.runs, check_pretrained)
 
     from actbench.analysis.cohorts import cohorts, named_variants
     from actbench.evaluation.evaluate import evaluate
-    from actbench.evaluation.inspection.measurements import plan_analysis
+    from actbench.evaluation.inspection.measurements import BATCH_TOKENS, SEQUENCES, plan_analysis
     from actbench.report import inspection
-    from actbench.report.figures.drawing import figure_format, variant_colours
+    from actbench.report.figures.drawing import figure_format
 
     output = options.output or Path(f"{analysis}.svg")
     figure_format(output)
-    plans = [plan_analysis(parent, analysis, corpus, options.runs, sequences) for parent in parents]
-    variants = named_variants(cohorts(evaluate(plans)))
-    figures = []
-    for suffix, (plot, _) in inspection.ANALYSES[analysis].figures.items():
-        figures.append(output.with_stem(output.stem + suffix))
-        plot(variants, variant_colours(variants.items()), figures[-1])
-    results = []
-    for name, variant in variants.items():
-        for run, findings in zip(variant.ids, inspection.results(variant, dict), strict=True):
-            results.append({"activation": name, "run": run, **findings})
-    more = {"results": results}
-    history = []
+    if sequences is None and any(reference.startswith(PUBLISHED) for reference in options.run):
+        sequences = max(1, BATCH_TOKENS // max(parent.recipe.batch.length for parent in parents))
+
+    def measured(kind: Analysis) -> dict[str, Variant]:
+        plans = [plan_analysis(parent, kind, corpus, options.runs, sequences or SEQUENCES) for parent in parents]
+        return named_variants(cohorts(evaluate(plans)))
+
+    variants = measured(analysis)
+    figures = _draw(analysis, variants, output)
+    tables = [inspection.analysis_table(variants, by_layer=True)]
+    write_table(tables[0], options.table)
+    more = {"results": _findings(variants)}
     if analysis == "rank":
         more["training"] = history = inspection.rank_history(parents)
-    if history:
-        figures.append(beside(output, "training"))
-        inspection.plot_rank_history(history, parents, figures[-1])
-        write_table(inspection.rank_history_table(history), options.table and beside(options.table, "training"))
-    table = inspection.analysis_table(variants, by_layer=True)
-    write_table(table, options.table)
-    print_tables([table], figures, options.as_json, more)
+        if history:
+            figures.append(beside(output, "training"))
+            inspection.plot_rank_history(history, parents, figures[-1])
+            write_table(inspection.rank_history_table(history), options.table and beside(options.table, "training"))
+    if analysis == "activity":
+        units = measured("units")
+        figures += _draw("units", units, beside(output, "units"))
+        tables += [inspection.analysis_table(units, by_layer=by_layer) for by_layer in (True, False)]
+        write_table(tables[1], options.table and beside(options.table, "units"))
+        more["units"] = _findings(units)
+    print_tables(tables, figures, options.as_json, more)
+
+
+def _draw(analysis: Analysis, variants: dict[str, Variant], output: Path) -> list[Path]:
+    from actbench.report.figures.drawing import variant_colours
+    from actbench.report.inspection import ANALYSES
+
+    files = []
+    for suffix, (plot, _) in ANALYSES[analysis].figures.items():
+        files.append(output.with_stem(output.stem + suffix))
+        plot(variants, variant_colours(variants.items()), files[-1])
+    return files
+
+
+def _findings(variants: dict[str, Variant]) -> list[dict[str, object]]:
+    from actbench.report.inspection import results
+
+    rows: list[dict[str, object]] = []
+    for name, variant in variants.items():
+        for run, findings in zip(variant.ids, results(variant, dict), strict=True):
+            rows.append({"activation": name, "run": run, **findings})
+    return rows

@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 from statistics import fmean
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from actbench.cli.options import PUBLISHED, CorpusOption, JsonOption, LiteralEndOption, RunsOption, find_runs_of_kind
+from actbench.cli.options import (
+    PUBLISHED,
+    CorpusOption,
+    JsonOption,
+    LiteralEndOption,
+    RunsOption,
+    check_text_is_named,
+    find_runs_of_kind,
+    runs_or_imports,
+)
 from actbench.cli.output import print_json, print_rows, readable, terminal_width
 from actbench.errors import BadInput, Problem
 from actbench.files import RUNS
@@ -112,7 +120,7 @@ def zero_shot(
     """
     from actbench.evaluation.kinds import check_decoder
 
-    parents = _runs_or_imports(run, runs, check_decoder)
+    parents = runs_or_imports(run, runs, check_decoder)
 
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
@@ -147,11 +155,8 @@ def perplexity(
     """
     from actbench.evaluation.kinds import check_pretrained
 
-    published = [reference for reference in run if reference.startswith(PUBLISHED)]
-    if published and not corpus:  # said before a download
-        message = "the text that it was trained on is not known"
-        raise BadInput(Problem(message, published[0], hint="name a text with --corpus"))
-    parents = _runs_or_imports(run, runs, check_pretrained)
+    check_text_is_named(run, corpus)
+    parents = runs_or_imports(run, runs, check_pretrained)
 
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.perplexity import plan_perplexities
@@ -163,20 +168,6 @@ def perplexity(
         facts = {"length": done.recipe.batch.length, **_facts(done)}  # a result that does not say has that of training
         results.append({key: facts.get(key) for key in keys})
     _print(results, PERPLEXITY, [[readable(key, result[key]) for key in PERPLEXITY] for result in results], as_json)
-
-
-def _runs_or_imports(references: list[str], folder: Path, check: Callable[[Run], object]) -> list[Run]:
-    """The runs that the references name. A published model becomes a run, as with `runs import-hf`."""
-    of_runs = [reference for reference in references if not reference.startswith(PUBLISHED)]
-    runs = find_runs_of_kind(of_runs, folder, check)  # first, so that no download is in vain
-    if len(of_runs) == len(references):
-        return runs
-
-    from actbench.training.hf.import_model import import_model, plan_checkpoint
-
-    plans = {each: plan_checkpoint(each, [], folder) for each in references if each not in of_runs}
-    imported = {reference: str(import_model(plan).folder) for reference, plan in plans.items()}
-    return find_runs_of_kind([imported.get(reference, reference) for reference in references], folder, check)
 
 
 def _fine_tuned(references: list[str], folder: Path) -> list[Run]:

@@ -142,6 +142,28 @@ def find_runs_of_kind(references: list[str], folder: Path, check: Callable[[Run]
     return passed
 
 
+def runs_or_imports(references: list[str], folder: Path, check: Callable[[Run], object]) -> list[Run]:
+    """The runs that the references name. A published model becomes a run, as with `runs import-hf`."""
+    of_runs = [reference for reference in references if not reference.startswith(PUBLISHED)]
+    runs = find_runs_of_kind(of_runs, folder, check)  # first, so that no download is in vain
+    if len(of_runs) == len(references):
+        return runs
+
+    from actbench.training.hf.import_model import import_model, plan_checkpoint
+
+    plans = {each: plan_checkpoint(each, [], folder) for each in references if each not in of_runs}
+    imported = {reference: str(import_model(plan).folder) for reference, plan in plans.items()}
+    return find_runs_of_kind([imported.get(reference, reference) for reference in references], folder, check)
+
+
+def check_text_is_named(references: list[str], corpus: list[str] | None) -> None:
+    """Raises BadInput, before any download, if a published model is to be measured on its own held-out text."""
+    for reference in references:
+        if reference.startswith(PUBLISHED) and not corpus:
+            message = "the text that it was trained on is not known"
+            raise BadInput(Problem(message, reference, hint="name a text with --corpus"))
+
+
 def check_start(reference: str, folder: Path, check: Callable[[Run], object]) -> None:
     """Checks the run that `--from` names. A published model, and a name that is not found, are dealt with later."""
     from actbench.store import find_run

@@ -27,7 +27,7 @@ from actbench.report.figures.drawing import (
 from actbench.report.numbers import fixed, join, mean_and_sd, mean_sd
 from actbench.report.tables.table import Column, Table, number, text
 from actbench.store import FINDINGS, Run
-from actbench.store.findings import ActivityFindings, RankFindings, SimilarityFindings
+from actbench.store.findings import ActivityFindings, RankFindings, SimilarityFindings, UnitsFindings
 
 T = TypeVar("T")
 Variants = Mapping[str, Variant]  # runs of one analysis, by the name to show
@@ -63,7 +63,7 @@ def analysis_table(variants: Variants, *, by_layer: bool) -> Table:
     for label, variant in variants.items():
         seeds = [analysis.quantities(run) for run in variant.runs.values()]
         if not by_layer:
-            seeds = [_mean_over_layers(quantities) for quantities in seeds]
+            seeds = [_over_layers(quantities) for quantities in seeds]
         for place, first in seeds[0].items():
             where = {"activation": label, **dict(zip(keys, place, strict=True))}
             values = {key: mean_sd(seed[place][key] for seed in seeds) for key in first}
@@ -181,11 +181,25 @@ def _activities(run: Run) -> Quantities:
     return by_slot
 
 
-def _mean_over_layers(quantities: Quantities) -> Quantities:
+def _units(run: Run) -> Quantities:
+    by_slot: Quantities = {}
+    for slot, found in run.read(FINDINGS, UnitsFindings)["slots"].items():
+        by_slot[(slot,)] = {
+            "units": found["units"],
+            "units_needed": found["units"] * found["share_needed"],
+            "share_needed": found["share_needed"],
+            "largest_input": found["largest_input"],
+        }
+    return by_slot
+
+
+def _over_layers(quantities: Quantities) -> Quantities:
     means: Quantities = {}
     for matrix, places in grouped(quantities, lambda place: place[1:]).items():
         layers = [quantities[place] for place in places]
         means[matrix] = {key: fmean(layer[key] for layer in layers) for key in layers[0]}
+        if "largest_input" in layers[0]:
+            means[matrix]["largest_input"] = max(layer["largest_input"] for layer in layers)
     return means
 
 
@@ -253,7 +267,21 @@ ACTIVITY = Analysis(
         "-histograms": (plot_histograms, "Histograms of each activation's inputs and outputs; means over seeds."),
     },
 )
-ANALYSES = {"rank": RANK, "similarity": SIMILARITY, "activity": ACTIVITY}
+UNITS = Analysis(
+    "Units needed and largest inputs",
+    _units,
+    [
+        number("units", show=lambda value: f"{value['mean']:.0f}"),
+        number("needed", "units_needed", mean_and_sd(1)),
+        number("needed (%)", "share_needed", mean_and_sd(1, 100)),
+        number("largest input", "largest_input", mean_and_sd(1)),
+    ],
+    "Needed: with so many of each token's units, those that add most to the output, perplexity rises by 1 % (CETT). "
+    "Largest input: of any down projection, by magnitude.",
+    {"share_needed": "share of units needed", "largest_input": "largest input"},
+    {"": (plot_by_depth, BAND)},
+)
+ANALYSES = {"rank": RANK, "similarity": SIMILARITY, "activity": ACTIVITY, "units": UNITS}
 
 
 def rank_history(runs: Sequence[Run]) -> list[dict[str, object]]:

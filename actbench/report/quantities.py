@@ -39,6 +39,18 @@ WORDINGS: dict[Quantity, Wording] = {
         Scale("", 4, 0),
         "The cosine between a token's hidden states after two layers is averaged over tokens and all pairs of layers.",
     ),
+    "units_needed": Wording(
+        "share of units needed",
+        "units needed, in percent",
+        Scale("points", 2, 0),
+        "With this share of each token's hidden units, perplexity rises by 1 %. Gated blocks have fewer units in all.",
+    ),
+    "largest_input": Wording(
+        "largest input of a down projection",
+        "largest input of a down projection",
+        Scale("", 2, 0),
+        "The largest input is the largest magnitude in any layer. It grows with the amount of text that is read.",
+    ),
 }
 
 

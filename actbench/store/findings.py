@@ -51,3 +51,17 @@ class ActivityFindings(TypedDict):
     gradient_norms: dict[str, GradientNorms]  # by layer
     edges: list[float]  # of the histograms' bins
     scored_tokens: int
+
+
+class SlotUnits(TypedDict):
+    """One block; see `evaluation.inspection.units`."""
+
+    units: int
+    share_needed: float
+    largest_input: float  # of the down projection, by magnitude
+    largest_arguments: list[float]  # of the activation, by magnitude: of its input, or of its gate and its value
+
+
+class UnitsFindings(TypedDict):
+    slots: dict[str, SlotUnits]
+    cett: float  # the relative error that the dropped units leave in each block's output

@@ -269,7 +269,7 @@ FollowUp = Annotated[
         _kind,
         custom_error_type="follow_up",
         custom_error_message="needs a key that says what to do: 'finetune' (probes, glue, table, squad or squad_v2), "
-        "'eval' (perplexity or zero-shot) or 'analyze' (rank, similarity or activity)",
+        "'eval' (perplexity or zero-shot) or 'analyze' (rank, similarity, activity or units)",
     ),
 ]
 
@@ -338,9 +338,9 @@ def expected_runs(follow_up: FollowUp, recipe: Recipe) -> list[ExpectedRun]:
 def check_data(follow_up: FollowUp, recipe: Recipe) -> None:
     """Raises BadInput when data are missing that the follow-up needs for a model pre-trained by `recipe`."""
     analysis = follow_up.analyze if isinstance(follow_up, AnalyzeFollowUp) else None
-    if analysis in ("rank", "activity") and not recipe.model.has_feed_forward:
+    if analysis in ("rank", "activity", "units") and not recipe.model.has_feed_forward:
         raise BadInput(Problem(NO_FEED_FORWARD, hint="leave the follow-up out"))
-    if analysis == "activity" and has_custom_block(recipe.model):
+    if analysis in ("activity", "units") and has_custom_block(recipe.model):
         raise BadInput(Problem("a whole block has no activation to measure", hint="leave the follow-up out"))
     if analysis == "rank":
         return  # it reads no text

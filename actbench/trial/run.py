@@ -106,12 +106,16 @@ def try_activations(
 
     with _without_calling_script(trial):
         if trial.mode is LADDER:
-            return replace(_climb(trial, machine, on_progress), site=site)
-        if trial.mode.has_first_look:
+            summary = _climb(trial, machine, on_progress)
+        elif trial.mode.has_first_look:
             summary = _train_in_stages(*plan_trial(trial, machine), machine, on_progress)
         else:
             summary = _train(*plan_trial(trial, machine), machine, on_progress)
-    return replace(summary, site=site).with_figure(runs / trial.name)
+    if trial.mode is not LADDER:  # which draws its figure after each rung
+        summary = summary.with_figure(runs / trial.name)
+    if machine.is_local:  # a cluster's login node is no place to run a model
+        summary = summary.with_units(runs / trial.name)
+    return replace(summary, site=site)
 
 
 def _machine(launcher: str, options: dict[str, str], runs: Path) -> Machine:

@@ -35,9 +35,10 @@ VARIANTS = [
 ]
 
 
-@pytest.mark.parametrize(
-    ("name", "options"), [*((name, {}) for name in available() if has_coefficients(name, {})), *VARIANTS]
-)
+LEARNABLE = [name for name in available() if has_coefficients(name, {}) and name != "bitnet_glu"]  # a gain a channel
+
+
+@pytest.mark.parametrize(("name", "options"), [*((name, {}) for name in LEARNABLE), *VARIANTS])
 @pytest.mark.parametrize("scale", [Scale(1, 1), Scale(0.7, 1.5)])
 def test_every_learnable_function_is_written_as_it_computes(name, options, scale):
     module = create(name, width=WIDTH, **options).eval().requires_grad_(False)

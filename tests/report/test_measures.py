@@ -1,4 +1,4 @@
-"""A claim can be about any measure of a run: its loss on other texts, a score, bits per byte, rank or similarity.
+"""A claim can be about any measure of a run: its loss on other texts, a score, bits per byte, or an analysis.
 
 All tests read one made-up study, in which the right answers are known. SiLU is better than SwiGLU by GAINS, one number
 for each seed, and every measure shows a fixed multiple of that: a gain of 2 is 0.2 nats of loss, and 2 points on SciQ.
@@ -48,11 +48,13 @@ CLAIMS = [  # each with its verdict and its difference
     ({"measure": "rank_up", "direction": "higher"}, "supported", GAIN),
     ({"measure": "rank_down", "direction": "higher", "against": "gelu"}, "refuted", -0.75 * GAIN),
     ({"measure": "similarity", "direction": "lower"}, "cannot be judged", -GAIN / 300),
+    ({"measure": "units_needed", "direction": "lower"}, "supported", -GAIN),
+    ({"measure": "largest_input", "direction": "lower"}, "refuted", GAIN),
 ]
 FOLLOW_UPS = [
     *({"eval": "perplexity", "corpus": text} for text in ("news.txt", "plays")),
     {"eval": "zero-shot", "tasks": ["piqa", "sciq"]},
-    *({"analyze": analysis} for analysis in ("rank", "similarity")),
+    *({"analyze": analysis} for analysis in ("rank", "similarity", "units")),
 ]
 USUAL = {"text": "A claim.", "activation": "silu", "model": "whole"}
 
@@ -89,6 +91,8 @@ def model(root, activation, seed, gain, piqa, similarity, name="whole", steps=20
     slots = {f"layers.{i}": {"in": matrix(50 + i + gain), "gate": matrix(9), "out": matrix(40 - gain)} for i in (0, 1)}
     far = 0.5 - similarity / 100
     cosines = [[1, 0, 0, 0], [0, 1, 0.8, far], [0, 0.8, 1, 0.8], [0, far, 0.8, 1]]
+    block = {"units": 64, "share_needed": 0.4 - gain / 100, "largest_input": 2, "largest_arguments": [3]}
+    blocks = {"layers.0": block, "layers.1": block | {"largest_input": 20 + gain}}
     return [
         parent,
         fake_runs.perplexity(root, parent, f"{root.name}/news.txt", 6 - gain / 10),
@@ -97,6 +101,7 @@ def model(root, activation, seed, gain, piqa, similarity, name="whole", steps=20
         fake_runs.zero_shot(root, parent, "piqa", 0.5 + piqa / 100, bits_per_byte=3 - gain / 100, cut_items=0),
         fake_runs.analysis(root, parent, "rank", {"slots": slots}),
         fake_runs.analysis(root, parent, "similarity", {"cosines": cosines}),
+        fake_runs.analysis(root, parent, "units", {"slots": blocks, "cett": 0.1}),
     ]
 
 
@@ -147,6 +152,8 @@ def test_each_measure_has_a_table(family):
         "rank-up": (("50.50",), "higher"),
         "rank-down": (("40.00",), "lower"),
         "similarity": (("0.700",), "no verdict"),
+        "units-needed": (("40.0",), "lower"),
+        "largest-input": (("20.0",), "higher"),
     }
     assert "context: 7 of 100 in SciQ." in tables["tasks-zero-shot"].to_text()
     assert "acc" not in tables["tasks-bits-per-byte"].to_text()

@@ -82,6 +82,10 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     assert "within ±0.005" in again.stdout and list(report["training_lines"]) == ["relu"]
     assert '\n  actbench.swap(model, "relu", from_scratch=True, plain_blocks=True)\n' in again.stdout
 
+    relu, gelu = (report["units"][name] for name in ("relu", "gelu"))
+    assert relu["width"] == 64 and f"largest input {relu['largest_input']:.1f} against" in again.stdout
+    assert f"\nrelu needs {relu['percent_needed']:.0f} % (" in again.stdout and relu != gelu
+
     quick = try_activations(["relu", "silu"], against="gelu", quick=True)
     assert "beats" not in quick.to_text() and quick.advice[1].endswith(report["command"])
     assert {row.model for row in quick.results} == {"tiny-gpt"} and not quick.training_lines

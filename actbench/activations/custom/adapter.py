@@ -303,6 +303,9 @@ def _detect_behaviour(cls: type[Any], module: Activation, width: int) -> None:
     x, value = _example(3, width)
     inputs = [x, value] if cls.gated else [x]
 
+    if cls.gated:
+        _open_gate(module.compute, inputs)
+
     cls.in_place = False  # or `compute` would protect the copies
     copies = [tensor.clone() for tensor in inputs]
     before = compute(copies)
@@ -358,12 +361,24 @@ def _fits(function: Callable[..., Tensor], layout: Layout, width: int) -> bool:
     return False
 
 
+def _open_gate(function: Callable[..., Tensor], inputs: Tensor | Sequence[Tensor]) -> None:
+    """Raises one feature of a gate and a value, each (N, F), while the function gives only zeros.
+
+    A gate may open only above a threshold, or only for the largest of its row.
+    """
+    for step in (3, 30):
+        if not function(*(x.clone() for x in inputs)).any():
+            for x in inputs:
+                x[:, 1] += step
+
+
 def _fits_as_any_gate(function: Callable[..., Tensor], layout: Layout, width: int) -> bool:
     """Whether a feature of either input moves the same feature of the output most. A norm moves the others too."""
     if layout in ONE_INPUT:
         return False
-    inputs = torch.stack(_example(3, width)).abs()  # positive, so that the gate is open
+    inputs = torch.stack(_example(3, width)).abs()  # positive, so that most gates are open
     with contextlib.suppress(Exception):
+        _open_gate(lambda *pair: function(*layout(*pair)), inputs)
         for moved in range(2):
             step = torch.zeros_like(inputs)
             step[moved, :, 1] = 3

@@ -70,6 +70,19 @@ class ReGLU(_Gated):
         return F.relu(x)
 
 
+@register("drelu")
+class DReLU(Activation):
+    """ReLU on the gate and on the value, so that most of the products are zero."""
+
+    spelling = "dReLU"
+    formula = r"\max(0, g)\,\max(0, v)"
+    source = "Song et al. 2024, Turbo Sparse, arXiv 2406.05955, equation 2"
+    gated = True
+
+    def compute(self, gate: Tensor, value: Tensor) -> Tensor:
+        return F.relu(gate) * F.relu(value)
+
+
 @register("bilinear")
 class Bilinear(_Gated):
     """The product of the gate and the value, with no other non-linearity."""
@@ -158,8 +171,8 @@ class GateOf(Activation):
         for setting in ("name", "block_width", "lr_multiplier", "weight_decay"):
             setattr(self, setting, getattr(gated, setting))
 
-    def compute(self, x: Tensor) -> Tensor:
-        return self.inner.compute(x, torch.ones_like(x))
+    def compute(self, x: Tensor, value: Tensor | None = None) -> Tensor:
+        return self.inner.compute(x, torch.ones_like(x) if value is None else value)
 
 
 @torch.no_grad()

@@ -15,5 +15,7 @@ restoring.py goes the other way: from the records in a state dict to a model wit
 From scratch, plain_blocks.py may first take the gates out of the blocks, and downstream.py observes what reaches their
 second matrix.
 
+value.py serves a gated function that is more than a function of the gate times the value.
+
 Three files serve what comes after a swap: recomputing.py the backward pass, adapters.py peft, and sharding.py FSDP2.
 """

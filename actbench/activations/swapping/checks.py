@@ -131,7 +131,7 @@ def _check_config(model: Any, *_: Any) -> None:
 
 def _computes(record: SwapRecord, name: str | None) -> bool:
     """Whether the activation is the function that a config calls `name`, as the gate of "swiglu" is "silu"."""
-    if name is None or not name.isidentifier():  # a config does not get to run a file
+    if record.takes_value or name is None or not name.isidentifier():  # a config does not get to run a file
         return False
     named = SwapRecord(slot=record.slot, name=name, options={}, fitted={}, width=record.width)
     with suppress(BadInput), torch.device("cpu"):

@@ -15,6 +15,8 @@ from torch.overrides import TorchFunctionMode
 
 from actbench.activations.swapping.observation import call
 from actbench.activations.swapping.slots import AsModule, Slot, matrix_of
+from actbench.activations.swapping.value import GateAndValue, NotAProduct
+from actbench.errors import BadInput
 
 PRODUCTS = {"linear", "matmul", "__matmul__", "mm", "addmm", "bmm", "baddbmm", "einsum"}
 FACTORS = (1.0, -2.0)  # which change no digit, even in 16 bits, but for the smallest numbers
@@ -34,6 +36,19 @@ def check_downstream(model: nn.Module, slots: Sequence[Slot], sample: Any) -> No
                 "factor or a norm does, so it will not compute the function that try trained: remove that step"
             )
             warnings.warn(message, stacklevel=4)
+
+
+def check_products(model: nn.Module, slots: Sequence[Slot]) -> None:
+    """Raises BadInput for a kind of block that cannot give its new activation the value, if it runs on its own."""
+    first_of_kind = {type(slot.parent): slot for slot in reversed(slots) if isinstance(slot.get(), GateAndValue)}
+    for kind, slot in first_of_kind.items():
+        try:
+            with torch.compiler.set_stance("force_eager"):
+                _caller(model, slot, None)()
+        except NotAProduct as error:
+            raise BadInput(f"{kind.__name__}: {error}") from None
+        except Exception:  # it may need further arguments, and then the model's first call tells
+            continue
 
 
 def _caller(model: nn.Module, slot: Slot, sample: Any) -> Callable[[], object]:

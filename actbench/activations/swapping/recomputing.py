@@ -36,19 +36,19 @@ class _Recomputing(Activation):
     def forward(self, *inputs: Tensor) -> Tensor:
         if torch.compiler.is_compiling() or torch.jit.is_tracing() or not torch.is_grad_enabled():
             return super().forward(*inputs)
-        (x,) = inputs
+        x = inputs[0]
         coefficients = self.swap_coordinates()
-        if any(map(_is_transformed, (x, *coefficients.values()))):  # torch.func does not support checkpoints
-            return super().forward(x)
+        if any(map(_is_transformed, (*inputs, *coefficients.values()))):  # torch.func does not support checkpoints
+            return super().forward(*inputs)
 
         function = _snapshot(self, coefficients)._in_fp32
         chunk_size = CPU_CHUNK if x.is_cpu else GPU_CHUNK
         can_split = type(x) is Tensor and not x.is_nested and not self.draws  # one draw serves the whole input
         if not can_split or x.numel() <= chunk_size:
-            return checkpoint(function, x, use_reentrant=False, preserve_rng_state=self.draws)
+            return checkpoint(function, *inputs, use_reentrant=False, preserve_rng_state=self.draws)
         width = x.shape[-1]
-        chunks = x.reshape(-1, width).split(max(1, chunk_size // width))
-        outputs = [checkpoint(function, rows, use_reentrant=False, preserve_rng_state=False) for rows in chunks]
+        chunks = zip(*(each.reshape(-1, width).split(max(1, chunk_size // width)) for each in inputs), strict=True)
+        outputs = [checkpoint(function, *rows, use_reentrant=False, preserve_rng_state=False) for rows in chunks]
         return torch.cat(outputs).view(x.shape)
 
 

@@ -38,6 +38,7 @@ class SwapRecord(BaseModel):
     # These are saved only where they differ from their defaults, so that earlier releases' tensors keep their shapes.
     from_scratch: bool = False
     scale: Scale = UNSCALED
+    takes_value: bool = False  # it is gated, and more than a function of the gate times the value
 
     def build(self) -> Activation:
         """A new activation on the CPU. Raises BadInput as `create` does."""
@@ -56,7 +57,7 @@ class SwapRecord(BaseModel):
         options = {**self.options, **self.fitted}
         if self.fitted:
             del options["numerator"], options["denominator"], options["range"]
-        options |= self.model_dump(include={"from_scratch", "scale"}, exclude_defaults=True)
+        options |= self.model_dump(include={"from_scratch", "scale", "takes_value"}, exclude_defaults=True)
         return f"{self.name.rpartition(':')[2]} {json.dumps(options, sort_keys=True)}".removesuffix(" {}")
 
     def code(self) -> str | None:

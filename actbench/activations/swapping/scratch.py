@@ -21,7 +21,7 @@ from actbench.errors import BadInput, Problem
 
 PLAIN = "down(act(up(x)))"
 GATED = "down(act(gate(x)) * up(x))"
-OF_TWO_INPUTS = "down(act(gate(x), up(x)))"
+GATES = {"swiglu": "silu", "geglu": "gelu", "reglu": "relu", "poly_norm_glu": "poly_norm"}  # the functions in them
 
 
 def training_lines(text: str, scale: Scale = UNSCALED, activation_lr: float | None = None) -> list[str]:
@@ -41,30 +41,26 @@ def training_lines(text: str, scale: Scale = UNSCALED, activation_lr: float | No
     if not is_gated(get(name), options):
         plain = f"actbench.swap(model, {quoted}, from_scratch=True, plain_blocks=True{scaled})"
         return [f"# gated blocks, as LLaMA's, become plain ones of their size: {PLAIN}", plain, optimizer]
-    if _fits_a_gate(name, options):
-        return [f"# in gated blocks, {GATED}, as in LLaMA", swap, optimizer]
-    indices = "".join(f", {index.name}={index.name}" for index in open_indices(get(name), options))
-    create = f"act = actbench.activations.create({quoted}, width=d_ff{indices}{scaled})"
-    return [f"# one for each block, which must compute {OF_TWO_INPUTS}", create, optimizer]
+    return [f"# in gated blocks, {GATED}, as in LLaMA", swap, optimizer]
 
 
-def check_blocks(name: str, options: Mapping[str, Any], slots: Sequence[Slot]) -> None:
-    """Raises BadInput if these blocks cannot compute the activation, and warns if they add a gate to it."""
+def check_blocks(name: str, options: Mapping[str, Any], slots: Sequence[Slot], from_scratch: bool) -> None:
+    """Raises BadInput if these blocks cannot compute the activation, and warns if they add a gate to a new model's."""
     if not is_gated(get(name), options):
-        if any(slot.is_gated for slot in slots):
+        if from_scratch and any(slot.is_gated for slot in slots):
             warnings.warn(_gate_was_not_tried(name, options), stacklevel=4)
         return
-    if not _fits_a_gate(name, options):
-        hint = f"write the block as {OF_TWO_INPUTS}, with an act from actbench.activations.create"
-        raise BadInput(Problem(f"'{name}' is not a function of the gate times the value", hint=hint))
     for slot in slots:
         if not slot.is_gated:
             hint = f"write the block as {GATED}: two thirds of the width keep its size"
+            if not from_scratch:
+                hint = f"name a function of one input, such as '{GATES.get(name) or options.get('inner') or 'raf'}'"
             raise BadInput(Problem(f"'{name}' is gated, but no gate is found at {slot.name}", hint=hint))
 
 
-def _fits_a_gate(name: str, options: Mapping[str, Any]) -> bool:
-    return is_product(example(name, _numbered(name, options), PROBE_WIDTH))
+def takes_value(name: str, options: Mapping[str, Any]) -> bool:
+    """Whether the activation is gated, and more than a function of the gate times the value."""
+    return is_gated(get(name), options) and not is_product(example(name, _numbered(name, options), PROBE_WIDTH))
 
 
 def _gate_was_not_tried(name: str, options: Mapping[str, Any]) -> str:

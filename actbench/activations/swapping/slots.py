@@ -23,6 +23,7 @@ from actbench.activations.base import Activation
 from actbench.activations.swapping.coordinates import coordinates_of
 from actbench.activations.swapping.inline import lines_to_change
 from actbench.activations.swapping.sharding import Host
+from actbench.activations.swapping.value import of_gate
 from actbench.errors import BadInput, Problem, did_you_mean
 
 Function = Callable[[Tensor], Tensor]
@@ -228,7 +229,7 @@ def on_cpu_in_fp64(function: Any) -> Function:
     """A module or function of the model, for fp64 inputs on the CPU. It leaves the model and its inputs unchanged."""
     if isinstance(function, nn.Module) and function.state_dict():
         function = copy_on_cpu(function, torch.float64)
-    return lambda x: function(x.clone()).cpu()
+    return lambda x: of_gate(function)(x.clone()).cpu()
 
 
 def _activations(

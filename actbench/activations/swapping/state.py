@@ -27,6 +27,7 @@ from actbench.activations.swapping.coordinates import (
 )
 from actbench.activations.swapping.recomputing import recompute_in_backward
 from actbench.activations.swapping.record import RECORD, SwapRecord, read_record
+from actbench.activations.swapping.value import wait_for_value
 from actbench.errors import BadInput, Problem
 
 BEYOND_LIMITS = 1e4  # a value of a coefficient that a function which clamps it would change
@@ -36,6 +37,8 @@ ROUNDING = 0.01  # the relative change of saved coefficients that a cast or an a
 def prepare(activation: Activation, record: SwapRecord, basis: Tensor | None) -> None:
     """Makes the activation learn in the coordinates of `basis`, and keep `record` in its state dict."""
     set_record(activation, record)
+    if record.takes_value:
+        wait_for_value(activation)
     # Weight decay pulls coordinates towards the start, but in `try` it pulls the coefficients towards zero.
     decays_to_zero = record.from_scratch and activation.weight_decay > 0
     if trainable(activation) and not decays_to_zero and not _clamps_in_place(record):

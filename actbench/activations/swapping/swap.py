@@ -21,12 +21,12 @@ from actbench.activations.swapping.adapters import follow_adapters
 from actbench.activations.swapping.bypass import check_bypassed
 from actbench.activations.swapping.checks import check_adapter, check_training, watch
 from actbench.activations.swapping.coordinates import coordinates_of, trainable
-from actbench.activations.swapping.downstream import check_downstream
+from actbench.activations.swapping.downstream import check_downstream, check_products
 from actbench.activations.swapping.observation import Observation, assumed_inputs, evaluating, observe
 from actbench.activations.swapping.plain_blocks import made_plain
 from actbench.activations.swapping.ranks import share_start
 from actbench.activations.swapping.record import SwapRecord, fp32_by_default
-from actbench.activations.swapping.scratch import check_blocks, options_in_slot
+from actbench.activations.swapping.scratch import check_blocks, options_in_slot, takes_value
 from actbench.activations.swapping.slots import (
     PROBE_WIDTH,
     Slot,
@@ -40,10 +40,10 @@ from actbench.activations.swapping.slots import (
 )
 from actbench.activations.swapping.start import STARTS, fit_coefficients, rational_like, started_by_options
 from actbench.activations.swapping.state import prepare
+from actbench.activations.swapping.value import of_gate
 from actbench.activations.whitening import whitening_matrix
 from actbench.errors import BadInput, Problem, first_line
 
-GATES = {"swiglu": "silu", "geglu": "gelu", "reglu": "relu", "poly_norm_glu": "poly_norm"}  # the functions in them
 WHITENED_LR = 1e-3  # as in `finetune`
 FROM_SCRATCH = "To train from scratch, with the start of `try` and at the weights' rate, swap with from_scratch=True."
 
@@ -143,8 +143,7 @@ def swap(
             check_downstream(model, chosen, sample)
 
         with torch.device("cpu"), fp32_by_default():
-            if from_scratch:
-                check_blocks(name, options, chosen)
+            check_blocks(name, options, chosen, from_scratch)
             built = []
             for slot in chosen:
                 of_slot = options_in_slot(name, options, slot, slots) if from_scratch else options
@@ -152,6 +151,8 @@ def swap(
         with undone_on_error(model, chosen):
             for slot, (activation, _) in zip(chosen, built, strict=True):
                 install(model, slot, activation)
+            if sample is None:
+                check_products(model, chosen)
             moved = None if sample is None else _moved(model, name, sample, before.output)
             check_adapter(model)  # a program may turn warnings into errors
     for slot in chosen:
@@ -192,10 +193,6 @@ def _check_activation(name: str, options: Mapping[str, Any], start: Start) -> No
         return
     if start.scale != UNSCALED:
         raise BadInput(Problem("is for a training from scratch", key="matched_scale", hint="add from_scratch=True"))
-    if is_gated(get(name), options):
-        gate = GATES.get(name) or options.get("inner") or "raf"
-        hint = f"a gated block keeps its own product, so name the function of the gate alone, such as '{gate}'"
-        raise BadInput(Problem(f"'{name}' is gated, and a swap cannot give a block a second input", hint=hint))
     defaults = [index.name for index in open_indices(get(name), options) if index.default is not index.empty]
     for key in (*defaults, *per_layer(options)):
         warnings.warn(f"every layer gets the same {key}: swap them one by one, with where= and {key}=", stacklevel=4)
@@ -219,6 +216,7 @@ def _build(
         width=width,
         from_scratch=start.from_scratch,
         scale=start.scale,
+        takes_value=takes_value(name, options),
     )
     activation = record.build().eval()
     needs_channels = activation.whole_row or activation.differs_by_channel
@@ -239,7 +237,7 @@ def _build(
     prepare(activation, record, whitening_matrix(activation, coefficients, [inputs]) if whitens else None)
     if whitens and has_sample:  # even if it did not reach this slot: another rank's may have
         share_start(activation, record)
-    error = relative_error(activation(inputs.clone()), outputs)
+    error = relative_error(of_gate(activation)(inputs.clone()), outputs)
     extremes = None if seen is None else (seen.min().item(), seen.max().item())
     return activation, Replacement(slot.name, _name_of(old), width, extremes, error)
 

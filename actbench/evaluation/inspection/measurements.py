@@ -21,6 +21,7 @@ from actbench.config.placement import has_custom_block, recipe_slot
 from actbench.data.tokens.batches import Batch, fixed_batches
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
+from actbench.evaluation.inspection.units import units
 from actbench.evaluation.inspection.weight_rank import model_ranks
 from actbench.evaluation.load import WEIGHTS, check_pretrained, has_untrained_head
 from actbench.evaluation.text import Text
@@ -39,7 +40,7 @@ from actbench.store.findings import (
     SlotActivity,
 )
 
-Analysis = Literal["rank", "similarity", "activity"]
+Analysis = Literal["rank", "similarity", "activity", "units"]
 
 SEQUENCES = 256  # of the text, unless the user says otherwise
 BATCH_TOKENS = 8192  # per batch, which has at least one sequence
@@ -57,7 +58,7 @@ def plan_analysis(
     check_pretrained(parent)
     if analysis != "similarity" and not parent.recipe.model.has_feed_forward:
         raise BadInput(Problem(f"{NO_FEED_FORWARD}, whose {analysis} this measures", parent.id))
-    if analysis == "activity" and has_custom_block(parent.recipe.model):
+    if analysis in ("activity", "units") and has_custom_block(parent.recipe.model):
         raise BadInput(Problem("a whole block has no activation whose activity could be measured", parent.id))
     record: EvaluationFacts
     if analysis == "rank":
@@ -75,12 +76,18 @@ def plan_analysis(
         log.info(f"{parent.id}: {analysis} on {count} sequences of {text.name}")
         if analysis == "activity" and has_untrained_head(parent):
             log.warning(f"{parent.id} has no masked-LM head: gradient norms come from a random one")
+        if analysis == "units" and has_untrained_head(parent):
+            log.warning(f"{parent.id} has no masked-LM head: the units needed by a random one mean nothing")
         batches = fixed_batches(available, max(1, BATCH_TOKENS // length), sequences)
         sample = {"text": text.name, "sequences": count, "tokens": count * length}
         if analysis == "similarity":
             similarities = similarity(model, batches)
             adjacent = np.diagonal(similarities["cosines"], 1)
             return _result({**sample, **similarities}, "mean cosine of adjacent layers", adjacent)
+        if analysis == "units":
+            found = units(model, list(batches))
+            shares = [slot["share_needed"] for slot in found["slots"].values()]
+            return _result({**sample, **found}, "mean share of units needed", shares)
         activities = activity(model, batches)
         dead = [slot["dead_share"] for slot in activities["slots"].values()]
         return _result({**sample, **activities}, "mean share of dead units", dead)

@@ -98,7 +98,7 @@ def stated_differences(family: Family) -> Table:
 
 
 def further_differences(family: Family) -> Table:
-    """A row for each pair's difference in the mean loss over texts, bits per byte, rank and similarity."""
+    """A row for each pair's difference in the mean loss over texts, bits per byte, and the analyses."""
     rows = []
     for comparison in family.further:
         cohort, difference = comparison.cohort, comparison.difference

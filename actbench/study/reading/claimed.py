@@ -19,6 +19,8 @@ MEASURED_BY: dict[Quantity, tuple[str, str]] = {  # a follow-up's key and its va
     "rank_up": ("analyze", "rank"),
     "rank_down": ("analyze", "rank"),
     "similarity": ("analyze", "similarity"),
+    "units_needed": ("analyze", "units"),
+    "largest_input": ("analyze", "units"),
 }
 
 

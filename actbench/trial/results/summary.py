@@ -29,6 +29,7 @@ from actbench.trial.results.advice import Conclusion
 from actbench.trial.results.evidence import RUNS_FAILED, WINS
 from actbench.trial.results.result import Result, ResultFacts
 from actbench.trial.results.sentences import conclusions, worth_sentences
+from actbench.trial.results.units import Units, measure_units, units_lines
 from actbench.trial.settings import DECODERS, LONG_DECODERS
 
 
@@ -48,6 +49,7 @@ class TrialSummary:
     figure: Path | None = None  # unless the trial has only one length
     next_rung: str = ""  # what a ladder needs to go on
     first_look: list[Result] = field(default_factory=list)
+    units: dict[str, Units] = field(default_factory=dict)  # by label, in the trial's last model
 
     @property
     def advice(self) -> list[str]:
@@ -96,6 +98,8 @@ class TrialSummary:
             "advice": self.advice,
             "training_lines": self.training_lines,
         }
+        if self.units:
+            facts["units"] = {label: units._asdict() for label, units in self.units.items()}
         if self.trial.mode.has_trend:
             asked = [result for result in self.results if result.text in self._conclusions]
             facts["trends"] = {result.label: self._conclusions[result.text].trend for result in asked}
@@ -113,12 +117,13 @@ class TrialSummary:
         """The tables, what a difference is worth or whether it holds, and the command."""
         for_others = replace(self, site="")
         sentences = self.worth if self.trial.mode is ONE_LENGTH else for_others.advice
-        paragraphs = [f"{markdown(sentence)}\n" for sentence in (*self._caution, *sentences)]
+        paragraphs = [f"{markdown(sentence)}\n" for sentence in (*self._beside_the_loss, *self._caution, *sentences)]
         return "\n".join([*(table.to_markdown() for table in self._tables()), *paragraphs, f"`{self.trial.command}`"])
 
     def to_text(self, width: int = 120) -> str:
         """The last screen, which ends with the advice."""
         lines = [table.to_text(width) for table in self._tables()]
+        lines += map(plain, self._beside_the_loss)
         lines.append(f"To repeat it: {self.trial.command}")
         adamw = {decoders["muon"]: decoders["adamw"] for decoders in (DECODERS, LONG_DECODERS)}.get(self.trial.recipe)
         if adamw and self.trial.mode is not THOROUGH and not self.trial.sets("optimizer"):
@@ -141,7 +146,8 @@ class TrialSummary:
 
     def _repr_html_(self) -> str:
         """Jupyter shows this."""
-        paragraphs = [f"<p>{escape(sentence)}</p>" for sentence in (*self._caution, *self.worth, *self.advice)]
+        sentences = [*self._beside_the_loss, *self._caution, *self.worth, *self.advice]
+        paragraphs = [f"<p>{escape(sentence)}</p>" for sentence in sentences]
         return "\n".join([*(table.to_html() for table in self._tables()), *paragraphs])
 
     def with_figure(self, folder: Path) -> TrialSummary:
@@ -152,6 +158,19 @@ class TrialSummary:
             return self
         plot.draw(compared, self.baseline, self.trial.margin, folder / plot.file)
         return replace(self, figure=folder / plot.file)
+
+    def with_units(self, folder: Path) -> TrialSummary:
+        """Measures the baseline, and each activation that was asked about, in the last model that was trained."""
+        if not self.results:
+            return self
+        steps_and_model = {(result.steps, result.variant.parameters): result.model for result in self.results}
+        last = [result for result in self.results if result.model == steps_and_model[max(steps_and_model)]]
+        shown = [result for result in last if result.is_baseline or result.text in self.trial.asked_about]
+        return replace(self, units=measure_units(shown, folder))
+
+    @property
+    def _beside_the_loss(self) -> list[str]:
+        return units_lines(self.units, self.baseline)
 
     def _rows_with_verdicts(self) -> list[ResultFacts]:
         """A script reads its verdicts here, and a first look gives none."""

@@ -116,3 +116,9 @@ def test_the_command_fails_if_a_check_does(write):
     done = command("activations", "check", "mine.py:bad", "--json", check=1)
     assert [item["passed"] for item in json.loads(done.stdout)["activations"]] == [False]
     assert done.stderr.splitlines()[-1] == "1 of 1 activations fail: mine.py:bad"
+
+
+def test_a_name_that_cannot_be_loaded_does_not_stop_the_next(write):
+    write("def bad(x): return x.where(x > 0, 0.0)", "mine.py")
+    done = command("activations", "check", "gelo", "mine.py:bad", check=2)
+    assert "gradient" in done.stdout.partition("mine.py:bad")[2] and "did you mean 'gelu'" in done.stderr

@@ -36,6 +36,17 @@ def test_it_passes_the_checks_at_matched_size(write, formula):
     assert widths(gpt_section(activation=act(name))) == widths(gpt_section(activation=act("swiglu")))
 
 
+TOP_K = "relu(gate - gate.mean(-1, keepdim=True) - 1.645 * gate.std(-1, keepdim=True)) * value"
+
+
+@pytest.mark.parametrize("formula", ["relu(gate - 1) * value", "relu(gate - 6) * relu(value - 2)", TOP_K])
+def test_a_gate_may_be_shut_on_all_small_inputs(write, formula):
+    activation = create(f"{write(f'{HEAD}def f(gate, value): return {formula}', 'gate.py')}:f")
+    gate, value = 5 * torch.randn(2, 6, 40, generator=torch.Generator().manual_seed(0))
+    expected = eval(formula, {"relu": F.relu, "gate": gate, "value": value})
+    assert torch.equal(activation(gate, value), expected) and activation.whole_row == (formula == TOP_K)
+
+
 def test_a_second_argument_can_still_be_an_option(write):
     file = write("def f(x, v): return (v * x).tanh()\ndef swish(x, beta): return x * (beta * x).sigmoid()", "gate.py")
     assert create(f"{file}:f").gated and not create(f"{file}:f", v=2).gated

@@ -368,7 +368,7 @@ def test_the_error_for_an_inline_function_shows_the_two_lines_to_change(head):
         (Functional(nn.Dropout()), "raf", {}, r"nothing to replace.*F\.gelu"),
         (Functional(nn.GELU()), "raf", {"sample": torch.ones(1, 4)}, "nothing to replace: the model has act, but"),
         (nn.Sequential(nn.Conv1d(1, 2, 1), nn.Tanh()), "raf", {}, "nothing to replace.*where='PATTERN'.*: 1"),
-        (Gpt(), "swiglu", {}, "'swiglu' is gated.*'silu'"),
+        (Gpt(), "swiglu", {}, "'swiglu' is gated, but no gate is found.*'silu'"),
         (Gpt(), "rafe", {}, "did you mean 'raf'"),
         (Gpt(), nn.GELU(), {}, "give the activation's name"),
         (Gpt(), "raf", {"degree": 3}, "did you mean 'degrees'"),

@@ -8,7 +8,6 @@ import torch
 from torch import nn
 
 import actbench
-from actbench.activations.base import Scale
 from actbench.activations.notation import name_and_options
 from actbench.activations.swapping.scratch import training_lines
 from actbench.activations.swapping.slots import all_slots
@@ -72,6 +71,8 @@ class Theirs(nn.Module):
         ("glu(inner='raf')", "as_written"),
         ("mine.py:Deep", "as_written"),
         ("mine.py:Decaying", "matched"),
+        ("clamped_swiglu", "matched"),
+        ("mine.py:Shifted", "as_written"),
     ],
 )
 def test_the_printed_lines_train_as_the_recipe_does(text, scale):
@@ -111,15 +112,6 @@ def test_a_plain_function_in_a_gated_block_is_named_as_try_would_train_it():
     for model in (warned, named):
         train(model, batch, torch.optim.SGD(actbench.parameter_groups(model, lr=0.01)))
     torch.testing.assert_close(logits(named, batch), logits(warned, batch))
-
-
-@pytest.mark.parametrize("text", ["clamped_swiglu", "mine.py:Shifted"])
-def test_a_gate_that_is_no_product_is_created_and_not_swapped(text):
-    assert "activations.create" in refusal(actbench.swap, build("llama")[0], text, from_scratch=True)
-    names = {"actbench": actbench, "d_ff": 6, "layer_idx": 0}
-    exec(training_lines(text, Scale(2.0, 0.25))[1], names)
-    gate, value = torch.randn(2, 3, 6)
-    torch.testing.assert_close(names["act"](gate, value), actbench.activations.create(text)(2 * gate, value) / 4)
 
 
 def test_what_cannot_be_as_in_try_is_refused():

@@ -1,0 +1,150 @@
+"""How many of its hidden units a feed-forward block needs, and how large they get.
+
+*Units needed* is CETT-PPL-1% of "Sparsing Law" (arXiv 2411.02335). Unit i adds h_i W_i to the block's output, where h
+is the input of the down projection and W_i its column. For each token, the units whose |h_i| ‖W_i‖ is below the layer's
+threshold are dropped. CETT, the cumulative error of tail truncation, is the relative error that this leaves in the
+output, averaged over tokens. All layers get the same CETT: the largest at which perplexity rises by at most 1 %.
+
+Shapes: R rows (tokens, or in a mixture a token's visits to its experts), F units, D model width, E experts.
+"""
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from actbench.config.placement import LAYER
+from actbench.data.tokens.batches import Batch
+from actbench.nn.bert import Bert
+from actbench.nn.gpt import Gpt
+from actbench.store.findings import SlotUnits, UnitsFindings
+
+TOLERANCE = math.log(1.01)  # of the loss, in nats
+BISECTIONS = 8  # of the CETT, between 0 and 1
+ROWS = 1024  # about so many of the first batch find a layer's thresholds
+# The shares of units at which a layer's CETT is measured. They are closer together where few are kept.
+SHARES_KEPT = np.linspace(1, 0, 33) ** 2
+
+
+@torch.no_grad()
+def units(model: Bert | Gpt, batches: Sequence[Batch]) -> UnitsFindings:
+    """Returns each layer's share of units needed, and the largest magnitudes in it. Dropout is off."""
+    blocks = {f"{LAYER}{number}": _Block(layer.feed_forward) for number, layer in enumerate(model.layers)}
+    with _hooks({block.down: block.observe for block in blocks.values()}), ExitStack() as stack:
+        for block in blocks.values():
+            stack.enter_context(_hooks(dict.fromkeys(block.activations, block.observe_arguments)))
+        dense_loss = _loss(model, batches)
+
+    low, high = 0.0, 1.0
+    shares = dict.fromkeys(blocks, 1.0)
+    for _ in range(BISECTIONS):
+        cett = (low + high) / 2
+        truncations = {slot: _Truncation(block, cett) for slot, block in blocks.items()}
+        with _hooks({blocks[slot].down: truncation for slot, truncation in truncations.items()}):
+            is_tolerated = _loss(model, batches) <= dense_loss + TOLERANCE
+        if is_tolerated:
+            low, shares = cett, {slot: truncation.share_kept for slot, truncation in truncations.items()}
+        else:
+            high = cett
+    return {"cett": low, "slots": {slot: block.facts(shares[slot]) for slot, block in blocks.items()}}
+
+
+def _loss(model: nn.Module, batches: Sequence[Batch]) -> float:
+    device = next(model.parameters()).device
+    total, tokens = 0.0, 0
+    with torch.compiler.set_stance("force_eager"):
+        for batch in batches:
+            count = batch["targets"].numel()
+            total += count * model.eval()(**{key: value.to(device) for key, value in batch.items()}).item()
+            tokens += count
+    return total / tokens
+
+
+@contextmanager
+def _hooks(before_calls: Mapping[nn.Module, Callable[..., Any]]) -> Iterator[None]:
+    with ExitStack() as stack:
+        for module, hook in before_calls.items():
+            stack.enter_context(module.register_forward_pre_hook(hook))
+        yield
+
+
+class _Block:
+    """A feed-forward block, or a mixture of them, and what the dense model has shown of it.
+
+    A mixture's down projection is called with (h, ends): its rows are sorted by expert, and `ends` (E,) parts them.
+    """
+
+    def __init__(self, block: Any):
+        self.down = block.down
+        self.activations: list[nn.Module] = list(getattr(block.activation, "experts", [block.activation]))
+        self.column_norms: Tensor = self.down.weight.norm(dim=-2)  # (F,), or (E, F)
+        self.largest_input = 0.0
+        self.largest_arguments = [0.0] * (1 if block.gate is None else 2)
+        self.thresholds: list[float] = []  # ascending
+        self.errors: list[float] = []  # the CETT at each threshold
+
+    def magnitudes(self, h: Tensor, *ends: Tensor) -> Tensor:
+        """(..., F): the norm of what each unit adds to the output."""
+        if not ends:
+            return h.abs() * self.column_norms
+        expert_of_row = torch.searchsorted(ends[0], torch.arange(len(h), device=h.device), right=True)
+        return h.abs() * self.column_norms[expert_of_row]
+
+    def observe_arguments(self, _: nn.Module, arguments: tuple[Tensor, ...]) -> None:
+        for index, x in enumerate(arguments):
+            if x.numel():  # an expert may get no token
+                self.largest_arguments[index] = max(self.largest_arguments[index], x.abs().max().item())
+
+    def observe(self, _: nn.Module, inputs: tuple[Tensor, ...]) -> None:
+        h, *ends = inputs
+        self.largest_input = max(self.largest_input, h.abs().max().item())
+        if not self.thresholds:
+            rows = h.flatten(0, -2)
+            stride = max(1, len(rows) // ROWS)
+            self._measure_errors(rows[::stride], *((each + stride - 1) // stride for each in ends))
+
+    def _measure_errors(self, h: Tensor, *ends: Tensor) -> None:
+        bias = self.down.forward(torch.zeros_like(h), *ends)  # `forward` calls no hook
+
+        def output_norm(part: Tensor) -> Tensor:
+            norms: Tensor = (self.down.forward(part, *ends) - bias).norm(dim=-1)
+            return norms
+
+        magnitudes = self.magnitudes(h, *ends)
+        whole = output_norm(h).clamp(min=torch.finfo(h.dtype).tiny)
+        self.thresholds = np.quantile(magnitudes.cpu().numpy(), 1 - SHARES_KEPT).tolist()
+        for threshold in self.thresholds:
+            error = (output_norm(h * (magnitudes <= threshold)) / whole).mean().item()
+            self.errors.append(max([error, *self.errors[-1:]]))  # units may cancel, but interpolation needs an order
+
+    def facts(self, share: float) -> SlotUnits:
+        return {
+            "units": self.column_norms.shape[-1],
+            "share_needed": share,
+            "largest_input": self.largest_input,
+            "largest_arguments": self.largest_arguments,
+        }
+
+
+class _Truncation:
+    """A hook before a down projection. It drops the units that leave this CETT, and counts the others."""
+
+    def __init__(self, block: _Block, cett: float):
+        self.block = block
+        self.threshold = float(np.interp(cett, block.errors, block.thresholds))
+        self.n_kept = self.n_units = 0
+
+    def __call__(self, _: nn.Module, inputs: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
+        h, *ends = inputs
+        is_kept = self.block.magnitudes(h, *ends) > self.threshold
+        self.n_kept += int(is_kept.sum())
+        self.n_units += is_kept.numel()
+        return h * is_kept, *ends
+
+    @property
+    def share_kept(self) -> float:
+        return self.n_kept / self.n_units
