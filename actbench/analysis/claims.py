@@ -24,7 +24,7 @@ from actbench.analysis.suites import GLUE, PROBES, ZERO_SHOT, Suite
 from actbench.analysis.verdicts import ENOUGH_PAIRS, ON_CLAIM, Policy, decide
 from actbench.analysis.verdicts import ClaimVerdict as Verdict
 from actbench.config.section import NonNegativeFloat, Positive, Section, Several
-from actbench.errors import BadInput, nearest
+from actbench.errors import BadInput
 
 Test = tuple[float | None, Interval | None]  # a corrected p, and the interval that agrees with it
 
@@ -338,11 +338,10 @@ def _why_no_comparison(claim: Claim, cohorts: Sequence[Cohort]) -> str:
         return f"no finished run {'of pre-training' if claim.task is None else 'on any task'}"
     tasks = sorted({cohort.subject for cohort in cohorts if cohort.subject})
     if claim.task is not None and claim.task not in tasks:
-        return f"no finished run of the task '{claim.task}' ({nearest(claim.task, tasks)})"
+        return f"no finished run of the task '{claim.task}'"
     if claim.train_size not in (None, *(cohort.train_size for cohort in cohorts if cohort.subject == claim.task)):
         return f"no finished run of the task '{claim.task}' with {claim.train_size} examples"
-    models = sorted({cohort.name for cohort in cohorts if cohort.subject == claim.task})
-    return f"no finished run of the model '{claim.model}' ({nearest(str(claim.model), models)})"
+    return f"no finished run of the model '{claim.model}'"
 
 
 def _finding(claim: Claim, comparison: Comparison, family: Family, test: Test) -> Finding:

@@ -94,6 +94,7 @@ class Cohort:
     unfinished: frozenset[str] = frozenset()  # labels of runs that have no result yet
     model: str = ""  # its name without the settings of fine-tuning
     quantity: Quantity = "loss"  # what is compared; runs that give several are in a cohort for each
+    text_label: str = ""  # its text for readers: without the path, unless another text would have that name too
 
     @property
     def subject(self) -> str | None:
@@ -107,7 +108,7 @@ class Cohort:
     @property
     def title(self) -> list[str]:
         """The name, and the task or text if there is one."""
-        return [part for part in (self.name, self.task, self.text) if part]
+        return [part for part in (self.name, self.task, self.text_label) if part]
 
     @property
     def from_checkpoint(self) -> bool:
@@ -133,12 +134,13 @@ class Cohort:
         candidates = exact or self._with_activation(name)
         return candidates[0] if len(candidates) == 1 else None
 
-    def why_not_found(self, name: str) -> str:
-        """Returns the reason why `find_variant` returns None."""
+    def why_not_found(self, name: str, *, may_be_mistyped: bool = False) -> str:
+        """Returns the reason why `find_variant` returns None. A study's names are checked when it is read."""
         known = [variant.label for variant in self.variants]
         if self._with_activation(self._as_spelt_here(name)):
             return f"several variants of {name}: choose one of {', '.join(known)}"
-        return f"no finished run with {name} here to compare with ({nearest(name, known)})"
+        hint = f" ({nearest(name, known)})" if may_be_mistyped else ""
+        return f"no finished run with {name} here to compare with{hint}"
 
     def _as_spelt_here(self, name: str) -> str:
         if name in self.unfinished:
@@ -194,7 +196,14 @@ def cohorts(runs: Iterable[Run], chosen: Sequence[str] = ()) -> list[Cohort]:
         task, text, measure = group.subject
         variants = _variants(members, settings, choices)
         results.append(Cohort(name, task, text, measure, variants, model=model, quantity=main_quantity(task)))
+    label_of_text = _text_labels({cohort.text for cohort in results if cohort.text is not None})
+    results = [replace(cohort, text_label=label_of_text.get(cohort.text or "", "")) for cohort in results]
     return sorted(results, key=lambda cohort: (cohort.name, cohort.task or "", cohort.text or ""))
+
+
+def _text_labels(texts: Iterable[str]) -> dict[str, str]:
+    by_name = grouped(texts, text_name)
+    return {text: name if len(alike) == 1 else text for name, alike in by_name.items() for text in alike}
 
 
 def named_variants(groups: Sequence[Cohort]) -> dict[str, Variant]:

@@ -100,7 +100,7 @@ def speedups(runs: Sequence[Run], baseline: str, kind: LossKind = "validation") 
     if not models:
         raise BadInput(Problem("no finished pre-training run among these", hint="see actbench runs list"))
     if not any(cohort.find_variant(baseline) for cohort in models):
-        raise BadInput(Problem(models[0].why_not_found(baseline), where="--baseline"))
+        raise BadInput(Problem(models[0].why_not_found(baseline, may_be_mistyped=True), where="--baseline"))
     results = [speedup for cohort in models for speedup in cohort_speedups(cohort, baseline, kind)]
     if not results:
         hint = "name runs that differ in the activation alone"

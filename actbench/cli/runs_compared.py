@@ -128,7 +128,7 @@ def test(
             message = f"none of {len(chosen)} runs is finished"
         raise BadInput(message)
     if baseline is not None and not any(comparison.is_baseline for comparison in family.all):
-        raise BadInput(Problem(family.all[0].cohort.why_not_found(baseline), "--baseline"))
+        raise BadInput(Problem(family.all[0].cohort.why_not_found(baseline, may_be_mistyped=True), "--baseline"))
     if difference is not None and family.on_tasks and (family.pretraining or family.evaluation):
         message = "is ambiguous: the runs have both losses (nats) and task scores (points)"
         raise BadInput(Problem(message, "--difference", hint="--where kind=pretrain, or finetune or evaluate"))

@@ -48,6 +48,9 @@ OnlyOption = Annotated[
     list[str] | None,
     typer.Option(metavar="NAME", help="Only this activation, model or task, with its baseline. Can be repeated."),
 ]
+SeedsOption = Annotated[
+    int | None, typer.Option(min=1, help="Rehearse on each model's first so many seeds. The whole study reuses the runs.")
+]
 
 
 @dataclass(frozen=True)
@@ -92,12 +95,14 @@ class StudyOptions:
         data = {name: str(user_path(folder)) for name, _, folder in pairs}
         return Changes(tuple(self.keys or ()), data, tuple(self.add or ()))
 
-    def open(self, only: list[str] | None = None) -> Graph:
-        """Plans the study's runs, or the subset `only`. Raises BadInput for a study that cannot be planned."""
+    def open(self, only: list[str] | None = None, seeds: int | None = None, *, as_last_run: bool = False) -> Graph:
+        """Plans the study's runs, or a part of them. Raises BadInput for a study that cannot be planned."""
         from actbench.study.graph import open_study
+        from actbench.study.reading.remembered import with_remembered
         from actbench.study.selection import select
 
-        return select(open_study(self.file, self.runs, changes=self.changes()), only or ())
+        changes = with_remembered(self.changes(), self.file, self.runs) if as_last_run else self.changes()
+        return select(open_study(self.file, self.runs, changes=changes), only or (), seeds)
 
 
 @app.command()
@@ -112,6 +117,7 @@ def run(
     retry: Annotated[bool, typer.Option("--retry", help="Try failed runs again.")] = False,
     *,
     only: OnlyOption = None,
+    seeds: SeedsOption = None,
 ) -> None:
     """Train a study's runs and their follow-ups, write the report, and print the verdicts. Finished runs are skipped.
 
@@ -121,6 +127,7 @@ def run(
     from actbench.study import load_study, plan_graph, run_study
     from actbench.study.launchers import open_launcher
     from actbench.study.launchers.local import LocalLauncher, default_jobs
+    from actbench.study.reading.remembered import remember
 
     options = launcher_options(launcher_set, jobs)
     loaded = load_study(study.file, study.changes())
@@ -130,11 +137,14 @@ def run(
     if isinstance(opened, LocalLauncher):
         opened.prepare([job.recipe for job in loaded.jobs])
     with each_warning_once():  # a follow-up repeats some of those of planning
+        graph = plan_graph(loaded, study.runs)
+        remember(study.changes(), study.file, graph.folder)
         outcome = run_study(
-            plan_graph(loaded, study.runs),
+            graph,
             opened,
             retry=retry,
             only=only or (),
+            seeds=seeds,
             on_verdicts=lambda table: log.info(f"\n{table.to_text(terminal_width(sys.stderr))}"),
         )
     if study.as_json:
@@ -162,13 +172,13 @@ def _print_outcome(outcome: Outcome) -> None:
 @app.command()
 @shared_options
 def report(study: StudyOptions) -> None:
-    """Write a report of the finished runs.
+    """Write a report of the finished runs, with the --set, --data and --add that the study last ran with.
 
     Example: actbench study report findings
     """
     from actbench.study import report_study
 
-    path, finished = report_study(study.open())
+    path, finished = report_study(study.open(as_last_run=True))
     if path is None:
         message = "its tuning runs are unfinished or were removed" if finished else "none of its runs is finished"
         raise BadInput(Problem(message, where=str(study.file), hint="start them with: actbench study run"))
@@ -185,6 +195,7 @@ def plan(
     jobs: Annotated[int, typer.Option(min=1, help="Runs in parallel.")] = 1,
     *,
     only: OnlyOption = None,
+    seeds: SeedsOption = None,
 ) -> None:
     """Show a study's runs, and how many tokens, hours and bytes they will take on this machine. Trains nothing.
 
@@ -193,7 +204,7 @@ def plan(
     from actbench.study.estimate import estimate
     from actbench.study.pairing import warn_of_few_seeds
 
-    graph = study.open(only)
+    graph = study.open(only, seeds)
     total = estimate(graph, jobs)
     if study.as_json:
         print_json(total)
@@ -255,7 +266,7 @@ def status(
 
     if watch and study.as_json:
         raise BadInput("--watch cannot be combined with --json")
-    graph = study.open(only)
+    graph = study.open(only, as_last_run=True)
     lines = _watch(graph) if watch else read_status(graph)
     if study.as_json:
         counts = Counter(line.state for line in lines)

@@ -47,6 +47,8 @@ MEANING: dict[Verdict, str] = {
     "refuted": "At this size and length of training, the runs contradict the claim.",
     "cannot be judged": "These runs cannot tell.",
 }
+NOT_STATED = "This claim was not stated before the runs."
+ADDED = "The function was added with --add, so its test is corrected together with the study's other comparisons."
 SHAPES_DIFFER = "The layers' shapes differ significantly."
 
 
@@ -117,8 +119,13 @@ def claim_text(
     statements: Sequence[Statement] = (),
     not_begun: int = 0,
     means: Sequence[PlannedMean] = (),
+    *,
+    is_added: bool = False,
 ) -> ClaimText:
-    """The verdict on a claim, in words. `statements` tell when it was stated, if that is known."""
+    """The verdict on a claim, in words. `statements` tell when it was stated, if that is known.
+
+    Nobody has stated a claim that `is_added`: the report asks it of a function of --add.
+    """
     verdict, results = judge(claim, family, means)
     claimed = evidence(claim, family)
     is_judged = verdict != "cannot be judged"
@@ -132,15 +139,14 @@ def claim_text(
         "findings": [_facts(result) for result in results],
     }
     reasons = tuple(f"{result.model}: {in_words(result.verdict)}, {_reason(result, claim)}." for result in results)
-    tested = f"{_tested(claim, claimed, family)} {preregistration(claim, statements)}".rstrip()
+    history = ADDED if is_added else preregistration(claim, statements)
+    tested = f"{_tested(claim, claimed, family)} {history}".rstrip()
     cautions = [*_within_margin(results), *size_notes(list(filter(claim.is_about, claimed)))]
     cautions += [*shape_notes(claimed), *beside_paper(results)]
     if any(result.difference for result in results):
         cautions += _on_tasks(claimed)
-    if not statements:
-        cautions.append("No record says that the claim was stated before the runs.")
-    elif preregistered_at(claim, statements) is None:
-        cautions.append("This claim was not stated before the runs.")
+    if not history:
+        cautions.append(NOT_STATED if statements else "No record says that the claim was stated before the runs.")
     missing = len(family.unfinished) + not_begun
     if missing:
         cautions.append(f"This leaves out {plural(missing, 'failed or unfinished run')} of the study. {PROVISIONAL}")

@@ -161,7 +161,7 @@ def _no(where: str) -> str:
 
 def _task_or_text(comparison: Comparison) -> str:
     """The task or text; empty for pre-training."""
-    where = task_name(comparison) if comparison.cohort.task else comparison.cohort.text or ""
+    where = task_name(comparison) if comparison.cohort.task else comparison.cohort.text_label
     needs_kind = comparison.cohort.measure == "zero-shot" and not isinstance(comparison.cohort, Suite)
     return f"zero-shot {where}" if needs_kind else where
 

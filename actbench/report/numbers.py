@@ -10,6 +10,7 @@ if TYPE_CHECKING:
 
 MINUS, NOTHING = "\N{MINUS SIGN}", "\N{EN DASH}"
 SIGNIFICANT, MAX_DIGITS = 2, 10  # a number that needs more digits than the maximum is rounding error, shown as zero
+MORE_DIGITS = 3  # than usual, at most, for a whole column
 
 
 class Scale(NamedTuple):
@@ -57,9 +58,42 @@ def fixed(digits: int, sign: str = "") -> Callable[[float], str]:
     return show
 
 
+class Rounded(str):
+    """Numbers as text, with more than the `usual` decimals if they are small. A column can show them with others."""
+
+    template: str  # as in "{} ± {}"
+    numbers: tuple[float, ...]
+    usual: int
+    digits: int
+    sign: str
+
+    @classmethod
+    def of(cls, template: str, numbers: Sequence[float], usual: int, digits: int, sign: str = "") -> "Rounded":
+        text = cls(template.format(*map(fixed(digits, sign), numbers)))
+        vars(text).update(template=template, numbers=tuple(numbers), usual=usual, digits=digits, sign=sign)
+        return text
+
+    def __str__(self) -> str:
+        return self  # or a column's `str` would make plain text of it
+
+
+def with_equal_digits(column: Sequence[str]) -> list[str]:
+    """The cells, with one number of decimals for all numbers of one kind: the most that any needs, within reason."""
+    digits: dict[int, int] = {}  # by the usual number, which tells losses from scores
+    for cell in column:
+        if isinstance(cell, Rounded):
+            digits[cell.usual] = max(digits.get(cell.usual, 0), min(cell.digits, cell.usual + MORE_DIGITS))
+    cells = []
+    for cell in column:
+        if isinstance(cell, Rounded):
+            cell = Rounded.of(cell.template, cell.numbers, cell.usual, digits[cell.usual], cell.sign)
+        cells.append(cell)
+    return cells
+
+
 def significant(value: float, digits: int, sign: str = "") -> str:
     """The number with `digits` decimals, or more if it would look like zero."""
-    return fixed(digits_for([value], digits), sign)(value)
+    return Rounded.of("{}", [value], digits, digits_for([value], digits), sign)
 
 
 class MeanSd(TypedDict):
@@ -78,7 +112,7 @@ def mean_and_sd(digits: int, factor: float = 1) -> Callable[[MeanSd], str]:
 
     def show(spread: MeanSd) -> str:
         values = [factor * value for value in (spread["mean"], spread["sd"]) if value is not None]
-        return " ± ".join(map(fixed(digits_for(values, digits)), values))
+        return Rounded.of(" ± ".join(["{}"] * len(values)), values, digits, digits_for(values, digits))
 
     return show
 
@@ -87,9 +121,10 @@ def with_interval(value: float | None, ends: Sequence[float] | None, digits: int
     """Formats a value with its interval, if it has one, as in "71.20 [70.10, 72.30]". For `sign`, see `fixed`."""
     if value is None:
         return NOTHING
+    if ends is None:
+        return significant(value, digits, sign)
     # The ends set the precision: a mean near zero in a wide interval is known no better than any other.
-    show = fixed(digits_for(ends or [value], digits), sign)
-    return show(value) if ends is None else f"{show(value)} [{show(ends[0])}, {show(ends[1])}]"
+    return Rounded.of("{} [{}, {}]", [value, *ends], digits, digits_for(ends, digits), sign)
 
 
 def difference_cell(difference: "Difference | None", digits: int = 3) -> str:
@@ -101,8 +136,7 @@ def difference_cell(difference: "Difference | None", digits: int = 3) -> str:
 
 def interval(ends: Sequence[float], digits: int) -> str:
     """Formats an interval, as in "[−0.031, −0.011]"."""
-    show = fixed(digits_for(ends, digits), "+")
-    return f"[{show(ends[0])}, {show(ends[1])}]"
+    return Rounded.of("[{}, {}]", ends, digits, digits_for(ends, digits), "+")
 
 
 def p_value(value: float) -> str:

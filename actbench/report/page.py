@@ -23,6 +23,7 @@ from actbench.analysis.first_looks import add_first_looks
 from actbench.analysis.labels import label
 from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN
 from actbench.errors import BadInput, plain
+from actbench.report.added import claims_on_added, namesake_notes
 from actbench.report.caveats import caveats
 from actbench.report.claims import PROVISIONAL, ClaimText, claim_text, late_changes
 from actbench.report.findings import describe_runs, findings
@@ -60,6 +61,8 @@ class StudyText:
     means: tuple[PlannedMean, ...] = ()  # those that its claims are about
     controls: Mapping[str, str] = field(default_factory=dict)  # by model
     first_looks: Mapping[str, str] = field(default_factory=dict)  # by model
+    added: tuple[str, ...] = ()  # the labels of the activations of --add
+    files: Mapping[str, str] = field(default_factory=dict)  # activations as they were given, by their recorded names
 
     def claim_of(self, comparison: Comparison) -> Claim | None:
         """Returns the claim about the comparison, if one was stated before any run was finished."""
@@ -126,10 +129,16 @@ def write_report(
     contents = Contents(folder, family, chosen)
     with_results = [run for run in runs if run.kind != ANALYSIS]
     learned = contents.learned()
+    note = " ".join(filter(None, [text.note, *namesake_notes(family, text.files)]))
+    of_added = [
+        claim_text(claim, family, text.statements, text.not_begun, text.means, is_added=True)
+        for claim in claims_on_added(text.added, text.claims, family)
+    ]
+    stated = [claim_text(claim, family, text.statements, text.not_begun, text.means) for claim in text.claims]
     report = Report(
         title=text.title,
-        note=text.note,
-        claims=[claim_text(claim, family, text.statements, text.not_begun, text.means) for claim in text.claims],
+        note=note,
+        claims=[*of_added, *stated],
         by_task=suite_tables(family),
         lengths=length_notes(family.all),
         findings=findings(family),
@@ -154,10 +163,10 @@ def write_report(
     tables.sort(key=lambda table: 3 if table in report.by_task else last.get(table.name.partition("-")[0], 0))
     figures = [item.file for item in report.items if isinstance(item, Picture) and not item.problem]
     for_papers = [f"{file.removesuffix('.svg')}.pdf" for file in figures]
-    written = [*figures, *_write_tables(tables, folder, [*model_notes(family.cohorts), text.note]), *for_papers]
+    written = [*figures, *_write_tables(tables, folder, [*model_notes(family.cohorts), note]), *for_papers]
     for file in _files_of_last_report(folder) - set(written):
         (folder / file).unlink(missing_ok=True)
-    claims = [claim.data for claim in report.claims]
+    claims = [claim.data for claim in stated]
     data = {
         "title": text.title,
         "about": text.about,
@@ -171,8 +180,10 @@ def write_report(
         "tables": [table.to_json() for table in tables if not table.name.startswith("setup")],
         "setup": [table.to_json() for table in tables if table.name.startswith("setup")],
     }
+    if of_added:
+        data["added"] = [claim.data for claim in of_added]
     write_json(folder / "tables.json", data)
-    return verdicts_table(family, report.claims, text.not_begun, worth, note=text.note)
+    return verdicts_table(family, report.claims, text.not_begun, worth, note=note)
 
 
 def _on_first_screen(contents: Contents, text: StudyText) -> list[Comparison]:

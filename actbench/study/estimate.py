@@ -12,6 +12,7 @@ from actbench.store.schema import Environment
 from actbench.study.follow_ups import ExpectedRun, FollowUp, expected_runs
 from actbench.study.graph import Graph
 from actbench.study.node import Node
+from actbench.study.retraining import retraining_notes
 from actbench.study.status import Progress, status_by_node
 from actbench.training.hf.import_model import ImportPlan
 
@@ -71,7 +72,7 @@ class StudyCost(TypedDict):
     disk_bytes: int
     jobs: int
     hours: float | None  # None if the time of a part is unknown
-    basis: list[str]  # a sentence on each source of estimates
+    basis: list[str]  # a sentence on each source of estimates, and on runs that are trained again
     parts: list[Part]
 
 
@@ -86,6 +87,7 @@ def estimate(graph: Graph, jobs: int = 1) -> StudyCost:
             parts.append(_follow_up(node, follow_up, line, timings))
     used = {part["basis"] for part in parts}
     basis = [f"{name}: {meaning}" for name, meaning in BASES.items() if name in used]
+    basis += retraining_notes(graph)
     if graph.study.approximation is not None:
         (fits,) = groups[-1]
         if fits.state != "finished":

@@ -14,7 +14,7 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.exchange import ShorterRuns
 from actbench.analysis.grids import GRID_SEED
 from actbench.config import Recipe
-from actbench.config.placement import activation_in_label, as_label, short_name
+from actbench.config.placement import activation_in_label, as_label, as_recorded, short_name
 from actbench.data.hub import Unreachable
 from actbench.errors import BadInput, Problem, Say, rewriting_problems
 from actbench.messages import Once, filtered, log, sent_to
@@ -98,6 +98,12 @@ class Graph:
                 if kind and len(tasks) > 1:
                     means.append(PlannedMean(model=model, kind=kind, train_size=size, tasks=tuple(tasks)))
         return tuple(mean for mean in means if any(map(mean.is_claimed_by, self.study.all_claims)))
+
+    @property
+    def files(self) -> dict[str, str]:
+        """Each activation as the study names it, as in "mine.py:act", by the name under which runs record it."""
+        recipes = {node.plan.recipe.model.activation.name: node.plan.recipe for node in self.nodes}
+        return {as_recorded(recipe).model.activation.name: name for name, recipe in recipes.items()}
 
     def shares_code(self, recipe: Recipe) -> bool:
         """Whether a local launcher compiles this recipe's run together with others, if it has a compiler."""

@@ -59,6 +59,7 @@ def run_study(
     *,
     retry: bool = False,
     only: Collection[str] = (),
+    seeds: int | None = None,
     on_progress: Callable[[TaskEnded], None] = log.info,
     on_verdicts: Callable[[Table], None] | None = None,
 ) -> Outcome:
@@ -66,13 +67,13 @@ def run_study(
 
     A failed run does not stop the others, and is rerun only with `retry`. Raises Interrupted after a signal, once
     active runs have saved their state; calling again resumes. The claim and comparisons are recorded before
-    anything runs; raises BadInput where that record is damaged. With `only`, a part of the study is trained (see
+    anything runs; raises BadInput where that record is damaged. With `only` or `seeds`, a part is trained (see
     `select`); the report still covers all finished runs. `say` gets the messages instead of stderr. `on_progress`
     is called whenever a task ends. `on_verdicts` gets a model's verdicts as soon as its pre-training runs have ended,
     and a claim's as soon as its own runs have, unless that is the end of the study.
     """
     with sent_to(say):
-        return _run_study(graph, launcher, retry, only, on_progress, on_verdicts)
+        return _run_study(graph, launcher, retry, only, seeds, on_progress, on_verdicts)
 
 
 def _run_study(
@@ -80,11 +81,12 @@ def _run_study(
     launcher: Launcher,
     retry: bool,
     only: Collection[str],
+    seeds: int | None,
     on_progress: Callable[[TaskEnded], None],
     on_verdicts: Callable[[Table], None] | None,
 ) -> Outcome:
     graph = on_one_text(graph, only)
-    part, finished = select(graph, only), len(graph.finished())
+    part, finished = select(graph, only, seeds), len(graph.finished())
     if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
         warn_of_other_device(part)
     statements = _statements(graph, finished, record=True)
@@ -105,7 +107,7 @@ def _run_study(
         if model := scheduler.model_completed_by(task):
             verdicts = verdicts_of_model(graph.extended(), model, statements)
         else:
-            whole = graph if only else scheduler.graph  # a claim may be about models that `only` leaves out
+            whole = graph if only or seeds else scheduler.graph  # a claim may need runs that the part leaves out
             verdicts = verdicts_decided_by(task, whole, scheduler.under_way, statements)
         if verdicts.rows:
             on_verdicts(verdicts)
@@ -162,6 +164,8 @@ def _report(graph: Graph) -> Outcome:
         graph.claimed_means,
         study.controls,
         study.first_looks,
+        added=tuple(graph.added),
+        files=graph.files,
     )
     fits = None
     if study.approximation is not None:

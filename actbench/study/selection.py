@@ -1,8 +1,9 @@
-"""`--only`: the part of a study that has some activations, models or tasks."""
+"""`--only` and `--seeds`: the part of a study that has some activations, models, tasks or seeds."""
 
 from collections.abc import Collection
 from dataclasses import replace
 
+from actbench.analysis.cohorts import grouped
 from actbench.analysis.suites import TEXTS
 from actbench.config.placement import activation_in_label, short_name, spelt_as_in_runs
 from actbench.errors import BadInput, Problem, nearest
@@ -12,16 +13,18 @@ from actbench.study.node import Node
 from actbench.study.schema import Study
 
 
-def select(graph: Graph, names: Collection[str]) -> Graph:
+def select(graph: Graph, names: Collection[str], seeds: int | None = None) -> Graph:
     """The part that `--only` names: the runs of these activations, models and tasks, their baselines and tuning runs.
 
-    If no activation is named, all are kept; likewise for models and tasks. Raises BadInput for a name that the study
-    lacks, and for names that have no run in common.
+    If no activation is named, all are kept; likewise for models and tasks. Each model keeps its first so many `seeds`.
+    Raises BadInput for a name that the study lacks, and for names that have no run in common.
     """
-    if not names:
+    if not names and seeds is None:
         return graph
     nodes = [node for node in graph.nodes if node.run.id not in graph.tuning_ids and not node.shortens]
     activations, models, tasks = _names_by_kind(names, nodes)
+    if seeds is not None:
+        nodes = _of_first_seeds(nodes, seeds)
     if models:
         models = _with_controls(graph.study, models)
         nodes = [node for node in nodes if node.model in models]
@@ -38,6 +41,14 @@ def select(graph: Graph, names: Collection[str]) -> Graph:
     tuning_nodes = [node for node in graph.nodes if node.plan.folder in folders]
     study = graph.study.model_copy(update={"approximation": None})
     return replace(graph, study=study, nodes=(*tuning_nodes, *nodes)).extended()
+
+
+def _of_first_seeds(nodes: list[Node], count: int) -> list[Node]:
+    """The first are those that the study's file lists first."""
+    first_seeds = {}
+    for model, of_model in grouped(nodes, lambda node: node.model).items():
+        first_seeds[model] = list(dict.fromkeys(node.plan.recipe.seed for node in of_model))[:count]
+    return [node for node in nodes if node.plan.recipe.seed in first_seeds[node.model]]
 
 
 def _with_controls(study: Study, models: set[str]) -> set[str]:

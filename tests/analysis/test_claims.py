@@ -58,7 +58,7 @@ def test_a_claim_covers_every_model_unless_it_names_one_or_a_task(runs, tmp_path
 def test_a_claim_that_cannot_be_judged_has_a_reason(runs, tmp_path):
     unfinished = fake_runs.pretrain(tmp_path, "raf", name="large", layers=8, finished=False)
     for some, claim, why in (
-        (runs, {"activation": "ralf"}, "did you mean 'raf'?"),
+        (runs, {"activation": "rbf"}, "no finished run with rbf here to compare with."),
         (runs, {"task": "sst2"}, "no finished run on any task"),
         (runs[:10], {}, "it takes 6 to conclude"),
         (runs[6:], {}, "no finished run with gelu"),

@@ -95,7 +95,9 @@ def test_a_baseline_is_named_by_its_label_or_by_an_activation_that_one_variant_h
     assert cohort.find_variant("gelu") is cohort.variants[0]
     assert cohort.find_variant("raf (init=relu)") is cohort.variants[1]
     assert cohort.find_variant("raf") is None and "raf (init=relu), raf (init=tanh)" in cohort.why_not_found("raf")
-    assert "did you mean 'gelu (approximate=tanh)'" in cohort.why_not_found("gelu (approximate=erf)")
+    assert "did you mean 'gelu (approximate=tanh)'" in cohort.why_not_found(
+        "gelu (approximate=erf)", may_be_mistyped=True
+    )
 
 
 def test_a_users_activation_is_called_by_its_class_and_distinguished_by_the_files_content(tmp_path):

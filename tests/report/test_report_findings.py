@@ -38,7 +38,7 @@ def test_results_and_differences_hold_the_paired_statistics_and_name_what_is_lef
     assert cells(differences, "swiglu")["pairs"] == "0 (no seed in common, 4 dropped)"
     assert "5 runs without a partner" in differences.notes[-1] and f"{runs[-1].id} (interrupted)" in results.notes[-1]
     assert [row.values["seeds_needed"] is None for row in seeds.rows] == [False, True], "two pairs are too few to plan"
-    assert "did you mean 'swiglu'" in tables(runs, "swigl")["pretraining"].notes[0]
+    assert "no finished run with swigl" in tables(runs, "swigl")["pretraining"].notes[0]
 
 
 def test_finetuning_counts_pretraining_seeds_and_is_corrected_with_all_comparisons(tmp_path):

@@ -99,7 +99,7 @@ def test_finished_runs_are_reused_and_every_command_takes_the_option(study_file,
         assert "2 finished" in done.stdout + done.stderr
     assert "x_tanh" in (runs / "small/report.html").read_text()
     assert "left out" not in command("study", "status", path, "--add", f"./{MINE}").stderr
-    assert f"is now left out (give --add {MINE} again" in " ".join(command("study", "report", path).stderr.split())
+    assert f"is now left out (give --add {MINE} again" in " ".join(command("study", "plan", path).stderr.split())
 
 
 def test_set_and_extends_lead_to_it(study_file, write):

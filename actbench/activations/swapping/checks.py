@@ -50,7 +50,8 @@ def check_training(model: nn.Module) -> None:
     """Warns if the model learns, but its swapped activations would not, or would not be saved."""
     if not any(parameter.requires_grad for parameter in model.parameters()) or not check_adapter(model):
         return
-    coefficients = [parameter for module in model.modules() if record_of(module) for parameter in module.parameters()]
+    swapped = [module for module in model.modules() if record_of(module) and "is_frozen_by_recipe" not in vars(module)]
+    coefficients = [parameter for module in swapped for parameter in module.parameters()]
     if coefficients and not any(coefficient.requires_grad for coefficient in coefficients):
         message = "the swapped activations are frozen: if they should learn, call requires_grad_() on them"
         warnings.warn(message, stacklevel=1)

@@ -267,7 +267,7 @@ def _name_columns(comparisons: Sequence[Comparison]) -> list[Column]:
     if any(comparison.cohort.task is not None for comparison in comparisons):
         columns.append(TASK)
     if any(comparison.cohort.text is not None for comparison in comparisons):
-        columns.append(text("text"))
+        columns.append(text("text", "_text"))
     return [*columns, PAIR]
 
 
@@ -300,7 +300,7 @@ def _difference_row(comparison: Comparison) -> dict[str, object]:
 
 def _subject(comparison: Comparison) -> str | None:
     """The task or the text; None for pre-training."""
-    return task_name(comparison) if comparison.cohort.task else comparison.cohort.text
+    return task_name(comparison) if comparison.cohort.task else comparison.cohort.text_label or None
 
 
 def _differences(

@@ -35,7 +35,7 @@ def row_of(comparison: Comparison) -> dict[str, object]:
     if cohort.task is not None:
         row |= {"task": cohort.task, "_task": task_name(comparison)}
     if cohort.text is not None:
-        row["text"] = cohort.text
+        row |= {"text": cohort.text, "_text": cohort.text_label}
     partner_ids = comparison.partner.ids if comparison.stated and comparison.partner else ()
     return {**row, "activation": variant.label, "runs": (*variant.ids, *partner_ids)}
 
@@ -233,7 +233,7 @@ def evaluation_table(family: Family) -> Table:
             }
         )
     bits = number("bits per byte", "bits_per_byte", fixed(4))
-    columns = [MODEL, text("text"), ACTIVATION, number("seeds", "loss.seeds"), MEAN_LOSS, PERPLEXITY, bits]
+    columns = [MODEL, text("text", "_text"), ACTIVATION, number("seeds", "loss.seeds"), MEAN_LOSS, PERPLEXITY, bits]
     title = "Evaluation: loss on whole texts, mean ± sd over seeds; lower is better"
     notes = [*wordpiece_notes(each.cohort for each in family.evaluation), *_omissions(family, "evaluate")]
     return Table.of("evaluation", title, columns, rows, notes)

@@ -14,7 +14,7 @@ from typing import Any, TypedDict
 
 from actbench.errors import BadInput, Problem, nearest, plain
 from actbench.files import csv_cell
-from actbench.report.numbers import NOTHING, with_interval
+from actbench.report.numbers import NOTHING, with_equal_digits, with_interval
 from actbench.report.tables.latex import latex_table
 from actbench.report.tables.layout import aligned, bullets, wrapped
 from actbench.store.index import flat
@@ -151,7 +151,8 @@ class Table:
         """A floating table that fits a page. It needs booktabs, and graphicx for a narrow page."""
         headers = [column.title for column in self.columns]
         numeric = [column.numeric for column in self.columns]
-        return latex_table(self.name, self.title, headers, (row.cells for row in self.rows), numeric, self.notes)
+        columns = map(with_equal_digits, zip(*(row.cells for row in self.rows), strict=True))
+        return latex_table(self.name, self.title, headers, zip(*columns, strict=True), numeric, self.notes)
 
     def to_csv(self) -> str:
         """The rows, unrounded. Nested values have dotted names, and a row's runs are in the last column."""

@@ -135,6 +135,6 @@ def _result(comparison: Comparison) -> str:
     """What was measured: a task's score, or the loss on the held-out text or another."""
     cohort = comparison.cohort
     if cohort.task is None:
-        return "validation loss" if cohort.text is None else f"loss on {cohort.text}"
+        return "validation loss" if cohort.text is None else f"loss on {cohort.text_label}"
     task = task_name(comparison)
     return task if cohort.measure == "finetune" or isinstance(cohort, Suite) else f"{cohort.measure} {task}"

@@ -1,0 +1,55 @@
+"""Says why a plan trains a run although one of its model, activation and seed is finished."""
+
+from collections import Counter
+from contextlib import suppress
+from glob import escape
+
+from actbench.config import Recipe
+from actbench.errors import BadInput
+from actbench.report.numbers import join, plural
+from actbench.store import Run
+from actbench.store.index import flat
+from actbench.study.graph import Graph
+from actbench.training.identity import name_prefix
+from actbench.training.plan import Plan
+
+HASH = "[0-9a-f]" * 8  # with which a run's name ends
+NAMED_KEYS = 3
+WITHOUT_EFFECT = "Every such key is part of a run's name, even where it changes nothing"
+
+
+def retraining_notes(graph: Graph) -> list[str]:
+    """A sentence for each activation, and each set of keys in which its finished runs differ from the planned ones."""
+    of_study = {plan.folder for node in graph.nodes for plan in node.all_plans}
+    counts: Counter[tuple[str, tuple[str, ...], bool]] = Counter()
+    for node in graph.nodes:
+        plan = node.plan
+        if not isinstance(plan, Plan) or node.run.manifest is not None:
+            continue
+        others = set(graph.runs.glob(f"{escape(name_prefix(plan.recipe))}-{HASH}")) - of_study
+        differences = [keys for folder in sorted(others) if (keys := _differing_keys(plan.recipe, Run(folder)))]
+        if differences:
+            counts[node.activation, min(differences, key=len), bool(plan.model["activation_parameters"])] += 1
+    notes = []
+    for (activation, keys, has_coefficients), n_runs in counts.items():
+        named = join([*keys[:NAMED_KEYS], *(["more"] if len(keys) > NAMED_KEYS else [])])
+        note = f"{activation} is trained again, in {plural(n_runs, 'run')}: the finished ones have another {named}."
+        if not has_coefficients and all(key.startswith("optimizer.activation") for key in keys):
+            note += f" {WITHOUT_EFFECT}: {activation} has no coefficients. A class can set its own lr_multiplier."
+        notes.append(note)
+    return notes
+
+
+def _differing_keys(recipe: Recipe, run: Run) -> tuple[str, ...]:
+    """Empty for a run that is unfinished or unreadable."""
+    with suppress(BadInput):
+        if run.manifest is not None:
+            planned, finished = (_settings(each) for each in (recipe, run.recipe))
+            return tuple(key for key in planned | finished if planned.get(key) != finished.get(key))
+    return ()
+
+
+def _settings(recipe: Recipe) -> dict[str, object]:
+    """A user's activation is recorded under the name of its copy, so its name is left out."""
+    left_out = {"logging": True, "checkpoint": True, "model": {"activation": {"name"}}}
+    return dict(flat(recipe.model_dump(mode="json", exclude=left_out)))  # type: ignore[arg-type]
