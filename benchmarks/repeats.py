@@ -1,7 +1,7 @@
-"""Does repeated text change a verdict? Trains the runs of docs/results/repeats-runs.csv.
+"""Does repeated text change a verdict? Trains the runs of docs/results/record/repeats-runs.csv.
 
     python benchmarks/repeats.py runs
-    python scripts/collect.py runs docs/results/repeats-runs.csv
+    python scripts/collect.py runs docs/results/record/repeats-runs.csv
 
 The long runs of `try` train on a quarter of the built-in text. They then make 3.2 passes, as its longest setting does
 over the whole. Tokenizer, held-out documents and seeds are those of the study transfer-lasting, which makes 0.8 passes.

@@ -1,6 +1,6 @@
 """Scores answers that need no model on GLUE and SQuAD, for the manual to show beside a model's scores.
 
-    python scripts/baselines.py RUN/tokenizer.json GLUE SQUAD docs/results/task-baselines.csv
+    python scripts/baselines.py RUN/tokenizer.json GLUE SQUAD docs/results/record/task-baselines.csv
 
 RUN is the folder of the README's BERT. `constant` gives every example the commonest label of the training set.
 `overlap` judges a pair of texts by how many of their distinct words or tokens they share. Of six ways to measure that,

@@ -1,6 +1,6 @@
-"""Adds a folder's finished runs to a table in docs/results/, from which `make docs` writes the manual's tables.
+"""Adds a folder's finished runs to a table in docs/results/record/, from which `make docs` writes the manual's tables.
 
-    python scripts/collect.py runs docs/results/rebased-runs.csv
+    python scripts/collect.py runs docs/results/record/rebased-runs.csv
 
 A second table, if one is named, gets their fine-tunings, evaluations and analyses, with a column for each measure.
 A table whose name ends in -curves.csv gets the functions that those runs have learned, and nothing else.

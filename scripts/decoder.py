@@ -78,7 +78,8 @@ def _by_source() -> str:
         size = of_source["parameters"].iloc[0]
         text += f"| {source} | {'' if pd.isna(size) else count(int(size))} | {_errors(of_source)} |\n"
     unseen = rows[rows["activation"].isin(UNSEEN)]
-    return f"{text}| **all** | | {_errors(rows)} |\n| functions not used to choose the length | | {_errors(unseen)} |\n"
+    text += f"| **all** | | {_errors(rows)} |\n"
+    return f"{text}| functions that had no part in the choice of `try`'s length | | {_errors(unseen)} |\n"
 
 
 def _errors(rows: pd.DataFrame) -> str:
@@ -139,4 +140,4 @@ def draw() -> None:
         axes.grid(visible=False, axis="y")
         axes.set_xlabel("difference of held-out losses in nats; left is better")
         figure.legend(loc="outside upper center", ncols=3)
-    save(figure, RESULTS.parent / "images" / "length.svg")
+    save(figure, RESULTS.parents[1] / "images" / "length.svg")

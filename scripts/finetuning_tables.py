@@ -3,12 +3,11 @@
 import pandas as pd
 from study_tables import RESULTS
 
-from actbench.analysis.statistics import Difference, paired_difference
+from actbench.analysis.statistics import paired_difference
 from actbench.report.numbers import fixed, mean_and_sd, mean_sd
 
 BERT_BASE = "bert-base-uncased"
 MODELS = {"distilbert-base-uncased": "DistilBERT", BERT_BASE: "BERT-base"}
-IN_OTHER_PRECISION = ("sst2", 2e-4)  # the task and rate whose runs had bf16, while GELU's had fp32
 
 
 def tables() -> dict[str, str]:
@@ -67,20 +66,3 @@ def _whitened() -> str:
             cells = _cells(tasks, _scores(at_rate), gelu)
             text += f"| RAF, learning at {rate:g} | {cells} | {at_rate['moved'].median():.3f} |\n"
     return text
-
-
-def not_whitened() -> dict[str, Difference]:
-    """BERT-base's differences to GELU, at each rate of its RAFs that has all seeds."""
-    tasks = {"sst2": "SST-2", "stsb": "STS-B", "qnli": "a subset of QNLI"}
-    runs = _runs("raft", BERT_BASE)
-    gelu = _scores(runs.query("activation == 'gelu'"))
-    differences = {}
-    for rate, at_rate in runs.query("activation == 'raf'").groupby("activation_lr"):
-        if len(at_rate) < len(tasks) * len(gelu):
-            continue
-        raf = f"RAF at a rate of {rate:g}" if rate else "fixed RAF"
-        for task, name in tasks.items():
-            if (task, rate) != IN_OTHER_PRECISION:
-                difference = paired_difference(dict(_scores(at_rate)[task]), dict(gelu[task]))
-                differences[f"{raf} minus GELU on {name}"] = difference
-    return differences

@@ -3,26 +3,26 @@
 import re
 from pathlib import Path
 
-import claims
 import costs
 import decoder
+import evidence
 import finetuning_tables
-import ladder
 import league_figure
 import polycom_tables
+import pooled
 import raft_tables
 import raft_task_tables
 import reference
-import stated_tests
 import study_tables
+
+from actbench.report.evidence import FILE
 
 DOCS = Path(__file__).parents[1] / "docs"
 WITH_TABLES = (
-    claims,
     costs,
     decoder,
     finetuning_tables,
-    ladder,
+    pooled,
     polycom_tables,
     raft_tables,
     raft_task_tables,
@@ -31,7 +31,7 @@ WITH_TABLES = (
 
 
 def pages() -> dict[Path, str]:
-    """The text that each page should have."""
+    """The text that each page and generated file should have."""
     tables: dict[str, str] = {}
     for results in WITH_TABLES:
         tables |= results.tables()
@@ -45,11 +45,14 @@ def pages() -> dict[Path, str]:
         texts[path] = text
     for heading in tables:
         assert written.count(heading) == 1, f"exactly one table of the manual must begin with '{heading}'"
-    return texts | reference.pages() | {DOCS / "reference" / "tests.md": stated_tests.page()}
+    texts[DOCS / "reference" / "tests.md"] = pooled.page()
+    texts[evidence.FILE] = evidence.as_csv()
+    texts[DOCS.parent / "actbench" / "report" / FILE] = pooled.evidence_json()
+    return texts | reference.pages()
 
 
 if __name__ == "__main__":
-    ladder.draw()
+    pooled.draw()
     league_figure.draw()
     decoder.draw()
     for page, content in pages().items():

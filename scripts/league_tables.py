@@ -1,6 +1,7 @@
-"""The league's differences, from results/league-long-runs.csv and the tests that its two studies state."""
+"""The league's differences, from results/record/league-long-runs.csv and the tests that its two studies state."""
 
 from functools import cache
+from pathlib import Path
 
 import pandas as pd
 from study_tables import RESULTS, Pair, tested_together
@@ -9,7 +10,6 @@ from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.labels import MATCHED
 from actbench.analysis.statistics import Difference
 from actbench.config.reading.resolve import read_chain
-from actbench.config.shipped import FOLDER
 
 LEAGUE = "gpt-long"
 NAMES = "model.activation.name"
@@ -39,7 +39,7 @@ def differences(model: str) -> dict[Pair, Difference]:
 
 def stated(name: str) -> dict:
     """A shipped study's file."""
-    return read_chain(FOLDER / "studies" / f"{name}.yaml").data
+    return read_chain(Path(name)).data
 
 
 def _functions(experiment: dict) -> list[str]:

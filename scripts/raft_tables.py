@@ -5,9 +5,8 @@ from typing import NamedTuple
 import numpy as np
 import pandas as pd
 from costs import counts_of
-from study_tables import RESULTS, by_seed, changes_to_gelu, tested_alone, verdict
+from study_tables import by_seed, changes_to_gelu, tested_alone, verdict
 
-from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import Difference
 from actbench.report.numbers import difference_cell
 
@@ -54,9 +53,7 @@ def _rows(width: int, lengths: Lengths) -> str:
     return text + f"| {width} | the change | | | {difference_cell(lengths.change_with_length())} | |\n"
 
 
-def learned_curves(study: str, model: str) -> np.ndarray:
+def as_array(curves: pd.DataFrame) -> np.ndarray:
     """The functions of a model's layers at P points, for S seeds and L layers: (S, L, P)."""
-    rows = pd.read_csv(RESULTS / f"{study}-curves.csv")
-    rows = rows[(rows["model"] == model) & (rows["slot"] != "pooler") & (rows["pretraining_seed"] != GRID_SEED)]
-    values = rows.sort_values(["pretraining_seed", "slot"]).loc[:, "-3.0":].to_numpy()
-    return values.reshape(rows["pretraining_seed"].nunique(), rows["slot"].nunique(), -1)
+    values = curves.sort_values(["pretraining_seed", "slot"]).loc[:, "-3.0":].to_numpy()
+    return values.reshape(curves["pretraining_seed"].nunique(), curves["slot"].nunique(), -1)

@@ -8,10 +8,10 @@ from functools import cache
 from typing import NamedTuple
 
 import pandas as pd
-from study_tables import RESULTS
+from study_tables import RESULTS, results_of
 
 from actbench.analysis.statistics import Difference, corrected
-from actbench.analysis.task_means import Results, mean_difference, shared_draws, task_means
+from actbench.analysis.task_means import Results, mean_difference, task_means
 from actbench.data.tasks.glue import GROUPS
 from actbench.report.numbers import SCORE, difference_cell
 from actbench.report.spelling import task_title
@@ -31,7 +31,7 @@ WITHOUT_MODEL = {"constant": "a constant answer", "overlap": "overlap"}
 
 
 class Setting(NamedTuple):
-    """Tasks whose scores are averaged, and their number of examples. The rows are in results/STUDY-follow-ups.csv."""
+    """Tasks whose scores are averaged, and their number of examples. The rows are in STUDY-follow-ups.csv."""
 
     title: str
     tasks: tuple[str, ...]
@@ -40,11 +40,9 @@ class Setting(NamedTuple):
 
     def results(self, row: str) -> Results:
         """The scores in percent of one of the ROWS; empty if the study lacks it."""
-        results: dict[str, dict[tuple[int, int], float]] = {}
-        for run in _read(f"{self.study}-follow-ups").itertuples():
-            if (run.model, run.activation, run.tune) == ROWS[row] and run.train_size == self.train_size:
-                results.setdefault(run.task, {})[run.pretraining_seed, run.seed] = 100 * run.score
-        return results
+        runs = _read(f"{self.study}-follow-ups")
+        is_of_row = (runs[["model", "activation", "tune"]] == ROWS[row]).all(axis="columns")
+        return results_of(runs[is_of_row & (runs["train_size"] == self.train_size)])
 
     def difference(self, row: str, against: str = GELU) -> Difference:
         return mean_difference(self.results(row), self.results(against), self.tasks)
@@ -67,16 +65,12 @@ class Setting(NamedTuple):
         improved = [task for task in self.tasks if gelu[task] - untrained[task] >= TELLING_GAIN]
         return self._replace(tasks=tuple(task for task in improved if gelu[task] > constant.get(task, 0)))
 
-    @property
-    def n_shared_draws(self) -> int:
-        return len(shared_draws(self.results(GELU)[self.tasks[0]]))
-
 
 FEW = Setting("GLUE with 100 examples", GROUPS["raft"], "100")
 ALL = Setting("GLUE with all examples", GROUPS["raft"], "all")
 SQUAD = Setting("SQuAD", ("squad",), "all")
 SETTINGS = (FEW, ALL, SQUAD)
-BESIDE_THE_PAPER = FEW._replace(study="raft-draws")  # gives the README's row on GLUE, and the first table of scores
+BESIDE_THE_PAPER = FEW._replace(study="raft-draws")  # gives the first table of scores
 
 
 def tables() -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""Reads the rows that collect.py has put into results/, tests their differences, and writes the tables on attention."""
+"""Reads the rows in docs/results/record/, tests their differences, and writes the tables on attention."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -7,12 +7,13 @@ import pandas as pd
 
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import Difference, corrected, paired_difference
+from actbench.analysis.task_means import Results
 from actbench.analysis.verdicts import in_words
 from actbench.report.numbers import difference_cell
 
 Pair = tuple[str, str]  # the labels of an activation and of the one that it is compared with
 
-RESULTS = Path(__file__).parents[1] / "docs" / "results"
+RESULTS = Path(__file__).parents[1] / "docs" / "results" / "record"
 ATTENTIONS = ("softmax", "based", "rebased")
 
 
@@ -26,6 +27,15 @@ def by_seed(table: str, model: str, column: str = "validation_loss") -> pd.DataF
     runs = pd.read_csv(RESULTS / f"{table}-runs.csv")
     runs = runs[(runs["model"] == model) & (runs["seed"] != GRID_SEED)]
     return runs.pivot(index="seed", columns="activation", values=column)
+
+
+def results_of(follow_ups: pd.DataFrame, quantity: str = "score") -> Results:
+    """The values of one model's follow-ups with one activation, as the analysis takes them. Scores are in percent."""
+    rows = follow_ups if "seed" in follow_ups else follow_ups.assign(seed=0)  # an evaluation has none
+    results: dict[str, dict[tuple[int, int], float]] = {}
+    for (task, *seeds), value in rows.groupby(["task", "pretraining_seed", "seed"])[quantity].mean().items():
+        results.setdefault(task, {})[tuple(seeds)] = 100 * value if quantity == "score" else value  # type: ignore[index]
+    return results
 
 
 def family(losses: pd.DataFrame, pairs: list[tuple[str, str]], margin: float | None = None) -> list[Difference]:
@@ -64,11 +74,6 @@ def markdown(headings: list[str], lines: list[list[str]]) -> str:
 def verdict(difference: Difference) -> str:
     """The verdict in the manual's words."""
     return in_words(difference.loss_verdict)
-
-
-def verdict_cell(difference: Difference) -> str:
-    """`difference_cell`, followed by the verdict."""
-    return f"{difference_cell(difference)} {verdict(difference)}"
 
 
 def _pair_row(title: str, difference: Difference) -> str:

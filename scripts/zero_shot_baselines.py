@@ -1,6 +1,6 @@
 """Scores answers that need no network on zero-shot tasks, for the manual to show beside a decoder's scores.
 
-    python scripts/zero_shot_baselines.py RUN EVAL docs/results/zero-shot-baselines.csv
+    python scripts/zero_shot_baselines.py RUN EVAL docs/results/record/zero-shot-baselines.csv
 
 RUN is the folder of a decoder, and EVAL holds the tasks' folders. The baselines have that decoder's tokenizer and
 training text, and see as much of each context as it does. Nothing is fitted to the items.

@@ -13,6 +13,7 @@ import subprocess
 from functools import partial
 from multiprocessing import forkserver
 from pathlib import Path
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -24,6 +25,36 @@ from support.tiny import write_recipe
 
 signal.signal(signal.SIGINT, signal.default_int_handler)  # `make test &` has it ignored, by all that is started
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # as `nohup make test` has this one
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """Gives a file's tests to one worker, so that the runs which they share are trained once."""
+    for item in items:
+        if not item.get_closest_marker("xdist_group") and not item.get_closest_marker("slow"):
+            item.add_marker(pytest.mark.xdist_group(item.path.stem))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item):
+    """Drawing takes most of a report's time. So its figures stay blank, unless the test is `slow` or for `figures`."""
+    if item.get_closest_marker("figures") or item.get_closest_marker("slow"):
+        return (yield)
+    from actbench.report.sections import Contents
+
+    draw = Contents._draw
+
+    def draw_blank(contents, name, title, caption, plot, detail=False):
+        return draw(contents, name, title, caption, _write_blank_figure, detail)
+
+    with mock.patch.object(Contents, "_draw", draw_blank):
+        return (yield)
+
+
+def _write_blank_figure(path):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    for suffix in (".svg", ".pdf"):
+        path.with_suffix(suffix).write_text("<svg></svg>")
 
 
 @pytest.fixture(scope="session")

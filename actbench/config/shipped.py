@@ -1,16 +1,17 @@
-"""The recipes and studies that come with actbench: "nano/gpt" is recipes/nano/gpt.yaml, "reproduce" a study."""
+"""The recipes and studies that come with actbench: "nano/gpt" is recipes/nano/gpt.yaml, "findings" a study."""
 
 from pathlib import Path
 
 from actbench.files import user_path
 
 FOLDER = Path(__file__).parents[1] / "recipes"  # in a clone a link to its recipes/, in a wheel a copy
+RECORD = "record"  # the folder, within studies/, of those that only stand behind our results
 
 
 def shipped() -> dict[str, Path]:
     """Every shipped file by its name."""
     names = {path: path.relative_to(FOLDER).with_suffix("").as_posix() for path in sorted(FOLDER.rglob("*.yaml"))}
-    return {name.removeprefix("studies/"): path for path, name in names.items()}
+    return {_without_folder_of_studies(name): path for path, name in names.items()}
 
 
 def is_shipped(path: Path) -> bool:
@@ -23,5 +24,12 @@ def find_file(name: str | Path, folder: Path = Path()) -> Path:
     path = folder / user_path(name)
     if path.exists() and not path.is_dir():
         return path
-    known = str(name).removeprefix("recipes/").removeprefix("studies/").removesuffix(".yaml")
+    in_record = path.parent / RECORD / path.name  # released paths of studies lack that folder
+    if path.parent.name == "studies" and in_record.is_file():
+        return in_record
+    known = _without_folder_of_studies(str(name).removeprefix("recipes/").removesuffix(".yaml"))
     return shipped().get(known, path)
+
+
+def _without_folder_of_studies(name: str) -> str:
+    return name.removeprefix(f"studies/{RECORD}/").removeprefix("studies/")

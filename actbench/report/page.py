@@ -26,6 +26,7 @@ from actbench.errors import BadInput, plain
 from actbench.report.added import claims_on_added, namesake_notes
 from actbench.report.caveats import caveats
 from actbench.report.claims import PROVISIONAL, ClaimText, claim_text, late_changes
+from actbench.report.evidence import evidence_table
 from actbench.report.findings import describe_runs, findings
 from actbench.report.numbers import plural
 from actbench.report.sections import Contents, Picture, Section
@@ -63,6 +64,7 @@ class StudyText:
     first_looks: Mapping[str, str] = field(default_factory=dict)  # by model
     added: tuple[str, ...] = ()  # the labels of the activations of --add
     files: Mapping[str, str] = field(default_factory=dict)  # activations as they were given, by their recorded names
+    beside_evidence: bool = False
 
     def claim_of(self, comparison: Comparison) -> Claim | None:
         """Returns the claim about the comparison, if one was stated before any run was finished."""
@@ -80,6 +82,7 @@ class Report:
 
     title: str
     note: str
+    beside_evidence: list[Table | Picture]
     claims: list[ClaimText]
     by_task: list[Table]
     lengths: list[str]  # the steps behind the findings, and the limit that they set
@@ -99,7 +102,7 @@ class Report:
         items: list[Table | Picture] = [picture for picture in (self.overview, self.learned) if picture]
         for section in self.sections:
             items += section.items
-        return [*items, *self.by_task]
+        return [*items, *self.by_task, *self.beside_evidence]
 
 
 def write_report(
@@ -135,9 +138,11 @@ def write_report(
         for claim in claims_on_added(text.added, text.claims, family)
     ]
     stated = [claim_text(claim, family, text.statements, text.not_begun, text.means) for claim in text.claims]
+    evidence = evidence_table(family) if text.beside_evidence else None
     report = Report(
         title=text.title,
         note=note,
+        beside_evidence=[contents.evidence(), evidence] if evidence and evidence.rows else [],
         claims=[*of_added, *stated],
         by_task=suite_tables(family),
         lengths=length_notes(family.all),
@@ -159,7 +164,7 @@ def write_report(
     write_text(folder / "report.html", _html(report, folder, contents.colour_of))
     write_text(folder / "report.md", _markdown(report))
     tables = [item for item in report.items if isinstance(item, Table)]
-    last = {"league": 1, "worth": 2, "further": 4}  # scripts find the others in tables.json by position
+    last = {"league": 1, "worth": 2, "further": 4, "evidence": 5}  # scripts find the others in tables.json by position
     tables.sort(key=lambda table: 3 if table in report.by_task else last.get(table.name.partition("-")[0], 0))
     figures = [item.file for item in report.items if isinstance(item, Picture) and not item.problem]
     for_papers = [f"{file.removesuffix('.svg')}.pdf" for file in figures]
@@ -183,7 +188,7 @@ def write_report(
     if of_added:
         data["added"] = [claim.data for claim in of_added]
     write_json(folder / "tables.json", data)
-    return verdicts_table(family, report.claims, text.not_begun, worth, note=note)
+    return verdicts_table(family, report.claims, text.not_begun, worth, note=note, evidence=evidence)
 
 
 def _on_first_screen(contents: Contents, text: StudyText) -> list[Comparison]:
@@ -276,6 +281,7 @@ def _html(report: Report, folder: Path, colour_of: Mapping[str, str]) -> str:
 def _markdown(report: Report) -> str:
     """The report as GitHub's Markdown, with links to its figures: a summary, then an appendix with everything else."""
     main, appendix = [f"# {markdown(report.title)}"], ["# Appendix"]
+    main += map(_item, report.beside_evidence)
     for claim in report.claims:
         main += [f"**Claim: {markdown(claim.text)}**", f"**{claim.word.capitalize()}.** {markdown(claim.meaning)}"]
         heading = "## Claim" if len(report.claims) == 1 else f"## Claim: {markdown(claim.text)}"

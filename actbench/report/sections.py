@@ -17,8 +17,11 @@ from actbench.analysis.statistics import ENOUGH_PAIRS
 from actbench.config.placement import has_custom_block
 from actbench.errors import BadInput
 from actbench.report.approximation import approximation_tables, plot_approximation
+from actbench.report.evidence import CAPTION as EVIDENCE_CAPTION
+from actbench.report.evidence import our_evidence
 from actbench.report.figures.activations import plot_by_layer, plot_by_model, plot_shapes
 from actbench.report.figures.drawing import also_as_pdf, variant_colours
+from actbench.report.figures.evidence import plot_evidence
 from actbench.report.figures.results import (
     loss_chart,
     plot_curves,
@@ -85,6 +88,11 @@ class Contents:
         """Every difference to the baseline in the first kind of result that has any."""
         title = f"Difference from {self.family.baseline}"
         return self._differences("overview", title, self.headline) if self.headline else None
+
+    def evidence(self) -> Picture:
+        """The study's differences among all of our own tests."""
+        plot = partial(plot_evidence, our_evidence(), self.family.pretraining)
+        return self._draw("evidence", "Your runs among all our tests", EVIDENCE_CAPTION, plot)
 
     def learned(self) -> Picture | None:
         """What the first few learnable functions became in pre-training. RAF, whose shape is freest, comes first."""

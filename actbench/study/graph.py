@@ -3,6 +3,7 @@
 If an experiment has a grid, its tuning runs come first. The others wait, as their recipes depend on the result.
 """
 
+import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -101,9 +102,10 @@ class Graph:
 
     @property
     def files(self) -> dict[str, str]:
-        """Each activation as the study names it, as in "mine.py:act", by the name under which runs record it."""
+        """Each of the user's activations, as in "mine.py:act", by the name under which runs record it."""
         recipes = {node.plan.recipe.model.activation.name: node.plan.recipe for node in self.nodes}
-        return {as_recorded(recipe).model.activation.name: name for name, recipe in recipes.items()}
+        own = {name: recipe for name, recipe in recipes.items() if ":" in name}
+        return {as_recorded(recipe).model.activation.name: os.path.relpath(name) for name, recipe in own.items()}
 
     def shares_code(self, recipe: Recipe) -> bool:
         """Whether a local launcher compiles this recipe's run together with others, if it has a compiler."""

@@ -166,6 +166,7 @@ def _report(graph: Graph) -> Outcome:
         study.first_looks,
         added=tuple(graph.added),
         files=graph.files,
+        beside_evidence=study.beside_evidence,
     )
     fits = None
     if study.approximation is not None:

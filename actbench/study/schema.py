@@ -72,6 +72,8 @@ class Study(Section):
     exchange_rate: bool = False
     """also trains the baseline on two thirds of its budget, to say [what a difference is worth](#what-a-gain-is-worth)
     in tokens"""
+    beside_evidence: bool = False
+    """shows the differences of RAF, PolyNorm and PolyReLU beside [all our own tests](reference/tests.md) of them"""
     approximation: ApproximationSection | None = None
     """[fits of smooth functions](runs.md#looking-into-models) by small networks"""
     experiments: Annotated[list[Experiment], Field(min_length=1)]

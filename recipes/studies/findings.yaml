@@ -1,7 +1,7 @@
-# The job of `make reproduce`. Its claims are rows of the README.
+# The job of `make reproduce`. It makes one test of each claim in the README's figure.
 #   actbench study run findings --jobs 0
 name: reproduce                # the report goes to runs/reproduce/
-record: stated-findings.json   # reproduce.yaml shares that folder, and states other claims
+record: stated-findings.json   # record/reproduce.yaml shares that folder, and states other claims
 title: RAFT's and PolyCom's claims in small Transformers
 about: >-
   Runs with the same seed start from the same weights and see the same batches: they differ in the activation alone. A very
@@ -12,6 +12,7 @@ about: >-
   The papers' models are about a thousand times as large or more, so a verdict here neither confirms nor refutes their results.
 baseline: gelu
 baselines: {gpt-findings: swiglu}
+beside_evidence: true
 first_looks: {bert-findings: bert-first-look}
 
 claims:                        # stated before the runs; each is tested alone

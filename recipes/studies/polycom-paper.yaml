@@ -6,6 +6,7 @@
 # With neither they are left out, and a later `study run` adds them. Departures:
 # - Table 1 does not name its metrics. It gets those of Table 3 here: `acc_norm` for HellaSwag, PIQA and ARC-C, else `acc`.
 # - Table 3 was scored by OLMo's code, with its prompts. mmlu_continuation stands for its MMLU-Var: both score the answers' texts.
+# We have never run this study at its full size, and have no results of it.
 name: polycom-paper
 title: PolyCom as published
 about: >-

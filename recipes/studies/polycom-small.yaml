@@ -1,4 +1,5 @@
 # PolyCom's comparison (Zhuo et al. 2025, arXiv 2411.03884) at 12 x 768: dense, experts and ablations; GPU hours.
+# We have never run this study at its full size, and have no results of it.
 name: polycom-small
 title: PolyCom at 12 x 768
 about: >-

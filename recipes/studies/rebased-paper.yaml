@@ -2,6 +2,7 @@
 #   actbench study run rebased-paper --launcher slurm --launcher-set partition=gpu --launcher-set gpus_per_node=1
 # ../rebased/recall-paper.yaml lists where it departs from the released code. The paper has five seeds; a verdict needs six.
 # It chooses each rate by the accuracy of those seeds; here the loss of another seed does. Its Mamba and RWKV are left out.
+# We have never run this study at its full size, and have no results of it.
 extends: rebased.yaml
 name: rebased-paper
 title: Softmax, Based and ReBased on associative recall, at the paper's sizes

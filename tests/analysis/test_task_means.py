@@ -8,7 +8,7 @@ from actbench.analysis.task_means import mean_difference, shared_draws, task_mea
 from support.paths import ROOT
 
 # Points, in the difference of the means of eight tasks with 100 examples: what a draw does to all pairs, and the rest.
-# A two-way analysis of variance of docs/results/raft-tasks-follow-ups.csv gives them, and no effect of the seed.
+# A two-way analysis of variance of docs/results/record/raft-tasks-follow-ups.csv gives them, and no effect of the seed.
 SD_OF_DRAW, SD_OF_REST = 0.41, 0.88
 
 

@@ -109,7 +109,6 @@ def test_tables_of_logs_fits_and_benchmarks(shown, tmp_path):
 
 def test_tables_of_a_study_and_a_trial(shown, study_file, tiny_recipe, monkeypatch):
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
-    monkeypatch.setattr("actbench.report.sections.Contents._draw", lambda *_, **__: None)
     monkeypatch.setattr("actbench.report.sections.Contents.sections", lambda *_: [])
     recipe = tiny_recipe("gpt", name=LONG, budget={"steps": 2}, model={"n_layers": 1})
     claim = Claim(text="SiLU beats GELU in a decoder that has read the notes of all my lectures.", activation="silu")

@@ -13,7 +13,7 @@ from support.paths import ROOT
 RAFT = ROOT / "recipes" / "raft"
 STUDIES = [
     *sorted(path for path in RAFT.rglob("*.yaml") if not path.name.startswith("pretrain-")),
-    *(RAFT.parent / "studies" / f"{name}.yaml" for name in ("raft", "raft-text", "raft-text-two-cores")),
+    *(RAFT.parent / "studies" / "record" / f"{name}.yaml" for name in ("raft", "raft-text", "raft-text-two-cores")),
 ]
 
 

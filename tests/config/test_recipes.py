@@ -17,7 +17,7 @@ RECIPES = ROOT / "recipes"
 RAFT = RECIPES / "raft"
 PROTOCOLS = sorted(path for path in RAFT.rglob("*.yaml") if not path.name.startswith("pretrain-"))
 DOCS = "".join((RECIPES.parent / "docs" / page).read_text(encoding="utf-8") for page in ("recipes.md", "text.md"))
-STUDIES = [*sorted((RECIPES / "studies").glob("*.yaml")), *PROTOCOLS]
+STUDIES = [*sorted((RECIPES / "studies").rglob("*.yaml")), *PROTOCOLS]
 SHIPPED = sorted(path for path in RECIPES.rglob("*.yaml") if path not in STUDIES)
 # What may differ between a paper's recipe or protocol and the one for two cores: sizes, and rates that go with them.
 SIZES = {
@@ -66,7 +66,7 @@ def test_polycoms_ablations_are_the_same_in_every_size():
         return spec.name, options, recipe.optimizer.activation.frozen, moe and moe.activation_sharing
 
     nano, small, paper = (
-        {ablation(job.recipe) for job in study(RECIPES / "studies" / f"polycom-{size}.yaml").jobs}
+        {ablation(job.recipe) for job in study(Path(f"polycom-{size}")).jobs}
         for size in ("ablations", "small", "paper")
     )
     assert nano <= small == paper and len(nano) == 17

@@ -77,8 +77,8 @@ def cheaply(command, folder):
     program, *words = shlex.split(re.sub(r" --minutes \d+", "", command))
     assert program == "actbench", command
     less = [*CHEAP.get(words[0], []), *CHEAP.get(" ".join(words[:2]), [])]
-    if words[0] == "study" and (folder / (copy := f"recipes/studies/{words[2]}.yaml")).exists():
-        words[2] = copy  # its name would mean the study that comes with actbench, at its full size
+    if words[0] == "study":  # its name would mean the study that comes with actbench, at its full size
+        words[2] = str(next(folder.glob(f"recipes/studies/**/{words[2]}.yaml"), words[2]))
     if "--ladder" in command:
         less += ["--rungs", "2"]
     if "recall" in command:
@@ -110,7 +110,7 @@ def write_readers_files(folder):
 
 
 def copy_small_studies(folder):
-    for path in shutil.copytree(ROOT / "recipes", folder / "recipes").glob("studies/*.yaml"):
+    for path in shutil.copytree(ROOT / "recipes", folder / "recipes").glob("studies/**/*.yaml"):
         shrink_study(path)
 
 
@@ -356,11 +356,8 @@ def test_generated_parts_are_current_and_have_every_command_and_key(monkeypatch)
 
 
 def test_the_index_of_studies_has_each_once():
-    tables, superseded = (ROOT / "docs/reference/studies.md").read_text().split("## Superseded")
-    first_cells = re.findall(r"^\| [^|]*", tables, re.MULTILINE)
-    without_successors = re.sub(r"\(.*?\)", "", superseded)
-    listed = re.findall(r"`([\w-]+)`", "".join(first_cells) + without_successors)
-    assert sorted(listed) == sorted(path.stem for path in ROOT.glob("recipes/studies/*.yaml"))
+    listed = re.findall(r"^\| \[`([\w-]+)`", (ROOT / "docs/reference/studies.md").read_text(), re.MULTILINE)
+    assert sorted(listed) == sorted(path.stem for path in ROOT.glob("recipes/studies/**/*.yaml"))
 
 
 def test_the_changelogs_newest_release_is_this_version():

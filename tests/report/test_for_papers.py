@@ -21,6 +21,8 @@ from actbench.report.tables.verdicts import verdicts_table
 from actbench.study import load_study
 from support import fake_runs
 
+pytestmark = pytest.mark.figures
+
 CLAIM = Claim(text="ReLU² wins.", activation="relu2")
 
 

@@ -12,21 +12,22 @@ import shutil
 from datetime import UTC, datetime
 
 import numpy as np
+import pandas as pd
 import pytest
 import yaml
 from collect import collect
-from collected import Collected, Measure
 from scipy import stats
+from study_tables import results_of
 
-from actbench.analysis.claims import Claim, Statement, judge, preregistered_at
+from actbench.analysis.claims import Claim, Statement, preregistered_at
 from actbench.analysis.comparisons import compare
 from actbench.analysis.quantities import text_name
+from actbench.analysis.task_means import mean_difference
 from actbench.report.claims import claim_text
 from actbench.report.figures.results import _dots
 from actbench.report.findings import findings
 from actbench.report.page import StudyText
-from actbench.report.quantities import WORDINGS
-from actbench.report.tables.by_task import suite_tables, task_table
+from actbench.report.tables.by_task import suite_tables
 from actbench.report.tables.league import league_table
 from actbench.report.tables.verdicts import verdicts_table
 from actbench.study import Changes, Study, load_study
@@ -229,24 +230,13 @@ def test_older_evaluations_have_no_bits_per_byte(tmp_path):
     assert "actbench eval zero-shot adds" in on(family, measure="bits_per_byte", task="sciq").reasons[0]
 
 
-def test_rows_from_several_folders_give_the_reports_results(runs, family, tmp_path):
-    again = tmp_path / "again"  # a model that is trained a second time has follow-ups with other names
-    shutil.copytree(runs[1].folder, again / f"{runs[1].id}-2")
-    for folder in (*{run.folder.parent for run in runs}, again):
-        collect(folder, tmp_path / "mine-runs.csv", tmp_path / "mine-follow-ups.csv")
-    rows = Collected(written(tmp_path), tmp_path)
-    for claim in rows.study.claims:
-        (expected,), finding = judge(claim, family)[1], rows.finding(claim)
-        assert (finding.verdict, finding.holds_paper) == (expected.verdict, expected.holds_paper)
-    for each in family.with_derived:
-        if each.difference:
-            differences = rows.differences(Measure("whole", each.cohort.quantity, each.cohort.subject))
-            difference = differences[each.variant.label, each.partner.label]
-            for key in ("interval_95", "holm_p", "tests", "margin"):
-                assert getattr(difference, key) == pytest.approx(getattr(each.difference, key))
-    texts = rows.task_rows(Measure("whole", "loss", "texts"))
-    table = task_table("", "", {"news": "", "plays": ""}, texts, WORDINGS["loss"].scale)
-    assert [row.cells for row in table.rows] == [row.cells for row in suite_tables(family)[0].rows]
+def test_rows_that_are_collected_from_several_folders_give_the_reports_difference(runs, tmp_path):
+    for folder in {run.folder.parent for run in runs}:
+        collect(folder, tmp_path / "runs.csv", tmp_path / "follow-ups.csv")
+    rows = pd.read_csv(tmp_path / "follow-ups.csv").query("model == 'whole'").dropna(subset="loss")
+    silu, swiglu = (results_of(rows[rows["activation"] == name], "loss") for name in ("silu", "swiglu"))
+    difference = mean_difference(silu, swiglu, ["news", "plays"])
+    assert (difference.mean, difference.pairs) == (pytest.approx(-GAIN / 5), 6)
 
 
 def test_data_names_the_folder_of_the_texts(tmp_path):

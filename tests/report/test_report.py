@@ -24,6 +24,8 @@ from actbench.store import list_runs
 from support import fake_runs
 from support.paths import TESTS
 
+pytestmark = pytest.mark.figures
+
 PARTS = ["Losses", "Tasks and texts", "Learned activations", "Speed and memory", "Set-up", "Runs, data and environment"]
 TEXT = StudyText("A <b>bold</b> title\x1b", "<script>alert(1)</script>\n\nA & B", (Claim(text="t", activation="raf"),))
 

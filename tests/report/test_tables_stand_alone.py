@@ -13,6 +13,8 @@ from actbench.report.tables.differences import result_tables
 from actbench.study.scheduler import _summary
 from support import fake_runs
 
+pytestmark = pytest.mark.figures
+
 NOTE = "These models merely guess."
 
 

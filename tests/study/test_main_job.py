@@ -5,14 +5,14 @@ import re
 import shutil
 from pathlib import Path
 from types import SimpleNamespace
-from unittest import mock
 
-import findings
 import pytest
-from collect import collect
 
+from actbench.analysis.comparisons import compare
 from actbench.cli.study import _print_outcome
-from actbench.report.sections import Contents, Picture
+from actbench.report.evidence import our_evidence
+from actbench.report.figures.evidence import YOURS, plot_evidence
+from actbench.report.numbers import with_interval
 from actbench.study import Changes, Graph, load_study, run_study
 from actbench.study.launchers.shared_code import code_key
 from actbench.study.node import Node
@@ -33,13 +33,7 @@ def graph_of(name, runs, folder):
 
 
 @pytest.fixture(scope="module")
-def without_figures():
-    with mock.patch.object(Contents, "_draw", return_value=Picture("", "A figure", "", problem="It takes long.")):
-        yield
-
-
-@pytest.fixture(scope="module")
-def job(tmp_path_factory, without_figures):
+def job(tmp_path_factory):
     """The main job, in a folder in which the study `reproduce` has run before."""
     source, folder = tmp_path_factory.mktemp("source"), tmp_path_factory.mktemp("runs")
     runs, events = [], []
@@ -48,7 +42,8 @@ def job(tmp_path_factory, without_figures):
         loss = 5 + GAINS[name] + fake_runs.NOISE[seed % 6] if name in GAINS else 5.0
         if (model, name) == ("bert-first-look", "raf"):
             loss += EARLY_GAIN
-        runs.append(fake_runs.pretrain(source, name, seed, name=model, layers=2, steps=STEPS[model], loss=loss))
+        sizes = {"family": planned.recipe.model.family, "layers": 2, "steps": STEPS[model]}
+        runs.append(fake_runs.pretrain(source, name, seed, name=model, loss=loss, **sizes))
     launcher = CopyingLauncher(source, folder)
     earlier = graph_of("reproduce", [fake_runs.pretrain(source, steps=20)], folder)
     run_study(earlier, launcher)
@@ -117,32 +112,29 @@ def test_the_rows_of_claims_keep_the_keys_that_0_5_gave_a_script(job):
     assert row["difference"].startswith("−0.0298 [") and "head start" in row["limit"]
 
 
-def test_the_last_screen_ends_with_the_claims_beside_the_papers_figures(job, capsys, monkeypatch):
+def test_the_last_screen_has_the_claims_and_then_the_readers_runs_beside_all_ours(job, capsys, monkeypatch):
     monkeypatch.setattr("actbench.cli.study.terminal_width", lambda: 80)
     _print_outcome(job.outcome)
-    screen = capsys.readouterr().out.splitlines()[-23:]
-    assert "Claims" in screen and max(map(len, screen)) <= 80
-    assert [" ".join(line.split()) for line in screen[-4:]] == [
-        "3. PolyNorm has a lower loss than SwiGLU",
-        "−0.019 −0.0298 [−0.0409, −0.0187] nats supported 0.43 M 20",
-        "4. PolyReLU has a lower loss than SwiGLU",
-        "−0.012 +0.0302 [+0.0191, +0.0413] nats refuted 0.43 M 20",
-    ]
-    assert re.search(r"they do +\d+ % of their variance, p = \S+ +inconclusive +0.43 M +40", screen[-5])
+    lines = capsys.readouterr().out.splitlines()[-23:]
+    screen = " ".join(" ".join(lines).split())
+    assert max(map(len, lines)) <= 80
+    assert (
+        "3. PolyNorm has a lower loss than SwiGLU −0.019 −0.0298 [−0.0409, −0.0187] nats supported 0.43 M 20" in screen
+    )
+    assert "−0.012 +0.0302 [+0.0191, +0.0413] nats refuted 0.43 M 20 Your runs beside ours" in screen
+    ours = {each.activation: with_interval(each.mean, each.interval, 3, "+") for each in our_evidence()}
+    assert f"PolyReLU−SwiGLU +0.030 [+0.019, +0.041] {ours['poly_relu']} inconclusive" in screen
+    assert screen.count("RAF−GELU") == 1 and f"RAF−GELU −0.002 [−0.013, +0.009] {ours['raf']}" in screen
 
 
-def test_the_collected_runs_give_the_manual_the_same_rows(job, tmp_path, monkeypatch):
-    for module in ("study_tables", "raft_tables"):
-        monkeypatch.setattr(f"{module}.RESULTS", tmp_path)
-    for table in ("runs", "curves"):
-        collect(job.folder, tmp_path / f"findings-{table}.csv")
-    numbered = [row._replace(claim=f"{i}. {row.claim}") for i, row in enumerate(findings.rows(), start=1)]
-    assert numbered == [row.cells for row in job.outcome.verdicts.followed_by.rows]
-
-
-def test_the_readme_has_the_rows_of_our_own_run():
-    rows = "".join(f"| {' | '.join(row)} |\n" for row in findings.rows())
-    assert rows in (ROOT / "README.md").read_text("utf-8")
+def test_the_report_opens_with_the_figure_and_the_readers_runs_in_it(job, tmp_path):
+    page = (job.report / "report.html").read_text("utf-8")
+    assert page.index("Your runs beside ours") < page.index("Claim: RAF")
+    family = compare(job.graph.finished(), job.graph.study.all_baselines)
+    for name, comparisons in {"ours": (), "yours": family.pretraining}.items():
+        plot_evidence(our_evidence(), comparisons, tmp_path / f"{name}.svg")
+    ours, yours = ((tmp_path / f"{name}.svg").read_text().count(f"fill: {YOURS}") for name in ("ours", "yours"))
+    assert (ours, yours) == (0, 4 + 1), "a star for each comparison, and one in the legend"
 
 
 SHAPES = {"text": "They differ.", "activation": "raf", "about": "shapes"}

@@ -26,7 +26,6 @@ def test_a_finished_study_prints_its_verdicts_and_json_keeps_its_keys(study_file
 
 
 def test_a_higher_loss_is_worse_and_a_higher_score_is_better(tmp_path, monkeypatch):
-    monkeypatch.setattr("actbench.report.sections.Contents._draw", lambda *_, **__: None)
     monkeypatch.setattr("actbench.report.sections.Contents.sections", lambda *_: [])
     runs = fake_runs.pairs(tmp_path, shift=0.05)
     for parent in list(runs):

@@ -25,6 +25,7 @@ def pretrain(
     seed=0,
     *,
     name="bert-nano",
+    family="bert",
     layers=4,
     steps=200,
     options=None,
@@ -40,6 +41,7 @@ def pretrain(
     then names as OWN:Class.
     """
     full = {**_recipe(name, activation, seed, layers, steps, options or {}), **(recipe or {})}
+    full["model"]["family"] = full["model"]["family"] if recipe and "model" in recipe else family
     full["model"]["activation_overrides"] = overrides or full["model"]["activation_overrides"]
     folder = root / f"{name}-{identity_hash({'recipe': full})}"
     final = loss if loss is not None else 5.0 + GAIN.get(activation, 0.0) + _luck(activation, seed)

@@ -34,6 +34,8 @@ pretraining:
   polycom/dense-nano: polycom-dense-nano-poly_norm-s0-d51da09c
   polycom/dense-paper-swiglu: polycom-1b-swiglu-s0-a3c25974
   polycom/dense-paper: polycom-1b-poly_norm-s0-c7a04dc4
+  polycom/dense-tuned: dense-tuned-swiglu-s0-76819d93
+  polycom/dense-tuned-muon: dense-tuned-muon-swiglu-s0-533c497a
   polycom/dense-quiet: polycom-dense-quiet-poly_norm-s0-384db8f5
   polycom/dense-small: polycom-dense-small-poly_norm-s0-636c6fa0
   polycom/moe-mini: polycom-moe-mini-poly_norm-s0-cadb2008

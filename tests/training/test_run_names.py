@@ -85,7 +85,7 @@ def defaults(subject, write):
 
 
 def test_every_shipped_recipe_and_protocol_is_pinned():
-    files = {name for name, path in shipped().items() if path.parent.name != "studies"}
+    files = {name for name, path in shipped().items() if "studies" not in path.parts[-3:]}
     assert files <= {*PINNED["pretraining"], *PINNED["protocols"]}
 
 

@@ -43,11 +43,12 @@ def verdicts_table(
     *,
     is_last: bool = True,
     note: str = "",
+    evidence: Table | None = None,
 ) -> Table:
     """A row for each paired difference, followed by the tables of tasks and claims. `not_begun` runs are missing.
 
     Only the last tables of a study say that a lead may be a head start, and they say it once. The study's `note`
-    goes to the very last, and so stays on the screen.
+    goes to the last of them, and so stays on the screen. Only the table of our own `evidence` follows that.
     """
     diverged = [run.id for run in family.unfinished if run.diverged]
     rows = []
@@ -101,6 +102,8 @@ def verdicts_table(
     tables = [table for table in tables if table.rows]
     if note and tables:
         tables[-1] = replace(tables[-1], notes=(note, *tables[-1].notes))
+    if evidence and evidence.rows:
+        tables.append(evidence)
     return _chained(*tables) if tables else differences
 
 

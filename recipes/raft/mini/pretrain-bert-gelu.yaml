@@ -1,5 +1,5 @@
 # The vanilla model as small as BERT-mini (Turc et al. 2019), on text of your own: minutes on a GPU, three quarters of an hour on two CPU cores with AMX.
-# recipes/studies/raft-text.yaml and raft-text-two-cores.yaml train it beside its RAF twin, fine-tune and compare both.
+# recipes/studies/record/raft-text.yaml and raft-text-two-cores.yaml train it beside its RAF twin, fine-tune and compare both.
 extends: ../nano/pretrain-bert-gelu.yaml
 name: raft-bert-mini
 

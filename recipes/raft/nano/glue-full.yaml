@@ -1,6 +1,6 @@
 # GLUE with all training examples, as RAFT fine-tunes (Fang et al. 2023, arXiv 2208.14111).
 # The same as ../paper/glue-full.yaml but for sizes: fewer seeds and epochs, and a rate that suits a nano model.
-# Data: GLUE's TSV files, --data glue=DIR; without it, they are downloaded. A machine without either: ../../studies/raft.yaml.
+# Data: GLUE's TSV files, --data glue=DIR; without it, they are downloaded. A machine without either: ../../studies/record/raft.yaml.
 name: raft-glue-full-nano
 title: RAFT on GLUE with all examples, at nano scale
 about: >-

@@ -1,6 +1,6 @@
 # GLUE with 100 training and 100 development examples a task, as RAFT fine-tunes (Fang et al. 2023, arXiv 2208.14111).
 # The same as ../paper/glue-low.yaml but for sizes: fewer seeds, and a rate that suits a nano model.
-# Data: GLUE's TSV files, --data glue=DIR; without it, they are downloaded. A machine without either: ../../studies/raft.yaml.
+# Data: GLUE's TSV files, --data glue=DIR; without it, they are downloaded. A machine without either: ../../studies/record/raft.yaml.
 name: raft-glue-low-nano
 title: RAFT on GLUE in low data, at nano scale
 about: >-

@@ -90,6 +90,11 @@ def test_the_coefficients_of_a_frozen_layer_alone_stay(trained, swap):
         assert torch.equal(after[name], before) == (".1.mlp.act." in name), name
 
 
+def test_coefficients_that_the_recipe_freezes_get_no_warning(trained, model, recwarn):
+    trained(model, "activation.frozen=true")
+    assert not [warning for warning in recwarn if "are frozen" in str(warning.message)]
+
+
 def test_muon_takes_the_layers_matrices_but_no_embedding_head_or_router(model):
     def names(model):
         matrices = block_matrices(model)

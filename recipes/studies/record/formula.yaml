@@ -1,0 +1,48 @@
+# Does a fixed formula keep the gain of a learned function? The formulas were fitted on the built-in text, and are tested on books:
+#   actbench study run formula --jobs 2 --set 'corpus={source: files, files: [books]}'
+# docs/results.md says how to get the books.
+name: formula
+title: Does a fixed formula keep the gain of a learned function?
+about: >-
+  Three fixed formulas that `actbench activations formula` wrote are trained beside ReLU² and SwiGLU, with AdamW and with Muon.
+  Two GELUs that learn very little show how much of the gain of RAF and PolyNorm needs their shapes. Each function has its own
+  best learning rate, which a separate seed chooses, and six paired seeds that no fit has seen.
+baseline: gelu
+
+# Stated before the runs. Of these three candidates, one meets the aim if it is better than ReLU² and than
+# SwiGLU with both optimisers. It must pass all four tests, so each is corrected only for the three candidates, by Holm's method.
+# The differences to GELU are one family for each optimiser. The report corrects for all of a model's tests, which is stricter.
+margin: 0.01
+comparisons:
+  - {activation: raf_simple, against: relu2}
+  - {activation: raf_simple, against: swiglu}
+  - {activation: poly_norm_simple, against: relu2}
+  - {activation: poly_norm_simple, against: swiglu}
+  - {activation: raf_exact, against: relu2}
+  - {activation: raf_exact, against: swiglu}
+
+experiments:
+  - recipe: ../../femto/gpt.yaml
+    axes:
+      seed: &seeds [130, 131, 132, 133, 134, 135]
+      model.activation.name: [
+        gelu, relu2, swiglu,
+        "actbench.experiments.found:raf_simple", "actbench.experiments.found:poly_norm_simple", "actbench.experiments.found:raf_exact",
+        raf, poly_norm, "actbench.experiments.controls:AffineGELU", "actbench.experiments.controls:NormedGELU"]
+      validation.fraction: &held_out [0.15]  # two of the twenty books
+    grid:
+      optimizer.lr: [3e-3, 6e-3, 1.2e-2]
+    extend_grid: true
+
+  - recipe: ../../femto/gpt.yaml
+    axes:
+      seed: *seeds
+      model.activation.name: [
+        gelu, relu2, swiglu,
+        "actbench.experiments.found:raf_simple", "actbench.experiments.found:poly_norm_simple", "actbench.experiments.found:raf_exact"]
+      validation.fraction: *held_out
+      name: [gpt-femto-muon]
+      optimizer.kind: [muon]
+    grid:
+      optimizer.lr: [6e-3, 1.2e-2, 2.4e-2]
+    extend_grid: true

@@ -1,0 +1,57 @@
+# Which settings help SwiGLU, and which help PolyNorm? 14 runs, on the text of polynorm-tuned:
+#   actbench study run polynorm-settings --jobs 2 --set 'corpus={source: files, files: ["library/[A-H]*/*.md"]}'
+name: polynorm-settings
+title: Settings for SwiGLU and for PolyNorm
+about: >-
+  One setting at a time is changed, for each function and each optimiser, at 15 tokens a parameter. The seed serves only to
+  choose settings. A function keeps each change that lowers its loss by more than 0.002 nats.
+baseline: swiglu
+
+experiments:
+  - recipe: ../../polycom/dense-tuned.yaml
+    axes:
+      name: [adamw]
+      model.activation.name: &both [swiglu, poly_norm]
+      seed: [1400]
+      budget.steps: [3160]
+  - recipe: ../../polycom/dense-tuned-muon.yaml
+    axes:
+      name: [muon]
+      model.activation.name: *both
+      seed: [1400]
+      budget.steps: [3160]
+  - recipe: ../../polycom/dense-tuned.yaml
+    axes:
+      name: [adamw-plain-start]
+      model.activation.name: *both
+      seed: [1400]
+      budget.steps: [3160]
+      model.init_outputs: [scaled]
+  - recipe: ../../polycom/dense-tuned-muon.yaml
+    axes:
+      name: [muon-plain-start]
+      model.activation.name: *both
+      seed: [1400]
+      budget.steps: [3160]
+      model.init_outputs: [scaled]
+  - recipe: ../../polycom/dense-tuned.yaml
+    axes:
+      name: [adamw-beta2]
+      model.activation.name: *both
+      seed: [1400]
+      budget.steps: [3160]
+      optimizer.betas: [[0.9, 0.99]]
+  - recipe: ../../polycom/dense-tuned-muon.yaml
+    axes:
+      name: [muon-beta2]
+      model.activation.name: *both
+      seed: [1400]
+      budget.steps: [3160]
+      optimizer.betas: [[0.9, 0.99]]
+  - recipe: ../../polycom/dense-tuned-muon.yaml
+    axes:
+      name: [muon-momentum]
+      model.activation.name: *both
+      seed: [1400]
+      budget.steps: [3160]
+      optimizer.muon_momentum: [0.8]

@@ -1,0 +1,285 @@
+"""One verdict for each claim, from all of its long tests in evidence.py. Every page of the manual takes it from here.
+
+Tests that share their seeds and their model are first merged into one unit, seed by seed. statsmodels then pools the
+units with random effects (Paule and Mandel). The interval is a t-interval over the units, and is never narrower than
+that of Hartung and Knapp.
+"""
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from statistics import fmean
+
+import numpy as np
+from evidence import LONG_STEPS, LONG_TOKENS, LOSS, ON_TASKS_THAT_COUNT, SHAPES, Test, all_tests
+from sources import BERT, DECODER, MIXTURE, Setup
+from statsmodels.stats.meta_analysis import combine_effects
+from study_tables import RESULTS, markdown
+
+from actbench.analysis.cohorts import grouped
+from actbench.analysis.estimates import Estimate, paired
+from actbench.analysis.verdicts import NO_VERDICT, ON_CLAIM, Direction, Policy, decide, in_words
+from actbench.report.evidence import Evidence, Point
+from actbench.report.figures.evidence import plot_evidence
+from actbench.report.numbers import millions, value_range, with_interval
+from actbench.report.spelling import spelled
+
+DECODERS = (DECODER, MIXTURE)
+
+
+@dataclass(frozen=True)
+class Claim:
+    """That `activation` is better than its rival in this measure, in these kinds of model.
+
+    `paper` is the paper's figure. `optimizer` keeps only the tests that used it.
+    """
+
+    text: str
+    paper: str
+    activation: str
+    against: str
+    measure: str = LOSS
+    kinds: tuple[str, ...] = DECODERS
+    better: Direction = "lower"
+    pools_short_tests: bool = False
+    optimizer: str | None = None
+
+    @cached_property
+    def tests(self) -> list[Test]:
+        """All of them, the short ones too, from the shortest."""
+        about = self.activation, self.against, self.measure
+        tests = [test for test in all_tests() if (test.activation, test.against, test.measure) == about]
+        tests = [test for test in tests if test.setup and test.setup.kind in self.kinds and not test.remark]
+        tests = [test for test in tests if self.optimizer in (None, _setup(test).optimizer)]
+        return sorted(tests, key=lambda test: _setup(test).steps)
+
+    @property
+    def pooled_tests(self) -> list[Test]:
+        return [test for test in self.tests if test.is_long or self.pools_short_tests]
+
+    @cached_property
+    def estimate(self) -> Estimate:
+        return pool(self.pooled_tests)
+
+    @property
+    def n_in_favour(self) -> int:
+        return sum((test.estimate.mean < 0) == (self.better == "lower") for test in self.pooled_tests)
+
+    @property
+    def verdict(self) -> str:
+        if all(test.fails_control for test in self.pooled_tests):
+            return NO_VERDICT
+        n_pairs = sum(test.pairs for test in self.pooled_tests)
+        return in_words(ON_CLAIM[decide(self.estimate.interval(), n_pairs, Policy(better=self.better))])
+
+    def cell(self, estimate: Estimate | None = None) -> str:
+        """The pooled difference, or another, with its interval."""
+        estimate = estimate or self.estimate
+        digits = 1 if "score" in self.measure else 2 if "rank" in self.measure else 3
+        return with_interval(estimate.mean, estimate.interval(), digits, "+")
+
+
+def pool(tests: Sequence[Test]) -> Estimate:
+    """The mean difference over set-ups like these."""
+    units = [_merged(alike) for alike in grouped(tests, _unit).values()]
+    if len(units) == 1:
+        return units[0]
+    means, errors = np.array([(unit.mean, unit.error) for unit in units], dtype=float).T
+    scale = errors.mean()  # the library's tolerance is absolute, and suits numbers near 1
+    result = combine_effects(means / scale, (errors / scale) ** 2, method_re="iterated", use_t=True)
+    error = max(result.sd_eff_w_re, result.sd_eff_w_re_hksj)
+    return Estimate(float(scale * result.mean_effect_re), float(scale * error), len(units) - 1)
+
+
+def _unit(test: Test) -> object:
+    if not test.by_seed:
+        return test.source, test.model
+    setup = _setup(test)
+    return setup.layers, setup.width, setup.sequence_length, setup.optimizer, min(test.by_seed)
+
+
+def _merged(tests: Sequence[Test]) -> Estimate:
+    if len(tests) == 1:
+        return tests[0].estimate
+    by_seed = grouped((pair for test in tests for pair in test.by_seed.items()), lambda pair: pair[0])
+    return paired([fmean(difference for _, difference in pairs) for pairs in by_seed.values()])
+
+
+def _setup(test: Test) -> Setup:
+    assert test.setup is not None
+    return test.setup
+
+
+def _on_score(text: str, paper: str, activation: str, measure: str) -> Claim:
+    is_raft = activation == "raf"
+    rival, kinds = ("gelu", (BERT,)) if is_raft else ("swiglu", DECODERS)
+    return Claim(text, paper, activation, rival, measure, kinds, "higher")
+
+
+def _on_rank(activation: str, side: str) -> Claim:
+    text = f"{spelled(activation)}'s {side} matrices have a higher rank than GELU's"
+    return Claim(text, "higher", activation, "gelu", f"rank of the {side} matrices", better="higher")
+
+
+RAF_IN_BERTS = Claim("RAF gives a BERT a lower loss than GELU", "lower", "raf", "gelu", kinds=(BERT,))
+POLY_NORM = Claim("PolyNorm has a lower loss than SwiGLU", "−0.019", "poly_norm", "swiglu")
+POLY_RELU = Claim("PolyReLU has a lower loss than SwiGLU", "−0.012", "poly_relu", "swiglu")
+ON_GLUE = _on_score(
+    "RAF scores higher on GLUE with 100 examples", "+5.71", "raf", "mean score on 8 tasks, with 100 examples"
+)
+RAFT = [
+    RAF_IN_BERTS,
+    replace(ON_GLUE, pools_short_tests=True),  # one of its three tests is short, and the least favourable
+    _on_score("and with all examples", "not verified", "raf", f"mean {ON_TASKS_THAT_COUNT}, with all examples"),
+    _on_score("RAF scores higher on SQuAD", "+2.05", "raf", "score on squad, with all examples"),
+]
+POLYCOM = [
+    POLY_NORM,
+    POLY_RELU,
+    Claim("PolyNorm has a lower loss than GELU", "−0.037", "poly_norm", "gelu"),
+    Claim("PolyReLU has a lower loss than GELU", "−0.031", "poly_relu", "gelu"),
+    replace(POLY_NORM, text="PolyNorm beats SwiGLU in a mixture of experts", paper="−0.014", kinds=(MIXTURE,)),
+    replace(POLY_NORM, text="PolyNorm beats SwiGLU on other texts", paper="lower", measure="mean loss on 3 texts"),
+    Claim("PolyReLU of order 3 beats order 2", "chooses 3", "poly_relu", "poly_relu (order=2)"),
+    Claim("Its order 4 is worse than order 3", "chooses 3", "poly_relu (order=4)", "poly_relu", better="higher"),
+    _on_score("PolyNorm beats SwiGLU on SciQ", "+1.10", "poly_norm", "score on sciq"),
+    _on_score("PolyReLU beats SwiGLU on SciQ", "+1.50", "poly_relu", "score on sciq"),
+    _on_score("PolyNorm beats SwiGLU on ARC-Easy", "+3.07", "poly_norm", "score on arc_easy"),
+    _on_score("PolyReLU beats SwiGLU on ARC-Easy", "+0.92", "poly_relu", "score on arc_easy"),
+    _on_score("PolyNorm beats SwiGLU on PIQA", "+0.54", "poly_norm", "score on piqa"),
+    _on_score("PolyReLU beats SwiGLU on PIQA", "+1.68", "poly_relu", "score on piqa"),
+    _on_score("PolyNorm beats SwiGLU on a subset of LAMBADA", "no claim", "poly_norm", "score on lambada"),
+    _on_score("PolyReLU beats SwiGLU on a subset of LAMBADA", "no claim", "poly_relu", "score on lambada"),
+    *(_on_rank(name, side) for name in ("poly_norm", "poly_relu") for side in ("up", "down")),
+    replace(
+        POLY_NORM,
+        text="PolyNorm's layers are less similar than SwiGLU's",
+        paper="lower",
+        measure="similarity of layers",
+    ),
+]
+IN_DECODERS = [
+    Claim(spelled(f"{name} minus {rival}"), "", name, rival)
+    for name, rival in [
+        *((name, "gelu") for name in ("poly_norm", "raf", "swiglu")),
+        *(("poly_norm", rival) for rival in ("swiglu", "raf")),
+    ]
+]
+IN_FIGURE = {"RAF − GELU\nin BERTs": RAF_IN_BERTS, "PolyNorm\n− SwiGLU": POLY_NORM, "PolyReLU\n− SwiGLU": POLY_RELU}
+
+
+def tables() -> dict[str, str]:
+    """Each table without its first heading, by that heading."""
+    return {
+        "RAFT's claim": _verdicts(RAFT),
+        "PolyCom's claim": _verdicts(POLYCOM),
+        "in decoders, nats [95 %]": _by_optimizer(),
+        "shapes of": _shapes(),
+    }
+
+
+def _verdicts(claims: Sequence[Claim]) -> str:
+    lines = []
+    for claim in claims:
+        in_favour = f"{claim.n_in_favour} of {len(claim.pooled_tests)}"
+        sizes = value_range([_setup(test).parameters for test in claim.pooled_tests], millions).replace(" M to", " to")
+        lines.append([claim.text, claim.paper, claim.cell(), claim.verdict, in_favour, sizes])
+    return markdown(["the paper", "ours [95 %]", "verdict", "tests in favour", "parameters"], lines)
+
+
+def _by_optimizer() -> str:
+    lines = []
+    for claim in IN_DECODERS:
+        parts = [claim, replace(claim, optimizer="AdamW"), replace(claim, optimizer="Muon")]
+        cells = [f"{part.cell()}, {part.n_in_favour} of {len(part.pooled_tests)}" for part in parts]
+        lines.append([claim.text, *cells])
+    return markdown(["all long tests", "with AdamW", "with Muon"], lines)
+
+
+def _shapes() -> str:
+    lines = []
+    for test in all_tests():
+        if test.measure == SHAPES and test.is_long:
+            model = f"{_setup(test).kind} of {millions(_setup(test).parameters)}, `{test.source}`"
+            lines.append([spelled(test.activation), model, f"{100 * test.estimate.mean:.0f} %", f"{test.p_value:.2g}"])
+    return markdown(["in", "variance between the layers", "p"], lines)
+
+
+def evidence() -> list[Evidence]:
+    """What the README's figure shows, and what `make reproduce` holds a reader's runs against."""
+    panels = []
+    for title, claim in IN_FIGURE.items():
+        interval = claim.estimate.interval()
+        assert interval is not None
+        mean, low, high = (round(value, 5) for value in (claim.estimate.mean, *interval))
+        points = [Point(_setup(test).steps, round(test.estimate.mean, 4), test.is_long) for test in claim.tests]
+        family = "bert" if BERT in claim.kinds else "gpt"
+        panels.append(
+            Evidence(title, claim.activation, claim.against, family, mean, (low, high), claim.verdict, points)
+        )
+    return panels
+
+
+def evidence_json() -> str:
+    return "[\n" + ",\n".join(json.dumps(panel._asdict(), ensure_ascii=False) for panel in evidence()) + "\n]\n"
+
+
+def draw() -> None:
+    plot_evidence(evidence(), [], RESULTS.parents[1] / "images" / "evidence.svg")
+
+
+def page() -> str:
+    """docs/reference/tests.md."""
+    parts = [INTRODUCTION.format(count=len(all_tests()), tokens=LONG_TOKENS, steps=LONG_STEPS)]
+    claims = {(claim.activation, claim.against, claim.measure, claim.kinds): claim for claim in IN_DECODERS}
+    claims |= {(claim.activation, claim.against, claim.measure, claim.kinds): claim for claim in RAFT + POLYCOM}
+    for claim in claims.values():
+        if len(claim.pooled_tests) > 1:
+            parts += [f"## {claim.text}\n", f"Pooled: {claim.cell()}.\n", _tests_of(claim)]
+    return "\n".join(parts)
+
+
+def _tests_of(claim: Claim) -> str:
+    lines = []
+    for test in reversed(claim.tests):
+        setup, is_pooled = _setup(test), test in claim.pooled_tests
+        model = f"{setup.kind} of {millions(setup.parameters)}, {setup.optimizer}, {setup.start} start"
+        lengths = [f"{number:,g}" for number in (setup.steps, setup.tokens_a_parameter, setup.sequence_length)]
+        cell = f"**{claim.cell(test.estimate)}**" if is_pooled else claim.cell(test.estimate)
+        lines.append([cell, str(test.pairs), model, *lengths, f"`{test.source}`"])
+    headings = ["pairs", "model", "steps", "tokens a parameter", "sequences of", "source"]
+    return f"| difference [95 %] {markdown(headings, lines)}"
+
+
+INTRODUCTION = """# All our tests
+
+<!-- Written by `make docs` from the rows in docs/results/record/. Change scripts/pooled.py, not this page. -->
+
+[One file](../results/tests.csv) has all {count:,} tests, whichever way they fell. A test is one activation against \
+another, in one model and one measure, paired by seed. Its row has the set-up, the difference, its standard error and \
+the runs. This page lists those behind each verdict that rests on several.
+
+## How a verdict is drawn
+
+A test is *long* if it trains on at least {tokens} tokens a parameter, and for at least {steps:,} steps. A claim's \
+verdict comes from its long tests, which are bold below. On GLUE it comes from all three.
+
+Tests with the same model and seeds are first averaged into one unit, seed by seed. The units are then pooled with \
+random effects (Paule and Mandel, by statsmodels), and get a t-interval. A claim is *supported* or *refuted* if that \
+interval excludes zero.
+
+- **The set-ups are no random sample.** Optimiser, start, size and text change together, and some models recur. So an \
+interval describes models like ours, and is no forecast for another.
+- **We chose the rule for *long* after we knew the results.** Asking for only the tokens, or only for 2,800 steps, \
+changes none of the README's three findings.
+- **No interval is corrected** for the number of claims or tests. A study's own report corrects its tests together, \
+and so may have wider ones.
+- **Left out** are BERTs that [may stall](../results/raft.md#a-bert-that-stalls), and a few other tests whose row says \
+why. Runs that only tuned a rate or chose a recipe are no tests.
+- Of three small studies, only [the results](../results/record/without-runs.csv) are kept, and not their runs.
+
+A *quiet* start has output matrices of zero, and attention that prefers recent tokens. A *local* one is \
+[its counterpart in a BERT](../recipes.md#attention-that-starts-local). Losses are in nats, and scores in points. \
+Each source is [a study](studies.md), or a variant of one.
+"""

@@ -1,0 +1,61 @@
+"""The table of all our tests, the verdicts that are pooled from it, and the README's findings."""
+
+import re
+from dataclasses import replace
+
+import evidence
+import numpy as np
+import pooled
+import pytest
+from scipy import optimize
+from sources import SOURCES, setup_of
+from study_tables import RESULTS
+
+from actbench.analysis.estimates import paired
+from support.paths import ROOT
+
+pytestmark = pytest.mark.xdist_group("evidence")  # the table is computed once
+
+
+def made_up(first_seed, differences):
+    by_seed = dict(enumerate(differences, start=first_seed))
+    where = "study", "model", setup_of("femto/gpt-lasting"), "text"
+    return evidence.Test("raf", "gelu", evidence.LOSS, paired(differences), len(differences), *where, by_seed=by_seed)
+
+
+def test_pooling_is_that_of_paule_and_mandel():
+    noise = np.array([1, -1, 2, -2, 0.5, -0.5]) / 1000
+    tests = [made_up(10 * i, list(mean + i * noise)) for i, mean in enumerate([-0.02, -0.004, 0.003, -0.01], start=1)]
+    means, errors = np.array([(test.estimate.mean, test.estimate.error) for test in tests]).T
+
+    def excess(tau):
+        weights = 1 / (errors**2 + tau**2)
+        return weights @ (means - np.average(means, weights=weights)) ** 2 - (len(tests) - 1)
+
+    weights = 1 / (errors**2 + optimize.brentq(excess, 0, 1) ** 2)
+    estimate = pooled.pool(tests)
+    expected = np.average(means, weights=weights), weights.sum() ** -0.5, 3
+    assert (estimate.mean, estimate.error, estimate.degrees) == pytest.approx(expected, rel=1e-3)
+
+
+def test_a_repeat_on_the_same_seeds_adds_no_certainty():
+    test = made_up(0, [-0.01, -0.02, 0.0, -0.03, 0.01, -0.01])
+    assert pooled.pool([test, replace(test, source="another")]) == test.estimate
+
+
+@pytest.mark.slow
+def test_every_file_of_paired_runs_is_in_the_table():
+    in_table = {test.source for test in evidence.all_tests()} | {name for source in SOURCES for name in source.more}
+    files = {path.name.removesuffix("-runs.csv") for path in RESULTS.glob("*-runs.csv")}
+    one_activation = {"bert-pairs", "copying", "copying-apart", "polycom-instruments", "raft-instruments"}
+    others = {"ladder-rates", "polycom-rates", "exchange-check", "rebased", "raft-local-finetuning", "without"}
+    assert files - in_table == one_activation | others  # rates, unequal budgets, attention; the last two are read
+
+
+@pytest.mark.slow
+def test_the_readmes_findings_are_the_pooled_ones():
+    findings = re.findall(r"^- \*\*\[(?:RAF|Poly\w+)\].*", (ROOT / "README.md").read_text("utf-8"), re.MULTILINE)
+    for sentence, claim in zip(findings, pooled.IN_FIGURE.values(), strict=True):
+        assert re.findall(r"\d\.\d+", sentence) == [f"{abs(claim.estimate.mean):.3f}"]
+        assert ("no gain" in sentence) == (claim.verdict != "supported")
+        assert ("every long test" in sentence) == (claim.n_in_favour == len(claim.pooled_tests))

@@ -1,0 +1,101 @@
+"""What a study does with a user's own function and options: its ending, a rehearsal, and what it remembers."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from actbench.config.shipped import find_file
+from actbench.report.page import StudyText, write_report
+from actbench.study import Changes, load_study, open_study, run_study
+from actbench.study.reading.remembered import remember
+from support import fake_runs
+from support.commands import command
+from support.paths import ROOT
+from support.studies import Here, carry_out, experiment
+
+RUNS = Path("runs")
+
+
+@pytest.fixture(autouse=True)
+def _files(tiny_recipe, write):
+    tiny_recipe("bert", budget={"steps": 2})
+    write("def act(x):\n    return x.relu()\n", "monday.py")
+    write("def act(x):\n    return x.tanh()\n", "friday.py")
+
+
+def test_the_added_function_comes_before_the_papers_claim(study_file):
+    claim = {"text": "RAF wins.", "activation": "raf", "paper": -0.1}
+    claims = load_study(study_file(claim=claim, experiments=[experiment(seeds=range(6))])).study.all_claims
+    runs = fake_runs.pairs(RUNS) + fake_runs.over_seeds(RUNS, {"relu": [5.2 + noise for noise in fake_runs.NOISE]})
+    ending = write_report(Path("report"), StudyText("Title", "", claims, added=("relu",)), runs, "gelu").followed_by
+    assert [(row.values["claim"], row.values["paper"], row.values["verdict"]) for row in ending.rows] == [
+        ("1. relu beats gelu in the validation loss", None, "refuted"),
+        ("2. RAF wins.", "−0.1", "supported"),
+    ]
+    page, data = Path("report/report.html").read_text(), json.loads(Path("report/tables.json").read_text())
+    assert page.index("Claim: relu beats") < page.index("Claim: RAF wins")
+    assert [data["claim"]["activation"], data["added"][0]["activation"]] == ["raf", "relu"]
+
+
+def test_namesakes_are_told_apart_by_their_files_and_the_report_remembers_them(study_file):
+    path = study_file(experiments=[experiment(activations=["gelu"])])
+    changes = Changes(keys=("budget.steps=3",), activations=("monday.py:act", "friday.py:act"))
+    remember(changes, path, RUNS / "small")
+    ending = run_study(open_study(path, RUNS, changes=changes), Here(RUNS)).verdicts.to_text(200)
+    (monday,) = [run.name for run in RUNS.glob("*-act-*") if "relu" in next(run.glob("*.py")).read_text()]
+    rows = json.loads((RUNS / "small/tables.json").read_text())["tables"][0]["rows"]
+    (label,) = [row["activation"] for row in rows if monday in row["runs"]]
+    assert f"{label} is monday.py:act." in ending and "is friday.py:act." in ending
+
+    done = command("study", "report", path)
+    assert "3 finished runs" in done.stderr and "--set budget.steps=3 --add monday.py:act --add friday" in done.stderr
+    assert "0 finished" not in command("study", "status", path).stdout
+    command("study", "report", path, "--set", "budget.steps=4", check=2)
+
+
+def test_a_run_remembers_its_options_until_the_next_one(study_file, monkeypatch):
+    path = study_file(experiments=[experiment(activations=["gelu"])])
+    monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
+    command("study", "run", path, "--set", "budget.steps=3")
+    assert "as the study last ran: --set budget.steps=3" in command("study", "report", path).stderr
+    command("study", "run", path)
+    assert "last ran" not in command("study", "report", path).stderr
+
+
+def test_a_rehearsal_trains_the_first_seeds_and_the_whole_study_reuses_them(study_file, tmp_path):
+    path = study_file(experiments=[experiment(activations=["gelu"], seeds=[7, 3, 5])])
+    rehearsal, rest = Here(tmp_path / "runs"), Here(tmp_path / "runs")
+    assert json.loads(command("study", "plan", path, "--seeds", 2, "--json").stdout)["runs"] == 2
+    carry_out(path, rehearsal, seeds=2)
+    carry_out(path, rest)
+    assert [[task.recipe.seed for task in each.tasks] for each in (rehearsal, rest)] == [[7, 3], [5]]
+
+
+def test_a_plan_says_which_setting_has_a_finished_run_trained_again(study_file):
+    path = study_file(experiments=[experiment(activations=["gelu"])])
+    carry_out(path)
+    assert "trained again" not in command("study", "plan", path, "--add", "raf").stdout
+    text = command("study", "plan", path, "--add", "raf", "--set", "optimizer.activation.lr=0.02").stdout
+    assert "gelu is trained again, in 1 run: the finished ones have another optimizer.activation.lr." in text
+    assert "gelu has no coefficients" in text and "raf is trained again" not in text
+    assert "no coefficients" not in command("study", "plan", path, "--set", "optimizer.lr=0.02").stdout
+
+
+def test_a_text_goes_by_its_name_unless_another_has_that_too():
+    parents = fake_runs.pairs(RUNS)
+    texts = ["data/corpora/news.txt", "a/valid.txt", "b/valid.tokens"]
+    runs = [fake_runs.perplexity(RUNS, parent, text) for parent in parents for text in texts]
+    ending = write_report(Path("report"), StudyText("Title", ""), parents + runs, "gelu")
+    assert {row.cells[1] for row in ending.rows} >= {"loss on news", "loss on a/valid.txt", "loss on b/valid.tokens"}
+
+
+def test_a_study_in_the_record_is_found_by_its_name_and_by_its_released_path():
+    file = ROOT / "recipes/studies/record/league.yaml"
+    for name in (
+        "league",
+        "recipes/studies/league.yaml",
+        "recipes/studies/record/league.yaml",
+        file.parents[1] / file.name,
+    ):
+        assert find_file(name).samefile(file), name
