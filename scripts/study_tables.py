@@ -34,7 +34,7 @@ def results_of(follow_ups: pd.DataFrame, quantity: str = "score") -> Results:
     rows = follow_ups if "seed" in follow_ups else follow_ups.assign(seed=0)  # an evaluation has none
     results: dict[str, dict[tuple[int, int], float]] = {}
     for (task, *seeds), value in rows.groupby(["task", "pretraining_seed", "seed"])[quantity].mean().items():
-        results.setdefault(task, {})[tuple(seeds)] = 100 * value if quantity == "score" else value  # type: ignore[index]
+        results.setdefault(task, {})[tuple(seeds)] = 100 * value if quantity == "score" else value
     return results
 
 
