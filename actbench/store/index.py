@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 from actbench.errors import BadInput
 from actbench.store.atomic import replacing
@@ -32,15 +32,6 @@ READ_ERRORS = (BadInput, KeyError, TypeError, ValueError, AttributeError)  # wha
 
 
 Values = dict[str, object]  # by the keys that a user may type
-
-
-class _Cached(NamedTuple):
-    """What the index holds of a run; see IndexRow."""
-
-    stamp: str
-    columns: Values
-    results: Values
-    recipe: Values
 
 
 @dataclass(frozen=True)
@@ -85,19 +76,19 @@ class IndexRow:
 
 def records(root: Path) -> tuple[list[IndexRow], dict[str, str]]:
     """Returns the runs under `root`, sorted by name, and an error message per unreadable run."""
-    known = _load(root / INDEX)
+    known = _load(root)
     table: list[IndexRow] = []
     damaged: dict[str, str] = {}
     for name, stamp in _stamps(root):
         row = known.get(name)
         if row is None or row.stamp != stamp:
             try:
-                row = _Cached(stamp, *read_row(Run(root / name)))
+                row = IndexRow(root, name, stamp, *read_row(Run(root / name)))
             except READ_ERRORS as error:
                 if _stamp(f"{root}/{name}/run.json") is not None:  # else it was removed at this moment
                     damaged[name] = str(error) if isinstance(error, BadInput) else f"damaged: {error!r}"
                 continue
-        table.append(IndexRow(root, name, *row))
+        table.append(row)
     if {record.id: record.stamp for record in table} != {name: row.stamp for name, row in known.items()}:
         _save(root / INDEX, table)
     return table, damaged
@@ -167,10 +158,10 @@ def _stamp(path: str) -> str | None:
     return f"{state.st_mtime_ns}.{state.st_size}.{state.st_ino}"
 
 
-def _load(path: Path) -> dict[str, _Cached]:
+def _load(root: Path) -> dict[str, IndexRow]:
     """Returns the cached rows by run; none where the index cannot be trusted."""
     try:
-        header, _, body = path.read_bytes().partition(b"\n")
+        header, _, body = (root / INDEX).read_bytes().partition(b"\n")
         if header != _header(body):
             return {}
         recipes, rows = json.loads(body)
@@ -178,7 +169,7 @@ def _load(path: Path) -> dict[str, _Cached]:
         return {}
     cached = {}
     for stamp, columns, results, recipe_number in rows:
-        cached[columns["run"]] = _Cached(stamp, columns, results, recipes[recipe_number])
+        cached[columns["run"]] = IndexRow(root, columns["run"], stamp, columns, results, recipes[recipe_number])
     return cached
 
 
