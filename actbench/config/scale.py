@@ -8,19 +8,17 @@ from __future__ import annotations
 import functools
 import json
 import math
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from actbench.activations import code_hash, create, get
 from actbench.activations.arguments import is_block, per_layer
 from actbench.activations.constructor import is_gated, suitable_width
-from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection, MatchedScale
-from actbench.config.placement import POOLER, with_layer_specs, written_placement
+from actbench.config.model import ActivationSpec, BertSection, GptSection, MatchedScale
+from actbench.config.placement import POOLER, Spec, with_layer_specs, written_placement
 
 if TYPE_CHECKING:
     from actbench.activations import Activation
     from actbench.activations.scale import Match
-
-Spec = TypeVar("Spec", ActivationSpec, ActivationOverride)
 
 
 def with_matched_scales(model: BertSection | GptSection) -> BertSection | GptSection:

@@ -24,7 +24,7 @@ from actbench.activations.options import create_with
 from actbench.config.model import ActivationOverride
 from actbench.config.placement import POOLER, Spec, placement, with_layer_specs
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
-from actbench.errors import BadInput, Problem
+from actbench.errors import BadInput, Problem, rewriting_problems
 from actbench.nn.block import make_feed_forward
 from actbench.nn.custom_block import CustomBlock
 from actbench.nn.moe.experts import ExpertLinear
@@ -56,11 +56,9 @@ def _widths(config: BertSection | GptSection, classes: tuple[type, ...]) -> dict
     by_slot = {}
     for slot, spec in placement(config).items():
         key = "pooler" if slot == POOLER else spec.model_dump_json()
-        try:
-            if key not in known:
+        if key not in known:
+            with rewriting_problems(functools.partial(_in_slot, slot=slot)):
                 known[key] = _tested_width(config, spec, slot)
-        except BadInput as error:
-            raise BadInput([_in_slot(problem, slot) for problem in error.problems]) from None
         by_slot[slot] = known[key]
     return by_slot
 

@@ -12,8 +12,6 @@ from actbench.errors import BadInput, Problem
 from actbench.verdict.runs import LoggedRun
 from actbench.verdict.screening import counted
 
-Better = Direction
-
 LOWER = {"loss", "bpb", "bpc", "nll", "ppl", "perplexity", "error", "wer", "mse", "mae", "time", "runtime", "seconds"}
 HIGHER = {"acc", "accuracy", "f1", "score", "core", "hellaswag", "bleu", "auc", "reward", "correlation", "match"}
 
@@ -30,7 +28,7 @@ class Comparison:
     p: float | None = None  # this and the interval are corrected for all comparisons
     interval: Interval | None = None
 
-    def verdict(self, better: Better) -> Verdict:
+    def verdict(self, better: Direction) -> Verdict:
         """Unlike `try`, this has no margin, and two seeds will do: large runs are few, and small gains matter."""
         varying_seeds = min(len(self.runs), len(self.baseline_runs)) if self.interval else 1
         policy = Policy(fewest_seeds=2, better=better)
@@ -46,7 +44,7 @@ class Comparison:
         return fmean(times) / fmean(baseline_times)
 
 
-def direction(metric: str) -> Better:
+def direction(metric: str) -> Direction:
     """Which values of a metric are better. Raises BadInput unless its name tells."""
     words = set(metric.split("_"))
     if bool(words & LOWER) == bool(words & HIGHER):

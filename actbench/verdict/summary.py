@@ -8,11 +8,11 @@ from typing import Any
 
 from actbench.activations.spelling import spelt_as
 from actbench.analysis.cohorts import grouped
-from actbench.analysis.verdicts import ENOUGH_PAIRS, LIMIT, in_words
+from actbench.analysis.verdicts import ENOUGH_PAIRS, LIMIT, Direction, in_words
 from actbench.errors import MAX_FILE_PROBLEMS, BadInput, Problem, nearest
 from actbench.report.numbers import fixed, join, p_value, value_range, with_interval
 from actbench.report.tables.table import Table, number, text
-from actbench.verdict.comparison import Better, Comparison, by_seed, compare, direction
+from actbench.verdict.comparison import Comparison, by_seed, compare, direction
 from actbench.verdict.logs import read_folders
 from actbench.verdict.names import DEFAULT_METRICS, TRAINING_LOSSES, canonical
 from actbench.verdict.runs import LoggedRun, show_label
@@ -35,7 +35,7 @@ class Summary:
     """All runs that were read, and the comparisons of those that count."""
 
     metric: str
-    better: Better
+    better: Direction
     baseline: str
     runs: list[LoggedRun]
     comparisons: list[Comparison]
@@ -165,7 +165,7 @@ class Summary:
 
 
 def summarise(
-    paths: Sequence[Path], *, baseline: str | None, metric: str | None, better: Better | None, by: str | None
+    paths: Sequence[Path], *, baseline: str | None, metric: str | None, better: Direction | None, by: str | None
 ) -> Summary:
     """Reads one table, or the logs of each variant, and tests the runs. Raises BadInput if none can be compared."""
     is_one_folder = len(paths) == 1 and paths[0].is_dir()

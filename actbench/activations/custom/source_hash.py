@@ -32,7 +32,8 @@ def definition_hash(code: bytes, name: str) -> str:
     if statements is None:
         return hashlib.sha256(code).hexdigest()
     nodes = _walk(statements)
-    ignored = DISPLAY_ONLY - _attributes_read(nodes)
+    read = {node.attr for node in nodes if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load)}
+    ignored = DISPLAY_ONLY - read
     statements = [statement for statement in statements if not _sets(statement, ignored, ast.Attribute)]
     used = _used_statements(statements, _starting_names(name, statements, nodes))
     for node in nodes:
@@ -48,10 +49,6 @@ def _parse(code: bytes) -> list[ast.stmt] | None:
         return [statement for statement in ast.parse(code).body if not _is_main_guard(statement)]
     except (SyntaxError, ValueError):  # corrupted, or written for a later version of Python
         return None
-
-
-def _attributes_read(nodes: list[ast.AST]) -> set[str]:
-    return {node.attr for node in nodes if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load)}
 
 
 def _starting_names(name: str, statements: list[ast.stmt], nodes: list[ast.AST]) -> set[str]:
@@ -86,8 +83,7 @@ def _used_statements(statements: list[ast.stmt], starting_names: set[str]) -> li
         if not new:
             return [statements[i] for i in sorted(used)]
         used |= new
-        for i in new:
-            names |= _names(statements[i])
+        names |= _all_names(statements[i] for i in new)
 
 
 def _with_side_effects(statements: list[ast.stmt], used: set[int]) -> set[int]:
@@ -233,10 +229,6 @@ def _bound_names(statement: ast.stmt) -> set[str]:
     if isinstance(statement, ast.Import | ast.ImportFrom):
         return {alias.asname or alias.name.partition(".")[0] for alias in statement.names if alias.name != "*"}
     return _all_names(_targets(statement))
-
-
-def _names(node: ast.AST) -> set[str]:
-    return {part.id for part in ast.walk(node) if isinstance(part, ast.Name)}
 
 
 def _serialised(node: Any) -> Any:

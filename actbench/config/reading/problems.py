@@ -13,7 +13,7 @@ from actbench.activations.constructor import is_gated
 from actbench.config.model import MAX_LAYERS, ActivationOverride, ActivationSpec, Selector
 from actbench.config.placement import POOLER, selected_slots, slot_names
 from actbench.config.reading.yaml_source import Source, children
-from actbench.errors import MAX_PROBLEMS, BadInput, Problem, closest
+from actbench.errors import MAX_PROBLEMS, BadInput, Problem, closest, did_you_mean
 
 TAGS = ("family", "source", "finetune", "eval", "analyze")  # the discriminator keys of unions
 
@@ -75,8 +75,7 @@ def _message(details: Any) -> str:
 
 def _nearest_literal(details: Any) -> str:
     quoted = details["ctx"]["expected"].replace(" or ", ",").split(",")  # from "'a', 'b' or 'c'"
-    close = closest(str(details.get("input")), [word.strip(" '") for word in quoted])
-    return f"did you mean '{close}'?" if close else ""
+    return did_you_mean(str(details.get("input")), [word.strip(" '") for word in quoted])
 
 
 def _data_path(loc: tuple[int | str, ...], data: Any, *, ends_in_key: bool) -> Key:

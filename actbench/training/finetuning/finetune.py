@@ -78,16 +78,15 @@ def _finetune(plan: FinetunePlan, hardware: Hardware) -> str:
             loop.train(checkpoint.read_if_usable(writer, as_started) if has_checkpoint else None)
 
     try:
-        summary = plan.write_once(train).summary
+        run = plan.write_once(train)
+        headline = run.summary["headline"]
     except RunFailed as error:
         return f"failed: {error}"
     except BadInput as error:
         if plan.run.status in ("running", "finished"):  # another process had the lock
             return str(error)
         raise
-    headline = summary["headline"]
-    is_constant = any(summary.get("constant_answer", {}).values())
-    remark = " (the same answer to every example)" if is_constant else ""
+    remark = " (the same answer to every example)" if run.answers_constantly else ""
     return f"{headline['metric']} {headline['value']:.4f}{remark}"
 
 

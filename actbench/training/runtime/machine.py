@@ -169,8 +169,7 @@ def peak_memory_bytes(device: str) -> int:
         import torch
 
         return int(torch.cuda.max_memory_allocated())
-    lines = STATUS.read_text().splitlines() if STATUS.exists() else []
-    for line in lines:
+    for line in _text(STATUS).splitlines():
         if line.startswith("VmHWM:"):  # ru_maxrss would include the memory of the process that started this one
             return int(line.split()[1]) * 1024
     unit = 1 if sys.platform == "darwin" else 1024
