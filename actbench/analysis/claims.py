@@ -313,10 +313,8 @@ def _tests(claim: Claim, family: Family) -> dict[Comparison, Test]:
 def _estimate(claim: Claim, comparison: Comparison) -> Estimate:
     """Returns the difference, counted from the claim's margin if the claim is about the comparison."""
     estimate = comparison.difference.estimate if comparison.difference else Estimate(0.0)
-    return from_margin(claim, estimate) if claim.is_about(comparison) else estimate
-
-
-def from_margin(claim: Claim, estimate: Estimate) -> Estimate:
+    if not claim.is_about(comparison):
+        return estimate
     threshold = claim.margin if claim.expected_direction == "higher" else -claim.margin
     return replace(estimate, mean=estimate.mean - threshold)
 

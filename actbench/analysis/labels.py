@@ -44,19 +44,14 @@ def activation_label(model: BertSection | GptSection, extra: Sequence[str] = ())
     return f"{name} ({', '.join(parts)})" if parts else name
 
 
-def with_code_hash(label: str, code_hash: str) -> str:
-    """Returns "mine #1a2b": the label of one of several activations that have the same name, but other code."""
-    return f"{label} #{code_hash[:4]}"
-
-
 def unique_labels(labelled: Collection[tuple[str, str]]) -> dict[tuple[str, str], str]:
     """For each pair of a label and a hash of its code, returns the label, with the hash if others have that label too.
 
-    A built-in activation has the empty hash, and keeps its label.
+    That gives "mine #1a2b". A built-in activation has the empty hash, and keeps its label.
     """
     uses = Counter(label for label, _ in set(labelled))
     return {
-        (label, code_hash): with_code_hash(label, code_hash) if code_hash and uses[label] > 1 else label
+        (label, code_hash): f"{label} #{code_hash[:4]}" if code_hash and uses[label] > 1 else label
         for label, code_hash in labelled
     }
 

@@ -95,7 +95,7 @@ def run(
         if mode == _mode_of_steps(machine):
             for family, name in product(FAMILIES, names_in_model):
                 jobs[f"{name} in a {family} step"] = partial(_measure_step, family, name, sequences, mode, rounds)
-        cells = results.measure(jobs, _summary)
+        cells = results.measure(jobs, lambda cell: "time {time}, memory {memory}".format_map(_row(cell)))
         results.data["cells"] += cells
         results.table(f"Activations, {mode}", [_row(cell) for cell in cells], LEGEND, section=f"activations {mode}")
     return results
@@ -262,7 +262,3 @@ def _row(cell: Json) -> dict[str, str]:
     for cost in _missed_targets(cell):
         row[cost] += " ✗"
     return row
-
-
-def _summary(cell: Json) -> str:
-    return "time {time}, memory {memory}".format_map(_row(cell))

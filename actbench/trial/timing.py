@@ -81,7 +81,9 @@ def fitted_to_minutes(trial: Trial, machine: Machine) -> Trial:
     spent_s = time.perf_counter() - began
     if replace(trial, minutes=None, steps=MIN_STEPS).has_exchange_rate:
         timed = [*timed, *_shorter_baselines(timed)]
-    steps = steps_that_fit(timed, trial.seeds, machine.jobs, minutes, spent_s, _validations(trial))
+    has_interval = trial.keeps_validation_interval or trial.sets("validation.every_steps")
+    validations = None if has_interval else VALIDATIONS
+    steps = steps_that_fit(timed, trial.seeds, machine.jobs, minutes, spent_s, validations)
     return replace(trial, minutes=None, steps=steps)
 
 
@@ -117,11 +119,6 @@ def _shorter_baselines(timed: Timed) -> Timed:
     by_model = grouped(timed, lambda each: each[0].name)
     baselines = [of_model[0] for of_model in by_model.values()]  # a study begins with its baseline
     return [(recipe, SHORTER * seconds) for recipe, seconds in baselines]
-
-
-def _validations(trial: Trial) -> int | None:
-    """How often a run validates whatever its length; None if it does so every so many steps."""
-    return None if trial.keeps_validation_interval or trial.sets("validation.every_steps") else VALIDATIONS
 
 
 def _validation_steps(recipe: Recipe) -> float:

@@ -82,14 +82,10 @@ def gradients_of(function: Callable[..., Tensor], module: nn.Module, inputs: Seq
     inputs = [x.detach().requires_grad_() for x in inputs]
     leaves = leaves_of(module, inputs)
     output = function(*map(torch.clone, inputs))  # it may overwrite them
-    gradients = torch.autograd.grad(_loss(output), list(leaves.values()), materialize_grads=True)
+    weights = torch.cos(torch.arange(output.numel(), dtype=torch.float64)).to(output.dtype)  # each is different
+    loss = (output * weights.view_as(output)).sum()
+    gradients = torch.autograd.grad(loss, list(leaves.values()), materialize_grads=True)
     return dict(zip(leaves, gradients, strict=True))
-
-
-def _loss(output: Tensor) -> Tensor:
-    """A weighted sum with a different weight for every element."""
-    weights = torch.cos(torch.arange(output.numel(), dtype=torch.float64)).to(output.dtype)
-    return (output * weights.view_as(output)).sum()
 
 
 def within(limit: float, values: dict[str, Tensor], expected: dict[str, Tensor], reference: str) -> float:

@@ -6,6 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import islice, product
 from pathlib import Path
 
@@ -184,12 +185,8 @@ def _text_hashes(paths: list[Path]) -> dict[Path, str]:
     counts = Counter(hashes.values())
     for path in paths:
         if counts[hashes[path]] > 1:
-            hashes[path] = _whole_text_hash(path)
+            hashes[path] = cache.memoized([file_sha256(path), "text"], partial(_text_hash, path, n_blocks=None))
     return hashes
-
-
-def _whole_text_hash(path: Path) -> str:
-    return cache.memoized([file_sha256(path), "text"], lambda: _text_hash(path, n_blocks=None))
 
 
 def _text_hash(path: Path, n_blocks: int | None) -> str:

@@ -127,7 +127,8 @@ def load_requests(name: str, data: Path, limit: int | None, *, alone: bool = Fal
         "of": full_size,
         "subset": full_size is None or len(items) < full_size,
     }
-    metric = MAIN_METRICS.get(published_name) or _stated_metric(settings)
+    stated_metric = str(settings.get("primary_metric") or "acc")
+    metric = MAIN_METRICS.get(published_name) or METRIC_NAMES.get(stated_metric, stated_metric)
     if all(len(item.requests) == 1 for item in items):
         if "validation" in sizes:  # all but LAMBADA are multiple choice
             raise BadInput(Problem(f"{name} needs a row for each choice, and its items have one", str(folder)))
@@ -147,12 +148,6 @@ def _published_name(name: str, settings: dict[str, Any]) -> str:
         if spelling in MAIN_METRICS:
             return spelling
     return name
-
-
-def _stated_metric(settings: dict[str, Any]) -> str:
-    """Returns the main metric that the requests come with, by its name here if it has one."""
-    stated = str(settings.get("primary_metric") or "acc")
-    return METRIC_NAMES.get(stated, stated)
 
 
 def _full_size(n_written: int, sizes: dict[str, int], settings: dict[str, Any]) -> int | None:

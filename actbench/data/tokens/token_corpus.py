@@ -3,7 +3,6 @@
 import math
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple
 
 import numpy as np
 from tokenizers import Tokenizer, models
@@ -25,13 +24,6 @@ from actbench.errors import BadInput, Problem
 from actbench.messages import log, muted
 
 DECODED_AT_ONCE = 1 << 16  # ids
-
-
-class Splits(NamedTuple):
-    """The ids to train on and to validate on."""
-
-    train: FileTokens
-    validation: FileTokens
 
 
 def has_token_files(corpus: FilesCorpus) -> bool:
@@ -62,16 +54,19 @@ def checked_files(source: Source, tokenizer: Tokenizer, hint: str) -> list[Token
     return files
 
 
-def split_tokens(source: Source, files: Sequence[TokenFile], fraction: float) -> Splits:
-    """Holds out the files named for validation; without any, the last `fraction` of the ids, as nanoGPT does."""
+def split_tokens(source: Source, files: Sequence[TokenFile], fraction: float) -> tuple[FileTokens, FileTokens]:
+    """Returns the ids to train on and to validate on.
+
+    Holds out the files named for validation; without any, the last `fraction` of the ids, as nanoGPT does.
+    """
     if source.held_out:
         held_out = [files[number] for number in source.held_out]
         others = [file for number, file in enumerate(files) if number not in source.held_out]
-        return Splits(FileTokens.of(others), FileTokens.of(held_out))
+        return FileTokens.of(others), FileTokens.of(held_out)
     _warn_of_unnamed_validation(source.token_files[0])
     tokens = FileTokens.of(files)
     n_train = len(tokens) - math.ceil(fraction * len(tokens))
-    return Splits(tokens[:n_train], tokens[n_train:])
+    return tokens[:n_train], tokens[n_train:]
 
 
 def _warn_of_unnamed_validation(path: Path) -> None:

@@ -72,7 +72,6 @@ class World:
         If it raises, the others exit silently with the same code.
         """
         result = None
-        code = 0
         if self.is_rank_zero:
             try:
                 result = work()
