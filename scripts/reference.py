@@ -147,7 +147,7 @@ def _option(parameter: Any, context: typer.Context) -> str:
 def _keys_page(title: str, lead: str, sections: dict[str, type[BaseModel]], guide: str) -> list[str]:
     parts = [f"# {title}", GENERATED, lead]
     for heading, section in sections.items():
-        table = re.sub(r"\]\(([\w-]+\.md)?(#[\w-]+)?\)", lambda link: _link(link[1], link[2], guide), _keys(section))
+        table = re.sub(r"\]\(([\w/-]+\.md)?(#[\w-]+)?\)", lambda link: _link(link[1], link[2], guide), _keys(section))
         parts += [f"## {heading}", table]
     return parts
 

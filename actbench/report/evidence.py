@@ -9,7 +9,7 @@ from pydantic import TypeAdapter
 
 from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.estimates import Interval
-from actbench.report.numbers import with_interval
+from actbench.report.numbers import fixed
 from actbench.report.spelling import spelled
 from actbench.report.tables.table import Table, number, text
 
@@ -63,13 +63,13 @@ def evidence_table(family: Family) -> Table:
     rows, n_tests = [], 0
     for evidence in our_evidence():
         for comparison in filter(evidence.is_tested_by, family.pretraining):
-            if comparison.difference and not comparison.is_first_look:
-                yours = comparison.difference
+            yours = comparison.difference
+            if yours and yours.mean is not None and not comparison.is_first_look:
                 rows.append(
                     {
                         "difference": f"{spelled(evidence.activation)}−{spelled(evidence.against)}",
-                        "yours": with_interval(yours.mean, yours.interval, DIGITS, "+"),
-                        "ours": with_interval(evidence.mean, evidence.interval, DIGITS, "+"),
+                        "yours": _cell(yours.mean, yours.interval),
+                        "ours": _cell(evidence.mean, evidence.interval),
                         "verdict": evidence.verdict,
                         "runs": comparison.variant.ids,
                     }
@@ -78,3 +78,9 @@ def evidence_table(family: Family) -> Table:
     columns = [text("difference"), number("your runs", "yours"), number("all our long tests", "ours")]
     title = "Your runs beside ours: loss in nats [95 %]; below zero is better"
     return Table.of("evidence", title, [*columns, text("our verdict", "verdict")], rows, [NOTE.format(tests=n_tests)])
+
+
+def _cell(mean: float, interval: Interval | None) -> str:
+    """Always with the same digits, so that a row fits a terminal."""
+    show = fixed(DIGITS, "+")
+    return show(mean) if interval is None else f"{show(mean)} [{show(interval[0])}, {show(interval[1])}]"

@@ -27,14 +27,12 @@ from actbench.training.activation_record import Gradients, gradients
 from actbench.training.divergence import watch_finite
 from actbench.training.module import RecipeModule
 from actbench.training.runtime.compiler_guard import CompilerGuard
-from actbench.training.runtime.distributed import (
-    average_unsharded_gradients,
-)
+from actbench.training.runtime.distributed import average_unsharded_gradients
 from actbench.training.runtime.hardware import Hardware
 from actbench.training.runtime.loggers import Logger, enabled_loggers, log_row, open_loggers
 from actbench.training.runtime.machine import use_huge_pages
 from actbench.training.runtime.signals import Stop, stoppable
-from actbench.training.trainer.module import TrainingModule as TrainingModule  # released here
+from actbench.training.trainer.module import TrainingModule as TrainingModule  # users' scripts import it from here
 
 
 class Loop(ABC):
@@ -68,7 +66,8 @@ class Loop(ABC):
         self.sparse = [part.weight for part in self.model.modules() if isinstance(part, nn.Embedding) and part.sparse]
         self.step, self.seconds = 0, 0.0  # of training, without validation
         self.start_up = 0.0  # seconds of each process's first step, which compiles; excluded from the budget
-        self.pending_validation: Gradients | None = None  # the coefficients' gradients, while a validation is pending
+        # Set while a validation is due. It holds the gradients of the activations' coefficients, which that records.
+        self.pending_validation: Gradients | None = None
 
     @abstractmethod
     def describe(self) -> None:
@@ -161,11 +160,14 @@ class Loop(ABC):
                 self.save()
 
     def compute_gradients(self, batches: list[Batch]) -> list[Batch]:
-        """Computes the gradients of a step from its micro-batches, and returns the batch of each pass."""
-        # The compiler starts anew with other pieces, other inputs, or more groups of parameters that learn.
+        """Calls `forward_backward`, uncompiled if the compiler fails. Returns the batch of each forward pass.
+
+        These are the micro-batches. Pre-training overrides this, to split each into `pieces` if memory runs out.
+        """
+        # The compiler starts anew with other pieces, other names of inputs, or more groups of parameters that learn.
         n_learning = sum(group["params"][0].requires_grad for group in self.optimizer.param_groups)
-        graph = (self.module.pieces, list(batches[0]), n_learning)
-        self.compiler.run_step(partial(self.forward_backward, batches), graph, self.step)
+        graph_key = (self.module.pieces, list(batches[0].keys()), n_learning)
+        self.compiler.run_step(partial(self.forward_backward, batches), graph_key, self.step)
         return batches
 
     @property
@@ -177,6 +179,7 @@ class Loop(ABC):
         """Accumulates the gradients of the micro-batches of this step."""
         wrapped = self.compiler.wrapped  # the module, within what Fabric needs for several processes
         first = self._first_pass
+        # In a mixture of experts, the loss of each part of a batch may depend on the experts' load in all its parts.
         splits_experts_batch = self.module.pieces > 1 and getattr(self.recipe.model, "moe", None)
         if self.recipe.looks_ahead or splits_experts_batch:
             with self.fabric.autocast():
@@ -215,7 +218,7 @@ class Loop(ABC):
         return replace(hardware, compiled=False, compile_failed=True) if self.compiler.has_failed else hardware
 
     def _record_hardware(self) -> None:
-        """Corrects run.json. A checkpoint first gives up its hash of that file, so that a crash loses nothing."""
+        """Corrects run.json. A checkpoint refuses a changed run.json, so it is first saved without that file's hash."""
         if self.world.on_rank_zero(self.writer.checkpoint.exists):
             self.save(unsealed=["run.json"])
         record = self.writer.folder / "run.json"

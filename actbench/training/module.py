@@ -7,6 +7,9 @@
 
 The commands call these from loop.py. For Lightning's Trainer, `TrainingModule` in trainer/module.py adds the hooks
 that call them.
+
+The calls for *whitening* do nothing unless a recipe asks for it, or swaps an activation into a trained model. They
+rescale the steps of that activation's coefficients: see activations/whitening.py.
 """
 
 import math
@@ -90,10 +93,10 @@ class RecipeModule(pl.LightningModule):
         return total
 
     def clip(self, optimizer: Optimizer) -> Tensor | None:
-        """Clips the step's gradients. Returns the weights' norm before that, or None if a gradient is not finite."""
+        """Clips the gradients. Returns the norm of the weights' gradient before that; None if any is not finite."""
         whiten_gradients(optimizer)
         limit = self.recipe.optimizer.clip_norm or float("inf")
-        norms = [clip_gradients(part, limit) for part in self._clipped_together]
+        norms = [clip_gradients(part, limit) for part in self._clipped_together]  # the weights come first
         return norms[0] if all(math.isfinite(norm) for norm in norms) else None
 
     def take_step(self, optimizer: Optimizer) -> None:

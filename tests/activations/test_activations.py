@@ -95,9 +95,9 @@ def test_all_can_be_built_on_the_meta_device():
         with torch.device("meta"):
             activation = create(name, width=WIDTH)
         assert all(parameter.is_meta for parameter in activation.parameters())
-        activation.to_empty(device="cpu").load_state_dict(create(name).state_dict())
+        activation.to_empty(device="cpu").load_state_dict(create(name, width=WIDTH).state_dict())
         inputs = inputs_of(name, 3, WIDTH)
-        assert torch.equal(activation(*inputs), create(name)(*inputs)), name
+        assert torch.equal(activation(*inputs), create(name, width=WIDTH)(*inputs)), name
 
 
 @pytest.mark.parametrize(("sharing", "last_group"), [("channel", [7]), (2, [4, 5, 6, 7])])

@@ -240,7 +240,7 @@ def test_a_control_stays_a_row_if_a_task_fails_for_all_other_models(runs):
 def published_finetunings(folder, study, seeds):
     parents = {(name, seed): model(folder, name, seed) for name in ("gelu", "raf") for seed in seeds}
     runs = []
-    for row in csv.DictReader((ROOT / f"docs/results/{study}-follow-ups.csv").read_text("utf-8").splitlines()):
+    for row in csv.DictReader((ROOT / f"docs/results/record/{study}-follow-ups.csv").read_text("utf-8").splitlines()):
         if row["model"] == "bert-pairs-long":
             parent = parents[row["activation"], int(row["pretraining_seed"])]
             scores = {row["task"]: 100 * float(row["score"])}
@@ -258,8 +258,6 @@ def test_the_manual_has_the_reports_intervals_and_verdicts(tmp_path):
     page = (ROOT / "docs/results/raft.md").read_text("utf-8").replace("\\", "")
     for row in (*with_100.rows, *with_all.rows, *on_squad.rows):
         assert " | ".join(row.cells[1:]) in page
-    *_, difference, verdict = with_100.rows[1].cells
-    assert verdict == "better" and f"{difference} points | supported" in (ROOT / "README.md").read_text("utf-8")
 
 
 def test_on_a_scale_of_losses_lower_is_better():

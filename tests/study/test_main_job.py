@@ -102,7 +102,7 @@ def test_the_ending_says_how_much_of_the_early_lead_is_left_and_doubts_only_the_
     tables = [event for event in job.events if not isinstance(event, int)]
     screen = " ".join("".join(table.to_text() for table in (*tables, job.outcome.verdicts)).split())
     measured = "raf leads gelu by 0.040 nats after 10 steps. After 40 steps, 5 % [−32, 25] of that lead is left."
-    assert screen.count(measured) == 1 and f"Claim 1: In bert-findings, {measured}" in screen
+    assert screen.count(measured) == 1 and f"In bert-findings, {measured}" in screen.partition("Your runs beside")[2]
     assert screen.count("head start") == 1 and "Claims 3 and 4: A lead may be a head start" in screen
     assert "of that lead is left" in (job.report / "report.md").read_text("utf-8").partition("# Appendix")[0]
 

@@ -60,6 +60,7 @@ Finite = Annotated[float, Field(allow_inf_nan=False)]
 DEFAULT_INIT = "gelu"
 PUBLISHED = str(Path(__file__).with_name("published.json"))  # initial values by function, for the default options
 NOISE = 0.1  # version D's coefficients are multiplied by a number from [1 - NOISE, 1 + NOISE]
+CONSTANT_TERMS = {"A": 1.0, "B": 0.0, "D": 0.0, "N": 1.0}  # of the polynomial in the denominator; C learns its own
 SAFE_DEGREE = 7  # up to this degree, powers of any fp16 value stay far below fp32's maximum
 FORMULA = r"\frac{\sum_{i=0}^{m} a_i x^i}{%s}"
 DENOMINATORS: dict[Version, str] = {
@@ -184,7 +185,7 @@ class RAF(Rational):
 
     def _inner(self, b: Sequence[Tensor]) -> Sequence[Tensor | float]:
         """The polynomial that the denominator is made of: in |x| for version A, in x for the others."""
-        return b if self.version == "C" else (float(self.version in "AN"), *b)
+        return b if self.version == "C" else (CONSTANT_TERMS[self.version], *b)
 
     @property
     def _offset(self) -> float:

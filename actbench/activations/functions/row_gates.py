@@ -8,7 +8,7 @@ from pydantic import Field, PositiveFloat
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from actbench.activations.base import Activation, ElementwiseActivation
+from actbench.activations.base import Activation
 from actbench.activations.functions.poly_norm import polynomial_of_norms
 from actbench.activations.functions.row_norm import Eps, RowNorm
 from actbench.activations.plain_code import Code, powers, weighted_sum
@@ -18,7 +18,7 @@ NORM = r"n(u) = \frac{u}{\sqrt{\overline{u^2} + \epsilon}}"
 
 
 @register("bitnet_glu")
-class BitNetGLU(ElementwiseActivation):
+class BitNetGLU(Activation):
     """The gate of BitNet: a value gated by ReLU², then normalised over its row, with a learned gain for each unit."""
 
     spelling = "BitNet-GLU"
@@ -29,9 +29,9 @@ class BitNetGLU(ElementwiseActivation):
     whole_row = True
 
     def __init__(self, eps: Eps = 1e-5, width: int | None = None):
-        super().__init__("layer" if width is None else "channel", width)
+        super().__init__()
         self.norm = RowNorm(eps=eps, width=width)
-        self.weight = self.coefficient(1.0)
+        self.weight = nn.Parameter(torch.ones(width or ()))  # outside a block, one gain serves for all units
 
     def compute(self, gate: Tensor, value: Tensor) -> Tensor:
         return self.weight * self.norm.compute(gate.relu().square() * value)

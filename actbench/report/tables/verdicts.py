@@ -98,6 +98,9 @@ def verdicts_table(
     for comparison, of_activation in worth.items():
         notes.append(worth_sentence(f"In {comparison.cohort.name}, {comparison.variant.label}", of_activation))
     differences = Table.of("verdicts", TITLE, columns, rows, notes)
+    if evidence and evidence.rows:  # what has become of an early lead then stays on the last screen, with that table
+        evidence = replace(evidence, notes=(*(note for claim in claims for note in claim.courses), *evidence.notes))
+        claims = [replace(claim, courses=()) for claim in claims]
     tables = [differences, *suite_tables(family), claims_table(claims, is_last=is_last)]
     tables = [table for table in tables if table.rows]
     if note and tables:

@@ -1,4 +1,6 @@
-"""What the local launcher's processes do: one task, or several runs in turn that share their compiled code."""
+"""What the local launcher's processes do. Compiling a small model takes as long as training it, so one process trains
+an activation's six seeds in turn and compiles once. Any other task, such as a fine-tuning, gets a process of its own.
+"""
 
 import gc
 import multiprocessing
