@@ -49,10 +49,10 @@ docs: $(TOOLS)  ## Write the manual's reference and tables of results, and build
 	$(BIN)/python scripts/generate.py
 	$(BIN)/python scripts/build_site.py site
 
-test: $(TOOLS)  ## Run the tests
+test: $(TOOLS)  ## Run the quick tests: about four minutes on two cores
 	$(BIN)/python -m pytest -m 'not slow and not gpu'
 
-test-slow: $(TOOLS)  ## Run the other tests: Slurm, Ray, a browser, compiled kernels, scale, and every command of the manual
+test-slow: $(TOOLS)  ## Run the other tests, in about an hour: whole trials, Slurm, Ray, a browser, the manual
 	$(BIN)/python -m pytest -m 'slow and not gpu'
 
 test-gpu: $(TOOLS)  ## Run the tests that need an NVIDIA GPU

@@ -27,14 +27,6 @@ signal.signal(signal.SIGINT, signal.default_int_handler)  # `make test &` has it
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # as `nohup make test` has this one
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items):
-    """Gives a file's tests to one worker, so that the runs which they share are trained once."""
-    for item in items:
-        if not item.get_closest_marker("xdist_group") and not item.get_closest_marker("slow"):
-            item.add_marker(pytest.mark.xdist_group(item.path.stem))
-
-
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item):
     """Drawing takes most of a report's time. So its figures stay blank, unless the test is `slow` or for `figures`."""

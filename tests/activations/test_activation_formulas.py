@@ -224,5 +224,6 @@ os._exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) if child else 0)
 """
 
 
+@pytest.mark.slow
 def test_poly_norm_normalises_a_dtensor_row_as_a_whole(tmp_path):
     subprocess.run([sys.executable, "-c", TWO_RANKS, tmp_path / "rendezvous"], check=True, timeout=100)

@@ -34,6 +34,7 @@ def test_it_passes_activations_check(name, options):
     assert verdicts == {**dict.fromkeys(EAGER_CHECKS, "pass"), "infinity": "note"}
 
 
+@pytest.mark.slow
 def test_all_trace_without_a_graph_break():
     modules = [create(name, width=WIDTH, **options) for name, options in VARIANTS]
 
@@ -70,6 +71,7 @@ def test_cpp_kernels_match_eager_mode_and_save_no_boolean_mask():
     assert_same_when_compiled(modules, x)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "function",
     [lambda x: x.mul_(2), lambda x: x * 2 if x.sum().item() > 0 else x, lambda x: x * float(x.detach().numpy().max())],

@@ -104,6 +104,7 @@ def test_a_filter_does_not_mistake_parentheses_for_another_name(tmp_path):
     assert "model.activation.order=2" in refusal(actbench.runs, "activation!='poly_norm(order=2)'", tmp_path)
 
 
+@pytest.mark.slow
 def test_commands_pass_a_required_option_on(write, capsys, tmp_path, monkeypatch):
     def printed(command, *arguments, **options):
         command(*arguments, **options, as_json=True)

@@ -168,6 +168,7 @@ def test_gelu_is_fitted_closely_and_without_a_bump_outside(version):
     assert np.abs(np.diff(y) / np.diff(x)).max() < 2.1
 
 
+@pytest.mark.slow
 def test_known_best_approximations_are_reached():
     assert fit(lambda x: x**3, "N", (2, 1), (-1, 1)).max_error == pytest.approx(0.25, rel=1e-4)  # x^3 - T_3 / 4
     modulus = 0.0085014847  # Varga, Ruttan & Carpenter 1993, Math. USSR Sbornik 74

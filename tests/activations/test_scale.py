@@ -170,6 +170,7 @@ def test_a_run_that_goes_on_from_a_matched_one_keeps_its_constants(tiny_recipe):
     assert child.model.activation == parent.recipe.model.activation and "another activation" not in str(messages)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["silu", "swiglu"])
 def test_a_run_records_its_constants_and_is_loaded_drawn_exported_and_paired_with_them(tiny_recipe, tmp_path, name):
     recipe = tiny_recipe("gpt", budget={"steps": 2}, model={"init_std": 0.1})

@@ -17,6 +17,7 @@ def test_welchs_test_is_scipys(n, m):
     assert estimate.interval() == pytest.approx(tuple(expected.confidence_interval()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("n_variants", "noise", "gain", "low", "high"),
     [(1, 1, 0, 0, 0.05), (5, 1, 0, 0, 0.05), (5, 3, 0, 0.02, 0.07), (1, 1, 3, 0.3, 1)],

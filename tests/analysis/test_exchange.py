@@ -52,6 +52,7 @@ def test_the_worth_never_contradicts_the_corrected_verdict():
     assert verdicts >= {"more", "not shown"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("truth", [0.85, 1.0, 1.1, 1.25])
 def test_it_pays_is_rarely_wrong(truth):
     """The loss is a power of the tokens, as scaling laws have it, and so not the straight line that is assumed."""

@@ -33,6 +33,7 @@ def notes_on(root, early, late, seeds=6, early_steps=5, early_layers=1):
     return " ".join(length_notes(family.all))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("early", "late", "seeds", "words"),
     [

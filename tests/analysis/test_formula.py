@@ -65,6 +65,7 @@ def layer(function, rows, slot="layers.0"):
 ROWS = torch.randn(64, 32, generator=torch.Generator().manual_seed(0))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "expression"),
     [
@@ -77,6 +78,7 @@ def test_a_function_of_a_family_is_found_again(function, expression):
     assert best.expression == expression and best.error < 1e-5 < second.error
 
 
+@pytest.mark.slow
 def test_the_fit_follows_the_inputs_that_the_layer_gets():
     def function(x):
         return torch.where(x.abs() < 1, x**3 + x**2, x.sign())
@@ -98,6 +100,7 @@ def trained(tiny_recipe, write):
     return lambda activation, *changes: train(recipe, f"model.activation={activation}", *changes).id
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["raf", "poly_norm_glu"])
 def test_exact_equals_the_first_runs_layers_and_the_last_line_trains(trained, name, monkeypatch):
     first, second = (trained(f"{{name: {name}}}", f"seed={seed}") for seed in (3, 7))
@@ -121,6 +124,7 @@ def test_exact_equals_the_first_runs_layers_and_the_last_line_trains(trained, na
     assert "this model has more: use simple" in command(*words, "--set", "model.n_layers=3", check=2).stderr
 
 
+@pytest.mark.slow
 def test_what_cannot_be_done_gets_one_line(trained, write):
     def formula(*words, check=0):
         done = command("activations", "formula", *words, check=check)
@@ -155,6 +159,7 @@ class Capped(Bent):
 """
 
 
+@pytest.mark.slow
 def test_ones_own_function_gets_a_simple_form_unless_it_bends_the_value_too(trained, write):
     write(OWN, "own.py")
     runs = [trained("{name: own.py:Bent}", f"optimizer.lr={lr}") for lr in (0.01, 0.02)]

@@ -29,6 +29,7 @@ def test_scale_and_offset_are_no_shape():
     assert effect.share < 0.2 and effect.p_value > 0.05
 
 
+@pytest.mark.slow
 def test_the_orders_of_a_deep_model_are_sampled():
     assert layer_effect(of_six_seeds(*[X, X**2] * 6)).p_value < 0.001
     assert layer_effect(of_six_seeds(*[X] * 12)).p_value > 0.05

@@ -98,6 +98,7 @@ def test_the_reports_table_names_damaged_runs_and_other_thread_counts(tmp_path):
     assert "differ in number of threads" in " ".join(table.notes)
 
 
+@pytest.mark.slow
 def test_the_command_needs_a_pair_and_writes_figure_table_and_json(tmp_path, gelu, capsys):
     assert "no runs to compare with gelu" in refusal(compare, runs=tmp_path)
     run_with(tmp_path, "raf", 0, 1.5)

@@ -35,6 +35,7 @@ def coverage(seeds, studies=2000, gain=0.5):
     return 100 * covered / studies
 
 
+@pytest.mark.slow
 def test_the_interval_keeps_its_coverage_only_if_each_pair_has_its_own_draws():
     shared = [(seed, draw) for seed in range(6) for draw in range(3)]
     own = [(seed, 1000 * seed + draw) for seed, draw in shared]

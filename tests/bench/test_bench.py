@@ -80,6 +80,7 @@ def test_tensors_saved_for_the_backward_pass_count_as_memory():
     assert comparison.candidate.memory_bytes == 6 * size, "four outputs and two gradients"
 
 
+@pytest.mark.slow
 def test_two_processes_take_turns(tmp_path):
     both = [("support.bench_sides:work", {"log": tmp_path / "log", "name": name}) for name in "ab"]
     a, b = harness.take_turns_in_processes(*both, rounds=2, steps=2)
@@ -110,6 +111,7 @@ def test_a_peers_target_counts_only_on_the_processor_that_it_was_set_for(monkeyp
     assert ("✗" in peers._row(result)["times faster"]) == (met is False)
 
 
+@pytest.mark.slow
 def test_a_process_that_fails_says_why():
     for function, fails, reason in (
         ("support.bench_sides:work", "error", "ArithmeticError: no steps"),
@@ -148,6 +150,7 @@ def test_a_failure_stops_no_other_measurement_and_a_page_keeps_its_text(tmp_path
     assert "| raf |" in page and "\nold\n" not in page
 
 
+@pytest.mark.slow
 def test_benchmarks_share_a_page_as_in_make_bench(tmp_path):
     bench("activations poly_norm --peers --shapes 8x16 --rounds 2 --modes eager -o page.md")
     first = (tmp_path / "page.md").read_text()
@@ -178,6 +181,7 @@ def test_bad_input_is_refused_before_anything_is_measured(tmp_path, command, mes
     assert message in refusal(bench, command)
 
 
+@pytest.mark.slow
 def test_a_steps_phases_and_kernels_make_up_its_time(tiny_recipe):
     data = bench(f"step -r {tiny_recipe('bert', batch={'accumulate': 2})} --steps 3 --peak 100")
     phases, memory = [data["seconds"][name] for name in (*training_step.PHASES, "rest")], data["memory_bytes"]
@@ -195,6 +199,7 @@ def test_exponents_and_lines_are_those_of_the_points():
     assert growth.linear_fit(points, "n") == pytest.approx({"fixed": 3, "each": 2, "worst": 0}, abs=1e-9)
 
 
+@pytest.mark.slow
 def test_growth_of_steps_texts_and_studies_is_measured(monkeypatch, tmp_path):
     monkeypatch.setitem(growth.AXES, "width", (32, 64))
     monkeypatch.setattr(growth, "BASE", {"width": 32, "depth": 1, "length": 16, "batch": 2, "vocabulary": 300})
@@ -210,6 +215,7 @@ def test_growth_of_steps_texts_and_studies_is_measured(monkeypatch, tmp_path):
     assert [point["seconds"] for point in data["studies"]["listed"]] == [2, 4]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "key", "tolerance"),
     [
@@ -262,6 +268,7 @@ def test_the_large_comparison_asks_for_gpt2_smalls_size_and_runs_only_when_named
     assert sum(parameter.numel() for parameter in model.parameters()) == 124_439_808
 
 
+@pytest.mark.slow
 def test_a_step_without_an_optimisation_has_the_same_loss(monkeypatch):
     monkeypatch.setattr("actbench.bench.optimisations.small_recipe", partial(training_step.small_recipe, dropout=0.0))
     names = "loss-by-parts masked-only dropout-by-hash attention-written-out experts-sorted fused-adamw"

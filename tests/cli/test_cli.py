@@ -67,6 +67,7 @@ def test_an_option_is_taken_by_either_of_its_names(names):
     assert tried >= set(names)
 
 
+@pytest.mark.slow
 def test_no_help_imports_anything_heavy():
     """The help of the command, of its groups and of every subcommand, one after the other in one process."""
     calls = {path[:length] for path, _ in subcommands() for length in range(len(path) + 1)}
@@ -94,11 +95,13 @@ def test_every_help_has_an_example_that_names_real_options():
         assert {word for word in example if word.startswith("-")} <= known, example
 
 
+@pytest.mark.slow
 def test_python_dash_m_is_the_same_command(actbench):
     done = subprocess.run([sys.executable, "-m", "actbench", "--version"], capture_output=True, text=True, check=True)
     assert done.stdout == actbench("--version", check=0).stdout == f"actbench {__version__}\n"
 
 
+@pytest.mark.slow
 def test_bad_input_ends_with_2_and_makes_nothing(actbench, tmp_path, monkeypatch):
     monkeypatch.setenv("ACTBENCH_CACHE", str(tmp_path / "cache"))
     for words, expected in (
@@ -139,6 +142,7 @@ def test_seeds_are_numbers_and_ranges_each_once():
             parse_seeds(seeds)
 
 
+@pytest.mark.slow
 def test_json_is_one_object_on_stdout(actbench, tmp_path):
     shown = only_object(actbench("recipe", "show", NANO, "--json", check=0).stdout)
     assert shown.pop("size")["vocabulary"] == 1024
@@ -168,6 +172,7 @@ def test_what_recipe_show_prints_is_the_same_recipe(actbench, tmp_path):
     assert actbench("recipe", "show", copy, check=0).stdout == shown
 
 
+@pytest.mark.slow
 def test_recipes_that_come_with_actbench_have_names_in_every_folder(actbench, tmp_path):
     names = only_object(actbench("recipe", "list", "--json", check=0).stdout)
     assert len(names["recipes"]) + len(names["studies"]) == len(list((ROOT / "recipes").rglob("*.yaml")))
@@ -183,6 +188,7 @@ def test_recipes_that_come_with_actbench_have_names_in_every_folder(actbench, tm
     assert (recipe["name"], recipe["seed"]) == ("bert-nano", 7)
 
 
+@pytest.mark.slow
 def test_what_init_writes_runs(actbench, corpus_file, tmp_path):
     written = only_object(actbench("init", "new", "--json", check=0).stdout)["files"]
     assert "new/study.yaml: exists already" in actbench("init", "new", check=2).stderr
@@ -196,6 +202,7 @@ def test_what_init_writes_runs(actbench, corpus_file, tmp_path):
     assert "12 runs" in actbench("study", "plan", "study.yaml", check=0).stdout
 
 
+@pytest.mark.slow
 def test_a_shell_completes_subcommands_and_options(installed):
     for words, expected in {"actbench runs co": "compare", "actbench runs list --des": "--descending"}.items():
         shell = {"_ACTBENCH_COMPLETE": "complete_bash", "COMP_WORDS": words, "COMP_CWORD": str(words.count(" "))}

@@ -23,4 +23,4 @@ def test_pretrain_finetune_eval_and_plot(actbench, tiny_recipe, tmp_path):
 
     result("plot", "activations", "tiny-bert-raf-s0", "-o", "raf.svg")
     figure = (tmp_path / "raf.svg").read_text("utf-8")
-    assert "layer 0" in figure and "layer 1" in figure
+    assert "Layer 1" in figure and "Layer 2" in figure

@@ -2,9 +2,12 @@
 
 import json
 
+import pytest
+
 from support.commands import command
 
 
+@pytest.mark.slow
 def test_a_glob_works_again_once_it_matches_an_evaluation(tiny_recipe, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     command("pretrain", "--recipe", tiny_recipe("gpt"))

@@ -31,6 +31,7 @@ def test_a_message_repeats_no_long_text():
 NAME = "−é\x1b]0;title\x07\x9b2J"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("encoding", "shown_as"), [("utf-8", "−é�]0;title��2J"), ("ascii", "-??]0;title??2J")])
 def test_a_name_is_shown_in_every_encoding_and_steers_no_terminal(installed, tmp_path, encoding, shown_as):
     run = fake_runs.pretrain(tmp_path / "runs", name=NAME)

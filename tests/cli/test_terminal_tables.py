@@ -54,11 +54,13 @@ def runs(tmp_path_factory):
     return root
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("words", ["recipe list", "recipe list --all", "activations list"])
 def test_lists(shown, words):
     shown(*words.split())
 
 
+@pytest.mark.slow
 def test_tables_of_stored_runs(shown, runs):
     gelu, raf = (fake_runs.pretrain(runs.parent / "two", name, name=LONG, layers=1) for name in ("gelu", "raf"))
     identity = {"numerator": [0, 1, 0, 0, 0, 0], "denominator": [0] * 4}
@@ -80,6 +82,7 @@ def test_facts_wrap_between_words_and_a_path_stays_whole(runs):
     assert [line.split() for line in screen.splitlines() if len(line) > 80] == [["platform", "x" * 90]]
 
 
+@pytest.mark.slow
 def test_tables_of_a_decoder(shown, decoder, tmp_path):
     run = shutil.copytree(decoder.folder, tmp_path / "runs" / decoder.id)
     assert "byte" in shown("eval", "perplexity", run)
@@ -91,6 +94,7 @@ def test_tables_of_a_decoder(shown, decoder, tmp_path):
     shown("data", "list")
 
 
+@pytest.mark.slow
 def test_tables_of_an_encoder(shown, encoder, tmp_path):
     run, glue = shutil.copytree(encoder.folder, tmp_path / "runs" / encoder.id), nli_files.mnli(tmp_path / "GLUE")
     shown("finetune", "glue", "--from", run, "--tasks", "mnli", "--data", glue, "--set", "epochs=1", "--keep-weights")
@@ -100,6 +104,7 @@ def test_tables_of_an_encoder(shown, encoder, tmp_path):
     shown("activations", "formula", run)
 
 
+@pytest.mark.slow
 def test_tables_of_logs_fits_and_benchmarks(shown, tmp_path):
     trainer_logs.write_examples(tmp_path)
     shown("verdict", "logs/relu2", (tmp_path / "logs/mine").rename(tmp_path / "logs" / LONG))
@@ -107,6 +112,7 @@ def test_tables_of_logs_fits_and_benchmarks(shown, tmp_path):
     shown("bench", "activations", "relu", "--modes", "eager", "--dtypes", "fp32", "--shapes", "8x8", "--rounds", 2)
 
 
+@pytest.mark.slow
 def test_tables_of_a_study_and_a_trial(shown, study_file, tiny_recipe, monkeypatch):
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
     monkeypatch.setattr("actbench.report.sections.Contents.sections", lambda *_: [])

@@ -45,6 +45,7 @@ def test_a_shipped_recipe_loads_and_survives_a_dump(path, write):
     assert recipe.total_steps and load_recipe(write(dump(recipe))) == recipe
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", STUDIES, ids=lambda path: f"{path.parent.name}/{path.name}")
 def test_a_shipped_study_resolves_to_distinct_runs(path):
     if "recipe: hf:" in path.read_text():  # resolving it needs the hub
@@ -54,6 +55,7 @@ def test_a_shipped_study_resolves_to_distinct_runs(path):
     assert len(set(identities)) == len(identities) > 1
 
 
+@pytest.mark.slow
 def test_shipped_studies_have_distinct_report_folders_but_for_the_main_job():
     names = [read_chain(path).data["name"] for path in STUDIES if path.stem != "findings"]
     assert len(set(names)) == len(names)
@@ -91,6 +93,7 @@ def test_rafts_nano_recipe_differs_from_the_papers_only_in_sizes_and_positions()
     assert differing_keys(nano, paper) <= {*SIZES, "model.positions"} and paper.model.ffn_in_std == "matched"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted({path.name for path in PROTOCOLS}))
 def test_rafts_nano_protocols_differ_from_the_papers_only_in_sizes(name):
     nano, paper = (study(RAFT / size / name) for size in ("nano", "paper"))

@@ -44,6 +44,7 @@ def test_a_download_with_another_hash_is_not_kept(published, tmp_path, capsys):
     assert not (tmp_path / "books").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [FIRST, "notes.txt"])
 def test_another_text_in_the_folder_is_named_and_left_alone(published, tmp_path, capsys, name):
     assert books.main(["mine"]) == 0

@@ -85,6 +85,7 @@ def test_parts_are_packed_as_each_alone(mixed):
     assert [part["splits"] for part in data.facts["parts"]] == [part.facts["splits"] for part in alone]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "warning"),
     [

@@ -58,6 +58,7 @@ def test_a_finished_run_is_found_after_a_package_was_upgraded(install, tiny_reci
         assert not plan(change).folder.exists(), change
 
 
+@pytest.mark.slow
 def test_a_study_keeps_its_runs_on_an_old_text_until_they_would_meet_new_ones(install, tiny_recipe, study_file):
     tiny_recipe("gpt", budget={"steps": 1})
     axes = {"corpus": [{"source": "builtin"}]}
@@ -107,6 +108,7 @@ def test_a_text_of_an_earlier_release_is_taken_over(install):
         cache.remove(cache.root() / "builtin/text")
 
 
+@pytest.mark.slow
 def test_it_reads_as_english_without_repeats_and_is_the_same_in_another_process():
     text = "\n\n".join(islice(builtin.documents(), 200))
     code = "import itertools, json; from actbench.data.corpus.builtin import documents\n"

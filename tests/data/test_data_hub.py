@@ -16,6 +16,8 @@ from actbench.errors import BadInput
 from support.hub_stand_in import COMMIT, REPO, HubStandIn, client_environment
 from support.studies import planned
 
+pytestmark = pytest.mark.slow
+
 # The hub's client reads its address when it is imported, so it runs in another process, which answers line by line.
 CLIENT = """
 import json, os, sys, time

@@ -94,6 +94,7 @@ def test_the_tokens_of_a_text_never_change():
     assert hashes == [["98baecf238b7", "68db0f0e55bd"], ["b9ad122b0379", "5b83a4ad06bc"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a.txt", "a.jsonl"])
 def test_memory_does_not_grow_with_the_text(monkeypatch, name):
     """Memory is constant in a document's length and in new words, and grows by a few bytes per document."""
@@ -150,6 +151,7 @@ CORPORA = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CORPORA)
 @pytest.mark.parametrize("section", [TRAINED, LOADED], ids=["trained", "loaded"])
 def test_the_held_out_share_is_near_the_fraction_and_no_text_is_lost_or_in_both_splits(name, section):
@@ -189,6 +191,7 @@ def test_no_more_is_read_than_max_tokens_needs(monkeypatch, section):
     assert len(n_read) < 250
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("books", [1, 3, 20])
 def test_with_max_tokens_the_fraction_is_held_out_and_unseen_by_the_tokenizer(seen, books):
     section = TokenizerSection(vocab_size=500)
@@ -222,6 +225,7 @@ def test_a_bad_share_unknown_tokens_and_lost_capitals_are_reported_once():
         assert sum(warning in message for message in messages) == 1
 
 
+@pytest.mark.slow
 def test_a_large_vocabulary_has_tokens_of_four_bytes():
     data = pack(corpus_of(["w69999", "w0 w69999", "w69999 w1"]), wordpiece(*(f"w{n}" for n in range(70_000))))
     assert data.train.dtype == np.uint32 and 70_004 in data.train
@@ -271,6 +275,7 @@ def test_a_full_disk_is_reported_and_finished_shards_stay(monkeypatch):
     assert {path.suffix for path in pack(corpus).tokenizer_file.parents[1].iterdir()} == {".lock", ""}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["000001.text", "000001.index", "000001.json", "000001.*.tokens", "tokenizer.json"])
 def test_damage_to_an_unfinished_entry_changes_no_token(monkeypatch, name):
     whole = pack(corpus := corpus_of(LINES), TRAINED)
@@ -294,6 +299,7 @@ prepare(FilesCorpus(source="files", files=["a.jsonl"]), TokenizerSection(file="e
 """
 
 
+@pytest.mark.slow
 def test_two_processes_that_wait_for_an_entry_pack_it_once():
     cache.remove(folder := pack(corpus_of(LINES)).tokenizer_file.parent)
     with FileLock(folder.with_suffix(".lock")):
@@ -305,6 +311,7 @@ def test_two_processes_that_wait_for_an_entry_pack_it_once():
     assert [process.returncode for process in both] == [0, 0]
 
 
+@pytest.mark.slow
 def test_processes_and_shards_change_nothing(monkeypatch):
     parallel = pack(corpus_of(LINES), jobs=2)
     expected = files_of(parallel)
@@ -325,6 +332,7 @@ packing.prepare(FilesCorpus(source="files", files=["a.jsonl"]), TokenizerSection
 """
 
 
+@pytest.mark.slow
 def test_a_killed_command_leaves_no_process_and_resumes_from_its_shards(monkeypatch):
     corpus = corpus_of(LINES)
     with subprocess.Popen([sys.executable, "-c", PACK_AND_STALL], stdout=subprocess.PIPE) as process:
@@ -343,6 +351,7 @@ def test_a_killed_command_leaves_no_process_and_resumes_from_its_shards(monkeypa
     assert files_of(pack(corpus)) == resumed
 
 
+@pytest.mark.slow
 def test_the_commands_pack_list_and_remove_what_training_finds(actbench, tiny_recipe):
     def data(*arguments):
         return json.loads(actbench("data", *arguments, "--json", check=0).stdout)

@@ -47,6 +47,7 @@ def test_wordpiece_has_berts_special_tokens_and_no_others():
     assert train("wordpiece", TEXTS, lowercase=False).encode("The").tokens == ["The"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("size", "others", "known"),
     [
@@ -135,6 +136,7 @@ def test_an_unusable_file_is_named(tmp_path):
         assert problem.startswith(str(path)) and message in problem
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(st.lists(st.sampled_from([*ODD, *"ab1 \n\t\r\v.,'\"-_", "’", "ß", "漢", "[SEP]"]) | st.text(), max_size=30))
 @pytest.mark.parametrize("kind", TOKENIZERS)
@@ -148,6 +150,7 @@ def test_words_and_blocks_have_the_tokens_of_the_whole_text(kind, parts):
         assert b"".join(encoder.document(filter(None, parts))) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tokenizer", TOKENIZERS.values(), ids=TOKENIZERS)
 def test_every_kind_of_character_is_on_the_right_side_of_a_cut(tokenizer):
     """All of Unicode's separators, controls, marks, punctuation and symbols, and the first letters."""

@@ -35,6 +35,7 @@ def pack(file, kind="byte_bpe", **keys):
     return packing.prepare(corpus, TokenizerSection(kind=kind, vocab_size=300), 0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["byte_bpe", "wordpiece"])
 def test_joined_stories_give_the_split_tokenizer_and_tokens_of_separate_ones(write, monkeypatch, kind):
     monkeypatch.setattr(documents, "BLOCK", 50)

@@ -95,6 +95,7 @@ def test_a_line_of_500_mb_is_never_in_memory(name, result, megabytes):
     assert result in said and int(used) < megabytes
 
 
+@pytest.mark.slow
 def test_a_text_with_nothing_but_punctuation_between_its_words_is_tokenised_in_parts():
     text = "1234\uff0c" * 1_000_000
     parts = list(cut_between_words([text]))

@@ -193,6 +193,7 @@ def learnable(path, labels=tuple(WORDS)):
     return path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("labels", [tuple(WORDS), (1990.5, 2000.0, 2020.0)], ids=["classes", "score"])
 def test_predictions_tests_and_exports_keep_the_labels(bert, tmp_path, labels):
     table, runs = learnable(tmp_path / "notes.csv", labels), tmp_path / "runs"
@@ -229,6 +230,7 @@ def test_a_table_in_a_folder_of_glue_is_not_called_glue(bert, tmp_path):
     assert "--kind" in command("finetune", "table", "--kind", "scores", *options, check=2).stderr
 
 
+@pytest.mark.slow
 def test_a_study_fine_tunes_on_a_table_and_reports_it_by_its_name(tmp_path, corpus_file):
     write_recipe(tmp_path, corpus_file, budget={"steps": 1})
     table = learnable(tmp_path / "notes.csv")

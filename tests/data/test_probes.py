@@ -33,6 +33,7 @@ def words(examples):
     return {word for e in examples for text in (e.text_a, e.text_b or "") for word in text.split()}
 
 
+@pytest.mark.slow
 def test_the_tasks_say_that_they_stand_in_and_their_examples_never_change():
     assert all(data.task.stand_in and data.facts["source"].startswith("stand-in") for data in built(INVENTED).values())
     digests = [digest(data.train)[:8] for data in built(INVENTED).values()]
@@ -40,6 +41,7 @@ def test_the_tasks_say_that_they_stand_in_and_their_examples_never_change():
     assert built(INVENTED) == build_probes([*reversed(INVENTED), *INVENTED]), "whatever the order of the texts"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", TASKS)
 def test_labels_are_balanced_and_no_passage_is_in_both_splits(name):
     data, passages = built(tuple(topics.values()))[name], []  # Python's reference: prose among code
@@ -60,6 +62,7 @@ def test_no_document_is_in_both_splits_and_a_large_one_does_not_upset_the_divisi
     assert 0.2 < len(dev) / (len(train) + len(dev)) < 0.31
 
 
+@pytest.mark.slow
 def test_swapped_words_are_at_most_three_apart_and_shuffled_passages_keep_their_words():
     tasks, distances = built(INVENTED), set()
     texts = [text.split() for e in tasks["probe_order"].train for text in (e.text_a, e.text_b)]

@@ -98,6 +98,7 @@ def test_a_broken_file_is_reported_with_the_place(tmp_path):
         assert expected in refusal(load_squad, "squad", write(tmp_path, train=content, dev=file_of([GOOD], TEXT)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "version", "score"), [("squad", "1.1", squad_v1), ("squad_v2", "2.0", squad_v2)])
 def test_it_learns_to_answer_and_the_scores_are_those_of_the_prediction_file(encoder, tmp_path, name, version, score):
     data = load_squad(name, made_up(tmp_path / "data", version, train=80))

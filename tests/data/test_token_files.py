@@ -167,6 +167,7 @@ def test_the_unigram_loss_of_large_files_is_that_of_an_evenly_spaced_sample(reci
     assert 0 < abs(unigram_loss(planned) - exact) < 0.02
 
 
+@pytest.mark.slow
 def test_memory_does_not_grow_with_the_files(recipe, monkeypatch):
     monkeypatch.setattr(token_files, "READ_AT_ONCE", 1 << 14)
     monkeypatch.setattr("actbench.training.results.COUNTED_AT_ONCE", 1 << 14)
@@ -185,6 +186,7 @@ def test_memory_does_not_grow_with_the_files(recipe, monkeypatch):
     assert peak(3000) < peak(300) + 1_000_000
 
 
+@pytest.mark.slow
 def test_such_a_run_resumes_and_is_measured_and_generates(recipe, tmp_path):
     settings = yaml.safe_load(recipe.read_text())
     settings["budget"]["steps"], settings["validation"]["sets"] = 60, {"own": "data/val.bin"}

@@ -111,6 +111,7 @@ def test_the_activations_of_experts_are_one_slot_weighted_by_rows():
     assert 0 < facts["dead_share"] == pytest.approx(sum(rows) / facts["rows"])
 
 
+@pytest.mark.slow
 def test_a_study_analyses_its_models_once_and_reports_means_over_layers_and_seeds(study_file, tiny_recipe, tmp_path):
     tiny_recipe("gpt", budget={"steps": 2})
     follow_ups = [{"analyze": "rank"}, {"analyze": "activity", "sequences": 4}]

@@ -68,6 +68,7 @@ def test_what_cannot_be_measured_leaves_no_run_and_stops_no_other(decoder, tmp_p
     assert "not a pre-training run" in refusal(plan_perplexity, held_out, None, tmp_path)
 
 
+@pytest.mark.slow
 def test_a_failed_evaluation_is_a_run_that_the_report_names(study_file, tiny_recipe, tmp_path, monkeypatch):
     def broken(run):
         model = load(run)

@@ -55,6 +55,7 @@ def test_snli_is_scored_without_unlabelled_rows_and_agrees_with_a_submission(tun
     assert result["scores"]["test"] == {"accuracy": pytest.approx(correct / 7)}
 
 
+@pytest.mark.slow
 def test_unsuitable_runs_tests_and_folders_are_refused(tuned, encoder, glue, tmp_path):
     snli, questions = glue / "MNLI" / "dev_matched.tsv", squad_files.made_up(tmp_path) / "dev-v1.1.json"
     for run, test, file, expected in (
@@ -69,6 +70,7 @@ def test_unsuitable_runs_tests_and_folders_are_refused(tuned, encoder, glue, tmp
     assert "both learned mnli" in refusal(write_predictions, [tuned, tuned], glue, tmp_path / "new")
 
 
+@pytest.mark.slow
 def test_outputs_that_are_not_finite_are_not_submitted(tuned, glue, tmp_path, monkeypatch):
     monkeypatch.setattr("actbench.evaluation.transfer.predict", lambda *_: [[0.0, math.nan, 1.0]])
     with pytest.raises(RunFailed, match="not a number"):
@@ -95,6 +97,7 @@ def study(study_file, glue, *tests, tasks=("mnli",)):
     return study_file(experiments=[experiment(activations=["gelu", "relu"], follow_ups=follow_ups)])
 
 
+@pytest.mark.slow
 def test_a_study_tests_its_fine_tuned_runs_and_repeats_only_what_is_missing(study_file, tiny_recipe, glue, tmp_path):
     tiny_recipe(budget={"steps": 2})
     path = study(study_file, glue, *((name, glue / "MNLI" / "dev_matched.tsv") for name in ("snli", "nli")))

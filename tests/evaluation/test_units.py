@@ -72,6 +72,7 @@ def test_the_largest_values_are_those_of_all_batches():
     assert [slot["largest_input"], *slot["largest_arguments"]] == pytest.approx([x.abs().max().item() for x in seen])
 
 
+@pytest.mark.slow
 def test_analyze_activity_measures_a_published_model(tmp_path, corpus_file, monkeypatch):
     monkeypatch.chdir(tmp_path)
     checkpoints.save(checkpoints.reference("llama"), tmp_path / "llama")

@@ -66,6 +66,7 @@ def harness(tmp_path, monkeypatch):
     return harness
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", KINDS)
 def test_the_harness_has_the_same_scores_with_the_exported_model_and_with_ours(harness, decoder, tmp_path, name, capfd):
     """With the exported model, encoding, truncation and batching are the harness' own."""

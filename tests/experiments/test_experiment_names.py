@@ -25,6 +25,7 @@ TEXTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("study", TEXTS)
 def test_a_study_plans_the_runs_that_it_once_trained(study):
     """run_names.csv has those of its first seed."""

@@ -12,8 +12,6 @@ from support.paths import ROOT, TESTS
 from support.pretraining import results, train
 from support.tiny import write_recipe
 
-pytestmark = pytest.mark.xdist_group("second device")
-
 SHORT = {"budget": {"steps": 2}, "logging": {"ranks": True}, "hardware": {"device": "cpu", "precision": "fp32"}}
 EXPERTS = {"d_ff": None, "moe": {"experts": 4, "top_k": 2, "d_expert": 16}, "activation": {"name": "poly_norm"}}
 PER_UNIT = {"d_ff": 256, "activation": {"name": "raf", "sharing": "channel"}}  # too many coefficients to log each
@@ -94,12 +92,14 @@ def outcomes(folder):
     return json.loads(done.stdout)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", COMMANDS)
 def test_a_command_runs_on_the_device_within_its_limits(outcomes, name):
     assert not outcomes[name]["faults"], "\n".join(outcomes[name]["faults"])
     assert outcomes[name]["operations"] > 10, "it ran on the CPU"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("outcomes")
 def test_the_device_learns_what_the_cpu_learns(folder):
     on_cpu = train(folder / "bert" / "bert.yaml")

@@ -39,6 +39,7 @@ def recall_recipe(tmp_path_factory):
     return path
 
 
+@pytest.mark.slow
 def test_the_hybrid_learns_from_the_listed_pairs_and_records_its_accuracy(recall_recipe):
     run = train(recall_recipe)
     model = load(run).eval()
@@ -50,6 +51,7 @@ def test_the_hybrid_learns_from_the_listed_pairs_and_records_its_accuracy(recall
     assert run.summary["unigram_loss"] == pytest.approx(math.log(150))
 
 
+@pytest.mark.slow
 def test_a_study_of_recall_ends_with_verdicts_and_accuracies(actbench, study_file, recall_recipe, tmp_path):
     axes = {"model.attention": ["softmax", "rebased"], "seed": list(range(6)), "budget.steps": [2]}
     claim = {"text": "ReBased is better.", "activation": "rebased"}
@@ -78,6 +80,7 @@ def test_a_follow_up_that_needs_a_text_is_refused_before_training(study_file, re
     assert "cannot read a text" in refusal(open_study, study, tmp_path / "runs", print)
 
 
+@pytest.mark.slow
 def test_each_pair_differs_in_the_activation_or_in_the_attention_but_not_in_both(tiny_recipe):
     recipe = tiny_recipe("gpt", budget={"steps": 1})
     runs = []

@@ -297,6 +297,7 @@ def test_commands_that_no_test_runs_say_what_they_need():
             assert re.search(f"^# {NEEDS}", block, re.MULTILINE), f"{page}: {block}"
 
 
+@pytest.mark.slow
 def test_make_has_the_targets_that_pages_name_and_its_commands_parse():
     named = {
         target for page in PAGES for target in re.findall(r"(?:^|`)make ([a-z-]+)", page.read_text(), re.MULTILINE)
@@ -338,12 +339,14 @@ def test_troubleshooting_quotes_messages_that_the_code_has():
     assert len(cells) > 6 and [phrase for phrase in phrases if phrase.strip() not in code] == []
 
 
+@pytest.mark.slow
 def test_the_run_folders_readme_names_every_file(trained):
     text = (ROOT / "runs" / "README.md").read_text()
     names = {path.name for path in trained.rglob("*") if path.is_file()} - {".lock"}
     assert "manifest.json" in names and [name for name in names if name not in text] == []
 
 
+@pytest.mark.slow
 def test_generated_parts_are_current_and_have_every_command_and_key(monkeypatch):
     monkeypatch.syspath_prepend(ROOT / "scripts")
     generator = runpy.run_path(str(ROOT / "scripts/generate.py"))

@@ -78,6 +78,7 @@ def imported_names(file):
             yield from (f"{node.module}.{alias.name}" for alias in node.names)
 
 
+@pytest.mark.slow
 def test_no_files_import_each_other_in_a_circle():
     files = {}
     for file in (ROOT / "actbench").rglob("*.py"):
@@ -91,6 +92,7 @@ def test_no_files_import_each_other_in_a_circle():
     graph.prepare()  # raises CycleError, which names the circle
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("library", HEAVY)
 def test_a_heavy_library_stays_in_its_packages(library):
     users = {layer for layer, _, name in imports() if name[0] in (library, f"pytorch_{library}")}
@@ -128,6 +130,7 @@ for words in commands:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("which", COMMANDS)
 def test_a_command_imports_nothing_that_it_does_not_need(tmp_path, tiny_recipe, which):
     """The commands share one process, so an import by one also fails those after it."""
@@ -142,6 +145,7 @@ def test_a_command_imports_nothing_that_it_does_not_need(tmp_path, tiny_recipe, 
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.slow
 def test_a_wrong_kind_of_run_is_refused_before_torch_is_imported(tmp_path, decoder):
     bert = fake_runs.pretrain(tmp_path / "runs")
     tuned = fake_runs.finetune(tmp_path / "runs", bert)
@@ -167,6 +171,7 @@ def test_a_wrong_kind_of_run_is_refused_before_torch_is_imported(tmp_path, decod
     assert all(words in line for words, line in zip(refusals.values(), done.stderr.splitlines(), strict=True))
 
 
+@pytest.mark.slow
 def test_activations_and_tables_can_be_imported_without_torch():
     for module, heavy in (("activations", {"torch", "numpy"}), ("report.tables.differences", {"torch", "matplotlib"})):
         code = f"import sys, actbench.{module}; assert not {heavy} & set(sys.modules)"

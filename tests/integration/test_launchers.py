@@ -79,6 +79,7 @@ def run_locally(task, runs):
     run_tasks(launcher, [task], lambda task, reason: [], "stopped")
 
 
+@pytest.mark.slow
 def test_local_jobs_save_their_state_when_stopped_and_when_the_study_is_killed(task, runs):
     tasks = [task("seed=0"), task("seed=1")]
     trained = [Run(runs / task.title) for task in tasks]

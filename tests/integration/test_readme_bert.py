@@ -9,7 +9,7 @@ from support import forked
 from support.commands import checked
 from support.paths import ROOT, real_data
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200), pytest.mark.xdist_group("readme-bert")]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 

@@ -25,6 +25,7 @@ def inner_width(model):
     return model.layers[-1].feed_forward.block.module.wo.in_features
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "width", "values"),
     [
@@ -50,6 +51,7 @@ def test_the_values_that_match_it_are_used_and_printed(name, width, values):
     assert facts["ffn_flops_ratio_to_gelu"] == pytest.approx(1, abs=0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "options", "expected"),
     [
@@ -81,6 +83,7 @@ def test_an_option_for_a_required_size_is_recorded_in_its_annotated_type():
     assert repr(canonical(f"{FILE}:Times", {"replaces_block": True, "times": 2.0})["times"]) == "2"
 
 
+@pytest.mark.slow
 def test_a_resized_run_is_loaded_and_trained_further(tiny_recipe, tmp_path):
     recipe = tiny_recipe("gpt", budget={"steps": 1}, model={"activation": section("Growth").activation.model_dump()})
     command("pretrain", "-r", recipe, "--runs", tmp_path / "first")

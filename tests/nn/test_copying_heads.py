@@ -64,6 +64,7 @@ def test_a_share_of_the_training_sequences_echoes_and_no_held_out_one(tiny_recip
     torch.testing.assert_close(list(echoing.validation_batches()), list(plain.validation_batches()))
 
 
+@pytest.mark.slow
 def test_it_resumes_to_the_same_bits_and_generates(tiny_recipe):
     constant = {"kind": "constant", "warmup_fraction": 0}
     file = tiny_recipe("gpt", model={"copying_heads": 1}, batch={"echo": 0.5}, schedule=constant)

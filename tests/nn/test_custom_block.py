@@ -67,6 +67,7 @@ def block(write):
     return lambda name: act(f"{file}:{name}", replaces_block=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("section", "name", "built_in"), [(bert_section, "Usual", "gelu"), (gpt_section, "Gated", "swiglu")]
 )
@@ -98,6 +99,7 @@ def test_its_matrices_are_weights(block, kind, name):
     assert {module.first, module.last} <= groups[name] and module.gain in groups["vectors"]
 
 
+@pytest.mark.slow
 def test_try_finds_a_pasted_gelu_block_equal_to_gelu(block, tiny_recipe, monkeypatch):
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
     words = ["try", block("Usual").name, "--against", f"gelu,{block('Bare').name}", "--seeds", 2]
@@ -117,6 +119,7 @@ def test_try_finds_a_pasted_gelu_block_equal_to_gelu(block, tiny_recipe, monkeyp
     command("runs", "show", run.id)
 
 
+@pytest.mark.slow
 def test_what_cannot_work_is_said(block, tiny_recipe):
     file, key = tiny_recipe("gpt"), "model.activation"
     assert "nn.Module class" in refusal(load_recipe, file, [f"{key}.name=gelu", f"{key}.replaces_block=true"])
@@ -138,6 +141,7 @@ def test_what_cannot_work_is_said(block, tiny_recipe):
     assert "--block" in messages[0]
 
 
+@pytest.mark.slow
 def test_a_new_block_stands_against_the_old_one_of_the_same_name(tiny_recipe, write, monkeypatch):
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
     write(CODE, "old.py"), write(CODE, "copy.py"), write(CODE.replace("F.gelu", "F.relu"), "new.py")

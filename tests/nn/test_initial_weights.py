@@ -67,6 +67,7 @@ def test_initial_spreads_are_those_of_the_papers():
         assert tensor.std().item() == pytest.approx(expected, rel=0.02)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "std"), [("raf", 0.0073), ("gelu", 0.0208), ("swiglu", 0.0208)])
 def test_weights_can_start_as_in_rafts_released_code(name, std):
     """At BERT-base's width and with the gain of 12 layers, which that code has for any number of them."""

@@ -143,6 +143,7 @@ def test_bf16_changes_only_the_experts_matrix_products():
     assert all((rough - exact).norm() < 0.05 * exact.norm() for exact, rough in zip(*gradients, strict=True))
 
 
+@pytest.mark.slow
 def test_one_compiled_graph_serves_every_routing():
     layer = block("poly_norm").train()
     graphs = []

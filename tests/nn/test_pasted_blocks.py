@@ -65,6 +65,7 @@ def complaints(recipe_with):
     return complaints
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("optimizer", ["adamw", "muon"])
 @pytest.mark.parametrize(
     ("name", "built_in"),
@@ -79,6 +80,7 @@ def test_a_built_in_block_in_disguise_trains_as_that_does(name, built_in, optimi
     torch.testing.assert_close(pasted, original)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "options", "is_random"),
     [
@@ -128,6 +130,7 @@ def test_a_last_matrix_starts_at_zero_if_it_only_has_to_wait_for_another():
     assert not module.wo.weight.any()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["ReZero", "SidePath"])
 def test_a_last_matrix_that_could_not_learn_from_zero_does_not_start_there(tiny_recipe, name):
     changes = {"activation": block(name).model_dump(), "init_outputs": "zero"}
@@ -138,6 +141,7 @@ def test_a_last_matrix_that_could_not_learn_from_zero_does_not_start_there(tiny_
     assert messages[0].endswith("--set model.init_outputs=scaled)")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["Experts", "Rounds", "Textbook", "OtherNames", "Ratio"])
 def test_a_sound_block_gets_no_complaint(complaints, name):
     spec = block(name)
@@ -145,6 +149,7 @@ def test_a_sound_block_gets_no_complaint(complaints, name):
     assert "fail" not in [verdict.status for verdict in check(spec.name, spec.options, ["shape", "rows", "state"])]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "cause", "option"),
     [
@@ -165,6 +170,7 @@ def test_a_complaint_ends_with_the_option_that_mends_it(complaints, name, cause,
     assert complaints(block(name, **activation_spec(f"name({option})").options)) == []
 
 
+@pytest.mark.slow
 def test_what_no_option_mends_is_named(complaints, recipe_with):
     assert "returns a tuple" in complaints(block("WithLoss"))[0]
     assert "self.wi.offsets is a tensor" in complaints(block("LooseTensor"))[0]
@@ -195,6 +201,7 @@ def test_what_was_understood_is_shown():
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["Plain", "Ratio", "Textbook", "CallsDropout", "OpenWidth", "Polynomial", "Fused"])
 def test_a_run_gets_a_new_name_only_if_its_result_was_corrected(recipe_with, name):
     assert code_hashes(recipe_with(block(name)))["layers.0"].endswith("+corrected") == (name not in ("Plain", "Ratio"))

@@ -85,6 +85,7 @@ def test_each_kind_of_task_and_number_of_examples_has_its_own_mean(runs):
     assert len(silu.runs) == 6 * 8
 
 
+@pytest.mark.slow
 def test_eight_tasks_and_their_mean_share_a_line_of_80_columns(report):
     _, screen = report
     assert max(map(len, screen.splitlines())) <= 80
@@ -113,6 +114,7 @@ def test_a_control_is_a_row_and_the_files_have_the_table(report):
     assert tables[0]["title"].startswith("Pre-training"), "scripts find the released tables by position"
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("pdflatex"), reason="needs pdflatex with booktabs (texlive-latex-recommended)")
 def test_pdflatex_sets_it_within_the_page(report, tmp_path):
     table = (report[0] / "tables/tasks-glue-100.tex").read_text(encoding="utf-8")
@@ -249,6 +251,7 @@ def published_finetunings(folder, study, seeds):
     return runs
 
 
+@pytest.mark.slow
 def test_the_manual_has_the_reports_intervals_and_verdicts(tmp_path):
     (with_100,) = suite_tables(compare(published_finetunings(tmp_path, "raft-draws", range(1200, 1206)), "gelu"))
     runs = published_finetunings(tmp_path, "raft-tasks", range(920, 926))

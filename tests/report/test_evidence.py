@@ -14,8 +14,6 @@ from study_tables import RESULTS
 from actbench.analysis.estimates import paired
 from support.paths import ROOT
 
-pytestmark = pytest.mark.xdist_group("evidence")  # the table is computed once
-
 
 def made_up(first_seed, differences):
     by_seed = dict(enumerate(differences, start=first_seed))

@@ -87,6 +87,7 @@ def test_runs_without_losses_are_refused_and_the_old_file_stays(run, tmp_path):
     assert "not a pre-training run" in first and "no losses" in second and (tmp_path / "c.svg").read_text() == "old"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("suffix", ["svg", "pdf", "png"])
 def test_the_same_runs_give_the_same_bytes_whatever_the_users_style(run, tmp_path, suffix):
     a, b = (tmp_path / folder / f"c.{suffix}" for folder in "ab")
@@ -97,6 +98,7 @@ def test_the_same_runs_give_the_same_bytes_whatever_the_users_style(run, tmp_pat
     assert a.read_bytes() == b.read_bytes() and b"CreationDate" not in a.read_bytes()
 
 
+@pytest.mark.slow
 def test_a_full_disk_names_the_figure(run, tmp_path):
     with full_disk(500), pytest.raises(OSError, match=r"File too large: .*c\.pdf"):
         plot_curves([run], tmp_path / "c.pdf")
@@ -109,6 +111,7 @@ def test_an_activation_keeps_its_colour_and_labels_differ_in_colour():
     assert crowded["mish"] != crowded["tanh"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "options", "expected"),
     [
@@ -132,6 +135,7 @@ def test_an_animation_shows_every_step_and_holds_the_last(run, tmp_path):
     assert durations == [150, 2000]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("layers", [2, 17])
 def test_a_small_map_shows_its_numbers_and_each_notes_activations_of_whole_rows(tmp_path, capsys, layers):
     run = fake_runs.pretrain(tmp_path, "poly_norm", layers=layers)
@@ -142,6 +146,7 @@ def test_a_small_map_shows_its_numbers_and_each_notes_activations_of_whole_rows(
     assert "PolyNorm: a value depends on its" in " ".join(texts)
 
 
+@pytest.mark.slow
 def test_the_commands_read_their_options_and_write_their_files(run, tmp_path, actbench):
     fake_runs.pretrain(tmp_path, layers=2)
     models = {"mine": [{"num": [shift, 1], "den": [0]} for shift in (0, 1, 5)]}  # two layers and a pooler

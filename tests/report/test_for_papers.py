@@ -36,6 +36,7 @@ def report(tmp_path_factory):
     return root / "report"
 
 
+@pytest.mark.slow
 def test_the_limit_of_short_runs_stands_unfolded_beside_the_verdict(report):
     page = (report / "report.html").read_text(encoding="utf-8")
     unfolded = re.sub(r"<details.*?</details>", "", page, flags=re.DOTALL)
@@ -120,6 +121,7 @@ def test_the_set_up_names_every_departure_from_the_family(tmp_path):
     assert (decoder["recency bias"], decoder["tied embeddings"]) == ("yes (usually no)", "yes")
 
 
+@pytest.mark.slow
 def test_figures_are_pdf_too_and_only_what_a_paper_shows_is_respelled(report):
     figures = sorted(report.glob("figures/*.svg"))
     assert len(figures) == 3
@@ -132,6 +134,7 @@ def test_figures_are_pdf_too_and_only_what_a_paper_shows_is_respelled(report):
     assert "| depth (layers) | 3 |" in (report / "report.md").read_text(encoding="utf-8")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("pdflatex"), reason="needs pdflatex with booktabs (texlive-latex-recommended)")
 @pytest.mark.parametrize(
     "preamble",

@@ -41,6 +41,7 @@ def test_the_figure_names_its_axes_and_functions(write):
         assert text in drawn
 
 
+@pytest.mark.slow
 def test_runs_and_functions_are_told_apart(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     run = fake_runs.pretrain(tmp_path / "runs", "raf", name="gelu-like")

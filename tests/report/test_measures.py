@@ -144,6 +144,7 @@ def test_each_measure_has_its_difference_and_its_verdict(family):
         assert (finding["verdict"], finding["mean"]) == (verdict, pytest.approx(mean)), keys
 
 
+@pytest.mark.slow
 def test_each_measure_has_a_table(family):
     tables = {table.name: table for table in suite_tables(family)}
     assert {name: (table.rows[0].cells[1:-2], table.rows[2].cells[-1]) for name, table in tables.items()} == {
@@ -245,6 +246,7 @@ def test_data_names_the_folder_of_the_texts(tmp_path):
     assert {text_name(text) for text in ("there/news.txt", "news/", "a/news/**/*.txt")} == {"news"}
 
 
+@pytest.mark.slow
 def test_what_the_study_cannot_judge_is_refused(tmp_path):
     def claiming(follow_ups=FOLLOW_UPS, **keys):
         whole = experiment("whole", 20, ["swiglu", "gelu", "silu"], follow_ups)

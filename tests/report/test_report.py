@@ -46,6 +46,7 @@ def files(folder):
     return {path.relative_to(folder): path.read_bytes() for path in folder.rglob("*.*")}
 
 
+@pytest.mark.slow
 def test_the_page_stands_alone_escapes_what_users_write_and_runs_only_its_own_scripts(reported):
     page = (reported / "report.html").read_text(encoding="utf-8")
     assert re.findall(r"<h2>(.*)</h2>", page)[-len(PARTS) :] == PARTS
@@ -59,6 +60,7 @@ def test_the_page_stands_alone_escapes_what_users_write_and_runs_only_its_own_sc
     assert len(scripts) == 2 and "default-src 'none'" in page
 
 
+@pytest.mark.slow
 def test_inlined_figures_do_not_share_ids(reported):
     page, used = (reported / "report.html").read_text(encoding="utf-8"), set()
     assert "performance profiles</h3>" in page
@@ -68,6 +70,7 @@ def test_inlined_figures_do_not_share_ids(reported):
         used |= own
 
 
+@pytest.mark.slow
 def test_the_league_groups_activations_by_verdict_and_does_not_rank_within_a_group(tmp_path):
     shifts = {"silu": -0.1, "mish": 0.002, "swiglu": -0.002, "relu": 0.2, "tanh": 0.1}
     losses = {name: [5 + shift + noise for noise in fake_runs.NOISE] for name, shift in shifts.items()}
@@ -93,6 +96,7 @@ def test_each_name_has_a_file_of_its_own():
     assert len({slug(name) for name in ("gpt (a=1)", "gpt (a=-1)", "gpt-a-1", "\u6fc0", "\u6d3b")}) == 5
 
 
+@pytest.mark.slow
 def test_a_model_with_a_long_name_is_reported(tmp_path):
     """A model's name joins those of its recipes, and a file name has at most 255 bytes."""
     runs = [fake_runs.pretrain(tmp_path, "raf", i, name=f"bert-base-openwebtext-seed-{i}", layers=1) for i in range(9)]
@@ -130,6 +134,7 @@ def test_the_same_runs_give_the_same_report_in_another_process_and_order(reporte
     assert files(tmp_path) == files(reported)
 
 
+@pytest.mark.slow
 def test_a_new_report_removes_the_files_of_the_former_and_none_of_the_users(reported, tmp_path):
     folder = shutil.copytree(reported, tmp_path / "report")
     mine = {Path("tables/finetuning-edited.tex"), Path("figures/mine.svg")}
@@ -141,6 +146,7 @@ def test_a_new_report_removes_the_files_of_the_former_and_none_of_the_users(repo
     assert {file for file in files(folder) if re.search("finetuning|mine|activations", file.name)} == mine
 
 
+@pytest.mark.slow
 def test_a_run_that_cannot_be_drawn_costs_its_figures_only(tmp_path):
     run = fake_runs.pretrain(tmp_path, "raf")
     (run.folder / "activation_inputs.safetensors").write_bytes(b"broken")
@@ -149,6 +155,7 @@ def test_a_run_that_cannot_be_drawn_costs_its_figures_only(tmp_path):
     assert page.count("Not drawn:") == 3 and 'aria-label="bert-nano: loss"' in page
 
 
+@pytest.mark.slow
 def test_runs_with_their_own_rates_are_one_model_and_the_league_keeps_its_place_in_the_json(tmp_path):
     rates = {"gelu": 1e-3, "relu": 1e-2, "silu": 1e-2, "mish": 1e-2}
     runs = [fake_runs.pretrain(tmp_path, name, recipe={"optimizer": {"lr": lr}}) for name, lr in rates.items()]

@@ -39,6 +39,7 @@ def report(runs, tmp_path_factory):
     return folder, write_report(folder, StudyText("Title", "", note=NOTE), runs, "gelu").to_text(80)
 
 
+@pytest.mark.slow
 def test_a_constant_answer_is_marked_wherever_its_score_is_shown(runs, report):
     folder, screen = report
     assert re.search(r"gelu +50.0 +50.0 +50.0", screen) and re.search(r"silu +50.0† +50.0 +50.0", screen)
@@ -50,6 +51,7 @@ def test_a_constant_answer_is_marked_wherever_its_score_is_shown(runs, report):
     assert _summary(runs[4:6]) == "2 runs finished, 1 with a constant answer" and "constant" not in _summary(runs[1:2])
 
 
+@pytest.mark.slow
 def test_latex_has_the_model_the_metrics_and_the_note_which_the_terminal_prints_too(report):
     folder, screen = report
     for name in ("tasks-glue-300", "pretraining-differences"):
@@ -59,6 +61,7 @@ def test_latex_has_the_model_the_metrics_and_the_note_which_the_terminal_prints_
     assert NOTE in "\n".join(screen.splitlines()[-20:])
 
 
+@pytest.mark.slow
 def test_a_figure_names_its_measure_and_a_model_of_one_step_has_no_chart(report):
     folder, _ = report
     assert "loss minus the baseline" in (folder / "figures/overview.svg").read_text("utf-8")

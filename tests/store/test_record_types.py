@@ -68,6 +68,7 @@ def optional_keys(tree):
             yield key
 
 
+@pytest.mark.slow
 def test_optional_keys_are_spelt_right_where_mypy_does_not_look():
     known = {key for kind in vars(schema).values() if is_typeddict(kind) for key in kind.__annotations__}
     assert list(optional_keys(ast.parse('run.info["data"].get("a") or "b" in run.summary'))) == ["a", "b"]

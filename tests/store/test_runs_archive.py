@@ -112,6 +112,7 @@ def test_the_same_run_is_skipped_and_another_of_its_name_refused(run):
     assert "into another folder" in refusal(import_archive, TAR, THERE) and list(THERE.iterdir()) == [THERE / run.id]
 
 
+@pytest.mark.slow
 def test_the_code_of_an_imported_run_runs_only_once_it_is_trusted(tmp_path):
     code = "from actbench.activations import Activation\nclass Own(Activation):\n    def compute(self, x): return x\n"
     run = pretrain(tmp_path / RUNS, f"{OWN}:Own", layers=1, copy_of_own=f"{code}open('ran', 'w').close()\n")

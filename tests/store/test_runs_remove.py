@@ -27,6 +27,7 @@ def left():
     return {path.name for path in RUNS.iterdir()} - {".index"}
 
 
+@pytest.mark.slow
 def test_nothing_is_removed_without_a_yes():
     run, other = pretrain(RUNS, "gelu"), pretrain(RUNS, "raf")
     assert "--yes removes without asking" in command("runs", "rm", run.id, check=2).stderr

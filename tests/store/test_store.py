@@ -73,6 +73,7 @@ def test_a_run_that_finishes_while_it_is_read_has_its_manifest(tmp_path):
     assert run.status == "finished" and run.manifest["summary"] == {"validation_loss": 2.0}
 
 
+@pytest.mark.slow
 def test_status_follows_the_folder_also_on_a_read_only_disk(tmp_path, monkeypatch):
     run, real_open = make(tmp_path, "a", finished=False), os.open
 
@@ -198,6 +199,7 @@ def test_a_lost_file_and_a_lost_key_of_the_metrics_are_named(decoder, tmp_path):
     assert "tokens_per_second: damaged: missing" in refusal(Run(folder).metrics)
 
 
+@pytest.mark.slow
 def test_no_malformed_record_ends_in_a_traceback(tmp_path, monkeypatch):
     """One value of a record is lost or replaced, in finished runs whose hashes fit and in one that is not finished."""
     monkeypatch.chdir(tmp_path)

@@ -35,6 +35,7 @@ def all_but_activation(job):
     return recipes, job.follow_ups, job.extend_grid
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("study", "n_runs"),
     [
@@ -64,6 +65,7 @@ def test_it_gets_each_scale_and_none_of_the_baselines_options(study_file):
     assert labels == ["poly_relu", "poly_relu (matched scale)", "silu", "silu (matched scale)"]
 
 
+@pytest.mark.slow
 def test_it_meets_the_studys_rivals_and_its_own_fixed_form():
     def new_pairs(study, activation):
         comparisons = set(with_added(study, activation).study.comparisons) - set(with_added(study).study.comparisons)
@@ -86,6 +88,7 @@ def test_what_cannot_be_added_gets_one_message(study_file, capsys):
     assert added_jobs("raft", "RAF") == [] and "--add RAF has no effect" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_finished_runs_are_reused_and_every_command_takes_the_option(study_file, tmp_path):
     path, runs = study_file(experiments=[experiment(activations=["gelu"])]), tmp_path / "runs"
     carry_out(path)

@@ -11,6 +11,8 @@ from actbench.study.node import Node
 from actbench.study.run import _statements
 from support import fake_runs
 
+pytestmark = pytest.mark.slow
+
 TASKS = ["cola", "rte", "sst2"]
 CLAIM = {"text": "SiLU is better.", "activation": "silu", "task": "glue"}
 IN_ADVANCE = "before the first run was finished"

@@ -1,11 +1,14 @@
 """Which examples a study's pairs learn from."""
 
+import pytest
+
 from actbench.study import Changes, open_study
 from actbench.study.follow_ups import plan_tuned_runs
 from actbench.study.tasks import perform
 from support.studies import experiment, finetuning
 
 
+@pytest.mark.slow
 def test_each_pair_and_its_control_can_have_their_own_examples(tiny_recipe, study_file, tmp_path):
     tiny_recipe("bert")
     follow_ups = [finetuning(tmp_path, seeds=[0, 1], train_size=8)]

@@ -14,6 +14,7 @@ from support.studies import Here, carry_out, experiment, planned
 LEARNS = {"model": {"n_layers": 1}, "budget": {"steps": 6}, "optimizer": {"lr": 1e-2}}
 
 
+@pytest.mark.slow
 def test_a_study_reports_the_worth_and_compares_no_shorter_run(tiny_recipe, study_file):
     tiny_recipe("gpt", **LEARNS)
     path = study_file(exchange_rate=True, experiments=[experiment("gpt.yaml", ["gelu", "relu"], range(6))])
@@ -32,6 +33,7 @@ def test_a_study_reports_the_worth_and_compares_no_shorter_run(tiny_recipe, stud
     assert "-shorter" not in json.dumps(tables[:-1])
 
 
+@pytest.mark.slow
 def test_the_shorter_runs_take_the_baselines_tuned_rate_and_follow_only(tiny_recipe, study_file, monkeypatch):
     monkeypatch.setattr("actbench.study.run.write_report", lambda *arguments: None)
     monkeypatch.setattr("actbench.study.graph.MAX_EXTENSIONS", 1)
@@ -51,6 +53,7 @@ def test_a_budget_in_minutes_has_no_exchange_rate(tiny_recipe, study_file):
     assert "exchange_rate: needs a budget in steps or tokens" in refusal(load_study, study_file(exchange_rate=True))
 
 
+@pytest.mark.slow
 def test_try_says_the_worth_before_its_advice_in_every_form(tiny_recipe, tmp_path, monkeypatch):
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
     monkeypatch.setattr("actbench.study.run.write_report", lambda *arguments: None)

@@ -37,6 +37,7 @@ def slurm(tmp_path, monkeypatch):
     return lambda **options: open_launcher("slurm", tmp_path, tmp_path, options)
 
 
+@pytest.mark.slow
 def test_slurm_jobs_without_a_gpu_get_one_warning(slurm):
     (warning,) = warnings_of(slurm(partition="gpu"), pretraining("small/bert"))
     assert "ask for no GPU" in warning and "--launcher-set gpus_per_node=1" in warning

@@ -60,6 +60,7 @@ def test_make_reproduce_trains_six_seeds_of_one_activation_after_another():
     assert planned == [(name, seed) for name in names for seed in range(1100, 1106)]
 
 
+@pytest.mark.slow
 def test_both_studies_of_one_folder_keep_the_dates_of_their_claims(job):
     assert job.outcome.report == job.folder / "reproduce" / "report.html"
     assert run_study(job.earlier, None).finished == 1
@@ -127,6 +128,7 @@ def test_the_last_screen_has_the_claims_and_then_the_readers_runs_beside_all_our
     assert screen.count("RAF−GELU") == 1 and f"RAF−GELU −0.002 [−0.013, +0.009] {ours['raf']}" in screen
 
 
+@pytest.mark.slow
 def test_the_report_opens_with_the_figure_and_the_readers_runs_in_it(job, tmp_path):
     page = (job.report / "report.html").read_text("utf-8")
     assert page.index("Your runs beside ours") < page.index("Claim: RAF")

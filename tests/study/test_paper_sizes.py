@@ -38,6 +38,7 @@ def short_text(tmp_path, corpus_file):
     return (f"corpus={{source: files, files: [{text}]}}", "validation.fraction=0.1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("study", "n_runs"), [("raft-paper", 12), ("polycom-paper", 22), ("rebased-paper", 600)])
 def test_a_papers_study_fits_a_node(study, n_runs, short_text, tmp_path, monkeypatch):
     less_data = {
@@ -57,6 +58,7 @@ def test_a_papers_study_fits_a_node(study, n_runs, short_text, tmp_path, monkeyp
         assert footprint.memory_bytes(recipe, hardware.precision, pieces) < CARD_BYTES, planned.folder.name
 
 
+@pytest.mark.slow
 def test_a_machine_with_one_gpu_plans_the_mixture_but_does_not_train_it(short_text, tmp_path, monkeypatch):
     with_gpus(1, monkeypatch)
     planned = plan(load_recipe(MIXTURE, short_text), tmp_path / "runs")
@@ -72,6 +74,7 @@ def test_a_batch_that_the_devices_cannot_split_gets_advice_that_works():
     assert "change batch.sequences" in refusal(load_recipe, MIXTURE, ["hardware.devices=6"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("recipe", "row", "keys"),
     [
@@ -95,6 +98,7 @@ def test_polycoms_models_are_scored_on_the_tasks_of_their_tables():
         assert tasks == (TABLE_3 if job.recipe.model.moe else TABLE_1)
 
 
+@pytest.mark.slow
 def test_polycoms_study_is_planned_without_the_harness(short_text, tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "lm_eval", None)
     messages = []
@@ -115,6 +119,7 @@ def test_rafts_study_is_the_released_one_with_more_seeds_and_their_own_draws():
             assert shared.draws == "shared" and own.model_dump() == shared.model_dump() | {"draws": "per_pair"}
 
 
+@pytest.mark.slow
 def test_the_harness_has_polycoms_tasks():
     pytest.importorskip("lm_eval")
     assert {task.name for task in find_tasks(sorted(TABLE_3), data=None, limit=None)} == TABLE_3

@@ -88,6 +88,7 @@ def trained(study, jobs=1):
     return [node.run for node in planned(study).nodes]
 
 
+@pytest.mark.slow
 def test_seeds_rates_and_lengths_share_one_graph(tiny_recipe, study_file, graphs):
     recipe = tiny_recipe(**SMALL, hardware=COMPILED)
     axes = {"seed": [1, 2], "model.activation.name": ["gelu", "raf"]}
@@ -101,6 +102,7 @@ def test_seeds_rates_and_lengths_share_one_graph(tiny_recipe, study_file, graphs
     assert results(runs[3].folder) == results(train(recipe, "seed=2", "model.activation.name=raf", runs="alone").folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("code", [LEAKING, COUNTING], ids=["leaking", "counting"])
 def test_a_users_code_leaks_nothing_into_a_run(tiny_recipe, study_file, tmp_path, graphs, code):
     (tmp_path / "mine.py").write_text(code)
@@ -119,6 +121,7 @@ def wait_until(condition):
     return value
 
 
+@pytest.mark.slow
 def test_neither_a_crash_nor_a_stop_costs_a_run(tiny_recipe, study_file, tmp_path, graphs):
     recipe = tiny_recipe(**SMALL | {"budget": {"steps": 150}}, hardware=COMPILED, checkpoint={"every_steps": 1000})
     study = study_file(experiments=[experiment(activations=["gelu"], seeds=(1, 2))])
@@ -156,6 +159,7 @@ def attempts(tmp_path, monkeypatch):
     return plant
 
 
+@pytest.mark.slow
 def test_a_run_that_fails_in_a_worker_is_done_alone_like_all_later_ones(
     tiny_recipe, study_file, graphs, attempts, capsys
 ):
@@ -172,6 +176,7 @@ def test_a_run_that_fails_in_a_worker_is_done_alone_like_all_later_ones(
     assert results(runs[1].folder) == results(train(recipe, "seed=2", runs="alone").folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("error", "seeds"), [(Diverged, (1, 2, 3)), (ValueError, (1, 1, 2, 3))])
 def test_a_run_that_is_at_fault_itself_still_fails(tiny_recipe, study_file, graphs, attempts, capsys, error, seeds):
     def fail_first_seed(training):
@@ -187,6 +192,7 @@ def test_a_run_that_is_at_fault_itself_still_fails(tiny_recipe, study_file, grap
     assert "warning" not in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_one_job_ends_a_model_before_it_keeps_code_for_the_next(tiny_recipe, study_file, tmp_path, graphs, capsys):
     tiny_recipe(**SMALL, hardware=COMPILED)
     short, long = experiment(), experiment()
@@ -217,6 +223,7 @@ def test_a_warning_reaches_the_user_while_its_run_goes_on(tiny_recipe, study_fil
     assert (tmp_path / "heard").read_text() == "this is slow" and planned(study).finished()
 
 
+@pytest.mark.slow
 def test_a_worker_whose_compiler_has_failed_trains_no_other_run(tiny_recipe, study_file, graphs, attempts):
     def stop_compiling(training):
         if training.recipe.seed == 1:
@@ -235,6 +242,7 @@ def test_another_shape_or_precision_is_other_code(tiny_recipe, change):
     assert code_key(load_recipe(file, [change])) != code_key(load_recipe(file))
 
 
+@pytest.mark.slow
 def test_compiling_pays_for_runs_together_whichever_are_finished(tiny_recipe, study_file, graphs, monkeypatch):
     monkeypatch.setattr(plan, "COMPILING_S", 8)
     monkeypatch.setattr(plan, "STEP_S", 1)  # so it takes three runs
@@ -273,6 +281,7 @@ def test_code_is_shared_on_each_device_that_compiles(tiny_recipe, study_file, gr
     assert len(keys_worth_sharing(plans)) == n_keys
 
 
+@pytest.mark.slow
 def test_without_a_compiler_a_study_says_once_how_much_longer_it_takes(tiny_recipe, study_file, monkeypatch, capsys):
     monkeypatch.setattr(plan, "COMPILING_S", 0)
     monkeypatch.setattr(hardware, "has_compiler", lambda device: False)
@@ -284,7 +293,6 @@ def test_without_a_compiler_a_study_says_once_how_much_longer_it_takes(tiny_reci
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.xdist_group("both cores")
 @pytest.mark.parametrize("threads", ["1", "2"])  # one graph, or one for each block
 def test_real_kernels_give_a_worker_the_bits_of_a_run_alone(tiny_recipe, study_file, installed, tmp_path, threads):
     """Coefficients that are unfrozen need a second graph, which the second run must not take too early."""

@@ -71,6 +71,7 @@ def test_a_study_trains_follows_up_reports_and_does_nothing_twice(study, launche
     assert len(planned(study(ONE_RUN, name="other")).finished()) == 1, "runs are found by their content"
 
 
+@pytest.mark.slow
 def test_the_report_calls_probes_a_stand_in(study, monkeypatch):
     probes = {"finetune": "probes", "tasks": ["probe_swap"], "seeds": [0], "settings": {"train_size": 20, "epochs": 1}}
     texts = [f"The old river froze on day {n} of the year {n + 1000}." for n in range(1000)]
@@ -97,6 +98,7 @@ def test_an_evaluation_prints_its_warnings(study, no_report, corpus_file):
     assert "this may score training text" in " ".join(lines)
 
 
+@pytest.mark.slow
 def test_each_activation_gets_the_best_value_of_a_grid(study, launcher):
     """0.01 is best for both after three steps, and a rate that diverges is not chosen."""
     path, axes = study(), {"seed": [0, 1], "model.activation.name": ["gelu", "raf"]}
@@ -151,6 +153,7 @@ def test_follow_ups_that_never_began_are_missing_too(study, no_report, tmp_path)
     assert no_report.call_args.args[1].not_begun == 1
 
 
+@pytest.mark.slow
 def test_shared_runs_are_made_once_and_those_that_a_dead_job_never_began_did_not_fail(
     study, launcher, no_report, tmp_path
 ):
@@ -213,6 +216,7 @@ def test_a_full_disk_fails_a_task_without_a_traceback(study, launcher, capsys):
     assert "Traceback" not in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_grid_of_rates_is_extended_until_its_best_is_inside(tiny_recipe, study_file):
     """Rates so high that every tuning run diverges lead downwards too."""
     tiny_recipe("gpt", model={"n_layers": 1}, budget={"steps": 3}, optimizer={"clip_norm": None})
@@ -226,6 +230,7 @@ def test_a_grid_of_rates_is_extended_until_its_best_is_inside(tiny_recipe, study
         assert tried[0] < node.plan.recipe.optimizer.lr < tried[-1] or not node.grid.extensions
 
 
+@pytest.mark.slow
 def test_the_runs_train_at_the_vertex_of_the_grid_and_the_report_says_so(tiny_recipe, study_file):
     tiny_recipe("gpt", model={"n_layers": 1}, budget={"steps": 3})
     rates = [1e-4, 2e-2, 4.0]
@@ -249,6 +254,7 @@ def times_left(path, runs, jobs, clock_readings):
     return [message.partition("; ")[2] for message in messages if message.startswith("[")]
 
 
+@pytest.mark.slow
 def test_progress_lines_say_how_long_is_left(study, no_report, tmp_path):
     """Four tasks of a minute each, two at a time."""
     path = study(experiment("gpt.yaml", ["gelu"], seeds=range(4)))
@@ -256,6 +262,7 @@ def test_progress_lines_say_how_long_is_left(study, no_report, tmp_path):
     assert endings == ["about 1.5 min left", "about 60 s left", "about 30 s left", ""]
 
 
+@pytest.mark.slow
 def test_the_time_left_goes_by_the_runs_lengths_and_times_follow_ups_apart(study, no_report, tmp_path):
     """A step takes ten seconds, and a follow-up twelve. The first run is too short to tell."""
     path = study({"recipe": "gpt.yaml", "axes": {"budget.steps": [1, 8, 2]}, "follow_ups": [PERPLEXITY]})
@@ -263,6 +270,7 @@ def test_the_time_left_goes_by_the_runs_lengths_and_times_follow_ups_apart(study
     assert endings == ["", "about 20 s left, then 3 follow-ups", "", "about 24 s left", "about 12 s left", ""]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "second"), [("fp32", "bf16"), ("bf16", "fp32")])
 def test_a_study_goes_on_in_the_precision_that_it_began_in(
     study, launcher, no_report, monkeypatch, tmp_path, first, second
@@ -279,6 +287,7 @@ def test_a_study_goes_on_in_the_precision_that_it_began_in(
     assert f"warning: going on in {first} as before, although {second} would be faster here" in messages
 
 
+@pytest.mark.slow
 def test_a_run_that_is_only_begun_decides_the_precision_too(study, launcher, no_report, monkeypatch):
     monkeypatch.setattr(hardware, "BF16_WIDTH", 0)
     pair = experiment()
@@ -306,6 +315,7 @@ def test_a_warning_that_runs_give_in_their_logs_is_passed_on_once(study, launche
     assert messages.count("warning: this is slow") == 1
 
 
+@pytest.mark.slow
 def test_a_study_prints_a_line_for_each_task_and_each_warning_once(study, actbench, tmp_path):
     """Each run's fine-tuning warns of the length, and of its own number of cut examples."""
     follow_up = finetuning(tmp_path, tasks=("sst2", "mrpc"), length=512) | {"draws": "per_pair"}

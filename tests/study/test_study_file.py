@@ -162,6 +162,7 @@ def test_bad_options_are_quoted_as_they_were_typed(study_file):
         assert expected in command("study", "run", path, *options.split(), check=2).stderr
 
 
+@pytest.mark.slow
 def test_warnings_are_given_once(study_file, corpus_file, write):
     """Of a key that the study sets again, and of a text that all its runs read twice."""
     twice = f"corpus.files=[{corpus_file}, {write(corpus_file.read_text(), 'copy.jsonl')}]"

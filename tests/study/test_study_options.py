@@ -24,6 +24,7 @@ def _files(tiny_recipe, write):
     write("def act(x):\n    return x.tanh()\n", "friday.py")
 
 
+@pytest.mark.slow
 def test_the_added_function_comes_before_the_papers_claim(study_file):
     claim = {"text": "RAF wins.", "activation": "raf", "paper": -0.1}
     claims = load_study(study_file(claim=claim, experiments=[experiment(seeds=range(6))])).study.all_claims
@@ -38,6 +39,7 @@ def test_the_added_function_comes_before_the_papers_claim(study_file):
     assert [data["claim"]["activation"], data["added"][0]["activation"]] == ["raf", "relu"]
 
 
+@pytest.mark.slow
 def test_namesakes_are_told_apart_by_their_files_and_the_report_remembers_them(study_file):
     path = study_file(experiments=[experiment(activations=["gelu"])])
     changes = Changes(keys=("budget.steps=3",), activations=("monday.py:act", "friday.py:act"))
@@ -54,6 +56,7 @@ def test_namesakes_are_told_apart_by_their_files_and_the_report_remembers_them(s
     command("study", "report", path, "--set", "budget.steps=4", check=2)
 
 
+@pytest.mark.slow
 def test_a_run_remembers_its_options_until_the_next_one(study_file, monkeypatch):
     path = study_file(experiments=[experiment(activations=["gelu"])])
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
@@ -63,6 +66,7 @@ def test_a_run_remembers_its_options_until_the_next_one(study_file, monkeypatch)
     assert "last ran" not in command("study", "report", path).stderr
 
 
+@pytest.mark.slow
 def test_a_rehearsal_trains_the_first_seeds_and_the_whole_study_reuses_them(study_file, tmp_path):
     path = study_file(experiments=[experiment(activations=["gelu"], seeds=[7, 3, 5])])
     rehearsal, rest = Here(tmp_path / "runs"), Here(tmp_path / "runs")
@@ -82,6 +86,7 @@ def test_a_plan_says_which_setting_has_a_finished_run_trained_again(study_file):
     assert "no coefficients" not in command("study", "plan", path, "--set", "optimizer.lr=0.02").stdout
 
 
+@pytest.mark.slow
 def test_a_text_goes_by_its_name_unless_another_has_that_too():
     parents = fake_runs.pairs(RUNS)
     texts = ["data/corpora/news.txt", "a/valid.txt", "b/valid.tokens"]

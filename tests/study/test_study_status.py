@@ -38,6 +38,7 @@ def test_a_plan_counts_runs_tokens_and_bytes_and_trains_nothing(path):
     assert "none of its runs is finished" in command("study", "report", path, check=2).stderr
 
 
+@pytest.mark.slow
 def test_a_plan_goes_by_what_like_runs_took_on_this_machine(path):
     study = planned(path)
     node = study.nodes[0]
@@ -68,6 +69,7 @@ def test_budgets_in_minutes_pass_in_parallel(study_file, tiny_recipe):
     assert [estimate(planned(study_file()), jobs)["hours"] for jobs in (1, 2)] == [1, 0.5]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mixed", [False, True])
 def test_many_seeds_and_rates_are_prepared_once(path, study_file, corpus_file, monkeypatch, mixed):
     monkeypatch.setattr(tasks, "plan", mock.Mock(wraps=tasks.plan))
@@ -81,6 +83,7 @@ def test_many_seeds_and_rates_are_prepared_once(path, study_file, corpus_file, m
     assert tasks.plan.call_count == graph.check_data.call_count == 2
 
 
+@pytest.mark.slow
 def test_the_status_shows_every_state(path, monkeypatch, capfd):
     study = planned(path)
     gelu, raf = (node.run for node in study.nodes)
@@ -100,6 +103,7 @@ def test_the_status_shows_every_state(path, monkeypatch, capfd):
     assert json.loads(command("study", "report", path, "--json").stdout)["finished"] == 4
 
 
+@pytest.mark.slow
 def test_missing_fits_are_made_and_reported_and_a_damaged_one_stops_no_other(path, study_file):
     fits = {"targets": ["square"], "activations": ["relu"], "sizes": [4, 7], "seeds": [0]}
     path = study_file(experiments=[experiment(activations=["gelu"])], approximation=fits)

@@ -4,6 +4,8 @@ import json
 import re
 from pathlib import Path
 
+import pytest
+
 from actbench.analysis.claims import Claim, judge
 from actbench.analysis.comparisons import PlannedComparison, compare
 from actbench.report.claims import claim_text
@@ -38,6 +40,7 @@ def test_a_higher_loss_is_worse_and_a_higher_score_is_better(tmp_path, monkeypat
     assert re.search(r"RAF wins\. .* nats +refuted", table.to_text())
 
 
+@pytest.mark.slow
 def test_a_models_verdicts_come_before_the_next_model_trains(study_file, tiny_recipe):
     for family in ("gpt", "bert"):
         tiny_recipe(family, name=family, budget={"steps": 2}, model={"n_layers": 1})

@@ -65,6 +65,7 @@ def recipe(write, tiny_recipe):
     return tiny_recipe("gpt", budget={"steps": 2})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "step"),
     [("model.activation.ahead=1", 0), ("model.activation.ahead=30", 0), ("model.init_outputs=zero", 2)],
@@ -86,26 +87,31 @@ def test_the_model_is_tested_without_dropout_and_keeps_its_mode(training):
     assert {module.training for module in model.modules()} == {training}
 
 
+@pytest.mark.slow
 def test_looking_back_is_no_leak(recipe):
     assert train(recipe, SHIFT, "model.activation.ahead=-1").status == "finished"
 
 
+@pytest.mark.slow
 def test_noise_in_evaluation_is_no_leak(recipe):
     assert train(recipe, "model.activation.name=leaky.py:noisy", "model.n_layers=2").status == "finished"
     verdicts = check("leaky.py:noisy", only=["rows", "repeatable"])
     assert [verdict.check for verdict in verdicts if verdict.status == "fail"] == ["repeatable"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["FromZero", "InTraining"])
 def test_a_leak_that_a_new_model_hides_is_found_before_training(recipe, name):
     assert "mixes tokens" in refusal(plan_run, recipe, f"model.activation.name=leaky.py:{name}")
 
 
+@pytest.mark.slow
 def test_code_that_means_the_tokens_by_axis_1_is_warned_of(recipe):
     plan_run(recipe, "model.activation.name=leaky.py:previous", say=(messages := []).append)
     assert "axis 1 holds the features" in messages[0]
 
 
+@pytest.mark.slow
 def test_one_seed_that_leaks_discredits_the_others(recipe, monkeypatch):
     baseline = train(recipe, "model.activation.name=gelu")
     with pytest.raises(Leaked):
@@ -118,6 +124,7 @@ def test_one_seed_that_leaks_discredits_the_others(recipe, monkeypatch):
     assert [variant.label for variant in compare(runs, "gelu").cohorts[0].variants] == ["gelu"]
 
 
+@pytest.mark.slow
 def test_a_trial_has_no_result_for_an_activation_of_which_one_run_has_leaked(recipe, write, monkeypatch):
     answers = iter([True])
     monkeypatch.setattr("actbench.training.pretrain.sees_later_tokens", lambda *_: next(answers, False))
@@ -129,6 +136,7 @@ def test_a_trial_has_no_result_for_an_activation_of_which_one_run_has_leaked(rec
     assert summary.advice[0].startswith("ramp.py:ramp gets no verdict")
 
 
+@pytest.mark.slow
 def test_a_trial_reuses_no_finished_run_that_leaks(recipe, monkeypatch):
     monkeypatch.setattr("actbench.training.pretrain.sees_later_tokens", lambda *_: False)
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))

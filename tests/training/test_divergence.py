@@ -26,6 +26,7 @@ class Breaks(Activation):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("way", "message"),
     [
@@ -65,6 +66,7 @@ class Breaks(Activation):
 """
 
 
+@pytest.mark.slow
 def test_no_activation_is_built_between_the_model_and_its_training(tiny_recipe, tmp_path, monkeypatch):
     (tmp_path / "own.py").write_text(NEWEST_BREAKS)
     monkeypatch.chdir(tmp_path)

@@ -123,6 +123,7 @@ def test_activation_checkpointing_saves_memory_and_changes_no_bit(encoder, tmp_p
     assert actual == expected and fewer_saved < all_saved / 2
 
 
+@pytest.mark.slow
 def test_a_run_that_fails_or_that_another_process_trains_stops_no_other(encoder, tmp_path):
     locked, good = plans(encoder, tmp_path, seeds=2)
     diverging = plans(encoder, tmp_path, lr=1e38, accumulate=2)
@@ -235,6 +236,7 @@ def test_each_task_and_seed_is_a_run_and_the_scores_are_averaged(glue):
     assert "accuracy (dev_mismatched)" in table and "mean over 2 tasks" in table and "mnli (a subset of the" in table
 
 
+@pytest.mark.slow
 def test_a_grid_shows_the_point_that_learns_and_no_other(glue):
     options = {"grid": ["lr=1e-6,5e-3"], "epochs": 15, "settings": ["patience=null", "batch_size=16"]}
     output = json.loads(glue(**options, as_json=True).out)
@@ -269,6 +271,7 @@ def test_bad_input_is_named_and_nothing_is_made(glue, tmp_path):
     assert not (tmp_path / "runs").exists()
 
 
+@pytest.mark.slow
 def test_the_command_fails_and_says_whether_a_run_failed_or_is_trained_elsewhere(glue, tmp_path):
     with pytest.raises(RunFailed, match=r"failed: .*-mnli-all-s0-"):
         glue(settings=["lr=1e38"])
@@ -277,6 +280,7 @@ def test_the_command_fails_and_says_whether_a_run_failed_or_is_trained_elsewhere
         glue(settings=["lr=1e38"])
 
 
+@pytest.mark.slow
 def test_jobs_share_the_runs_and_change_none(glue, tmp_path):
     parallel = json.loads(glue(seeds="0-2", jobs=2, as_json=True).out)["results"]
     serial = json.loads(glue(seeds="0-2", runs=tmp_path / "serial", as_json=True).out)["results"]
@@ -286,6 +290,7 @@ def test_jobs_share_the_runs_and_change_none(glue, tmp_path):
         assert first["loss"] == pytest.approx(second["loss"], rel=1e-4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("number", "jobs", "code"), [(signal.SIGINT, 1, 130), (signal.SIGTERM, 2, 143)])
 def test_a_signal_stops_all_jobs_with_their_state_saved(glue, tmp_path, number, jobs, code):
     def stop_after_an_epoch():

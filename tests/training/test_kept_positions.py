@@ -55,6 +55,7 @@ def text(tmp_path):
     return [str(file)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["gpt2", "llama", "bert"])
 def test_the_model_and_its_export_still_read_the_whole_context(kind, tmp_path, corpus_file):
     original = reference(kind)
@@ -97,6 +98,7 @@ def test_a_stored_run_with_cut_positions_keeps_its_name_opens_and_is_warned_of(f
     assert any(f"has only {SHORT} of its parent's {LENGTH} positions" in message for message in messages)
 
 
+@pytest.mark.slow
 def test_the_same_weights_have_the_same_perplexity_also_when_measured_apart(family, text, tmp_path):
     before, after = evaluate([plan_perplexity(run, text, tmp_path) for run in family])
     assert before.summary["length"] == after.summary["length"] == LENGTH

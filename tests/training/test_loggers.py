@@ -81,6 +81,7 @@ def of_mlflow(folder: Path) -> Points:
 READERS = {"tensorboard": of_tensorboard, "trackio": of_trackio, "wandb": of_wandb, "mlflow": of_mlflow}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", LOGGERS)
 def test_a_log_holds_each_step_once_resumed_or_not(actbench, tiny_recipe, tmp_path, name):
     """Trained by the command; then as if it had been killed before its manifest, two rows after the checkpoint."""

@@ -60,6 +60,7 @@ def test_each_experts_matrix_is_orthogonalized_alone_and_an_idle_one_stays():
     assert singular_values.min() > 0.6 and singular_values.max() < 1.25 and not results[2].any()
 
 
+@pytest.mark.slow
 def test_a_mixture_of_experts_resumes_exactly(tiny_recipe, tmp_path, fork_server):
     optimizer = {"kind": "muon", "muon_momentum": 0.8}
     recipe = tiny_recipe("gpt", model=MOE | QUIET, optimizer=optimizer, budget={"steps": 24})
@@ -68,6 +69,7 @@ def test_a_mixture_of_experts_resumes_exactly(tiny_recipe, tmp_path, fork_server
     assert train(recipe).folder == interrupted and results(interrupted) == whole
 
 
+@pytest.mark.slow
 def test_two_processes_train_as_one_does(tiny_recipe, fork_server):
     recipe = tiny_recipe("gpt", model=QUIET, optimizer={"kind": "muon", "lr": 1e-2}, budget={"steps": 6})
     losses = [

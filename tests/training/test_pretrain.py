@@ -35,6 +35,7 @@ def test_a_killed_run_resumes_to_the_same_bits(actbench, tiny_recipe, tmp_path):
     assert results(folder) == expected and (folder / "manifest.json").exists()
 
 
+@pytest.mark.slow
 def test_a_run_is_locked_while_it_trains_and_ctrl_c_ends_it_with_130(actbench, tiny_recipe, tmp_path):
     recipe = tiny_recipe(budget={"steps": 5000})
     process = started(recipe, tmp_path / "runs", step=1)
@@ -48,6 +49,7 @@ def test_a_run_is_locked_while_it_trains_and_ctrl_c_ends_it_with_130(actbench, t
     assert last_line.startswith("stopped at step") and "--resume" in last_line
 
 
+@pytest.mark.slow
 def test_a_finished_run_is_verified_and_not_trained_again(actbench, tiny_recipe, tmp_path):
     recipe = tiny_recipe()
     done = actbench("pretrain", "-r", recipe, "--json", check=0)

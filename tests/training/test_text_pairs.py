@@ -98,6 +98,7 @@ def test_a_share_of_the_training_sequences_echoes_and_no_held_out_one(tiny_recip
     torch.testing.assert_close(echoing.stream.batch(5), {name: rows[200:] for name, rows in batch.items()})
 
 
+@pytest.mark.slow
 def test_the_echo_trains_the_second_segment_and_resumes_to_the_same_bits(tiny_recipe):
     constant = {"kind": "constant", "warmup_fraction": 0}
     file = tiny_recipe(model=MATCHING, batch={"echo": 0.5}, schedule=constant, optimizer={"weight_decay": 0})
@@ -142,6 +143,7 @@ def test_the_recipes_rate_serves_unless_a_setting_or_a_grid_gives_one(parent, en
     assert rates(parent, FinetuneSettings(), FinetuneGrid(lr=[1e-4, 2e-4])) == [1e-4, 2e-4]
 
 
+@pytest.mark.slow
 def test_a_head_for_scores_starts_at_their_mean_if_the_recipe_says_so(parent, encoder, tmp_path):
     data = toy_data(SCORES)
     data = replace(data, train=[replace(example, label=example.label + 40) for example in data.train])

@@ -114,6 +114,7 @@ def test_a_stopped_run_resumes_to_the_same_bits(planned, stop, resumes_exactly, 
     assert resumes_exactly(family, **sections)
 
 
+@pytest.mark.slow
 def test_attention_that_starts_local_resumes_to_the_same_bits(stop, resumes_exactly):
     model = {"positions": "rotary", "attention_start": "local"}
     stop(2, "bert", model=model)
@@ -141,6 +142,7 @@ def as_trainer_saved(state):
     }
 
 
+@pytest.mark.slow
 def test_a_run_does_not_resume_from_a_damaged_file_or_in_another_precision(planned, stop, tmp_path):
     (tmp_path / "own.py").write_text(CURVE.format(start=1.0))
     model = {"activation": {"name": "own.py:Curve"}}
@@ -157,6 +159,7 @@ def test_a_run_does_not_resume_from_a_damaged_file_or_in_another_precision(plann
     assert "hardware.compiled" in refusal(resume, replace(plan, hardware=replace(plan.hardware, compiled=True)))
 
 
+@pytest.mark.slow
 def test_a_run_is_saved_and_resumed_without_the_temporary_folder(stop, train, monkeypatch):
     """On a cluster's node that folder may be small."""
     train(runs="first")  # torch looks for the folder when its optimisers are first used
@@ -181,6 +184,7 @@ def test_coefficients_are_recorded_with_gradients_before_clipping(train):
     assert values["layers.1"]["numerator"] == pytest.approx({name: x.item() for name, x in summary.items()}, rel=1e-9)
 
 
+@pytest.mark.slow
 def test_a_run_records_what_its_routers_decide(train, actbench):
     model = {"d_ff": None, "moe": {**MOE, "activation_sharing": "expert"}, "activation": {"name": "poly_norm"}}
     run = train("gpt", model=model, validation={"sequences": 20})
@@ -222,6 +226,7 @@ STARTED_BY = {  # the variables of a process that trains alone, though its job m
 }  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", STARTED_BY)
 def test_a_process_trains_alone_whatever_started_it(planned, train, monkeypatch, command):
     monkeypatch.setattr(os, "environ", {**os.environ, **STARTED_BY[command]})
@@ -235,6 +240,7 @@ def let_steps_take(monkeypatch, first, later):
     monkeypatch.setattr("actbench.training.loop.time", SimpleNamespace(perf_counter=lambda: next(readings)))
 
 
+@pytest.mark.slow
 def test_a_budget_in_tokens_or_minutes_ends_where_it_says(train, monkeypatch):
     assert train(budget={"steps": None, "tokens": 8 * 32 * 2 + 5}).summary["steps"] == 2
     let_steps_take(monkeypatch, first=0.0, later=7.0)
@@ -276,6 +282,7 @@ class Curve(torch.nn.PReLU):
 """
 
 
+@pytest.mark.slow
 def test_a_users_activations_travel_with_their_run(train, tmp_path):
     """The run's identity depends on their code, not on where the files lie."""
     for name, start in (("one", 1.0), ("two", 3.0)):
@@ -300,6 +307,7 @@ def test_a_users_activations_travel_with_their_run(train, tmp_path):
     assert train(model=model("elsewhere"), budget={"steps": 2}).id != run.id
 
 
+@pytest.mark.slow
 def test_a_larger_budget_continues_a_smaller_one(train, resumes_exactly):
     sections = {**CONSTANT, "logging": {"every_steps": 3}}
     train(budget={"steps": 2}, checkpoint={"every_steps": 7}, **sections)
@@ -308,6 +316,7 @@ def test_a_larger_budget_continues_a_smaller_one(train, resumes_exactly):
     assert len(list(Path("runs").iterdir())) == 2, "it is the run that the command trained"
 
 
+@pytest.mark.slow
 def test_a_larger_budget_says_why_it_does_not_continue_a_smaller_one(train, planned, monkeypatch):
     def message(plan):
         with sent_to((messages := []).append):
@@ -328,6 +337,7 @@ def test_a_larger_budget_says_why_it_does_not_continue_a_smaller_one(train, plan
     assert "its checkpoint is gone" in message(longer)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [2, 4])
 def test_another_budget_takes_from_a_killed_run_only_what_its_own_training_has(stop, planned, resumes_exactly, steps):
     """Not the rows after the checkpoint, and no last step without its validation."""
@@ -352,6 +362,7 @@ def test_only_the_first_task_of_srun_looks_for_a_shorter_run(planned, monkeypatc
         resume_shorter_run(planned(hardware={"strategy": "ddp", "devices": 4}))
 
 
+@pytest.mark.slow
 def test_a_run_that_starts_over_reads_nothing_of_the_attempt_before(stop, resumes_exactly):
     folder = stop(2).folder
     shutil.rmtree(folder / "checkpoints")
@@ -365,6 +376,7 @@ def test_a_signal_saves_the_state_when_nobody_reads_the_progress(stop, monkeypat
     assert RunWriter(stop(1).folder).checkpoint.exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("notebook", [{}, {"JPY_PARENT_PID": "1"}])
 def test_a_terminal_shows_a_bar_of_one_line_unless_it_is_a_notebooks(train, monkeypatch, notebook):
     terminal = io.StringIO()

@@ -29,6 +29,7 @@ def texts(tmp_path, corpus_file):
     }
 
 
+@pytest.mark.slow
 def test_sets_are_recorded_and_change_no_weight(actbench, tiny_recipe, texts, tmp_path):
     with_sets = {"fraction": 0.1, "sequences": 16, "every_steps": 5, "sets": texts}
     runs = []

@@ -62,6 +62,7 @@ def test_the_parents_order_of_batches_and_its_training_text_in_validation_are_wa
         assert len(messages) == 1 and expected in messages[0]
 
 
+@pytest.mark.slow
 def test_a_file_of_the_parent_in_a_corpus_that_is_split_anew_is_warned_of(decoder, tiny_recipe, corpus_file, write):
     for n_lines, is_warned in ((9, False), (40_000, True)):  # a long book is cut
         more = write("".join(f"Line {n} of a long book.\n" for n in range(n_lines)), "more.txt")
@@ -76,6 +77,7 @@ def test_a_berts_matrices_keep_their_size_whatever_coefficients_the_new_activati
     assert torch.equal(initial_weights(recipe, encoder)[name], load(encoder).state_dict()[name])
 
 
+@pytest.mark.slow
 def test_an_activation_that_stays_keeps_what_it_has_learned(tiny_recipe, tmp_path):
     (tmp_path / "mine.py").write_text("import torch\nmine = torch.nn.PReLU()")
     overrides = [{"layers": 0, "name": "raf"}, {"layers": 1, "name": f"{tmp_path}/mine.py:mine"}]
@@ -86,6 +88,7 @@ def test_an_activation_that_stays_keeps_what_it_has_learned(tiny_recipe, tmp_pat
         torch.testing.assert_close(weights, load(run).state_dict())
 
 
+@pytest.mark.slow
 def test_runs_that_continue_one_parent_with_different_activations_are_a_pair(decoder, tiny_recipe, tmp_path):
     path = tiny_recipe("gpt", budget={"steps": 1})
     recipes = (warm_start_recipe(path, changes, decoder) for changes in ([], ["model.activation.name=relu"]))
@@ -116,6 +119,7 @@ def test_what_contradicts_the_parent_and_a_damaged_tokenizer_are_refused(parent,
     assert "tokenizer.json: damaged" in refusal(warm_start_recipe, tiny_recipe(), [], copy)
 
 
+@pytest.mark.slow
 def test_a_further_trained_checkpoint_keeps_its_licence(parent, tiny_recipe, tmp_path):
     words = ["pretrain", "-r", tiny_recipe(budget={"steps": 2}), "--runs", tmp_path / "runs", "--json"]
     source = parent.info["origin"]["from"]

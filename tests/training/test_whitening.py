@@ -47,6 +47,7 @@ def flat(activation):
     return nn.utils.parameters_to_vector(activation.parameters()).detach()
 
 
+@pytest.mark.slow
 def test_a_step_in_any_whitened_coordinate_moves_a_raf_about_equally_far():
     """The fit starts at b_1 = b_3 = 0, where a linear estimate of a step's effect holds on one side only."""
     raf = create("raf", range=[-8.0, 8.0], outside="linear")
@@ -98,6 +99,7 @@ class Hinged(nn.Module):
         return x + (self.slopes * (x[..., None] - self.hinges).relu()).sum(-1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("make", "n_inputs", "size"),
     [
@@ -126,6 +128,7 @@ def test_too_many_coefficients_get_plain_steps_and_a_warning(tiny_recipe, capsys
     assert "the coefficients of layers 0-1 are not whitened" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_whitened_run_resumes_exactly(tiny_recipe, monkeypatch):
     """One layer's matrix is measured before the interruption, and the other's after it."""
     optimizer = {"activation": BOTH, "activation_overrides": [{"layers": 1, "unfreeze_after": 2}]}
@@ -138,7 +141,7 @@ def test_a_whitened_run_resumes_exactly(tiny_recipe, monkeypatch):
     assert results(train(recipe, "optimizer.activation.whiten=false").folder)[1] != results(whole.folder)[1]
 
 
-@pytest.mark.xdist_group("both cores")
+@pytest.mark.slow
 @pytest.mark.usefixtures("fork_server")
 @pytest.mark.parametrize(("family", "strategy"), [("bert", "ddp"), ("gpt", "fsdp")])
 def test_two_processes_whiten_as_one_does(tiny_recipe, family, strategy):
@@ -156,6 +159,7 @@ def checkpoint(tmp_path_factory):
     return save(reference(), tmp_path_factory.mktemp("hub") / "Tiny-BERT")
 
 
+@pytest.mark.slow
 def test_a_raf_that_cannot_move_equals_the_frozen_one_if_it_is_clipped_apart(checkpoint, tmp_path):
     def weights(**settings):
         run = finetuned(imported(checkpoint, RAF), tmp_path, keep_weights=True, clip_norm=0.01, **settings)
@@ -167,6 +171,7 @@ def test_a_raf_that_cannot_move_equals_the_frozen_one_if_it_is_clipped_apart(che
         torch.testing.assert_close(weights(activation_lr=1e-12, activation_clip_apart=False), frozen, atol=0, rtol=0)
 
 
+@pytest.mark.slow
 def test_fine_tuning_has_both_by_default_only_where_swapped_coefficients_learn(checkpoint, encoder, tmp_path):
     def decided(parent, **changes):
         settings = plans(parent, tmp_path, **changes)[0].settings
@@ -180,6 +185,7 @@ def test_fine_tuning_has_both_by_default_only_where_swapped_coefficients_learn(c
         assert unchanged == (False, False, None)
 
 
+@pytest.mark.slow
 def test_with_both_off_a_fine_tuning_is_the_released_one_and_no_seed_of_the_new_variant(checkpoint, tmp_path):
     swapped = imported(checkpoint, RAF)
     old, new = finetuned(swapped, tmp_path, activation_lr=1e-3, **OFF), finetuned(swapped, tmp_path)
@@ -197,6 +203,7 @@ def test_with_both_off_a_fine_tuning_is_the_released_one_and_no_seed_of_the_new_
         assert {variant.ids for variant in cohort.variants} == {(old.id,), (new.id,)}
 
 
+@pytest.mark.slow
 def test_further_training_has_both_by_default_only_where_swapped_coefficients_learn(
     checkpoint, encoder, tiny_recipe, tmp_path
 ):

@@ -16,6 +16,8 @@ from actbench.analysis.statistics import ENOUGH_PAIRS, MARGIN, corrected, t_test
 from actbench.trial.request import LASTING_MARGIN
 from actbench.trial.results.evidence import WINS, Evidence, course, seeds_to_decide
 
+pytestmark = pytest.mark.slow
+
 TRIALS = int(os.environ.get("ACTBENCH_TEST_TRIALS", "300"))
 ABOUT_5_PERCENT = 0.055 + 2 * math.sqrt(0.05 * 0.95 / TRIALS)  # with the simulation's own error
 

@@ -45,6 +45,7 @@ def tiny_ladder(tiny_recipe, write, monkeypatch):
     monkeypatch.setattr("actbench.study.run.write_report", lambda *arguments: None)
 
 
+@pytest.mark.slow
 def test_more_minutes_go_on_from_the_last_rung_until_the_text_would_repeat(tiny_ladder):
     words = ["try", TANH, "--against", "gelu", "--seeds", 2, "--jobs", 1, "--ladder", "--minutes"]
     assert "needs --minutes" in command(*words, 1, check=2).stderr
@@ -67,6 +68,7 @@ def test_more_minutes_go_on_from_the_last_rung_until_the_text_would_repeat(tiny_
     assert {path: path.read_bytes() for path in stored} == stored and "writing" not in lower.stderr
 
 
+@pytest.mark.slow
 def test_a_download_is_announced_first_and_begins_when_its_rung_is_reached(tiny_ladder, write, monkeypatch):
     write("{extends: gpt.yaml, name: rung-2, corpus: {source: hub, dataset: a/b, max_tokens: 2000000}}", "2.yaml")
     finished_by_then = []
@@ -81,6 +83,7 @@ def test_a_download_is_announced_first_and_begins_when_its_rung_is_reached(tiny_
     assert finished_by_then == [4] and "the hub cannot be reached" in done.stdout
 
 
+@pytest.mark.slow
 def test_cached_tokens_and_the_baselines_runs_are_not_announced_again(tiny_ladder, write, corpus_file, monkeypatch):
     write("{extends: gpt.yaml, name: rung-2, corpus: {source: hub, dataset: cached/text, max_tokens: 20000}}", "2.yaml")
     texts = corpus_file.read_text().splitlines()
@@ -93,6 +96,7 @@ def test_cached_tokens_and_the_baselines_runs_are_not_announced_again(tiny_ladde
     assert "about 40" in second and "a download of up to" not in second
 
 
+@pytest.mark.slow
 def test_too_little_disk_is_refused_before_anything_trains(tiny_ladder, monkeypatch):
     monkeypatch.setattr(timing, "_seconds_of_run", lambda *arguments: 1.0)
     monkeypatch.setattr(ladder, "shutil", Mock(disk_usage=lambda folder: Mock(free=2e6)))
@@ -108,6 +112,7 @@ def test_runs_and_tokens_that_fit_apart_are_refused_on_one_disk(monkeypatch, tmp
     assert "needs 6.0 MB of disk, and 5.0 MB are free" in message
 
 
+@pytest.mark.slow
 def test_a_rung_is_timed_compiled_if_it_trains_compiled(monkeypatch, tmp_path):
     def seconds(trial, *_):
         return [(None, 1.0 if trial.recipes[0].hardware.compile == "always" else 2.0)]
@@ -118,6 +123,7 @@ def test_a_rung_is_timed_compiled_if_it_trains_compiled(monkeypatch, tmp_path):
     assert [timing._seconds_of_step(each, 1, timing.Machine(tmp_path, None)) for each in trials] == [1.0, 2.0]
 
 
+@pytest.mark.slow
 def test_a_begun_ladder_of_short_runs_keeps_its_rungs(tmp_path):
     short = replace(SHIPPED, recipe=settings.DECODERS["muon"])
     assert resolved(short, tmp_path) == replace(SHIPPED, margin=0.005)
@@ -129,6 +135,7 @@ def test_a_begun_ladder_of_short_runs_keeps_its_rungs(tmp_path):
         assert [recipe.batch.accumulate for recipe in recipes] == expected
 
 
+@pytest.mark.slow
 def test_a_loser_stays_behind_and_the_climb_ends_with_the_last_of_them(tiny_ladder, monkeypatch):
     monkeypatch.setattr(Evidence, "is_worth_a_larger_model", property(lambda result: result.text != "relu"))
     monkeypatch.setattr(timing, "_seconds_of_run", lambda *arguments: 1.0)
@@ -140,12 +147,14 @@ def test_a_loser_stays_behind_and_the_climb_ends_with_the_last_of_them(tiny_ladd
     assert again.count("parameters: finished") == 2 and "a verdict after" not in again.partition("rung 3")[0]
 
 
+@pytest.mark.slow
 def test_a_rung_that_cannot_be_trained_ends_the_climb_below_it(tiny_ladder, write):
     write("{extends: gpt.yaml, name: rung-2, model: {n_heads: 7}}", "2.yaml")
     summary = try_activations(TANH, against="gelu", seeds=2, ladder=True)
     assert summary.trial.rungs == 1 and summary.next_rung.startswith("Rung 2 cannot be trained")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "message"),
     [
@@ -161,6 +170,7 @@ def test_what_is_no_ladder_is_refused(options, message):
     assert message in refusal(try_activations, "relu", **{"ladder": True, **options})
 
 
+@pytest.mark.slow
 def test_every_rung_is_larger_and_trains_as_long_for_its_size():
     sizes = list(map(parameters, SHIPPED.recipes))
     assert sizes == sorted(set(sizes))
@@ -174,6 +184,7 @@ def test_every_rung_is_larger_and_trains_as_long_for_its_size():
     assert SHIPPED.recipes[1:] == [load_recipe(file) for file in settings.HIGHER_RUNGS]
 
 
+@pytest.mark.slow
 def test_the_first_rungs_optimiser_and_rate_carry_over():
     changed = replace(SHIPPED, recipe=settings.LONG_DECODERS["adamw"], changes=("optimizer.lr=2e-3",))
     assert {recipe.optimizer.kind for recipe in changed.recipes} == {"adamw"}

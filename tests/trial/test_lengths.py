@@ -60,6 +60,7 @@ def known_losses(tiny_recipe, write, monkeypatch):
     monkeypatch.setattr("actbench.study.run.write_report", lambda *arguments: None)
 
 
+@pytest.mark.slow
 def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(known_losses, monkeypatch):
     done = command("try", "relu", "silu", "--against", "gelu", "--json")
     said = ["the verdict comes after", "[1/18]", "first look: relu minus gelu is +0.02", "pretrain long-"]
@@ -97,12 +98,14 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
     ]
 
 
+@pytest.mark.slow
 def test_a_win_names_a_divergence_at_the_first_look_and_its_steps(known_losses):
     summary = try_activations("mish", against="gelu")
     assert summary.advice[0].startswith("mish diverged in 6 of 6 runs at the first look. mish has a gain of 0.01")
     assert "\nmish:\n" in summary.to_text() and "\nMeasured after 2 steps. Still longer" in summary.to_text()
 
 
+@pytest.mark.slow
 def test_a_baseline_is_rescaled_too_and_a_resumed_test_of_scale_says_its_time(known_losses):
     summary = try_activations("relu", against="relu2")
     assert summary.results[-1].standing == "leads as written"
@@ -111,16 +114,19 @@ def test_a_baseline_is_rescaled_too_and_a_resumed_test_of_scale_says_its_time(kn
     assert "to tell shape from scale: about" in command("try", "relu", "--against", "relu2").stderr
 
 
+@pytest.mark.slow
 def test_a_function_that_wins_only_once_scaled_has_the_gain_of_its_scaled_form(known_losses):
     (advice,) = try_activations("softplus", against="gelu").advice
     assert advice.startswith("softplus has a gain of 0.020 nats after 2 steps once it is scaled.")
 
 
+@pytest.mark.slow
 def test_the_rivals_of_the_baseline_alone_get_long_runs(known_losses):
     try_activations("gelu", against=["gelu", "relu"], seeds=2)
     assert trained()["relu", True, False] == 2
 
 
+@pytest.mark.slow
 def test_a_winners_lines_name_the_settings_of_its_coefficients(known_losses):
     summary = try_activations(["raf", "relu"], against="gelu", changes=["optimizer.activation.lr=0.005"])
     assert summary.training_lines["raf"][-1].endswith("{'activation': {'lr': 0.005}}")
@@ -128,6 +134,7 @@ def test_a_winners_lines_name_the_settings_of_its_coefficients(known_losses):
     assert try_activations("raf", against="gelu").training_lines["raf"][-1].endswith("lr=lr, activation_lr=0.001))")
 
 
+@pytest.mark.slow
 def test_only_what_diverges_or_is_far_behind_at_both_scales_gets_no_long_runs(known_losses):
     summary = try_activations(["tanh", "selu"], against="gelu", seeds=2)
     assert not any(is_long for _, is_long, _ in trained())

@@ -106,6 +106,7 @@ def test_a_script_learns_how_many_seeds_would_decide(result):
     assert row["verdict"] == "not shown; needs about 43 seeds, all new" and row["p"] > 0.05
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("differences", "trend", "words"),
     [
@@ -156,6 +157,7 @@ def test_a_win_is_qualified_if_either_scale_was_not_matched_in_full(result, side
         assert "could not be matched in full" in sentence
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("mean", "ending"), [(-0.007, "--seeds 43"), (-0.05, "--thorough --seeds 6")])
 def test_the_next_command_begins_after_the_last_seed(result, mean, ending):
     row = result(difference(mean, 0.01), difference(mean, 0.01))
@@ -191,6 +193,7 @@ def test_a_function_that_diverges_only_as_written_is_recommended_scaled_and_with
     )
 
 
+@pytest.mark.slow
 def test_a_win_in_the_decoder_of_try_leads_to_the_ladder_and_names_the_optimiser(result):
     trial = Trial(("silu",), ("gelu", "swiglu"), recipe=DECODERS["muon"], steps=900)
     screen = TrialSummary(trial, "gelu", [result(difference(-0.05), difference(-0.05))], Mock(failed={})).to_text()
@@ -248,6 +251,7 @@ def test_a_figure_leaves_out_what_rests_on_survivors(result, monkeypatch, plot):
     assert -0.03 in coordinates and -0.5 not in coordinates
 
 
+@pytest.mark.slow
 def test_a_thorough_trial_that_lacks_a_setting_has_no_trend(result):
     trial = Trial(("silu",), recipe=DECODERS["adamw"], thorough=True)
     rows = [result(difference(-0.03), difference(-0.03), title) for title in SETTINGS]
@@ -293,6 +297,7 @@ def test_a_function_that_loses_by_its_scale_alone_is_to_be_used_rescaled(result)
     assert after_long_runs(row, row, "gelu", COMMANDS).endswith("simpler; if you do, use 0.579 f(1.72x).")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("thorough", [False, True])
 def test_advice_names_its_steps_and_their_limit(result, thorough):
     rows = [result(difference(-0.05), difference(-0.05), each) for each in SETTINGS[: 4 if thorough else 1]]

@@ -65,6 +65,7 @@ def test_options_are_typed_as_in_a_call():
     assert "'name' is not an option" in refusal(activation_spec, "raf(name=3)")
 
 
+@pytest.mark.slow
 def test_pairs_are_trained_as_a_study_does_and_the_printed_command_repeats_them(tiny_recipe, study_file, monkeypatch):
     monkeypatch.setattr("actbench.cli.try_.redraws", lambda: True)
     monkeypatch.setenv("FORCE_COLOR", "1")  # rich then draws the live table
@@ -85,6 +86,7 @@ def test_pairs_are_trained_as_a_study_does_and_the_printed_command_repeats_them(
     assert len(planned(by_hand).finished()) == 4 and len(list(Path("runs").glob("tiny-*"))) == 6, "and two matched"
 
 
+@pytest.mark.slow
 def test_activations_of_one_name_are_told_with_their_files(tiny_recipe, write):
     names = [f"{write(f'def act(x): return {n} * x.relu()', f'v{n}.py')}:act" for n in (1, 2)]
     recipe = tiny_recipe("gpt", budget={"steps": 1})
@@ -93,6 +95,7 @@ def test_activations_of_one_name_are_told_with_their_files(tiny_recipe, write):
     assert len(set(labels)) == 2 and all(label in done.stdout for label in labels)
 
 
+@pytest.mark.slow
 def test_a_disguise_is_named_and_runs_that_would_be_equal_are_trained_once(tiny_recipe, write, monkeypatch):
     write(DISGUISES, "placebo.py")
     words = ["try", "placebo.py:quiet_gelu", "placebo.py:loud_silu", "--against", "gelu,silu", "--seeds", 2]
@@ -112,6 +115,7 @@ def test_a_disguise_is_named_and_runs_that_would_be_equal_are_trained_once(tiny_
         assert "silu is silu at another scale" in (folder / name).read_text(encoding="utf-8")
 
 
+@pytest.mark.slow
 def test_a_baseline_other_than_gelu_is_matched_too(tiny_recipe, write):
     write(DISGUISES, "placebo.py")
     words = [
@@ -137,6 +141,7 @@ def test_a_baseline_other_than_gelu_is_matched_too(tiny_recipe, write):
     assert "silu at another scale: use 0.25 f(0.5x)" in text
 
 
+@pytest.mark.slow
 def test_a_rescaled_function_meets_the_baseline_as_written_too_and_knows_its_size(tiny_recipe):
     recipe = tiny_recipe("gpt", budget={"steps": 1}, model={"ffn_width": "fixed"})
     request = Trial(("swiglu",), ("silu",), recipe=recipe, seeds=2)
@@ -150,6 +155,7 @@ def test_a_rescaled_function_meets_the_baseline_as_written_too_and_knows_its_siz
     assert swiglu.parameters_ratio > 1.01 and swiglu.standing == "other size"
 
 
+@pytest.mark.slow
 def test_a_function_that_trains_only_once_it_is_scaled_keeps_its_row(tiny_recipe):
     request = Trial(("silu",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
     graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"), print)
@@ -160,6 +166,7 @@ def test_a_function_that_trains_only_once_it_is_scaled_keeps_its_row(tiny_recipe
     assert (silu.as_written, silu.at_matched_scale.pairs, silu.label) == (None, 2, "silu (matched scale)")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("failing", "label", "standing"),
     [(0, "gelu", "failed runs"), (1, "silu", "too few pairs"), (4, "silu (matched scale)", "failed runs")],
@@ -175,6 +182,7 @@ def test_a_diverged_run_is_counted_against_the_forms_that_rest_on_it(tiny_recipe
     assert silu.standing == standing
 
 
+@pytest.mark.slow
 def test_runs_from_two_devices_are_not_paired(tiny_recipe, monkeypatch):
     recipe = tiny_recipe("gpt", budget={"steps": 1}, hardware={"device": "auto"})
     options = {"against": "gelu", "recipe": recipe, "seeds": 2}
@@ -191,6 +199,7 @@ def test_runs_from_two_devices_are_not_paired(tiny_recipe, monkeypatch):
     assert "difference" not in summary.results[1].facts() and "differ in hardware.device" in summary.advice[0]
 
 
+@pytest.mark.slow
 def test_no_variant_stands_in_for_a_baseline_that_has_no_finished_run(tiny_recipe):
     request = Trial(("gelu(approximate='tanh')",), recipe=tiny_recipe("gpt", budget={"steps": 1}), seeds=2)
     graph = open_study(plan_trial(request, Machine(Path("runs"), None))[1], Path("runs"), print)
@@ -200,6 +209,7 @@ def test_no_variant_stands_in_for_a_baseline_that_has_no_finished_run(tiny_recip
     assert [result.written_verdict for result in trial_results(request, graph)] == ["no pair"]
 
 
+@pytest.mark.slow
 def test_a_thorough_trial_says_its_time_first_and_tunes_the_rate_in_four_settings(tiny_recipe, monkeypatch):
     monkeypatch.setattr(timing, "TIMED_STEPS", 2)
     monkeypatch.setattr("actbench.study.graph.MAX_EXTENSIONS", 1)
@@ -220,6 +230,7 @@ def test_a_thorough_trial_says_its_time_first_and_tunes_the_rate_in_four_setting
     assert figure.read_text().count('<g id="ytick_') == 4
 
 
+@pytest.mark.slow
 def test_several_passes_over_the_text_are_announced(tiny_recipe, monkeypatch):
     monkeypatch.setattr("actbench.study.run.run_tasks", lambda *arguments: None)
     for steps, is_warned in {10: False, 1000: True}.items():
@@ -235,6 +246,7 @@ def test_no_variant_stands_in_for_an_unfinished_baseline_in_any_comparison(tmp_p
     assert "no finished run with gelu" in refusal(speedups, runs, "gelu")
 
 
+@pytest.mark.slow
 def test_faults_are_reported_before_anything_trains():
     for request, message in {
         Trial(("mine.py:broken",)): "for details: actbench activations check mine.py:broken",
@@ -247,6 +259,7 @@ def test_faults_are_reported_before_anything_trains():
         assert message in refusal(plan, request) and not Path("runs").exists()
 
 
+@pytest.mark.slow
 def test_a_changed_recipe_or_activation_is_read_again(write, tiny_recipe):
     for lr in (1e-3, 2e-3):
         request = Trial(("mine.py:squared",), recipe=tiny_recipe("gpt", optimizer={"lr": lr}))
@@ -255,6 +268,7 @@ def test_a_changed_recipe_or_activation_is_read_again(write, tiny_recipe):
     assert "for details: actbench activations check" in refusal(plan, request)
 
 
+@pytest.mark.slow
 def test_the_baseline_keeps_its_options_and_others_may_share_a_name():
     _, loaded = plan(Trial(("mine.py:swiglu",), ("gelu(approximate='tanh')", "swiglu")))
     assert loaded.study.baseline == "gelu (approximate=tanh)" and len(loaded.jobs) == 30
@@ -277,6 +291,7 @@ def test_the_minutes_decide_how_long_each_run_trains():
     assert "--minutes 7" in refusal(steps_that_fit, timed, seeds=6, jobs=1, minutes=3, spent_s=40)
 
 
+@pytest.mark.slow
 def test_the_machine_is_timed_once_and_more_seeds_keep_the_runs(tiny_recipe, monkeypatch):
     monkeypatch.setattr(timing, "TIMED_STEPS", 4)
     request = Trial(("relu",), recipe=tiny_recipe("gpt"), minutes=60)
@@ -289,6 +304,7 @@ def test_the_machine_is_timed_once_and_more_seeds_keep_the_runs(tiny_recipe, mon
     assert [job for job in plan(replace(fitted, seeds=7))[1].jobs if job.recipe.seed < 6] == study.jobs
 
 
+@pytest.mark.slow
 def test_one_job_prints_no_more_than_two(actbench, tiny_recipe):
     recipe = tiny_recipe("gpt", budget={"steps": 2})
     words = ["try", "gelu", "--against", "relu", "--recipe", recipe, "--seeds", 2]
@@ -304,6 +320,7 @@ print(summary.results[1].as_written.pairs, summary.to_frame()["activation"].toli
 """
 
 
+@pytest.mark.slow
 def test_a_plain_script_can_try_an_activation_without_a_main_guard(tiny_recipe, write):
     tiny_recipe("gpt", budget={"steps": 1})
     done = subprocess.run([sys.executable, write(SCRIPT, "script.py")], capture_output=True, text=True)
@@ -316,6 +333,7 @@ def test_a_function_object_is_refused_with_what_to_write():
     )
 
 
+@pytest.mark.slow
 def test_the_minutes_include_the_baselines_shorter_runs(tiny_recipe, monkeypatch):
     monkeypatch.setattr(timing, "_train_briefly", lambda request, *_: [(request.recipes[0], 0.01)] * 2)
     request = Trial(("relu",), minutes=10)
@@ -332,6 +350,7 @@ class Biased(nn.Sequential):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("layout", "is_extra"), [("llama", True), ("gpt2", False)])
 def test_a_blocks_biases_count_where_the_baseline_has_none(tiny_recipe, write, layout, is_extra):
     write(BIASED, "biased.py")

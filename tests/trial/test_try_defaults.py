@@ -40,6 +40,7 @@ def asked(monkeypatch, tmp_path):
     return trial_of
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "recipe", "minutes"),
     [
@@ -70,6 +71,7 @@ def test_both_optimisers_train_one_model(asked):
     assert "--set optimizer.kind=muon" in refusal(try_activations, "relu", optimizer="muon", recipe="nano/gpt")
 
 
+@pytest.mark.slow
 def test_the_printed_command_names_its_recipe_and_released_commands_keep_theirs(asked):
     for request in (asked(), asked("--recipe", "nano/gpt"), asked("--optimizer", "muon", "--steps", 900)):
         assert asked(*shlex.split(request.command)[3:]) == request
@@ -87,6 +89,7 @@ def test_a_trial_of_an_earlier_release_goes_on_in_its_decoder(asked):
     assert asked().recipe == Path("femto/gpt-quiet")
 
 
+@pytest.mark.slow
 def test_a_thorough_trial_of_an_earlier_release_keeps_the_rates_of_its_grid(asked):
     trial = asked("--thorough", "--against", "gelu", "--seeds", 2)
 
@@ -99,6 +102,7 @@ def test_a_thorough_trial_of_an_earlier_release_keeps_the_rates_of_its_grid(aske
     assert interpolates() == interpolates() == {False}
 
 
+@pytest.mark.slow
 def test_only_a_command_without_a_length_or_a_recipe_gets_both_lengths_and_their_margin(asked):
     for words in ("", "--optimizer adamw", "--set seed=6", "--set name=mine"):
         trial = asked(*words.split())
@@ -125,6 +129,7 @@ def test_steps_alone_warn_of_the_other_model_and_optimiser(asked):
     assert messages[0].startswith("warning: --steps alone also switches the model and the optimiser, to nano/gpt")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "name", "margin"),
     [
@@ -158,6 +163,7 @@ def test_a_trial_that_0_4_0_began_goes_on_under_its_name(asked, words, name, mar
     assert (trial.name, trial.margin) == (folder.name, margin)
 
 
+@pytest.mark.slow
 def test_a_recipe_means_the_same_however_it_is_named(asked):
     shutil.copytree(FOLDER, "copies")
     Path("mine.yaml").write_text("extends: femto/gpt-lasting\nseed: 6\n")

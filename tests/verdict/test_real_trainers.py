@@ -25,6 +25,7 @@ def verdict(folder):
     return json.loads(command("verdict", *(folder / name for name in ACTIVATIONS), "--json").stdout)
 
 
+@pytest.mark.slow
 def test_the_trainers_states_count_once_a_run(tmp_path):
     examples = [{"input_ids": ids, "labels": ids} for ids in TOKENS]
     settings = {"max_steps": 10, "save_steps": 5, "eval_steps": 5, "eval_strategy": "steps", "disable_tqdm": True}

@@ -294,6 +294,7 @@ def test_the_manual_shows_the_real_output():
     assert shown.split() == command("verdict", *FOLDERS).stdout.split()
 
 
+@pytest.mark.slow
 def test_a_verdict_and_its_figure_need_no_torch():
     write_examples(HERE)
     code = "import sys; from actbench.cli.main import app; app(standalone_mode=False); sys.exit('torch' in sys.modules)"
@@ -301,6 +302,7 @@ def test_a_verdict_and_its_figure_need_no_torch():
     assert "−0.00210" in Path("verdict.svg").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "head", "line", "tail"),
     [

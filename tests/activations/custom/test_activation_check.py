@@ -90,6 +90,7 @@ VERDICTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cls", "key", "expected"), VERDICTS)
 def test_each_check_catches_its_fault(cls, key, expected, monkeypatch):
     monkeypatch.setitem(registry._registered, "odd", cls)
@@ -104,6 +105,7 @@ def test_options_are_used_and_validated():
     assert "cannot be constructed with these options: ValueError: range must" in message
 
 
+@pytest.mark.slow
 def test_the_command_prints_a_verdict_per_line_and_the_speed(write):
     write("def good(x): return x.relu()", "mine.py")
     text = command("activations", "check", "./mine.py:good").stdout
@@ -111,6 +113,7 @@ def test_the_command_prints_a_verdict_per_line_and_the_speed(write):
     assert "pass  compile" in text and "note  description" in text and "x GELU's time" in text
 
 
+@pytest.mark.slow
 def test_the_command_fails_if_a_check_does(write):
     write("def bad(x): return x.where(x > 0, 0.0)", "mine.py")
     done = command("activations", "check", "mine.py:bad", "--json", check=1)
@@ -118,6 +121,7 @@ def test_the_command_fails_if_a_check_does(write):
     assert done.stderr.splitlines()[-1] == "1 of 1 activations fail: mine.py:bad"
 
 
+@pytest.mark.slow
 def test_a_name_that_cannot_be_loaded_does_not_stop_the_next(write):
     write("def bad(x): return x.where(x > 0, 0.0)", "mine.py")
     done = command("activations", "check", "gelo", "mine.py:bad", check=2)

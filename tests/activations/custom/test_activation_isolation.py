@@ -77,6 +77,7 @@ def process_state():
     ]  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "place",
     [*({"top": line} for line in SETTINGS + SCRIPT_SETTINGS), *({"constructor": line} for line in SETTINGS)],
@@ -90,6 +91,7 @@ def test_a_setting_of_the_process_is_undone(place, write):
     assert process_state() == before
 
 
+@pytest.mark.slow
 def test_a_file_that_sets_the_default_dtype_trains_like_the_built_in_function(write, tiny_recipe):
     write(module(top=SETTINGS[0]), "mine.py")
     runs = [train(tiny_recipe("gpt"), f"model.activation.name={name}") for name in ("gelu", "mine.py:Mine")]
@@ -161,12 +163,14 @@ def test_a_patch_of_torch_is_refused_and_undone(patch, place, write):
     assert torch.equal(results(), before)
 
 
+@pytest.mark.slow
 def test_what_torch_wraps_when_it_first_compiles_is_not_blamed_on_the_file(write):
     write(module(top="torch.compile(torch.nn.Tanh(), backend='eager')(torch.ones(1))"), "mine.py")
     script = "from actbench.activations import create; create('mine.py:Mine')"
     subprocess.run([sys.executable, "-c", script], check=True)  # this process may have compiled already
 
 
+@pytest.mark.slow
 def test_a_scripts_top_level_neither_spoils_json_nor_sees_the_commands_arguments(write, actbench):
     script = """
 import argparse

@@ -88,6 +88,7 @@ def slope_of(run):
     return activation_slots(load(run))["layers.0"](torch.ones(1, 64))[0, 0].item()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", PROJECTS)
 def test_the_files_that_it_needs_name_the_run_and_come_along(kind, project, tiny_recipe, tmp_path, monkeypatch):
     files, path_before = PROJECTS[kind], list(sys.path)
@@ -104,6 +105,7 @@ def test_the_files_that_it_needs_name_the_run_and_come_along(kind, project, tiny
     assert sys.path == path_before and not list(run.folder.rglob("__pycache__"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["own/act.py:f", "pkg.acts:f", "pkg.acts.f"])
 def test_own_code_elsewhere_on_the_path_comes_along(name, project, tiny_recipe, monkeypatch):
     package = {"src/pkg/__init__.py": "", "src/pkg/acts.py": f"from pkg.k import K{USES_K}", "src/pkg/k.py": "K = 2"}
@@ -120,6 +122,7 @@ def test_own_code_elsewhere_on_the_path_comes_along(name, project, tiny_recipe, 
     del sys.modules["pkg"]
 
 
+@pytest.mark.slow
 def test_what_a_package_exports_from_a_module_of_its_name_is_trained(project, tiny_recipe, monkeypatch):
     project(PROJECTS["a package with a module of its name"])
     monkeypatch.syspath_prepend(Path.cwd())
@@ -137,6 +140,7 @@ def test_own_code_elsewhere_on_the_path_that_is_imported_at_a_call_is_refused(pr
     del sys.modules["late"]
 
 
+@pytest.mark.slow
 def test_the_files_of_an_option_come_along_and_comments_do_not_count(project):
     name = project({"act.py": BESIDE + "import helpers", "helpers.py": "K = 1", "two.json": "2", "five.json": "5"})
     by_default, with_option = code_hash(name), code_hash(name, options={"start": "five"})
@@ -145,6 +149,7 @@ def test_the_files_of_an_option_come_along_and_comments_do_not_count(project):
     assert "a run keeps act.py, helpers.py, two.json" in command("activations", "check", name).stdout
 
 
+@pytest.mark.slow
 def test_a_fine_tuned_run_keeps_the_files_too(project, tiny_recipe, tmp_path):
     name = project(PROJECTS["data beside the code"])
     parent = train(tiny_recipe("bert"), f"model.activation.name={name}", "budget.steps=1")
@@ -152,6 +157,7 @@ def test_a_fine_tuned_run_keeps_the_files_too(project, tiny_recipe, tmp_path):
     assert sorted(path.name for path in run.folder.glob("activation-*/*")) == ["act.py", "two.json"]
 
 
+@pytest.mark.slow
 def test_kept_files_are_verified_archived_and_not_run_without_trust(project, tiny_recipe, tmp_path):
     name = project(PROJECTS["data beside the code"])
     run = train(tiny_recipe("gpt"), f"model.activation.name={name}", "budget.steps=1")
@@ -171,6 +177,7 @@ def test_kept_files_are_verified_archived_and_not_run_without_trust(project, tin
     assert "two.json: this file" in refusal(load, theirs)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("code", "cause"),
     [
@@ -190,6 +197,7 @@ def test_what_cannot_come_along_is_refused_before_training(code, cause, project,
     assert cause in refusal(plan_run, tiny_recipe("gpt"), f"model.activation.name={name}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value", ["float(os.environ['K'])", "json.load(open('FOLDER/two.json'))"])
 def test_a_stored_run_of_a_refused_activation_is_found(value, project, tiny_recipe, monkeypatch):
     monkeypatch.setenv("K", "2")
@@ -266,6 +274,7 @@ def test_other_activations_and_harmless_examples_are_not_hashed(code):
     assert definition_hash(code.encode(), "f") == definition_hash(code.replace("2", "3").encode(), "f")
 
 
+@pytest.mark.slow
 def test_a_run_whose_hash_overlooked_a_statement_is_found_by_the_code_that_it_kept(project, tiny_recipe, monkeypatch):
     def folder_for(line):
         name = project({"act.py": USES_W + line})
@@ -281,6 +290,7 @@ def test_a_run_whose_hash_overlooked_a_statement_is_found_by_the_code_that_it_ke
     assert folder_for("") != stored.folder  # its hash is the one that the stored run is named by
 
 
+@pytest.mark.slow
 def test_a_run_in_fp32_is_kept_apart_from_a_stored_one_in_the_dtype_of_its_code(project, tiny_recipe):
     code = f"{HEAD}torch.set_default_dtype(torch.float64)\nK = 2{USES_K}"
     run = train(tiny_recipe("gpt"), f"model.activation.name={project({'act.py': code})}", "budget.steps=1")
@@ -297,6 +307,7 @@ def test_a_neighbour_that_is_imported_at_a_call_is_refused(project, tiny_recipe,
     del sys.modules["late"]
 
 
+@pytest.mark.slow
 def test_a_file_that_cannot_be_executed_twice_in_a_process_trains(project, tiny_recipe):
     once = "import torch\nLIBRARY = torch.library.Library('once_only', 'DEF')\n"
     name = project({"act.py": f"{once}from helpers import K{USES_K}", "helpers.py": "K = 2"})
@@ -304,6 +315,7 @@ def test_a_file_that_cannot_be_executed_twice_in_a_process_trains(project, tiny_
     assert sorted(path.name for path in run.folder.glob("activation-*/*")) == ["act.py", "helpers.py"]
 
 
+@pytest.mark.slow
 def test_modules_of_a_project_can_be_compiled_and_registered(project):
     helpers = "import torch\nK = 2\ndef double(x): return K * torch.relu(x)"
     registers = "from actbench.activations import Activation, register\n@register('twice')\nclass f(Activation):\n  "

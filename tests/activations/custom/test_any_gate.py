@@ -13,6 +13,7 @@ from support.model_sections import act, gpt_section
 HEAD = "from torch import nn\nfrom torch.nn.functional import *\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "code",
     [
@@ -29,6 +30,7 @@ def test_gate_and_value_reach_their_places(write, code):
     torch.testing.assert_close(activation(gate, value), F.silu(gate) * value.tanh())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("formula", ["(gelu(g) * v) ** 3", "relu(g) * softplus(v)", "normalize(silu(g) * v, dim=-1)"])
 def test_it_passes_the_checks_at_matched_size(write, formula):
     name = f"{write(f'{HEAD}def f(g, v): return {formula}', 'gate.py')}:f"

@@ -44,6 +44,7 @@ def gains(model):
     return [activation.gain for activation in activation_slots(model).values()]
 
 
+@pytest.mark.slow
 def test_a_run_is_loaded_and_continued_with_the_indices_that_it_was_trained_with(named, tiny_recipe):
     file = tiny_recipe("gpt", budget={"steps": 1})
     numbered = train(file, f"{named}:Deeper")
@@ -54,6 +55,7 @@ def test_a_run_is_loaded_and_continued_with_the_indices_that_it_was_trained_with
         assert gains(skeleton(warm_start_recipe(file, [], run).model, 9, 9)) == expected
 
 
+@pytest.mark.slow
 def test_the_index_needs_no_default(named, tiny_recipe):
     recipe = load_recipe(tiny_recipe("gpt"), [f"{named}:Gated", "model.activation_scale=matched"])
     assert gains(skeleton(recipe.model, 9, 9)) == [1, 3]

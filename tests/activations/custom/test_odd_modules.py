@@ -49,6 +49,7 @@ def _file(write):
     write(CODE, "odd.py")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "words"), [("Counts", "changes self.step"), ("Cut", "gain gets no gradient")])
 def test_training_warns_of_it(tiny_recipe, name, words):
     plan_run(tiny_recipe("gpt"), f"model.activation.name=odd.py:{name}", say=(messages := []).append)

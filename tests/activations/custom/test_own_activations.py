@@ -226,6 +226,7 @@ def _plain_file(write):
     write(PLAIN, "plain.py")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "options", "expected"), KINDS)
 def test_plain_code_is_computed_as_written_and_passes_the_checks(name, options, expected):
     activation = create(f"plain.py:{name}", width=32, **options).eval()
@@ -258,6 +259,7 @@ def test_code_that_cannot_train_is_refused_with_its_cause():
     assert option_problems("plain.py:Cached", {}) == []
 
 
+@pytest.mark.slow
 def test_faults_that_spoil_a_comparison_get_a_warning(tiny_recipe):
     for name, expected in {
         "Centred": ["mixes tokens"],
@@ -279,6 +281,7 @@ def test_a_functions_flops_stay_since_stored_widths_are_derived_from_them(write)
     assert flops_per_element(create("square.py:square")) == 2
 
 
+@pytest.mark.slow
 def test_an_edit_between_planning_and_training_is_refused(write, tiny_recipe):
     planned = plan_run(tiny_recipe("gpt"), "model.activation.name=plain.py:capped")
     write(PLAIN.replace("c=30", "c=31"), "plain.py")
@@ -324,6 +327,7 @@ class Mine(Base):
 '''
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "is_same"),
     [

@@ -35,6 +35,7 @@ def test_the_blocks_are_found_without_a_sample(kind):
     assert [each.width for each in result.replaced] == [INNER] * 2 and result.moved is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [*TRANSFORMERS, "by_hand"])
 def test_each_block_gets_a_function_that_starts_equal_and_learns(kind):
     model, batch = build(kind)
@@ -109,6 +110,7 @@ def test_torchs_own_layers_call_the_new_function_on_their_fast_path_and_as_copie
         torch.testing.assert_close(copy.deepcopy(model)(**batch), expected(**batch))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "limit"),
     [
@@ -123,6 +125,7 @@ def test_a_function_starts_as_near_to_the_old_one_as_it_can(old, new, limit):
     assert min(each.error for each in actbench.swap(Gpt(old), new, sample=token_ids(), fit=False).replaced) > limit
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old", [nn.GELU(), nn.ReLU()])
 def test_a_raf_follows_the_old_function_on_inputs_as_large_as_those_of_trained_models(old):
     torch.manual_seed(0)
@@ -151,6 +154,7 @@ def test_a_second_swap_starts_as_what_the_first_has_learned():
     assert model.blocks[0].mlp[1].beta.item() == pytest.approx(learned, rel=0.01)
 
 
+@pytest.mark.slow
 def test_modes_and_random_generators_are_left_as_found():
     model = Gpt().train()
     model.blocks[1].eval()
@@ -162,6 +166,7 @@ def test_modes_and_random_generators_are_left_as_found():
     assert all(parameter.grad is None for parameter in model.parameters())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cast_first", [True, False])
 def test_coefficients_stay_in_fp32_in_a_model_in_bf16(cast_first):
     model, batch = build("llama")
@@ -178,6 +183,7 @@ def test_coefficients_stay_in_fp32_in_a_model_in_bf16(cast_first):
             model.train()(**batch)
 
 
+@pytest.mark.slow
 def test_a_program_may_have_bf16_as_its_default_type():
     model, batch = build("t5")
     torch.set_default_dtype(torch.bfloat16)
@@ -189,6 +195,7 @@ def test_a_program_may_have_bf16_as_its_default_type():
     assert activations(model)[0].numerator.dtype == torch.float32
 
 
+@pytest.mark.slow
 def test_a_swapped_block_compiles_as_one_graph():
     block, x = nn.Sequential(nn.Linear(4, 16), nn.GELU(), nn.Linear(16, 4)), torch.ones(3, 4)
     actbench.swap(block, "raf")
@@ -232,6 +239,7 @@ def test_an_empty_choice_of_blocks_is_refused():
     assert "has no pattern" in refusal(actbench.swap, Gpt(), "raf", where=[])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["raf", "xielu", "poly_norm"])
 def test_an_activation_from_the_meta_device_starts_as_it_would_elsewhere(name):
     on_meta, on_cpu, x = Gpt().to("meta"), Gpt(), torch.randn(3, Gpt().blocks[0].mlp[0].out_features)
@@ -307,6 +315,7 @@ class Act(torch.nn.Module):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("options", "k"), [({"sharpness": 2}, 2), ({"sharpness": 3.0}, 3), ({"shift": 1e-3}, 1)])
 def test_a_start_that_an_option_sets_is_kept_and_the_rest_is_fitted(write, options, k):
     model = Gpt(nn.SiLU())

@@ -41,6 +41,7 @@ def test_a_llama_computes_it_between_its_own_matrices(name, from_scratch):
     torch.testing.assert_close(mlp(x), expected)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("combine", [lambda a, v: a * v, lambda a, v: v * a, torch.mul, lambda a, v: v.mul(a)])
 def test_gate_and_value_may_share_a_matrix_and_be_multiplied_in_any_order(combine):
     block, x = Block(combine), inputs()
@@ -58,6 +59,7 @@ def test_a_block_that_does_something_else_first_is_refused_and_stays(combine, sa
     assert isinstance(block.act, nn.SiLU)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["llama", "modernbert", "gated_t5", "mixtral"])
 def test_it_learns_and_comes_back_after_saving(kind, tmp_path):
     model, batch = build(kind)
@@ -70,6 +72,7 @@ def test_it_learns_and_comes_back_after_saving(kind, tmp_path):
     torch.testing.assert_close(logits(copy.deepcopy(model), batch), logits(model, batch))
 
 
+@pytest.mark.slow
 def test_it_can_be_drawn_and_swapped_back(tmp_path):
     model, batch = build("llama")
     before = logits(model, batch)

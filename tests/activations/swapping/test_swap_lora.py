@@ -18,6 +18,7 @@ def with_lora(model, target="up_proj", **settings):
     return get_peft_model(model, LoraConfig(r=2, target_modules=[target], **settings))
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*unexpected adapter keys")  # where `restore` comes last
 @pytest.mark.parametrize("swap_first", [True, False])
 @pytest.mark.parametrize(("kind", "target", "saved"), [("llama", "up_proj", "act_fn"), ("by_hand", "qkv", "mlp.1")])
@@ -53,6 +54,7 @@ def save_adapter(folder, activation, saved="act_fn", swap_first=False):
     return logits(model, batch)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("swap_first", [True, False])
 @pytest.mark.parametrize(("activation", "saved"), [("prelu", "act_fn"), ("relu2", "act_fn"), ("prelu", "mlp")])
 def test_a_loaded_adapter_leaves_the_base_model_as_it_was(activation, saved, swap_first, tmp_path):
@@ -66,6 +68,7 @@ def test_a_loaded_adapter_leaves_the_base_model_as_it_was(activation, saved, swa
     torch.testing.assert_close(logits(model, batch), adapted)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("own", ["swapped", "function"])
 def test_the_base_model_keeps_whatever_function_it_has(own, tmp_path):
     save_adapter(tmp_path, "prelu")
@@ -91,6 +94,7 @@ def test_an_adapter_that_transformers_loads_leaves_the_base_model_too(tmp_path):
     assert torch.equal(logits(model, batch), before)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("saved", ["act_fn", "mlp"])
 def test_each_further_adapter_brings_its_own_activations(saved, tmp_path):
     expected = {name: save_adapter(tmp_path / name, name, saved) for name in ("prelu", "xielu")}

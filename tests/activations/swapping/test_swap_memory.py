@@ -55,6 +55,7 @@ def derivatives(function, activation):
     return y, x.numel() * by_x, by_offset, torch.autograd.grad(by_x.sum(), x)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "options"), FUNCTIONS, ids=str)
 def test_only_the_input_is_kept_and_the_derivatives_are_the_formulas(name, options):
     model = swapped(name, **options)

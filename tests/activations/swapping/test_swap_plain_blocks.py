@@ -28,6 +28,7 @@ def n_weights(model):
     return sum(weight.numel() for weight in model.parameters() if weight.ndim > 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["llama", "phi3"])  # the second has gate and value in one matrix
 def test_a_gated_model_is_trained_saved_loaded_and_generates_with_plain_blocks(kind, tmp_path):
     model = decoder(kind)

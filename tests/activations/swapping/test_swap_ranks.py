@@ -11,6 +11,7 @@ from support.foreign_models import Gpt, token_ids
 from support.paths import ROOT
 
 
+@pytest.mark.slow
 def test_ranks_start_alike_and_their_checkpoints_load_under_ddp_and_fsdp(tmp_path):
     environment = {
         **os.environ,

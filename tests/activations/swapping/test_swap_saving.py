@@ -53,6 +53,7 @@ def trained(kind, activation="raf", **options):
     return model, batch
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "activation"), [*((kind, "prelu") for kind in TRANSFORMERS), ("gpt2", "raf"), ("gpt2", "relu2")]
 )
@@ -65,6 +66,7 @@ def test_from_pretrained_reports_the_activations_and_restore_brings_them_back(ki
     torch.testing.assert_close(logits(loaded, batch), logits(model, batch))
 
 
+@pytest.mark.slow
 def test_a_model_is_restored_without_its_head(tmp_path):
     model, batch = trained("llama")
     model.save_pretrained(tmp_path)
@@ -72,6 +74,7 @@ def test_a_model_is_restored_without_its_head(tmp_path):
     torch.testing.assert_close(logits(loaded, batch), logits(model.model, batch))
 
 
+@pytest.mark.slow
 def test_a_new_process_restores_it_and_runs_a_users_file_only_if_that_is_trusted(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "mine.py").write_text(MINE)
@@ -85,6 +88,7 @@ def test_a_new_process_restores_it_and_runs_a_users_file_only_if_that_is_trusted
     subprocess.run([sys.executable, "-c", LOAD], check=True, env=environment)
 
 
+@pytest.mark.slow
 def test_saved_coefficients_are_the_formulas_own_and_decide():
     model, _ = trained("by_hand")
     raf, state = model.blocks[0].mlp[1], model.state_dict()
@@ -96,6 +100,7 @@ def test_saved_coefficients_are_the_formulas_own_and_decide():
     torch.testing.assert_close(raf(x), plain(x))
 
 
+@pytest.mark.slow
 def test_a_state_dict_fits_a_model_that_was_swapped_on_another_sample():
     model, batch = trained("by_hand")
     other = Gpt().eval()
@@ -115,6 +120,7 @@ def test_a_state_dict_fits_no_model_with_another_activation():
         actbench.restore(model, Gpt().state_dict())
 
 
+@pytest.mark.slow
 def test_the_state_dict_has_the_parameters_and_buffers_in_shapes_that_no_sample_changes():
     model, other = trained("by_hand")[0], Gpt(torch.nn.SiLU())
     other.tokens.weight.data *= 10
@@ -124,6 +130,7 @@ def test_the_state_dict_has_the_parameters_and_buffers_in_shapes_that_no_sample_
     assert {name: tensor.shape for name, tensor in other.state_dict().items()} == shapes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16])
 def test_an_average_of_state_dicts_loads(dtype):
     model, batch = trained("by_hand")
@@ -162,6 +169,7 @@ def test_the_record_of_an_earlier_release_is_read():
     assert torch.equal(logits(loaded, batch), logits(model, batch))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("assign", [True, False])
 def test_a_checkpoint_loads_into_a_model_on_the_meta_device(assign):
     model, batch = trained("by_hand")
@@ -180,6 +188,7 @@ def test_a_copy_of_torchs_decoder_layer_keeps_its_function_after_a_figure(tmp_pa
     assert torch.equal(copy.deepcopy(layer)(x, x), layer(x, x))
 
 
+@pytest.mark.slow
 def test_a_copy_learns_apart_from_its_original():
     model, batch = trained("by_hand")
     before, copied = logits(model, batch), copy.deepcopy(model)
@@ -187,6 +196,7 @@ def test_a_copy_learns_apart_from_its_original():
     assert torch.equal(logits(model, batch), before) and not torch.equal(logits(copied, batch), before)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "own_optimizer"), [("llama", True), ("llama", False), ("gpt_neox", True)])
 def test_the_trainer_trains_the_functions_and_resumes_exactly(kind, own_optimizer, tmp_path):
     def fit(folder, sample, checkpoint=None):
@@ -210,6 +220,7 @@ def test_the_trainer_trains_the_functions_and_resumes_exactly(kind, own_optimize
     assert not torch.equal(whole[key], load_file(halfway / "model.safetensors")[key])
 
 
+@pytest.mark.slow
 def test_the_learned_functions_are_drawn(tmp_path):
     model, batch = trained("t5", "poly_norm")
     before = logits(model, batch)
@@ -230,6 +241,7 @@ def mesh(monkeypatch):
     torch.distributed.destroy_process_group()
 
 
+@pytest.mark.slow
 def test_the_manuals_python_works(tmp_path, monkeypatch, mesh):
     """A tiny model in a folder stands in for the published one of that name."""
     monkeypatch.chdir(tmp_path)

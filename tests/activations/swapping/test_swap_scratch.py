@@ -61,6 +61,7 @@ class Theirs(nn.Module):
         return self.down(self.act(self.gate(x)) * self.up(x) if self.gate else self.act(self.up(x)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "scale"),
     [

@@ -8,6 +8,7 @@ import actbench
 from actbench.activations import create
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("old", "size"), [("relu2", 0.6), ("relu2", 0.003)])
 def test_a_raf_follows_the_old_function_on_small_inputs(old, size):
     torch.manual_seed(0)

@@ -76,6 +76,7 @@ def test_a_spare_activation_beside_the_one_in_use_is_no_patch():
     assert actbench.swap(model, "relu2", sample=x).kept == ["1.mlp.spare"]
 
 
+@pytest.mark.slow
 def test_a_compiled_model_that_skips_the_activation_is_warned_of(monkeypatch):
     model, x = layers()
     monkeypatch.setattr(Mlp, "forward", Mlp.fused)
@@ -84,6 +85,7 @@ def test_a_compiled_model_that_skips_the_activation_is_warned_of(monkeypatch):
         torch.compile(model, backend="eager", fullgraph=True)(x)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", ["layer", "block", "forward"])
 def test_equal_blocks_share_one_compiled_graph(part):
     model, x = layers()
@@ -91,6 +93,7 @@ def test_equal_blocks_share_one_compiled_graph(part):
     assert count_graphs(model, x, part) == 1
 
 
+@pytest.mark.slow
 def test_rafs_that_are_fitted_on_different_ranges_share_one_compiled_graph():
     model, x = layers()
     model[2].mlp.gate.weight.data *= 8

@@ -43,6 +43,7 @@ def sharded(tmp_path):
     return folder
 
 
+@pytest.mark.slow
 def test_old_and_sharded_files_give_the_same_weights(sharded, tmp_path):
     """Old checkpoints are pickled, call their norms' parameters gamma and beta, and have no model_type."""
     old, index = save(reference(), tmp_path / "old", model_type=None), sharded / "model.safetensors.index.json"
@@ -97,6 +98,7 @@ def test_a_berts_texts_are_tokenised_as_by_the_library(tmp_path, words, settings
         expected.save_pretrained(folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [lambda folder: folder, with_two_tokenizer_files], ids=["one file", "two files"])
 def test_a_robertas_inputs_are_the_librarys(tmp_path, change):
     file, library = imported(change(save(reference("roberta"), tmp_path / "m"))).file("tokenizer.json"), bpe_tokenizer()
@@ -198,6 +200,7 @@ for line in sys.stdin:
 """
 
 
+@pytest.mark.slow
 def test_a_supported_model_is_downloaded_at_its_commit_and_then_works_offline(tmp_path, monkeypatch):
     """The hub's client reads its address on import, so the downloads need a new process."""
     files = {path.name: path.read_bytes() for path in save(reference(), tmp_path / "model").iterdir()}

@@ -75,6 +75,7 @@ def swapped(folder, kind, activation):
     return imported(save(reference(kind), folder / "model"), f"model.activation={activation}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["gpt2", "llama", "arcee", "bert", "distilbert"])
 def test_a_checkpoint_is_imported_and_exported_with_the_same_logits(tmp_path, kind):
     original = reference(kind)
@@ -105,6 +106,7 @@ def test_a_published_decoder_reads_its_start_token_first(tmp_path):
     assert (config["bos_token_id"], config["rope_theta"]) == (0, 5e5), "transformers 4 reads the base there"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "activation"),
     [
@@ -130,6 +132,7 @@ def test_an_activation_that_transformers_lacks_is_exported_as_code(tmp_path, kin
         assert copy.to("meta").transformer.h[0].mlp(torch.ones(2, 32, device="meta")).is_meta
 
 
+@pytest.mark.slow
 def test_a_model_made_from_an_exports_configuration_starts_as_the_activation_does(tiny_recipe, tmp_path):
     section = {"activation": {"name": "raf", "sharing": "channel"}}
     run = train(tiny_recipe("bert", model=section, budget={"steps": 3}))
@@ -149,6 +152,7 @@ def test_a_model_made_from_an_exports_configuration_starts_as_the_activation_doe
     assert (tmp_path / "copy" / "modeling_actbench.py").stat().st_size < 20_000, "equal channels are written once"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["Awkward", "Bounded"])
 def test_a_users_buffers_and_constants_start_as_they_do_here(tmp_path, name):
     run = swapped(tmp_path, "gpt2", f"{{name: mine.py:{name}}}")
@@ -159,6 +163,7 @@ def test_a_users_buffers_and_constants_start_as_they_do_here(tmp_path, name):
     torch.testing.assert_close(new.transformer.h[1].mlp.act(x), original.activation(x))
 
 
+@pytest.mark.slow
 def test_coefficients_that_are_clamped_in_place_stay_clamped_and_learn(tmp_path):
     copy = exported(swapped(tmp_path, "gpt2", "{name: mine.py:Bounded}"), tmp_path / "copy")
     coefficients = list(copy.transformer.h[0].mlp.act.parameters())
@@ -169,6 +174,7 @@ def test_coefficients_that_are_clamped_in_place_stay_clamped_and_learn(tmp_path)
     assert all(coefficient.grad != 0 for coefficient in coefficients)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "tasks"), [("gpt2", ["text-generation"]), ("bert", ["fill-mask", "text-classification"])]
 )
@@ -182,12 +188,14 @@ def test_pipelines_support_an_export_and_other_models_keep_their_classes(tmp_pat
     assert type(transformers.AutoModel.from_pretrained(tmp_path / "model")).__module__.startswith("transformers.models")
 
 
+@pytest.mark.slow
 def test_an_activation_that_branches_is_refused(tmp_path):
     run = swapped(tmp_path, "gpt2", "{name: mine.py:branching}")
     assert "cannot be exported" in refusal(export_model, run, tmp_path / "copy")
     assert actbench.runs(folder=run.folder.parent)["activation"].tolist() == ["branching"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("positions", "becomes"), [("learned", "BertForMaskedLM"), ("rotary", "RoFormerForMaskedLM")])
 def test_a_trained_deepnet_needs_no_code(tiny_recipe, tmp_path, positions, becomes):
     section = {"norm_placement": "deepnet", "activation": {"name": "gelu"}, "positions": positions}
@@ -204,6 +212,7 @@ def test_attention_that_started_local_is_exported_with_its_biases(tiny_recipe, t
     torch.testing.assert_close(copy(IDS[:, :9]).logits, model(IDS[:, :9]), **CLOSE)
 
 
+@pytest.mark.slow
 def test_a_roformer_with_its_own_activation_classifies_and_is_saved_again(tiny_recipe, tmp_path):
     run = train(tiny_recipe(model={"activation": {"name": "mish"}, "positions": "rotary"}, budget={"steps": 1}))
     export_model(run, tmp_path / "copy")

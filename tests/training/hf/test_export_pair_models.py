@@ -25,6 +25,7 @@ def test_matching_heads_and_an_echo_are_exported_with_the_same_logits(tiny_recip
     torch.testing.assert_close(copy(IDS, token_type_ids=SEGMENTS).logits, expected, rtol=1e-4, atol=1e-5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("positions", ["learned", "rotary"])
 def test_a_classifier_with_mean_pooling_is_refused_by_name(tiny_recipe, tmp_path, positions):
     parent = train(tiny_recipe(model={"positions": positions, "pooling": "mean"}, budget={"steps": 1}))
@@ -33,6 +34,7 @@ def test_a_classifier_with_mean_pooling_is_refused_by_name(tiny_recipe, tmp_path
     assert not (tmp_path / "copy").exists()
 
 
+@pytest.mark.slow
 def test_one_refusal_names_all_changes_that_an_export_needs(tiny_recipe, tmp_path):
     model = {"positions": "rotary", "attention_start": "local", "pooling": "mean", "norm_placement": "pre"}
     file = tiny_recipe(model=model, budget={"steps": 1}, finetuning={"length": 64})

@@ -24,6 +24,7 @@ def assert_same_tokens(source, own_class, text):
         assert loader.from_pretrained(copy).tokenize(text) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "settings",
     [

@@ -113,6 +113,7 @@ def test_a_raf_is_fitted_to_the_function_that_it_replaces(bert):
     assert error[x.abs() <= 8].max() < 0.0004 and error[x.abs() <= 10].max() < 0.008
 
 
+@pytest.mark.slow
 def test_the_effect_of_a_swap_is_measured_and_a_large_one_warned_of(bert):
     messages = []
     small, large = (
@@ -125,6 +126,7 @@ def test_the_effect_of_a_swap_is_measured_and_a_large_one_warned_of(bert):
     assert messages[1].startswith("warning: ")
 
 
+@pytest.mark.slow
 def test_the_record_has_the_source_and_nothing_that_is_not_known(bert):
     command("runs", "import-hf", bert, "--runs", bert.parent / "runs")
     run = plan_checkpoint(str(bert), (), bert.parent / "runs").run
@@ -156,6 +158,7 @@ def test_a_bad_fine_tuning_is_refused_before_anything_is_imported(bert, tmp_path
     assert not (tmp_path / "runs").exists()
 
 
+@pytest.mark.slow
 def test_a_study_of_a_pretrained_checkpoint(bert, study_file):
     def study(follow_up):
         axes = {"model.activation.name": ["gelu", "raf"]}

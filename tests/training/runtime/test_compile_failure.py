@@ -75,6 +75,7 @@ def uncompiled(recipe, like):
     return train(recipe, "hardware.compile=never", f"hardware.precision={like.info['hardware']['precision']}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("where", "call"), [("at once", 1), ("forward", 1), ("backward", 6), ("backward", 38)])
 def test_the_run_has_the_bits_of_an_uncompiled_one_and_records_that(tiny_recipe, capsys, where, call):
     """A micro-batch has 4 calls: the last two fail in the second micro-batch of a step, one after a checkpoint."""
@@ -86,6 +87,7 @@ def test_the_run_has_the_bits_of_an_uncompiled_one_and_records_that(tiny_recipe,
     assert results(run.folder) == results(uncompiled(recipe, like=run).folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crashes_in", [(loop, "write_json"), (Pretraining, "finish")])
 def test_the_run_resumes_in_its_precision_and_is_compared_with_a_compiled_one(tiny_recipe, monkeypatch, crashes_in):
     """A model this narrow would be in fp32 had it been planned without a compiler."""
@@ -114,6 +116,7 @@ def test_an_error_of_the_model_is_not_blamed_on_the_compiler(tiny_recipe, capsys
     assert not warnings_of(capsys)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("where", "call"), [("backward", 1), ("forward", 12)])  # while warming up, and later
 def test_fine_tuning_trains_on_too(encoder, tmp_path, capsys, where, call):
     with failing_compiler(where, call):
@@ -127,7 +130,7 @@ def train_with_a_failing_compiler(recipe, where):
         pretrain(plan_run(recipe), resume=True, say=silent)
 
 
-@pytest.mark.xdist_group("both cores")
+@pytest.mark.slow
 @pytest.mark.usefixtures("fork_server")
 @pytest.mark.parametrize(("strategy", "where"), [("ddp", "backward"), ("fsdp", "backward"), ("fsdp", "forward")])
 def test_several_processes_train_on_together(tiny_recipe, tmp_path, capfd, strategy, where):

@@ -22,7 +22,7 @@ from support.forked import Forked
 from support.pretraining import plan_run, results, the_run, train
 from support.studies import planned
 
-pytestmark = [pytest.mark.xdist_group("both cores"), pytest.mark.usefixtures("fork_server")]
+pytestmark = pytest.mark.usefixtures("fork_server")
 
 TWO = Hardware("cpu", "fp32", compiled=False, threads=2, strategy="ddp", devices=2)
 ALONE = ["hardware.strategy=single", "hardware.devices=1"]
@@ -40,6 +40,7 @@ def experts(over):
     return {"d_ff": None, "moe": moe, "activation": {"name": "poly_norm"}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("family", "model", "strategy", "n_validated"),  # five validation batches, or too few for the second process
     [
@@ -86,6 +87,7 @@ def train_without_moving_the_whole_model(recipe):
     train(recipe)
 
 
+@pytest.mark.slow
 def test_fsdp_never_puts_the_whole_model_on_a_device(tiny_recipe, tmp_path):
     recipe = tiny_recipe(hardware={"strategy": "fsdp", "devices": 2}, budget={"steps": 1})
     processes.spawn(TWO, partial(train_without_moving_the_whole_model, recipe))
@@ -110,6 +112,7 @@ def by_srun(rank, port):
     return {f"SLURM_STEP_{key}": step[key] for key in step} | {f"SLURM_{key}": job[key] for key in job}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("started", "topology"), [(by_torchrun, {"devices": 2}), (by_srun, {"nodes": 2})])
 def test_processes_that_a_cluster_started_train_together(tiny_recipe, tmp_path, monkeypatch, started, topology):
     """Only the first writes and prints; an error reaches both."""
@@ -153,6 +156,7 @@ def end_the_first_process(way):
     time.sleep(1000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("way", "error", "message"),
     [("error", RunFailed, "MemoryError"), ("kill", RunFailed, "SIGKILL"), ("signal", Interrupted, "--resume")],

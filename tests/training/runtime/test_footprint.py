@@ -39,6 +39,7 @@ def numbers(run):
     return [row[key] for row in run.metrics() for key in ("loss", "grad_norm") if key in row]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("family", "sections", "pieces"),
     [("bert", {}, 4), ("gpt", {"batch": {"accumulate": 2}}, 2), ("gpt", {"model": EXPERTS}, 4)],

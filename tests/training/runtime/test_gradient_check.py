@@ -93,6 +93,7 @@ def warnings_of(capture):
     return [line for line in capture.readouterr().err.splitlines() if "compil" in line]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("factor", "model", "said"),
     [
@@ -112,6 +113,7 @@ def test_a_wrong_gradient_is_named_and_never_used(tiny_recipe, capsys, factor, m
     assert results(run.folder) == results(train(recipe, "hardware.compile=never").folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("factor", "change"),
     [
@@ -129,6 +131,7 @@ def test_a_wrong_gradient_of_the_coefficients_alone_is_noticed(tiny_recipe, caps
     assert results(run.folder) == results(train(recipe, change, "hardware.compile=never").folder)
 
 
+@pytest.mark.slow
 def test_fine_tuning_is_checked_too(tiny_recipe, tmp_path, capsys):
     parent = train(tiny_recipe(budget={"steps": 1}))
     with compiler(0.0):
@@ -138,6 +141,7 @@ def test_fine_tuning_is_checked_too(tiny_recipe, tmp_path, capsys):
     assert run.metrics() == finetuned(parent, tmp_path, compile="never").metrics()
 
 
+@pytest.mark.slow
 def test_the_check_leaves_no_trace_in_an_activation_with_a_state(tiny_recipe, tmp_path):
     (tmp_path / "mine.py").write_text(STATEFUL)
     recipe = tiny_recipe(**SECTIONS, model={"activation": {"name": f"{tmp_path}/mine.py:Noisy"}})
@@ -147,6 +151,7 @@ def test_the_check_leaves_no_trace_in_an_activation_with_a_state(tiny_recipe, tm
     assert results(run.folder) == results(train(recipe, "hardware.compile=never").folder)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("factor", "stays_compiled"), [(1.0, True), (0.0, False)])
 def test_other_random_numbers_are_no_fault_and_hide_none(tiny_recipe, tmp_path, factor, stays_compiled):
     (tmp_path / "mine.py").write_text(STATEFUL)
@@ -160,7 +165,7 @@ def train_with_a_compiler(recipe, factor):
         pretrain(plan_run(recipe), resume=True, say=silent)
 
 
-@pytest.mark.xdist_group("both cores")
+@pytest.mark.slow
 @pytest.mark.usefixtures("fork_server")
 @pytest.mark.parametrize("strategy", ["ddp", "fsdp"])
 def test_several_processes_fall_back_together(tiny_recipe, tmp_path, capfd, strategy):

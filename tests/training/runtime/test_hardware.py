@@ -48,6 +48,7 @@ def test_bf16_is_chosen_where_it_is_faster_or_asked_for(monkeypatch, bf16, compi
     assert hardware.choose(HardwareSection(device="cpu", precision="bf16"), width).precision == "bf16"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("backend", ["eager", pytest.param("aot_eager", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("whole", [False, True])
 def test_compiled_layers_of_different_kinds_learn_as_uncompiled_ones(monkeypatch, backend, whole):
@@ -140,6 +141,7 @@ def test_a_deterministic_run_and_its_fine_tuning_use_deterministic_algorithms(ti
     assert run.id != plan_run(recipe).folder.name == plan_run(recipe, "hardware.deterministic=false").folder.name
 
 
+@pytest.mark.slow
 def test_a_resumed_run_keeps_its_kind_of_dropout_and_a_report_says_if_kinds_differ(tiny_recipe, monkeypatch):
     recipe = tiny_recipe(budget={"steps": 6}, hardware={"device": "cpu"})
 
@@ -225,6 +227,7 @@ for _ in range(2):
 """
 
 
+@pytest.mark.slow
 @on_linux
 def test_freed_memory_is_kept_in_a_studys_processes_too(monkeypatch, tmp_path):
     returned, kept = map(int, output(PAGE_FAULTS))

@@ -40,6 +40,7 @@ def file(tiny_recipe, tmp_path, monkeypatch):
     return tiny_recipe("gpt", **ALL_ON)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("family", "changes"),
     [("bert", []), ("bert", MUON), ("gpt", []), ("gpt", MUON), ("bert", COEFFICIENTS), ("gpt", EXPERTS)],
@@ -56,12 +57,14 @@ def test_a_plain_trainer_has_the_losses_and_the_weights_of_pretrain(tiny_recipe,
     assert all(parameter.requires_grad for parameter in module.parameters())
 
 
+@pytest.mark.slow
 def test_bf16_is_that_of_pretrain(file):
     changes = ["hardware.precision=bf16", "budget.steps=2"]
     module = fit(load_recipe(file, changes), precision="bf16-mixed", gradient_clip_val=CLIP_NORM)
     assert_same_weights(module, train(file, *changes))
 
 
+@pytest.mark.slow
 def test_a_logger_gets_every_step_and_every_validation_set(file, tmp_path):
     other = tmp_path / "other.txt"
     other.write_text("Stone near the wind holds one child. " * 40)
@@ -75,6 +78,7 @@ def test_a_logger_gets_every_step_and_every_validation_set(file, tmp_path):
         assert [float(row[name]) for row in rows if row[name]] == pytest.approx(list(column(run, kind).values()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", [{"monitor": "validation_loss"}, {"every_n_train_steps": 3}, None])
 def test_a_resumed_trainer_ends_as_one_that_never_stopped(file, when):
     recipe = load_recipe(file, [*MUON, *COEFFICIENTS])
@@ -108,6 +112,7 @@ def with_own_model(planned):
     return TrainingModule(build(recipe.model, planned.vocab_size, recipe.batch.length, recipe.seed), recipe)
 
 
+@pytest.mark.slow
 def test_a_model_with_a_bare_stream_follows_the_recipe_and_resumes(file, capsys):
     first = Trainer(max_steps=3, **QUIET)
     first.fit(with_own_model(plan_run(file)), plan_run(file).stream)
@@ -161,7 +166,7 @@ def test_a_step_that_is_not_finite_is_not_taken(file):
     assert all(parameter.isfinite().all() for parameter in module.parameters())
 
 
-@pytest.mark.xdist_group("both cores")
+@pytest.mark.slow
 @mock.patch.dict(os.environ)  # Lightning leaves its port there
 def test_two_processes_share_each_batch(tiny_recipe):
     """A BERT, because DDP must not wait for the gradient of its pooler. Forked processes save the imports."""

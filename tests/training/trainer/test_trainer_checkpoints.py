@@ -65,6 +65,7 @@ def text_of_half(corpus_file):
     return f"corpus.files=[{copy}]"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("hook", "call"),
     [
@@ -97,6 +98,7 @@ def test_a_resume_after_an_exception_ends_as_if_there_had_been_none(file, whole,
     assert watch.validations[7] == float(whole.trainer.callback_metrics["validation_loss"])
 
 
+@pytest.mark.slow
 def test_a_fit_that_is_stopped_within_a_step_resumes(file, whole):
     def stop(trainer, module, output, batch, index):  # as max_time does
         trainer.should_stop = index == 8
@@ -107,6 +109,7 @@ def test_a_fit_that_is_stopped_within_a_step_resumes(file, whole):
         assert have_same_weights(fit(load_recipe(file), checkpoint), whole)
 
 
+@pytest.mark.slow
 def test_a_resume_follows_a_changed_recipe_and_names_the_keys(file, whole, capsys):
     changes = ["optimizer={lr: 1e-5, weight_decay: 0.3}", "schedule.kind=constant", "budget.steps=9", "name=other"]
     module = fit(load_recipe(file, changes), file.parent / "end.ckpt")
@@ -115,6 +118,7 @@ def test_a_resume_follows_a_changed_recipe_and_names_the_keys(file, whole, capsy
     assert "step 8 on: budget.steps, optimizer.lr, optimizer.weight_decay, schedule.kind\n" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_resume_refuses_the_keys_that_its_state_depends_on(file, half):
     changes = ["model.n_heads=4", "batch.accumulate=1", "optimizer.kind=muon", "optimizer.activation.whiten=true"]
     message = refusal(fit, load_recipe(file, changes), half)
@@ -135,6 +139,7 @@ def test_a_refused_resume_leaves_the_checkpoint_of_an_exception_whole(file, half
     assert "followed from" not in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_another_tokenizer_is_refused_with_the_way_to_the_models(file, half, corpus_file):
     text = text_of_half(corpus_file)
     other = load_recipe(file, [text])
@@ -146,6 +151,7 @@ def test_another_tokenizer_is_refused_with_the_way_to_the_models(file, half, cor
     assert fit(mended, half, max_steps=5).global_step == 5
 
 
+@pytest.mark.slow
 def test_a_checkpoint_becomes_the_run_that_pretrain_gives(file, whole, half):
     run, expected = imported(file.parent / "end.ckpt"), train(file)
     assert have_same_weights(load(run), load(expected))
@@ -164,6 +170,7 @@ def test_a_checkpoint_becomes_the_run_that_pretrain_gives(file, whole, half):
     assert f"runs import {half}" in command("plot", "activations", half, "-o", "a.svg", check=2).stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [torch.nn.init.ones_, lambda weight: weight.requires_grad_(False)])
 def test_a_model_that_was_changed_before_its_fit_is_not_taken_for_the_recipes(file, change):
     recipe = load_recipe(file, ["budget.steps=3"])
@@ -183,6 +190,7 @@ def test_a_model_with_another_activation_than_its_recipes_is_not_imported(file):
     assert "other modules" in command("runs", "import", "other.ckpt", check=2).stderr
 
 
+@pytest.mark.slow
 def test_weights_that_were_changed_after_the_fit_are_validated_again(file):
     module = fit(load_recipe(file, ["budget.steps=3"]))
     module.requires_grad_(False)
@@ -238,6 +246,7 @@ def test_an_import_runs_no_code_and_writes_nothing_from_a_bad_file(half):
     assert not Path("ran").exists() and not Path("runs").exists()
 
 
+@pytest.mark.slow
 def test_a_trusted_activation_is_kept_in_the_run(file):
     Path("mine.py").write_text("def bent(x):\n    return x * x.sigmoid()\n")
     module = fit(load_recipe(file, ["model.activation=mine.py:bent"]), max_steps=1)
@@ -248,6 +257,7 @@ def test_a_trusted_activation_is_kept_in_the_run(file):
     assert have_same_weights(load(run), module)
 
 
+@pytest.mark.slow
 def test_a_modules_activations_are_drawn_as_those_of_its_run(file, whole, monkeypatch):
     actbench.plot_activations(whole.model, "raf.svg")
     assert Path("raf.svg").stat().st_size

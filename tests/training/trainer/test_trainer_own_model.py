@@ -72,6 +72,7 @@ def trained(tmp_path_factory, corpus_file):
     return train
 
 
+@pytest.mark.slow
 def test_every_key_changes_the_training(trained, model):
     keys = {*OptimizerSection.model_fields, *(f"activation.{key}" for key in ActivationOptimizer.model_fields)}
     assert {row[-1].partition("=")[0] for row in CHANGES} == keys - {"activation"}
@@ -82,6 +83,7 @@ def test_every_key_changes_the_training(trained, model):
         assert not have_same_weights(modules[*earlier, change], modules[tuple(earlier)]), change
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("swap", [{"from_scratch": True}, {"sample": IDS, "where": "*.1.mlp.act"}])
 def test_the_coefficients_of_a_frozen_layer_alone_stay(trained, swap):
     model = gpt2(**swap)

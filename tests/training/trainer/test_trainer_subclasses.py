@@ -38,6 +38,7 @@ def imported():
     return Run(Path("runs", name))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", ["model", "layer"])
 def test_a_model_that_torch_compile_has_wrapped_loads_resumes_and_is_imported(file, capsys, part):
     def wrapped():
@@ -74,6 +75,7 @@ class Logging(PretrainingModule):
         return {"loss": super().training_step(batch, batch_index)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("given", [load_recipe, str])
 def test_a_subclass_that_saves_its_arguments_and_only_logs_is_a_plain_run(file, capsys, given):
     module = fitted(Logging(given(file), note="mine"))
@@ -128,6 +130,7 @@ class Reversed(PretrainingModule):
         return {**batch, "tokens": batch["tokens"].flip(1)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("subclass", "what"),
     [
@@ -153,6 +156,7 @@ def test_a_step_without_the_recipes_is_refused_by_its_name(file):
     assert "super().training_step" in refusal(fitted, Replaced(load_recipe(file, ["batch.accumulate=1"])))
 
 
+@pytest.mark.slow
 def test_weights_do_not_go_on_with_an_edited_activation(file, capsys):
     Path("mine.py").write_text("def bent(x):\n    return x.relu()\n")
     recipe = load_recipe(file, ["model.activation=mine.py:bent"])
