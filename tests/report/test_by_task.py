@@ -23,6 +23,7 @@ from actbench.report.numbers import LOSS
 from actbench.report.page import StudyText, write_report
 from actbench.report.tables.by_task import TaskRow, suite_tables, task_table
 from actbench.report.tables.differences import tasks_table
+from actbench.report.tables.scores import finetuning_table
 from actbench.study import load_study
 from support import fake_runs
 from support.faults import refusal
@@ -286,3 +287,11 @@ def test_mnli_counts_in_a_mean_with_both_of_its_development_sets(tmp_path):
     )
     (table,) = suite_tables(compare([parent, mnli, *tuned(parent, {"rte": 50})], "gelu"))
     assert table.rows[0].cells == ("gelu", "70.0", "50.0", "60.0")
+
+
+def test_a_tasks_other_scores_are_means_over_its_runs(tmp_path):
+    runs = []
+    for seed, f1 in enumerate((0.7, 0.8)):
+        parent, scores = model(tmp_path, "gelu", seed), {"dev": {"accuracy": 0.6, "f1": f1}}
+        runs += [parent, fake_runs.finetune(tmp_path, parent, "mrpc", score=0.6, scores=scores, stand_in=False)]
+    assert "f1 75.00" in finetuning_table(compare(runs, "gelu")).rows[0].cells

@@ -141,7 +141,6 @@ def test_question_answering_trains_and_counts_nothing_of_the_pooler(encoder):
     assert not any(parameter.requires_grad for parameter in model.encoder.pooler.parameters())
 
 
-@pytest.mark.slow
 def test_coefficients_are_logged_drawn_and_decayed(encoder, tmp_path):
     runs = [finetuned(encoder, tmp_path, activation_weight_decay=decay, keep_weights=True) for decay in (0.0, 50.0)]
     plain, decayed = (load_any(run).encoder.pooler.activation.numerator.detach() for run in runs)

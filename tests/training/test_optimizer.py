@@ -149,6 +149,14 @@ def test_a_constant_schedule_stays_at_its_peak_after_the_warm_up():
         assert rates["activation of pooler"]["lr"] == pytest.approx(0.5 * constant)
 
 
+@pytest.mark.parametrize(("kind", "after_a_third"), [("linear", 0.7), ("cosine", 0.775)])
+def test_a_schedule_decays_from_its_peak_to_its_final_fraction(kind, after_a_third):
+    optimizer = make_optimizer(rational(), section({}))
+    for progress, share in ((0.1, 1.0), (0.4, after_a_third), (0.55, 0.55), (1.0, 0.1)):
+        set_learning_rates(optimizer, ScheduleSection(kind=kind, warmup_fraction=0.1, final_fraction=0.1), progress)
+        assert optimizer.param_groups[0]["lr"] == pytest.approx(0.01 * share)
+
+
 def test_settings_for_the_poolers_coefficients_are_warned_of(tiny_recipe):
     overrides = [{"slot": "pooler", "frozen": True}]
     model = {"activation_overrides": [{"slot": "pooler", "name": "raf"}]}
