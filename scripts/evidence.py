@@ -41,6 +41,7 @@ USUAL_PAIRS = [
     *((name, "gelu") for name in ("raf", "poly_norm", "poly_relu", "swiglu")),
     *((name, "swiglu") for name in ("raf", "poly_norm", "poly_relu")),
     ("poly_norm", "raf"),
+    ("x_gelu", "gelu"),  # the README's example
 ]
 MEASURED: tuple[Quantity, ...] = (
     *("score", "loss", "bits_per_byte"),

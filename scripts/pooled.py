@@ -15,7 +15,7 @@ import numpy as np
 from evidence import LONG_STEPS, LONG_TOKENS, LOSS, ON_TASKS_THAT_COUNT, SHAPES, Test, all_tests
 from sources import BERT, DECODER, MIXTURE, Setup
 from statsmodels.stats.meta_analysis import combine_effects
-from study_tables import RESULTS, markdown
+from study_tables import RESULTS, at_most, markdown
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.estimates import Estimate, paired
@@ -26,6 +26,7 @@ from actbench.report.numbers import millions, value_range, with_interval
 from actbench.report.spelling import spelled
 
 DECODERS = (DECODER, MIXTURE)
+BITS, SIMILARITY = "mean loss in bits per byte on 4 tasks", "similarity of layers"
 
 
 @dataclass(frozen=True)
@@ -77,7 +78,8 @@ class Claim:
         """The pooled difference, or another, with its interval."""
         estimate = estimate or self.estimate
         digits = 1 if "score" in self.measure else 2 if "rank" in self.measure else 3
-        return with_interval(estimate.mean, estimate.interval(), digits, "+")
+        cell = with_interval(estimate.mean, estimate.interval(), digits, "+")
+        return at_most(cell, digits + 1)
 
 
 def pool(tests: Sequence[Test]) -> Estimate:
@@ -131,7 +133,7 @@ ON_GLUE = _on_score(
 RAFT = [
     RAF_IN_BERTS,
     replace(ON_GLUE, pools_short_tests=True),  # one of its three tests is short, and the least favourable
-    _on_score("and with all examples", "not verified", "raf", f"mean {ON_TASKS_THAT_COUNT}, with all examples"),
+    _on_score("and with all examples", "–", "raf", f"mean {ON_TASKS_THAT_COUNT}, with all examples"),
     _on_score("RAF scores higher on SQuAD", "+2.05", "raf", "score on squad, with all examples"),
 ]
 POLYCOM = [
@@ -142,7 +144,7 @@ POLYCOM = [
     replace(POLY_NORM, text="PolyNorm beats SwiGLU in a mixture of experts", paper="−0.014", kinds=(MIXTURE,)),
     replace(POLY_NORM, text="PolyNorm beats SwiGLU on other texts", paper="lower", measure="mean loss on 3 texts"),
     Claim("PolyReLU of order 3 beats order 2", "chooses 3", "poly_relu", "poly_relu (order=2)"),
-    Claim("Its order 4 is worse than order 3", "chooses 3", "poly_relu (order=4)", "poly_relu", better="higher"),
+    Claim("Its order 4 beats order 3", "chooses 3", "poly_relu (order=4)", "poly_relu"),
     _on_score("PolyNorm beats SwiGLU on SciQ", "+1.10", "poly_norm", "score on sciq"),
     _on_score("PolyReLU beats SwiGLU on SciQ", "+1.50", "poly_relu", "score on sciq"),
     _on_score("PolyNorm beats SwiGLU on ARC-Easy", "+3.07", "poly_norm", "score on arc_easy"),
@@ -151,12 +153,11 @@ POLYCOM = [
     _on_score("PolyReLU beats SwiGLU on PIQA", "+1.68", "poly_relu", "score on piqa"),
     _on_score("PolyNorm beats SwiGLU on a subset of LAMBADA", "no claim", "poly_norm", "score on lambada"),
     _on_score("PolyReLU beats SwiGLU on a subset of LAMBADA", "no claim", "poly_relu", "score on lambada"),
+    replace(POLY_NORM, text="PolyNorm beats SwiGLU in bits per byte on those four", paper="no claim", measure=BITS),
     *(_on_rank(name, side) for name in ("poly_norm", "poly_relu") for side in ("up", "down")),
-    replace(
-        POLY_NORM,
-        text="PolyNorm's layers are less similar than SwiGLU's",
-        paper="lower",
-        measure="similarity of layers",
+    *(
+        Claim(f"{spelled(name)}'s layers are less similar than SwiGLU's", "lower", name, "swiglu", SIMILARITY)
+        for name in ("poly_norm", "poly_relu")
     ),
 ]
 IN_DECODERS = [
@@ -263,7 +264,7 @@ the runs. This page lists those behind each verdict that rests on several.
 ## How a verdict is drawn
 
 A test is *long* if it trains on at least {tokens} tokens a parameter, and for at least {steps:,} steps. A claim's \
-verdict comes from its long tests, which are bold below. On GLUE it comes from all three.
+verdict comes from its long tests, which are bold below. On GLUE it comes from two long tests and a short one.
 
 Tests with the same model and seeds are first averaged into one unit, seed by seed. The units are then pooled with \
 random effects (Paule and Mandel, by statsmodels), and get a t-interval. A claim is *supported* or *refuted* if that \

@@ -5,7 +5,7 @@ from typing import NamedTuple
 import numpy as np
 import pandas as pd
 from costs import counts_of
-from study_tables import by_seed, changes_to_gelu, tested_alone, verdict
+from study_tables import at_most, by_seed, changes_to_gelu, tested_alone, verdict
 
 from actbench.analysis.statistics import Difference
 from actbench.report.numbers import difference_cell
@@ -50,7 +50,7 @@ def _rows(width: int, lengths: Lengths) -> str:
         difference = tested_alone(losses, "raf", "gelu")
         cells = [str(width), f"{steps:,}", f"{tokens_a_parameter:g}", f"{losses['gelu'].mean():.3f}"]
         text += f"| {' | '.join([*cells, difference_cell(difference), verdict(difference)])} |\n"
-    return text + f"| {width} | the change | | | {difference_cell(lengths.change_with_length())} | |\n"
+    return text + f"| {width} | the change | | | {at_most(difference_cell(lengths.change_with_length()), 4)} | |\n"
 
 
 def as_array(curves: pd.DataFrame) -> np.ndarray:

@@ -9,7 +9,7 @@ from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import Difference, corrected, paired_difference
 from actbench.analysis.task_means import Results
 from actbench.analysis.verdicts import in_words
-from actbench.report.numbers import difference_cell
+from actbench.report.numbers import Rounded, difference_cell
 
 Pair = tuple[str, str]  # the labels of an activation and of the one that it is compared with
 
@@ -103,3 +103,10 @@ def _language() -> str:
     losses = by_seed("rebased", "language-pico").rename(columns=names)
     pairs = [("based", "softmax"), ("rebased", "softmax"), ("rebased", "based")]
     return _pair_table(losses, pairs)
+
+
+def at_most(cell: str, digits: int) -> str:
+    """A number or an interval with no more than so many decimals, for a table whose other cells have fewer."""
+    if isinstance(cell, Rounded) and cell.digits > digits:
+        return Rounded.of(cell.template, cell.numbers, cell.usual, digits, cell.sign)
+    return cell

@@ -1,5 +1,5 @@
 # The decoder in which PolyNorm meets a tuned SwiGLU: 60 tokens a parameter, in sequences of 128.
-# It needs 55 MB of text to repeat none. The study polynorm-tuned says which text we used.
+# It needs 55 MB of text to repeat none. The study polynorm-settings says which text we used.
 extends: ../ladder/430k.yaml
 name: dense-tuned
 

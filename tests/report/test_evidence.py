@@ -54,6 +54,7 @@ def test_every_file_of_paired_runs_is_in_the_table():
 def test_the_readmes_findings_are_the_pooled_ones():
     findings = re.findall(r"^- \*\*\[(?:RAF|Poly\w+)\].*", (ROOT / "README.md").read_text("utf-8"), re.MULTILINE)
     for sentence, claim in zip(findings, pooled.IN_FIGURE.values(), strict=True):
-        assert re.findall(r"\d\.\d+", sentence) == [f"{abs(claim.estimate.mean):.3f}"]
+        number = max(map(abs, claim.estimate.interval())) if "to within" in sentence else abs(claim.estimate.mean)
+        assert re.findall(r"\d\.\d+", sentence) == [f"{number:.3f}"]
         assert ("no gain" in sentence) == (claim.verdict != "supported")
         assert ("every long test" in sentence) == (claim.n_in_favour == len(claim.pooled_tests))

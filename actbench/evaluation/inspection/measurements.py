@@ -18,6 +18,7 @@ from torch.nn import functional as F
 from actbench.activations import Activation
 from actbench.config.model import NO_FEED_FORWARD
 from actbench.config.placement import has_custom_block, recipe_slot
+from actbench.config.schema import Recipe
 from actbench.data.tokens.batches import Batch, fixed_batches
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
@@ -44,6 +45,7 @@ Analysis = Literal["rank", "similarity", "activity", "units"]
 
 SEQUENCES = 256  # of the text, unless the user says otherwise
 BATCH_TOKENS = 8192  # per batch, which has at least one sequence
+BATCH_STATES = 2**25  # tokens × layers × width per batch: a backward pass over so many takes about 5 GB
 LIMIT, BINS = 8.0, 128  # of the activations' histograms, which go from -LIMIT to LIMIT
 WEAK = 0.01  # of the root mean square of a slot's outputs
 
@@ -78,7 +80,7 @@ def plan_analysis(
             log.warning(f"{parent.id} has no masked-LM head: gradient norms come from a random one")
         if analysis == "units" and has_untrained_head(parent):
             log.warning(f"{parent.id} has no masked-LM head: the units needed by a random one mean nothing")
-        batches = fixed_batches(available, max(1, BATCH_TOKENS // length), sequences)
+        batches = fixed_batches(available, sequences_per_batch(parent.recipe), sequences)
         sample = {"text": text.name, "sequences": count, "tokens": count * length}
         if analysis == "similarity":
             similarities = similarity(model, batches)
@@ -93,6 +95,12 @@ def plan_analysis(
         return _result({**sample, **activities}, "mean share of dead units", dead)
 
     return Evaluation(parent, analysis, runs, identity, record, measure)
+
+
+def sequences_per_batch(recipe: Recipe) -> int:
+    """A large model gets smaller batches, so that it can be measured on a laptop."""
+    tokens = min(BATCH_TOKENS, BATCH_STATES // (recipe.model.n_layers * recipe.model.d_model))
+    return max(1, tokens // recipe.batch.length)
 
 
 def _measure_ranks(model: Bert | Gpt) -> Result:

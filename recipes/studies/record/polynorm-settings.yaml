@@ -1,4 +1,5 @@
-# Which settings help SwiGLU, and which help PolyNorm? 14 runs, on the text of polynorm-tuned:
+# Which settings help SwiGLU, and which help PolyNorm? 14 runs, on 387 books (164 MB) of
+# github.com/mlschmitt/classic-books-markdown at commit 9448827, cloned into library/:
 #   actbench study run polynorm-settings --jobs 2 --set 'corpus={source: files, files: ["library/[A-H]*/*.md"]}'
 name: polynorm-settings
 title: Settings for SwiGLU and for PolyNorm
