@@ -34,6 +34,7 @@ ALIASES = {
     for folder, modules in MOVED.items()
     for module in modules.split()
 }
+ALIASES["actbench.analysis.formula.exact"] = "actbench.activations.plain_code"
 for released in ("training.memory", "training.runtime.memory"):
     ALIASES[f"actbench.{released}"] = "actbench.training.runtime.machine"
 

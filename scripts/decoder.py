@@ -12,7 +12,6 @@ from actbench.report.numbers import count
 MARGIN = 0.005  # of the long runs, as their studies state it
 LENGTHS = {"first look": "gpt-quiet", "long runs": "gpt-lasting"}  # each one's model
 MARKERS = {"first look": ("o", "#bbbbbb"), "long runs": ("o", "#0072b2"), "published": ("x", "black")}
-FIVE = ["gelu", "relu2", "swiglu", "raf", "poly_norm"]
 AT_57M = "gongyisheng/pretrain"
 # The published differences against which the study `length` stated its test, by their source.
 OF_LENGTH = {

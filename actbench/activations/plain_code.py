@@ -1,6 +1,7 @@
 """Writes a built-in activation with its learned coefficients as plain PyTorch with constants.
 
-Each class gives its own expression, in `plain_formula`. tests/analysis/test_formula.py holds that against `compute`.
+A class gives its expression in `plain_formula`, if it has one. tests/analysis/test_formula.py holds that against
+`compute`.
 """
 
 from __future__ import annotations

@@ -2,11 +2,11 @@
 
 import math
 from collections.abc import Mapping
-from statistics import covariance, fmean, variance
+from statistics import fmean
 from typing import NamedTuple
 
 from actbench.analysis.estimates import Interval
-from actbench.analysis.statistics import Difference, half_width, t_test
+from actbench.analysis.statistics import Difference, half_width, ratio_interval, t_test
 from actbench.analysis.verdicts import Policy, decide
 
 
@@ -35,19 +35,6 @@ def course_of(
     course = Course(early_steps, late_steps, t_test(before), t_test(after))
     if decide(course.early.interval_95, len(seeds), Policy()) != "better":
         return course
-    return course._replace(share=fmean(after) / fmean(before), interval=ratio_interval(after, before))
-
-
-def ratio_interval(numerators: list[float], denominators: list[float]) -> Interval:
-    """The 95 % interval of the ratio of two means of paired values (Fieller 1954). The second must surely not be zero.
-
-    It holds each r for which a t-test cannot tell numerators - r * denominators from zero. That condition is the
-    quadratic inequality a r² - 2 b r + c <= 0.
-    """
-    top, bottom = fmean(numerators), fmean(denominators)
-    factor = half_width(1.0, len(numerators)) ** 2  # t² / n
-    a = bottom**2 - factor * variance(denominators)
-    b = top * bottom - factor * covariance(numerators, denominators)
-    c = top**2 - factor * variance(numerators)
-    root = math.sqrt(max(0.0, b**2 - a * c))  # it is below zero only by rounding
-    return (b - root) / a, (b + root) / a
+    critical_t = half_width(1.0, len(seeds)) * math.sqrt(len(seeds))
+    interval = ratio_interval([-each for each in after], [-each for each in before], critical_t)  # a lead is below 0
+    return course._replace(share=fmean(after) / fmean(before), interval=interval)

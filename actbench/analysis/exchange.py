@@ -14,7 +14,7 @@ import numpy as np
 
 from actbench.analysis.cohorts import Variant
 from actbench.analysis.comparisons import result_of, sizes_differ
-from actbench.analysis.statistics import ENOUGH_PAIRS, Difference, Interval
+from actbench.analysis.statistics import ENOUGH_PAIRS, Difference, ratio_interval
 from actbench.analysis.two_runs import unshared_keys
 from actbench.store import Run
 
@@ -92,20 +92,3 @@ def in_tokens(
         at_most=budget_ratio ** max(highest, -1) if highest <= 1 else None,
         runs=runs,
     )
-
-
-def ratio_interval(numerators: Sequence[float], denominators: Sequence[float], critical_t: float) -> Interval | None:
-    """The interval of the ratio of two means of paired values (Fieller 1954); None unless the second is shown above 0.
-
-    It holds every r for which a t-test accepts that `numerators - r * denominators` has a mean of zero.
-    """
-    top, bottom = float(np.mean(numerators)), float(np.mean(denominators))
-    noise = np.cov(numerators, denominators) * critical_t**2 / len(numerators)
-    # The test accepts r where a r² - 2 b r + c ≤ 0.
-    a = bottom**2 - noise[1, 1]
-    b = top * bottom - noise[0, 1]
-    c = top**2 - noise[0, 0]
-    if bottom <= 0 or a <= 0:
-        return None
-    root = math.sqrt(max(0.0, b**2 - a * c))
-    return float((b - root) / a), float((b + root) / a)

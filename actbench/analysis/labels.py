@@ -9,14 +9,7 @@ from actbench.activations.arguments import BLOCK
 from actbench.analysis.grids import coefficients_learn, tuning_mode
 from actbench.config.finetuning import COEFFICIENT_SETTINGS, FULL
 from actbench.config.model import Selector
-from actbench.config.placement import (
-    POOLER,
-    POOLER_DEFAULT,
-    format_slots,
-    is_scaled,
-    short_name,
-    written_placement,
-)
+from actbench.config.placement import POOLER, POOLER_DEFAULT, format_slots, is_scaled, short_name, written_placement
 from actbench.config.schema import ActivationOptimizer, ActivationSpec, BertSection, GptSection
 from actbench.store import Run, identity_hash
 

@@ -262,3 +262,20 @@ def minimum_detectable(sd: float, n: int, target: float = 0.8) -> tuple[float, .
     """Returns the smallest difference that `n` seeds detect with the power `target`, for `sd` and its interval."""
     ratio = float(optimize.brentq(lambda ratio: power(ratio, 1.0, n) - target, 0.0, 1000.0))
     return tuple(ratio * value for value in (sd, *sd_interval(sd, n)))
+
+
+def ratio_interval(numerators: Sequence[float], denominators: Sequence[float], critical_t: float) -> Interval | None:
+    """The interval of the ratio of two means of paired values (Fieller 1954); None unless the second is shown above 0.
+
+    It holds every r for which a t-test accepts that `numerators - r * denominators` has a mean of zero.
+    """
+    top, bottom = float(np.mean(numerators)), float(np.mean(denominators))
+    noise = np.cov(numerators, denominators) * critical_t**2 / len(numerators)
+    # The test accepts r where a r² - 2 b r + c ≤ 0.
+    a = bottom**2 - noise[1, 1]
+    b = top * bottom - noise[0, 1]
+    c = top**2 - noise[0, 0]
+    if bottom <= 0 or a <= 0:
+        return None
+    root = math.sqrt(max(0.0, b**2 - a * c))
+    return float((b - root) / a), float((b + root) / a)

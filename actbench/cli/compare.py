@@ -5,13 +5,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from actbench.cli.options import (
-    AllRunsArgument,
-    FigureOption,
-    JsonOption,
-    LookInOption,
-    runs_to_compare,
-)
+from actbench.cli.options import AllRunsArgument, FigureOption, JsonOption, LookInOption, runs_to_compare
 from actbench.cli.output import TableOption, print_tables, write_table
 from actbench.files import RUNS
 

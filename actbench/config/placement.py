@@ -15,14 +15,7 @@ from actbench.activations.custom.sources import Sources, sources
 from actbench.activations.notation import name_and_options
 from actbench.activations.registry import is_import_path
 from actbench.activations.spelling import spelt_as
-from actbench.config.model import (
-    ActivationOverride,
-    ActivationSpec,
-    BertSection,
-    GptSection,
-    Selector,
-    layers_text,
-)
+from actbench.config.model import ActivationOverride, ActivationSpec, BertSection, GptSection, Selector, layers_text
 from actbench.config.section import numbers_in
 from actbench.errors import BadInput, Problem, nearest
 

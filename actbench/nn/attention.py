@@ -99,8 +99,8 @@ class Attention(nn.Module):
         causal = self.causal and allowed is None and bias is None  # each of the two hides the future itself
         if self.dropout.active:
             is_fused = self.fused_dropout
-        elif self.prefers_recent and k.shape[2] >= FUSED_LENGTH:
-            is_fused = True
+        elif k.shape[2] >= FUSED_LENGTH and (self.prefers_recent or not self.training):
+            is_fused = True  # it does not keep each head's (T, T) weights for the backward pass
         else:  # the fused kernel's backward pass is slower on a CPU
             is_fused = q.is_cuda or not torch.is_grad_enabled()
         if is_fused:

@@ -11,14 +11,7 @@ from actbench.analysis.approximation import EXACT, TARGETS, Fit, piecewise_bound
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.statistics import paired_difference
 from actbench.config.placement import short_name
-from actbench.report.figures.drawing import (
-    MUTED,
-    Line,
-    LinePanel,
-    colours,
-    line_figure,
-    save,
-)
+from actbench.report.figures.drawing import MUTED, Line, LinePanel, colours, line_figure, save
 from actbench.report.tables.table import Table, estimate, number, text
 
 NAMES = (text("target"), text("activation", show=short_name))

@@ -32,14 +32,7 @@ from actbench.config.schema import CheckpointSection
 from actbench.errors import BadInput
 from actbench.store import Run, RunWriter
 from actbench.store.run import subfolders
-from actbench.training.identity import (
-    CodeHashes,
-    Identity,
-    code_hashes,
-    name_prefix,
-    pretraining_identity,
-    run_name,
-)
+from actbench.training.identity import CodeHashes, Identity, code_hashes, name_prefix, pretraining_identity, run_name
 
 if TYPE_CHECKING:
     from actbench.data.facts import SetFacts

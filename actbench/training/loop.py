@@ -1,6 +1,7 @@
 """The training loop of pre-training and fine-tuning: batch, forward, backward, clip, step, log, validate, save.
 
-Begin with `Loop.run`. The rules of a step are in module.py, and the fallback from the compiler in runtime/.
+Begin with `Loop.run`. The rules of a step are in module.py.
+The fallback from the compiler is in runtime/compiler_guard.py.
 """
 
 import contextlib

@@ -12,6 +12,7 @@ The calls for *whitening* do nothing unless a recipe asks for it, or swaps an ac
 rescale the steps of that activation's coefficients: see activations/whitening.py.
 """
 
+import importlib
 import math
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -45,6 +46,8 @@ def own_loss(model: nn.Module, batch: Batch) -> Tensor:
 class RecipeModule(pl.LightningModule):
     """A model with its loss, and its recipe's optimiser, schedule and clipping.
 
+    Under Lightning's Trainer, use its subclass `TrainingModule`.
+
     `losses` has a tensor for each micro-batch since the last log: the loss, then the routers' losses, if there are any.
     """
 
@@ -63,6 +66,10 @@ class RecipeModule(pl.LightningModule):
         self.losses: list[Tensor] = []
         self.expert_loads: list[Tensor] | None = None  # by router, of the whole step
         self.pieces = 1  # forward passes for each micro-batch, which is split if it does not fit into memory
+
+    def setup(self, stage: str) -> None:
+        """Only a Trainer calls this, and it would train without the schedule and the clipping."""
+        raise TypeError("under a Trainer, use actbench.training.loop.TrainingModule instead of RecipeModule")
 
     def configure_optimizers(self) -> torch.optim.AdamW:
         """AdamW, or Muon beside it, with the recipe's groups of parameters."""
@@ -141,3 +148,10 @@ class RecipeModule(pl.LightningModule):
     @cached_property
     def _clipped_together(self) -> list[list[nn.Parameter]]:
         return clipped_together(self.model, self.recipe.optimizer)
+
+
+def __getattr__(name: str) -> Any:
+    """Users' scripts and pickles name `TrainingModule` by this file."""
+    if name != "TrainingModule":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return importlib.import_module("actbench.training.trainer.module").TrainingModule

@@ -7,11 +7,7 @@ from typing import Any, NotRequired, TypedDict, cast
 
 from actbench.activations.custom.sources import contents
 from actbench.config import Recipe
-from actbench.config.placement import (
-    POOLER,
-    as_recorded,
-    user_files,
-)
+from actbench.config.placement import POOLER, as_recorded, user_files
 from actbench.data.corpus.builtin import how_to_restore
 from actbench.data.corpus.overlap import overlaps
 from actbench.data.facts import SetFacts

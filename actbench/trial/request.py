@@ -23,13 +23,7 @@ from actbench.study.shorter import why_not_shortened
 from actbench.trial.modes import LADDER, ONE_LENGTH, QUICK, THOROUGH, USUAL, Mode
 from actbench.trial.names import digest
 from actbench.trial.scales import Scaled, at_both_scales
-from actbench.trial.settings import (
-    PLAIN_DECODER,
-    Setting,
-    budget_of,
-    is_long_decoder,
-    optimizer_of,
-)
+from actbench.trial.settings import PLAIN_DECODER, Setting, budget_of, is_long_decoder, optimizer_of
 
 LASTING_MARGIN = 0.005  # nats: the gains that last through others' long trainings begin here
 VALIDATIONS, MIN_STEPS_BETWEEN = 12, 20  # of a run whose length is not its recipe's

@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from actbench.analysis.comparisons import compare
-from actbench.analysis.exchange import Worth, in_tokens, ratio_interval, worth_of
-from actbench.analysis.statistics import Difference, Spread, corrected, effect_size, spread, t_test
+from actbench.analysis.exchange import Worth, in_tokens, worth_of
+from actbench.analysis.statistics import Difference, Spread, corrected, effect_size, ratio_interval, spread, t_test
 from actbench.trial.results.evidence import Course, Evidence, Failures, course, outlook, seeds_to_decide
 from support import fake_runs
 

@@ -7,7 +7,7 @@ import pytest
 from scipy import stats
 
 from actbench.analysis.comparisons import compare
-from actbench.analysis.courses import ratio_interval
+from actbench.analysis.courses import course_of
 from actbench.analysis.first_looks import add_first_looks
 from actbench.report.short_runs import length_notes
 from support import fake_runs
@@ -17,7 +17,7 @@ def test_the_interval_ends_where_a_t_test_rejects_the_ratio():
     random = np.random.default_rng(0)
     early = random.normal(-0.03, 0.008, 6)
     late = 0.3 * early + random.normal(0, 0.004, 6)
-    low, high = ratio_interval(list(late), list(early))
+    low, high = course_of(dict(enumerate(early)), dict(enumerate(late)), 600, 4200).interval
     assert low < late.mean() / early.mean() < high
     for ratio in (low, high):
         assert stats.ttest_1samp(late - ratio * early, 0).pvalue == pytest.approx(0.05)

@@ -11,7 +11,7 @@ import torch
 from torch.nn import functional as F
 
 import actbench
-from actbench.activations import available, create, has_coefficients
+from actbench.activations import Activation, available, create, get, has_coefficients
 from actbench.activations.base import Scale
 from actbench.activations.plain_code import body_of
 from actbench.analysis.formula.learned import Learned, disagreement
@@ -36,11 +36,12 @@ VARIANTS = [
 
 
 LEARNABLE = [name for name in available() if has_coefficients(name, {}) and name != "bitnet_glu"]  # a gain a channel
+WRITTEN = {*LEARNABLE, *(name for name in available() if get(name).plain_formula is not Activation.plain_formula)}
 
 
-@pytest.mark.parametrize(("name", "options"), [*((name, {}) for name in LEARNABLE), *VARIANTS])
+@pytest.mark.parametrize(("name", "options"), [*((name, {}) for name in sorted(WRITTEN)), *VARIANTS])
 @pytest.mark.parametrize("scale", [Scale(1, 1), Scale(0.7, 1.5)])
-def test_every_learnable_function_is_written_as_it_computes(name, options, scale):
+def test_every_function_is_written_as_it_computes(name, options, scale):
     module = create(name, width=WIDTH, **options).eval().requires_grad_(False)
     module.matched_scale = scale
     generator = torch.Generator().manual_seed(0)

@@ -6,6 +6,8 @@ import math
 import pytest
 import torch
 
+from actbench.config import load_recipe
+from actbench.evaluation.inspection.measurements import sequences_per_batch
 from actbench.evaluation.inspection.units import _Block, _Truncation, units
 from actbench.nn.build import build
 from support import checkpoints
@@ -81,3 +83,16 @@ def test_analyze_activity_measures_a_published_model(tmp_path, corpus_file, monk
     (found,) = json.loads(done.stdout)["units"]
     assert found["sequences"] == 8192 // checkpoints.LENGTH and found["slots"]["layers.1"]["units"] == 48
     assert "share_needed" in (tmp_path / "t-units.csv").read_text() and (tmp_path / "activity-units.svg").exists()
+
+
+def test_a_published_model_is_measured_in_the_memory_of_a_laptop():
+    """SmolLM2-135M would need over 20 GB in batches of 8,192 tokens, or if each head's weights were kept."""
+    sizes = ["model.n_layers=30", "model.d_model=576", "model.n_heads=9", "batch.length=2048"]
+    assert sequences_per_batch(load_recipe("ladder/430k", sizes)) == 1
+    assert sequences_per_batch(load_recipe("ladder/430k", ["batch.length=128"])) == 64
+
+    model, kept = build(gpt_section(), 64, 1024, seed=0).eval(), []
+    tokens = torch.zeros(1, 1024, dtype=torch.long)
+    with torch.autograd.graph.saved_tensors_hooks(lambda tensor: kept.append(tensor.numel()), lambda _: None):
+        model(tokens, tokens)
+    assert 0 < max(kept) < 1024**2

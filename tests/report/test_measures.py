@@ -4,8 +4,8 @@ All tests read one made-up study, in which the right answers are known. SiLU is 
 for each seed, and every measure shows a fixed multiple of that: a gain of 2 is 0.2 nats of loss, and 2 points on SciQ.
 So `{"task": "sciq"}` in CLAIMS must be supported, with a difference of GAIN.
 
-The model `quarter` is the control: SwiGLU after fewer steps. PIQA and the similarity are made not to show that it is
-worse, so claims on those two must get no verdict.
+The model `quarter` is the control: SwiGLU after fewer steps. PIQA's accuracy and the similarity are made not to show
+that it is worse, so claims on those two must get no verdict.
 """
 
 import shutil

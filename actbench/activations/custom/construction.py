@@ -6,14 +6,7 @@ import inspect
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from actbench.activations.arguments import (
-    AS_RELEASED,
-    Surroundings,
-    for_constructor,
-    is_block,
-    is_plain,
-    with_width,
-)
+from actbench.activations.arguments import AS_RELEASED, Surroundings, for_constructor, is_block, is_plain, with_width
 from actbench.activations.context import seeded, widen
 from actbench.activations.custom.blocks.released import released_arguments
 from actbench.activations.custom.blocks.sizing import sized_arguments

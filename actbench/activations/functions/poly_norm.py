@@ -32,7 +32,7 @@ def polynomial_of_norms(x: Tensor, coefficients: Sequence[Tensor], n: RowNorm) -
     gets an ordinary polynomial, whose coefficients are a_i s_i.
     """
     a_0, *a = coefficients
-    x, s = n.scales_of_powers(x, len(a))
+    x, s = n.scales_of_powers(x, len(a))  # x comes back scaled down only if its powers could overflow
     return horner([a_0, *(a_i * s_i for a_i, s_i in zip(a, s, strict=True))], x)
 
 
@@ -51,7 +51,11 @@ class PolyNorm(RowNorm):
 
     def compute(self, x: Tensor) -> Tensor:
         """(..., F) -> (..., F). Raises ValueError when x is only a shard of its rows."""
-        return polynomial_of_norms(x, (self.bias, *self.weight.unbind()), self)
+        return self.polynomial(x, (self.bias, *self.weight.unbind()))
+
+    def polynomial(self, x: Tensor, coefficients: Sequence[Tensor]) -> Tensor:
+        """a_0 + a_1 n(x) + a_2 n(x^2) + ... A subclass can call it with other coefficients."""
+        return polynomial_of_norms(x, coefficients, self)
 
     def _compute_eagerly(self, *inputs: Tensor) -> Tensor:
         is_safe = 2 <= len(self.weight) <= SAFE_ORDER and self.eps >= SAFE_EPS

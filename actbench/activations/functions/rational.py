@@ -32,7 +32,7 @@ from actbench.errors import BadInput
 
 
 class Rational(ElementwiseActivation):
-    """P(x) / Q(x), as in the paper."""
+    """P(x) / Q(x), as RAFT's code computes it. That is "version A" of its denominator."""
 
     numerator: nn.Parameter  # a_0 .. a_m
     denominator: nn.Parameter  # b_1 .. b_n
@@ -141,16 +141,16 @@ class RAF(Rational):
 
     def compute(self, x: Tensor) -> Tensor:
         """P(x) / Q(x), (..., F) -> (..., F)."""
-        if self._is_as_in_paper:
+        if self._is_as_in_raft:
             return super().compute(x)
         return self._with_coefficients(x, self.numerator, self.denominator)
 
     @property
-    def _is_as_in_paper(self) -> bool:
+    def _is_as_in_raft(self) -> bool:
         return self.version == "A" and self.outside == "extrapolate" and max(self.degrees) <= SAFE_DEGREE
 
     def _compute_eagerly(self, *inputs: Tensor) -> Tensor:
-        if type(self) is RAF and self._is_as_in_paper and self.sets is None and min(self.degrees) >= 2:
+        if type(self) is RAF and self._is_as_in_raft and self.sets is None and min(self.degrees) >= 2:
             return _EagerRAF(self)(*inputs, self.numerator, self.denominator)
         return self.compute(*inputs)
 

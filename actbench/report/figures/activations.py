@@ -11,13 +11,7 @@ import numpy as np
 from matplotlib.figure import Figure
 from PIL import Image
 
-from actbench.analysis.curves import (
-    EDGES,
-    Array,
-    SlotCurve,
-    X,
-    curves_over_training,
-)
+from actbench.analysis.curves import EDGES, Array, SlotCurve, X, curves_over_training
 from actbench.analysis.model_curves import BEFORE, PRETRAINED, ModelCurves, chosen_slots, distance, whole_row_notes
 from actbench.config.placement import LAYER, POOLER
 from actbench.errors import BadInput, Problem

@@ -10,14 +10,7 @@ from actbench.analysis.cohorts import cohorts, grouped, named_variants
 from actbench.analysis.curves import Array, logged_coefficients, recorded_slots
 from actbench.errors import BadInput, Problem
 from actbench.report.figures.activations import panel_title
-from actbench.report.figures.drawing import (
-    PALETTE,
-    Line,
-    LinePanel,
-    line_figure,
-    progress_colours,
-    save,
-)
+from actbench.report.figures.drawing import PALETTE, Line, LinePanel, line_figure, progress_colours, save
 from actbench.report.numbers import join, mean_and_sd, mean_sd
 from actbench.report.tables.table import Table, number, text
 from actbench.store import Run

@@ -16,16 +16,7 @@ from matplotlib.figure import Figure
 from actbench.analysis.aggregates import TaskScores, performance_profile
 from actbench.analysis.cohorts import Cohort, cohorts, grouped, named_variants
 from actbench.analysis.comparisons import Comparison
-from actbench.analysis.speedups import (
-    Axis,
-    Curve,
-    LossKind,
-    Resource,
-    Speedup,
-    curves_of,
-    logged_losses,
-    smoothed,
-)
+from actbench.analysis.speedups import Axis, Curve, LossKind, Resource, Speedup, curves_of, logged_losses, smoothed
 from actbench.analysis.verdicts import NO_VERDICT
 from actbench.errors import BadInput, Problem
 from actbench.report.figures.drawing import (

@@ -11,17 +11,7 @@ from actbench.analysis.labels import label
 from actbench.analysis.speedups import LossKind, Speedup, cohort_speedups
 from actbench.errors import BadInput
 from actbench.report.caveats import machine_caveats
-from actbench.report.numbers import (
-    LOSS,
-    MeanSd,
-    count,
-    duration,
-    fixed,
-    join,
-    mean_sd,
-    plural,
-    with_interval,
-)
+from actbench.report.numbers import LOSS, MeanSd, count, duration, fixed, join, mean_sd, plural, with_interval
 from actbench.report.tables.scores import ACTIVATION, MODEL, row_of
 from actbench.report.tables.table import Table, number, text
 from actbench.store import Run

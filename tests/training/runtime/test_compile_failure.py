@@ -75,7 +75,6 @@ def uncompiled(recipe, like):
     return train(recipe, "hardware.compile=never", f"hardware.precision={like.info['hardware']['precision']}")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("where", "call"), [("at once", 1), ("forward", 1), ("backward", 6), ("backward", 38)])
 def test_the_run_has_the_bits_of_an_uncompiled_one_and_records_that(tiny_recipe, capsys, where, call):
     """A micro-batch has 4 calls: the last two fail in the second micro-batch of a step, one after a checkpoint."""

@@ -93,7 +93,6 @@ def warnings_of(capture):
     return [line for line in capture.readouterr().err.splitlines() if "compil" in line]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("factor", "model", "said"),
     [

@@ -12,6 +12,7 @@ from torch.utils.data import DataLoader
 import actbench
 from actbench.config import load_recipe
 from actbench.config.schema import ActivationOptimizer, OptimizerSection
+from actbench.training import module as module_file
 from actbench.training.loop import TrainingModule
 from actbench.training.optimization.muon import block_matrices
 from actbench.training.optimization.optimizer import plain_adamw
@@ -147,3 +148,10 @@ def test_coefficients_learn_after_a_refusal(trained, model):
     before = copy.deepcopy(module.model)
     Trainer(**QUIET).fit(module, loader)
     assert not have_same_weights(module.model.transformer.h[0].mlp.act, before.transformer.h[0].mlp.act)
+
+
+def test_a_trainer_refuses_the_module_that_lacks_its_hooks_and_the_old_path_has_the_right_one(tiny_recipe):
+    plain = module_file.RecipeModule(nn.Linear(2, 2), load_recipe(tiny_recipe()))
+    with pytest.raises(TypeError, match=r"use actbench\.training\.loop\.TrainingModule"):
+        Trainer(max_steps=1, **QUIET).fit(plain, DataLoader([0]))
+    assert module_file.TrainingModule is TrainingModule
