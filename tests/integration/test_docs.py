@@ -270,6 +270,7 @@ def test_commands_on_studies_work_as_they_stand(actbench, tiny_recipe, tmp_path)
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(900)
 def test_the_examples_of_help_work_one_after_the_other(actbench, tmp_path):
     write_readers_files(tmp_path)
     core = ("pretrain", "finetune glue", "eval perplexity", "plot activations")
