@@ -17,6 +17,7 @@ LAYER_INDICES = {"block_id", "block_idx", "block_index", "layer_i", "layer_id", 
 PER_LAYER = "per_layer"  # as the value of such an option: each layer receives its own index
 BLOCK = "replaces_block"  # not "block", which a user's activation may have as an option
 BLOCK_HINT = f"if it is a whole feed-forward block, give --block to try, or set model.activation.{BLOCK}=true"
+ONLY_THE_GATE = "keep only the lines between its matrices, as def f(gate, up)"
 RESIZE = "resize_block"  # whether the defaults that size a block are replaced; without it, nn/width.py decides
 AS_RELEASED = "read_as_in_0_2"  # the option with which a stored run is loaded, if today's rules would change it
 

@@ -28,7 +28,10 @@ C = TypeVar("C", bound="type[Activation]")
 
 PACKAGE = "actbench.activations"  # also the group of entry points that plug-ins use: name = "module:Class"
 # Built-in activations that give way to a user's or a plug-in's of the same name, which stored runs may have used.
-YIELDING = {"bilinear", "clamped_swiglu", "elu", "selu", "softplus"}
+YIELDING = {
+    *("bilinear", "clamped_swiglu", "elu", "selu", "softplus"),
+    *("bitnet_glu", "bounded_swiglu", "drelu", "motif_glu", "situ_glu", "sssglu", "topk_geglu"),
+}
 TORCH_ALIASES = {"nn", "F", "nn.functional"}  # as code names these modules
 
 _registered: dict[str, type[Activation]] = {}

@@ -177,7 +177,7 @@ def _units(run: Run) -> Quantities:
     for slot, found in run.read(FINDINGS, UnitsFindings)["slots"].items():
         by_slot[(slot,)] = {
             "units": found["units"],
-            "units_needed": found["units"] * found["share_needed"],
+            "number_needed": found["units"] * found["share_needed"],
             "share_needed": found["share_needed"],
             "largest_input": found["largest_input"],
         }
@@ -263,12 +263,12 @@ UNITS = Analysis(
     _units,
     [
         number("units", show=lambda value: f"{value['mean']:.0f}"),
-        number("needed", "units_needed", mean_and_sd(1)),
+        number("needed", "number_needed", mean_and_sd(1)),
         number("needed (%)", "share_needed", mean_and_sd(1, 100)),
         number("largest input", "largest_input", mean_and_sd(1)),
     ],
     "Needed: with so many of each token's units, those that add most to the output, perplexity rises by 1 % (CETT). "
-    "Largest input: of any down projection, by magnitude.",
+    "Largest input: of any down projection, by magnitude. Over layers, it is their maximum.",
     {"share_needed": "share of units needed", "largest_input": "largest input"},
     {"": (plot_by_depth, BAND)},
 )

@@ -16,7 +16,7 @@ from torch import Tensor
 from torch.autograd import gradcheck
 
 from actbench.activations import registry
-from actbench.activations.arguments import BLOCK, is_block, with_required_index
+from actbench.activations.arguments import BLOCK, ONLY_THE_GATE, is_block, with_required_index
 from actbench.activations.base import Activation
 from actbench.activations.constructor import is_gated, suitable_width
 from actbench.activations.custom.blocks.blueprint import Blueprint
@@ -43,7 +43,7 @@ from actbench.errors import BadInput, Problem, rewriting_problems
 LENGTH = 64  # of the sequences in which tokens must stay apart
 BATCH_SHAPES = ((), (5,), (2, 3))  # the axes before F
 FOR_BLOCKS = ("shape", "rows", "repeatable", "state", "compile")  # the others are about a function's values
-AS_BLOCK = f"if it is a whole feed-forward block, give --block to try, or the option {BLOCK}=true"
+AS_BLOCK = f"if it is a whole feed-forward block, give --block to try, or the option {BLOCK}=true; or {ONLY_THE_GATE}"
 IN_FP64 = ("state", "gradient", "backward", "bf16", "fp16")  # the checks that run the activation in fp64
 FP64_TOLERANCE = 1e-8  # between two computations of a gradient, relative to 1 + |gradient|
 COMPILE_TOLERANCE = 1e-4  # between compiled and eager in fp32

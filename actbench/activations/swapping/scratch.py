@@ -16,7 +16,7 @@ from actbench.activations.functions.gated import is_product
 from actbench.activations.notation import name_and_options
 from actbench.activations.options import example
 from actbench.activations.registry import get, is_built_in
-from actbench.activations.swapping.slots import PROBE_WIDTH, Slot
+from actbench.activations.swapping.slots import Slot
 from actbench.errors import BadInput, Problem
 
 PLAIN = "down(act(up(x)))"
@@ -58,9 +58,12 @@ def check_blocks(name: str, options: Mapping[str, Any], slots: Sequence[Slot], f
             raise BadInput(Problem(f"'{name}' is gated, but no gate is found at {slot.name}", hint=hint))
 
 
-def takes_value(name: str, options: Mapping[str, Any]) -> bool:
-    """Whether the activation is gated, and more than a function of the gate times the value."""
-    return is_gated(get(name), options) and not is_product(example(name, _numbered(name, options), PROBE_WIDTH))
+def takes_value(name: str, options: Mapping[str, Any], width: int) -> bool:
+    """Whether the activation is gated, and more than a function of the gate times the value.
+
+    It takes the block's own width to tell: in a short row, a sparse gate is all open or all shut.
+    """
+    return is_gated(get(name), options) and not is_product(example(name, _numbered(name, options), width))
 
 
 def _gate_was_not_tried(name: str, options: Mapping[str, Any]) -> str:

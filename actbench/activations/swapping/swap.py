@@ -9,7 +9,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from actbench.activations.arguments import BLOCK, is_block, open_indices, per_layer
+from actbench.activations.arguments import BLOCK, ONLY_THE_GATE, is_block, open_indices, per_layer
 from actbench.activations.base import UNSCALED, Activation, Scale
 from actbench.activations.constructor import is_gated
 from actbench.activations.distance import relative_error
@@ -40,7 +40,7 @@ from actbench.activations.swapping.slots import (
 )
 from actbench.activations.swapping.start import STARTS, fit_coefficients, rational_like, started_by_options
 from actbench.activations.swapping.state import prepare
-from actbench.activations.swapping.value import of_gate
+from actbench.activations.swapping.value import GateAndValue, of_gate
 from actbench.activations.whitening import whitening_matrix
 from actbench.errors import BadInput, Problem, first_line
 
@@ -83,6 +83,7 @@ class Swap:
     kept: list[str]
     moved: float | None
     for_trained_model: bool = False  # it has coefficients, and they were not set up as in `try`
+    takes_value: bool = False  # it is more than a function of the gate times the value
 
     def __repr__(self) -> str:
         rows = [("where", "was", "width", "inputs", "error")]
@@ -94,6 +95,8 @@ class Swap:
             f"{self.activation} replaced {len(self.replaced)} of {len(self.replaced) + len(self.kept)} activations:"
         ]
         lines += ["  " + "  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+        if self.takes_value:
+            lines.append("The fit and the error take a value of 1. Only the outputs show the whole change.")
         if self.kept:
             lines.append(f"Kept: {some(self.kept)}.")
         if self.moved is None:
@@ -162,7 +165,8 @@ def swap(
 
     kept = [slot.name for slot in slots if slot not in chosen and not (slot.is_inside(slots) or slot.is_set_aside)]
     for_trained_model = bool(trainable(chosen[0].get())) and not from_scratch
-    return Swap(name, [replacement for _, replacement in built], kept, moved, for_trained_model)
+    waits_for_value = isinstance(built[0][0], GateAndValue)
+    return Swap(name, [replacement for _, replacement in built], kept, moved, for_trained_model, waits_for_value)
 
 
 def _moved(model: nn.Module, name: str, sample: Any, before: Tensor | None) -> float | None:
@@ -188,7 +192,7 @@ def _check_activation(name: str, options: Mapping[str, Any], start: Start) -> No
     if "width" in options:
         raise BadInput(Problem("each block's own width is used", key="width", hint="leave it out"))
     if is_block(options):
-        raise BadInput(Problem("a swap replaces activations, not whole blocks", key=BLOCK))
+        raise BadInput(Problem("a swap replaces activations, not whole blocks", key=BLOCK, hint=ONLY_THE_GATE))
     if start.from_scratch:
         return
     if start.scale != UNSCALED:
@@ -216,7 +220,7 @@ def _build(
         width=width,
         from_scratch=start.from_scratch,
         scale=start.scale,
-        takes_value=takes_value(name, options),
+        takes_value=takes_value(name, options, width),
     )
     activation = record.build().eval()
     needs_channels = activation.whole_row or activation.differs_by_channel

@@ -44,7 +44,13 @@ class _Waiting:
             self._refuse("multiplies it by something else than a value of its shape")
         return self._activation(self._gate, value)
 
-    __rmul__ = __mul__
+    __rmul__ = mul = __mul__
+
+    def _computes_with_it(self, *_: object) -> NoReturn:
+        self._refuse("computes something else with it first")
+
+    # Python looks operators up on the class, and so bypasses `__getattr__`.
+    __add__ = __radd__ = __sub__ = __rsub__ = __truediv__ = __pow__ = __neg__ = __getitem__ = _computes_with_it
 
     @classmethod
     def __torch_function__(

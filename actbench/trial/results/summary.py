@@ -21,6 +21,7 @@ from actbench.analysis.verdicts import LIMIT
 from actbench.config import ActivationSpec
 from actbench.errors import plain
 from actbench.report.numbers import value_range
+from actbench.report.tables.layout import wrapped
 from actbench.report.tables.table import Table, markdown
 from actbench.study.run import Outcome
 from actbench.trial.modes import ONE_LENGTH, THOROUGH
@@ -123,7 +124,7 @@ class TrialSummary:
     def to_text(self, width: int = 120) -> str:
         """The last screen, which ends with the advice."""
         lines = [table.to_text(width) for table in self._tables()]
-        lines += map(plain, self._beside_the_loss)
+        lines += [line for sentence in self._beside_the_loss for line in wrapped(plain(sentence), width)]
         lines.append(f"To repeat it: {self.trial.command}")
         adamw = {decoders["muon"]: decoders["adamw"] for decoders in (DECODERS, LONG_DECODERS)}.get(self.trial.recipe)
         if adamw and self.trial.mode is not THOROUGH and not self.trial.sets("optimizer"):

@@ -52,7 +52,7 @@ def test_gate_and_value_may_share_a_matrix_and_be_multiplied_in_any_order(combin
 
 
 @pytest.mark.parametrize("sample", [None, inputs()])
-@pytest.mark.parametrize("combine", [lambda a, v: a.clamp(max=7) * v, lambda a, v: a + v, lambda a, v: a * 2 * v])
+@pytest.mark.parametrize("combine", [lambda a, v: a.clamp(max=7) * v, lambda a, v: a + v, lambda a, v: a / 2 * v])
 def test_a_block_that_does_something_else_first_is_refused_and_stays(combine, sample):
     block = Block(combine)
     assert "must multiply act(gate) by that" in refusal(actbench.swap, block, "drelu", sample=sample)
@@ -90,3 +90,20 @@ def test_an_adapter_on_the_down_projection_gets_the_functions_output():
     mlp = get_peft_model(model, lora).base_model.model.model.layers[0].mlp
     gate, value = mlp.gate_up_proj(x).chunk(2, -1)
     torch.testing.assert_close(mlp(x), mlp.down_proj(gate.relu() * value.relu()))
+
+
+SPARSE = """
+def largest_eight(gate, value):
+    product = gate.relu() * value
+    smallest_kept = product.abs().topk(min(8, gate.shape[-1])).values[..., -1:]
+    return product * (product.abs() >= smallest_kept)
+"""
+
+
+def test_a_gate_that_is_sparse_only_in_long_rows_gets_its_value(write):
+    block, x, names = Block(torch.mul), inputs(), {}
+    exec(SPARSE, names)
+    expected = block.down(names["largest_eight"](*block.up(x).chunk(2, -1)))
+    done = actbench.swap(block, f"{write(SPARSE, 'sparse.py')}:largest_eight", from_scratch=True)
+    torch.testing.assert_close(block(x), expected)
+    assert "take a value of 1" in repr(done)
