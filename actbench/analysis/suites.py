@@ -128,15 +128,17 @@ def _heading(cohort: Cohort) -> str:
 
 
 def _if_trial(cohort: Cohort, cohorts: Sequence[Cohort]) -> str:
-    """Sets a zero-shot task apart if its model has more items of it too, as after a trial with a small --limit."""
+    """Sets a zero-shot task apart if it was cut by a --limit that its model has outgrown, on this task or another."""
     if cohort.measure != "zero-shot":
         return ""
-    items = cohort.runs[0].summary["items"]
-    for other in cohorts:
-        is_same_task = (other.measure, other.model, other.task) == (cohort.measure, cohort.model, cohort.task)
-        if is_same_task and other.runs[0].summary["items"] > items:
-            return f", only {items:,} items"
-    return ""
+    of_model = [other for other in cohorts if (other.measure, other.model) == (cohort.measure, cohort.model)]
+    outgrown = set()
+    for of_task in grouped(of_model, lambda other: other.task).values():
+        sizes = {other.runs[0].summary["items"] for other in of_task}
+        outgrown |= sizes - {max(sizes)}
+    run = cohort.runs[0]
+    is_trial = run.summary["items"] in outgrown and run.info["data"].get("subset")
+    return f", only {run.summary['items']:,} items" if is_trial else ""
 
 
 def _by_setting(cohorts: Sequence[Cohort]) -> dict[str, list[Cohort]]:

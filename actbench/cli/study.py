@@ -129,6 +129,7 @@ def run(
     from actbench.study.launchers import open_launcher
     from actbench.study.launchers.local import LocalLauncher, default_jobs
     from actbench.study.reading.remembered import remember
+    from actbench.study.selection import select
 
     options = launcher_options(launcher_set, jobs)
     loaded = load_study(study.file, study.changes())
@@ -139,6 +140,7 @@ def run(
         opened.prepare([job.recipe for job in loaded.jobs])
     with each_warning_once():  # a follow-up repeats some of those of planning
         graph = plan_graph(loaded, study.runs)
+        select(graph, only or ())  # a refused command must not replace the options of the last run
         remember(study.changes(), study.file, graph.folder)
         outcome = run_study(
             graph,
@@ -212,7 +214,8 @@ def plan(
     else:
         _print_estimate(total)
     sys.stdout.flush()  # so that the warning comes last, below a table of many screens
-    warn_of_few_seeds(graph)
+    if seeds is None:
+        warn_of_few_seeds(graph)
 
 
 def _print_estimate(total: StudyCost) -> None:

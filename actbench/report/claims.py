@@ -211,7 +211,7 @@ def beside_paper(findings: Sequence[Finding]) -> list[str]:
 
 
 def _on_tasks(claimed: Sequence[Comparison]) -> list[str]:
-    """Names the tasks of a mean, and the draws of examples that the pairs share."""
+    """Names the tasks of a mean, constant answers, and the draws of examples that the pairs share."""
     sentences, cohorts = [], []
     for comparison in claimed:
         parts = [comparison.cohort]
@@ -222,6 +222,8 @@ def _on_tasks(claimed: Sequence[Comparison]) -> list[str]:
         elif comparison.cohort.task and comparison.variant.first.info["data"].get("subset"):
             sentences.append("The task is a subset of the published set.")
         cohorts += parts
+        if any(run.answers_constantly for part in parts for run in part.runs):
+            sentences.append("One run or more gives every example the same answer, and so has the score of a constant.")
     return [*dict.fromkeys(sentences), *draw_notes(cohorts)]
 
 

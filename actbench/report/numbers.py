@@ -91,6 +91,13 @@ def with_equal_digits(column: Sequence[str]) -> list[str]:
     return cells
 
 
+def with_mark(cell: str, mark: str) -> str:
+    """Appends a mark, such as a dagger. The column can still change the cell's digits."""
+    if isinstance(cell, Rounded):
+        return Rounded.of(cell.template + mark, cell.numbers, cell.usual, cell.digits, cell.sign)
+    return cell + mark
+
+
 def significant(value: float, digits: int, sign: str = "") -> str:
     """The number with `digits` decimals, or more if it would look like zero."""
     return Rounded.of("{}", [value], digits, digits_for([value], digits), sign)

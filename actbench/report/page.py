@@ -138,7 +138,8 @@ def write_report(
         for claim in claims_on_added(text.added, text.claims, family)
     ]
     stated = [claim_text(claim, family, text.statements, text.not_begun, text.means) for claim in text.claims]
-    evidence = evidence_table(family) if text.beside_evidence else None
+    # After --add, the report is about the added function, of which we have no tests.
+    evidence = evidence_table(family) if text.beside_evidence and not of_added else None
     report = Report(
         title=text.title,
         note=note,

@@ -7,6 +7,7 @@ from actbench.analysis.cohorts import grouped
 from actbench.analysis.suites import TEXTS
 from actbench.config.placement import activation_in_label, short_name, spelt_as_in_runs
 from actbench.errors import BadInput, Problem, nearest
+from actbench.messages import log
 from actbench.study.follow_ups import FollowUp
 from actbench.study.graph import Graph
 from actbench.study.node import Node
@@ -48,7 +49,10 @@ def _of_first_seeds(nodes: list[Node], count: int) -> list[Node]:
     first_seeds = {}
     for model, of_model in grouped(nodes, lambda node: node.model).items():
         first_seeds[model] = list(dict.fromkeys(node.plan.recipe.seed for node in of_model))[:count]
-    return [node for node in nodes if node.plan.recipe.seed in first_seeds[node.model]]
+    kept = [node for node in nodes if node.plan.recipe.seed in first_seeds[node.model]]
+    if len(kept) == len(nodes):
+        log.warning(f"--seeds {count} leaves nothing out: it counts the seeds of pre-training, and no model has more")
+    return kept
 
 
 def _with_controls(study: Study, models: set[str]) -> set[str]:

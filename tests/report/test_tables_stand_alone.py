@@ -1,15 +1,20 @@
 """A table says what its scores hide, and its LaTeX needs no report around it."""
 
 import re
+from itertools import product
 
 import pytest
+from tokenizers import Tokenizer, models, normalizers
 
+from actbench.analysis.claims import Claim
 from actbench.analysis.comparisons import compare
 from actbench.analysis.statistics import t_test
-from actbench.report.numbers import SCORE
+from actbench.report.claims import claim_text
+from actbench.report.numbers import SCORE, mean_and_sd, with_equal_digits, with_mark
 from actbench.report.page import StudyText, write_report
 from actbench.report.tables.by_task import TaskRow, suite_tables, task_table
-from actbench.report.tables.differences import result_tables
+from actbench.report.tables.differences import result_tables, tasks_table
+from actbench.report.tables.scores import lossy_tokenizer_notes
 from actbench.study.scheduler import _summary
 from support import fake_runs
 
@@ -81,8 +86,36 @@ def test_a_column_has_one_number_of_digits_and_no_negative_zero():
 def test_a_trial_on_few_items_leaves_the_mean_of_the_whole_evaluation(tmp_path):
     parent = fake_runs.pretrain(tmp_path, layers=1, steps=20)
     runs = [parent]
-    for task, items, score in (("piqa", 3, 0.0), ("piqa", 180, 0.5), ("sciq", 3, 1.0), ("sciq", 100, 0.7)):
+    trials = [("piqa", 3, 0.0), ("sciq", 3, 1.0), ("boolq", 3, 1.0)]  # the last has only its trial
+    for task, items, score in (*trials, ("piqa", 180, 0.5), ("sciq", 100, 0.7)):
         runs.append(fake_runs.zero_shot(tmp_path, parent, task, score, items=items))
         runs[-1].info["data"] |= {"hash": f"{task}{items}", "subset": items < 180}
     whole, trial = suite_tables(compare(runs, "gelu"))
     assert whole.rows[0].cells == ("gelu", "50.0", "70.0", "60.0") and "only 3 items" in trial.title
+
+
+def test_a_marked_score_has_its_columns_digits():
+    cells = [with_mark(mean_and_sd(2)({"mean": 50.0, "sd": sd}), mark) for sd, mark in ((0.003, ""), (1.4, "†"))]
+    assert with_equal_digits(cells) == ["50.0000 ± 0.0030", "50.0000 ± 1.4000†"]
+
+
+def test_a_claim_and_a_mean_over_tasks_say_that_an_answer_is_constant(tmp_path):
+    runs = []
+    for seed, activation in product(range(3), ("gelu", "silu")):
+        parent = fake_runs.pretrain(tmp_path, activation, seed, layers=1, steps=20)
+        cola, rte = (fake_runs.finetune(tmp_path, parent, task, stand_in=False) for task in ("cola", "rte"))
+        cola.summary["constant_answer"] = {"dev": activation == "silu"}
+        runs += [parent, cola, rte]
+    claim = Claim(text="SiLU is better.", activation="silu", task="glue")
+    family = compare(runs, "gelu", claim_of=claim.is_about)
+    assert "the same answer" in claim_text(claim, family).meaning
+    assert "With silu, one run or more" in " ".join(tasks_table(family).notes)
+
+
+def test_a_report_says_what_a_decoders_tokenizer_drops(tmp_path):
+    parent = fake_runs.pretrain(tmp_path, layers=1, steps=20, family="gpt")
+    tokenizer = Tokenizer(models.BPE({letter: i for i, letter in enumerate("The sat\n")}, []))
+    tokenizer.normalizer = normalizers.Lowercase()
+    tokenizer.save(str(parent.folder / "tokenizer.json"))
+    (note,) = lossy_tokenizer_notes(compare([parent], "gelu").cohorts)
+    assert "drops case, so its bits per byte are too low" in note

@@ -61,6 +61,7 @@ def test_a_run_remembers_its_options_until_the_next_one(study_file, monkeypatch)
     path = study_file(experiments=[experiment(activations=["gelu"])])
     monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Here(runs))
     command("study", "run", path, "--set", "budget.steps=3")
+    command("study", "run", path, "--only", "typo", check=2)
     assert "as the study last ran: --set budget.steps=3" in command("study", "report", path).stderr
     command("study", "run", path)
     assert "last ran" not in command("study", "report", path).stderr

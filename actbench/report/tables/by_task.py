@@ -27,7 +27,7 @@ from actbench.report.findings import size_notes
 from actbench.report.numbers import Scale, difference_cell, digits_for, fixed, join, plural, value_range
 from actbench.report.quantities import WORDINGS, control_notes, shape_notes
 from actbench.report.spelling import slug, task_title
-from actbench.report.tables.scores import constant_mark, constant_notes, task_marks, wordpiece_notes
+from actbench.report.tables.scores import constant_mark, constant_notes, lossy_tokenizer_notes, task_marks
 from actbench.report.tables.table import Column, Table, number, text
 
 EXPORTED = ("mean", "interval", "interval_95", "p_value", "holm_p", "pairs", "dropped")  # of a difference
@@ -205,7 +205,7 @@ def _on_scores(suite: Suite, rows: Sequence[TaskRow]) -> Iterator[str]:
 
 def _on_hollow_results(suite: Suite, controls: Sequence[Suite]) -> list[str]:
     if suite.quantity == "bits_per_byte":
-        return wordpiece_notes([suite])
+        return lossy_tokenizer_notes([suite])
     return constant_notes(variant for each in (suite, *controls) for variant in each.rows)
 
 

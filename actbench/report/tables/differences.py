@@ -13,6 +13,7 @@ from actbench.report.numbers import (
     digits_for,
     fixed,
     interval,
+    join,
     p_value,
     plural,
     scale_of,
@@ -22,7 +23,17 @@ from actbench.report.quantities import WORDINGS, control_notes, measured, shape_
 from actbench.report.tables import scores as score_tables
 from actbench.report.tables.by_task import suite_tables, verdict_on, withheld
 from actbench.report.tables.grids import grid_table
-from actbench.report.tables.scores import ACTIVATION, MEAN_SCORE, MODEL, PAIR, TASK, pair_of, row_of, task_name
+from actbench.report.tables.scores import (
+    ACTIVATION,
+    MEAN_SCORE,
+    MODEL,
+    PAIR,
+    TASK,
+    constant_mark,
+    pair_of,
+    row_of,
+    task_name,
+)
 from actbench.report.tables.table import Column, Table, estimate, number, text
 
 MIN_PAIRS_TO_PLAN = 3  # with two pairs, the true standard deviation may be 32 times the measured one
@@ -195,6 +206,8 @@ def tasks_table(family: Family, *, zero_shot: bool = False) -> Table:
     if not zero_shot:
         name, title = "over-tasks", "Fine-tuning over all tasks: one number per task, in percent; higher is better"
         notes = [f"{note} Mean ± sd over pre-training seeds." for note in _task_notes(comparisons, variants)] + notes
+    if constant := sorted({each.variant.label for each in comparisons if constant_mark(each.variant)}):
+        notes.append(f"With {join(constant)}, one run or more gives every example of a task the same answer.")
     if any(len(variant.seeds) < ENOUGH_PAIRS for variant in variants):
         notes.append(f"Bootstrap intervals over fewer than {ENOUGH_PAIRS} seeds are too narrow, and are not given.")
     return Table.of(name, title, columns, rows, [*notes, *_missing(comparisons, variants)], detail=True)

@@ -1,6 +1,7 @@
 """The tables of each activation's losses and scores. differences.py has their differences and tests."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import asdict
 from statistics import fmean
 
@@ -10,7 +11,8 @@ from actbench.analysis.grids import tuning_mode
 from actbench.analysis.statistics import Spread, spread
 from actbench.analysis.suites import TITLES, Suite, SuiteVariant
 from actbench.config.finetuning import FULL
-from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural
+from actbench.errors import BadInput
+from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural, with_mark
 from actbench.report.tables.table import Column, Table, number, text
 from actbench.store import Run
 from actbench.store.schema import Measure, SetLoss
@@ -235,17 +237,22 @@ def evaluation_table(family: Family) -> Table:
     bits = number("bits per byte", "bits_per_byte", fixed(4))
     columns = [MODEL, text("text", "_text"), ACTIVATION, number("seeds", "loss.seeds"), MEAN_LOSS, PERPLEXITY, bits]
     title = "Evaluation: loss on whole texts, mean ± sd over seeds; lower is better"
-    notes = [*wordpiece_notes(each.cohort for each in family.evaluation), *_omissions(family, "evaluate")]
+    notes = [*lossy_tokenizer_notes(each.cohort for each in family.evaluation), *_omissions(family, "evaluate")]
     return Table.of("evaluation", title, columns, rows, notes)
 
 
-def wordpiece_notes(compared: Iterable[Cohort]) -> list[str]:
+def lossy_tokenizer_notes(compared: Iterable[Cohort]) -> list[str]:
     """A note on the decoders whose bits per byte leave out a part of the text."""
-    recipes = {cohort.model: cohort.runs[0].recipe for cohort in compared}
-    lossy = [name for name, each in recipes.items() if (each.model.family, each.tokenizer.kind) == ("gpt", "wordpiece")]
-    if not lossy:
-        return []
-    return [f"WordPiece drops white space, so the bits per byte of {join(lossy)} are too low to compare with others."]
+    from actbench.data.tokens.information_loss import ignored_differences
+    from actbench.data.tokens.tokenizer import load
+
+    notes = []
+    for name, run in {cohort.model: cohort.runs[0].pretraining for cohort in compared}.items():
+        with suppress(BadInput):  # a missing or damaged tokenizer must not cost the report
+            ignored = " and ".join(ignored_differences(load(run.folder / "tokenizer.json")))
+            if ignored and run.recipe.model.family == "gpt":
+                notes.append(f"The tokenizer of {name} drops {ignored}, so its bits per byte are too low to compare.")
+    return notes
 
 
 def zero_shot_table(family: Family) -> Table:
@@ -304,7 +311,7 @@ def _other_scores(variant: Variant) -> dict[str, float]:
 
 def _score_columns(examples: Column, error: Column | None = None) -> list[Column]:
     """The columns of a table of scores; zero-shot ones have an error, and one run for each seed."""
-    marked = number(MEAN_SCORE.title, lambda row: MEAN_SCORE.cell(row) + row["_mark"])
+    marked = number(MEAN_SCORE.title, lambda row: with_mark(MEAN_SCORE.cell(row), row["_mark"]))
     score = [marked, error] if error else [number("runs", lambda row: len(row["runs"])), marked]
     seeds = number("seeds", "score_percent.seeds")
     return [MODEL, TASK, ACTIVATION, text("metric"), examples, seeds, *score, text("other scores", "_other_scores")]

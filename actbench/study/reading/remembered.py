@@ -25,8 +25,8 @@ def remember(changes: Changes, file: Path, folder: Path) -> None:
 def with_remembered(given: Changes, file: Path, runs: Path) -> Changes:
     """The given options and, of each kind that is not given, those of the last run. Says which it has added."""
     last = Changes()
+    record = _record(file, runs / str(read_chain(file).data.get("name")))
     with suppress(OSError, ValidationError):  # the study has not run, or ran without options
-        record = _record(file, runs / str(read_chain(file).data.get("name")))
         last = TypeAdapter(Changes).validate_json(record.read_bytes())
     keys, activations = (() if given.keys else last.keys), (() if given.activations else last.activations)
     data = {name: path for name, path in last.data.items() if name not in given.data}
@@ -34,7 +34,7 @@ def with_remembered(given: Changes, file: Path, runs: Path) -> Changes:
     words += [f"--data {shlex.quote(f'{name}={path}')}" for name, path in data.items()]
     words += [f"--add {shlex.quote(activation)}" for activation in activations]
     if words:
-        log.info(f"as the study last ran: {' '.join(words)}")
+        log.info(f"as the study last ran: {' '.join(words)} (delete {record} to go without)")
     return Changes(given.keys or keys, {**data, **given.data}, given.activations or activations)
 
 

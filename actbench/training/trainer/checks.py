@@ -161,6 +161,8 @@ def check_whole_epochs(trainer: Trainer) -> None:
 def check_place_in_step(recipe: Recipe, batch_index: int, n_accumulated: int) -> None:
     """Raises BadInput if the Trainer has resumed within a step, whose earlier gradients no checkpoint holds."""
     accumulate = recipe.batch.accumulate
+    if n_accumulated >= accumulate:
+        _refuse("optimizer_step", "leaves out the end of the recipe's step", "call super().optimizer_step")
     if batch_index % accumulate != n_accumulated:
         message = f"this checkpoint was saved within a step of {accumulate} micro-batches (batch.accumulate)"
         hint = f"save with ModelCheckpoint(every_n_train_steps), or make val_check_interval a multiple of {accumulate}"

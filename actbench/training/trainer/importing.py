@@ -116,7 +116,7 @@ def _read(file: Path, trust_code: bool) -> Saved:
     try:
         arguments = checkpoint["hyper_parameters"]
         vocab_size = int(arguments["vocab_size"])
-        if not isinstance(arguments["recipe"], dict):  # a subclass takes it in another form, such as a file's name
+        if not isinstance(arguments.get("recipe"), dict):  # a subclass takes it in another form, or by another name
             arguments = json.loads(checkpoint[KEY])
         written = json.loads(json.dumps(arguments["recipe"]))  # a name in bytes would pass for text later, unchecked
         names = list(_code_in(written["model"]))

@@ -72,6 +72,7 @@ class PretrainingModule(TrainingModule):
         self._first_step = 0  # of this fit
         self._step_began = 0.0
         self._unrecorded: list[Tensor] = []  # the losses since the last row
+        self._has_validated = False  # "validation_loss" is the model's own, and not one that a subclass has logged
 
     def setup(self, stage: str) -> None:
         """Raises BadInput if the Trainer or the data module contradicts the recipe."""
@@ -87,6 +88,9 @@ class PretrainingModule(TrainingModule):
         warn_of_global_seed(trainer, self.recipe)
         warn_of_unsafe_arguments(trainer, self._arguments)
         self._check_modules()
+        if hasattr(type(self), "compute_loss"):
+            warn(trainer, "its method compute_loss is never called: set self.compute_loss = function(model, batch)")
+        self._watch = Watch(self._name_with_arguments)
         is_untrained = not self._record.keys() & {"recipe", "seconds"}
         if is_untrained and (_checksums(self.model), _frozen(self.model)) != self._as_built:
             note_departure(self._record, "its weights were changed or frozen before training")
@@ -114,6 +118,7 @@ class PretrainingModule(TrainingModule):
     def on_fit_start(self) -> None:
         super().on_fit_start()
         self._watch.check("optimiser", optimizer_settings(self.trainer.optimizers[0]), self._record)
+        self._watch.note("frozen weights", _frozen(self.model))
 
     def on_train_start(self) -> None:
         """Begins the record from which `runs import` describes a run, or goes on with a checkpoint's."""
@@ -121,6 +126,7 @@ class PretrainingModule(TrainingModule):
         trainer, record = self.trainer, self._record
         self._first_step = self.global_step
         self._unrecorded.clear()
+        self._watch.note("optimiser", optimizer_settings(trainer.optimizers[0]))
         if not trainer.ckpt_path and record.keys() & {"recipe", "seconds"}:
             note_departure(record, "it was trained in several fits")
             record.update({"rows": [], "seconds": 0.0, "timed_steps": 0})
@@ -144,6 +150,8 @@ class PretrainingModule(TrainingModule):
 
     def on_train_batch_start(self, batch: Batch, batch_idx: int) -> None:
         """Raises BadInput after a resume from the middle of a step."""
+        if not self._has_begun:
+            raise BadInput(Problem("leaves out the recipe's start", key="on_train_start", hint="call super()"))
         if self.trainer.accumulate_grad_batches == self.recipe.batch.accumulate:
             check_place_in_step(self.recipe, batch_idx, len(self.losses))
         if not self.losses:
@@ -153,7 +161,10 @@ class PretrainingModule(TrainingModule):
     # These five only watch a step.
 
     def begin_step(self, optimizer: Optimizer, *arguments: Any, **keywords: Any) -> None:
+        self._watch.check("optimiser", optimizer_settings(optimizer), self._record)
+        self._watch.check("frozen weights", _frozen(self.model), self._record)
         super().begin_step(optimizer, *arguments, **keywords)
+        self._watch.note("frozen weights", _frozen(self.model))
         self._watch.note("optimiser", optimizer_settings(optimizer))
 
     def training_step(self, batch: Batch, batch_index: int) -> Tensor:
@@ -189,10 +200,14 @@ class PretrainingModule(TrainingModule):
         if not self.trainer.fast_dev_run:
             check_whole_step(self.recipe, len(self.losses))
         super().take_step(optimizer)
+        if self._watch.is_unchecked("gradients"):  # a subclass has replaced `configure_gradient_clipping`
+            self._watch.depart("clipping", self._record)
+        self._watch.note("optimiser", optimizer_settings(self.trainer.optimizers[0]))
         self._record_step(self.global_step + 1)
 
     def validation_step(self, batch: Batch, batch_idx: int, dataloader_idx: int = 0) -> None:
         """Logs the mean loss by token: "validation_loss", and "validation_loss/NAME" for each of `validation.sets`."""
+        self._has_validated = self.compute_loss is own_loss
         names = ["validation_loss", *(f"validation_loss/{name}" for name in self.recipe.validation.sets)]
         self.log(
             names[dataloader_idx],
@@ -209,6 +224,8 @@ class PretrainingModule(TrainingModule):
         is_whole = isinstance(trainer.datamodule, PretrainingData) and is_whole_epoch(trainer.limit_val_batches)
         # Before its first step, a resumed fit may score only the rest of a validation that was interrupted.
         if self._stage != "fit" or trainer.sanity_checking or not is_whole or self.global_step == self._first_step:
+            return
+        if not self._has_validated:  # the import measures the loss itself
             return
         step, rows = self.global_step, self._record["rows"]
         loss = float(trainer.callback_metrics.get("validation_loss", math.nan))
@@ -241,9 +258,17 @@ class PretrainingModule(TrainingModule):
     def _arguments(self) -> dict[str, Any]:
         """The hyperparameters as plain data. A subclass's `save_hyperparameters()` puts the Recipe itself there."""
         arguments = {**self.hparams, "vocab_size": self._vocab_size}
-        if isinstance(arguments.get("recipe"), Recipe | Mapping):
-            arguments["recipe"] = self.recipe.model_dump(mode="json")
+        for name, value in arguments.items():
+            if isinstance(value, Recipe) or (name == "recipe" and isinstance(value, Mapping)):
+                arguments[name] = self.recipe.model_dump(mode="json")
         return arguments
+
+    @property
+    def _name_with_arguments(self) -> str:
+        """Such as "Penalised(weight=0.1)": one subclass with two weights of a penalty trains in two ways."""
+        numbers = {name: value for name, value in self._arguments.items() if isinstance(value, int | float)}
+        arguments = ", ".join(f"{name}={value}" for name, value in numbers.items() if name != "vocab_size")
+        return f"{type(self).__name__}({arguments})" if arguments else type(self).__name__
 
     def _check_modules(self) -> None:
         """Warns before the first step if the model is no longer made as the recipe says."""

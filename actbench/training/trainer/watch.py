@@ -29,6 +29,9 @@ class Watch:
         if not _are_equal(self._noted.pop(what, None), value):
             self.depart(what, record)
 
+    def is_unchecked(self, what: str) -> bool:
+        return what in self._noted
+
     def depart(self, what: str, record: Record) -> None:
         note_departure(record, f"{self.module_name} or a callback changed its {what}")
 

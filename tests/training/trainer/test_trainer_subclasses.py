@@ -125,6 +125,21 @@ class LateEdit(PretrainingModule):
         self.model.tokens.weight.grad.mul_(2)
 
 
+class BetweenSteps(PretrainingModule):
+    def on_train_epoch_start(self):
+        self.trainer.optimizers[0].param_groups[0]["peak_lr"] *= 10
+
+
+class Freezing(PretrainingModule):
+    def on_train_epoch_start(self):
+        self.model.tokens.requires_grad_(False)
+
+
+class OwnClipping(PretrainingModule):
+    def configure_gradient_clipping(self, optimizer, *_, **__):
+        self.clip_gradients(optimizer, 1e-9, "value")
+
+
 class Reversed(PretrainingModule):
     def on_after_batch_transfer(self, batch, dataloader_idx):
         return {**batch, "tokens": batch["tokens"].flip(1)}
@@ -140,12 +155,49 @@ class Reversed(PretrainingModule):
         (OwnRate, "optimiser"),
         (EarlyEdit, "gradients"),
         (LateEdit, "gradients"),
+        (BetweenSteps, "optimiser"),
+        (Freezing, "frozen weights"),
+        (OwnClipping, "clipping"),
         (Reversed, "batches"),
     ],
 )
 def test_a_subclass_that_trains_otherwise_is_no_pair(file, subclass, what):
     fitted(subclass(load_recipe(file)))
     assert imported().info["data"]["departures"] == [f"{subclass.__name__} or a callback changed its {what}"]
+
+
+class Penalised(PretrainingModule):
+    """Has another name for its recipe, and validates in bits."""
+
+    def __init__(self, cfg, vocab_size=None, weight=0.1):
+        super().__init__(cfg, vocab_size)
+        self.save_hyperparameters()
+
+    def training_step(self, batch, batch_index):
+        return super().training_step(batch, batch_index) + self.hparams.weight * self.model.tokens.weight.norm()
+
+    def validation_step(self, batch, batch_index):
+        self.log("validation_loss", 100 + self.model(**batch), batch_size=1)
+
+
+@pytest.mark.slow
+def test_a_subclass_is_known_by_its_numbers_and_its_own_measure_is_not_taken_for_the_loss(file):
+    module = fitted(Penalised(load_recipe(file), weight=0.5))
+    run = imported()
+    assert run.info["data"]["departures"] == ["Penalised(weight=0.5) or a callback changed its loss"]
+    assert run.summary["validation_loss"] < 10
+    assert have_same_weights(Penalised.load_from_checkpoint("model.ckpt"), module)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hook", ["on_train_start", "optimizer_step"])
+def test_a_hook_that_leaves_out_the_recipes_part_is_refused_by_its_name(file, hook):
+    def step_alone(self, epoch=0, batch_idx=0, optimizer=None, optimizer_closure=None):
+        if optimizer:
+            optimizer.step(closure=optimizer_closure)
+
+    subclass = type("Own", (PretrainingModule,), {hook: step_alone})
+    assert refusal(fitted, subclass(load_recipe(file))).startswith(hook)
 
 
 def test_a_step_without_the_recipes_is_refused_by_its_name(file):
