@@ -46,8 +46,9 @@ def test_every_file_of_paired_runs_is_in_the_table():
     in_table = {test.source for test in evidence.all_tests()} | {name for source in SOURCES for name in source.more}
     files = {path.name.removesuffix("-runs.csv") for path in RESULTS.glob("*-runs.csv")}
     one_activation = {"bert-pairs", "copying", "copying-apart", "polycom-instruments", "raft-instruments"}
-    others = {"ladder-rates", "polycom-rates", "exchange-check", "rebased", "raft-local-finetuning", "without"}
-    assert files - in_table == one_activation | others  # rates, unequal budgets, attention; the last two are read
+    settings = {"ladder-rates", "polycom-rates", "polynorm-settings"}
+    others = {"exchange-check", "rebased", "raft-local-finetuning", "without"}
+    assert files - in_table == one_activation | settings | others  # unequal budgets, attention; the last two are read
 
 
 @pytest.mark.slow
