@@ -14,7 +14,7 @@ from actbench.data.tokens.batches import Batch, fixed_batches
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.load import check_pretrained, has_untrained_head
-from actbench.evaluation.text import Text, warn_of_unscored_bytes
+from actbench.evaluation.text import Text, unscored_bytes, warn_of_unscored_bytes
 from actbench.messages import log
 from actbench.nn.bert import Bert
 from actbench.nn.gpt import Gpt
@@ -188,6 +188,7 @@ def _measure(text: Text, model: Bert | Gpt) -> Result:
             "text_tokens": len(tokens.ids),
             "bits_per_byte": bits_per_byte,
             "word_perplexity": word_perplexity,
+            "tokenizer_drops": unscored_bytes(text.parent),
             "headline": {"metric": "perplexity", "value": perplexity_of(loss)},
         }
     )

@@ -227,11 +227,13 @@ def end_marks_of(run: Run, literal_end: bool | None) -> tuple[str, ...]:
     return () if literal_end else end_marks(load_tokenizer_once(run.file(TOKENIZER)))
 
 
+def unscored_bytes(run: Run) -> list[str]:
+    """What a decoder's bits per byte leave out of a text, because its tokenizer does: case, white space or both."""
+    return ignored_differences(load_tokenizer_once(run.file(TOKENIZER))) if run.recipe.model.family == "gpt" else []
+
+
 def warn_of_unscored_bytes(run: Run) -> None:
-    """Warns if a decoder's bits per byte leave out a part of the text, because its tokenizer does."""
-    if run.recipe.model.family != "gpt":
-        return
-    if ignored := ignored_differences(load_tokenizer_once(run.file(TOKENIZER))):
+    if ignored := unscored_bytes(run):
         consequence = "so its bits per byte are too low to compare with another tokenizer's"
         log.warning(f"the tokenizer of {run.id} drops {' and '.join(ignored)}, {consequence}")
 

@@ -298,6 +298,7 @@ class Summary(TypedDict, total=False):
     text_tokens: int
     bits_per_byte: Number | None
     word_perplexity: Number | None
+    tokenizer_drops: list[str]  # what the bits per byte leave out, as "case"; also of a zero-shot evaluation
 
 
 KEYS_OF_MEASURE: dict[Measure, tuple[str, ...]] = {

@@ -28,6 +28,7 @@ def warnings_of(plans):
 def test_bits_per_byte_without_case_and_spaces_get_a_warning_also_when_reused(uncased, decoder, tmp_path):
     for _ in range(2):
         assert "drops case and white space" in warnings_of([plan_perplexity(uncased, None, tmp_path)])
+    assert plan_perplexity(uncased, None, tmp_path).run.summary["tokenizer_drops"] == ["case", "white space"]
     assert "drops" not in warnings_of([plan_perplexity(decoder, None, tmp_path)])
 
 

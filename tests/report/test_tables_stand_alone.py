@@ -4,7 +4,6 @@ import re
 from itertools import product
 
 import pytest
-from tokenizers import Tokenizer, models, normalizers
 
 from actbench.analysis.claims import Claim
 from actbench.analysis.comparisons import compare
@@ -14,7 +13,6 @@ from actbench.report.numbers import SCORE, mean_and_sd, with_equal_digits, with_
 from actbench.report.page import StudyText, write_report
 from actbench.report.tables.by_task import TaskRow, suite_tables, task_table
 from actbench.report.tables.differences import result_tables, tasks_table
-from actbench.report.tables.scores import lossy_tokenizer_notes
 from actbench.study.scheduler import _summary
 from support import fake_runs
 
@@ -113,9 +111,8 @@ def test_a_claim_and_a_mean_over_tasks_say_that_an_answer_is_constant(tmp_path):
 
 
 def test_a_report_says_what_a_decoders_tokenizer_drops(tmp_path):
-    parent = fake_runs.pretrain(tmp_path, layers=1, steps=20, family="gpt")
-    tokenizer = Tokenizer(models.BPE({letter: i for i, letter in enumerate("The sat\n")}, []))
-    tokenizer.normalizer = normalizers.Lowercase()
-    tokenizer.save(str(parent.folder / "tokenizer.json"))
-    (note,) = lossy_tokenizer_notes(compare([parent], "gelu").cohorts)
-    assert "drops case, so its bits per byte are too low" in note
+    parent, runs = fake_runs.pretrain(tmp_path, layers=1, steps=20, family="gpt"), []
+    for task in ("piqa", "sciq"):
+        runs.append(fake_runs.zero_shot(tmp_path, parent, task, 0.5, bits_per_byte=2.0, tokenizer_drops=["case"]))
+    notes = [note for table in suite_tables(compare([parent, *runs], "gelu")) for note in table.notes]
+    assert sum("drops case, so its bits per byte are too low" in note for note in notes) == 1

@@ -18,7 +18,7 @@ from actbench.errors import BadInput, Problem, nearest
 from actbench.evaluation.evaluate import Evaluation, EvaluationFacts, Result
 from actbench.evaluation.load import check_reads_text, start_tokens
 from actbench.evaluation.task_warnings import warn_of_constant
-from actbench.evaluation.text import end_marks_of, warn_of_unknown, warn_of_unscored_bytes
+from actbench.evaluation.text import end_marks_of, unscored_bytes, warn_of_unknown, warn_of_unscored_bytes
 from actbench.evaluation.zero_shot.metrics import gives_one_answer, summarize
 from actbench.evaluation.zero_shot.scoring import Scorer, check_decoder
 from actbench.evaluation.zero_shot.task_names import LOCAL, HarnessTask
@@ -174,6 +174,7 @@ def _measure(
         "stand_in": False,
     }
     data = _data_record(parent, _reading(parent, task, literal_end), facts)
+    summary["tokenizer_drops"] = unscored_bytes(parent)
     return Result({"task": task.name, **summary}, {"task": task_record, "data": data}, files)
 
 

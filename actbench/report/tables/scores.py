@@ -1,7 +1,6 @@
 """The tables of each activation's losses and scores. differences.py has their differences and tests."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
 from dataclasses import asdict
 from statistics import fmean
 
@@ -11,7 +10,6 @@ from actbench.analysis.grids import tuning_mode
 from actbench.analysis.statistics import Spread, spread
 from actbench.analysis.suites import TITLES, Suite, SuiteVariant
 from actbench.config.finetuning import FULL
-from actbench.errors import BadInput
 from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural, with_mark
 from actbench.report.tables.table import Column, Table, number, text
 from actbench.store import Run
@@ -243,16 +241,14 @@ def evaluation_table(family: Family) -> Table:
 
 def lossy_tokenizer_notes(compared: Iterable[Cohort]) -> list[str]:
     """A note on the decoders whose bits per byte leave out a part of the text."""
-    from actbench.data.tokens.information_loss import ignored_differences
-    from actbench.data.tokens.tokenizer import load
-
     notes = []
-    for name, run in {cohort.model: cohort.runs[0].pretraining for cohort in compared}.items():
-        with suppress(BadInput):  # a missing or damaged tokenizer must not cost the report
-            ignored = " and ".join(ignored_differences(load(run.folder / "tokenizer.json")))
-            if ignored and run.recipe.model.family == "gpt":
-                notes.append(f"The tokenizer of {name} drops {ignored}, so its bits per byte are too low to compare.")
-    return notes
+    for cohort in compared:
+        run = cohort.runs[0]
+        is_wordpiece = (run.recipe.model.family, run.recipe.tokenizer.kind) == ("gpt", "wordpiece")
+        unless_recorded = ["white space"] if is_wordpiece else []
+        if drops := run.summary.get("tokenizer_drops", unless_recorded):
+            notes.append(f"The tokenizer of {cohort.model} drops {join(drops)}, so its bits per byte are too low.")
+    return list(dict.fromkeys(notes))
 
 
 def zero_shot_table(family: Family) -> Table:
