@@ -73,54 +73,42 @@ def run_study(
     and a claim's as soon as its own runs have, unless that is the end of the study.
     """
     with sent_to(say):
-        return _run_study(graph, launcher, retry, only, seeds, on_progress, on_verdicts)
+        graph = on_one_text(graph, only)
+        part, finished = select(graph, only, seeds), len(graph.finished())
+        if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
+            warn_of_other_device(part)
+        statements = _statements(graph, finished, record=True)
+        record_added(graph.added, graph.folder)
+        jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None
+        scheduler = Scheduler(part, retry, jobs, on_progress, study=graph)
+        tasks = scheduler.first_tasks()
+        log.info(f"finished runs: {finished}; tasks to do: {scheduler.total}")
+        if isinstance(launcher, LocalLauncher):
+            launcher.on_warning = scheduler.warn_once
+            if launcher.logs and tasks:
+                log.info(f"each task writes its steps to a file in {launcher.logs}")
 
-
-def _run_study(
-    graph: Graph,
-    launcher: Launcher,
-    retry: bool,
-    only: Collection[str],
-    seeds: int | None,
-    on_progress: Callable[[TaskEnded], None],
-    on_verdicts: Callable[[Table], None] | None,
-) -> Outcome:
-    graph = on_one_text(graph, only)
-    part, finished = select(graph, only, seeds), len(graph.finished())
-    if isinstance(launcher, LocalLauncher):  # a cluster's nodes may have other devices than this machine
-        warn_of_other_device(part)
-    statements = _statements(graph, finished, record=True)
-    record_added(graph.added, graph.folder)
-    jobs = launcher.jobs if isinstance(launcher, LocalLauncher) else None
-    scheduler = Scheduler(part, retry, jobs, on_progress, study=graph)
-    tasks = scheduler.first_tasks()
-    log.info(f"finished runs: {finished}; tasks to do: {scheduler.total}")
-    if isinstance(launcher, LocalLauncher):
-        launcher.on_warning = scheduler.warn_once
-        if launcher.logs and tasks:
-            log.info(f"each task writes its steps to a file in {launcher.logs}")
-
-    def ended(task: Task, result: TaskResult) -> list[Task]:
-        following = scheduler.ended(task, result)
-        if on_verdicts is None or scheduler.done == scheduler.total:
+        def ended(task: Task, result: TaskResult) -> list[Task]:
+            following = scheduler.ended(task, result)
+            if on_verdicts is None or scheduler.done == scheduler.total:
+                return following
+            if model := scheduler.model_completed_by(task):
+                verdicts = verdicts_of_model(graph.extended(), model, statements)
+            else:
+                whole = graph if only or seeds else scheduler.graph  # a claim may need runs that the part leaves out
+                verdicts = verdicts_decided_by(task, whole, scheduler.under_way, statements)
+            if verdicts.rows:
+                on_verdicts(verdicts)
             return following
-        if model := scheduler.model_completed_by(task):
-            verdicts = verdicts_of_model(graph.extended(), model, statements)
-        else:
-            whole = graph if only or seeds else scheduler.graph  # a claim may need runs that the part leaves out
-            verdicts = verdicts_decided_by(task, whole, scheduler.under_way, statements)
-        if verdicts.rows:
-            on_verdicts(verdicts)
-        return following
 
-    run_tasks(launcher, tasks, ended, STOPPED)
-    graph, part = graph.extended(), scheduler.graph
-    waiting = sum(node.best is None for node in part.nodes)
-    if waiting:
-        log.info(f"not started: {plural(waiting, 'run')}, since tuning runs of the grid have failed")
-    with interruptible(STOPPED):
-        failed = scheduler.unrecorded | _approximate(part)
-    return replace(_report(graph), failed={**failed, **part.failed()})
+        run_tasks(launcher, tasks, ended, STOPPED)
+        graph, part = graph.extended(), scheduler.graph
+        waiting = sum(node.best is None for node in part.nodes)
+        if waiting:
+            log.info(f"not started: {plural(waiting, 'run')}, since tuning runs of the grid have failed")
+        with interruptible(STOPPED):
+            failed = scheduler.unrecorded | _approximate(part)
+        return replace(_report(graph), failed={**failed, **part.failed()})
 
 
 def report_study(graph: Graph, say: Say | None = None) -> tuple[Path | None, int]:

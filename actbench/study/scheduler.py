@@ -132,10 +132,8 @@ class Scheduler:
                 return None, 0
             self.pace.sizes.append(1)
             return self.pace.seconds_for([1] * n_follow_ups), 0
-        if not pretrainings:
-            self.pace = Pace(self.jobs)
-            return None, 0
-        if ended.shares_code and self.done <= self.jobs:  # most of the time so far went into compiling
+        has_compiled = ended.shares_code and self.done <= self.jobs  # most of the time so far went into compiling
+        if has_compiled or not pretrainings:
             self.pace = Pace(self.jobs)
             return None, 0
         self.pace.sizes.append(size_of(ended.recipe))

@@ -12,7 +12,7 @@ from actbench.activations.arguments import BLOCK, LAYER_INDICES, is_block, with_
 from actbench.activations.constructor import is_gated
 from actbench.config.model import MAX_LAYERS, ActivationOverride, ActivationSpec, Selector
 from actbench.config.placement import POOLER, selected_slots, slot_names
-from actbench.config.reading.yaml_source import Source, children
+from actbench.config.reading.yaml_source import Source, as_mapping, children
 from actbench.errors import MAX_PROBLEMS, BadInput, Problem, closest, did_you_mean
 
 TAGS = ("family", "source", "finetune", "eval", "analyze")  # the discriminator keys of unions
@@ -133,7 +133,7 @@ def _known_keys(section: type[BaseModel], data: Any, path: Key = ()) -> Iterator
         choices = list(_sections(field.annotation))
         if not choices:
             continue
-        value = data.get(name) if isinstance(data, dict) else None
+        value = as_mapping(data).get(name)
         if get_origin(field.annotation) in (list, tuple, dict):  # several sections, by number or by name
             for label, item in children(value):
                 yield from _known_keys(_chosen_section(choices, item), item, (*path, name, label))
@@ -169,8 +169,8 @@ def activation_problems(source: Source) -> Iterator[Problem]:
 
     Works on the raw data, so that these problems are reported together with schema errors.
     """
-    model = _mapping(source.data.get("model"))
-    optimizer = _mapping(source.data.get("optimizer"))
+    model = as_mapping(source.data.get("model"))
+    optimizer = as_mapping(source.data.get("optimizer"))
     family = model.get("family")
     n_layers = model.get("n_layers")
     slots: list[str] = []
@@ -192,11 +192,6 @@ def activation_problems(source: Source) -> Iterator[Problem]:
             yield replace(problem, where=source.place(key), key=key)
 
 
-def _mapping(value: Any) -> dict[str, Any]:
-    """Takes anything else for an empty mapping. Schema validation reports it."""
-    return value if isinstance(value, dict) else {}
-
-
 def _selection(override: Any, slots: list[str]) -> tuple[list[str], list[Problem]]:
     """The slots that an override selects, and its problems if it names a slot that the model lacks."""
     if not (slots and isinstance(override, dict)):
@@ -212,7 +207,7 @@ def _selection(override: Any, slots: list[str]) -> tuple[list[str], list[Problem
 
 def _option_problems(spec: Any, section: type[BaseModel], slots: list[str]) -> list[Problem]:
     """The problems of an activation for these slots. Its options are all keys that are not the section's fields."""
-    name = _mapping(spec).get("name")
+    name = as_mapping(spec).get("name")
     if not isinstance(name, str):
         return []  # schema validation reports it
     options = {key: value for key, value in spec.items() if key not in section.model_fields}

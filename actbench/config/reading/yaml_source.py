@@ -67,6 +67,11 @@ class Source:
         return self.places.get(key, "")
 
 
+def as_mapping(value: Any) -> dict[str, Any]:
+    """Takes anything else for an empty mapping. Schema validation reports it."""
+    return value if isinstance(value, dict) else {}
+
+
 def children(value: Any) -> list[tuple[str, Any]]:
     """Returns the entries of a mapping or a list, each with its part of a dotted key. Other values have none."""
     if isinstance(value, dict):

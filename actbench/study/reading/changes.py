@@ -9,6 +9,7 @@ from actbench.config import FinetuneSettings, Recipe
 from actbench.config.reading.activation_names import ACTIVATION, with_name_as_key
 from actbench.config.reading.problems import find_key
 from actbench.config.reading.resolve import Source, apply_overrides, override_source
+from actbench.config.reading.yaml_source import as_mapping
 from actbench.errors import BadInput, Problem, nearest
 from actbench.store.index import flat
 from actbench.study.follow_ups import KNOWN_TASKS
@@ -92,8 +93,8 @@ def _set_key(follow_up: dict[str, Any], name: str, value: object) -> str:
     if "finetune" not in follow_up or name in BESIDE_SETTINGS:
         follow_up[name] = value
         return name
-    follow_up["settings"] = {**_mapping(follow_up.get("settings")), name: value}
-    follow_up["grid"] = {axis: values for axis, values in _mapping(follow_up.get("grid")).items() if axis != name}
+    follow_up["settings"] = {**as_mapping(follow_up.get("settings")), name: value}
+    follow_up["grid"] = {axis: values for axis, values in as_mapping(follow_up.get("grid")).items() if axis != name}
     return f"settings.{name}"
 
 
@@ -138,8 +139,8 @@ def _set_data(paths: Mapping[str, str], study: Source) -> None:
 
 def _sections(study: Any) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yields the key and the data of every follow-up and every transfer test of the file."""
-    for i, experiment in enumerate(_list(_mapping(study).get("experiments"))):
-        for j, follow_up in enumerate(_list(_mapping(experiment).get("follow_ups"))):
+    for i, experiment in enumerate(_list(as_mapping(study).get("experiments"))):
+        for j, follow_up in enumerate(_list(as_mapping(experiment).get("follow_ups"))):
             if isinstance(follow_up, dict):
                 key = f"experiments.{i}.follow_ups.{j}"
                 yield key, follow_up
@@ -159,10 +160,6 @@ def _name(section: Mapping[str, Any]) -> str:
         return PERPLEXITY
     scored = ZERO_SHOT if section.get("eval") == ZERO_SHOT else ""
     return str(section.get("name") or section.get("finetune") or section.get("task") or scored)
-
-
-def _mapping(value: Any) -> dict[str, Any]:
-    return value if isinstance(value, dict) else {}
 
 
 def _list(value: Any) -> list[Any]:
