@@ -28,6 +28,7 @@ def caveats(
     """
     finished = [run for run in runs if run.status == "finished"]
     compared, _ = cohorts_by_result(runs, chosen)
+    models = [cohort for cohort in compared if cohort.measure == "pretrain"]
     tuned = {run.recipe.name for run in tuning_runs if "optimizer.lr" in chosen}
     return [
         *_unfinished(runs),
@@ -38,13 +39,13 @@ def caveats(
         *draw_notes(compared),
         *_hollow_scores(finished),
         *_same_scores(compared),
-        *_unmatched_sizes(compared, baseline),
+        *_unmatched_sizes(models, baseline),
         *_outputs_alone_matched(compared),
         *_two_baselines(compared, baseline),
         *machine_caveats(compared),
         *_unequal_dropout(compared),
-        *_shared_learning_rates([cohort for cohort in compared if cohort.runs[0].recipe.name not in tuned]),
-        *_untuned(compared, tuning_runs),
+        *_shared_learning_rates([cohort for cohort in models if cohort.runs[0].recipe.name not in tuned]),
+        *_untuned(models, tuning_runs),
         *_unequal_searches(compared, baseline),
     ]
 
@@ -211,10 +212,10 @@ def _same_scores(compared: Sequence[Cohort]) -> Iterator[str]:
         )
 
 
-def _unmatched_sizes(compared: Sequence[Cohort], baseline: Baseline) -> Iterator[str]:
-    for cohort in compared:
+def _unmatched_sizes(models: Sequence[Cohort], baseline: Baseline) -> Iterator[str]:
+    for cohort in models:
         partner = cohort.find_variant(baseline_in(cohort, baseline))
-        if cohort.measure != "pretrain" or partner is None:
+        if partner is None:
             continue
         uneven = []
         for variant in cohort.variants:
@@ -297,10 +298,10 @@ def _unequal_dropout(compared: Sequence[Cohort]) -> Iterator[str]:
         )
 
 
-def _shared_learning_rates(compared: Sequence[Cohort]) -> Iterator[str]:
+def _shared_learning_rates(models: Sequence[Cohort]) -> Iterator[str]:
     rates: dict[str, set[float]] = {}
-    for cohort in compared:
-        if cohort.measure == "pretrain" and len(cohort.variants) > 1:
+    for cohort in models:
+        if len(cohort.variants) > 1:
             recipes = [variant.first.recipe for variant in cohort.variants]
             rates.setdefault(recipes[0].name, set()).update(recipe.optimizer.lr for recipe in recipes)
     shared = {min(of_model) for of_model in rates.values() if len(of_model) == 1}
@@ -312,12 +313,10 @@ def _shared_learning_rates(compared: Sequence[Cohort]) -> Iterator[str]:
         )
 
 
-def _untuned(compared: Sequence[Cohort], tuning_runs: Sequence[Run]) -> Iterator[str]:
+def _untuned(models: Sequence[Cohort], tuning_runs: Sequence[Run]) -> Iterator[str]:
     """Yields a caveat where a grid search tuned the recipe for some of a model's activations only."""
     points = Counter((run.recipe.name, activation_label(run.recipe.model)) for run in tuning_runs)
-    for cohort in compared:
-        if cohort.measure != "pretrain":
-            continue
+    for cohort in models:
         recipes = {variant.label: variant.first.recipe for variant in cohort.variants}
         untuned = [name for name, recipe in recipes.items() if points[recipe.name, activation_label(recipe.model)] < 2]
         if 0 < len(untuned) < len(recipes):

@@ -1,13 +1,13 @@
 """Where a report's numbers come from: the runs, what they recorded of their data and machines, and their hashes."""
 
 from collections.abc import Sequence
-from typing import Literal, TypedDict, get_args
+from typing import Literal, get_args
 
 from actbench.analysis.baselines import Baseline, baseline_in
 from actbench.analysis.cohorts import ANALYSIS, cohorts, seed_key
 from actbench.analysis.comparisons import has_result, result_of
 from actbench.analysis.labels import labels
-from actbench.analysis.two_runs import differing, settings_of_run
+from actbench.analysis.two_runs import Differing, differing, settings_of_run
 from actbench.report.numbers import NOTHING, duration, plural, scale_of
 from actbench.report.tables.table import Column, Table, number, text
 from actbench.store import Run
@@ -18,14 +18,6 @@ MAX_DIFFERENCES = 8  # with more, only their number is shown
 HASH_DIGITS = 12  # hex digits of a sha256 that are shown; the CSV has all
 Part = Literal["data", "hardware", "environment"]  # of run.json, each with a table
 HASHED_FILES = ("model.safetensors", "metrics.jsonl", "activations.json")
-
-
-class RecipeChange(TypedDict):
-    """A key's value in the baseline's run and in this one."""
-
-    key: str
-    baseline: object
-    run: object
 
 
 def provenance_tables(runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str]) -> list[Table]:
@@ -105,10 +97,7 @@ def _partners(runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str]) ->
 def _run_row(run: Run, activation: str, partner: Run | None) -> dict[str, object]:
     finished = run.status == "finished" and not run.imported
     result = result_of(run) if finished and run.kind != ANALYSIS and has_result(run) else None
-    changes: list[RecipeChange] = []
-    if partner is not None:
-        for row in differing(settings_of_run(partner), settings_of_run(run)):
-            changes.append({"key": row["key"], "baseline": row["a"], "run": row["b"]})
+    changes = differing(settings_of_run(partner), settings_of_run(run)) if partner else []
     return {
         "run": run.id,
         "kind": f"{run.kind} {_subject(run)}".rstrip(),
@@ -118,7 +107,7 @@ def _run_row(run: Run, activation: str, partner: Run | None) -> dict[str, object
         "result": result,
         "seconds": run.summary["seconds"] if finished else None,
         "baseline_run": partner.id if partner else None,
-        "recipe_difference": changes,
+        "recipe_difference": [{"key": each["key"], "baseline": each["a"], "run": each["b"]} for each in changes],
         "_result": None if result is None else f"{result:.{scale_of(run.task).digits}f}",
         "_changes": _describe_changes(run, partner, changes),
         "runs": (run.id,),
@@ -132,14 +121,14 @@ def _subject(run: Run) -> str:
     return run.task or run.info["data"].get("text", "")
 
 
-def _describe_changes(run: Run, partner: Run | None, changes: Sequence[RecipeChange]) -> str:
+def _describe_changes(run: Run, partner: Run | None, changes: Sequence[Differing]) -> str:
     if partner is None:
         return "no such run"
     if not changes:
         return "the baseline itself" if partner.id == run.id else "nothing"
     if len(changes) > MAX_DIFFERENCES:
         return f"{len(changes)} keys"
-    return "; ".join(f"{change['key']}: {_short(change['baseline'])} → {_short(change['run'])}" for change in changes)
+    return "; ".join(f"{change['key']}: {_short(change['a'])} → {_short(change['b'])}" for change in changes)
 
 
 def _short(value: object) -> str:

@@ -57,7 +57,7 @@ def plot_by_layer(models: Sequence[ModelCurves], path: Path, slots: Sequence[str
 
 def plot_by_model(models: Sequence[ModelCurves], path: Path, slots: Sequence[str] | None = None) -> None:
     """Draws one panel per model and one line per slot, darker for later layers. Raises as `plot_by_layer`."""
-    save(_by_model(models, chosen_slots(models, slots)), path)
+    save(line_figure(_model_panels(models, chosen_slots(models, slots))), path)
 
 
 def plot_shapes(models: Sequence[ModelCurves], path: Path) -> None:
@@ -92,7 +92,7 @@ def plot_over_training(
         colour = list(colours([("", run.activation)]).values())
         _animate([_by_layer([model], slots, colour, ylim) for model in models], path)
     elif by == "step":
-        save(_by_model(models, slots, per_row=len(models)), path)
+        save(line_figure(_model_panels(models, slots), per_row=len(models)), path)
     else:
         unnamed = [replace(model, label="") for model in models[1:-1]]  # the legend has the first and the last step
         save(_by_layer([models[0], *unnamed, models[-1]], slots, progress_colours(len(models)), ylim), path)
@@ -182,10 +182,6 @@ def _by_layer(
         panel = _panel(panel_title(slot), curves, initial_label(models), ylim[slot])
         panels.append(replace(panel, inputs=list(inputs.values())))
     return line_figure(panels)
-
-
-def _by_model(models: Sequence[ModelCurves], slots: Sequence[str], per_row: int | None = None) -> Figure:
-    return line_figure(_model_panels(models, slots), per_row)
 
 
 def _model_panels(models: Sequence[ModelCurves], slots: Sequence[str]) -> list[LinePanel]:

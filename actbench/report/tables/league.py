@@ -1,7 +1,6 @@
 """The league table: many activations compared with the baseline, grouped by the test's verdict."""
 
 from collections.abc import Iterator, Sequence
-from typing import TypedDict
 
 from actbench.analysis.cohorts import grouped
 from actbench.analysis.comparisons import Comparison, Family
@@ -26,21 +25,16 @@ NOTES = (
 )
 
 
-class Tokens(TypedDict):
-    """The tokens that reach the baseline's final loss, in percent of the baseline's, and how many pairs reach it."""
-
-    percent: float | None
-    reached: int
-    pairs: int
-
-
 def league_table(family: Family, keys: Sequence[str]) -> Table:
     """A row for each activation of every model that has many. `keys` are the grid-searched recipe keys."""
-    models = grouped(family.pretraining, lambda comparison: comparison.cohort.name).values()
     rows: list[dict[str, object]] = []
-    for comparisons in models:
+    missing = []
+    for comparisons in grouped(family.pretraining, lambda comparison: comparison.cohort.name).values():
+        cohort = comparisons[0].cohort
         if len(comparisons) >= MIN_ACTIVATIONS and comparisons[0].is_baseline:
-            rows += _rows(comparisons, family.baseline_of(comparisons[0].cohort), keys)
+            rows += _rows(comparisons, family.baseline_of(cohort), keys)
+        if cohort.unfinished:
+            missing.append(f"{cohort.name}: no finished run of {join(sorted(cohort.unfinished))}.")
     columns = [
         MODEL,
         text("group", show=in_words),
@@ -49,11 +43,6 @@ def league_table(family: Family, keys: Sequence[str]) -> Table:
         number("p, Holm", "difference.holm_p", p_value),
         *(number(key, f"_recipe.{key}") for key in keys),
     ]
-    cohorts = (comparisons[0].cohort for comparisons in models)
-    missing = []
-    for cohort in cohorts:
-        if cohort.unfinished:
-            missing.append(f"{cohort.name}: no finished run of {join(sorted(cohort.unfinished))}.")
     notes = [*length_notes(family.pretraining), *NOTES, *size_notes(family.pretraining), *missing]
     notes += control_notes(family.pretraining)
     title = f"League: validation loss beside {family.baseline}"
@@ -71,6 +60,7 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
         variant, difference = comparison.variant, comparison.difference
         speed = variant.tokens_per_second / baseline_speed
         speedup = speedups.get(variant)
+        # The tokens that reach the baseline's final loss, in percent of the baseline's.
         percent = 100 / speedup.ratio if speedup and speedup.ratio else None
         yield {
             **row_of(comparison),
@@ -80,9 +70,7 @@ def _rows(comparisons: Sequence[Comparison], baseline: str, keys: Sequence[str])
             "chosen": {key: value_at(variant.first.info["recipe"], key) for key in keys},
             # Scripts read the next three. No column shows them, because they cannot tell what saves time.
             "speed_ratio": speed,
-            "tokens": Tokens(percent=percent, reached=speedup.reached, pairs=len(speedup.crossings))
-            if speedup
-            else None,
+            "tokens": speedup and {"percent": percent, "reached": speedup.reached, "pairs": len(speedup.crossings)},
             "seconds_percent": percent / speed if percent else None,
             "_recipe": variant.first.info["recipe"],
             **pair_of(comparison.variant.label, comparison.against),
