@@ -79,7 +79,7 @@ class Comparison:
         """Whether a side was brought to GELU's scale; "itself" if an activation is compared with its matched self."""
         if self.partner is None:
             return "as written"
-        if not _is_scaled(self.variant) and not _is_scaled(self.partner):
+        if not is_scaled(self.variant.first.recipe.model) and not is_scaled(self.partner.first.recipe.model):
             return "as written"
         return "itself" if without_scale(self.variant.label) == self.partner.label else "matched"
 
@@ -368,10 +368,6 @@ def _usual_partner(cohort: Cohort, variant: Variant, baseline: Variant | None) -
         return None
     by_label = {other.label: other for other in cohort.variants}
     return by_label[usual_partner(variant.label, baseline.label, by_label)]
-
-
-def _is_scaled(variant: Variant) -> bool:
-    return is_scaled(variant.first.recipe.model)
 
 
 def _stated(cohort: Cohort, pair: PlannedComparison, baseline_name: str) -> Comparison | None:

@@ -144,12 +144,6 @@ def _translation(name: str, command: list[str]) -> str:
     return OTHER_TOOLS.get(name, ("", ""))[finetunes] or (f"--set {key}={{}}" if key else "")
 
 
-for _group in COMMANDS.values():
-    if isinstance(_group, typer.Typer):
-        for _command in _group.registered_commands:
-            _command.cls = Command
-
-
 def _version(value: bool) -> None:
     if value:
         print(f"actbench {__version__}")
@@ -180,6 +174,8 @@ def command(groups: Collection[str]) -> typer.Typer:
     for name, entry in COMMANDS.items():
         if isinstance(entry, typer.Typer):
             group = entry if name in groups else typer.Typer(help=entry.info.help)
+            for subcommand in group.registered_commands:
+                subcommand.cls = Command
             app.add_typer(group, name=name, cls=Group)
         else:
             app.command(name, cls=Command)(entry)

@@ -48,11 +48,6 @@ def shared_options(command: Callable[..., None]) -> Callable[..., None]:
     return wrapper
 
 
-def _expanded(folder: Path) -> Path:
-    """The folder with ~ expanded: no shell has done that if $ACTBENCH_RUNS comes from a .env file."""
-    return user_path(folder)
-
-
 def positive(parameter: typer.CallbackParam, number: float | None) -> float | None:
     """Refuses an option's value unless it is a positive number or was left out."""
     if number is not None and not 0 < number < float("inf"):
@@ -65,14 +60,15 @@ def _existing(context: typer.Context, parameter: typer.CallbackParam, folder: Pa
     source = context.get_parameter_source(str(parameter.name))
     if source is not None and source.name == "COMMANDLINE" and not folder.is_dir():
         raise BadInput(Problem(why_no_folder(folder), f"--runs {folder}", hint="give the folder that holds the runs"))
-    return _expanded(folder)
+    return user_path(folder)
 
 
 MarginOption = Annotated[
     float, typer.Option(help="Losses that surely differ by less, in nats, are level.", callback=positive)
 ]
+# No shell has expanded a ~ if $ACTBENCH_RUNS comes from a .env file.
 RunsOption = Annotated[
-    Path, typer.Option("--runs", envvar="ACTBENCH_RUNS", help="Folder that holds the runs.", callback=_expanded)
+    Path, typer.Option("--runs", envvar="ACTBENCH_RUNS", help="Folder that holds the runs.", callback=user_path)
 ]
 # For commands that only read runs: an explicitly given folder must exist.
 LookInOption = Annotated[
