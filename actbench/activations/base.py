@@ -143,6 +143,7 @@ class Activation(nn.Module):
         return total
 
     def _with_unit_value(self, x: Tensor) -> Tensor:
+        """The activation as written; a gated one as a function of its gate, with a value of 1."""
         return self.compute(x, torch.ones_like(x)) if self.gated else self.compute(x)
 
     def plain_formula(self, x: str, code: Code) -> str:

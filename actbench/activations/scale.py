@@ -64,7 +64,7 @@ def match(activation: Activation, width: int, std: float) -> Match:
     if type(activation).forward is not Activation.forward:
         return Match(UNSCALED, OWN_FORWARD)
     gate, value = _normal_inputs(width)
-    function = _of_one_input(activation.eval())
+    function = activation.eval()._with_unit_value
     x = min(std, MAX_STD) * gate
     ignores_k = _unexplained(function(4 * x), function(16 * x)) < PROPORTIONAL  # as ReLU and PolyNorm do
     # A normalisation would seem to depend on k where the inputs are as small as its epsilon.
@@ -154,13 +154,6 @@ def _unexplained(x: Tensor, y: Tensor) -> float:
     """The share of y's variance that no line in x explains; NaN if one of them is constant or not finite."""
     correlation = torch.corrcoef(torch.stack([x.flatten(), y.flatten()]).double())[0, 1]
     return 1 - correlation.item() ** 2
-
-
-def _of_one_input(activation: Activation) -> Callable[[Tensor], Tensor]:
-    """The activation as written; a gated one as a function of its gate, with a value of 1."""
-    if activation.gated:
-        return lambda gate: activation.compute(gate, torch.ones_like(gate))
-    return activation.compute
 
 
 def _normal_inputs(width: int) -> tuple[Tensor, Tensor]:

@@ -8,7 +8,6 @@ import copy
 import functools
 import inspect
 import itertools
-import math
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar
@@ -236,7 +235,7 @@ def _takes_two_tensors(function: Callable[..., Any], gated: type[Plain]) -> bool
     if _is_named(first, GATE_NAMES) or _is_named(second, GATE_NAMES | VALUE_NAMES):
         return True
     with on_cpu(), isolated(), contextlib.suppress(Exception):
-        function(_example(3, WIDTH)[0], 2, **_example_options(gated))
+        function(_example(WIDTH)[0], 2, **_example_options(gated))
         return False
     return second.annotation is second.empty
 
@@ -300,7 +299,7 @@ def _detect_behaviour(cls: type[Any], module: Activation, width: int) -> None:
     def compute(inputs: list[Tensor]) -> Tensor:
         return module.compute(*inputs).nan_to_num()  # nan differs even from itself
 
-    x, value = _example(3, width)
+    x, value = _example(width)
     inputs = [x, value] if cls.gated else [x]
 
     if cls.gated:
@@ -342,15 +341,15 @@ def _first_fit(
     raise ValueError("no known input layout fits")
 
 
-def _example(*shape: int) -> list[Tensor]:
-    """Returns two tensors of irregular values in [-1, 1]: an input or gate, and a value."""
-    steps = 1.7 * torch.arange(math.prod(shape)).view(shape)
+def _example(width: int) -> list[Tensor]:
+    """Returns two tensors (3, F) of irregular values in [-1, 1]: an input or gate, and a value."""
+    steps = 1.7 * torch.arange(3 * width).view(3, width)
     return [torch.sin(steps + start) for start in (0.3, 1.1)]
 
 
 def _fits(function: Callable[..., Tensor], layout: Layout, width: int) -> bool:
     """Whether the function accepts this input layout; a gated function must be linear in the value."""
-    x, value = _example(3, width)
+    x, value = _example(width)
     with contextlib.suppress(Exception):
         if layout in ONE_INPUT:
             (argument,) = layout(x)
@@ -376,7 +375,7 @@ def _fits_as_any_gate(function: Callable[..., Tensor], layout: Layout, width: in
     """Whether a feature of either input moves the same feature of the output most. A norm moves the others too."""
     if layout in ONE_INPUT:
         return False
-    inputs = torch.stack(_example(3, width)).abs()  # positive, so that most gates are open
+    inputs = torch.stack(_example(width)).abs()  # positive, so that most gates are open
     with contextlib.suppress(Exception):
         _open_gate(lambda *pair: function(*layout(*pair)), inputs)
         for moved in range(2):

@@ -51,12 +51,11 @@ def isolated(folder: Path | None = None) -> Iterator[set[str]]:
     """
     import torch
 
-    changed: set[str] = set()
-    with _restoring(_torch_settings() + _process_settings(), set()), contextlib.chdir(folder or "."), seeded():
+    with _restoring(_torch_settings() + _process_settings()), contextlib.chdir(folder or "."), seeded():
         torch.set_default_dtype(torch.float32)
         if _read(torch.get_float32_matmul_precision) != "highest":
             torch.set_float32_matmul_precision("highest")
-        with _unpatched(), _restoring(_torch_settings(), changed), contextlib.redirect_stdout(sys.stderr):
+        with _unpatched(), _restoring(_torch_settings()) as changed, contextlib.redirect_stdout(sys.stderr):
             yield changed
 
 
@@ -166,11 +165,12 @@ def _global_hooks() -> list[dict[int, Any]]:
 
 
 @contextlib.contextmanager
-def _restoring(settings: list[Setting], changed: set[str]) -> Iterator[None]:
-    """Restores the settings that the body changes, and adds their names to `changed`."""
+def _restoring(settings: list[Setting]) -> Iterator[set[str]]:
+    """Restores the settings that the body changes. Yields a set that afterwards holds their names."""
     before = [_read(get) for _, get, _ in settings]
+    changed: set[str] = set()
     try:
-        yield
+        yield changed
     finally:
         for (name, get, put), value in zip(settings, before, strict=True):
             if value is not None and _read(get) != value:
