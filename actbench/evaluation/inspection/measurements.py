@@ -6,6 +6,7 @@ Shapes: N tokens of a batch, D model width, S = layers + 1 states: the embedding
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from statistics import fmean
 from typing import Literal
@@ -121,21 +122,18 @@ def _result(results: Mapping[str, object], headline: str, values: Iterable[float
 def similarity(model: Bert | Gpt, batches: Iterable[Batch]) -> SimilarityFindings:
     """Returns `cosines` (S, S) between a token's hidden states at two depths, averaged over tokens. Dropout is off."""
     states: list[Tensor] = []
-    hooks = [model.layers[0].register_forward_pre_hook(lambda _, inputs: states.append(inputs[0]))]
-    hooks += [layer.register_forward_hook(lambda _, inputs, output: states.append(output)) for layer in model.layers]
     device = next(model.parameters()).device
     total, tokens = torch.zeros((), dtype=torch.float64), 0
     model.eval()
-    try:
-        with torch.compiler.set_stance("force_eager"):
-            for batch in batches:
-                states.clear()
-                model.encode(**{key: batch[key].to(device) for key in ("tokens", "documents") if key in batch})
-                total = total + cosines(torch.stack([state.flatten(0, -2) for state in states])).cpu()
-                tokens += batch["tokens"].numel()
-    finally:
-        for hook in hooks:
-            hook.remove()
+    with ExitStack() as hooks, torch.compiler.set_stance("force_eager"):
+        hooks.enter_context(model.layers[0].register_forward_pre_hook(lambda _, inputs: states.append(inputs[0])))
+        for layer in model.layers:
+            hooks.enter_context(layer.register_forward_hook(lambda _, inputs, output: states.append(output)))
+        for batch in batches:
+            states.clear()
+            model.encode(**{key: batch[key].to(device) for key in ("tokens", "documents") if key in batch})
+            total = total + cosines(torch.stack([state.flatten(0, -2) for state in states])).cpu()
+            tokens += batch["tokens"].numel()
     return {"cosines": (total / tokens).clamp(-1, 1).tolist()}  # rounding may go beyond
 
 
@@ -158,16 +156,14 @@ def activity(model: Bert | Gpt, batches: Iterable[Batch]) -> ActivityFindings:
     model.eval()
     model.zero_grad(set_to_none=True)
     tokens = 0
-    try:
-        with torch.enable_grad(), torch.compiler.set_stance("force_eager"):
-            for batch in batches:
-                count = batch["targets"].numel()
-                loss = model(**{key: value.to(device) for key, value in batch.items()})
-                (loss * count).backward()
-                tokens += count
-    finally:
+    with ExitStack() as hooks, torch.enable_grad(), torch.compiler.set_stance("force_eager"):
         for stats in observed.values():
-            stats.hook.remove()
+            hooks.enter_context(stats.hook)
+        for batch in batches:
+            count = batch["targets"].numel()
+            loss = model(**{key: value.to(device) for key, value in batch.items()})
+            (loss * count).backward()
+            tokens += count
     norms = gradient_norms(model, tokens)
     model.zero_grad(set_to_none=True)
     slots: dict[str, list[_Statistics]] = {}

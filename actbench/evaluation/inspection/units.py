@@ -9,8 +9,8 @@ Shapes: R rows (tokens, or in a mixture a token's visits to its experts), F unit
 """
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Sequence
+from contextlib import ExitStack
 from typing import Any
 
 import numpy as np
@@ -19,6 +19,7 @@ from torch import Tensor, nn
 
 from actbench.config.placement import LAYER
 from actbench.data.tokens.batches import Batch
+from actbench.evaluation.perplexity import likelihood
 from actbench.nn.bert import Bert
 from actbench.nn.gpt import Gpt
 from actbench.store.findings import SlotUnits, UnitsFindings
@@ -34,9 +35,12 @@ SHARES_KEPT = np.linspace(1, 0, 33) ** 2
 def units(model: Bert | Gpt, batches: Sequence[Batch]) -> UnitsFindings:
     """Returns each layer's share of units needed, and the largest magnitudes in it. Dropout is off."""
     blocks = {f"{LAYER}{number}": _Block(layer.feed_forward) for number, layer in enumerate(model.layers)}
-    with _hooks({block.down: block.observe for block in blocks.values()}), ExitStack() as stack:
+    model.eval()
+    with ExitStack() as hooks:
         for block in blocks.values():
-            stack.enter_context(_hooks(dict.fromkeys(block.activations, block.observe_arguments)))
+            hooks.enter_context(block.down.register_forward_pre_hook(block.observe))
+            for activation in block.activations:
+                hooks.enter_context(activation.register_forward_pre_hook(block.observe_arguments))
         dense_loss = _loss(model, batches)
 
     low, high = 0.0, 1.0
@@ -44,7 +48,9 @@ def units(model: Bert | Gpt, batches: Sequence[Batch]) -> UnitsFindings:
     for _ in range(BISECTIONS):
         cett = (low + high) / 2
         truncations = {slot: _Truncation(block, cett) for slot, block in blocks.items()}
-        with _hooks({blocks[slot].down: truncation for slot, truncation in truncations.items()}):
+        with ExitStack() as hooks:
+            for slot, block in blocks.items():
+                hooks.enter_context(block.down.register_forward_pre_hook(truncations[slot]))
             is_tolerated = _loss(model, batches) <= dense_loss + TOLERANCE
         if is_tolerated:
             low, shares = cett, {slot: truncation.share_kept for slot, truncation in truncations.items()}
@@ -53,23 +59,9 @@ def units(model: Bert | Gpt, batches: Sequence[Batch]) -> UnitsFindings:
     return {"cett": low, "slots": {slot: block.facts(shares[slot]) for slot, block in blocks.items()}}
 
 
-def _loss(model: nn.Module, batches: Sequence[Batch]) -> float:
-    device = next(model.parameters()).device
-    total, tokens = 0.0, 0
-    with torch.compiler.set_stance("force_eager"):
-        for batch in batches:
-            count = batch["targets"].numel()
-            total += count * model.eval()(**{key: value.to(device) for key, value in batch.items()}).item()
-            tokens += count
-    return total / tokens
-
-
-@contextmanager
-def _hooks(before_calls: Mapping[nn.Module, Callable[..., Any]]) -> Iterator[None]:
-    with ExitStack() as stack:
-        for module, hook in before_calls.items():
-            stack.enter_context(module.register_forward_pre_hook(hook))
-        yield
+def _loss(model: Bert | Gpt, batches: Sequence[Batch]) -> float:
+    nats, tokens = likelihood(model, batches)
+    return nats / tokens
 
 
 class _Block:
