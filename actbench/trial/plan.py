@@ -10,9 +10,7 @@ from actbench.config import dump
 from actbench.config.placement import is_scaled
 from actbench.messages import log
 from actbench.store.atomic import write_text
-from actbench.study.graph import Graph
 from actbench.study.schema import RATE
-from actbench.training.plan import Plan
 from actbench.trial.released import COMMAND_FILE, is_of_earlier_release
 from actbench.trial.request import Trial
 from actbench.trial.scales import Scaled, label_among
@@ -90,13 +88,3 @@ def _matched_pairs(scaled: Sequence[Scaled]) -> list[dict[str, str]]:
     against = label_among(baseline.matched, scaled)
     labels = dict.fromkeys(label_among(other.trained, scaled) for other in others if not is_scaled(other.trained.model))
     return [{"activation": label, "against": against} for label in labels]
-
-
-def passes_over_text(graph: Graph) -> dict[str, float]:
-    """How often each model reads its training text, by its name."""
-    passes = {}
-    for node in graph.nodes:
-        if isinstance(node.plan, Plan):
-            facts = node.plan.facts()
-            passes[node.model] = (facts["tokens"] or 0) / facts["training_tokens_available"]
-    return passes

@@ -29,7 +29,7 @@ from actbench.trial.defaults import resolved
 from actbench.trial.ladder import OWN_TEXT, lack_of_text, reach, rungs_begun, unsaved_study, without_losers
 from actbench.trial.lengths import announce_time, train_both_lengths
 from actbench.trial.modes import LADDER, LADDER_PLOT
-from actbench.trial.plan import passes_over_text, write_study
+from actbench.trial.plan import write_study
 from actbench.trial.request import Trial
 from actbench.trial.results.comparison import trial_results
 from actbench.trial.results.summary import TrialSummary, tables_of
@@ -264,20 +264,21 @@ def _announce(trial: Trial, graph: Graph) -> None:
 
 
 def _describe_models(trial: Trial, graph: Graph) -> None:
-    passes = passes_over_text(graph)
-    vocabularies = {node.model: node.plan.vocab_size for node in graph.nodes if isinstance(node.plan, Plan)}
+    plans = {node.model: node.plan for node in graph.nodes if isinstance(node.plan, Plan)}
     for recipe in trial.recipes:
+        planned = plans[recipe.name].facts()
         facts = [
             f"{plural(recipe.model.n_layers, 'layer')} of width {recipe.model.d_model}",
             f"a context of {recipe.batch.length:,} tokens",
-            f"a vocabulary of {vocabularies[recipe.name]:,}",
+            f"a vocabulary of {planned['vocabulary']:,}",
         ]
         if recipe.total_steps:
             facts.append(f"trained on {count(recipe.total_steps * recipe.tokens_per_step)} tokens")
         log.info(f"{recipe.name}: {', '.join(facts)}")
-        if passes[recipe.name] > 1:
+        passes = (planned["tokens"] or 0) / planned["training_tokens_available"]
+        if passes > 1:
             hint = f"{OWN_TEXT} trains on more" if recipe.corpus.source == "builtin" else "give it more text"
-            log.warning(f"{recipe.name} makes {passes[recipe.name]:.2f} passes over its text ({hint})")
+            log.warning(f"{recipe.name} makes {passes:.2f} passes over its text ({hint})")
 
 
 class _Watcher:
