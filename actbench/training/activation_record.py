@@ -65,18 +65,6 @@ def _summary(numbers: Tensor | None) -> Any:
     return {"mean": exact.mean().item(), "std": std.item(), "min": exact.min().item(), "max": exact.max().item()}
 
 
-def save_activations(
-    folder: Path,
-    model: nn.Module,
-    config: BertSection | GptSection,
-    initial: dict[str, Coefficients],
-    batch: Batch,
-    autocast: AbstractContextManager[None],
-) -> None:
-    """Like `write_activations`, with a sample of the inputs on that batch."""
-    write_activations(folder, model, config, initial, sample_inputs(model, batch, autocast))
-
-
 def write_activations(
     folder: Path,
     model: nn.Module,

@@ -231,7 +231,7 @@ class Pretraining(Loop):
         set_losses = {name: self._validation_loss(name) for name in self.recipe.validation.sets}
         step = self.step
         clock = self._clock()
-        perplexity = _perplexity(loss)
+        perplexity = capped_perplexity(loss)
         row: ValidationRow = {"step": step, "kind": "validation", **clock, "loss": loss, "perplexity": perplexity}
         if self.recipe.corpus.source == "recall":
             row["accuracy"] = accuracy(self.model, self.planned.validation_batches(), self.fabric.autocast())
@@ -302,14 +302,14 @@ def split_batches(batches: list[Batch], pieces: int) -> list[Batch]:
     return smaller
 
 
-def _perplexity(loss: float) -> float:
+def capped_perplexity(loss: float) -> float:
     return math.exp(min(loss, MAX_EXPONENT))
 
 
 def _set_loss(loss: float) -> SetLoss:
     if not math.isfinite(loss):
         return {"loss": None, "perplexity": None}
-    return {"loss": loss, "perplexity": _perplexity(loss)}
+    return {"loss": loss, "perplexity": capped_perplexity(loss)}
 
 
 class Display:

@@ -82,7 +82,6 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
     BadInput if they contradict the parent, or if the recipe's sequences exceed the parent's positions.
     """
     check_pretrained(parent)
-    assert parent.manifest is not None  # it is finished
     if parent.recipe.corpus.source == "recall":
         message = f"{parent.id} was trained on associative recall; only a model of text can be trained further"
         raise BadInput(Problem(message, "--from", hint="train it anew with a larger budget.steps"))
@@ -95,7 +94,7 @@ def warm_start_recipe(path: Path, changes: Sequence[str], parent: Run) -> Recipe
     for name, section in inherited.items():
         if differences := list(_differences(file.data.get(name), section)):
             log.info(f"{path}: using the {name} of {parent.id}: {', '.join(differences)}")
-    weights = parent.manifest["files"][WEIGHTS]
+    weights = parent.file_hashes[WEIGHTS]
     inherited["start"] = {"run": str(parent.folder), "weights": weights, "positions": before.context_length}
     source = apply_overrides(Source({**file.data, **inherited}, file.places), changes)
     requested = source.data["model"]
@@ -269,7 +268,7 @@ def load_initial_weights(model: Bert | Gpt, recipe: Recipe) -> None:
     if recipe.start is None:
         return
     parent = Run(Path(recipe.start.run))
-    if parent.manifest is None or parent.manifest["files"].get(WEIGHTS) != recipe.start.weights:
+    if parent.file_hashes.get(WEIGHTS) != recipe.start.weights:
         raise BadInput(Problem("the run to start from is missing or has changed", str(parent.folder), "start.run"))
     weights = load(parent).state_dict()
     swapped = _swapped(recipe, recipe_of(parent))

@@ -29,7 +29,13 @@ from actbench.store.atomic import replacing, write_bytes, write_json
 from actbench.store.schema import HardwareRecord, Summary, data_record
 from actbench.store.writer import files_in
 from actbench.training import checkpoint
-from actbench.training.activation_record import Gradients, coefficients, coefficients_row, save_activations
+from actbench.training.activation_record import (
+    Gradients,
+    coefficients,
+    coefficients_row,
+    sample_inputs,
+    write_activations,
+)
 from actbench.training.finetuning.plan import HOW_TO_RESUME, FinetunePlan
 from actbench.training.finetuning.trainable import set_trainable
 from actbench.training.finetuning.warnings import Warnings
@@ -295,11 +301,10 @@ class Finetuning(Loop):
             if name.startswith("activation-"):  # the code of a user's activation, and the files that it needs
                 (folder / name).parent.mkdir(parents=True, exist_ok=True)
                 write_bytes(folder / name, parent.file(name).read_bytes())
-        config = parent.recipe.model
-        initial = self.initial_coefficients
         batch = next(batches(self.examples, 16, np.arange(len(self.examples))))
         del batch["labels"]
-        save_activations(folder, self.model, config, initial, batch, self.hardware.autocast())
+        inputs = sample_inputs(self.model, batch, self.hardware.autocast())
+        write_activations(folder, self.model, parent.recipe.model, self.initial_coefficients, inputs)
 
 
 def _loss(model: Finetuned, batch: Batch, *, regression: bool) -> Tensor:

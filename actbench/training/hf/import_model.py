@@ -38,7 +38,7 @@ from actbench.store import Run, RunWriter, identity_hash
 from actbench.store.atomic import replacing
 from actbench.store.schema import ModelSize, Origin
 from actbench.store.writer import PlannedRun
-from actbench.training.activation_record import coefficients, save_activations
+from actbench.training.activation_record import coefficients, sample_inputs, write_activations
 from actbench.training.compat import names_by_identity, run_folder
 from actbench.training.hf.conversion import Weights
 from actbench.training.hf.pretrained import Checkpoint, open_checkpoint
@@ -256,7 +256,9 @@ def import_model(plan: ImportPlan) -> Run:
             _report_swap(plan.run, swap, "" if same_pooler else ". The logits bypass the pooler")
         with replacing(writer.folder / WEIGHTS) as temporary:
             save_model(model, str(temporary))
-        save_activations(writer.folder, model, as_recorded(recipe).model, coefficients(model), batch, nullcontext())
+        initial = coefficients(model)
+        inputs = sample_inputs(model, batch, nullcontext())
+        write_activations(writer.folder, model, as_recorded(recipe).model, initial, inputs)
         writer.commit({"parameters": plan.model["parameters"], "swap": swap})
 
     return plan.write_once(write)

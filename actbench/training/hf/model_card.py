@@ -61,6 +61,6 @@ def origin_of(run: Run) -> dict[str, Any]:
     for folder in (run.folder.parent / Path(start.run).name, Path(start.run)):  # the runs may have been moved
         with suppress(BadInput, OSError):  # a damaged or unreadable parent does not prevent the export
             parent = Run(folder)
-            if parent.manifest is not None and parent.manifest["files"].get(WEIGHTS) == start.weights:
+            if parent.file_hashes.get(WEIGHTS) == start.weights:
                 return origin_of(parent)
     return {}

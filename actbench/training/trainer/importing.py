@@ -33,7 +33,7 @@ from actbench.store.schema import Summary, data_record
 from actbench.training.activation_record import coefficients, write_activations
 from actbench.training.identity import code_hashes, run_name
 from actbench.training.plan import Plan, RunFacts, model_size, write_description
-from actbench.training.pretrain import MAX_EXPONENT
+from actbench.training.pretrain import capped_perplexity
 from actbench.training.results import activation_inputs, unigram_loss
 from actbench.training.runtime.machine import peak_memory_bytes
 from actbench.training.trainer.data import plan_for_trainer
@@ -209,7 +209,7 @@ def _summary(saved: Saved, planned: Plan | None) -> Summary:
         "tokens": saved.step * saved.recipe.tokens_per_step,
         "seconds": round(saved.step * seconds_per_step, 3),
         "validation_loss": loss,
-        "validation_perplexity": math.exp(min(loss, MAX_EXPONENT)),
+        "validation_perplexity": capped_perplexity(loss),
         "tokens_per_second": round(saved.recipe.tokens_per_step / seconds_per_step, 1),
         "peak_memory_bytes": saved.record["peak_memory_bytes"],
         "parameters": model_size(saved.recipe, saved.vocab_size)["parameters"],
