@@ -34,10 +34,10 @@ Views = dict[Tensor, list[Callable[[Tensor], Tensor]]]
 class AdamWWithMuon(torch.optim.AdamW):
     """Trains the group named MUON with Muon and all others with AdamW. It is one optimiser, with one state to save."""
 
-    def __init__(self, params: Any, *, momentum: float, views: Views, **adamw: Any):
+    def __init__(self, params: Any, *, momentum: float = 0.95, views: Views | None = None, **adamw: Any):
         super().__init__(params, **adamw)
         self.momentum = momentum  # of Muon; not in its group, which a checkpoint without it would replace
-        self.views = views
+        self.views = views or {}
 
     def step(self, closure: Callable[[], Any] | None = None) -> Any:
         """Takes one step. Muon's parameters have no gradient afterwards, which is why AdamW passes over them."""
@@ -79,6 +79,8 @@ class AdamWWithMuon(torch.optim.AdamW):
 
 def orthogonalized(matrices: Tensor) -> Tensor:
     """(..., O, I) -> matrices with the same singular vectors, and singular values between about 0.7 and 1.2."""
+    if matrices.shape[-2] > matrices.shape[-1]:
+        return orthogonalized(matrices.mT).mT  # so that x x' is the smaller square
     x = matrices.reshape(-1, *matrices.shape[-2:])
     x = x.bfloat16() if x.is_cuda and torch.cuda.is_bf16_supported(including_emulation=False) else x
     x = x / x.norm(dim=(-2, -1), keepdim=True).clamp(min=1e-7)  # no singular value is above 1 now
@@ -91,7 +93,6 @@ def orthogonalized(matrices: Tensor) -> Tensor:
 
 
 def _wide(matrices: Tensor) -> Tensor:
-    """Transposes tall matrices, so that x x' in `orthogonalized` is the smaller square."""
     return matrices.mT if matrices.shape[-2] > matrices.shape[-1] else matrices
 
 
