@@ -17,6 +17,7 @@ from actbench.errors import BadInput, Problem
 RESERVED = ("matched_scale", "name")  # a recipe has these keys beside the options
 WITH_INNER = ("glu", "polycom")  # their option `inner` names another activation
 WITH_INIT = ("raf", "rbf")  # and so may their option `init`
+YAML_WORDS = {"true": True, "false": False, "null": None}  # recipes and the manual spell these values so
 
 
 def split_activations(text: str) -> tuple[str, ...]:
@@ -83,7 +84,13 @@ def _keywords(arguments: str) -> dict[str, Any]:
     call = ast.parse(f"f{arguments}", mode="eval").body
     if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name) or call.args:
         raise ValueError(arguments)
-    options = {keyword.arg: ast.literal_eval(keyword.value) for keyword in call.keywords if keyword.arg}
+    options = {keyword.arg: _literal(keyword.value) for keyword in call.keywords if keyword.arg}
     if len(options) < len(call.keywords):
         raise ValueError(arguments)
     return dict(json.loads(json.dumps(options)))
+
+
+def _literal(node: ast.expr) -> Any:
+    if isinstance(node, ast.Name) and node.id in YAML_WORDS:
+        return YAML_WORDS[node.id]
+    return ast.literal_eval(node)

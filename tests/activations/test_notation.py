@@ -36,6 +36,7 @@ experiments:
         ("raf(degrees=(3, 2), init='a (1).py:f')", "raf", {"degrees": [3, 2], "init": "a (1).py:f"}),
         ("a (1).py:f", "a (1).py:f", {}),
         ("a (1).py:f(p=-2)", "a (1).py:f", {"p": -2}),
+        ("a.py:f(p=true, q=False, r=null, s='true')", "a.py:f", {"p": True, "q": False, "r": None, "s": "true"}),
     ],
 )
 def test_a_name_is_parted_from_its_options(text, name, options):
