@@ -19,6 +19,7 @@ from actbench.report.numbers import count, duration, join, plural
 from actbench.report.tables.table import Table
 from actbench.study import launchers
 from actbench.study.graph import Graph, open_study
+from actbench.study.launchers.local import LocalLauncher
 from actbench.study.node import Node
 from actbench.study.pairing import on_one_text, warn_of_other_device
 from actbench.study.run import STOPPED, Outcome, run_study
@@ -175,6 +176,8 @@ def _train_nodes(
         replace(graph, nodes=tuple(nodes)), retry=True, jobs=jobs, on_progress=task_ended, study=graph
     )
     launcher = machine.open_launcher(machine.runs, graph.folder)
+    if isinstance(launcher, LocalLauncher):
+        launcher.on_warning = scheduler.warn_once
     launchers.run_tasks(launcher, scheduler.first_tasks(), scheduler.ended, STOPPED)
 
 

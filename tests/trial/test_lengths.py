@@ -13,6 +13,7 @@ import yaml
 from actbench import try_activations
 from actbench.config import load_recipe
 from actbench.store import list_runs
+from actbench.study.launchers.local import LocalLauncher
 from actbench.training.pretrain import Pretraining
 from actbench.trial import settings, timing
 from support.commands import command
@@ -96,6 +97,22 @@ def test_the_long_runs_decide_and_only_a_difference_is_tested_at_gelus_scale(kno
         "It gives no verdict.",
         "The verdict is that of long.",
     ]
+
+
+@pytest.mark.slow
+def test_a_warning_of_every_run_is_printed_once(known_losses, monkeypatch):
+    class Warns(Here, LocalLauncher):
+        def __init__(self, runs):
+            LocalLauncher.__init__(self, runs, None)
+            self.tasks = []
+
+        def outcome(self, job):
+            self.on_warning(self.tasks[job], "the compiler has failed")
+            return super().outcome(job)
+
+    monkeypatch.setattr("actbench.study.launchers.open_launcher", lambda name, runs, folder, options: Warns(runs))
+    done = command("try", "relu", "--against", "gelu", "--quick", "--seeds", "2")
+    assert done.stderr.count("the compiler has failed") == 1
 
 
 @pytest.mark.slow
