@@ -61,11 +61,6 @@ def copying_warnings(write: Say) -> Iterator[None]:
         log.removeHandler(handler)
 
 
-def noting_warnings(warnings: list[str]) -> AbstractContextManager[None]:
-    """Also appends the body's warnings to a list, each once."""
-    return copying_warnings(warnings.append)
-
-
 @contextmanager
 def filtered(keep: Filter) -> Iterator[None]:
     """Drops those of the body's messages for which `keep` is false."""

@@ -9,7 +9,7 @@ from actbench.analysis.labels import label, without_attention
 from actbench.config.placement import placement
 from actbench.errors import BadInput, Problem
 from actbench.store import Run
-from actbench.store.index import flat
+from actbench.store.index import changes, flat
 
 
 class Differing(TypedDict):
@@ -93,17 +93,12 @@ def settings_of_run(run: Run) -> dict[str, object]:
 
 def differing(a: Mapping[str, object], b: Mapping[str, object]) -> list[Differing]:
     """Returns each dotted key of nested data whose values differ."""
-    flat_a, flat_b = dict(flat(a)), dict(flat(b))
-    rows: list[Differing] = []
-    for key in flat_a | flat_b:
-        if flat_a.get(key) != flat_b.get(key):
-            rows.append({"key": key, "a": flat_a.get(key), "b": flat_b.get(key)})
-    return rows
+    return [{"key": key, "a": of_a, "b": of_b} for key, (of_a, of_b) in changes(a, b).items()]
 
 
 def unshared_keys(a: Run, b: Run, chosen: Sequence[str] = ()) -> list[str]:
     """Returns what a pair must share and these runs do not, as in "data". They may differ in the `chosen` keys."""
-    return [row["key"].removeprefix("recipe.") for row in differing(setup(a, chosen), setup(b, chosen))]
+    return [key.removeprefix("recipe.") for key in changes(setup(a, chosen), setup(b, chosen))]
 
 
 def _pair(a: Run, b: Run) -> tuple[bool, str]:

@@ -343,10 +343,7 @@ def _over_tasks(tasks: Sequence[TaskData], average: Spread) -> OverTasks:
 
 
 def _print_scores(
-    tasks: Sequence[TaskData],
-    runs: Sequence[Run],
-    over_tasks: OverTasks | None,
-    choices: Mapping[str, Choice],
+    tasks: Sequence[TaskData], runs: Sequence[Run], over_tasks: OverTasks | None, choices: Mapping[str, Choice]
 ) -> None:
     """Prints a row for each task, metric and evaluation set; then, if there is one, the mean over tasks and its parts.
 

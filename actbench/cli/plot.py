@@ -105,8 +105,7 @@ def activations(
         ),
     ] = "curves",
     by: Annotated[
-        By | None,
-        typer.Option(help="One panel per layer, model (with its layers overlaid) or training step."),
+        By | None, typer.Option(help="One panel per layer, model (with its layers overlaid) or training step.")
     ] = None,
     output: Annotated[
         Path, typer.Option("-o", "--output", help="An .svg, .png or .pdf file, or .gif with --form training.")

@@ -49,8 +49,7 @@ OnlyOption = Annotated[
     typer.Option(metavar="NAME", help="Only this activation, model or task, with its baseline. Can be repeated."),
 ]
 SeedsOption = Annotated[
-    int | None,
-    typer.Option(min=1, help="Rehearse on each model's first seeds. The whole study reuses those runs."),
+    int | None, typer.Option(min=1, help="Rehearse on each model's first seeds. The whole study reuses those runs.")
 ]
 
 

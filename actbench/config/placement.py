@@ -221,9 +221,7 @@ def find_copy(name: str, copy: Callable[[str], Path]) -> str:
 
 def with_layer_specs(model: BertSection | GptSection, change: Callable[[Any], Any]) -> BertSection | GptSection:
     """Applies `change` to the model's activation and to its overrides, except the pooler's."""
-    overrides = []
-    for override in model.activation_overrides:
-        overrides.append(override if override.slot == POOLER else change(override))
+    overrides = [override if override.slot == POOLER else change(override) for override in model.activation_overrides]
     return model.model_copy(update={"activation": change(model.activation), "activation_overrides": tuple(overrides)})
 
 

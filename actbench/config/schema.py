@@ -118,8 +118,7 @@ class ValidationSection(Section):
     every_steps: Positive = 100
     """how often"""
     sets: dict[
-        Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9_-]{0,30}$")],
-        Annotated[PlainCorpus, BeforeValidator(_files)],
+        Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9_-]{0,30}$")], Annotated[PlainCorpus, BeforeValidator(_files)]
     ] = Field(default_factory=dict)
     """other texts by name, as in `{books: [books/*.txt]}`, scored at the same steps"""
 

@@ -130,6 +130,12 @@ def flat(section: Mapping[str, object], above: str = "") -> Iterator[tuple[str, 
             yield f"{above}{key}", value
 
 
+def changes(before: Mapping[str, object], now: Mapping[str, object]) -> dict[str, tuple[Any, Any]]:
+    """Both values of each dotted key in which nested sections differ; None where one lacks the key."""
+    a, b = dict(flat(before)), dict(flat(now))
+    return {key: (a.get(key), b.get(key)) for key in a | b if a.get(key) != b.get(key)}
+
+
 def _dotted(section: Any, key: str) -> Any:
     for part in key.split("."):
         if not isinstance(section, dict) or part not in section:

@@ -8,7 +8,7 @@ from actbench.config import Recipe
 from actbench.errors import BadInput
 from actbench.report.numbers import join, plural
 from actbench.store import Run
-from actbench.store.index import flat
+from actbench.store.index import changes
 from actbench.study.graph import Graph
 from actbench.training.identity import name_prefix
 from actbench.training.plan import Plan
@@ -44,12 +44,11 @@ def _differing_keys(recipe: Recipe, run: Run) -> tuple[str, ...]:
     """Empty for a run that is unfinished or unreadable."""
     with suppress(BadInput):
         if run.manifest is not None:
-            planned, finished = (_settings(each) for each in (recipe, run.recipe))
-            return tuple(key for key in planned | finished if planned.get(key) != finished.get(key))
+            return tuple(changes(_settings(recipe), _settings(run.recipe)))
     return ()
 
 
 def _settings(recipe: Recipe) -> dict[str, object]:
     """A user's activation is recorded under the name of its copy, so its name is left out."""
     left_out = {"logging": True, "checkpoint": True, "model": {"activation": {"name"}}}
-    return dict(flat(recipe.model_dump(mode="json", exclude=left_out)))  # type: ignore[arg-type]
+    return recipe.model_dump(mode="json", exclude=left_out)  # type: ignore[arg-type]

@@ -10,7 +10,7 @@ from pathlib import Path
 from actbench.config import Recipe
 from actbench.errors import ActbenchError, Interrupted, Problem, silent
 from actbench.evaluation.evaluate import Evaluation, evaluate
-from actbench.messages import NOTICE, log, muted, noting_warnings, only_from
+from actbench.messages import NOTICE, copying_warnings, log, muted, only_from
 from actbench.store import Run
 from actbench.store.schema import HardwareRecord
 from actbench.study.follow_ups import FollowUp, plan_follow_up
@@ -84,7 +84,7 @@ def perform(task: Task, runs: Path) -> TaskResult:
         failure = None
         try:
             partner = Run(runs / task.partner).info["hardware"] if task.partner else None
-            with noting_warnings(warnings):
+            with copying_warnings(warnings.append):
                 if task.recipe is not None:
                     _pretrain(task.recipe, task.run_ids, runs, partner, task.shares_code)
                 elif task.follow_up is not None:

@@ -106,9 +106,7 @@ def _from_trainer(state: State) -> State:
     if router_losses:
         pairs = zip(rows, router_losses, strict=True)
         rows = [torch.cat([row, router_loss.reshape(processes, -1)], 1) for row, router_loss in pairs]
-    losses_by_process = []
-    for rank in range(processes):
-        losses_by_process.append([row[rank] for row in rows])
+    losses_by_process = [[row[rank] for row in rows] for rank in range(processes)]
     converted = {
         "model": {name.removeprefix("model."): weight for name, weight in state["state_dict"].items()},
         "optimizer": state["optimizer_states"][0],

@@ -12,7 +12,7 @@ from actbench.errors import BadInput
 from actbench.messages import log
 from actbench.store import Run, RunWriter, claim
 from actbench.store.atomic import write_text
-from actbench.store.index import flat
+from actbench.store.index import changes
 from actbench.training import checkpoint
 from actbench.training.compat import has_wrong_mixture_weights, run_names, sibling_runs
 from actbench.training.loop import budget_used
@@ -77,14 +77,10 @@ def _say_why_not(others: list[Run], planned: Plan) -> None:
 def _differences(run: Run, planned: Plan) -> list[str]:
     """The keys that make a stored run another one than the planned run, as "optimizer.lr (0.001, now 0.002)"."""
     left_out = LEFT_OUT | {"checkpoint": True}
-    stored = dict(flat(run.recipe.model_dump(mode="json", exclude=left_out)))
-    wanted = dict(flat(as_recorded(planned.recipe).model_dump(mode="json", exclude=left_out)))
-    differences = []
-    for key in stored | wanted:
-        if stored.get(key) != wanted.get(key):
-            differences.append(f"{key} ({json.dumps(stored.get(key))}, now {json.dumps(wanted.get(key))})")
-    if differences:
-        return differences
+    stored = run.recipe.model_dump(mode="json", exclude=left_out)
+    wanted = as_recorded(planned.recipe).model_dump(mode="json", exclude=left_out)
+    if changed := changes(stored, wanted):
+        return [f"{key} ({json.dumps(before)}, now {json.dumps(now)})" for key, (before, now) in changed.items()]
     # A name also hashes what the recipe only points to.
     contents = {
         "its text or its tokenizer": run.info["data"]["hash"] != planned.tokens.hash,

@@ -4,7 +4,6 @@ import json
 import runpy
 import shlex
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 import torch
@@ -60,7 +59,7 @@ def layer(function, rows, slot="layers.0"):
     """A layer that has learned this function."""
     module = create("relu")
     module.compute = function
-    return Learned(SimpleNamespace(), slot, module, rows)
+    return Learned(slot, module, rows)
 
 
 ROWS = torch.randn(64, 32, generator=torch.Generator().manual_seed(0))

@@ -5,7 +5,7 @@ import pytest
 from actbench.evaluation.evaluate import evaluate
 from actbench.evaluation.perplexity import plan_perplexity
 from actbench.evaluation.zero_shot.accuracy import find_tasks, plan_zero_shot
-from actbench.messages import noting_warnings
+from actbench.messages import copying_warnings
 from support import request_files
 from support.pretraining import train
 from support.tiny import write_recipe
@@ -20,7 +20,7 @@ def uncased(tmp_path_factory, corpus_file):
 
 def warnings_of(plans):
     warnings = []
-    with noting_warnings(warnings):
+    with copying_warnings(warnings.append):
         list(evaluate(plans))
     return " ".join(warnings)
 

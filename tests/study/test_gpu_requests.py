@@ -7,7 +7,7 @@ from unittest import mock
 import pytest
 
 from actbench.config import load_recipe
-from actbench.messages import noting_warnings
+from actbench.messages import copying_warnings
 from actbench.study.launchers import open_launcher
 from actbench.study.launchers.gpus import gpus_in_sbatch
 from actbench.study.tasks import Task
@@ -21,7 +21,7 @@ def warnings_of(launcher, *tasks):
     """Submits the tasks twice, which must not repeat a warning."""
     warnings = []
     for _ in range(2):
-        with noting_warnings(warnings):
+        with copying_warnings(warnings.append):
             launcher.submit(tasks)
     return warnings
 

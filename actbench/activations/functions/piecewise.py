@@ -115,10 +115,7 @@ Adversarial Robustness, Neural Networks 140, arXiv 2006.08947"
     symbols: ClassVar = {"right": r"a^{+}_1, a^{+}_2, \dots", "left": r"a^{-}_1, a^{-}_2, \dots"}
 
     def __init__(
-        self,
-        hinges: tuple[float, ...] = (0.0, 1.0, 2.0, 2.5),
-        sharing: Sharing = "layer",
-        width: int | None = None,
+        self, hinges: tuple[float, ...] = (0.0, 1.0, 2.0, 2.5), sharing: Sharing = "layer", width: int | None = None
     ):
         super().__init__(sharing, width)
         if not hinges or hinges[0] != 0 or not all(a < b < math.inf for a, b in pairwise(hinges)):

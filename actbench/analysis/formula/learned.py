@@ -21,7 +21,6 @@ POINTS = 1024  # quantiles of a layer's inputs. They crowd where the inputs do, 
 class Learned:
     """One layer's function after training. `rows` (R, F) are a sample of its inputs."""
 
-    run: Run
     slot: str
     module: Activation
     rows: Tensor
@@ -60,7 +59,7 @@ def _of_run(run: Run) -> list[Learned]:
     for slot in slots:
         if slot["name"] in samples:  # the batch may not have reached an expert
             rows = torch.from_numpy(samples[slot["name"]])
-            layers.append(Learned(run, slot["name"], rebuild(run, slot, slot["final"]), rows))
+            layers.append(Learned(slot["name"], rebuild(run, slot, slot["final"]), rows))
     if not layers:
         hint = "the fit is weighted by them; an archive may have left activation_inputs.safetensors out"
         raise BadInput(Problem("the run kept no sample of its layers' inputs", run.id, hint=hint))

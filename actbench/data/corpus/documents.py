@@ -56,11 +56,7 @@ def under_key(key: str) -> AbstractContextManager[None]:
 
 
 def files_source(
-    patterns: list[str],
-    text_field: str = "text",
-    marks: Sequence[str] = (),
-    *,
-    validation_first: bool = False,
+    patterns: list[str], text_field: str = "text", marks: Sequence[str] = (), *, validation_first: bool = False
 ) -> Source:
     """Opens text files. `validation_first` puts the validation files first, for a reader that stops early.
 

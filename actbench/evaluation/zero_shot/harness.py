@@ -197,7 +197,7 @@ def _summary(name: str, results: dict[str, Any], items: int) -> Summary:
             numbers[key] = float(value)
     scores = {key: value for key, value in numbers.items() if _metric(key) in HEADLINES}
     if not scores:
-        measured = ", ".join(numbers.keys() - {"sample_len"}) or "nothing"
+        measured = ", ".join(sorted(numbers.keys() - {"sample_len"})) or "nothing"
         raise RunFailed(f"{name} reports no accuracy, only {measured}")
 
     errors = {}

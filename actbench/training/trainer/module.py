@@ -101,9 +101,7 @@ class TrainingModule(RecipeModule):
         checks.check_unused(trainer)
         checks.check_groups(trainer)
         groups = trainer.optimizers[0].param_groups
-        self._group_settings = []
-        for group in groups:
-            self._group_settings.append({key: group[key] for key in GROUP_SETTINGS if key in group})
+        self._group_settings = [{key: group[key] for key in GROUP_SETTINGS if key in group} for group in groups]
         if not trainer.ckpt_path:
             self._record.pop("plain_adamw", None)
         if self._record.get("plain_adamw"):

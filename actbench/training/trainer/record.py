@@ -13,7 +13,7 @@ from actbench.data.tokens.packing import cached_tokenizer
 from actbench.data.tokens.tokenizer import identity
 from actbench.errors import BadInput, Problem
 from actbench.store import schema
-from actbench.store.index import flat
+from actbench.store.index import changes
 from actbench.store.rows import Row
 
 KEY = "actbench"  # of the record in a checkpoint
@@ -73,12 +73,13 @@ def note_departure(record: Record, reason: str) -> None:
 
 def changed_keys(saved: Recipe, recipe: Recipe, fixed: tuple[str, ...]) -> list[str]:
     """The keys in which the recipe differs from a checkpoint's. Raises BadInput for those that begin as in `fixed`."""
-    before, now = _values(saved), _values(recipe)
-    keys = [key for key in before | now if before.get(key) != now.get(key) and not key.startswith(WITHOUT_EFFECT)]
+    changed = changes(_values(saved), _values(recipe))
+    keys = [key for key in changed if not key.startswith(WITHOUT_EFFECT)]
     problems = []
     for key in keys:
         if key.startswith(fixed) and key not in CHANGEABLE:
-            message = f"is {now.get(key)}, but the checkpoint has {before.get(key)}"
+            before, now = changed[key]
+            message = f"is {now}, but the checkpoint has {before}"
             problems.append(Problem(message, key=key, hint="use the checkpoint's value"))
     if problems:
         raise BadInput(problems)
@@ -89,7 +90,7 @@ def _values(recipe: Recipe) -> dict[str, Any]:
     values = recipe.model_dump(mode="json")
     for spec in (values["model"]["activation"], *values["model"]["activation_overrides"]):
         spec["name"] = short_name(spec["name"])  # a user's file may have moved
-    return dict(flat(values))
+    return values
 
 
 def edited_activations(record: Record, recipe: Recipe, code: Mapping[str, str]) -> list[str]:
