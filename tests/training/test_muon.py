@@ -53,6 +53,17 @@ def test_its_steps_are_those_of_torchs_muon_and_adamw(changes, momentum):
         assert (mine - other).norm() < 0.02 * (other - first).norm()  # torch's computes in bf16
 
 
+def test_a_dead_units_momentum_ends_at_zero_and_not_among_the_slow_denormals():
+    model, optimizer = model_and_optimizer("pico/gpt", "optimizer.muon_momentum=0.6")
+    weight = model.layers[0].feed_forward.up.weight
+    for step in range(220):  # 0.6 ** 220 is below the least denormal, to which rounding would return for ever
+        weight.grad = torch.ones_like(weight)
+        weight.grad[0] = float(step == 0)
+        optimizer.step()
+    momentum = optimizer.state[weight]["momentum"]
+    assert not momentum[0].any() and momentum[1:].all()
+
+
 def test_each_experts_matrix_is_orthogonalized_alone_and_an_idle_one_stays():
     sizes = torch.tensor([1e-3, 50.0, 0.0])[:, None, None]
     results = orthogonalized(sizes * torch.randn(3, 24, 8, generator=torch.Generator().manual_seed(0)))

@@ -14,6 +14,7 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
+from torch.nn import functional as F
 
 from actbench.nn.attention import Attention
 from actbench.nn.block import FeedForward
@@ -26,6 +27,9 @@ ITERATIONS, COEFFICIENTS = 5, (3.4445, -4.7750, 2.0315)  # of the Newton-Schulz 
 ADAMW_RMS = 0.2  # the typical root mean square of AdamW's update
 # Small matrices of one shape are orthogonalized together: calling their products takes as long as computing them.
 MAX_STACK = 1 << 18  # elements
+# A dead unit's momentum decays into the denormal numbers and stays there. They make a CPU's matrix products many times
+# slower, so momentum below this size is set to zero. It is far too small to move a weight.
+NEGLIGIBLE = 1e-25
 
 # The matrices in each parameter. A user's block may keep gate and up in one, and each needs a step of its own.
 Views = dict[Tensor, list[Callable[[Tensor], Tensor]]]
@@ -73,7 +77,7 @@ class AdamWWithMuon(torch.optim.AdamW):
         state = self.state[weight]
         if not state:  # AdamW loads no state without a `step`
             state.update(step=torch.zeros(()), momentum=torch.zeros_like(weight))
-        state["momentum"].lerp_(gradient, 1 - self.momentum)
+        state["momentum"] = F.hardshrink(state["momentum"].lerp_(gradient, 1 - self.momentum), NEGLIGIBLE)
         return gradient.lerp(state["momentum"], self.momentum)
 
 
