@@ -84,7 +84,7 @@ def horner_in_place(coefficients: Sequence[float] | Tensor, x: Tensor, out: Tens
     return total
 
 
-def derivative(coefficients: Sequence[float]) -> list[float]:
+def derivative(coefficients: Sequence[Any]) -> list[Any]:
     """The coefficients of the derivative of c_1 x + c_2 x^2 + ...: c_1, 2 c_2, ..."""
     return [power * coefficient for power, coefficient in enumerate(coefficients, start=1)]
 

@@ -43,10 +43,10 @@ def _counted(config: BertSection | GptSection, vocab_size: int, length: int, cla
     with torch.device("meta"):
         model = skeleton(config, vocab_size, length)
         gelu_model = skeleton(gelu, vocab_size, length)
-    parameters = _count(model)
+    parameters = count_of(model)
     counts = {"parameters": parameters}
     if config.family == "gpt" and (moe := config.moe):
-        experts = sum(_count(part) for part in model.modules() if isinstance(part, ExpertLinear | ExpertActivations))
+        experts = sum(count_of(part) for part in model.modules() if isinstance(part, ExpertLinear | ExpertActivations))
         per_expert = experts // moe.experts  # in all layers together
         counts["active_parameters"] = parameters - per_expert * (moe.experts - moe.top_k)
     growing = sum(p.numel() for name, p in model.named_parameters() if name.startswith(GROWING))
@@ -54,7 +54,7 @@ def _counted(config: BertSection | GptSection, vocab_size: int, length: int, cla
         **counts,
         "non_embedding_parameters": parameters - growing,
         "activation_parameters": sum(p.numel() for p in activation_parameters(model)),
-        "parameters_ratio_to_gelu": parameters / _count(gelu_model),
+        "parameters_ratio_to_gelu": parameters / count_of(gelu_model),
         "flops_per_token": _flops_per_token(config, model, length),
     }
     if config.has_feed_forward:
@@ -65,7 +65,8 @@ def _counted(config: BertSection | GptSection, vocab_size: int, length: int, cla
     return facts
 
 
-def _count(model: nn.Module) -> int:
+def count_of(model: nn.Module) -> int:
+    """The number of its parameters."""
     return sum(parameter.numel() for parameter in model.parameters())
 
 

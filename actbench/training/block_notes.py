@@ -21,6 +21,7 @@ from actbench.config.placement import placement, short_name
 from actbench.config.schema import ActivationSpec, BertSection, GptSection
 from actbench.errors import BadInput
 from actbench.nn.custom_block import CustomBlock
+from actbench.nn.size import count_of
 from actbench.nn.width import GELU, block_tolerance, is_matched, matched_block, matched_parameters, parameters
 
 WITHOUT_BIASES = "build its layers with bias=False, or name a block with biases in --against"
@@ -67,7 +68,7 @@ def _description(model: BertSection | GptSection, spec: ActivationSpec) -> Itera
         hint = option_against_biases(custom.blueprint)
         yield "  it has biases, which the built-in block lacks" + (f" ({hint})" if hint else "")
 
-    size = _count(custom)
+    size = count_of(custom)
     of_gelu = parameters(model, GELU, model.d_ff)
     yield f"  size: {size:,} parameters, {size / of_gelu - 1:+.1%} against the {of_gelu:,} of GELU's block"
 
@@ -96,10 +97,6 @@ def bias_remedy(model: BertSection | GptSection) -> str:
     return option or WITHOUT_BIASES
 
 
-def _count(custom: CustomBlock) -> int:
-    return sum(parameter.numel() for parameter in custom.parameters())
-
-
 def block_warnings(model: BertSection | GptSection, spec: ActivationSpec, custom: CustomBlock) -> Iterator[str]:
     """Yields what would make a comparison with the block unfair, each with its remedy."""
     blueprint = custom.blueprint
@@ -113,7 +110,7 @@ def block_warnings(model: BertSection | GptSection, spec: ActivationSpec, custom
         yield f"{spec.name} {reason} (to start both alike: --set model.init_outputs=scaled)"
 
     target = parameters(model, GELU, model.d_ff)
-    excess = _count(custom) / target - 1
+    excess = count_of(custom) / target - 1
     if model.ffn_width == "matched" and abs(excess) > block_tolerance(model):
         hint = size_remedy(model, spec)
         share = f"{excess:.0%} more" if excess > 0 else f"{-excess:.0%} fewer"

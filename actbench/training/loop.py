@@ -17,7 +17,7 @@ from lightning.fabric import Fabric
 from torch import Tensor, nn
 
 from actbench.config import Recipe
-from actbench.data.tokens.batches import Batch
+from actbench.data.tokens.batches import Batch, split_batches
 from actbench.errors import Diverged, Interrupted, Leaked, RunFailed
 from actbench.nn.attention import use_fused_dropout
 from actbench.store import Run, RunWriter
@@ -67,7 +67,7 @@ class Loop(ABC):
         self.sparse = [part.weight for part in self.model.modules() if isinstance(part, nn.Embedding) and part.sparse]
         self.step, self.seconds = 0, 0.0  # of training, without validation
         self.start_up = 0.0  # seconds of each process's first step, which compiles; excluded from the budget
-        # Set while a validation is due. It holds the gradients of the activations' coefficients, which that records.
+        # None unless a validation is due. Then it has the gradients of the activations' coefficients, for its record.
         self.pending_validation: Gradients | None = None
 
     @abstractmethod
@@ -113,7 +113,7 @@ class Loop(ABC):
                 self.describe()
                 self.writer.metrics_path.write_bytes(b"")
             else:
-                self.writer.keep_metrics_until(self.step, state.get("seal"))
+                self.writer.keep_metrics_until(self.step, state.get("seal"))  # the hashes of the run's files
             self.writer.begin()
             self.loggers = open_loggers(enabled_loggers(self.recipe.logging), self.writer.folder)
 
@@ -139,7 +139,7 @@ class Loop(ABC):
             began = time.perf_counter()
             batches = self.fabric.to_device(self.micro_batches(self.step))
             module.begin_step(optimizer, self.step, self.progress, batches[0], self.fabric.autocast)  # sets the rates
-            batches = self.compute_gradients(batches)  # by `forward_backward`
+            self.compute_gradients(batches)  # by `forward_backward`
             coefficient_gradients = gradients(self.model) if self._may_validate_after_step else {}
             grad_norm = module.clip(optimizer)
             if grad_norm is None:
@@ -160,16 +160,13 @@ class Loop(ABC):
             if self.saves_regularly and self._due(recipe.checkpoint.every_steps):
                 self.save()
 
-    def compute_gradients(self, batches: list[Batch]) -> list[Batch]:
-        """Calls `forward_backward`, uncompiled if the compiler fails. Returns the batch of each forward pass.
-
-        These are the micro-batches. Pre-training overrides this, to split each into `pieces` if memory runs out.
-        """
-        # The compiler starts anew with other pieces, other names of inputs, or more groups of parameters that learn.
+    def compute_gradients(self, batches: list[Batch]) -> None:
+        """Calls `forward_backward`, uncompiled if the compiler fails."""
+        batches = split_batches(batches, self.module.pieces)  # they stay whole, unless memory is short
+        # The compiler starts anew when the batches' size or keys change, or when frozen parameters begin to learn.
         n_learning = sum(group["params"][0].requires_grad for group in self.optimizer.param_groups)
         graph_key = (self.module.pieces, list(batches[0].keys()), n_learning)
         self.compiler.run_step(partial(self.forward_backward, batches), graph_key, self.step)
-        return batches
 
     @property
     def _first_pass(self) -> int:
@@ -252,8 +249,9 @@ class Loop(ABC):
         self.save()
         raise Interrupted(signal, f"stopped at step {self.step}; {self.how_to_resume}")
 
-    def _fail_step(self, batches: Sequence[Batch]) -> NoReturn:
+    def _fail_step(self, batches: list[Batch]) -> NoReturn:
         """Ends the run without taking the step, whose gradient is not finite."""
+        batches = split_batches(batches, self.module.pieces)
 
         def replay() -> None:
             for number, batch in enumerate(batches, start=self._first_pass):
@@ -271,13 +269,10 @@ class Loop(ABC):
             with contextlib.suppress(RunFailed):  # the last checkpoint stays
                 self.save()
                 saved = f"; the state after step {self.step} is saved"
-        raise Diverged(f"{message}{self.locate(compute)}{saved}")
-
-    def locate(self, compute: Callable[[], object]) -> str:
-        """Repeats a computation that was not finite. Returns ", first in ..." for a message, or "" if it now is."""
         with watch_finite(self.model) as places, torch.compiler.set_stance("force_eager"):
             compute()
-        return next((f", first in {places[0]}" for places in self.world.all_gather(places) if places), "")
+        where = next((f", first in {of_rank[0]}" for of_rank in self.world.all_gather(places) if of_rank), "")
+        raise Diverged(f"{message}{where}{saved}")
 
     def state(self) -> checkpoint.State:
         """The state needed to resume, apart from the weights, the optimiser and the unlogged losses."""

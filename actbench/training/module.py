@@ -114,12 +114,12 @@ class RecipeModule(pl.LightningModule):
 
     def seed_forward(self, number: int) -> None:
         """Seeds dropout and torch's generator from the run's seed and the index of the forward pass."""
-        number, piece = divmod(number, self.pieces)
-        # Like a process, a piece gets its slice of the masks of the whole micro-batch.
+        micro_batch, piece = divmod(number, self.pieces)
+        # Dropout must not depend on how a micro-batch is split. So each process and piece gets a slice of one mask.
         rank, slices = self.world.rank * self.pieces + piece, self.world.size * self.pieces
         if any(dropout.p for dropout in self._dropouts):
-            set_keys(self.model, self.recipe.seed, number, rank, slices)
-        seed_generators(self.recipe.seed * 1_000_003 + number, next(self.parameters()).device)
+            set_keys(self.model, self.recipe.seed, micro_batch, rank, slices)
+        seed_generators(self.recipe.seed * 1_000_003 + micro_batch, next(self.parameters()).device)
 
     def measure_expert_loads(self, batches: Sequence[Batch], first: int) -> None:
         """Measures the experts' load over a step, given as micro-batches from number `first` on.

@@ -171,12 +171,12 @@ class Pretraining(Loop):
     def micro_batches(self, step: int) -> list[Batch]:
         return self.prefetcher.get(step)
 
-    def compute_gradients(self, batches: list[Batch]) -> list[Batch]:
-        """Splits the micro-batches into pieces, and into more of them for as long as memory runs out."""
+    def compute_gradients(self, batches: list[Batch]) -> None:
+        """Splits the micro-batches into ever more pieces, for as long as memory runs out."""
         n_losses = len(self.module.losses)
         while True:
             try:
-                return super().compute_gradients(split_batches(batches, self.module.pieces))
+                return super().compute_gradients(batches)
             except (RuntimeError, MemoryError) as error:
                 finer = [pieces for pieces in possible_pieces(self.recipe) if pieces > self.module.pieces]
                 if not is_out_of_memory(error) or not finer:
@@ -249,8 +249,7 @@ class Pretraining(Loop):
         """The speed since the first logged step, or since the start before that."""
         first_step, first_seconds = self._first_log or (0, 0.0)
         if self.step == first_step:
-            first_step = 0
-            first_seconds = 0.0
+            first_step, first_seconds = 0, 0.0
         return (self.step - first_step) * self.recipe.tokens_per_step / max(1e-9, self.seconds - first_seconds)
 
     def _check_causality(self) -> None:
@@ -289,17 +288,6 @@ class Pretraining(Loop):
 def _build_step(planned: Plan, step: int) -> list[Batch]:
     count = planned.recipe.batch.accumulate
     return [planned.stream.batch(step * count + number) for number in range(count)]
-
-
-def split_batches(batches: list[Batch], pieces: int) -> list[Batch]:
-    """Each micro-batch as that many smaller ones, in order."""
-    if pieces == 1:
-        return batches
-    smaller = []
-    for batch in batches:
-        for piece in range(pieces):
-            smaller.append({key: value.chunk(pieces)[piece] for key, value in batch.items()})
-    return smaller
 
 
 def capped_perplexity(loss: float) -> float:

@@ -120,15 +120,15 @@ class _EagerPolyNorm(EagerForm):
         x, weight, _, scales, row_weights = saved
         scratch = grad * x
         by_row_weights = power_sums(scratch, x, len(weight), by_row=True)
-        by_row = by_row_weights.mul_(scales)  # each row's part of the gradient by a_i
+        by_weight = by_row_weights.mul_(scales)  # each row's part of the gradient by a_i
 
         powers = x.new_tensor(range(1, len(weight) + 1))
         slopes = row_weights * powers.view(-1, *[1] * x.ndim)
         # x also changes its row's scales: the derivative of s_i is -i s_i^3 x^(2i - 1) / divisor.
-        through_scales = horner_in_place(slopes * by_row * scales, torch.mul(x, x, out=scratch))
+        through_scales = horner_in_place(slopes * by_weight * scales, torch.mul(x, x, out=scratch))
         by_x = horner_in_place(slopes, x, out=scratch).mul_(grad)
         by_x.addcmul_(through_scales, x, value=-1 / self._divisor(x))
-        return by_x, by_row.flatten(1).sum(1), grad.sum()
+        return by_x, by_weight.flatten(1).sum(1), grad.sum()
 
     def _divisor(self, x: Tensor) -> int:
         """What a row's sum of squares is divided by."""

@@ -60,7 +60,7 @@ Finite = Annotated[float, Field(allow_inf_nan=False)]
 DEFAULT_INIT = "gelu"
 PUBLISHED = str(Path(__file__).with_name("published.json"))  # initial values by function, for the default options
 NOISE = 0.1  # version D's coefficients are multiplied by a number from [1 - NOISE, 1 + NOISE]
-CONSTANT_TERMS = {"A": 1.0, "B": 0.0, "D": 0.0, "N": 1.0}  # of the polynomial in the denominator; C learns its own
+CONSTANT_TERMS = {"A": 1.0, "B": 0.0, "D": 0.0, "N": 1.0}  # of `RAF._inner`; B and D add 1 later, C learns its own
 SAFE_DEGREE = 7  # up to this degree, powers of any fp16 value stay far below fp32's maximum
 FORMULA = r"\frac{\sum_{i=0}^{m} a_i x^i}{%s}"
 DENOMINATORS: dict[Version, str] = {
@@ -202,8 +202,8 @@ class RAF(Rational):
         t = abs(x) if self.version == "A" else x
         p = horner(a, x)
         q = horner(inner, t)
-        dp = horner(_derivative_terms(a), x)
-        dq = horner(_derivative_terms(inner), t)
+        dp = horner(derivative(a[1:]) or [0.0], x)  # P may be a constant
+        dq = horner(derivative(inner[1:]), t)
         if self.version == "A":
             dq = dq * (x / t)  # the sign of x
         elif self.version in "BCD":
@@ -274,13 +274,13 @@ class _EagerRAF(EagerForm):
         x, numerator, denominator, p, q = saved
         a = numerator.tolist()
         b = denominator.tolist()
-        by_p = grad / q
+        by_p = grad / q  # by_p is the loss's gradient by P, and so on
         by_minus_q = torch.mul(by_p, p).div_(q)
 
         by_x = horner_in_place(derivative(a[1:]), x).mul_(by_p)
         by_a = power_sums(by_p, x, len(a))
 
-        sign = torch.sign(x, out=by_p)
+        sign = torch.sign(x, out=by_p)  # from here on, each result overwrites a tensor that is done with
         signed = by_minus_q.mul_(sign)
         magnitude = sign.mul_(x)
         slope_of_q = horner_in_place(derivative([abs(b_j) for b_j in b]), magnitude)
@@ -316,12 +316,6 @@ def _cached_initial(
         return entry.numerator, entry.denominator
     fitted = fit(function_of(init), version, degrees, interval)
     return fitted.numerator, fitted.denominator
-
-
-def _derivative_terms(coefficients: Sequence[Tensor | float]) -> list[Tensor | float]:
-    """Returns the coefficients of a polynomial's derivative."""
-    terms = [power * coefficient for power, coefficient in enumerate(coefficients)]
-    return terms[1:] or [0.0]
 
 
 def _with_entry(options: Mapping[str, Any], entry: Entry) -> dict[str, Any]:

@@ -388,3 +388,13 @@ def cut(recipe: Recipe, tokenizer_file: Path, tokens: Packed) -> TextSequences:
         raise BadInput(Problem(message, hint="tokenizer.kind: wordpiece"))
     masking = Masking(recipe.model.mask_fraction, mask, tokenizer.get_vocab_size())
     return MaskedSequences(tokens, length, cls, sep, masking)
+
+
+def split_batches(batches: list[Batch], pieces: int) -> list[Batch]:
+    """Each micro-batch as that many smaller ones, in order."""
+    if pieces == 1:
+        return batches
+    smaller = []
+    for batch in batches:
+        smaller += [{key: value.chunk(pieces)[piece] for key, value in batch.items()} for piece in range(pieces)]
+    return smaller

@@ -7,6 +7,7 @@ local study compiles once, in a worker that then trains those runs in turn (work
 from collections.abc import Sequence
 
 from actbench.activations.registry import is_built_in
+from actbench.analysis.cohorts import grouped
 from actbench.config import Recipe
 from actbench.config.placement import coefficient_settings, placement
 from actbench.nn.size import with_gelu
@@ -29,9 +30,7 @@ def keys_worth_sharing(plans: Sequence[Plan]) -> frozenset[str]:
 
     If that pays for one activation, it holds for all in the same model, so that the runs of a pair agree.
     """
-    by_key: dict[str, list[Plan]] = {}
-    for plan in filter(_can_share, plans):
-        by_key.setdefault(code_key(plan.recipe), []).append(plan)
+    by_key = grouped(filter(_can_share, plans), lambda plan: code_key(plan.recipe))
     models = {_model_key(group[0].recipe) for group in by_key.values() if len(group) > 1 and _pays(group)}
     return frozenset(key for key, group in by_key.items() if _model_key(group[0].recipe) in models)
 
