@@ -12,6 +12,8 @@ from actbench.errors import Say, say
 # Between INFO and WARNING: what a user should learn even while a study plans hundreds of runs, such as a slow step.
 NOTICE = 25
 WARNING = "warning: "  # begins the line of a warning
+CONSTANT = "\N{DAGGER}"  # marks a score
+ON_CONSTANT = f"{CONSTANT}: one run or more gives every example the same answer, and so has the score of a constant."
 
 Filter = Callable[[logging.LogRecord], bool]
 

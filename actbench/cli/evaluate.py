@@ -21,7 +21,7 @@ from actbench.cli.options import (
 from actbench.cli.output import print_json, print_rows, readable, terminal_width
 from actbench.errors import BadInput, Problem
 from actbench.files import RUNS
-from actbench.messages import log
+from actbench.messages import CONSTANT, ON_CONSTANT, log
 from actbench.report.numbers import join
 from actbench.report.tables.layout import wrapped
 
@@ -198,7 +198,7 @@ def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
     """Prints each model's scores and, if it has all of several tasks, their mean."""
     from actbench.analysis.cohorts import grouped
     from actbench.analysis.suites import task_score
-    from actbench.report.tables.scores import ON_CONSTANT, marked_task
+    from actbench.report.tables.scores import marked_task
 
     results, means, rows, notes = [], [], [], []
     for model, runs in grouped(finished, lambda run: run.info["parent"]).items():
@@ -210,7 +210,8 @@ def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
             mean = fmean(task_score(run.summary) for run in runs)
             subsets = [run.task for run in runs if run.info["data"]["subset"]]
             means.append({"run": model, "tasks": [run.task for run in runs], "mean": mean, "subsets": subsets})
-            rows.append([model, f"mean of {n_tasks}", "-", readable("", mean), "-", "-", "-"])
+            mark = CONSTANT if any(run.answers_constantly for run in runs) else ""
+            rows.append([model, f"mean of {n_tasks}{mark}", "-", readable("", mean), "-", "-", "-"])
             parts = [f"{run.summary['headline']['metric']} on {marked_task(run)}" for run in runs]
             notes = [f"The mean is of {join(parts)}."]
     if as_json:
@@ -230,8 +231,6 @@ def _print_zero_shot(finished: list[Run], n_tasks: int, as_json: bool) -> None:
 
 def _zero_shot_rows(evaluation: Run) -> list[list[str]]:
     """Returns a row for each metric."""
-    from actbench.report.tables.scores import CONSTANT
-
     summary = evaluation.summary
     task = f"{summary['task']} (subset)" if evaluation.info["data"]["subset"] else summary["task"]
     task += CONSTANT if evaluation.answers_constantly else ""

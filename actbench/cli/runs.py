@@ -22,7 +22,7 @@ from actbench.cli.output import print_facts, print_json, print_rows, readable
 from actbench.cli.runs_compared import WHICH, compare, test
 from actbench.errors import BadInput, Problem, RunFailed
 from actbench.files import RUNS
-from actbench.messages import log
+from actbench.messages import CONSTANT, ON_CONSTANT, log
 
 app = typer.Typer(no_args_is_help=True, help="List and manage runs.")
 
@@ -62,7 +62,13 @@ def list_(
     if as_json:
         print_json({"runs": [{key: record.value(key) for key in keys} for record in chosen]})
     elif chosen:
-        print_rows(keys, [[readable(key, record.value(key)) for key in keys] for record in chosen])
+        rows = [[readable(key, record.value(key)) for key in keys] for record in chosen]
+        marks = [CONSTANT if any(record.value("constant_answer", {}).values()) else "" for record in chosen]
+        if "score" in keys and any(marks):  # in a column of their own, so that a script can still read the scores
+            print_rows([*keys, ""], [[*row, mark] for row, mark in zip(rows, marks, strict=True)])
+            log.info(ON_CONSTANT)
+        else:
+            print_rows(keys, rows)
     elif table:
         hint = suggestion(table, where) if where else ""
         print(f"none of {len(table)} runs matches" + (f" ({hint})" if hint else ""))

@@ -8,6 +8,7 @@ from actbench.analysis.cohorts import ANALYSIS, cohorts, seed_key
 from actbench.analysis.comparisons import has_result, result_of
 from actbench.analysis.labels import labels
 from actbench.analysis.two_runs import Differing, differing, settings_of_run
+from actbench.messages import CONSTANT, ON_CONSTANT
 from actbench.report.numbers import NOTHING, duration, plural, scale_of
 from actbench.report.tables.table import Column, Table, number, text
 from actbench.store import Run
@@ -40,8 +41,10 @@ def runs_table(runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str] = 
         number("time", "seconds", duration),
         text(f"recipe changes from the {baseline} run of the same seed", "_changes"),
     ]
-    note = "Result: validation loss or loss in nats, or headline score in percent."
-    return Table.of("runs", "Runs", columns, rows, [note], detail=True)
+    notes = ["Result: validation loss or loss in nats, or headline score in percent."]
+    if any(CONSTANT in str(row["_result"]) for row in rows):
+        notes.append(ON_CONSTANT)
+    return Table.of("runs", "Runs", columns, rows, notes, detail=True)
 
 
 def hashes_table(runs: Sequence[Run]) -> Table:
@@ -97,6 +100,7 @@ def _partners(runs: Sequence[Run], baseline: Baseline, chosen: Sequence[str]) ->
 def _run_row(run: Run, activation: str, partner: Run | None) -> dict[str, object]:
     finished = run.status == "finished" and not run.imported
     result = result_of(run) if finished and run.kind != ANALYSIS and has_result(run) else None
+    mark = CONSTANT if finished and run.answers_constantly else ""
     changes = differing(settings_of_run(partner), settings_of_run(run)) if partner else []
     return {
         "run": run.id,
@@ -108,7 +112,7 @@ def _run_row(run: Run, activation: str, partner: Run | None) -> dict[str, object
         "seconds": run.summary["seconds"] if finished else None,
         "baseline_run": partner.id if partner else None,
         "recipe_difference": [{"key": each["key"], "baseline": each["a"], "run": each["b"]} for each in changes],
-        "_result": None if result is None else f"{result:.{scale_of(run.task).digits}f}",
+        "_result": None if result is None else f"{result:.{scale_of(run.task).digits}f}{mark}",
         "_changes": _describe_changes(run, partner, changes),
         "runs": (run.id,),
     }

@@ -1,5 +1,7 @@
 """A table says what its scores hide, and its LaTeX needs no report around it."""
 
+import gc
+import json
 import re
 from itertools import product
 
@@ -8,9 +10,11 @@ import pytest
 from actbench.analysis.claims import Claim
 from actbench.analysis.comparisons import compare
 from actbench.analysis.statistics import t_test
+from actbench.cli.runs import list_
 from actbench.report.claims import claim_text
 from actbench.report.numbers import SCORE, mean_and_sd, with_equal_digits, with_mark
 from actbench.report.page import StudyText, write_report
+from actbench.report.provenance import runs_table
 from actbench.report.tables.by_task import TaskRow, suite_tables, task_table
 from actbench.report.tables.differences import result_tables, tasks_table
 from actbench.study.scheduler import _summary
@@ -45,13 +49,33 @@ def report(runs, tmp_path_factory):
 @pytest.mark.slow
 def test_a_constant_answer_is_marked_wherever_its_score_is_shown(runs, report):
     folder, screen = report
-    assert re.search(r"gelu +50.0 +50.0 +50.0", screen) and re.search(r"silu +50.0† +50.0 +50.0", screen)
+    assert re.search(r"gelu +50.0 +50.0 +50.0", screen) and re.search(r"silu +50.0† +50.0 +50.0†", screen)
     assert "cola†" in screen and "rte†" not in screen and screen.count("†: one run or more") == 2
     assert r"50.0$^\dagger$" in (folder / "tables/tasks-glue-300.tex").read_text("utf-8")
     (scores,) = (table for table in result_tables(compare(runs, "gelu")) if table.name == "finetuning")
     assert [row.values["activation"] for row in scores.rows if "50.00†" in row.cells] == ["silu"]
     assert "the same answer" in scores.to_text()
     assert _summary(runs[4:6]) == "2 runs finished, 1 with a constant answer" and "constant" not in _summary(runs[1:2])
+
+
+def test_the_tables_of_runs_and_of_differences_mark_a_constant_answer(runs):
+    tables = {table.name: table for table in [*result_tables(compare(runs, "gelu")), runs_table(runs, "gelu")]}
+    for name in ("runs", "finetuning-differences"):
+        (marked,) = (" ".join(row.cells) for row in tables[name].rows if "†" in "".join(row.cells))
+        assert "silu" in marked and "cola" in marked and "the same answer" in tables[name].to_text()
+
+
+def test_runs_list_marks_a_constant_answer_beside_its_score(tmp_path, capsys):
+    parent = fake_runs.pretrain(tmp_path, layers=1, steps=20)
+    run = fake_runs.finetune(tmp_path, parent, "cola", score=0.5)
+    manifest = run.manifest | {"summary": run.summary | {"constant_answer": {"dev": True}}}
+    (run.folder / "manifest.json").write_text(json.dumps(manifest), encoding="utf-8")
+    list_(columns="kind,score", runs=tmp_path)
+    gc.enable()  # the command turns it off
+    assert [line.split() for line in capsys.readouterr().out.splitlines()[2:]] == [
+        ["pretrain", "-"],
+        ["finetune", "0.5000", "†"],
+    ]
 
 
 @pytest.mark.slow

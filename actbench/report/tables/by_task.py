@@ -22,6 +22,7 @@ from actbench.analysis.statistics import Difference, spread
 from actbench.analysis.suites import GLUE, Suite, SuiteVariant, with_controls
 from actbench.analysis.task_means import Results, mean_difference, seed_means, task_means
 from actbench.analysis.verdicts import NO_VERDICT, UNTESTED, Policy, in_words
+from actbench.messages import CONSTANT
 from actbench.report.caveats import draw_notes
 from actbench.report.findings import size_notes
 from actbench.report.numbers import Scale, difference_cell, digits_for, fixed, join, plural, value_range
@@ -57,7 +58,8 @@ def task_table(name: str, title: str, headings: Mapping[str, str], rows: Sequenc
 
     columns = [text("activation"), *map(task_column, tasks)]
     if len(tasks) > 1:
-        columns.append(number("mean", "over_tasks.mean", show))
+        mean = number("mean", "over_tasks.mean", show)
+        columns.append(number(mean.title, lambda row: mean.cell(row) + row["_mark_of_mean"]))
     if any(row.difference for row in rows):
         columns.append(number("Δ mean [95 %]" if len(tasks) > 1 else "Δ [95 %]", "_difference"))
         columns.append(text("verdict", show=in_words))
@@ -130,6 +132,7 @@ def _values(row: TaskRow, tasks: Sequence[str], scale: Scale, digits: int) -> di
         "against": row.against,
         "runs": row.runs,
         "_marks": row.marks,
+        "_mark_of_mean": CONSTANT if means and any(map(row.marks.get, tasks)) else "",
     }
     if row.difference is not None:
         values["difference"] = {key: getattr(row.difference, key) for key in EXPORTED}

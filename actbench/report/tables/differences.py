@@ -7,6 +7,7 @@ from actbench.analysis import aggregates
 from actbench.analysis.comparisons import Comparison, Family, compare_finetuning_seeds
 from actbench.analysis.statistics import ENOUGH_PAIRS, MAX_SEEDS, Difference, Spread, minimum_detectable, seeds_needed
 from actbench.analysis.verdicts import in_words
+from actbench.messages import ON_CONSTANT
 from actbench.report.numbers import (
     SCORE,
     difference_cell,
@@ -18,6 +19,7 @@ from actbench.report.numbers import (
     plural,
     scale_of,
     significant,
+    with_mark,
 )
 from actbench.report.quantities import WORDINGS, control_notes, measured, shape_notes
 from actbench.report.tables import scores as score_tables
@@ -25,11 +27,13 @@ from actbench.report.tables.by_task import suite_tables, verdict_on, withheld
 from actbench.report.tables.grids import grid_table
 from actbench.report.tables.scores import (
     ACTIVATION,
+    MARKED_SCORE,
     MEAN_SCORE,
     MODEL,
     PAIR,
     TASK,
     constant_mark,
+    constant_notes,
     pair_of,
     row_of,
     task_name,
@@ -145,23 +149,25 @@ def one_pretraining_table(family: Family) -> Table:
     rows = []
     for comparison in comparisons:
         against = comparison.partner.label if comparison.partner else None
-        rows.append(row_of(comparison) | untested(against, comparison.value, comparison.difference))
+        cells = untested(against, comparison.value, comparison.difference)
+        rows.append({**row_of(comparison), **cells, "_mark": constant_mark(comparison.variant)})
     for mean in means:
         row: dict[str, object] = {"model": mean.model, "tasks": mean.tasks, "activation": mean.label, "runs": mean.runs}
         row |= untested(mean.against or baselines.get(mean.model), mean.mean, mean.mean_difference)
-        rows.append({**row, "_task": f"mean of {len(mean.tasks)}"})
+        rows.append({**row, "_task": f"mean of {len(mean.tasks)}", "_mark": ""})
     columns = [
         MODEL,
         TASK,
         ACTIVATION,
         text("against"),
         number("fine-tuning seeds", "score_percent.finetuning_seeds"),
-        MEAN_SCORE,
+        MARKED_SCORE,
         estimate("Δ [95 %]", "difference", "mean", SCORE.digits, "+"),
         text("pairs", "_pairs"),
     ]
     title = "One pre-trained model each: score in percent, mean ± sd over fine-tuning seeds; higher is better"
     notes = [ONE_PRETRAINING, *_task_notes(tuned, means), *_missing(tuned, means)]
+    notes += constant_notes(comparison.variant for comparison in comparisons)
     return Table.of("one-pretraining", title, columns, rows, notes)
 
 
@@ -300,7 +306,7 @@ def _difference_row(comparison: Comparison) -> dict[str, object]:
     row = {**row_of(comparison), "difference": asdict(difference)}
     row |= pair_of(comparison.variant.label, comparison.against)
     row["_of"] = _subject(comparison) or "pre-training"
-    row["_change"] = difference_cell(difference, digits)
+    row["_change"] = with_mark(difference_cell(difference, digits), _constant_mark(comparison))
     row["_pairs"] = _format_pairs(difference, difference.caution)
     if difference.bootstrap_interval_95 is not None:
         row["_bootstrap"] = interval(difference.bootstrap_interval_95, digits)
@@ -309,6 +315,13 @@ def _difference_row(comparison: Comparison) -> dict[str, object]:
     if difference.permutation_p is not None and difference.least_permutation_p is not None:
         row["_permutation"] = f"{p_value(difference.permutation_p)} ({p_value(difference.least_permutation_p)})"
     return row
+
+
+def _constant_mark(comparison: Comparison) -> str:
+    """The mark of a difference of scores that a constant answer on either side has a part in."""
+    if comparison.cohort.quantity != "score":
+        return ""
+    return max(constant_mark(variant) for variant in (comparison.variant, comparison.partner) if variant)
 
 
 def _subject(comparison: Comparison) -> str | None:
@@ -333,6 +346,8 @@ def _differences(
         number("permutation p (least)", "_permutation"),
         text("pairs", "_pairs"),
     ]
+    if any(map(_constant_mark, compared)):
+        notes.append(ON_CONSTANT)
     notes += filter(None, map(_skew_note, compared))
     dropped = sum(difference.dropped for difference in differences)
     if dropped:

@@ -10,6 +10,7 @@ from actbench.analysis.grids import tuning_mode
 from actbench.analysis.statistics import Spread, spread
 from actbench.analysis.suites import TITLES, Suite, SuiteVariant
 from actbench.config.finetuning import FULL
+from actbench.messages import CONSTANT, ON_CONSTANT
 from actbench.report.numbers import LOSS, SCORE, count, fixed, join, mean_and_sd, plural, with_mark
 from actbench.report.tables.table import Column, Table, number, text
 from actbench.store import Run
@@ -19,8 +20,7 @@ MODEL, TASK, ACTIVATION = text("model"), text("task", "_task"), text("activation
 PAIR = text("activation", "_pair")
 MEAN_LOSS, PERPLEXITY = number("loss", show=mean_and_sd(LOSS.digits)), number("perplexity", show=fixed(2))
 MEAN_SCORE = number("score", "score_percent", mean_and_sd(SCORE.digits))
-CONSTANT = "\N{DAGGER}"  # marks a score
-ON_CONSTANT = f"{CONSTANT}: one run or more gives every example the same answer, and so has the score of a constant."
+MARKED_SCORE = number(MEAN_SCORE.title, lambda row: with_mark(MEAN_SCORE.cell(row), row["_mark"]))
 ZERO_SHOT = (
     "acc: the right continuation is the likeliest, or a last word is what greedy decoding gives. acc_norm, acc_bytes: "
     "likelihoods divided by the continuation's characters or bytes. BLiMP: mean over paradigms. se: the standard error "
@@ -307,8 +307,7 @@ def _other_scores(variant: Variant) -> dict[str, float]:
 
 def _score_columns(examples: Column, error: Column | None = None) -> list[Column]:
     """The columns of a table of scores; zero-shot ones have an error, and one run for each seed."""
-    marked = number(MEAN_SCORE.title, lambda row: with_mark(MEAN_SCORE.cell(row), row["_mark"]))
-    score = [marked, error] if error else [number("runs", lambda row: len(row["runs"])), marked]
+    score = [MARKED_SCORE, error] if error else [number("runs", lambda row: len(row["runs"])), MARKED_SCORE]
     seeds = number("seeds", "score_percent.seeds")
     return [MODEL, TASK, ACTIVATION, text("metric"), examples, seeds, *score, text("other scores", "_other_scores")]
 

@@ -9,6 +9,7 @@ from actbench.analysis.comparisons import Comparison, Family
 from actbench.analysis.exchange import Worth
 from actbench.analysis.suites import Suite
 from actbench.analysis.verdicts import LIMIT, in_words
+from actbench.messages import ON_CONSTANT
 from actbench.report.claims import PROVISIONAL, ClaimText
 from actbench.report.findings import size_notes
 from actbench.report.numbers import join, p_value, scale_of, with_interval
@@ -18,7 +19,6 @@ from actbench.report.tables.by_task import suite_tables, verdict_on, withheld
 from actbench.report.tables.scores import (
     ACTIVATION,
     MODEL,
-    ON_CONSTANT,
     constant_mark,
     recall_accuracy,
     row_of,
