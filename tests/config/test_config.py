@@ -70,6 +70,7 @@ def test_a_bad_key_or_value_is_reported_at_its_line(write):
     for old, new, message in (
         ("seed: 0", "sead: 0", "2: sead: unknown key (did you mean 'seed'?)"),
         ("seed: 0", "lr: 1e-3", "2: lr: unknown key (did you mean 'optimizer.lr'?)"),
+        ("seed: 0", "<<: {seed: 0}", "2: YAML's merge key << is not read"),
         ("seed: 0", "seed: 0\nseed: 1", "3: seed: duplicate key, first given on line 2"),
         ("seed: 0", "seed: 2147483648", "2: seed: input should be less than"),
         ("name: good", "name: Good Run", "1: name: string should match"),

@@ -186,6 +186,9 @@ class _Reader:
             where = f"{self.name}:{key_node.start_mark.line + 1}"
             if not isinstance(key_node, yaml.ScalarNode):
                 self.problems.append(Problem("a key must be a word", where=where, key=path))
+            elif key == "<<":
+                hint = "write the keys out, or give a whole value by its alias, as in 'axes: *shared'"
+                self.problems.append(Problem("YAML's merge key << is not read", where=where, key=path, hint=hint))
             elif key in data:
                 first_line = self.places[dotted].rpartition(":")[2]
                 message = f"duplicate key, first given on line {first_line}"
