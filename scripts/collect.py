@@ -9,6 +9,7 @@ Rows that the table has already stay, so a long study can be collected bit by bi
 
 import sys
 from pathlib import Path
+from statistics import fmean
 
 import pandas as pd
 
@@ -21,7 +22,8 @@ from actbench.analysis.model_curves import IN_RANGE
 from actbench.analysis.quantities import rank_by_shape, text_name, values_of
 from actbench.analysis.suites import task_score
 from actbench.config.placement import short_name
-from actbench.store import Run, list_runs
+from actbench.store import FINDINGS, Run, list_runs
+from actbench.store.findings import UnitsFindings
 
 
 def pretraining_row(run: Run, activation: str) -> dict[str, object]:
@@ -74,6 +76,10 @@ def measurement_row(run: Run) -> dict[str, object]:
         row |= {"items": run.summary["items"], "cut_items": run.summary.get("cut_items")}
     if "rank_up" in values:
         row["rank_by_shape"] = rank_by_shape(run, "rank_up")
+    if "units_needed" in values:
+        blocks = run.read(FINDINGS, UnitsFindings)["slots"].values()
+        row["units"] = fmean(block["units"] for block in blocks)
+        row["largest_argument"] = max(max(block["largest_arguments"]) for block in blocks)
     return row
 
 
