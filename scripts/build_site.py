@@ -24,7 +24,8 @@ CONTENTS = {  # the pages by their part of the sidebar
         *("docs/text", "docs/recipes", "docs/studies", "docs/tasks", "docs/runs", "docs/attention", "docs/scaling-out"),
     ],
     "Evidence": [
-        *("docs/results", "docs/results/raft", "docs/results/polycom", "docs/statistics", "docs/speed"),
+        *("docs/results", "docs/results/raft", "docs/results/polycom", "docs/results/gates"),
+        *("docs/statistics", "docs/speed"),
         *("recipes/raft/README", "recipes/polycom/README"),
     ],
     "Reference": [

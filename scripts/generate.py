@@ -7,6 +7,7 @@ import costs
 import decoder
 import evidence
 import finetuning_tables
+import gates
 import league_figure
 import polycom_tables
 import pooled
@@ -22,6 +23,7 @@ WITH_TABLES = (
     costs,
     decoder,
     finetuning_tables,
+    gates,
     pooled,
     polycom_tables,
     raft_tables,

@@ -82,6 +82,7 @@ SOURCES = [
     Source("polycom-claims-long", BOOKS),
     Source("polycom-claims-moe", BOOKS),
     # Many functions
+    Source("gates", studies=("gates", "controls-quiet")),
     Source("league-long", BOOKS, studies=("league-long", "league-long-checks")),
     Source("league-deep", BOOKS),
     Source("league-deep-raf", BOOKS),

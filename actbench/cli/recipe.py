@@ -41,6 +41,7 @@ TO_START_FROM = {
         "rebased-paper": "The same at the paper's size, for a GPU",
         "findings": "RAFT's and PolyCom's claims on the loss: make reproduce",
         "league-long": "31 built-in functions against GELU, each at its best rate",
+        "gates": "The gates of recent models against SwiGLU, with their sparsity",
     },
 }
 

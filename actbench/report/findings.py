@@ -36,7 +36,7 @@ def findings(family: Family, shown: Collection[Comparison] = ()) -> dict[str, li
         estimates = [_estimate(untested[comparison]) for comparison in comparisons if comparison in untested]
         if estimates:
             sentences += [*estimates, ONE_CHECKPOINT]
-        sentences += [*size_notes(comparisons), *_without_result(comparisons)]
+        sentences += [*same_loss_notes(comparisons), *size_notes(comparisons), *_without_result(comparisons)]
         if sentences:
             by_model[model] = sentences
         elif (
@@ -65,6 +65,20 @@ def size_notes(comparisons: Sequence[Comparison]) -> list[str]:
             model = f"{comparison.cohort.name} has {other_size(comparison.parameters_ratio)}"
             pair = f"with {comparison.variant.label} than with {comparison.partner.label}"
             notes.append(f"{model} {pair}, so a difference may be due to size.")
+    return list(dict.fromkeys(notes))
+
+
+def same_loss_notes(comparisons: Sequence[Comparison]) -> list[str]:
+    """A sentence for each pair whose pre-trainings end at equal losses, which rounding alone would prevent."""
+    notes = []
+    for comparison in comparisons:
+        partner, difference = comparison.partner, comparison.difference
+        is_zero = difference is not None and difference.mean == 0 and not difference.sd
+        if partner and is_zero and comparison.cohort.measure == "pretrain":
+            notes.append(
+                f"{comparison.variant.label} has exactly the loss of {partner.label} in every pair, so it computed the "
+                "same. If it has a bound, that was never reached."
+            )
     return list(dict.fromkeys(notes))
 
 

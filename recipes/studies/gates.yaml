@@ -1,4 +1,4 @@
-# The gates of recent open models against SwiGLU: 72 runs, in about an hour and a half on two slow cores.
+# The gates of recent open models against SwiGLU: 102 runs, in about an hour and a half on two slow cores.
 #   actbench study run gates --jobs 2
 # These are the long runs of `actbench try NAME --against swiglu --set seed=1500`, and each command reuses the other's.
 name: gates
@@ -12,11 +12,11 @@ margin: 0.005
 experiments:
   - recipe: ../femto/gpt-lasting.yaml
     axes:
-      seed: [1500, 1501, 1502, 1503, 1504, 1505]
+      seed: &seeds [1500, 1501, 1502, 1503, 1504, 1505]
       model.activation:
         - {name: swiglu}
-        - {name: bounded_swiglu}                              # DeepSeek-V4 and GLM-5
-        - {name: bounded_swiglu, limit: 7, after_silu: true}  # Step 3.7, in its routed experts
+        - {name: bounded_swiglu}                                # DeepSeek-V4 and GLM-5
+        - {name: bounded_swiglu, limit: 7.0, after_silu: true}  # Step 3.7, in its routed experts
         - {name: situ_glu}
         - {name: sssglu}
         - {name: bitnet_glu}
@@ -28,3 +28,10 @@ experiments:
         - {name: poly_norm}
     follow_ups:
       - analyze: units
+
+  # As in `try`, the functions that were better or worse as written are trained again at GELU's scale.
+  - recipe: ../femto/gpt-lasting.yaml
+    axes:
+      seed: *seeds
+      model.activation.name: [swiglu, bitnet_glu, topk_geglu, drelu, poly_norm]
+      model.activation_scale: [matched]

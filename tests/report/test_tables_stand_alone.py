@@ -12,11 +12,13 @@ from actbench.analysis.comparisons import compare
 from actbench.analysis.statistics import t_test
 from actbench.cli.runs import list_
 from actbench.report.claims import claim_text
+from actbench.report.findings import findings
 from actbench.report.numbers import SCORE, mean_and_sd, with_equal_digits, with_mark
 from actbench.report.page import StudyText, write_report
 from actbench.report.provenance import runs_table
 from actbench.report.tables.by_task import TaskRow, suite_tables, task_table
 from actbench.report.tables.differences import result_tables, tasks_table
+from actbench.report.tables.verdicts import verdicts_table
 from actbench.study.scheduler import _summary
 from support import fake_runs
 
@@ -132,6 +134,13 @@ def test_a_claim_and_a_mean_over_tasks_say_that_an_answer_is_constant(tmp_path):
     family = compare(runs, "gelu", claim_of=claim.is_about)
     assert "the same answer" in claim_text(claim, family).meaning
     assert "With silu, one run or more" in " ".join(tasks_table(family).notes)
+
+
+def test_a_gate_with_its_baselines_very_losses_is_said_never_to_reach_its_bound(tmp_path):
+    losses = {"swiglu": [5.0, 5.1], "bounded_swiglu": [5.0, 5.1], "situ_glu": [5.1, 5.0]}
+    family = compare(fake_runs.over_seeds(tmp_path, losses, layers=1, steps=20), "swiglu")
+    for sentences in (verdicts_table(family, [], 0, {}).notes, *findings(family).values()):
+        assert [sentence.split()[0] for sentence in sentences if "never reached" in sentence] == ["bounded_swiglu"]
 
 
 def test_a_report_says_what_a_decoders_tokenizer_drops(tmp_path):

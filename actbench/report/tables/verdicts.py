@@ -11,7 +11,7 @@ from actbench.analysis.suites import Suite
 from actbench.analysis.verdicts import LIMIT, in_words
 from actbench.messages import ON_CONSTANT
 from actbench.report.claims import PROVISIONAL, ClaimText
-from actbench.report.findings import size_notes
+from actbench.report.findings import same_loss_notes, size_notes
 from actbench.report.numbers import join, p_value, scale_of, with_interval
 from actbench.report.quantities import control_notes
 from actbench.report.short_runs import length_notes
@@ -89,7 +89,7 @@ def verdicts_table(
         notes.append(f"The verdicts cover only the runs that survived. These diverged: {join(diverged)}.")
     if any(row["_mark"] for row in rows):
         notes.append(ON_CONSTANT)
-    notes += size_notes(family.all)
+    notes += [*same_loss_notes(family.all), *size_notes(family.all)]
     notes += control_notes(family.pretraining + family.transfer)  # the others stand beneath their own tables
     for comparison in family.pretraining:
         if accuracy := recall_accuracy(comparison.variant):
