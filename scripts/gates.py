@@ -12,7 +12,7 @@ STEP = "bounded_swiglu (after_silu=True, limit=7.0)"
 TITLES = {
     BASELINE: "SwiGLU",
     "bounded_swiglu": "DeepSeek-V4, GLM-5: `bounded_swiglu`",
-    STEP: "Step 3.7: the same, at 7 after the SiLU",
+    STEP: "Step 3.7: `bounded_swiglu(limit=7, after_silu=true)`",
     "situ_glu": "Kimi K3: `situ_glu`",
     "sssglu": "Apertus 2: `sssglu`",
     "bitnet_glu": "BitNet: `bitnet_glu`",

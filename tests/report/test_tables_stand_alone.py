@@ -17,7 +17,7 @@ from actbench.report.numbers import SCORE, mean_and_sd, with_equal_digits, with_
 from actbench.report.page import StudyText, write_report
 from actbench.report.provenance import runs_table
 from actbench.report.tables.by_task import TaskRow, suite_tables, task_table
-from actbench.report.tables.differences import result_tables, tasks_table
+from actbench.report.tables.differences import one_pretraining_table, result_tables, tasks_table
 from actbench.report.tables.verdicts import verdicts_table
 from actbench.study.scheduler import _summary
 from support import fake_runs
@@ -65,6 +65,15 @@ def test_the_tables_of_runs_and_of_differences_mark_a_constant_answer(runs):
     for name in ("runs", "finetuning-differences"):
         (marked,) = (" ".join(row.cells) for row in tables[name].rows if "†" in "".join(row.cells))
         assert "silu" in marked and "cola" in marked and "the same answer" in tables[name].to_text()
+
+
+def test_the_table_of_one_pretrained_model_marks_a_constant_answer_and_its_mean(tmp_path):
+    runs = [fake_runs.pretrain(tmp_path, activation, layers=1, steps=20) for activation in ("gelu", "silu")]
+    for parent, task, seed in product(runs[:2], ("cola", "rte"), range(2)):
+        runs.append(fake_runs.finetune(tmp_path, parent, task, seed, stand_in=False))
+        runs[-1].summary["constant_answer"] = {"dev": (parent.activation, task) == ("silu", "cola")}
+    rows = one_pretraining_table(compare(runs, "gelu")).rows
+    assert [row.cells[1:3] for row in rows if "†" in "".join(row.cells)] == [("cola", "silu"), ("mean of 2", "silu")]
 
 
 def test_runs_list_marks_a_constant_answer_beside_its_score(tmp_path, capsys):

@@ -154,7 +154,9 @@ def one_pretraining_table(family: Family) -> Table:
     for mean in means:
         row: dict[str, object] = {"model": mean.model, "tasks": mean.tasks, "activation": mean.label, "runs": mean.runs}
         row |= untested(mean.against or baselines.get(mean.model), mean.mean, mean.mean_difference)
-        rows.append({**row, "_task": f"mean of {len(mean.tasks)}", "_mark": ""})
+        parts = [each.variant for each in tuned if set(each.variant.ids) & set(mean.runs)]
+        marks = [constant_mark(part) for part in parts if part.label == mean.label]
+        rows.append({**row, "_task": f"mean of {len(mean.tasks)}", "_mark": max(marks, default="")})
     columns = [
         MODEL,
         TASK,
