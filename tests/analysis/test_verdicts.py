@@ -46,6 +46,8 @@ def test_level_needs_the_whole_interval_within_the_margin(tmp_path):
         "relu is 0.011 nats worse than gelu.",
         "silu and tanh are level with gelu: within 0.01 nats of it.",
         "The difference of mish to gelu is inconclusive.",
+        "tanh has exactly the loss of gelu in every pair, so it computed the same. If it has a bound, that was never "
+        "reached.",
     ]
     printed = command("runs", "test", "--runs", tmp_path, "--margin", 0.05, "--json").stdout
     assert "within 0.05 nats" in json.loads(printed)["verdicts"]["bert-nano"][0]
