@@ -1,0 +1,24 @@
+# Which learning rate is best for SwiGLU, and which for PolyNorm? 12 runs, on the books of polynorm-settings:
+#   actbench study run polynorm-rates --jobs 2 --set 'corpus={source: files, files: ["library/[A-H]*/*.md"]}'
+name: polynorm-rates
+title: Learning rates for SwiGLU and for PolyNorm
+about: >-
+  Each function trains at rates a factor of two apart, with each optimiser, at 60 tokens a parameter. The seed serves only to
+  choose rates. All runs have the second beta of 0.99, which lowered each of the four losses in polynorm-settings.
+baseline: swiglu
+
+experiments:
+  - recipe: ../../polycom/dense-tuned.yaml
+    axes:
+      name: [adamw-rates]
+      model.activation.name: &both [swiglu, poly_norm]
+      seed: [1401]
+      optimizer.betas: &betas [[0.9, 0.99]]
+      optimizer.lr: [2e-3, 4e-3, 8e-3]
+  - recipe: ../../polycom/dense-tuned-muon.yaml
+    axes:
+      name: [muon-rates]
+      model.activation.name: *both
+      seed: [1401]
+      optimizer.betas: *betas
+      optimizer.lr: [3.5e-3, 7e-3, 1.4e-2]
