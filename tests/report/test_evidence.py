@@ -46,9 +46,11 @@ def test_every_file_of_paired_runs_is_in_the_table():
     in_table = {test.source for test in evidence.all_tests()} | {name for source in SOURCES for name in source.more}
     files = {path.name.removesuffix("-runs.csv") for path in RESULTS.glob("*-runs.csv")}
     one_activation = {"bert-pairs", "copying", "copying-apart", "polycom-instruments", "raft-instruments"}
-    settings = {"ladder-rates", "polycom-rates", "polynorm-settings"}
+    settings = {"ladder-rates", "polycom-rates", "polynorm-settings", "polynorm-rates"}
+    same_runs = {"findings-epyc"}  # on another processor
+    # Unequal budgets, and attention. The last two are read under other names.
     others = {"exchange-check", "rebased", "raft-local-finetuning", "without"}
-    assert files - in_table == one_activation | settings | others  # unequal budgets, attention; the last two are read
+    assert files - in_table == one_activation | settings | same_runs | others
 
 
 @pytest.mark.slow
