@@ -14,22 +14,34 @@ claims:                        # stated before the runs; each is tested alone
   - {text: "With Muon, PolyNorm has the lower loss at 15 tokens a parameter", activation: poly_norm, model: muon-15}
   - {text: "With Muon, PolyNorm has the lower loss at 60 tokens a parameter", activation: poly_norm, model: muon-60}
 
-experiments:
+experiments:                   # a grid of one value gives a function its own rate, and keeps the pairs
   - recipe: ../../polycom/dense-tuned.yaml
-    axes: &adamw-swiglu
-      name: [adamw-60]
+    axes:
+      name: [adamw-15]
       model.activation.name: [swiglu]
       seed: &seeds [1410, 1411, 1412, 1413, 1414, 1415]
       optimizer.betas: &betas [[0.9, 0.99]]
-      optimizer.lr: [4.25e-3]
+      budget.steps: [3160]
+    grid: {optimizer.lr: [4.25e-3]}
   - recipe: ../../polycom/dense-tuned.yaml
-    axes: &adamw-poly-norm
+    axes:
+      name: [adamw-15]
+      model.activation.name: [poly_norm]
+      seed: *seeds
+      optimizer.betas: *betas
+      budget.steps: [3160]
+    grid: {optimizer.lr: [5.12e-3]}
+  - recipe: ../../polycom/dense-tuned.yaml
+    axes:
+      name: [adamw-60]
+      model.activation.name: [swiglu]
+      seed: *seeds
+      optimizer.betas: *betas
+    grid: {optimizer.lr: [4.25e-3]}
+  - recipe: ../../polycom/dense-tuned.yaml
+    axes:
       name: [adamw-60]
       model.activation.name: [poly_norm]
       seed: *seeds
       optimizer.betas: *betas
-      optimizer.lr: [5.12e-3]
-  - recipe: ../../polycom/dense-tuned.yaml
-    axes: {<<: *adamw-swiglu, name: [adamw-15], budget.steps: [3160]}
-  - recipe: ../../polycom/dense-tuned.yaml
-    axes: {<<: *adamw-poly-norm, name: [adamw-15], budget.steps: [3160]}
+    grid: {optimizer.lr: [5.12e-3]}
