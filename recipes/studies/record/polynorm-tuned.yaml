@@ -45,3 +45,33 @@ experiments:                   # a grid of one value gives a function its own ra
       seed: *seeds
       optimizer.betas: *betas
     grid: {optimizer.lr: [5.12e-3]}
+  - recipe: ../../polycom/dense-tuned-muon.yaml
+    axes:
+      name: [muon-15]
+      model.activation.name: [swiglu]
+      seed: *seeds
+      optimizer.betas: *betas
+      budget.steps: [3160]
+    grid: {optimizer.lr: [4.07e-3]}
+  - recipe: ../../polycom/dense-tuned-muon.yaml
+    axes:
+      name: [muon-15]
+      model.activation.name: [poly_norm]
+      seed: *seeds
+      optimizer.betas: *betas
+      budget.steps: [3160]
+    grid: {optimizer.lr: [4.29e-3]}
+  - recipe: ../../polycom/dense-tuned-muon.yaml
+    axes:
+      name: [muon-60]
+      model.activation.name: [swiglu]
+      seed: *seeds
+      optimizer.betas: *betas
+    grid: {optimizer.lr: [4.07e-3]}
+  - recipe: ../../polycom/dense-tuned-muon.yaml
+    axes:
+      name: [muon-60]
+      model.activation.name: [poly_norm]
+      seed: *seeds
+      optimizer.betas: *betas
+    grid: {optimizer.lr: [4.29e-3]}
