@@ -81,6 +81,7 @@ SOURCES = [
     Source("polycom-claims", BOOKS),
     Source("polycom-claims-long", BOOKS),
     Source("polycom-claims-moe", BOOKS),
+    Source("polynorm-tuned", "387 books"),
     # Many functions
     Source("gates", studies=("gates", "controls-quiet")),
     Source("league-long", BOOKS, studies=("league-long", "league-long-checks")),
