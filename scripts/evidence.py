@@ -9,14 +9,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache
 from itertools import chain
-from typing import Any
 
 import pandas as pd
 import raft_tables
 import raft_task_tables
 from scipy import stats
-from sources import BERT, BOOKS, SOURCES, Setup, Source, setup_of
-from study_tables import RESULTS, results_of
+from sources import BERT, BOOKS, MIXED_TEXT, SOURCES, Setup, Source, setup_of
+from study_tables import RESULTS, Pair, read_rows, results_of
 
 from actbench.analysis.controls import ControlTest
 from actbench.analysis.estimates import Estimate, pair_up
@@ -28,12 +27,12 @@ from actbench.analysis.statistics import Difference, t_test
 from actbench.analysis.task_means import Results, mean_difference, shared_draws
 from actbench.report.quantities import WORDINGS
 
-Pair = tuple[str, str]
-
 FILE = RESULTS.parent / "tests.csv"
 LOSS, SHAPES = "validation loss", "share of the shapes' variance between layers"
 ON_TASKS_THAT_COUNT = "score on the tasks that count"
 LONG_TOKENS, LONG_STEPS = 15, 1900  # a long test has at least so many tokens a parameter, and so many steps
+TUTORIALS_MODEL = "the tutorial's LLaMA"
+AT_GELUS_RATE = " (gelu's rate)"
 STALLS = "a BERT without a local start may stall"
 OTHER_PRECISION = "no true pairs: RAF's runs had bf16, and GELU's fp32"
 # These are tested wherever a model has both, besides each activation against its study's baseline.
@@ -63,8 +62,8 @@ class Test:
     pairs: int
     source: str
     model: str
-    setup: Setup | None
-    text: str
+    setup: Setup | None = None
+    text: str = ""
     runs: tuple[str, ...] = ()
     remark: str = ""
     fails_control: bool = False
@@ -100,10 +99,6 @@ def as_csv() -> str:
     return str(pd.DataFrame(rows).convert_dtypes().to_csv(index=False, float_format="%.4g", lineterminator="\n"))
 
 
-def _read(name: str) -> pd.DataFrame:
-    return pd.read_csv(RESULTS / f"{name}.csv", dtype={"train_size": str})
-
-
 def _pairs(source: Source, model: str, labels: Iterable[str]) -> list[Pair]:
     """Each activation with its study's baseline, the study's further comparisons, and the usual pairs."""
     present, study = sorted(set(labels)), source.files[0]
@@ -129,11 +124,14 @@ def _test(source: Source, model: str, pair: Pair, measure: str, difference: Diff
 
 
 def _of_losses(source: Source) -> Iterator[Test]:
-    runs = pd.concat(_read(f"{name}-runs") for name in (source.name, *source.more)).drop_duplicates("run")
+    runs = pd.concat(read_rows(f"{name}-runs") for name in (source.name, *source.more)).drop_duplicates("run")
     runs = runs[runs["seed"] != GRID_SEED]
     if not source.remark:  # RAFT has a RAF in the pooler too, which pre-training does not reach
         runs["activation"] = runs["activation"].map(lambda label: re.sub(r"^raf \(pooler .*", "raf", label))
     for model, rows in runs.groupby("model"):
+        if model.endswith(AT_GELUS_RATE):  # only the gates ran again, so their partners are the model's other runs
+            first = runs[runs["model"] == model.removesuffix(AT_GELUS_RATE)]
+            rows = pd.concat([rows, first[~first["activation"].isin(rows["activation"])]])
         losses = rows.pivot(index="seed", columns="activation", values="validation_loss")
         for pair in _pairs(source, model, losses.columns):
             by_seed = pair_up(*(dict(losses[label].dropna()) for label in pair))
@@ -146,7 +144,7 @@ def _of_follow_ups(source: Source) -> Iterator[Test]:
     file = {"raft-local": "raft-local-finetuning-runs"}.get(source.name, f"{source.name}-follow-ups")
     if not (RESULTS / f"{file}.csv").exists():
         return
-    follow_ups = _read(file)
+    follow_ups = read_rows(file)
     if "tune" in follow_ups:
         follow_ups.loc[follow_ups["tune"] == "fixed-activation", "activation"] += " (tune=fixed-activation)"
     follow_ups["examples"] = follow_ups.get("train_size", "")
@@ -181,8 +179,9 @@ def _subjects(tasks: Sequence[str], quantity: Quantity) -> dict[str, list[str]]:
     noun = WORDINGS[quantity].noun
     if quantity not in ("score", "loss", "bits_per_byte"):
         return {noun: list(tasks)}
+    tasks = [task for task in tasks if task != "rank"]  # its "score" is no task's, and the ranks have their own tests
     subjects = {f"{noun} on {task}": [task] for task in tasks}
-    averaged = [task for task in tasks if task not in ("squad", "rank")]
+    averaged = [task for task in tasks if task != "squad"]
     if len(averaged) > 2:
         subjects[f"mean {noun} on {len(averaged)} {'texts' if quantity == 'loss' else 'tasks'}"] = averaged
     return subjects
@@ -209,7 +208,7 @@ def _of_shapes() -> Iterator[Test]:
     """Whether the functions that the layers have learned differ."""
     for source in SOURCES:
         if (RESULTS / f"{source.name}-curves.csv").exists():
-            curves = _read(f"{source.name}-curves").query("slot != 'pooler' and pretraining_seed != @GRID_SEED")
+            curves = read_rows(f"{source.name}-curves").query("slot != 'pooler' and pretraining_seed != @GRID_SEED")
             for (model, name), rows in curves.groupby(["model", "activation"]):
                 effect = layer_effect(raft_tables.as_array(rows))
                 where = source.name, model, source.setup(model), source.text, tuple(rows["run"].unique())
@@ -219,7 +218,7 @@ def _of_shapes() -> Iterator[Test]:
 def _stated_in_raft_tasks() -> Iterator[Test]:
     """That study stated its claims on the tasks on which pre-training shows."""
     source, model = _source("raft-tasks"), raft_task_tables.MODEL
-    rows = _read("raft-tasks-follow-ups").query("model == @model and tune == 'full'")
+    rows = read_rows("raft-tasks-follow-ups").query("model == @model and tune == 'full'")
     for setting in (raft_task_tables.FEW.that_counts, raft_task_tables.ALL.that_counts):
         of_setting = rows[rows["task"].isin(setting.tasks) & (rows["train_size"] == setting.train_size)]
         measure = f"mean {ON_TASKS_THAT_COUNT}, with {setting.train_size} examples"
@@ -250,11 +249,11 @@ def _of_changes(tests: Sequence[Test]) -> Iterator[Test]:
 def _of_published_models() -> Iterator[Test]:
     """A RAF that is swapped into a published BERT. The pairs are fine-tunings, so a test holds for that checkpoint."""
     settings = {"activation_lr": "lr", "tune": "tune"}
-    for name in ("raft", "raft-whitened", "raft-distilbert", "raft-clipping"):
-        rows = _read(f"{name}-runs")
+    for name in ("raft", "raft-whitened", "raft-clipping"):
+        rows = read_rows(f"{name}-runs")
         rows["model"] = rows["run"].str.extract(r"^(.*?bert-base-uncased)", expand=False)
         rows["task"] = rows.get("task", "stsb")
-        rows["score"] = 100 * rows["score" if "score" in rows else "accuracy"]
+        rows["score"] *= 100
         rows["clip_norm"] = rows["clip_norm"].fillna(0) if "clip_norm" in rows else 0
         for (model, task, clip_norm), of_task in rows.groupby(["model", "task", "clip_norm"]):
             gelu, raf = (of_task[of_task["activation"] == activation] for activation in ("gelu", "raf"))
@@ -265,23 +264,23 @@ def _of_published_models() -> Iterator[Test]:
                 scores = (dict(zip(side["seed"], side["score"], strict=True)) for side in (runs, gelu))
                 difference = t_test(pair_up(*scores).values())
                 remark = OTHER_PRECISION if (task, values[0]) == ("sst2", 2e-4) else "pairs of fine-tunings"
-                where: Any = name, model, None, "", (*runs["run"], *gelu["run"]), remark
-                yield Test(label, "gelu", f"score on {task}", difference.estimate, difference.pairs, *where)
+                test = Test(label, "gelu", f"score on {task}", difference.estimate, difference.pairs, name, model)
+                yield replace(test, runs=(*runs["run"], *gelu["run"]), remark=remark)
 
 
 def _without_runs() -> Iterator[Test]:
     """Tests that have no rows of the usual kind: only their results were kept, or another trainer made them."""
-    for row in _read("without-runs").fillna({"changes": ""}).itertuples():
+    for row in read_rows("without-runs").fillna({"changes": ""}).itertuples():
         error = None if pd.isna(row.half_width) else row.half_width / stats.t.ppf(0.975, row.pairs - 1)
         estimate, setup = Estimate(row.difference, error, row.pairs - 1), setup_of(row.recipe, *row.changes.split())
-        where: Any = row.study, row.recipe, setup, "books and Wikipedia"
-        yield Test(row.activation, row.against, LOSS, estimate, row.pairs, *where)
-    losses = _read("raft-text-losses").query("stated")
+        test = Test(row.activation, row.against, row.measure, estimate, row.pairs, row.study, row.recipe)
+        yield replace(test, setup=setup, text=MIXED_TEXT)
+    losses = read_rows("raft-text-losses").query("stated")
     stalled = t_test(losses["raf"] - losses["gelu"])
-    where = "raft-text", "raft-bert-mini", setup_of("raft/mini/pretrain-bert-gelu"), "books and Wikipedia", (), STALLS
-    yield Test("raf", "gelu", LOSS, stalled.estimate, stalled.pairs, *where)
-    losses = _read("trainer-runs").pivot(index="seed", columns="activation", values="validation_loss")
+    test = Test("raf", "gelu", LOSS, stalled.estimate, stalled.pairs, "raft-text", "raft-bert-mini")
+    yield replace(test, setup=setup_of("raft/mini/pretrain-bert-gelu"), text=MIXED_TEXT, remark=STALLS)
+    losses = read_rows("trainer-runs").pivot(index="seed", columns="activation", values="validation_loss")
     for name in losses.columns.drop("gelu"):
         difference = t_test(losses[name] - losses["gelu"])
-        where = "trainer", "the tutorial's LLaMA", None, BOOKS, (), "another trainer"
-        yield Test(name, "gelu", "validation loss a byte", difference.estimate, difference.pairs, *where)
+        test = Test(name, "gelu", f"{LOSS} a byte", difference.estimate, difference.pairs, "trainer", TUTORIALS_MODEL)
+        yield replace(test, text=BOOKS, remark="another trainer")

@@ -1,8 +1,8 @@
 """The table of the study `gates`: each function's loss against SwiGLU's, and what it costs."""
 
 import pandas as pd
-from league_tables import matched, stated
-from study_tables import RESULTS, at_most, by_seed, markdown, tested_together, verdict
+from league_tables import matched
+from study_tables import RESULTS, at_most, by_seed, markdown, stated, tested_together, verdict
 
 from actbench.analysis.statistics import Difference
 from actbench.report.numbers import difference_cell

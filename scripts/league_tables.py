@@ -1,15 +1,13 @@
 """The league's differences, from results/record/league-long-runs.csv and the tests that its two studies state."""
 
 from functools import cache
-from pathlib import Path
 
 import pandas as pd
-from study_tables import RESULTS, Pair, tested_together
+from study_tables import Pair, read_rows, stated, tested_together
 
 from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.labels import MATCHED
 from actbench.analysis.statistics import Difference
-from actbench.config.reading.resolve import read_chain
 
 LEAGUE = "gpt-long"
 NAMES = "model.activation.name"
@@ -35,11 +33,6 @@ def differences(model: str) -> dict[Pair, Difference]:
     for pairs in _league_families(study) if model == LEAGUE else [_family_of_check(study)]:
         results |= tested_together(losses, pairs, study["margin"])
     return results
-
-
-def stated(name: str) -> dict:
-    """A shipped study's file."""
-    return read_chain(Path(name)).data
 
 
 def _functions(experiment: dict) -> list[str]:
@@ -68,7 +61,7 @@ def _family_of_check(study: dict) -> list[Pair]:
 @cache
 def _at_best_rates(model: str) -> pd.DataFrame:
     """The model's paired runs, each at the rate that the tuning runs of its activation choose."""
-    runs = pd.read_csv(RESULTS / "league-long-runs.csv").query("model == @model")
+    runs = read_rows("league-long-runs").query("model == @model")
     tuning, paired = runs[runs["seed"] == GRID_SEED], runs[runs["seed"] != GRID_SEED]
     best = {}
     for label in paired["activation"].unique():

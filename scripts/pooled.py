@@ -1,8 +1,8 @@
 """One verdict for each claim, from all of its long tests in evidence.py. Every page of the manual takes it from here.
 
-Tests that share their seeds and their model are first merged into one unit, seed by seed. statsmodels then pools the
-units with random effects (Paule and Mandel). The interval is a t-interval over the units, and is never narrower than
-that of Hartung and Knapp.
+Tests that share their model, optimiser and seeds are first merged into one unit, seed by seed. statsmodels then pools
+the units with random effects (Paule and Mandel). The interval is a t-interval over the units, and is never narrower
+than that of Hartung and Knapp.
 """
 
 import json
@@ -144,7 +144,7 @@ POLYCOM = [
     replace(POLY_NORM, text="PolyNorm beats SwiGLU in a mixture of experts", paper="−0.014", kinds=(MIXTURE,)),
     replace(POLY_NORM, text="PolyNorm beats SwiGLU on other texts", paper="lower", measure="mean loss on 3 texts"),
     Claim("PolyReLU of order 3 beats order 2", "chooses 3", "poly_relu", "poly_relu (order=2)"),
-    Claim("Its order 4 beats order 3", "chooses 3", "poly_relu (order=4)", "poly_relu"),
+    Claim("and order 4 is worse than 3", "chooses 3", "poly_relu (order=4)", "poly_relu", better="higher"),
     _on_score("PolyNorm beats SwiGLU on SciQ", "+1.10", "poly_norm", "score on sciq"),
     _on_score("PolyReLU beats SwiGLU on SciQ", "+1.50", "poly_relu", "score on sciq"),
     _on_score("PolyNorm beats SwiGLU on ARC-Easy", "+3.07", "poly_norm", "score on arc_easy"),
@@ -168,6 +168,11 @@ IN_DECODERS = [
     ]
 ]
 IN_FIGURE = {"RAF − GELU\nin BERTs": RAF_IN_BERTS, "PolyNorm\n− SwiGLU": POLY_NORM, "PolyReLU\n− SwiGLU": POLY_RELU}
+RULES = {  # the least tokens a parameter and steps of a long test, by the table's words
+    f"{LONG_TOKENS} tokens a parameter and {LONG_STEPS:,} steps (our rule)": (LONG_TOKENS, LONG_STEPS),
+    f"{LONG_TOKENS} tokens a parameter": (LONG_TOKENS, 0),
+    "2,800 steps": (0, 2800),
+}
 
 
 def tables() -> dict[str, str]:
@@ -232,13 +237,27 @@ def draw() -> None:
 
 def page() -> str:
     """docs/reference/tests.md."""
-    parts = [INTRODUCTION.format(count=len(all_tests()), tokens=LONG_TOKENS, steps=LONG_STEPS)]
+    parts = [INTRODUCTION.format(count=len(all_tests()), tokens=LONG_TOKENS, steps=LONG_STEPS), _by_rule()]
     claims = {(claim.activation, claim.against, claim.measure, claim.kinds): claim for claim in IN_DECODERS}
     claims |= {(claim.activation, claim.against, claim.measure, claim.kinds): claim for claim in RAFT + POLYCOM}
     for claim in claims.values():
         if len(claim.pooled_tests) > 1:
             parts += [f"## {claim.text}\n", f"Pooled: {claim.cell()}.\n", _tests_of(claim)]
     return "\n".join(parts)
+
+
+def _by_rule() -> str:
+    """The README's three claims under other rules for a long test."""
+    lines = []
+    for words, (tokens, steps) in RULES.items():
+        cells = []
+        for claim in IN_FIGURE.values():
+            setups = [(test, _setup(test)) for test in claim.tests]
+            tests = [test for test, setup in setups if setup.tokens_a_parameter >= tokens and setup.steps >= steps]
+            cells.append(claim.cell(pool(tests)))
+        lines.append([words, *cells])
+    headings = [title.replace("\n", " ") for title in IN_FIGURE]
+    return f"| a long test has at least {markdown(headings, lines)}"
 
 
 def _tests_of(claim: Claim) -> str:
@@ -257,7 +276,7 @@ INTRODUCTION = """# All our tests
 
 <!-- Written by `make docs` from the rows in docs/results/record/. Change scripts/pooled.py, not this page. -->
 
-[One file](../results/tests.csv) has all {count:,} tests, whichever way they fell. A test is one activation against \
+[One file](../results/tests.csv) has our {count:,} tests, whichever way they fell. A test is one activation against \
 another, in one model and one measure, paired by seed. Its row has the set-up, the difference, its standard error and \
 the runs. This page lists those behind each verdict that rests on several.
 
@@ -266,21 +285,27 @@ the runs. This page lists those behind each verdict that rests on several.
 A test is *long* if it trains on at least {tokens} tokens a parameter, and for at least {steps:,} steps. A claim's \
 verdict comes from its long tests, which are bold below. On GLUE it comes from two long tests and a short one.
 
-Tests with the same model and seeds are first averaged into one unit, seed by seed. The units are then pooled with \
-random effects (Paule and Mandel, by statsmodels), and get a t-interval. A claim is *supported* or *refuted* if that \
-interval excludes zero.
+Tests with the same model, optimiser and seeds are first averaged into one unit, seed by seed. The units are then \
+pooled with random effects (Paule and Mandel, by statsmodels), and get a t-interval. A claim is *supported* or \
+*refuted* if that interval excludes zero.
 
 - **The set-ups are no random sample.** Optimiser, start, size and text change together, and some models recur. So an \
 interval describes models like ours, and is no forecast for another.
-- **We chose the rule for *long* after we knew the results.** Asking for only the tokens, or only for 2,800 steps, \
-changes none of the README's three findings.
+- **We chose the rule for *long* after we knew the results.** [Other rules](#other-rules-for-long) move the \
+README's three figures, but none of their verdicts.
 - **No interval is corrected** for the number of claims or tests. A study's own report corrects its tests together, \
 and so may have wider ones.
-- **Left out** are BERTs that [may stall](../results/raft.md#a-bert-that-stalls), and a few other tests whose row says \
-why. Runs that only tuned a rate or chose a recipe are no tests.
+- **Not pooled** are BERTs that [may stall](../results/raft.md#a-bert-that-stalls), and a few other tests whose row \
+says why.
+- **Not in the file** are runs that only tuned a rate or chose a recipe, the tests of [attention](../attention.md) and \
+of [unequal budgets](../try.md#what-a-gain-is-worth), and fine-tunings of a single pair of stalled BERTs.
 - Of three small studies, only [the results](../results/record/without-runs.csv) are kept, and not their runs.
 
-A *quiet* start has output matrices of zero, and attention that prefers recent tokens. A *local* one is \
-[its counterpart in a BERT](../recipes.md#attention-that-starts-local). Losses are in nats, and scores in points. \
-Each source is [a study](studies.md), or a variant of one.
+A *plain* start has the usual random weights. A *quiet* one has output matrices of zero, and attention that prefers \
+recent tokens. A *local* one is [its counterpart in a BERT](../recipes.md#attention-that-starts-local).
+
+Losses are in nats, and scores in points. Each source is [a study](studies.md), or a variant of one. Where all pairs \
+share their draws of examples, and the draws vary more, the column *pairs* counts the draws.
+
+## Other rules for long
 """

@@ -4,11 +4,9 @@ raft-tasks.yaml and raft-draws.yaml state the tests.
 """
 
 from collections.abc import Sequence
-from functools import cache
 from typing import NamedTuple
 
-import pandas as pd
-from study_tables import RESULTS, results_of
+from study_tables import read_rows, results_of
 
 from actbench.analysis.statistics import Difference, corrected
 from actbench.analysis.task_means import Results, mean_difference, task_means
@@ -40,7 +38,7 @@ class Setting(NamedTuple):
 
     def results(self, row: str) -> Results:
         """The scores in percent of one of the ROWS; empty if the study lacks it."""
-        runs = _read(f"{self.study}-follow-ups")
+        runs = read_rows(f"{self.study}-follow-ups")
         is_of_row = (runs[["model", "activation", "tune"]] == ROWS[row]).all(axis="columns")
         return results_of(runs[is_of_row & (runs["train_size"] == self.train_size)])
 
@@ -89,14 +87,9 @@ def learning_minus_fixed() -> dict[Setting, Difference]:
     return dict(zip(SETTINGS, differences, strict=True))
 
 
-@cache
-def _read(table: str) -> pd.DataFrame:
-    return pd.read_csv(RESULTS / f"{table}.csv", dtype={"train_size": str})
-
-
 def _without_model(rule: str) -> Results:
     """The scores in percent of a rule that needs no model, and so has no seeds."""
-    rows = _read("task-baselines").itertuples()
+    rows = read_rows("task-baselines").itertuples()
     return {row.task: {(0, 0): 100 * row.score} for row in rows if row.baseline == rule}
 
 
@@ -104,7 +97,7 @@ def _scores(setting: Setting) -> str:
     rows = [TaskRow(row, setting.results(row), None if row == GELU else setting.as_reported(row)) for row in ROWS]
     rows += [TaskRow(title, _without_model(rule)) for rule, title in WITHOUT_MODEL.items()]
     rows = [row for row in rows if row.results.keys() & setting.tasks]
-    subsets = set(_read("task-baselines").query("subset")["task"])
+    subsets = set(read_rows("task-baselines").query("subset")["task"])
     headings = {task: task_title(task) + (SUBSET if task in subsets else "") for task in setting.tasks}
     table = task_table("", setting.title, headings, rows, SCORE)
     return table.to_markdown().partition("| activation ")[2]

@@ -9,14 +9,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from costs import BERT_VOCABULARY
+from study_tables import stated
 
 from actbench.config import load_recipe
-from actbench.config.reading.resolve import read_chain
 from actbench.config.shipped import find_file
 from actbench.nn.size import size
 
 BERT, DECODER, MIXTURE = "BERT", "decoder", "mixture of experts"
-BOOKS = "twenty books"
+BOOKS, MIXED_TEXT = "twenty books", "books and Wikipedia"
 
 
 class Setup(NamedTuple):
@@ -50,7 +50,7 @@ class Source:
     @property
     def files(self) -> list[dict]:
         """Its studies' files, as data."""
-        return [_study(name) for name in self.studies or (self.name,)]
+        return [stated(name) for name in self.studies or (self.name,)]
 
     def setup(self, model: str) -> Setup:
         """A model's name may end in a remark, as in "gpt-nano (repeated)"."""
@@ -88,7 +88,7 @@ SOURCES = [
     Source("league-deep", BOOKS),
     Source("league-deep-raf", BOOKS),
     Source("league-bert"),
-    Source("league", "books and Wikipedia", studies=("league", "league-wider")),
+    Source("league", MIXED_TEXT, studies=("league", "league-wider")),
     Source("reproduce"),
     Source("formula", BOOKS),
     Source("formula-muon", BOOKS),
@@ -131,15 +131,10 @@ def setup_of(recipe_file: str | Path, *changes: str) -> Setup:
 
 
 @cache
-def _study(name: str) -> dict:
-    return read_chain(Path(name)).data
-
-
-@cache
 def _setups(study: str) -> dict[str, Setup]:
     """Each model of a study, by its recipe's name. Planning all its runs would take far longer."""
     setups: dict[str, Setup] = {}
-    for experiment in _study(study)["experiments"]:
+    for experiment in stated(study)["experiments"]:
         file = find_file(experiment["recipe"], find_file(study).parent)
         axes = {key: values for key, values in experiment["axes"].items() if key != "seed" and "activation" not in key}
         for values in product(*axes.values()):

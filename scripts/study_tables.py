@@ -1,6 +1,7 @@
 """Reads the rows in docs/results/record/, tests their differences, and writes the tables on attention."""
 
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 
 import pandas as pd
@@ -9,6 +10,7 @@ from actbench.analysis.grids import GRID_SEED
 from actbench.analysis.statistics import Difference, corrected, paired_difference
 from actbench.analysis.task_means import Results
 from actbench.analysis.verdicts import in_words
+from actbench.config.reading.resolve import read_chain
 from actbench.report.numbers import Rounded, difference_cell
 
 Pair = tuple[str, str]  # the labels of an activation and of the one that it is compared with
@@ -22,9 +24,20 @@ def tables() -> dict[str, str]:
     return {"on recall": _recall(), "on text": _language()}
 
 
+def read_rows(name: str) -> pd.DataFrame:
+    """The rows of NAME.csv."""
+    return pd.read_csv(RESULTS / f"{name}.csv", dtype={"train_size": str})
+
+
+@cache
+def stated(study: str) -> dict:
+    """A shipped study's file, as data."""
+    return read_chain(Path(study)).data
+
+
 def by_seed(table: str, model: str, column: str = "validation_loss") -> pd.DataFrame:
     """A row for each seed but the tuning seed, and a column for each activation."""
-    runs = pd.read_csv(RESULTS / f"{table}-runs.csv")
+    runs = read_rows(f"{table}-runs")
     runs = runs[(runs["model"] == model) & (runs["seed"] != GRID_SEED)]
     return runs.pivot(index="seed", columns="activation", values=column)
 
