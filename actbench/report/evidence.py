@@ -15,9 +15,7 @@ from actbench.report.tables.table import Table, number, text
 
 FILE = "evidence.json"
 DIGITS = 3
-NOTE = (
-    "Yours is one small model. Ours pools {tests} long tests of many, and is the better guide: docs/reference/tests.md"
-)
+NOTE = "Each of yours is from one model. Ours pool several, and are the better guide: docs/reference/tests.md"
 CAPTION = (
     "Each dot is one of our tests; filled dots are long ones, and triangles lie beyond the edge. The band is the 95 % "
     "interval of all long tests together. A star is the mean of your runs, with its own interval."
@@ -60,7 +58,7 @@ def our_evidence() -> list[Evidence]:
 
 def evidence_table(family: Family) -> Table:
     """A row for each of the study's comparisons that we have evidence on. A first look has none."""
-    rows, n_tests = [], 0
+    rows = []
     for evidence in our_evidence():
         for comparison in filter(evidence.is_tested_by, family.pretraining):
             yours = comparison.difference
@@ -74,10 +72,9 @@ def evidence_table(family: Family) -> Table:
                         "runs": comparison.variant.ids,
                     }
                 )
-                n_tests += sum(point.is_long for point in evidence.points)
     columns = [text("difference"), number("your runs", "yours"), number("all our long tests", "ours")]
     title = "Your runs beside ours: loss in nats [95 %]; below zero is better"
-    return Table.of("evidence", title, [*columns, text("our verdict", "verdict")], rows, [NOTE.format(tests=n_tests)])
+    return Table.of("evidence", title, [*columns, text("our verdict", "verdict")], rows, [NOTE])
 
 
 def _cell(mean: float, interval: Interval | None) -> str:

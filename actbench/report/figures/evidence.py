@@ -27,20 +27,24 @@ def plot_evidence(claims: Sequence[Evidence], comparisons: Sequence[Comparison],
             _draw_ours(axes, claim)
             for comparison in filter(claim.is_tested_by, comparisons):
                 _draw_yours(axes, comparison)
-        panels[0].set_ylabel("loss, nats\n← first is better", color=INK, size=SIZE)
+        panels[0].set_ylabel("difference in loss\n(below 0 is a gain)", color=INK, size=SIZE)
         panels[1].set_xlabel("steps of training", color=INK, size=SIZE)
         keys = [
-            Line2D(
-                [], [], marker="o", linestyle="", color=OURS, markerfacecolor="none", markersize=6, label="short test"
-            ),
-            Line2D([], [], marker="o", linestyle="", color=OURS, markersize=6, label="long test"),
+            _key("short test", "o", fill="none"),
+            _key("off the scale", "v", fill="none"),
+            _key("long test", "o", fill=OURS),
             Patch(color=OURS, alpha=0.25, linewidth=0, label="all long tests"),
         ]
         if comparisons:
             keys.append(Line2D([], [], marker="*", linestyle="", color=YOURS, markersize=12, label="yours"))
         spacing = {"handletextpad": 0.3, "columnspacing": 1.0, "handlelength": 1.2}
-        figure.legend(handles=keys, loc="outside lower center", ncols=4, fontsize=SIZE, labelcolor=INK, **spacing)
+        columns = 3 if comparisons else 4  # five keys do not fit one row
+        figure.legend(handles=keys, loc="outside lower center", ncols=columns, fontsize=SIZE, labelcolor=INK, **spacing)
     save(figure, path)
+
+
+def _key(label: str, marker: str, fill: str) -> Line2D:
+    return Line2D([], [], marker=marker, linestyle="", color=OURS, markerfacecolor=fill, markersize=6, label=label)
 
 
 def _draw_ours(axes: Axes, claim: Evidence) -> None:
