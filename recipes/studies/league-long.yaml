@@ -1,10 +1,10 @@
-# Every built-in activation, as written and at GELU's scale, for 15 tokens a parameter: about 550 runs.
+# GELU and 31 other built-in activations, as written and at GELU's scale, for 15 tokens a parameter: about 550 runs.
 #   actbench study run league-long --jobs 2 --set 'corpus={source: files, files: [books]}'
 # --only NAME trains one function and GELU. docs/results.md says how to get the books; without --set the text is the built-in one.
 name: league-long
 title: Which activation should I use, once scale and learning rate are accounted for?
 about: >-
-  A small decoder is trained with each built-in activation, as it is written and at GELU's scale. Each has its own best learning
+  A small decoder is trained with GELU and 31 other activations, each as it is written and at GELU's scale. Each has its own best learning
   rate, which a separate seed chooses, and six paired seeds.
 baseline: gelu
 

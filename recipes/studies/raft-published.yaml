@@ -1,6 +1,6 @@
 # RAFT's question on the BERT that it is about. Nothing is pre-trained, but the 270 fine-tunings take days on a CPU:
 #   actbench study run recipes/studies/raft-published.yaml --jobs 4 --data glue=GLUE
-# Without --data GLUE is downloaded.
+# Without --data GLUE is downloaded. We ran about half of them, and have no pair on MRPC or RTE.
 name: raft-published
 title: Does a learnable activation help bert-base-uncased with 100 examples?
 about: >-

@@ -1,6 +1,7 @@
 # GLUE with all training examples, as RAFT fine-tunes (Fang et al. 2023, arXiv 2208.14111).
 # Data: GLUE's TSV files, --data glue=DIR; without it, they are downloaded.
 # The vocab.txt of bert-large-uncased must be in the working folder.
+# We have never run this study at its full size, and have no results of it.
 name: raft-glue-full
 title: RAFT on GLUE with all examples
 about: >-

@@ -2,6 +2,7 @@
 # Data: GLUE's TSV files, --data glue=DIR; without it, they are downloaded.
 # Rates, epochs and patience are those of the released scripts in scripts/finetune/bitfit. Each script is set up for one task, so where
 # they differ the selection set chooses among their rates. `epochs` is a grid of one, so that modes of 20 and 30 epochs are compared.
+# We have never run this study at its full size, and have no results of it.
 name: raft-parameter-efficient
 title: Tuning little of RAFT on GLUE with 100 examples
 about: >-

@@ -1,6 +1,7 @@
 # SQuAD 1.1 with 100, 300 and all questions, as RAFT fine-tunes (Fang et al. 2023, arXiv 2208.14111).
 # Data: train-v1.1.json and dev-v1.1.json, --data squad=DIR; without it, they are downloaded.
 # The vocab.txt of bert-large-uncased must be in the working folder.
+# We have never run this study at its full size, and have no results of it.
 name: raft-squad-paper
 title: RAFT on SQuAD
 about: >-

@@ -1,6 +1,7 @@
 # Tested without training, as RAFT does: SNLI after MNLI, TriviaQA after SQuAD (Fang et al. 2023, arXiv 2208.14111).
 # Data: GLUE's and SQuAD's files, --data glue=DIR --data squad=DIR (or they are downloaded); SNLI's test set and TriviaQA's verified
 # web development set in SQuAD's format, --data snli=FILE --data triviaqa=FILE.
+# We have never run this study at its full size, and have no results of it.
 name: raft-transfer
 title: RAFT on tasks it was not trained on
 about: >-
