@@ -4,7 +4,7 @@ from functools import cache
 
 import pandas as pd
 from matplotlib.figure import Figure
-from study_tables import RESULTS, by_seed, tested_alone
+from study_tables import RESULTS, by_seed, read_rows, tested_alone
 
 from actbench.report.figures.drawing import MUTED, save, style
 from actbench.report.numbers import count
@@ -64,7 +64,7 @@ def tables() -> dict[str, str]:
 @cache
 def published() -> pd.DataFrame:
     """A row for each published difference."""
-    return pd.read_csv(RESULTS / "published-long.csv")
+    return read_rows("published-long")
 
 
 def _by_source() -> str:

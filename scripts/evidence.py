@@ -72,9 +72,13 @@ class Test:
 
     @property
     def is_long(self) -> bool:
+        return self.trains_at_least(LONG_TOKENS, LONG_STEPS)
+
+    def trains_at_least(self, tokens_a_parameter: float, steps: int) -> bool:
+        """False where the set-up is not known."""
         if self.setup is None:
             return False
-        return self.setup.tokens_a_parameter >= LONG_TOKENS and self.setup.steps >= LONG_STEPS
+        return self.setup.tokens_a_parameter >= tokens_a_parameter and self.setup.steps >= steps
 
 
 @cache

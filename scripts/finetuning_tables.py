@@ -1,7 +1,7 @@
 """The tables of scores on tasks in the manual, from the fine-tunings in results/."""
 
 import pandas as pd
-from study_tables import RESULTS
+from study_tables import RESULTS, read_rows
 
 from actbench.analysis.statistics import paired_difference
 from actbench.report.numbers import fixed, mean_and_sd, mean_sd
@@ -17,7 +17,7 @@ def tables() -> dict[str, str]:
 
 def _sts_b() -> str:
     """The README's BERT with and without pre-training: the mean, and the range of the pre-training seeds' means."""
-    runs = pd.read_csv(RESULTS / "bert-pairs-follow-ups.csv")
+    runs = read_rows("bert-pairs-follow-ups")
     text = "| 100 examples | all examples |\n|---|---:|---:|\n"
     for model, title in (("bert-pairs", "`nano/bert-pairs`"), ("bert-untrained", "the same without pre-training")):
         of_model = runs[runs["model"] == model]
@@ -31,7 +31,7 @@ def _sts_b() -> str:
 
 def _runs(table: str, model: str) -> pd.DataFrame:
     """A model's fine-tunings. The rate of a function that does not learn is 0."""
-    return pd.read_csv(RESULTS / f"{table}-runs.csv").query("model == @model").fillna({"activation_lr": 0})
+    return read_rows(f"{table}-runs").query("model == @model").fillna({"activation_lr": 0})
 
 
 def _scores(runs: pd.DataFrame) -> pd.DataFrame:

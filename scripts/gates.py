@@ -2,7 +2,7 @@
 
 import pandas as pd
 from league_tables import matched
-from study_tables import RESULTS, at_most, by_seed, markdown, stated, tested_together, verdict
+from study_tables import RESULTS, at_most, by_seed, markdown, read_rows, stated, tested_together, verdict
 
 from actbench.analysis.statistics import Difference
 from actbench.report.numbers import difference_cell
@@ -28,7 +28,7 @@ TITLES = {
 def tables() -> dict[str, str]:
     """Each table without its first heading, by that heading."""
     losses = by_seed("gates", "gpt-lasting")
-    measured = pd.read_csv(RESULTS / "gates-follow-ups.csv").groupby("activation").mean(numeric_only=True)
+    measured = read_rows("gates-follow-ups").groupby("activation").mean(numeric_only=True)
     steps = pd.read_csv(RESULTS / "gates-steps.csv", index_col="activation")
     others = [name for name in TITLES if name != BASELINE]
     # A bound that acted in a single step would have changed the run, so these functions were SwiGLU throughout.

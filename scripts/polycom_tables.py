@@ -3,7 +3,7 @@
 from functools import cache
 
 import pandas as pd
-from study_tables import RESULTS, markdown, results_of
+from study_tables import markdown, read_rows, results_of
 
 from actbench.analysis.controls import ControlTest
 from actbench.analysis.quantities import Quantity
@@ -26,7 +26,7 @@ def tables() -> dict[str, str]:
 
 @cache
 def _follow_ups() -> pd.DataFrame:
-    return pd.read_csv(RESULTS / "polycom-verdicts-follow-ups.csv")
+    return read_rows("polycom-verdicts-follow-ups")
 
 
 def _title(task: str) -> str:
@@ -52,7 +52,7 @@ def _by_task(model: str, quantity: Quantity) -> str:
 
 
 def _items() -> str:
-    bigrams = pd.read_csv(RESULTS / "zero-shot-baselines.csv").query("baseline == 'bigrams and context'")
+    bigrams = read_rows("zero-shot-baselines").query("baseline == 'bigrams and context'")
     tasks = _follow_ups().drop_duplicates("task").set_index("task")
     lines = []
     for baseline in bigrams.sort_values("task").to_dict("records"):

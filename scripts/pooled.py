@@ -252,8 +252,7 @@ def _by_rule() -> str:
     for words, (tokens, steps) in RULES.items():
         cells = []
         for claim in IN_FIGURE.values():
-            setups = [(test, _setup(test)) for test in claim.tests]
-            tests = [test for test, setup in setups if setup.tokens_a_parameter >= tokens and setup.steps >= steps]
+            tests = [test for test in claim.tests if test.trains_at_least(tokens, steps)]
             cells.append(claim.cell(pool(tests)))
         lines.append([words, *cells])
     headings = [title.replace("\n", " ") for title in IN_FIGURE]

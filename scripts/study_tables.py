@@ -25,7 +25,12 @@ def tables() -> dict[str, str]:
 
 
 def read_rows(name: str) -> pd.DataFrame:
-    """The rows of NAME.csv."""
+    """The rows of NAME.csv, as a copy that the caller may change."""
+    return _parsed(name).copy()
+
+
+@cache
+def _parsed(name: str) -> pd.DataFrame:
     return pd.read_csv(RESULTS / f"{name}.csv", dtype={"train_size": str})
 
 
