@@ -2,7 +2,10 @@
 built in:
   apl: [hinges, sharing, width]
   bilinear: []
+  bitnet_glu: [eps, width]
+  bounded_swiglu: [limit, after_silu]
   clamped_swiglu: [alpha, limit]
+  drelu: []
   elu: [alpha]
   geglu: [approximate]
   gelu: [approximate]
@@ -10,6 +13,7 @@ built in:
   leaky_relu: [slope]
   leaky_relu2: [slope]
   mish: []
+  motif_glu: [scale, eps, width]
   poly_norm: [order, norm, eps, width]
   poly_norm_glu: [order, norm, eps, width]
   poly_prelu: [order, sharing, width]
@@ -39,15 +43,18 @@ built in:
     rebased-paper, rebased, reproduce, transfer-lasting, transfer-longer, transfer-quiet, transfer, nano/bert-pairs-long,
     nano/bert-pairs, bert-pairs, lasting-rate, raft-decay, raft-length, raft-tasks, femto/bert-findings, femto/gpt-findings,
     nano/gpt-copying, polycom/moe-paper-fsdp, findings, polycom-verdicts, polycom-zero-shot, raft-draws, raft-glue, raft-narrow,
-    raft-paper]
+    raft-paper, polycom/dense-tuned-muon, polycom/dense-tuned, gates, polynorm-rates, polynorm-settings, polynorm-tuned]
   sigmoid: []
   silu: []
+  situ_glu: [gate_cap, value_cap]
   softplus: [beta]
   splash: [hinges, sharing, width]
   srelu: [sharing, width]
+  sssglu: []
   swiglu: []
   swish_beta: [sharing, width]
   tanh: []
+  topk_geglu: [sparsity]
   xielu: [sharing, width]
 keys:
   FinetuneSettings: [train_size, tune, protocol, keep_weights, epochs, batch_size, accumulate, length, lr, activation_lr,
@@ -86,7 +93,7 @@ keys:
     activation_clip_apart, weight_decay, activation_weight_decay, warmup_fraction, clip_norm, eps, eps_before_bias_correction,
     patience, precision, compile, logger, checkpoint_activations, max_query_length, doc_stride, n_best_size, max_answer_length]
   Study: [name, title, about, note, claim, claims, baseline, comparisons, margin, exchange_rate, approximation, experiments,
-    baselines, controls, record]
+    baselines, controls, record, first_looks, beside_evidence]
   Study.approximation: [targets, activations, sizes, seeds]
   Study.claim: [text, activation, against, model, task, direction, margin, measure, train_size, about, paper]
   Study.claims: [text, activation, against, model, task, direction, margin, measure, train_size, about, paper]
@@ -163,9 +170,9 @@ options:
   actbench runs test: [--where, --baseline, --difference, --grid, --power, --margin, --runs, --json]
   actbench runs trust: [--runs, --json]
   actbench study: []
-  actbench study plan: [--jobs, --runs, --json, --set, --data, --only, --add]
+  actbench study plan: [--jobs, --runs, --json, --set, --data, --only, --add, --seeds]
   actbench study report: [--runs, --json, --set, --data, --add]
-  actbench study run: [--launcher, --jobs, --launcher-set, --retry, --runs, --json, --set, --data, --only, --add]
+  actbench study run: [--launcher, --jobs, --launcher-set, --retry, --runs, --json, --set, --data, --only, --add, --seeds]
   actbench study status: [--watch, --runs, --json, --set, --data, --only, --add]
   actbench try: [--against, --quick, --minutes, --steps, --seeds, --sizes, --thorough, --ladder, --rungs, --block, --margin,
     --optimizer, --recipe, -r, --set, --jobs, --launcher, --launcher-set, --markdown, --runs, --json]
@@ -212,13 +219,13 @@ parameters:
   actbench.study:LoadedStudy: [study, jobs, warnings, added]
   actbench.study:Outcome: [report, finished, failed, verdicts]
   actbench.study:Study: [name, title, about, note, claim, claims, baseline, comparisons, margin, exchange_rate, approximation,
-    experiments, baselines, controls, record]
+    experiments, baselines, controls, record, first_looks, beside_evidence]
   actbench.study:TaskEnded: [task, done, total, summary, has_failed, seconds_left, follow_ups_left]
   actbench.study:load_study: [path, changes]
   actbench.study:open_study: [path, runs, say, changes]
   actbench.study:plan_graph: [loaded, runs, say]
   actbench.study:report_study: [graph, say]
-  actbench.study:run_study: [graph, launcher, say, retry, only, on_progress, on_verdicts]
+  actbench.study:run_study: [graph, launcher, say, retry, only, on_progress, on_verdicts, seeds]
   actbench.training.loop:TrainingModule: [model, recipe, loss, world]
   actbench.training.plan:plan: [recipe, runs, say, shares_code]
   actbench.training.pretrain:pretrain: [planned, resume, say]
