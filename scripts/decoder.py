@@ -61,7 +61,6 @@ def tables() -> dict[str, str]:
     return {"published by": _by_source(), "mean error in nats": _by_length()}
 
 
-@cache
 def published() -> pd.DataFrame:
     """A row for each published difference."""
     return read_rows("published-long")

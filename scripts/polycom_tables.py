@@ -1,7 +1,5 @@
 """The tables of scores on PolyCom's page, laid out by the report's own code from the rows of polycom-verdicts."""
 
-from functools import cache
-
 import pandas as pd
 from study_tables import markdown, read_rows, results_of
 
@@ -24,7 +22,6 @@ def tables() -> dict[str, str]:
     }
 
 
-@cache
 def _follow_ups() -> pd.DataFrame:
     return read_rows("polycom-verdicts-follow-ups")
 
