@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from actbench.cli.output import readable
 from actbench.errors import BadInput, Problem, nearest
 from support import fake_runs
 
@@ -20,6 +21,10 @@ def test_a_hint_names_the_nearest_word():
         ("x" * 1_000_000, ["x" * 1_000_001] * 1000, ""),
     ):
         assert nearest(word, known) == hint
+
+
+def test_seconds_are_shown_to_a_tenth_unless_they_are_less():
+    assert [readable("seconds", value) for value in (1234.567, 0.126, 0.044)] == ["1,234.6", "0.1", "0.0440"]
 
 
 def test_a_message_repeats_no_long_text():

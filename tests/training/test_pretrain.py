@@ -2,7 +2,6 @@
 
 import json
 import math
-import re
 import signal
 from types import SimpleNamespace
 
@@ -11,6 +10,7 @@ import pytest
 import torch
 from safetensors.torch import save_file
 
+from actbench.cli.output import readable
 from actbench.data.tokens.packing import TokenData
 from actbench.store import Run, RunWriter
 from actbench.store.atomic import replacing, write_json
@@ -63,7 +63,8 @@ def test_a_finished_run_is_verified_and_not_trained_again(actbench, tiny_recipe,
     again = actbench("pretrain", "-r", recipe, "--json", check=0)
     assert json.loads(again.stdout) == first and "finished" in again.stderr
     assert stamps == {path: path.stat().st_mtime_ns for path in stamps}
-    assert re.search(r"^seconds +\d+\.\d$", actbench("pretrain", "-r", recipe, check=0).stdout, re.MULTILINE)
+    shown = [line.split() for line in actbench("pretrain", "-r", recipe, check=0).stdout.splitlines()]
+    assert ["seconds", readable("seconds", Run(folder).summary["seconds"])] in shown
     actbench("recipe", "check", folder / "recipe.yaml", check=0)
     actbench("runs", "show", folder.name, "--verify", check=0)
     weights = folder / "model.safetensors"
