@@ -4,7 +4,7 @@ The files, in the order in which they come into play:
 
     loading.py       finds the object in its file, which execution.py runs under the guard of isolation.py
     adapter.py       wraps it as an activation; blocks/ adds what a whole feed-forward block needs
-    construction.py  calls its constructor
+    construction.py  calls its constructor, which cpu_only.py keeps off the GPU
     faults.py        tests it quickly, for every recipe
     check.py         tests it for `activations check` and `try`, on the inputs of check_subject.py
     sources.py       lists the files that a run keeps, and names the run by source_hash.py

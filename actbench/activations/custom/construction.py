@@ -32,7 +32,12 @@ def construct_custom(
 def construct_as_written(
     cls: Any, options: Mapping[str, Any], width: int | None, model: Surroundings | None = None
 ) -> tuple[Activation, set[str]]:
-    """Builds the activation in the dtypes that its code names. Also returns the torch settings that it changed."""
+    """Builds the activation in the dtypes that its code names. Also returns the torch settings that it changed.
+
+    It is built on the CPU, even if its constructor asks for a GPU.
+    """
+    from actbench.activations.custom.cpu_only import CpuOnly  # it imports torch, which `--help` does not
+
     variant = cls.for_options(options) if is_plain(cls) else cls
     model = model or Surroundings()
     if not is_block(options):
@@ -43,8 +48,10 @@ def construct_as_written(
         arguments = released_arguments(cls, for_constructor(options), width, model)
     else:
         arguments = sized_arguments(cls, options, width, model)
-    with isolated(working_folder(cls)) as changed_settings, seeded(model.seed):
+    with isolated(working_folder(cls)) as changed_settings, seeded(model.seed), CpuOnly() as cpu_only:
         activation = _initialised_block(variant, arguments) if is_block(options) else variant(**arguments)
+    if cpu_only.was_asked_for_gpu:
+        activation.cpu()  # a module that chooses its kernel by device learns of the move here
     if is_plain(cls) and "forward" in vars(activation):
         _adopt_chosen_forward(activation)
     if DTYPE in changed_settings or file_sets_dtype(cls):

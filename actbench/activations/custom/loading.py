@@ -19,6 +19,10 @@ if TYPE_CHECKING:
 
 NAME_HINT = "an activation in a file is named path/to/file.py:its_name"
 IMPORT_HINT = "import the modules of your project at the top of the file"
+DEVICE_HINT = (
+    "actbench moves the activation between devices: create its tensors in the constructor, as parameters or buffers, "
+    "or give them the input's device with .to(x.device)"
+)
 UNTRUSTED_MARKER = ".code-not-allowed"  # in the folder of a run that was imported with code
 
 Stamps = dict[Path, Any]  # for each file, a value that changes when it is edited
@@ -143,6 +147,8 @@ def error_text(error: BaseException, where: str = "") -> str:
         if str(frame.f_globals.get("__name__")).startswith(USER_MODULE):
             where = f"{shown(Path(frame.f_code.co_filename))}:{line}"
     text = f"{type(error).__name__}: {first_line(error)}"
+    if "on the same device" in text:  # torch has no exception class for this
+        text += f" ({DEVICE_HINT})"
     return f"{where}: {text}" if where else text
 
 
