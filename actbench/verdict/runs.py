@@ -42,8 +42,11 @@ class LoggedRun:
     source: str  # its file, or its row
     variant: str = ""
     model: str = ""  # only runs of one model are compared
+    task: str = ""  # the end of `model`, if a table names a task; a model's tasks are corrected together
     seed: str | None = None
     seconds: float | None = None
+    tokens: int | None = None
+    parameters: int | None = None
 
     # Its last validation, and its first.
     value: float = math.nan
