@@ -165,14 +165,14 @@ class HardwareSection(Section):
 
 
 class FinetuningSection(Section):
-    """How a BERT that this recipe has pre-trained is fine-tuned."""
+    """How a model that this recipe has pre-trained is fine-tuned."""
 
     lr: PositiveFloat | None = None
     """its learning rate, unless a fine-tuning gives one; null: RAFT's, which is too low for a small model"""
     length: Positive | None = None
     """the most tokens of an example, where that is more than `batch.length`; needs rotary positions"""
     center_scores: bool = False
-    """the head for a score, such as STS-B's, starts at the mean of the training scores instead of at zero"""
+    """a BERT's head for a score, such as STS-B's, starts at the mean of the training scores instead of at zero"""
 
 
 class StartSection(Section):
@@ -184,6 +184,8 @@ class StartSection(Section):
     """the sha256 of its weights"""
     positions: Positive | None = None
     """its context length, which the model keeps although `batch.length` is shorter"""
+    skipped_sequences: Positive | None = None
+    """the sequences that it has read in this run's order of batches; training continues after them"""
 
 
 class LoggingSection(Section):
@@ -233,7 +235,7 @@ class Recipe(Section):
     logging: LoggingSection = LoggingSection()
     """what is logged, and where"""
     finetuning: FinetuningSection = FinetuningSection()
-    """[for a BERT's later fine-tunings](#a-bert-that-compares-two-texts)"""
+    """[for the model's later fine-tunings](#a-bert-that-compares-two-texts)"""
     start: StartSection | None = None
     """written by `--from`: the folder (`run`), hash (`weights`) and `positions` of the run to start from"""
 
@@ -267,11 +269,11 @@ class Recipe(Section):
             raise ValueError("batch.separate_documents needs a GPT: no token separates a BERT's documents")
         if self.batch.echo and self.batch.separate_documents:
             raise ValueError("batch.echo copies across documents, which batch.separate_documents hides: switch one off")
-        if self.finetuning != FinetuningSection() and self.model.family != "bert":
-            raise ValueError("finetuning needs a BERT: a decoder is not fine-tuned")
+        if self.finetuning.center_scores and self.model.family != "bert":
+            raise ValueError("finetuning.center_scores needs a BERT: a GPT's classifier has no bias")
         if self.finetuning_length > self.context_length and not self.model.rotary:
             learned = f"only {self.context_length} are learned"
-            raise ValueError(f"finetuning.length needs model.positions rotary: {learned} (null unsets the key)")
+            raise ValueError(f"finetuning.length needs rotary positions: {learned} (null unsets the key)")
         return self
 
     @model_validator(mode="after")

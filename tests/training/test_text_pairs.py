@@ -116,7 +116,7 @@ def test_the_echo_trains_the_second_segment_and_resumes_to_the_same_bits(tiny_re
 @pytest.mark.parametrize(
     ("recipe", "changes", "message"),
     [
-        ("nano/gpt", ["finetuning.lr=1e-3"], "finetuning needs a BERT"),
+        ("nano/gpt", ["finetuning.center_scores=true"], "center_scores needs a BERT"),
         ("nano/bert", ["finetuning.length=65", "model.positions=learned"], "finetuning.length needs"),
         ("nano/bert", ["model.attention_start=local_and_matching", "model.n_heads=1"], "needs two heads"),
         ("nano/bert", ["model.attention_start=local_and_matching", "model.positions=learned"], "positions: rotary"),
