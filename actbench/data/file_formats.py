@@ -1,40 +1,59 @@
 """Reads the rows of JSON, CSV, TSV, Parquet and Arrow files, also compressed ones."""
 
+import io
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from typing import Any, TypeVar
 
-from actbench.data.delimited import Fields, read_fields
+from actbench.data.delimited import MAX_ROW, Fields, read_fields, read_lines, too_long
 from actbench.errors import BadInput, Problem, bad_file
-from actbench.files import COMPRESSED, MAX_ROW, open_bytes, open_text, parse_json, too_long, unreadable
+from actbench.files import COMPRESSED, open_text, parse_json, reject_lfs_pointer, unreadable
 
 TEXT = (".txt", ".tokens", ".raw")  # the last two are how WikiText names its plain text
 JSON = (".jsonl", ".ndjson", ".json")  # C4's and Dolma's JSON lines end in .json.gz
 COLUMNS = (".parquet", ".arrow")
 EXTENSIONS = (*TEXT, *JSON, ".csv", ".tsv", *COLUMNS)
-LONG_SUFFIXES = (".gzip", ".zstd")  # such files are decompressed for their first bytes
+LONG_SUFFIXES = (".gzip", ".zstd")  # other names of .gz and .zst
 
 T = TypeVar("T")
 
 
 class Row(dict[str, Any]):
-    """A row's values by column. `where` is its location in the file; `fault` reports a wrong number of columns."""
+    """A row's values by column. `where` is its location in the file; `fault` reports a wrong number of columns.
+
+    `repeated` has the second value of each name that heads two columns which disagree. Indexing such a name raises
+    BadInput.
+    """
 
     def __init__(self, names: Sequence[str], values: Sequence[Any], where: str):
         super().__init__()
-        if len(values) <= len(names):  # with too many, it is unknown which value is whose
-            self.update(zip(names, values, strict=False))
         self.where = where
         self.fault = "" if len(values) == len(names) else f"{len(values)} columns instead of {len(names)}"
+        self.repeated: dict[str, Any] = {}
+        if len(values) > len(names):  # it is unknown which value is whose
+            return
+        for name, value in zip(names, values, strict=False):
+            if self.get(name, "") == "":
+                self[name] = value
+            elif value not in ("", self.get(name)):
+                self.repeated[name] = value
+
+    def __getitem__(self, name: str) -> Any:
+        if name in self.repeated:
+            raise two_columns(name, self.where)
+        return super().__getitem__(name)
+
+
+def two_columns(name: str, where: str) -> BadInput:
+    """The error for a column that is needed, if another one with the same name has a different value."""
+    return BadInput(Problem(f"two columns mean {name}, and they disagree", where, hint="rename or delete one of them"))
 
 
 def kind_of(path: Path) -> str:
-    """Returns the file's extension if it is known, such as ".txt.gz", or else one inferred from its content.
-
-    Raises BadInput for a file that cannot be read.
-    """
+    """Returns the file's extension, such as ".jsonl.gz", or ".txt" for an unknown one. Raises BadInput for a pipe."""
     with suppress(OSError):  # which is reported when the file is opened
         if path.is_fifo():
             raise BadInput(Problem("is a pipe, which can be read only once", str(path), hint="save it as a file"))
@@ -43,11 +62,7 @@ def kind_of(path: Path) -> str:
     for extension in EXTENSIONS:
         if name.endswith(extension + compression):
             return extension + compression
-    with open_bytes(path) as file:
-        for magic, kind in ((b"PAR1", ".parquet"), (b"ARROW1\0\0", ".arrow")):
-            if file.peek(len(magic)).startswith(magic):
-                return kind
-    return ".jsonl" if begins_as_json(path) else ".txt"
+    return ".arrow" if name.endswith(".feather") else ".txt"
 
 
 def begins_as_json(path: Path) -> bool:
@@ -66,20 +81,21 @@ def _begins_with(path: Path, pattern: str) -> bool:
 
 
 def read_rows(
-    path: Path, *, only: str | None = None, names: Sequence[str] = (), doubled: bool = False
+    path: Path, *, only: str | None = None, names: Sequence[str] = (), doubled: bool = False, titled: bool = False
 ) -> Iterator[Row]:
     """Yields a file's rows. A file of unknown kind is read as TSV.
 
     `only` is the one column that the caller uses. `names` are the columns of a table without a header; other names are
-    in lower case. `doubled` is for a published file whose quotes are doubled already. Raises BadInput for a file that
-    cannot be read, naming the line.
+    in lower case. `doubled` is for a published file whose quotes are doubled already. With `titled`, a table has
+    several columns, so a line with a single cell above its header is a title. Raises BadInput for a file that cannot
+    be read, naming the line.
     """
     kind = kind_of(path)
     if kind.startswith(JSON):
-        return _json_rows(path, only)
+        return json_rows(path, only)
     if kind.startswith(COLUMNS):  # a .parquet.gz is compressed inside
         return _arrow_rows(path, only)
-    rows = read_fields(path, is_csv=kind.startswith(".csv"), doubled=doubled)
+    rows = read_fields(path, is_csv=kind.startswith(".csv"), doubled=doubled, titled=titled)
     return _table_rows(path, rows, names)
 
 
@@ -139,36 +155,43 @@ def text_of(values: Mapping[str, Any], name: str) -> str:
     return str(value)
 
 
-def _json_rows(path: Path, only: str | None) -> Iterator[Row]:
+def json_rows(path: Path, only: str | None) -> Iterator[Row]:
     """Yields the objects of a JSON Lines file or a JSON array, or a single multi-line object.
 
     A file that is one array of strings has the single column `only`.
     """
     is_first = True
-    with open_text(path) as file:
-        for number, line in enumerate(file, start=1):
-            text = line.removeprefix("\ufeff").strip()  # files joined by `cat` keep their byte-order marks
-            if not text:
-                continue
-            if is_first and _goes_on(text):  # the file is one value over several lines
-                text = f"{text}\n{file.read(MAX_ROW)}".rstrip()
-                if file.read(1):
-                    raise too_long("the JSON value", f"{path}:{number}")
-            value = parse_json(text, path, number)
-            where = f"{path}:{number}"
-            if is_first and only and _is_list_of_texts(value):
-                value = [{only: item} for item in value]
-            if is_first and isinstance(value, dict) and value and all(map(_is_column, value.values())):
-                hint = 'in pandas, save it with to_json(..., orient="records")'
-                raise BadInput(Problem("holds columns, not an object for each row", where, hint=hint))
-            is_first = False
-            if isinstance(value, list) and value:
-                for index, item in enumerate(value, start=1):
-                    yield _json_row(item, f"{path}: item {index}")
-            else:
-                yield _json_row(value, where)
+    lines = read_lines(path)
+    for number, line in enumerate(lines, start=1):
+        text = line.strip()
+        if not text:
+            continue
+        where = f"{path}:{number}"
+        if is_first and _goes_on(text):  # the file is one value over several lines
+            text = _joined(line, lines, where)
+        value = parse_json(text, path, number)
+        if is_first and only and _is_list_of_texts(value):
+            value = [{only: item} for item in value]
+        if is_first and isinstance(value, dict) and value and all(map(_is_column, value.values())):
+            hint = 'in pandas, save it with to_json(..., orient="records")'
+            raise BadInput(Problem("holds columns, not an object for each row", where, hint=hint))
+        is_first = False
+        if isinstance(value, list) and value:
+            for index, item in enumerate(value, start=1):
+                yield _json_row(item, f"{path}: item {index}")
+        else:
+            yield _json_row(value, where)
     if is_first:
         raise BadInput(Problem("the file is empty", str(path)))
+
+
+def _joined(first_line: str, lines: Iterable[str], where: str) -> str:
+    text = io.StringIO()
+    for line in chain([first_line], lines):
+        text.write(line)
+        if text.tell() > MAX_ROW:
+            raise too_long("the JSON value", where)
+    return text.getvalue().rstrip()
 
 
 def _json_row(value: Any, where: str) -> Row:
@@ -196,8 +219,8 @@ def _arrow_rows(path: Path, only: str | None) -> Iterator[Row]:
 
     number = 0
     try:
-        with open_bytes(path):  # names a file of another kind
-            pass
+        with path.open("rb") as file:
+            reject_lfs_pointer(file.read(100), path)
         for batch in _batches(path, only):
             columns = [column.to_pylist() for column in batch.columns]
             for values in zip(*columns, strict=True):
@@ -229,11 +252,15 @@ def _batches(path: Path, only: str | None) -> Iterator[Any]:
 def _table_rows(path: Path, rows: Iterable[Fields], names: Sequence[str]) -> Iterator[Row]:
     """Names the fields of a CSV or TSV file by its header or, if it has none, by `names`."""
     header: list[str] = []
+    headings: set[str] = set()  # as they are written
     for number, values in rows:
-        if not header:
+        is_first = not header
+        is_repeated = len(headings) > 1 and set(values) == headings  # as in tables that were joined with `cat`
+        if is_first or is_repeated:
             header = [name.strip().lower() for name in values]
             is_header = not names or names[-1] in header
             if is_header:
+                headings = set(values)
                 continue
             n_unnamed = len(values) - len(names)  # a first column of numbers is pandas' index
             header = [""] * n_unnamed + list(names)

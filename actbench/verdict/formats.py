@@ -2,18 +2,28 @@
 
 import re
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from pathlib import Path
 
-from actbench.data.file_formats import read_rows
+from actbench.data.file_formats import read_rows, two_columns
 from actbench.errors import BadInput, Problem
 from actbench.files import open_bytes, open_text
-from actbench.verdict.names import SPLITS, STEPS, canonical, first_of, in_split, is_aggregate_row, under
+from actbench.verdict.names import (
+    SPLITS,
+    STEPS,
+    canonical,
+    first_of,
+    in_split,
+    is_aggregate_row,
+    is_held_out,
+    under,
+    words_of,
+)
 from actbench.verdict.runs import Entry, parse_count, parse_number
 from actbench.verdict.text import MAX_LINE, NUMBER, text_entries
 
 SPLIT_KEYS = ("split", "mode", "phase", "stage", "event", "type")  # whose value may be "val"
 MAX_WAITING = 100  # entries of JSON that are held until their object ends
+AMBIGUOUS = re.compile(r"[-\N{MINUS SIGN}]?[1-9]\d{0,2}[.,]\d{3}")  # 1,012 is 1012 in English and 1.012 in German
 
 _JSON_TOKEN = re.compile(
     rf'"(?P<name>[^"]+)"\s*:\s*"?(?P<number>{NUMBER})"?\s*(?=[,}}])'
@@ -39,12 +49,23 @@ def format_of(path: Path) -> str:
     return "events" if ".tfevents" in suffixes else "text"
 
 
-def read_cells(path: Path) -> Iterator[tuple[str, dict[str, str]]]:
-    """Yields the place and the cells of each of a table's rows. Raises BadInput for one that has too many or few."""
-    for row in read_rows(path):
+def read_cells(path: Path) -> Iterator[tuple[str, list[tuple[str, str]]]]:
+    """Yields the place of each of a table's rows, and its cells with their headings, which may repeat.
+
+    Raises BadInput for a row with too many or too few cells.
+    """
+    for row in read_rows(path, titled=True):
         if row.fault:
-            raise BadInput(Problem(row.fault, row.where, hint="the first line must name every row's columns"))
-        yield row.where, {name: "" if value is None else str(value).strip() for name, value in row.items()}
+            raise BadInput(Problem(row.fault, row.where, hint="the header must name every row's columns"))
+        cells = [*row.items(), *row.repeated.items()]
+        yield row.where, [(heading, "" if value is None else str(value).strip()) for heading, value in cells]
+
+
+def ambiguous_number(cell: str, where: str) -> BadInput:
+    """The error for a cell such as 1,012 whose column does not show what the separator means."""
+    whole, decimal = re.sub("[.,]", "", cell), cell.replace(",", ".")
+    hint = f"write {whole} without a separator, or {decimal}0 with a fourth decimal"
+    return BadInput(Problem(f"the separator in '{cell}' may mark thousands or decimals", where, hint=hint))
 
 
 def _entry(numbers: dict[str, float], where: object, marks: Iterable[str]) -> Entry:
@@ -61,17 +82,25 @@ def _entry(numbers: dict[str, float], where: object, marks: Iterable[str]) -> En
 def _table_entries(path: Path) -> Iterator[Entry]:
     """Lightning's metrics.csv has a row for each step, whose cells are empty for what was not measured."""
     for where, row in read_cells(path):
-        cells = {canonical(heading): cell for heading, cell in row.items()}
+        cells = {canonical(heading): cell for heading, cell in row}
         if is_aggregate_row(cells.get("seed", ""), ""):
             continue
         numbers: dict[str, float] = {}
-        for heading, cell in row.items():
+        for heading, cell in row:
             name = canonical(heading)
             parse = parse_count if name in STEPS else parse_number
-            with suppress(BadInput):  # a column of text, or the header again after resuming
-                if (number := parse(cell, where)) is not None:
-                    numbers[name] = number
-        yield _entry(numbers, where, [row.get(key, "") for key in SPLIT_KEYS])
+            try:
+                number = parse(cell, where)
+            except BadInput:  # a column of text
+                continue
+            if number is None:
+                continue
+            if is_held_out(name) and name in numbers and numbers[name] != number:
+                raise two_columns(name, where)
+            if "," in cell and AMBIGUOUS.fullmatch(cell) and words_of(name) & {"ppl", "perplexity"}:
+                raise ambiguous_number(cell, where)
+            numbers[name] = number
+        yield _entry(numbers, where, [cells.get(key, "") for key in SPLIT_KEYS])
 
 
 def _json_entries(path: Path) -> Iterator[Entry]:

@@ -2,18 +2,19 @@
 
 import math
 import re
+import unicodedata
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
-from statistics import mode
 
-from actbench.activations.spelling import spelt_as
+from actbench.activations.spelling import folded, spelt_as
 from actbench.analysis.cohorts import grouped
+from actbench.data.file_formats import two_columns
 from actbench.errors import BadInput, Problem, nearest
-from actbench.verdict.formats import SPLIT_KEYS, format_of, read_cells
+from actbench.verdict.formats import AMBIGUOUS, SPLIT_KEYS, ambiguous_number, format_of, read_cells
 from actbench.verdict.names import (
     DEFAULT_METRICS,
     RUN_NUMBER,
@@ -25,10 +26,10 @@ from actbench.verdict.names import (
     first_of,
     is_aggregate_row,
     is_held_out,
-    means,
     name_of,
     no_metric,
     seed_in,
+    words_of,
 )
 from actbench.verdict.runs import SUMS_UP, LoggedRun, parse_count, parse_number
 
@@ -39,7 +40,10 @@ NAMES = ("name", "run", "run_name")
 SEEDS = ("pretraining_seed", "seed", "random_seed")
 EPOCHS = ("epoch", "train_epoch", "trainer_epoch")
 MODELS = ("model", "task")
-SETTINGS = ("lr", "learning_rate", "batch_size", "weight_decay", "optimizer", "n_layer", "n_embd", "depth", "dataset")
+TOKENS = ("tokens", "train_tokens", "total_tokens", "tokens_seen")
+PARAMETERS = ("parameters", "params", "n_params", "num_params", "num_parameters")
+TUNED = ("lr", "learning_rate", "weight_decay")  # each variant may have its own
+SETTINGS = ("batch_size", "optimizer", "n_layer", "n_embd", "depth", "dataset")  # all variants share them
 PRECISIONS = ("precision", "dtype", "bf16", "fp16", "amp")
 DIVERGED = ("diverge", "nan")  # how a state begins
 CRASHED = ("crash", "fail", "error", "oom")
@@ -52,7 +56,8 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
     if path.suffix in (".log", ".out") or format_of(path) == "events":
         hint = "give a folder of logs for each variant, the baseline first, or one table of runs"
         raise BadInput(Problem("there is nothing to compare it with", str(path), hint=hint))
-    rows = {where: _canonical_cells(row, where, metrics) for where, row in read_cells(path)}
+    conflicts: dict[str, str] = {}
+    rows = {where: _canonical_cells(row, where, conflicts) for where, row in read_cells(path)}
     if not rows:
         raise BadInput(Problem("the table has no rows", str(path)))
     columns = list(dict.fromkeys(name for cells in rows.values() for name in cells))
@@ -68,6 +73,10 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
             hint = f"name the column of the variants with --by; {nearest(name, columns)}".rstrip("; ")
             raise BadInput(Problem(f"no column {name}", str(path), hint=hint))
     seed_column = _seed_column(list(rows.values()))
+    for name in (metric, *naming, seed_column, *MODELS):
+        if name in conflicts:
+            raise two_columns(name, conflicts[name])
+    _check_separators({where: cells[metric] for where, cells in rows.items()}, metric)
     runs = [_run(where, cells, metric, naming, seed_column) for where, cells in rows.items()]
     runs = _ends_of_curves(runs, rows, metric) or runs
     # Names that mostly repeat, such as poly_2 and poly_3, are those of variants. Others end in their run's number.
@@ -76,14 +85,40 @@ def read_table(path: Path, metrics: Sequence[str], baseline: str | None, by: str
         for run in runs:
             if not seed_in(rows[run.source][naming[-1]]):
                 run.variant = RUN_NUMBER.sub("", run.variant)
+    _unify_spellings(runs)
     variants = grouped(runs, lambda run: (run.model, run.variant))
     if not by and naming[0] in NAMES and len(variants) == len(runs) > 2:  # as with the names that W&B makes up
         raise BadInput(Problem("every run has another name", str(path), hint="name the variants' column with --by"))
-    for of_variant in variants.values():
-        _doubt_rows(of_variant, [rows[run.source] for run in of_variant], naming)
     for of_model in grouped([run for run in runs if not run.fault], lambda run: run.model).values():
-        _doubt_precision(of_model, [rows[run.source] for run in of_model], metric, naming)
+        _check_settings(of_model, rows, naming)
+        _note_rounding(of_model, rows, metric)
     return metric, runs
+
+
+def _check_separators(cells: Cells, metric: str) -> None:
+    """Raises BadInput for a result such as 1,012, unless its separator is surely a decimal one. Keyed by place."""
+    others = [cell for cell in cells.values() if not AMBIGUOUS.fullmatch(cell)]
+    decimal_marks = set(re.findall(r"[.,](?=\d+$)", "\n".join(others), re.MULTILINE))
+    has_hundreds = any(re.fullmatch(r"\D?\d{3}", cell) for cell in others)
+    if not decimal_marks and not has_hundreds:
+        is_loss = not words_of(metric).isdisjoint({"loss", "bpb"})  # which is never in the thousands
+        decimal_marks = {".", ","} if is_loss else {"."}
+    for where, cell in cells.items():
+        if AMBIGUOUS.fullmatch(cell) and cell[-4] not in decimal_marks:
+            raise ambiguous_number(cell, where)
+
+
+def _unify_spellings(runs: Sequence[LoggedRun]) -> None:
+    """Gives names such as gelu and GELU the spelling that comes first. a_1_2 and a_12 differ, as do a=-1 and a=1."""
+    spellings: dict[tuple[str, ...], str] = {}
+
+    def first_spelling(name: str) -> str:
+        numbers = re.findall(r"(?:\B-)?\d+", unicodedata.normalize("NFKC", name).replace("_", " "))
+        return spellings.setdefault((folded(name), *numbers), name)
+
+    for run in runs:
+        run.variant = first_spelling(run.variant)
+        run.model = first_spelling(run.model)
 
 
 def _nested(names: Sequence[str], cells: Cells) -> list[str]:
@@ -132,43 +167,63 @@ def _are_curves(curves: Sequence[Sequence[LoggedRun]]) -> bool:
     return 2 * max(n_even, n_shared) > max(len(intervals), len(curves))
 
 
-def _doubt_rows(runs: Sequence[LoggedRun], rows: Sequence[Cells], naming: Sequence[str]) -> None:
-    """Names the rows of a variant that may not be independent repetitions of one training."""
-    varied = [name for name in _nested(SETTINGS, rows[0]) if len({cells[name] for cells in rows}) > 1]
-    n_equal = Counter(tuple(cells.values()) for cells in rows)
-    for run, cells in zip(runs, rows, strict=True):
-        if varied:
-            columns = ",".join([*naming, *varied])
-            run.cautions.append(f"is of a variant with several settings (--by {columns} parts them)")
-        elif run.fingerprint is None and n_equal[tuple(cells.values())] > 1:
-            run.cautions.append("is counted, but equals another row")
+def _check_settings(runs: Sequence[LoggedRun], rows: dict[str, Cells], naming: Sequence[str]) -> None:
+    """Raises BadInput if the runs of one model differ in a setting that does not name their variant."""
+    columns = rows[runs[0].source]
+    for name in _nested(SETTINGS, columns):
+        _check_equal(runs, rows, name, naming)
+    for name in _nested(PRECISIONS, columns):
+        is_score = any(re.match(r"0[.,]\d", rows[run.source][name]) for run in runs)  # as in precision and recall
+        if not is_score:
+            _check_equal(runs, rows, name, naming)
+    for of_variant in grouped(runs, lambda run: run.variant).values():
+        for name in _nested(TUNED, columns):
+            _check_equal(of_variant, rows, name, naming)
 
 
-def _doubt_precision(runs: Sequence[LoggedRun], rows: Sequence[Cells], metric: str, naming: Sequence[str]) -> None:
-    """Names the rows that were trained in another precision than most, and those whose result is rounded more."""
-    for name in _nested(PRECISIONS, rows[0]):
-        is_score = any(re.match(r"0[.,]\d", cells[name]) for cells in rows)  # as in precision and recall
-        usual = mode(cells[name] for cells in rows)
-        for run, cells in zip(runs, rows, strict=True):
-            if cells[name] != usual and not is_score and name not in naming:
-                run.cautions.append(f"is of another precision: its {name} is '{cells[name]}', not '{usual}'")
-    decimals = [len(cells[metric].replace(",", ".").partition(".")[2]) for cells in rows]
+def _check_equal(runs: Sequence[LoggedRun], rows: dict[str, Cells], name: str, naming: Sequence[str]) -> None:
+    places: dict[float | str, str] = {}
+    for run in runs:
+        if cell := rows[run.source][name]:
+            places.setdefault(_setting(cell), f"{cell} in {run.source}")
+    if len(places) > 1 and name not in naming:
+        first, second, *_ = places.values()
+        hint = f"remove the other rows, or compare them as variants with --by {','.join([*naming, name])}"
+        raise BadInput(Problem(f"the runs differ in {name}: {first}, but {second}", hint=hint))
+
+
+def _setting(cell: str) -> float | str:
+    """What all spellings of a setting share, such as 3e-4 and 0.0003, or AdamW and adamw."""
+    try:
+        number = float(cell.replace(",", "."))
+    except ValueError:
+        return folded(cell)
+    return number if math.isfinite(number) else folded(cell)
+
+
+def _note_rounding(runs: Sequence[LoggedRun], rows: dict[str, Cells], metric: str) -> None:
+    """Names the rows whose result is rounded more than the others."""
+    decimals = [_count_decimals(rows[run.source][metric]) for run in runs]
     finest = min(max(decimals), ENOUGH_DECIMALS)
     for run, n_decimals in zip(runs, decimals, strict=True):
         if n_decimals < finest - 1 and math.isfinite(run.value):  # one decimal less is mostly a dropped zero
             run.cautions.append(f"has fewer decimals of {metric} than other rows, and may have lost precision")
 
 
-def _canonical_cells(row: Cells, where: str, metrics: Sequence[str]) -> Cells:
-    if any(name.endswith("__min") for name in row):
-        raise BadInput(Problem("this is the export of a chart of W&B", where, hint="export its runs table"))
+def _count_decimals(cell: str) -> int:
+    return len(cell.replace(",", ".").partition(".")[2])
+
+
+def _canonical_cells(row: Sequence[tuple[str, str]], where: str, conflicts: dict[str, str]) -> Cells:
+    """A row's cells by canonical name. `conflicts` gets the first place where two columns of one name disagree."""
     cells: Cells = {}
-    for heading, cell in row.items():
+    for heading, cell in row:
+        if heading.endswith("__min"):
+            raise BadInput(Problem("this is the export of a chart of W&B", where, hint="export its runs table"))
         name = canonical(re.sub(r"^(config|summary)[./]", "", heading))
         earlier = cells.get(name, "")  # under another spelling, as when a script has renamed val/loss to val_loss
-        if earlier and cell and earlier != cell and any(means(name, metric) for metric in metrics):
-            message = f"two columns mean {name}, and have {earlier} and {cell}"
-            raise BadInput(Problem(message, where, hint="rename or delete one of them"))
+        if name and earlier and cell and earlier != cell:
+            conflicts.setdefault(name, where)
         cells[name] = cell or earlier
     cells.pop("", None)  # pandas' index
     if "loss" in cells and SPLITS.get(cells.get(first_of(SPLIT_KEYS, cells), "").lower()) == "val":
@@ -196,9 +251,16 @@ def _run(where: str, cells: Cells, metric: str, naming: Sequence[str], seed_colu
     run = LoggedRun(where, step=parse_count(cell(STEPS), where), line=f"{where}: {metric} {cells[metric]}")
     run.variant = ",".join(_without_seed(cells[name]) if name in NAMES else cells[name] for name in naming)
     run.model = " ".join(cells[name] for name in MODELS if cells.get(name) and name not in naming)
+    run.task = "" if "task" in naming else cell(["task"])
+    with suppress(BadInput):  # a count such as "124M" is no reason to refuse the table
+        run.tokens = parse_count(cell(TOKENS), where)
+    with suppress(BadInput):
+        run.parameters = parse_count(cell([*PARAMETERS, *_nested(PARAMETERS, cells)]), where)
     seed = cell([seed_column]).strip("-") or seed_in(cell(NAMES)) or ""
-    run.seed = seed.removesuffix(".0") or None
-    if run.seed or cell(NAMES):  # without either, two runs may have equal rows by chance
+    number = re.fullmatch(r"(?:seed[-_= ]?|s)?0*(\d+)(?:[.,]0+)?", seed, re.IGNORECASE)  # 7, 07, 7.0 and seed7
+    run.seed = number[1] if number else seed or None
+    # Without a seed or a name, two runs with rounded results may have equal rows by chance.
+    if run.seed or cell(NAMES) or _count_decimals(cells[metric]) >= ENOUGH_DECIMALS:
         run.fingerprint = hash(tuple(cells.values()))
     thousands = r"[.'\s]" if "," in cells[metric] else r"[,'\s]"  # the metric shows which sign is the decimal one
     with suppress(BadInput):  # a time such as "2h 5m" is no reason to refuse the table

@@ -112,7 +112,7 @@ def entries(count):
     return [{"num": [k, 1, -0.05], "den": [-0.5, 0.02]} for k in range(count)]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_a_coefficient_file_sets_version_degrees_and_coefficients(write, encoding):
     file = coefficient_file(write, "C", mine=[{"num": [1, 2], "den": [0.5, 1, 2]}])
     file.write_text(file.read_text(), encoding=encoding)

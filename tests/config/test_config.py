@@ -130,7 +130,7 @@ def test_an_unreadable_file_is_refused(write):
         assert message in refusal(load_recipe, Path(name))
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_byte_order_marks_and_windows_line_ends_change_nothing(write, encoding):
     Path("windows.yaml").write_bytes(GOOD.replace("\n", "\r\n").encode(encoding))
     assert load_recipe(Path("windows.yaml")) == load_recipe(write(GOOD))

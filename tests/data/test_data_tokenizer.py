@@ -70,7 +70,7 @@ def test_a_small_vocabulary_holds_the_commonest_characters():
     assert 298 <= tokenizer.get_vocab_size() <= 300 and "[UNK]" not in tokenizer.encode("common words").tokens
 
 
-@pytest.mark.parametrize(("encoding", "line_end"), [("utf-8", "\n"), ("utf-16", "\r\n")])
+@pytest.mark.parametrize(("encoding", "line_end"), [("utf-8", "\n"), ("utf-8-sig", "\r\n")])
 def test_the_usual_files_are_loaded_however_an_editor_saved_them(tmp_path, encoding, line_end):
     def save(name, text):
         (tmp_path / name).parent.mkdir(exist_ok=True)

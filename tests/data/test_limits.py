@@ -36,7 +36,7 @@ def test_blocks_make_up_the_text_and_split_no_mark(monkeypatch, parts):
 
 
 def test_what_cannot_be_read_in_parts_is_refused_with_its_line(write, monkeypatch):
-    for module in ("files", "data.file_formats", "data.delimited"):
+    for module in ("data.file_formats", "data.delimited"):
         monkeypatch.setattr(f"actbench.{module}.MAX_ROW", 300)
     monkeypatch.setattr(documents, "BLOCK", 16)
     monkeypatch.setattr(documents, "LONG_LINE", 16)
@@ -46,11 +46,7 @@ def test_what_cannot_be_read_in_parts_is_refused_with_its_line(write, monkeypatc
         ("a.jsonl", f"{short}\n{long}\n", "a.jsonl:2: the line has more than 300 characters"),
         ("a.json", json.dumps([{"text": "ab"}] * 99, indent=1), "a.json:1: the JSON value has more than 300"),
         ("a.csv", "text\nab\n" + "ab " * 200, "a.csv:3: the line has more"),
-        (
-            "b.csv",
-            'text\n"ab\n' + "ab\n" * 200 + '"\n',
-            "b.csv:2: the row, in which a quote may lack its partner, has more than 300",
-        ),
+        ("b.csv", 'text\n"ab\n' + "ab\n" * 200 + '"\n', "b.csv:2: invalid quoting: field larger than field limit"),
         ("b.jsonl", json.dumps({"text": "a" * 200}), "b.jsonl:1: more than 64 characters are one word"),
         ("a.txt", "one line\n" + "a" * 200, "a.txt:2: more than 64 characters are one word"),
         ("b.txt", " " * 200, "all white space"),

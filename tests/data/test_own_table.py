@@ -167,7 +167,7 @@ def test_a_table_never_has_the_name_of_a_published_task():
     assert table_name(TableSection(data="a.csv", name="../SQuAD")) == "own-squad"
 
 
-@pytest.mark.parametrize(("suffix", "first_line", "separator"), [("csv", "sep=|", "|"), ("tsv", '"sep=;"\r', ";")])
+@pytest.mark.parametrize(("suffix", "first_line", "separator"), [("csv", "sep=|", "|"), ("csv", '"sep=;"\r', ";")])
 def test_excels_first_line_names_the_separator(tmp_path, suffix, first_line, separator):
     header, row = f"{first_line}\ntext{separator}label", f'"a{separator} b, {{n}}"{separator}{{label}}'
     path = tmp_path / f"a.{suffix}"

@@ -76,7 +76,7 @@ def test_copies_encodings_and_hidden_files_change_nothing(tmp_path, name, rows):
 
     file = files.lines(tmp_path / name / "part.jsonl", rows)
     expected, text = read(), file.read_text().replace(r"\u00e9", "é")
-    file.write_text(text.replace("pairID", "pair_id"), "utf-16")  # which the hub calls it
+    file.write_text(text.replace("pairID", "pair_id"), "utf-8-sig")  # which the hub calls it
     assert read() == expected
     file.with_name(f"{file.name}.gz").write_bytes(gzip.compress(text.replace("A.", "An older text.").encode()))
     files.lines(file.with_name("part2.jsonl"), rows[:2])  # the first items again

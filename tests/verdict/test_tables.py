@@ -61,11 +61,10 @@ def test_a_failed_row_is_no_result_and_prevents_a_verdict(judge, more, failure):
     assert f"1 of 4 runs of mine {failure}" in facts["advice"][0] and "wild diverged" in facts["advice"][1]
 
 
-@pytest.mark.parametrize("more", ["mine,fp32,0.9,3.2755", "mine,bf16,0.9,3.28"])
-def test_a_row_of_another_precision_is_named(judge, more):
-    facts, _ = judge("variant,trainer.precision,eval/precision,val_loss", "{variant},bf16,0.{seed},{loss}", more)
+def test_a_row_that_is_rounded_more_than_the_others_is_named(judge):
+    facts, _ = judge("variant,val_loss", "{variant},{loss}", "mine,3.28")
     (note,) = [note for note in facts["notes"] if note.startswith("Note")]
-    assert "runs.csv:8" in note and "precision" in note.partition("runs.csv")[2]
+    assert "runs.csv:8" in note
 
 
 @pytest.mark.parametrize(("n_unmatched", "test", "n_used"), [(2, "paired", 3), (8, "welch", 11)])

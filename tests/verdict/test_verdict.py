@@ -212,8 +212,8 @@ def test_a_tables_unfinished_runs_and_other_settings_are_left_out():
         "small,mine,1,4,running,3.5": "running",
         "small,mine,1,5,finished,": "no val_loss",
         "small,mine,1,0,finished,3.2791": "duplicate",
-        "small,mine,2,9,finished,3.4": "several rows",
-        "small,mine,3,9,finished,3.5": "several rows",
+        "small,mine,1,9,finished,3.4": "several rows",
+        "small,mine,1,9,finished,3.5": "several rows",
         "large,mine,1,0,finished,2.5": "does not have both",
     }
     write_table("model,activation,lr,seed,state,val_loss", "small,{variant},1,{seed},finished,{loss}", *more)
@@ -221,15 +221,16 @@ def test_a_tables_unfinished_runs_and_other_settings_are_left_out():
     assert_paired(row)
     for reason, fault in zip(more.values(), facts["failed"].values(), strict=True):
         assert reason in fault
+    more = ["mine,2,9,3.4", "mine,3,9,3.5"]
+    write_table("activation,lr,seed,val_loss", "{variant},1,{seed},{loss}", *more)
     facts, row = verdict("results.csv", "--by", "activation,lr", "--baseline", "relu2,1")
     assert [row["activation"] for row in facts["results"]] == ["relu2,1", "mine,1", "mine,2", "mine,3"]
     assert row["verdict"] == "too few seeds"
 
 
-@pytest.mark.parametrize(("more", "note"), [("mine,2,3.3", "--by activation,lr"), ("mine,1,3.2791", "equals another")])
-def test_rows_that_may_be_no_repetitions_are_named(more, note):
-    write_table("activation,lr,val_loss", "{variant},1,{loss}", more)
-    assert note in str(verdict(*TABLE)[0]["notes"])
+def test_an_equal_row_without_a_seed_is_a_duplicate_unless_it_is_rounded():
+    write_table("activation,val_loss", "{variant},{loss}", "mine,3.2791", "mine,3.28", "mine,3.28")
+    assert verdict(*TABLE)[1]["values"] == [*LOSSES["mine"], 3.28, 3.28]
 
 
 def test_variants_may_differ_in_a_number():
