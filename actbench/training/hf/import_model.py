@@ -72,7 +72,6 @@ OF_TRAINING = ("optimizer", "schedule", "validation", "checkpoint")
 DOCUMENTS = 40
 SEQUENCES = 4
 LENGTH = 128
-TOLERANCE = 0.05  # the RMS logit change allowed for a fitted RAF, relative to the logits' standard deviation
 
 
 @dataclass(frozen=True)
@@ -170,6 +169,7 @@ def plan_import(recipe: Recipe, runs: Path) -> ImportPlan:
     original = recipe_from(checkpoint_source(checkpoint))
     if problems := list(_contradictions(recipe, original, checkpoint.architecture.length)):
         raise BadInput(problems)
+    checkpoint.check_is_as_configured()
     origin = checkpoint.facts()
     tokenizer = checkpoint.tokenizer()
     normalizer = json.loads(tokenizer.to_str())["normalizer"]
@@ -282,11 +282,7 @@ def _logit_change(original: Bert | Gpt, swapped: Bert | Gpt, tokens: Tensor) -> 
 
 def _report_swap(run: Run, swap: dict[str, float], remark: str) -> None:
     message = f"{run.id}: the swap changes the logits by {swap['relative']:.2%} of their spread"
-    message += f"; the likeliest token stays at {swap['same_top']:.1%} of the positions"
-    if swap["relative"] > TOLERANCE:
-        log.warning(f"{message}. This is not the function that the model was trained with{remark}")
-    else:
-        log.info(message + remark)
+    log.info(f"{message}; the likeliest token stays at {swap['same_top']:.1%} of the positions{remark}")
 
 
 def _weights(plan: ImportPlan) -> Weights:

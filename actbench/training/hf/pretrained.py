@@ -14,6 +14,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
+from actbench.activations.swapping.record import RECORD
 from actbench.data.hub import TIMEOUT_S, unusable
 from actbench.data.tokens.special_tokens import declared
 from actbench.data.tokens.tokenizer import (
@@ -26,7 +27,6 @@ from actbench.data.tokens.tokenizer import (
 )
 from actbench.errors import BadInput, Problem, first_line
 from actbench.files import no_folder, read_object, read_text, reject_lfs_pointer, user_path
-from actbench.messages import log
 from actbench.store.atomic import sha256
 from actbench.store.schema import Origin
 from actbench.training.hf.conversion import (
@@ -50,6 +50,7 @@ TOKENIZER_FILES = (
     *("tokenizer.json", "vocab.txt", "vocab.json", "merges.txt"),
     *("added_tokens.json", "tokenizer_config.json", "special_tokens_map.json"),
 )
+GENERIC_TOKENIZERS = ("PreTrainedTokenizerFast", "TokenizersBackend")  # tokenizer.json as it is, in versions 4 and 5
 HINT = "give the hub's ID, as in bert-base-uncased or ORG/NAME, or a folder"
 ID = re.compile(r"(?P<name>[\w.-]+(/[\w.-]+)?)(@(?P<revision>[\w./-]+))?")
 LICENCE = re.compile(r"""\A---\n(?:.*\n)*?license:[ \t]*["']?([^\s"']+)["']?[ \t]*\n(?:.*\n)*?---""")
@@ -81,7 +82,8 @@ AS_BERT = {
 }
 OLD_NORMS = {r"LayerNorm\.gamma$": "LayerNorm.weight", r"LayerNorm\.beta$": "LayerNorm.bias"}
 TYPES = "bert.embeddings.token_type_embeddings.weight"
-OF_A_LAYER = re.compile(r"\b(layer|layers|h)\.\d+\.(?!attn\.bias).*\.(weight|bias)$")  # not GPT-2's causal mask
+OF_A_LAYER = re.compile(r"\b(?:layer|layers|h)\.(\d+)\.")
+CONSTANTS = (".attn.bias", ".attn.masked_bias", ".inv_freq")  # older checkpoints store masks and rotary frequencies
 NOT_NEEDED = ("bert.pooler.", "cls.")  # parts that a checkpoint may lack
 
 
@@ -120,6 +122,28 @@ class Checkpoint:
         return [first, *files]
 
     @property
+    def shards(self) -> list[Path]:
+        """The weight files without their index."""
+        return [file for file in self.weights if file.suffix != ".json"]
+
+    def check_is_as_configured(self) -> None:
+        """Raises BadInput if the files hold another model than config.json describes. It reads no tensor's values."""
+        names = [name for shard in self.shards for name in _tensor_names(shard)]
+        if any(name.endswith(RECORD) for name in names):
+            message = "was saved after actbench.swap, and config.json still names the activation that was replaced"
+            hint = "load it in Python with actbench.restore; or import the original with --set model.activation=NAME"
+            raise BadInput(Problem(message, self.reference, hint=hint))
+        if (self.folder / "adapter_config.json").is_file():
+            message = "has an adapter of peft, which would be left out"
+            raise BadInput(Problem(message, self.reference, hint="save the model after merge_and_unload()"))
+        n_saved = len({match[1] for match in map(OF_A_LAYER.search, names) if match})
+        n_configured = self.architecture.model["n_layers"]
+        if n_saved > n_configured:
+            message = f"the weights have {n_saved} layers, and config.json has {n_configured}"
+            hint = "correct config.json; to drop layers, load the model in transformers and save it again"
+            raise BadInput(Problem(message, self.reference, hint=hint))
+
+    @property
     def tokenizer_kind(self) -> str:
         """The recipe's `tokenizer.kind`."""
         return "wordpiece" if self.architecture.model_type in ("bert", "distilbert") else "byte_bpe"
@@ -156,9 +180,12 @@ class Checkpoint:
         transformers = import_transformers()
         path = self.vocabulary
         config = transformers.CONFIG_MAPPING[self.architecture.model_type]()
+        config.tokenizer_class = read_object(self.folder / "config.json").get("tokenizer_class")
         with _clean_copies(self.folder / name for name in TOKENIZER_FILES) as clean:
-            settings = clean / "tokenizer_config.json"
-            specifies_case = settings.is_file() and "do_lower_case" in read_object(settings)
+            settings_file = clean / "tokenizer_config.json"
+            settings = read_object(settings_file) if settings_file.is_file() else {}
+            self._check_tokenizer_class(settings, config.tokenizer_class)
+            specifies_case = "do_lower_case" in settings
             defaults = {}
             if self.tokenizer_kind == "wordpiece" and not specifies_case:
                 defaults["do_lower_case"] = True  # the library's own default differs between its versions
@@ -170,7 +197,7 @@ class Checkpoint:
                 raise BadInput(Problem(f"cannot be read as a tokenizer: {first_line(error)}", str(path))) from None
         if not hasattr(loaded, "backend_tokenizer"):
             message = f"{type(loaded).__name__} is not supported, since it cannot be saved as a tokenizer.json"
-            raise BadInput(Problem(message, str(self.folder / settings.name), "tokenizer_class"))
+            raise BadInput(Problem(message, self.reference, "tokenizer_class"))
         tokenizer: Tokenizer = loaded.backend_tokenizer
         if not specifies_case and loses_capitals(tokenizer):
             normalizer = tokenizer.normalizer
@@ -182,6 +209,19 @@ class Checkpoint:
         if self.architecture.model_type not in ENCODERS:
             set_special_tokens(tokenizer, declared(self.folder, tokenizer))
         return tokenizer
+
+    def _check_tokenizer_class(self, settings: dict[str, Any], class_in_config: str | None) -> None:
+        """Raises BadInput for a tokenizer that `transformers` lacks, and would replace by another one."""
+        if "AutoTokenizer" in settings.get("auto_map", ()) or isinstance(settings.get("auto_map"), list):
+            where = f"{self.reference}/tokenizer_config.json"
+            raise BadInput(Problem("a tokenizer with custom code is not supported", where, "auto_map"))
+        name = settings.get("tokenizer_class") or class_in_config
+        if name is None or name in GENERIC_TOKENIZERS:
+            return
+        transformers = import_transformers()
+        if not hasattr(transformers, str(name)) and not hasattr(transformers, str(name).removesuffix("Fast")):
+            message = f"{name} is not a tokenizer of transformers"
+            raise BadInput(Problem(message, self.reference, "tokenizer_class"))
 
     def _check(self, tokenizer: Tokenizer) -> None:
         """Raises BadInput unless the tokenizer is of the model's kind, and all its tokens have embeddings."""
@@ -219,9 +259,10 @@ class Checkpoint:
             if tensor.shape != expected[name].shape:
                 shapes = f"{tuple(tensor.shape)}, but config.json implies {tuple(expected[name].shape)}"
                 raise BadInput(Problem(f"{name} has shape {shapes}", path))
-        unused = sorted(filter(OF_A_LAYER.search, saved.keys() - expected.keys()))
-        if unused:
-            log.warning(f"{path}: {len(unused)} tensors are not in config.json's model: ignored, first {unused[0]}")
+        for name in sorted(saved.keys() - expected.keys()):
+            if OF_A_LAYER.search(name) and not name.endswith(CONSTANTS):
+                hint = "without it, this would be another model than the one that was saved"
+                raise BadInput(Problem(f"{name} is not a part of the model in config.json", path, hint=hint))
 
         by_parameter = {expected[name]: tensor for name, tensor in weights.items()}
         for name, parameter in expected.items():
@@ -267,9 +308,8 @@ class Checkpoint:
         `from_pretrained` would rename and tie them differently in versions 4 and 5 of the library.
         """
         renamings = AS_BERT.get(self.architecture.model_type, {}) | OLD_NORMS
-        shards = [file for file in self.weights if file.suffix != ".json"]
         weights = {}
-        for shard in shards:
+        for shard in self.shards:
             for name, tensor in _read_shard(shard).items():
                 for pattern, replacement in renamings.items():
                     name = re.sub(pattern, replacement, name)
@@ -290,9 +330,28 @@ def _read_shard(file: Path) -> Weights:
     import torch
     from safetensors.torch import load_file
 
-    try:
+    with _reading(file):
         tensors = load_file(file) if file.suffix == ".safetensors" else torch.load(file, "cpu", weights_only=True)
         return {name: tensor.detach().float() for name, tensor in tensors.items() if torch.is_tensor(tensor)}
+
+
+def _tensor_names(file: Path) -> list[str]:
+    """The names in a weight file. Raises BadInput as `_read_shard` does."""
+    import torch
+    from safetensors import safe_open
+
+    with _reading(file):
+        if file.suffix != ".safetensors":
+            return list(map(str, torch.load(file, "meta", weights_only=True).keys()))
+        with safe_open(file, "pt") as tensors:
+            return list(tensors.keys())
+
+
+@contextmanager
+def _reading(file: Path) -> Iterator[None]:
+    """Turns any error in reading a weight file into BadInput."""
+    try:
+        yield
     except Exception as error:  # from torch, safetensors or pickle
         with file.open("rb") as stream:
             reject_lfs_pointer(stream.read(100), file)

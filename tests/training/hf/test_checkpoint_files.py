@@ -7,10 +7,11 @@ import sys
 
 import pytest
 import torch
-from safetensors.torch import load_file
+from safetensors.torch import load_file, save_file
 from tokenizers import Tokenizer
 from transformers import AutoTokenizer
 
+import actbench
 from actbench.data.tasks.base import Answer, Example, Question
 from actbench.data.tasks.encoding import encode, windows_of
 from actbench.store import identity_hash
@@ -57,10 +58,58 @@ def test_old_and_sharded_files_give_the_same_weights(sharded, tmp_path):
     assert len({run.manifest["files"]["model.safetensors"] for run in runs}) == 1
 
 
-def test_layers_that_the_configuration_leaves_out_and_a_pointer_to_weights_are_told(tmp_path):
-    folder, messages = save(reference("gpt2"), tmp_path / "model", n_layer=1), []
-    imported(folder, say=messages.append)
-    assert "ignored, first transformer.h.1." in messages[0]
+def with_tensors(folder, tensors):
+    file = folder / "model.safetensors"
+    save_file(load_file(file) | tensors, file)
+    return folder
+
+
+def test_weights_that_the_configuration_leaves_out_are_refused(tmp_path):
+    shorter = save(reference("gpt2"), tmp_path / "shorter", n_layer=1)
+    assert "the weights have 2 layers, and config.json has 1" in refusal(imported, shorter)
+    pickle_weights(shorter, load_file(shorter / "model.safetensors"))
+    assert "the weights have 2 layers" in refusal(imported, shorter)
+
+    slope = "transformer.h.1.mlp.act.slope"
+    assert slope in refusal(imported, with_tensors(save(reference("gpt2"), tmp_path / "own"), {slope: torch.ones(1)}))
+    adapted = save(reference("gpt2"), tmp_path / "adapted")
+    (adapted / "adapter_config.json").write_text("{}")
+    assert "adapter" in refusal(imported, adapted)
+    assert not list(tmp_path.glob("runs/*/manifest.json"))
+
+
+def test_the_constants_that_old_checkpoints_store_are_not_taken_for_weights(tmp_path):
+    masks = {f"transformer.h.0.attn.{name}": torch.ones(1) for name in ("bias", "masked_bias")}
+    assert imported(with_tensors(save(reference("gpt2"), tmp_path / "gpt2"), masks)).status == "finished"
+    frequencies = {"model.layers.0.self_attn.rotary_emb.inv_freq": torch.ones(4)}
+    assert imported(with_tensors(save(reference("llama"), tmp_path / "llama"), frequencies)).status == "finished"
+
+
+def test_a_folder_that_was_saved_after_a_swap_is_not_read_as_the_original(tmp_path):
+    model = reference("gpt2")
+    actbench.swap(model, "relu2")  # without coefficients, so that only its record tells
+    assert "actbench.restore" in refusal(imported, save(model, tmp_path / "swapped"))
+
+
+@pytest.mark.parametrize("file", ["config.json", "tokenizer_config.json"])
+@pytest.mark.parametrize("name", ["BertJapaneseTokenizer", "OurOwnTokenizer"])
+def test_a_tokenizer_that_is_named_is_not_replaced_by_berts(file, name, tmp_path):
+    folder = save(reference(), tmp_path / "model")
+    (folder / "tokenizer_config.json").write_text('{"word_tokenizer_type": "basic"}')
+    settings = json.loads((folder / file).read_text())
+    (folder / file).write_text(json.dumps(settings | {"tokenizer_class": name}))
+    assert f"tokenizer_class: {name}" in refusal(imported, folder)
+
+
+def test_a_tokenizer_with_its_own_code_is_refused_and_berts_own_class_is_read(tmp_path):
+    folder = save(reference(), tmp_path / "model", tokenizer_class="BertTokenizerFast")
+    assert open_checkpoint(str(folder)).tokenizer().encode("The ant").tokens[1:-1] == ["the", "a", "##n", "##t"]
+    (folder / "tokenizer_config.json").write_text('{"auto_map": {"AutoTokenizer": ["own.Tokenizer", null]}}')
+    assert "custom code" in refusal(imported, folder)
+
+
+def test_a_pointer_to_weights_is_told(tmp_path):
+    folder = save(reference("gpt2"), tmp_path / "model")
     (folder / "model.safetensors").write_text("version https://git-lfs.github.com/spec/v1\noid sha256:0\nsize 9\n")
     assert "git lfs pull" in refusal(imported, folder)
 
