@@ -1,18 +1,21 @@
-"""The README.md of an exported model: how to load it, what its run recorded, and the licence that it inherits."""
+"""The README.md of an exported model: how to load it, what its run recorded, and the licence that it inherits.
+
+The card is made to be published, so it names none of the user's folders.
+"""
 
 import textwrap
-from contextlib import suppress
-from pathlib import Path
+from pathlib import PureWindowsPath
 from string import Template
 from typing import Any
 
 import yaml
 
 from actbench import __version__
-from actbench.errors import BadInput
-from actbench.evaluation.load import WEIGHTS, recipe_of
+from actbench.config.identity import DATA_PATH_KEYS
+from actbench.evaluation.load import recipe_of
 from actbench.store import Run
 from actbench.training.identity import activation_tag
+from actbench.training.lineage import origin_of
 
 CARD = Template("""$header
 # $name
@@ -34,9 +37,9 @@ $facts""")
 def model_card(run: Run, auto: str, *, trust: bool) -> str:
     """The model card. User-written content goes in an indented code block, so it is not rendered as Markdown."""
     recipe = recipe_of(run)
-    origin = origin_of(run)
+    origin = _public_origin(run)
     header = {"library_name": "transformers", "license": origin.get("licence") or "unknown", "tags": ["actbench"]}
-    facts = {"run": run.id, "results": run.summary, "origin": origin, "recipe": run.info["recipe"]}
+    facts = {"run": run.id, "results": run.summary, "origin": origin, "recipe": _public_recipe(run)}
     return CARD.substitute(
         header=f"---\n{yaml.safe_dump(header)}---\n",
         name=recipe.name,
@@ -49,18 +52,27 @@ def model_card(run: Run, auto: str, *, trust: bool) -> str:
     )
 
 
-def origin_of(run: Run) -> dict[str, Any]:
-    """The source and licence of the pretrained checkpoint that the run is or was trained from; empty if unknown."""
-    if run.kind == "finetune":
-        with suppress(BadInput, OSError):
-            return origin_of(Run(run.folder.parent / run.info["parent"]))
-        return {}
-    start = run.recipe.start
-    if start is None:
-        return dict(run.info.get("origin", {}))
-    for folder in (run.folder.parent / Path(start.run).name, Path(start.run)):  # the runs may have been moved
-        with suppress(BadInput, OSError):  # a damaged or unreadable parent does not prevent the export
-            parent = Run(folder)
-            if parent.file_hashes.get(WEIGHTS) == start.weights:
-                return origin_of(parent)
-    return {}
+def _public_origin(run: Run) -> dict[str, Any]:
+    """Where the published model is from. Only a model from the hub is named: any other has the path of a folder."""
+    origin = origin_of(run)
+    if not origin.get("commit"):
+        origin.pop("from", None)
+    return origin
+
+
+def _public_recipe(run: Run) -> dict[str, Any]:
+    """The recorded recipe without the keys that locate the user's data."""
+    recipe = run.recipe.model_dump(mode="json", exclude=DATA_PATH_KEYS)
+    recipe["model"] = _without_folders(recipe["model"])  # any option of an activation may be a path
+    return recipe
+
+
+def _without_folders(value: Any) -> Any:
+    """Shortens each path in JSON data to its last component."""
+    if isinstance(value, dict):
+        return {key: _without_folders(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_without_folders(item) for item in value]
+    if isinstance(value, str):
+        return PureWindowsPath(value).name  # it splits at both kinds of slash
+    return value
