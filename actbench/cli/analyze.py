@@ -23,10 +23,12 @@ from actbench.cli.options import (
 from actbench.cli.output import TableOption, beside, print_tables, write_table
 from actbench.errors import BadInput, Problem
 from actbench.files import RUNS
+from actbench.messages import log
 
 if TYPE_CHECKING:
     from actbench.analysis.cohorts import Variant
     from actbench.evaluation.inspection.measurements import Analysis
+    from actbench.store import Run
 
 app = typer.Typer(no_args_is_help=True, help="Inspect trained models.")
 
@@ -157,28 +159,29 @@ def _analyze(
     analysis: Analysis, options: AnalysisOptions, corpus: list[str] | None = None, sequences: int | None = None
 ) -> None:
     """Analyses the runs, draws the figures (additional ones as FILE-name), and prints the tables."""
-    from actbench.evaluation.kinds import check_pretrained
-
     if analysis != "rank":
         check_text_is_named(options.run, corpus)
-    parents = runs_or_imports(options.run, options.runs, check_pretrained)
+    models = _models(options)
+    parents = list(models.values())
 
-    from actbench.analysis.cohorts import cohorts, named_variants
     from actbench.evaluation.evaluate import evaluate
     from actbench.evaluation.inspection.measurements import BATCH_TOKENS, SEQUENCES, plan_analysis
+    from actbench.evaluation.load import has_untrained_head
     from actbench.report import inspection
     from actbench.report.figures.drawing import figure_format
 
     output = options.output or Path(f"{analysis}.svg")
     figure_format(output)
+    # Maxima and shares of dead units depend on how much is read, so all models read sequences of one length.
+    length = min(parent.recipe.batch.length for parent in parents)
     if sequences is None and any(reference.startswith(PUBLISHED) for reference in options.run):
-        sequences = max(1, BATCH_TOKENS // max(parent.recipe.batch.length for parent in parents))
+        sequences = max(1, BATCH_TOKENS // length)
 
-    def measured(kind: Analysis) -> dict[str, Variant]:
-        plans = [plan_analysis(parent, kind, corpus, options.runs, sequences or SEQUENCES) for parent in parents]
-        return named_variants(cohorts(evaluate(plans)))
+    def measured(kind: Analysis, runs: list[Run]) -> dict[str, Variant]:
+        plans = [plan_analysis(run, kind, corpus, options.runs, sequences or SEQUENCES, length) for run in runs]
+        return inspection.named_apart(evaluate(plans), {run.id: name for name, run in models.items()})
 
-    variants = measured(analysis)
+    variants = measured(analysis, parents)
     figures = _draw(analysis, variants, output)
     tables = [inspection.analysis_table(variants, by_layer=True)]
     write_table(tables[0], options.table)
@@ -190,12 +193,31 @@ def _analyze(
             inspection.plot_rank_history(history, parents, figures[-1])
             write_table(inspection.rank_history_table(history), options.table and beside(options.table, "training"))
     if analysis == "activity":
-        units = measured("units")
-        figures += _draw("units", units, beside(output, "units"))
-        tables += [inspection.analysis_table(units, by_layer=by_layer) for by_layer in (True, False)]
-        write_table(tables[1], options.table and beside(options.table, "units"))
+        for run in filter(has_untrained_head, parents):
+            log.info(f"{run.id} has no masked-LM head, so nothing that needs its loss is measured")
+        units = measured("units", [run for run in parents if not has_untrained_head(run)])
         more["units"] = _findings(units)
+        if units:
+            figures += _draw("units", units, beside(output, "units"))
+            tables += [inspection.analysis_table(units, by_layer=by_layer) for by_layer in (True, False)]
+            write_table(tables[1], options.table and beside(options.table, "units"))
     print_tables(tables, figures, options.as_json, more)
+
+
+def _models(options: AnalysisOptions) -> dict[str, Run]:
+    """The runs to analyse, by their IDs. A published model is imported, and keeps the name that the user gave."""
+    from actbench.evaluation.kinds import check_pretrained
+
+    published = [reference for reference in options.run if reference.startswith(PUBLISHED)]
+    others = [reference for reference in options.run if reference not in published]
+    models = {run.id: run for run in find_runs_of_kind(others, options.runs, check_pretrained)}
+    for reference in published:
+        (run,) = runs_or_imports([reference], options.runs, check_pretrained)
+        if any(run.id == other.id for other in models.values()):
+            log.info(f"{reference} is the same model as another of those given, and shares its rows")
+        else:
+            models[reference] = run
+    return models
 
 
 def _draw(analysis: Analysis, variants: dict[str, Variant], output: Path) -> list[Path]:

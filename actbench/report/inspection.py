@@ -1,7 +1,8 @@
 """The tables and figures of `actbench analyze`, which inspects trained models, and the table of curves' shapes."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from os.path import commonpath
 from pathlib import Path
 from statistics import fmean
 from typing import Final, NamedTuple, TypeVar
@@ -9,7 +10,7 @@ from typing import Final, NamedTuple, TypeVar
 import numpy as np
 import pandas as pd
 
-from actbench.analysis.cohorts import Variant, grouped
+from actbench.analysis.cohorts import Variant, cohorts, grouped, named_variants
 from actbench.analysis.labels import labels
 from actbench.analysis.model_curves import REFERENCES, ModelCurves, chosen_slots, distance, shape, whole_row_notes
 from actbench.config.placement import LAYER
@@ -43,6 +44,29 @@ class Analysis(NamedTuple):
     figures: Mapping[str, tuple[Callable[[Variants, Colours, Path], None], str]]  # with captions, by file name suffix
 
 
+def named_apart(analyses: Iterable[Run], model_names: Mapping[str, str]) -> dict[str, Variant]:
+    """Groups analyses into variants, each under a name that says which model it is.
+
+    That is its recipe's name with the keys that differ. These do not tell two folders "checkpoint-500" apart, or two
+    texts. There, the name is taken from `model_names`, which are by the ID of the analysed run.
+    """
+    groups = cohorts(analyses)
+    namesakes = grouped(groups, lambda cohort: cohort.runs[0].recipe.name)
+    unclear: list[Variant] = []
+    for cohort in groups:
+        has_namesake = len(namesakes[cohort.runs[0].recipe.name]) > 1
+        if has_namesake and (cohort.from_checkpoint or "#" in cohort.name):
+            unclear += cohort.variants
+    model_of = {variant: model_names[variant.first.info["parent"]] for variant in unclear}
+    shared_folder = commonpath(list(model_of.values())) + "/" if model_of else ""
+    variants = {}
+    for name, variant in named_variants(groups).items():
+        if variant in model_of:
+            name = f"{model_of[variant].removeprefix(shared_folder)}: {variant.label}"
+        variants[name] = variant
+    return variants
+
+
 def analysis_table(variants: Variants, *, by_layer: bool) -> Table:
     """A row for each variant and layer (and matrix) of one analysis, or for each variant with means over layers."""
     name = _analysis_of(variants)
@@ -65,7 +89,21 @@ def analysis_table(variants: Variants, *, by_layer: bool) -> Table:
     subject = f"{analysis.title} on {join(texts)}" if texts else analysis.title
     how = "mean ± sd over seeds" if by_layer else "means over layers ± sd over seeds"
     title = f"{subject}, {how}"
-    return Table.of(f"analysis-{name}", title, [*columns, *analysis.columns], rows, [analysis.note])
+    notes = [analysis.note, *_sample_notes(variants)]
+    return Table.of(f"analysis-{name}", title, [*columns, *analysis.columns], rows, notes)
+
+
+def _sample_notes(variants: Variants) -> list[str]:
+    """Says how much text each variant was measured on. That differs where a short text meets two tokenizers."""
+    names_by_sample: dict[str, list[str]] = {}
+    for name, variant in variants.items():
+        findings = variant.first.read(FINDINGS, dict)
+        if "tokens" in findings:
+            sample = f"{findings['tokens']} tokens in sequences of {findings['tokens'] // findings['sequences']}"
+            names_by_sample.setdefault(sample, []).append(name)
+    if len(names_by_sample) == 1:
+        return [f"Each model has read {sample}." for sample in names_by_sample]
+    return [f"{join(names)}: measured on {sample}." for sample, names in names_by_sample.items()]
 
 
 def results(variant: Variant, findings: type[T]) -> list[T]:

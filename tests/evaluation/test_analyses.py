@@ -12,8 +12,9 @@ from actbench.evaluation.inspection.measurements import LIMIT, activity, plan_an
 from actbench.evaluation.inspection.weight_rank import matrix_ranks, model_ranks
 from actbench.nn.build import build
 from actbench.report.inspection import rank_history, rank_history_table
-from actbench.store import FINDINGS, list_runs
+from actbench.store import FINDINGS, Run, list_runs
 from support import fake_runs
+from support.checkpoints import reference, save
 from support.commands import command
 from support.faults import refusal
 from support.model_sections import act, gpt_section
@@ -149,3 +150,26 @@ def test_runs_and_formats_that_cannot_be_analysed_are_refused(tmp_path):
     assert "not finished" in refusal(rank, run=[unfinished.id], runs=tmp_path)
     assert "not a pre-training run" in refusal(rank, run=[tuned.id], runs=tmp_path)
     assert "a.gif" in refusal(rank, run=[pretrained.id], runs=tmp_path, output=tmp_path / "a.gif")
+
+
+def analyzed(tmp_path, *words):
+    options = ["--runs", tmp_path / "runs", "-o", tmp_path / "s.svg", "--json"]
+    return json.loads(command("analyze", "similarity", *words, *options).stdout)
+
+
+def test_models_with_other_lengths_read_the_same_number_of_tokens(decoder, corpus_file, tmp_path):
+    published = save(reference("llama", max_position_embeddings=512), tmp_path / "long")
+    facts = analyzed(tmp_path, decoder.folder, f"hf:{published}", "--corpus", corpus_file, "--sequences", 3)
+    tokens = 3 * decoder.recipe.batch.length
+    assert [result["tokens"] for result in facts["results"]] == [tokens, tokens]
+    assert f"{tokens} tokens" in facts["tables"][0]["notes"][-1]
+
+
+def test_two_folders_of_one_name_are_told_apart(corpus_file, tmp_path):
+    names = []
+    for day, width in (("may", 48), ("june", 56)):
+        folder = save(reference("llama", intermediate_size=width), tmp_path / day / "final")
+        names.append(f"hf:{folder}")
+    facts = analyzed(tmp_path, *names, "--corpus", corpus_file, "--sequences", 1)
+    run_of = {result["activation"]: Run(tmp_path / "runs" / result["run"]) for result in facts["results"]}
+    assert [run_of[f"{day}/final: swiglu"].recipe.model.d_ff for day in ("may", "june")] == [48, 56]

@@ -89,8 +89,8 @@ def test_analyze_activity_measures_a_published_model(tmp_path, corpus_file, monk
 def test_a_published_model_is_measured_in_the_memory_of_a_laptop():
     """SmolLM2-135M would need over 20 GB in batches of 8,192 tokens, or if each head's weights were kept."""
     sizes = ["model.n_layers=30", "model.d_model=576", "model.n_heads=9", "batch.length=2048"]
-    assert sequences_per_batch(load_recipe("ladder/430k", sizes)) == 1
-    assert sequences_per_batch(load_recipe("ladder/430k", ["batch.length=128"])) == 64
+    assert sequences_per_batch(load_recipe("ladder/430k", sizes), 2048) == 1
+    assert sequences_per_batch(load_recipe("ladder/430k"), 128) == 64
 
     model, kept = build(gpt_section(), 64, 1024, seed=0).eval(), []
     tokens = torch.zeros(1, 1024, dtype=torch.long)

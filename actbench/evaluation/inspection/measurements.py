@@ -52,36 +52,44 @@ WEAK = 0.01  # of the root mean square of a slot's outputs
 
 
 def plan_analysis(
-    parent: Run, analysis: Analysis, files: Sequence[str] | None, runs: Path, sequences: int = SEQUENCES
+    parent: Run,
+    analysis: Analysis,
+    files: Sequence[str] | None,
+    runs: Path,
+    sequences: int = SEQUENCES,
+    length: int | None = None,
 ) -> Evaluation:
     """Plans to analyse a finished run's model: its weights, or its states or activations on `sequences` of a text.
 
-    Raises BadInput for a run or a file that cannot be used.
+    A sequence has `length` tokens; None: as in training. Raises BadInput for a run or a file that cannot be used.
     """
     check_pretrained(parent)
     if analysis != "similarity" and not parent.recipe.model.has_feed_forward:
         raise BadInput(Problem(f"{NO_FEED_FORWARD}, whose {analysis} this measures", parent.id))
     if analysis in ("activity", "units") and has_custom_block(parent.recipe.model):
         raise BadInput(Problem("a whole block has no activation whose activity could be measured", parent.id))
+    has_loss = not has_untrained_head(parent)
+    if analysis == "units" and not has_loss:
+        message = "has no masked-LM head, and active neurons are defined by the perplexity"
+        raise BadInput(Problem(message, parent.id, hint="actbench pretrain --from trains a head"))
     record: EvaluationFacts
     if analysis == "rank":
         if files:
             raise BadInput(Problem("the rank depends only on the weights: no text is read", hint="leave the text out"))
         record = {"kind": "analyze", "analysis": {"name": "rank"}, "data": {"hash": parent.info["data"]["hash"]}}
         return Evaluation(parent, "rank", runs, {"analysis": "rank"}, record, _measure_ranks, reads=(WEIGHTS,))
-    text = Text(parent, tuple(files or ()))
-    identity = {"analysis": analysis, **text.identity, "sequences": sequences}
+    length = length or parent.recipe.batch.length
+    text = Text(parent, tuple(files or ()), length=length)
+    identity = {"analysis": analysis, **text.identity, "sequences": sequences, **text.other_length}
+    if analysis == "activity" and not has_loss:
+        identity["gradient_norms"] = False  # a stored analysis has those of a random head
     record = {"kind": "analyze", "analysis": {"name": analysis, "sequences": sequences}, "data": text.record}
 
     def measure(model: Bert | Gpt) -> Result:
         available, _ = text.sequences()
-        length, count = parent.recipe.batch.length, min(sequences, len(available))
+        count = min(sequences, len(available))
         log.info(f"{parent.id}: {analysis} on {count} sequences of {text.name}")
-        if analysis == "activity" and has_untrained_head(parent):
-            log.warning(f"{parent.id} has no masked-LM head: gradient norms come from a random one")
-        if analysis == "units" and has_untrained_head(parent):
-            log.warning(f"{parent.id} has no masked-LM head: the units needed by a random one mean nothing")
-        batches = fixed_batches(available, sequences_per_batch(parent.recipe), sequences)
+        batches = fixed_batches(available, sequences_per_batch(parent.recipe, length), sequences)
         sample = {"text": text.name, "sequences": count, "tokens": count * length}
         if analysis == "similarity":
             similarities = similarity(model, batches)
@@ -92,16 +100,18 @@ def plan_analysis(
             shares = [slot["share_needed"] for slot in found["slots"].values()]
             return _result({**sample, **found}, "mean share of units needed", shares)
         activities = activity(model, batches)
+        if not has_loss:
+            activities["gradient_norms"] = {}
         dead = [slot["dead_share"] for slot in activities["slots"].values()]
         return _result({**sample, **activities}, "mean share of dead units", dead)
 
     return Evaluation(parent, analysis, runs, identity, record, measure)
 
 
-def sequences_per_batch(recipe: Recipe) -> int:
+def sequences_per_batch(recipe: Recipe, length: int) -> int:
     """A large model gets smaller batches, so that it can be measured on a laptop."""
     tokens = min(BATCH_TOKENS, BATCH_STATES // (recipe.model.n_layers * recipe.model.d_model))
-    return max(1, tokens // recipe.batch.length)
+    return max(1, tokens // length)
 
 
 def _measure_ranks(model: Bert | Gpt) -> Result:

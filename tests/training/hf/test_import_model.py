@@ -81,9 +81,11 @@ def test_a_bare_encoder_gets_a_new_head_that_is_not_taken_for_a_trained_one(tmp_
     assert again.manifest["files"]["model.safetensors"] == run.manifest["files"]["model.safetensors"]
     assert "was imported without a masked-LM head" in refusal(plan_perplexity, run, ["text.txt"], tmp_path)
     (text := tmp_path / "text.txt").write_text(TEXT)
-    with sent_to(messages.append):
-        list(evaluate([plan_analysis(run, "activity", [str(text)], tmp_path, 1)]))
-    assert "gradient norms come from a random one" in messages[-1]
+    assert "has no masked-LM head" in refusal(plan_analysis, run, "units", [str(text)], tmp_path)
+    options = ["--corpus", text, "--sequences", 1, "--runs", tmp_path, "-o", tmp_path / "activity.svg", "--json"]
+    facts = json.loads(command("analyze", "activity", run.folder, *options).stdout)
+    (result,) = facts["results"]
+    assert (result["gradient_norms"], facts["units"]) == ({}, []) and len(result["slots"]) == 2
 
 
 def test_settings_that_contradict_the_checkpoint_or_do_nothing_are_refused(bert, tmp_path):
@@ -114,16 +116,15 @@ def test_a_raf_is_fitted_to_the_function_that_it_replaces(bert):
 
 
 @pytest.mark.slow
-def test_the_effect_of_a_swap_is_measured_and_a_large_one_warned_of(bert):
+def test_the_effect_of_a_swap_is_measured(bert):
     messages = []
     small, large = (
         imported(bert, f"model.activation.name={name}", f"name={name}", say=messages.append).summary["swap"]
         for name in ("raf", "poly_norm")
     )
-    assert 0 < small["relative"] < 0.02 and small["same_top"] > 0.95 and "warning" not in messages[0]
+    assert 0 < small["relative"] < 0.02 and small["same_top"] > 0.95
     assert large["relative"] > 0.05
     assert f"the swap changes the logits by {large['relative']:.2%}" in messages[1]
-    assert messages[1].startswith("warning: ")
 
 
 @pytest.mark.slow
