@@ -15,7 +15,7 @@ from types import SimpleNamespace
 import pytest
 
 from actbench.store.writer import JOURNALS
-from actbench.training.runtime.loggers import LOGGERS, SCALARS, Trackio
+from actbench.training.runtime.loggers import LOGGERS, SCALARS, Trackio, log_row
 from support.faults import full_disk, refusal
 from support.pretraining import plan_run
 from support.toy_finetuning import finetuned
@@ -117,6 +117,20 @@ def test_tensorboard_on_a_full_disk_names_its_file(tmp_path):
     logger.close()
 
 
+@pytest.mark.slow
+def test_mlflow_writes_into_a_folder_whose_name_means_something_in_a_url(tmp_path, monkeypatch):
+    pytest.importorskip("mlflow", reason="mlflow is not installed")
+    monkeypatch.chdir(tmp_path)
+    folder = tmp_path / "why? 5%25 #1" / "run" / "mlflow"
+    folder.parent.mkdir(parents=True)
+    logger = LOGGERS["mlflow"](folder, "project", {})
+    log_row([logger], {"step": 3, "kind": "evaluation", "scores": {"dev": {"accuracy": 0.75}}})
+    logger.close()
+    rows = sqlite3.connect(folder / "mlflow.db").execute("SELECT key, step, value FROM metrics").fetchall()
+    assert rows == [("dev/accuracy", 3, 0.75)]
+    assert list(tmp_path.iterdir()) == [folder.parents[1]]
+
+
 def test_trackio_writes_into_the_runs_folder_wherever_the_environment_sends_it(tmp_path, monkeypatch):
     """A stand-in notes the variables that trackio.init finds: nothing is contacted."""
     variables: dict[str, str] = {}
@@ -142,4 +156,4 @@ def test_a_logger_gets_the_metrics_of_each_epoch_of_a_finetuning(encoder, tmp_pa
     (row,) = (row for row in run.metrics() if row["kind"] == "epoch")
     logged = {(name, step): value for name, step, value in of_tensorboard(run.folder / "tensorboard")}
     expected = {("epoch/loss", 3): row["loss"], ("selection/accuracy", 3): row["selection"]["accuracy"]}
-    assert logged == pytest.approx(expected)
+    assert {key: logged[key] for key in expected} == pytest.approx(expected)

@@ -1,7 +1,10 @@
 """Experiment trackers that mirror a run's metrics.jsonl.
 
-Each tracker's log is stored in the run's folder under the tracker's name, and holds only what metrics.jsonl does. On
-resume, the tracker is not queried: its log is rebuilt, under the same name, from the rows up to the checkpoint.
+Each tracker's log is stored in the run's folder under the tracker's name. On resume, the tracker is not queried: its
+log is rebuilt, under the same name, from the rows up to the checkpoint.
+
+These are not Lightning's loggers, which change the process: its MLFlowLogger sets the global tracking URI, and its
+WandbLogger writes into a run that the user has open. It has none for Trackio.
 """
 
 import contextlib
@@ -14,6 +17,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Protocol
+from urllib.parse import quote
 
 from actbench.config.schema import LoggingSection
 from actbench.errors import BadInput, Problem
@@ -138,7 +142,9 @@ class MLflow(Logger):
 
         folder.mkdir()
         self.metric = Metric
-        self.client = MlflowClient(tracking_uri=f"sqlite:///{folder.resolve() / 'mlflow.db'}")
+        # SQLAlchemy unquotes the path, but MLflow creates its folders as they are written. So it must see no slash.
+        database = quote(str(folder.resolve() / "mlflow.db"), safe="")
+        self.client = MlflowClient(tracking_uri=f"sqlite:///{database}")
         artifacts = (folder / "artifacts").resolve().as_uri()
         experiment = self.client.create_experiment(project, artifact_location=artifacts)
         self.id = self.client.create_run(experiment, run_name=folder.parent.name).info.run_id
@@ -158,10 +164,12 @@ LOGGERS: dict[str, type[Logger]] = {"tensorboard": TensorBoard, "trackio": Track
 
 
 def log_row(loggers: Iterable[Logger], row: Mapping[str, Any]) -> None:
-    """Forwards the scalars in a row of metrics.jsonl to the loggers."""
+    """Forwards the scalars in a row of metrics.jsonl, or a fine-tuning's final `scores`, to the loggers."""
     kind = f"validation/{row['set']}" if row["kind"] == "validation_set" else row["kind"]
     values = {f"{kind}/{key}": float(row[key]) for key in SCALARS if row.get(key) is not None}
     values |= {f"selection/{metric}": float(score) for metric, score in row.get("selection", {}).items()}
+    for set_name, scores in row.get("scores", {}).items():
+        values |= {f"{set_name}/{metric}": float(score) for metric, score in scores.items()}
     if values:
         for logger in loggers:
             logger.log(row["step"], values)
