@@ -11,6 +11,7 @@ from lightning.pytorch import Trainer, callbacks
 from lightning.pytorch.strategies import DDPStrategy, SingleDeviceStrategy
 from torch import nn
 
+from actbench.activations.custom.faults import tables_of
 from actbench.config import Recipe
 from actbench.config.schema import ActivationOptimizer, OptimizerSection
 from actbench.data.tokens.batches import TrainingStream
@@ -99,8 +100,8 @@ def check_groups(trainer: Trainer) -> None:
         _refuse("optimizer", message, "let the module make all groups")
 
 
-def check_users_model(trainer: Trainer, model: nn.Module, section: OptimizerSection) -> None:
-    """Names the keys of `optimizer` that find nothing to act on in a user's model."""
+def check_users_model(model: nn.Module, section: OptimizerSection) -> None:
+    """Raises BadInput for the keys of `optimizer` that cannot reach what they are meant for in a user's model."""
     if not is_users_model(model):
         return
     if section.kind == "muon" and not any(matrix.requires_grad for matrix in layer_matrices(model)):
@@ -108,9 +109,24 @@ def check_users_model(trainer: Trainer, model: nn.Module, section: OptimizerSect
         _refuse("optimizer.kind", "muon finds no layers with matrices that learn", hint)
     settings = settings_by_slot(model, section).values()
     has_settings = section.activation != ActivationOptimizer() or section.activation_overrides
-    if has_settings and all(setting == ActivationOptimizer() for setting in settings):
-        reason = "they apply to the activations from actbench.swap or actbench.activations.create"
-        warn(trainer, f"optimizer.activation and optimizer.activation_overrides have no effect here: {reason}")
+    if not has_settings or any(setting != ActivationOptimizer() for setting in settings):
+        return
+    # A baseline with a fixed activation may share its recipe with a model that has coefficients.
+    if name := _foreign_coefficient(model):
+        hint = "build the activation with actbench.activations.create or actbench.swap, or leave the key out"
+        _refuse("optimizer.activation", f"cannot apply to {name}, whose module is not from actbench", hint)
+
+
+def _foreign_coefficient(model: nn.Module) -> str | None:
+    """The name of a parameter of the model's own activation: an innermost module that has no matrix and is no norm."""
+    ours = {module for activation in activations_of(model).values() for module in activation.modules()}
+    for path, module in model.named_modules():
+        is_norm = "norm" in type(module).__name__.lower()
+        if module in ours or is_norm or list(module.children()) or tables_of(module):
+            continue
+        for name, _ in module.named_parameters():
+            return f"{path}.{name}"
+    return None
 
 
 def budget_in_steps(recipe: Recipe) -> int:
@@ -180,17 +196,12 @@ def check_whole_step(recipe: Recipe, n_accumulated: int) -> None:
         _refuse("batch.accumulate", message, hint)
 
 
-def other_data_keys(of_data: Recipe, of_module: Recipe) -> list[str]:
-    """The sections by which a data module's recipe has other batches than a module's. Their models may differ."""
-    keys = ("seed", "corpus", "tokenizer", "batch", "budget", "validation")
-    return [key for key in keys if getattr(of_data, key) != getattr(of_module, key)]
-
-
 def check_same_data(of_data: Recipe, of_module: Recipe) -> None:
-    """Raises BadInput for the first of `other_data_keys`."""
-    for key in other_data_keys(of_data, of_module):
-        hint = "give both the same recipe, also as load_from_checkpoint(path, recipe=recipe)"
-        _refuse(key, "differs between the module's recipe and the data module's", hint)
+    """Raises BadInput if a data module's recipe has other batches than a module's. Their models may differ."""
+    for key in ("seed", "corpus", "tokenizer", "batch", "budget", "validation"):
+        if getattr(of_data, key) != getattr(of_module, key):
+            hint = "give both the same recipe, also as load_from_checkpoint(path, recipe=recipe)"
+            _refuse(key, "differs between the module's recipe and the data module's", hint)
 
 
 def check_frozen_coefficients(trainer: Trainer, model: nn.Module, section: OptimizerSection) -> None:
@@ -223,12 +234,19 @@ def warn_of_unused_keys(trainer: Trainer, model: nn.Module, recipe: Recipe) -> N
         warn(trainer, f"the Trainer goes by its own arguments, and does not follow {', '.join(keys)}")
 
 
-def warn_of_global_seed(trainer: Trainer, recipe: Recipe) -> None:
-    """Lightning's `seed_everything` leaves its seed in this variable."""
-    seed = os.environ.get("PL_GLOBAL_SEED", str(recipe.seed))
+def check_global_seed(recipe: Recipe) -> None:
+    """Raises BadInput after `seed_everything` with another seed than the recipe's, which alone decides a training."""
+    seed = os.environ.get("PL_GLOBAL_SEED", str(recipe.seed))  # where Lightning leaves it
     if seed != str(recipe.seed):
-        problem = f"seed_everything({seed}) has no effect: weights, batches and dropout follow the recipe's seed"
-        warn(trainer, f'{problem}, {recipe.seed} (use load_recipe(path, ["seed={seed}"]))')
+        message = f"the training follows the recipe's seed, which is {recipe.seed}"
+        _refuse(f"seed_everything({seed})", message, f'use load_recipe(path, ["seed={seed}"])')
+
+
+def check_loss_is_not_hidden(module: nn.Module) -> None:
+    """Raises BadInput for a subclass's method `compute_loss`, which the attribute of that name would hide."""
+    if hasattr(type(module), "compute_loss"):
+        hint = "rename it, and set self.compute_loss = function(model, batch)"
+        _refuse("compute_loss", "a method of this name would never be called", hint)
 
 
 def warn_of_unsafe_arguments(trainer: Trainer, arguments: Mapping[str, Any]) -> None:

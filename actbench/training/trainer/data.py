@@ -94,9 +94,7 @@ class PretrainingData(pl.LightningDataModule):
         first, length = 0, self.steps * self.recipe.batch.accumulate
         if trainer := self.trainer:
             first = trainer.global_step * trainer.accumulate_grad_batches
-            of_module = getattr(trainer.lightning_module, "recipe", None)
-            if isinstance(of_module, Recipe):  # a TrainingModule may have another budget and accumulation
-                length = budget_in_steps(of_module) * trainer.accumulate_grad_batches
+            length = self.steps * trainer.accumulate_grad_batches
         return TrainingBatches(self.planned.stream, first, length)
 
     def val_dataloader(self) -> list[ValidationBatches]:

@@ -4,7 +4,7 @@ import json
 import math
 import time
 import zipfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
@@ -37,7 +37,15 @@ from actbench.training.pretrain import capped_perplexity
 from actbench.training.results import activation_inputs, unigram_loss
 from actbench.training.runtime.machine import peak_memory_bytes
 from actbench.training.trainer.data import plan_for_trainer
-from actbench.training.trainer.record import KEY, NO_TOKENIZER, Record, note_departure, read_record, uncompiled_name
+from actbench.training.trainer.record import (
+    KEY,
+    NO_TOKENIZER,
+    Record,
+    check_names_no_code,
+    note_departure,
+    read_record,
+    uncompiled_name,
+)
 
 PASSES_IN_A_STEP = 3  # a backward pass costs about two forward passes
 
@@ -119,15 +127,13 @@ def _read(file: Path, trust_code: bool) -> Saved:
         if not isinstance(arguments.get("recipe"), dict):  # a subclass takes it in another form, or by another name
             arguments = json.loads(checkpoint[KEY])
         written = json.loads(json.dumps(arguments["recipe"]))  # a name in bytes would pass for text later, unchecked
-        names = list(_code_in(written["model"]))
+        if not trust_code:
+            check_names_no_code(written, where, "--trust-code")
         step = int(checkpoint["global_step"])
         weights = _weights_of_model(checkpoint["state_dict"])
     except (LookupError, TypeError, ValueError, AttributeError):
         hint = "for a model of transformers, use save_pretrained and then actbench runs import-hf"
         raise BadInput(Problem("is not a Trainer's checkpoint of a PretrainingModule", where, hint=hint)) from None
-    if names and not trust_code:
-        hint = "read it, then allow it with --trust-code"
-        raise BadInput(Problem(f"its model would run the code of {', '.join(names)}", where, hint=hint))
     if step < 1:
         raise BadInput(Problem("its Trainer has taken no step", where, hint="save it with ModelCheckpoint"))
     # Unlike in a run's record, the recipe's name is checked too, because it becomes that of a folder.
@@ -139,17 +145,6 @@ def _weights_of_model(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
     """Leaves out what a subclass keeps beside its `model`, such as a metric's sums."""
     names = [name for name in state if name.startswith("model.")]
     return {uncompiled_name(name).removeprefix("model."): state[name] for name in names}
-
-
-def _code_in(value: object) -> Iterator[str]:
-    """Yields each text in a model's section that could name a file or a module, also among an activation's options."""
-    if isinstance(value, str) and set(value) & set(".:(") and not value.removeprefix("layers.").isdigit():
-        yield value
-    elif isinstance(value, Mapping):
-        yield from _code_in(list(value.values()))
-    elif isinstance(value, list):
-        for item in value:
-            yield from _code_in(item)
 
 
 def _open_text(saved: Saved, file: Path) -> Plan | None:

@@ -76,7 +76,11 @@ class TrainingModule(RecipeModule):
             if trainer.accumulate_grad_batches == 1:
                 trainer.accumulate_grad_batches = self.recipe.batch.accumulate
             checks.check_trainer(trainer, self.recipe)
-            checks.check_users_model(trainer, self.model, self.recipe.optimizer)
+            checks.check_global_seed(self.recipe)
+            checks.check_loss_is_not_hidden(self)
+            checks.check_users_model(self.model, self.recipe.optimizer)
+            if isinstance(trainer.datamodule, PretrainingData):
+                checks.check_same_data(trainer.datamodule.recipe, self.recipe)
             checks.warn_of_unused_keys(trainer, self.model, self.recipe)
 
     def on_load_checkpoint(self, checkpoint: dict[str, Any]) -> None:
@@ -110,9 +114,6 @@ class TrainingModule(RecipeModule):
         else:
             checks.check_frozen_coefficients(trainer, self.model, self.recipe.optimizer)
         self._hold_to_tokenizer()
-        data = trainer.datamodule
-        if isinstance(data, PretrainingData) and (other := checks.other_data_keys(data.recipe, self.recipe)):
-            checks.warn(trainer, f"the module's recipe and the data module's differ in {', '.join(other)}")
 
     def on_validation_start(self) -> None:
         """Raises BadInput if `Trainer.validate` was given a text with another tokenizer."""
@@ -219,6 +220,7 @@ class TrainingModule(RecipeModule):
         if not isinstance(data, PretrainingData):
             return
         if "recipe" in self._record and "tokenizer" not in self._record:
+            record.check_same_corpus(read_recorded(self._record["recipe"], "the checkpoint's recipe"), data.recipe)
             checks.warn(self.trainer, record.NO_TOKENIZER)
         of_data = data.planned.tokens.tokenizer_file.read_text(encoding="utf-8")
         record.check_tokenizer(self._record.get("tokenizer", of_data), of_data)

@@ -1,10 +1,12 @@
 """A recipe's language model as a LightningModule."""
 
+import json
 import math
 import time
 import zlib
 from collections.abc import Mapping
-from typing import Any
+from contextvars import ContextVar
+from typing import Any, Self
 
 import torch
 from lightning.pytorch.callbacks import WeightAveraging
@@ -15,13 +17,16 @@ from actbench.config import Recipe
 from actbench.config.reading.resolve import read_recorded
 from actbench.data.tokens.batches import Batch
 from actbench.data.tokens.packing import prepare_recipe
-from actbench.errors import BadInput, Problem
-from actbench.messages import log
+from actbench.errors import BadInput, Leaked, Problem
+from actbench.messages import muted
 from actbench.nn.attention import use_fused_dropout
 from actbench.nn.bert import Bert
+from actbench.nn.build import build
 from actbench.store import environment
 from actbench.store.rows import Clock
+from actbench.training.activation_checks import check_activations
 from actbench.training.activation_record import coefficients_row, gradients
+from actbench.training.causality import sees_later_tokens
 from actbench.training.identity import code_hashes
 from actbench.training.module import own_loss
 from actbench.training.pretrain import initial_model
@@ -30,17 +35,19 @@ from actbench.training.trainer.checks import (
     check_agreement,
     check_is_recipe,
     check_place_in_step,
-    check_same_data,
     check_whole_step,
     warn,
-    warn_of_global_seed,
     warn_of_unsafe_arguments,
 )
 from actbench.training.trainer.data import PretrainingData, is_whole_epoch
 from actbench.training.trainer.module import TrainingModule
-from actbench.training.trainer.record import edited_activations, note_departure, uncompiled_name
+from actbench.training.trainer.record import check_names_no_code, edited_activations, note_departure, uncompiled_name
 from actbench.training.trainer.watch import Watch, gradient_norm, optimizer_settings
 from actbench.training.warm_start import follows_a_swap
+
+# The `trust_code` of a running `load_from_checkpoint`, else None. Lightning hands a constructor only the arguments
+# that it names, and a subclass's will not name this one.
+_trust_code: ContextVar[bool | None] = ContextVar("trust_code", default=None)
 
 
 class PretrainingModule(TrainingModule):
@@ -53,13 +60,21 @@ class PretrainingModule(TrainingModule):
 
     def __init__(self, recipe: Recipe | Mapping[str, Any], vocab_size: int | None = None):
         if isinstance(recipe, Mapping):  # `load_from_checkpoint` gives it as it was saved
-            recipe = read_recorded(dict(recipe), "the checkpoint's recipe")
+            written = json.loads(json.dumps(dict(recipe)))  # a name in bytes would pass for text later, unchecked
+            if _trust_code.get() is False:
+                check_names_no_code(written, "the checkpoint", "load_from_checkpoint(path, trust_code=True)")
+            recipe = read_recorded(written, "the checkpoint's recipe")
         check_is_recipe(recipe)
         tokens = None
         if vocab_size is None:
             tokens, _ = prepare_recipe(recipe)
             vocab_size = tokens.facts["vocabulary_size"]
-        super().__init__(initial_model(recipe, vocab_size), recipe)
+        if _trust_code.get() is None:
+            model = initial_model(recipe, vocab_size)
+        else:  # the checkpoint has all the weights; the run that it started from may be gone, or hold code of its own
+            model = build(recipe.model, vocab_size, recipe.context_length, recipe.seed)
+            model.recompute = recipe.hardware.checkpoint_activations
+        super().__init__(model, recipe)
         self.save_hyperparameters({"recipe": recipe.model_dump(mode="json"), "vocab_size": vocab_size})
         if tokens is not None:
             self._record["tokenizer"] = tokens.tokenizer_file.read_text(encoding="utf-8")
@@ -74,6 +89,18 @@ class PretrainingModule(TrainingModule):
         self._unrecorded: list[Tensor] = []  # the losses since the last row
         self._has_validated = False  # "validation_loss" is the model's own, and not one that a subclass has logged
 
+    @classmethod
+    def load_from_checkpoint(cls, *arguments: Any, trust_code: bool = False, **keywords: Any) -> Self:
+        """Lightning's method. It runs the file or module that a checkpoint names only with `trust_code`.
+
+        Raises BadInput without it, and if the activation's code has changed since the checkpoint was trained.
+        """
+        token = _trust_code.set(bool(trust_code))
+        try:
+            return super().load_from_checkpoint(*arguments, **keywords)
+        finally:
+            _trust_code.reset(token)
+
     def setup(self, stage: str) -> None:
         """Raises BadInput if the Trainer or the data module contradicts the recipe."""
         super().setup(stage)
@@ -83,13 +110,10 @@ class PretrainingModule(TrainingModule):
         if stage != "fit":
             return
         check_agreement(trainer, self.recipe)
-        if isinstance(trainer.datamodule, PretrainingData):
-            check_same_data(trainer.datamodule.recipe, self.recipe)
-        warn_of_global_seed(trainer, self.recipe)
+        with muted():  # PretrainingData gives the warnings, but a user's loader checks nothing
+            check_activations(self.recipe)
         warn_of_unsafe_arguments(trainer, self._arguments)
         self._check_modules()
-        if hasattr(type(self), "compute_loss"):
-            warn(trainer, "its method compute_loss is never called: set self.compute_loss = function(model, batch)")
         self._watch = Watch(self._name_with_arguments)
         is_untrained = not self._record.keys() & {"recipe", "seconds"}
         if is_untrained and (_checksums(self.model), _frozen(self.model)) != self._as_built:
@@ -104,16 +128,17 @@ class PretrainingModule(TrainingModule):
         return optimizer
 
     def on_load_checkpoint(self, checkpoint: dict[str, Any]) -> None:
-        """Takes weights with or without the wrapper of torch.compile. Refuses to resume with an edited activation."""
+        """Takes weights with or without the wrapper of torch.compile. Refuses those of another function."""
         super().on_load_checkpoint(checkpoint)
         names = {uncompiled_name(name): name for name in self.state_dict()}
         weights = checkpoint["state_dict"].items()
         checkpoint["state_dict"] = {names.get(uncompiled_name(name), name): weight for name, weight in weights}
         if edited := edited_activations(self._record, self.recipe, self._code):
             message = f"the code of {' and '.join(edited)} has changed since this checkpoint was trained"
-            if self._stage == "fit":
-                raise BadInput(Problem(message, key="ckpt_path", hint="put it back, or start again"))
-            log.warning(f"{message}, so its results may differ")
+            raise BadInput(Problem(message, hint="restore that code, or train again"))
+        if self._record.get("has_other_modules") and _kinds_of_modules(self.model) == self._kinds:
+            hint = "change a new module in the same way, then give the checkpoint to the Trainer as ckpt_path"
+            raise BadInput(Problem("this checkpoint's model has other modules than its recipe's", hint=hint))
 
     def on_fit_start(self) -> None:
         super().on_fit_start()
@@ -207,6 +232,8 @@ class PretrainingModule(TrainingModule):
 
     def validation_step(self, batch: Batch, batch_idx: int, dataloader_idx: int = 0) -> None:
         """Logs the mean loss by token: "validation_loss", and "validation_loss/NAME" for each of `validation.sets`."""
+        if batch_idx == dataloader_idx == 0:
+            self._check_causality(batch["tokens"][0])
         self._has_validated = self.compute_loss is own_loss
         names = ["validation_loss", *(f"validation_loss/{name}" for name in self.recipe.validation.sets)]
         self.log(
@@ -279,6 +306,11 @@ class PretrainingModule(TrainingModule):
             note_departure(self._record, "torch.compile wrapped its model")
             problem = "torch.compile renames the modules that it wraps, and dropout goes by their names"
             warn(self.trainer, f"{problem}: this is no pair of a plain training (module.model.compile() keeps them)")
+
+    def _check_causality(self, tokens: Tensor) -> None:
+        """Raises Leaked if a user's code lets a GPT see later tokens. That may begin only as its weights move."""
+        if self._code and self.recipe.model.family == "gpt" and sees_later_tokens(self.model, tokens, self._vocab_size):
+            raise Leaked(f"the activation lets the model see later tokens at step {self.global_step}: use only dim=-1")
 
     def _record_step(self, step: int) -> None:
         record = self._record

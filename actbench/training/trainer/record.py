@@ -1,7 +1,7 @@
 """What a Trainer's checkpoint holds beside Lightning's own state, and how a resume is held to it."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from tokenizers import Tokenizer
@@ -17,7 +17,7 @@ from actbench.store.index import changes
 from actbench.store.rows import Row
 
 KEY = "actbench"  # of the record in a checkpoint
-NO_TOKENIZER = "this checkpoint does not hold its tokenizer, so its losses are right only with its own text, unchanged"
+NO_TOKENIZER = "this checkpoint of 0.5.0 does not hold its tokenizer, which is rebuilt from the recipe's corpus"
 
 # How the keys of a recipe begin that a Trainer's training does not depend on.
 WITHOUT_EFFECT = ("name", "hardware.", "logging.", "checkpoint.", "finetuning.", "start.run", "validation.every_steps")
@@ -30,6 +30,7 @@ OF_STATE = (
     "batch.sequences",
     "batch.length",
     "batch.accumulate",
+    "validation.fraction",  # another split would validate on documents that were trained on
 )
 CHANGEABLE = ("model.dropout", "model.mask_fraction")
 
@@ -110,6 +111,32 @@ def check_tokenizer(of_model: str, of_data: str) -> None:
     if identity(tokenizer) != identity(Tokenizer.from_str(of_data)):
         hint = f"to read this text with the model's, set tokenizer.file={cached_tokenizer(tokenizer, 'the model')}"
         raise BadInput(Problem("the text has another tokenizer than the model", key="tokenizer", hint=hint))
+
+
+def check_same_corpus(saved: Recipe, recipe: Recipe) -> None:
+    """For a checkpoint without its tokenizer. Raises BadInput if the recipe would train another, and names no file."""
+    if not recipe.tokenizer.file and (recipe.corpus, recipe.tokenizer) != (saved.corpus, saved.tokenizer):
+        message = "differs from the checkpoint's, which holds no tokenizer"
+        hint = "use the checkpoint's corpus and tokenizer, or name the model's tokenizer in tokenizer.file"
+        raise BadInput(Problem(message, key="corpus", hint=hint))
+
+
+def check_names_no_code(written: Mapping[str, Any], where: str, option: str) -> None:
+    """Raises BadInput if building the model of a checkpoint's recipe, given as JSON data, would run code."""
+    if names := dict.fromkeys(_code_in(written.get("model"))):
+        hint = f"read it, then allow it with {option}"
+        raise BadInput(Problem(f"its model would run the code of {', '.join(names)}", where, hint=hint))
+
+
+def _code_in(value: object) -> Iterator[str]:
+    """Yields each text in a model's section that could name a file or a module, also among an activation's options."""
+    if isinstance(value, str) and set(value) & set(".:(") and not value.removeprefix("layers.").isdigit():
+        yield value
+    elif isinstance(value, Mapping):
+        yield from _code_in(list(value.values()))
+    elif isinstance(value, list):
+        for item in value:
+            yield from _code_in(item)
 
 
 def rewind_to_step(checkpoint: dict[str, Any], n_batches: int) -> None:

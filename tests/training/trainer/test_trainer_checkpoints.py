@@ -121,6 +121,7 @@ def test_a_resume_follows_a_changed_recipe_and_names_the_keys(file, whole, capsy
 @pytest.mark.slow
 def test_a_resume_refuses_the_keys_that_its_state_depends_on(file, half):
     changes = ["model.n_heads=4", "batch.accumulate=1", "optimizer.kind=muon", "optimizer.activation.whiten=true"]
+    changes.append("validation.fraction=0.3")
     message = refusal(fit, load_recipe(file, changes), half)
     assert all(f"{change.partition('=')[0]}: is" in message for change in changes)
 
@@ -212,11 +213,11 @@ def test_an_import_needs_the_text_only_for_a_step_that_was_not_validated(file, c
     assert slot_curves(imported("validated.ckpt"))
 
 
-def test_a_checkpoint_of_0_5_resumes_and_is_imported(file, whole, half, capsys):
+def test_a_checkpoint_of_0_5_resumes_and_is_imported(file, whole, half, corpus_file):
     Path("old.ckpt").write_bytes(half.read_bytes())
     as_saved_by_0_5("old.ckpt")
     assert have_same_weights(fit(load_recipe(file), "old.ckpt"), whole)
-    assert "does not hold its tokenizer" in capsys.readouterr().err
+    assert "holds no tokenizer" in refusal(fit, load_recipe(file, [text_of_half(corpus_file)]), "old.ckpt")
     assert imported("old.ckpt").summary["validation_loss"] == imported(half).summary["validation_loss"]
 
 

@@ -110,10 +110,12 @@ def test_muon_takes_the_layers_matrices_but_no_embedding_head_or_router(model):
     assert all("self_attn" in name or "experts" in name for name in of_mixtral) and "experts" in of_mixtral[-1]
 
 
-def test_keys_with_nothing_to_act_on_are_named(trained, capsys):
+def test_keys_that_cannot_reach_their_parameters_are_refused(trained):
     assert refusal(trained, nn.Linear(4, 4), MUON).startswith("optimizer.kind")
-    trained(gpt2(), "activation.frozen=true")
-    assert "optimizer.activation_overrides have no effect" in capsys.readouterr().err
+    model = gpt2()
+    assert trained(model, "activation.frozen=true").global_step == 3, "a fixed activation has nothing to freeze"
+    model.transformer.h[1].mlp.act = nn.PReLU()
+    assert "h.1.mlp.act.weight" in refusal(trained, model, "activation.frozen=true")
 
 
 def test_a_training_that_0_5_began_goes_on_with_its_groups(trained, model, tmp_path, monkeypatch, capsys):

@@ -1,6 +1,7 @@
 """A checkpoint says what has trained it, and can be loaded whatever a script has done to the module."""
 
 import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -10,13 +11,27 @@ from lightning.pytorch.callbacks import LambdaCallback
 
 from actbench import PretrainingData, PretrainingModule
 from actbench.config import load_recipe
+from actbench.errors import Leaked
 from actbench.evaluation.load import load
 from actbench.store import Run
 from support.commands import command
 from support.faults import refusal
+from support.pretraining import train
 from support.trainer import ALL_ON, QUIET, fit, have_same_weights
 
 pytestmark = pytest.mark.filterwarnings("ignore:::lightning")
+
+OPENS_LATE = """import torch
+
+class OpensLate(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.shift = torch.nn.Parameter(torch.zeros(2))
+
+    def forward(self, x):
+        ahead = x.roll(-1, -2) if self.shift.min() < 0 else 0
+        return (x + self.shift[0] - self.shift[1] + ahead).relu()
+"""
 
 
 @pytest.fixture
@@ -91,6 +106,8 @@ def test_a_fit_says_beforehand_why_its_checkpoint_will_not_be_imported(file, cap
     warnings = []
     fitted(module, callbacks=[before])
     assert "ignore=['note']" in warnings[0] and "other modules than its recipe's" in warnings[0]
+    # Tanh has no weights, so the recipe's GELU would take its place unnoticed.
+    assert "other modules" in refusal(Logging.load_from_checkpoint, "model.ckpt", weights_only=False)
 
 
 class LatePenalty(PretrainingModule):
@@ -209,7 +226,7 @@ def test_a_step_without_the_recipes_is_refused_by_its_name(file):
 
 
 @pytest.mark.slow
-def test_weights_do_not_go_on_with_an_edited_activation(file, capsys):
+def test_weights_are_not_used_with_an_edited_activation(file):
     Path("mine.py").write_text("def bent(x):\n    return x.relu()\n")
     recipe = load_recipe(file, ["model.activation=mine.py:bent"])
     fitted(PretrainingModule(recipe), max_steps=1)
@@ -217,12 +234,48 @@ def test_weights_do_not_go_on_with_an_edited_activation(file, capsys):
     assert fit(recipe, "model.ckpt").trainer.global_step == 3
     Path("mine.py").write_text("def bent(x):\n    return x.sin()\n")
     assert "mine.py:bent has changed" in refusal(fit, recipe, "model.ckpt")
-    PretrainingModule.load_from_checkpoint("model.ckpt")
-    assert capsys.readouterr().err.count("mine.py:bent has changed") == 1
+    assert "mine.py:bent has changed" in refusal(PretrainingModule.load_from_checkpoint, "model.ckpt", trust_code=True)
+    validate = Trainer(**QUIET).validate
+    assert "has changed" in refusal(validate, PretrainingModule(recipe), PretrainingData(recipe), "model.ckpt")
 
 
-@pytest.mark.parametrize(("seed", "n_warnings"), [("7", 1), ("0", 0)])
-def test_another_global_seed_is_said_to_have_no_effect(file, capsys, monkeypatch, seed, n_warnings):
-    monkeypatch.setenv("PL_GLOBAL_SEED", seed)  # as seed_everything does
-    fit(load_recipe(file), max_steps=1)
-    assert capsys.readouterr().err.count(f"seed_everything({seed}) has no effect") == n_warnings
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [PretrainingModule, Logging])
+def test_a_checkpoints_code_runs_only_if_it_is_allowed(file, kind):
+    Path("mine.py").write_text("def bent(x):\n    return x.sin()\n")
+    recipe = load_recipe(file, ["model.activation=mine.py:bent"])
+    module = fitted(kind(recipe), max_steps=1)
+    assert have_same_weights(kind.load_from_checkpoint("model.ckpt", trust_code=True), module)
+    assert have_same_weights(kind.load_from_checkpoint("model.ckpt", recipe=recipe), module)
+
+    Path("mine.py").write_text("open('ran', 'w').close()\ndef bent(x):\n    return x.sin()\n")
+    assert "trust_code=True" in refusal(kind.load_from_checkpoint, "model.ckpt")
+    assert "model.activation" in refusal(fit, load_recipe(file), "model.ckpt")
+    assert not Path("ran").exists()
+
+
+@pytest.mark.slow
+def test_a_checkpoint_of_further_training_loads_without_its_parent(file):
+    parent = train(file)
+    start = f"start={{run: {parent.folder}, weights: '{parent.file_hashes['model.safetensors']}'}}"
+    module = fitted(PretrainingModule(load_recipe(file, [start])), max_steps=1)
+    shutil.rmtree(parent.folder)
+    assert have_same_weights(PretrainingModule.load_from_checkpoint("model.ckpt"), module)
+
+
+@pytest.mark.slow
+def test_an_activation_that_begins_to_see_later_tokens_ends_the_fit(file):
+    Path("late.py").write_text(OPENS_LATE)
+    with pytest.raises(Leaked, match="at step 3"):
+        fit(load_recipe(file, ["model.activation=late.py:OpensLate"]))
+
+
+def test_a_method_that_would_never_compute_the_loss_is_refused(file):
+    subclass = type("Own", (PretrainingModule,), {"compute_loss": lambda self, model, batch: 2 * model(**batch)})
+    assert refusal(fitted, subclass(load_recipe(file))).startswith("compute_loss")
+
+
+def test_a_global_seed_must_be_the_recipes(file, monkeypatch):
+    monkeypatch.setenv("PL_GLOBAL_SEED", "7")  # as seed_everything does
+    assert '["seed=7"]' in refusal(fit, load_recipe(file))
+    assert fit(load_recipe(file, ["seed=7"]), max_steps=1).global_step == 1
