@@ -177,6 +177,9 @@ def export(
     with_checkpoints: Annotated[
         bool, typer.Option("--with-checkpoints", help="Add the training state, for resuming.")
     ] = False,
+    keep_paths: Annotated[
+        bool, typer.Option("--keep-paths", help="Keep your folders in the archive's records, as for a backup.")
+    ] = False,
     runs: RunsOption = RUNS,
     as_json: JsonOption = False,
 ) -> None:
@@ -212,7 +215,7 @@ def export(
     assert output is not None
     if parents:
         chosen = archive.with_parents(chosen)
-    facts = archive.export(chosen, output, weights=not no_weights, checkpoints=with_checkpoints)
+    facts = archive.export(chosen, output, weights=not no_weights, checkpoints=with_checkpoints, keep_paths=keep_paths)
     hint = "" if parents else " (--with-parents includes it)"
     for orphan in facts["orphans"]:
         log.info(f"note: {orphan} was made from a run that is not in the archive{hint}")

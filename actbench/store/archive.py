@@ -10,6 +10,7 @@ import gzip
 import hashlib
 import io
 import json
+import lzma
 import re
 import secrets
 import shutil
@@ -20,18 +21,19 @@ from pathlib import Path
 from typing import TypedDict
 
 from actbench.activations.custom.loading import UNTRUSTED_MARKER
-from actbench.errors import BadInput, Problem, RunFailed
-from actbench.files import COMPRESSED
+from actbench.errors import BadInput, Problem, RunFailed, first_line
 from actbench.store.atomic import flush, replacing, sha256
 from actbench.store.index import READ_ERRORS, read_row
+from actbench.store.private_paths import names_home, public_records
 from actbench.store.remove import IMPORTING, clean
 from actbench.store.run import FORMAT, LEFT_OUT, Run, lock_of
-from actbench.store.writer import UNRECORDED, files_in
+from actbench.store.writer import RECORDS, UNRECORDED, files_in
 
 SUMS = "SHA256SUMS"
 MAX_SUMS = 64 * 2**20  # bytes, for some 400,000 files
 TAR_MAGIC = slice(257, 262)  # the bytes of a tar file that say "ustar"
 WEIGHTS = "model.safetensors"
+DECOMPRESSION_ERRORS = (gzip.BadGzipFile, zlib.error, lzma.LZMAError)
 NOT_IN_NAMES = re.compile(r"[\\\x00-\x1f\x7f\ud800-\udfff]")
 
 
@@ -54,11 +56,14 @@ class Imported(TypedDict):
     with_code: list[str]  # new runs with Python code, which is not executed until the user allows it
 
 
-def export(runs: Iterable[Run], output: Path, *, weights: bool = True, checkpoints: bool = False) -> Exported:
+def export(
+    runs: Iterable[Run], output: Path, *, weights: bool = True, checkpoints: bool = False, keep_paths: bool = False
+) -> Exported:
     """Writes finished runs to one archive atomically, after verifying every file against its manifest.
 
-    With `weights=False` the archive omits the weights and records that; their hashes stay in the manifests. Raises
-    BadInput for an unfinished run, RunFailed for one whose files do not match its manifest.
+    With `weights=False` the archive omits the weights and records that; their hashes stay in the manifests. Without
+    `keep_paths` it names none of the user's folders. Raises BadInput for an unfinished run, RunFailed for one whose
+    files do not match its manifest.
     """
     if output.suffix != ".tar":
         raise BadInput(Problem("the name must end in .tar", str(output)))
@@ -75,7 +80,13 @@ def export(runs: Iterable[Run], output: Path, *, weights: bool = True, checkpoin
         if not weights and WEIGHTS in run.file_hashes:
             without = sorted({*without, WEIGHTS})
         files |= _files(run, without, checkpoints)
+        if not keep_paths:
+            files |= {f"{run.id}/{name}": content for name, content in public_records(run).items()}
         left_out += [f"{run.id}/{name}" for name in without]
+    for name, content in files.items():
+        if not keep_paths and names_home(content):
+            hint = "--keep-paths exports it, and the paths in the run's record too"
+            raise BadInput(Problem("has a path into your home folder, which cannot be removed", name, hint=hint))
     sums = "".join(f"{_sha256(content)}  {name}\n" for name, content in files.items())
     with replacing(output) as temporary, tarfile.open(temporary, "w", format=tarfile.PAX_FORMAT) as archive:
         for name, content in {SUMS: sums.encode(), **files}.items():
@@ -141,14 +152,9 @@ def is_checkpoint(path: Path) -> bool:
 
 
 def import_archive(archive: Path, root: Path) -> Imported:
-    """Imports the runs of an archive, also a gzipped one. On any problem, raises BadInput and imports none."""
+    """Imports the runs of an archive, also a compressed one. On any problem, raises BadInput and imports none."""
     if not archive.is_file():
         raise BadInput(Problem("is a folder, not an archive" if archive.is_dir() else "no such file", str(archive)))
-    with archive.open("rb") as file:
-        start = file.read(TAR_MAGIC.stop)
-    is_gzip = start.startswith(COMPRESSED[".gz"])
-    if not is_gzip and start[TAR_MAGIC] not in (b"ustar", b""):
-        raise _bad(archive, "is not a tar file", "if it is compressed with another program than gzip, decompress it")
     existed = root.exists()
     root.mkdir(parents=True, exist_ok=True)
     clean(root)
@@ -156,7 +162,7 @@ def import_archive(archive: Path, root: Path) -> Imported:
     folder.mkdir()
     try:
         with lock_of(folder):  # marks the folder as in use
-            sums = _unpack(archive, folder, is_gzip=is_gzip)
+            sums = _unpack(archive, folder)
             names = sorted({name.partition("/")[0] for name in sums})
             for name in names:
                 _check_run(Run(folder / name), sums, archive)
@@ -181,12 +187,15 @@ def import_archive(archive: Path, root: Path) -> Imported:
     return {"imported": new, "already_here": lacking, "left_out": left_out, "with_code": with_code}
 
 
-def _unpack(archive: Path, folder: Path, *, is_gzip: bool) -> dict[str, str]:
-    """Writes the archive's files into `folder` and returns their hashes by name, each verified."""
+def _unpack(archive: Path, folder: Path) -> dict[str, str]:
+    """Writes the archive's files into `folder` and returns their hashes by name, each verified.
+
+    It does not use tarfile's data filter, which Python 3.11.2, as in Debian 12, lacks.
+    """
     sums: dict[str, str] = {}
     seen: set[str] = set()
     try:
-        with tarfile.open(archive, "r:gz" if is_gzip else "r:") as tar:
+        with tarfile.open(archive) as tar:
             for member in tar:
                 if not sums:
                     sums = _read_sums(tar, member, archive)
@@ -197,7 +206,7 @@ def _unpack(archive: Path, folder: Path, *, is_gzip: bool) -> dict[str, str]:
                     raise _bad(archive, f"{member.name!r} occurs twice")
                 if member.name not in sums:  # `sums` has no path that escapes the folder
                     raise _bad(archive, f"{member.name!r} is not in its {SUMS}")
-                if is_gzip and member.size > shutil.disk_usage(folder).free:  # a small file may unpack to any size
+                if member.size > shutil.disk_usage(folder).free:  # a compressed file may unpack to any size
                     raise _bad(archive, f"{member.name} has {member.size:,} bytes, more than the disk has free")
                 seen.add(member.name)
                 path, source = folder / member.name, tar.extractfile(member)
@@ -210,8 +219,9 @@ def _unpack(archive: Path, folder: Path, *, is_gzip: bool) -> dict[str, str]:
                     raise _bad(archive, f"{member.name} is damaged: its sha256 is not the one in {SUMS}")
     except (FileExistsError, NotADirectoryError):
         raise _bad(archive, f"{member.name!r} collides with another name") from None
-    except (tarfile.TarError, EOFError, ValueError, OverflowError, gzip.BadGzipFile, zlib.error) as error:
-        raise _bad(archive, f"cannot be read as an archive of runs: {error}", "it may have been cut short") from None
+    except (tarfile.TarError, EOFError, ValueError, OverflowError, *DECOMPRESSION_ERRORS) as error:
+        message = f"cannot be read as a tar file: {first_line(error).removesuffix(':')}"
+        raise _bad(archive, message, "it may have been cut short, or compressed with another program") from None
     missing = sorted(sums.keys() - seen)
     if missing:
         raise _bad(archive, f"{missing[0]} is missing", "it may have been cut short")
@@ -256,11 +266,19 @@ def _exists(existing: Path, unpacked: Path, archive: Path) -> bool:
     """Whether the same run is already present. Raises BadInput if something else has its name."""
     if not existing.exists() and not existing.is_symlink():
         return False
-    manifests = [folder / "manifest.json" for folder in (existing, unpacked)]
-    if not manifests[0].is_file() or sha256(manifests[0]) != sha256(manifests[1]):
-        hint = "nothing was imported; if you have trained it too, import into another folder with --runs"
-        raise _bad(archive, f"{existing} exists and is not a copy of the archive's", hint)
-    return True
+    with contextlib.suppress(BadInput):  # its manifest is damaged
+        if _fingerprint(Run(existing)) == _fingerprint(Run(unpacked)):
+            return True
+    hint = "nothing was imported; if you have trained it too, import into another folder with --runs"
+    raise _bad(archive, f"{existing} exists and is not a copy of the archive's", hint)
+
+
+def _fingerprint(run: Run) -> object:
+    """What a finished run shares with its exports, whose records may have other paths."""
+    if run.manifest is None:
+        return None
+    hashes = {name: digest for name, digest in run.file_hashes.items() if name not in RECORDS}
+    return run.manifest.get("finished"), hashes, run.manifest["summary"].get("headline")
 
 
 def _is_safe_name(name: str) -> bool:

@@ -17,13 +17,14 @@ from actbench.errors import BadInput, Problem
 from actbench.store.atomic import append, flush, sha256, write_json, write_text
 from actbench.store.cuda import has_cuda
 from actbench.store.rows import Row, read_rows
-from actbench.store.run import FORMAT, LEFT_OUT, Run, data_sha256, lock_of
+from actbench.store.run import FINDINGS, FORMAT, LEFT_OUT, Run, data_sha256, lock_of
 from actbench.store.schema import Description, Environment, Failure, Manifest, RunInfo, Summary
 
 JOURNALS = ("tensorboard", "trackio", "wandb", "mlflow")  # other tools' folders, which they may change later
 LOCK_TIMEOUT_S = 1.0  # a status check holds the run's lock briefly
 UNRECORDED = ("checkpoints", *JOURNALS, "manifest.json", "failure.json", LEFT_OUT)
 SEALED = ("run.json", "recipe.yaml", "tokenizer.json", "metrics.jsonl", "activation-*.py", "activation-*/**/*")
+RECORDS = ("run.json", "recipe.yaml", FINDINGS)  # the files in which a run notes paths
 START_OVER = "remove the run's folder to start over"
 LIBRARIES = ("torch", "lightning", "tokenizers", "datasets", "numpy", "scipy", "safetensors")
 
@@ -83,7 +84,10 @@ class RunWriter:
     def check_seal(self, seal: Mapping[str, tuple[int, str]]) -> None:
         """Raises BadInput naming the files that changed since `seal` was made; metrics.jsonl may have grown."""
         problems = []
+        in_manifest = Run(self.folder).file_hashes
         for name, (size, digest) in seal.items():
+            if name in RECORDS and name in in_manifest:  # an export rewrites their paths, and the manifest with them
+                continue
             path = self.folder / name
             data = path.read_bytes() if path.is_file() else b""
             sealed_part = data[:size] if path == self.metrics_path else data

@@ -18,8 +18,9 @@ from actbench.errors import BadInput
 from actbench.store import Run, claim
 from actbench.store.archive import SUMS, export, import_archive
 from support.commands import command
-from support.fake_runs import OWN, finetune, pretrain, pretrain_summary, transfer
+from support.fake_runs import OWN, finetune, perplexity, pretrain, pretrain_summary, transfer
 from support.faults import refusal
+from support.pretraining import train
 
 RUNS, THERE, TAR = Path("runs"), Path("there"), Path("a.tar")
 
@@ -128,6 +129,52 @@ def test_the_code_of_an_imported_run_runs_only_once_it_is_trusted(tmp_path):
     command("plot", "activations", THERE / run.id)
 
 
+@pytest.fixture
+def home(tmp_path, monkeypatch):
+    """The user's home folder. The working directory is a project in it."""
+    home = tmp_path / "ada.lovelace"
+    (home / "project").mkdir(parents=True)
+    monkeypatch.setenv("HOME", str(home))
+    monkeypatch.chdir(home / "project")
+    return home
+
+
+@pytest.mark.slow
+def test_an_archive_names_no_folder_of_the_user_and_its_run_is_whole(home, tiny_recipe, corpus_file):
+    text = home / "project" / "texts" / corpus_file.name
+    text.parent.mkdir()
+    shutil.copy(corpus_file, text)
+    recipe = tiny_recipe("gpt", schedule={"kind": "constant", "warmup_fraction": 0}, budget={"steps": 2})
+    run = train(recipe, f"corpus.files=[{text}]")
+    before = tree(run.folder)
+    send(run.folder, "--with-checkpoints")
+    assert b"lovelace" not in TAR.read_bytes() and tree(run.folder) == before
+
+    arrived = Run(THERE / run.id)
+    assert not arrived.damaged_files() and arrived.summary == run.summary
+    assert list(arrived.recipe.corpus.files) == [f"texts/{text.name}"]
+    command("eval", "perplexity", arrived.folder, "--runs", THERE)
+    longer = ["--set", f"corpus.files=[texts/{text.name}]", "--set", "budget.steps=3", "--resume", "--runs", THERE]
+    assert "going on from step 2" in command("pretrain", "-r", recipe, *longer).stderr
+    assert list(import_archive(TAR, run.folder.parent)["already_here"]) == [run.id]
+
+
+def test_of_a_path_outside_the_project_only_the_name_is_exported(home):
+    texts = [home / "Secret, Inc" / "a.txt", "../secret/b.txt", "~/secret/c.txt", "/mnt/secret/d.txt"]
+    measured = perplexity(RUNS, pretrain(RUNS), ", ".join(map(str, texts)))
+    send(measured.id)
+    assert Run(THERE / measured.id).info["data"]["text"] == "a.txt, b.txt, c.txt, d.txt"
+    shutil.rmtree(THERE)
+    send(measured.id, "--keep-paths")
+    assert Run(THERE / measured.id).info == measured.info
+
+
+def test_code_that_names_the_home_folder_is_exported_only_on_request(home):
+    run = pretrain(RUNS, copy_of_own=f"# from {home}/drafts\n")
+    assert OWN in refusal(export, [run], TAR) and not TAR.exists()
+    assert export([run], TAR, keep_paths=True)["runs"] == [run.id]
+
+
 def add(name, kind=tarfile.REGTYPE, link=""):
     def change(members):
         member = tarfile.TarInfo(name.format(run=members[1][0].name.partition("/")[0]))
@@ -202,10 +249,12 @@ def test_a_gzipped_archive_is_read_unless_it_is_damaged(run):
     assert import_archive(TAR, THERE)["imported"] == [run.id] and not Run(THERE / run.id).damaged_files()
 
 
-def test_an_archive_that_is_compressed_otherwise_is_not_called_cut(run):
+def test_an_archive_in_bzip2_is_read_and_another_file_refused(run):
     export([run], TAR)
     TAR.write_bytes(bz2.compress(TAR.read_bytes()))
-    assert "is not a tar file (if it is compressed with another program" in refusal(import_archive, TAR, THERE)
+    assert import_archive(TAR, THERE)["imported"] == [run.id]
+    TAR.write_bytes(b"no archive" * 100)
+    assert "cannot be read as a tar file" in refusal(import_archive, TAR, THERE)
 
 
 def test_a_cut_archive_or_one_with_a_flipped_bit_is_refused_or_harmless(run):
