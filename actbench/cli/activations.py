@@ -248,8 +248,9 @@ def formula(
     from actbench.evaluation.kinds import check_trained
 
     sources = find_runs_of_kind(run, runs, check_trained)
-    from actbench.report.formula import Formulas
+    from actbench.report.formula import Formulas, check_output
 
+    check_output(output)  # before the fit and the figure
     formulas = Formulas(sources)
     if figure is not None:
         formulas.plot(figure)

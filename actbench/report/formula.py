@@ -1,5 +1,6 @@
 """What `actbench activations formula` finds: the file that it writes, its table, its figure and its last lines."""
 
+import hashlib
 import shlex
 from collections.abc import Sequence
 from dataclasses import asdict
@@ -21,7 +22,7 @@ from actbench.report.tables.table import Table, number, text
 from actbench.store import Run
 from actbench.store.atomic import write_text
 
-HEADER = "# Written by `actbench activations formula`."
+HEADER = "# Written by `actbench activations formula`, which replaces it only if it is unedited (checksum {})."
 BINS = 64
 TRY_LAYERS = 2  # of the decoder of `actbench try`
 EXACT = '''
@@ -67,14 +68,12 @@ class Formulas:
             code += "\n\n".join("\n    ".join(lines) + "\n" for lines in definitions)
             code += EXACT.format(names=", ".join(f"layer_{n}" for n in range(len(self.bodies))), inputs=inputs)
         imports = {"torch.": "import torch\n", "F.": "import torch.nn.functional as F\n"}
-        return f"{HEADER}\n{''.join(line for name, line in imports.items() if name in code)}{code}"
+        code = "".join(line for name, line in imports.items() if name in code) + code
+        return f"{_header(code)}\n{code}"
 
     def write(self, path: Path) -> None:
-        """Writes the file. Raises BadInput rather than replace one that this command did not write."""
-        if path.suffix != ".py":
-            raise BadInput(Problem("the file must end in .py", str(path)))
-        if path.exists() and not path.read_bytes().startswith(HEADER.encode()):
-            raise BadInput(Problem("is there already, and would be lost", str(path), hint="give another name with -o"))
+        """Writes the file. Raises BadInput as `check_output` does."""
+        check_output(path)
         path.parent.mkdir(parents=True, exist_ok=True)
         write_text(path, self.source())
 
@@ -145,6 +144,21 @@ class Formulas:
             title = f"{formula.family}: {_percent(formula.error)}"
             panels.append(LinePanel(title, "input", "output", [*learned, fit], inputs=[histogram]))
         save(line_figure(panels), path)
+
+
+def check_output(path: Path) -> None:
+    """Raises BadInput unless the path is for a new Python file, or for one that is exactly as this command wrote it."""
+    if path.suffix != ".py":
+        raise BadInput(Problem("the file must end in .py", str(path)))
+    if not path.exists():
+        return
+    first_line, _, code = path.read_text(encoding="utf-8", errors="replace").partition("\n")
+    if first_line != _header(code):
+        raise BadInput(Problem("exists, and your edits would be lost", str(path), hint="give another name with -o"))
+
+
+def _header(code: str) -> str:
+    return HEADER.format(hashlib.sha256(code.encode()).hexdigest()[:8])
 
 
 def _bodies(layers: Sequence[Learned]) -> list[list[str]]:

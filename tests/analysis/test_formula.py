@@ -140,6 +140,9 @@ def test_what_cannot_be_done_gets_one_line(trained, write):
     said = formula(deeper, raf)
     assert "different numbers of layers" in said and said.count("--set model.n_layers=3") == 1
     assert "would be lost" in formula(raf, "-o", write("x = 1\n", "mine.py"), check=2)
+    edited = write(Path("found.py").read_text().replace("return", "return 2 *"), "found.py").read_text()
+    assert "would be lost" in formula(raf, "--figure", "fits.svg", check=2)
+    assert Path("found.py").read_text() == edited and not Path("fits.svg").exists()
 
 
 OWN = """import torch
