@@ -91,12 +91,16 @@ def code_hash(name: str, whole_file: bool = False, options: Mapping[str, Any] | 
 
 
 def is_updated(name: str, recorded: str) -> bool:
-    """Whether the installed code that a run's copy imports has changed since the run recorded this `code_hash`."""
-    hashes = [tag for tag in recorded.split(TAG)[1:] if tag not in (FP32, CORRECTED, RESIZED)]
+    """Whether a plug-in, or the installed code that a run's copy imports, has changed since this `code_hash`."""
+    hashes = {part for part in recorded.split(TAG) if part not in ("", FP32, CORRECTED, RESIZED)}
+    if source_file(name):  # the first is that of the run's own copy
+        hashes.discard(recorded.partition(TAG)[0])
     if not hashes:
         return False
     cls = get(name)
-    return definition_hash(_installed_code(cls) or b"", cls.__name__) not in hashes
+    code = _installed_code(cls) or b""
+    of_whole_file = hashlib.sha256(code).hexdigest()  # as earlier versions recorded it
+    return hashes.isdisjoint({definition_hash(code, cls.__name__), of_whole_file})
 
 
 def sources(name: str, options: Mapping[str, Any]) -> Sources | None:
